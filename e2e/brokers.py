@@ -18,7 +18,6 @@ RABBITMQ_CLUSTER = os.path.join(HERE, "..", "bench", "rabbitmq-cluster")
 
 REPLICAS = 3
 START_SECONDS = 60
-# RabbitMQ's package may have to be installed first.
 RABBITMQ_START_SECONDS = 300
 # For a change by the command line; RabbitMQ's starts a virtual machine.
 ADMINISTRATION_SECONDS = 30
@@ -172,7 +171,7 @@ class Understudy:
 
 
 class RabbitMq:
-    """One node of Debian's package with its defaults, and `settings`, lines of rabbitmq.conf."""
+    """One node with RabbitMQ's defaults, and `settings`, lines of rabbitmq.conf. Once started, `title` includes its version."""
 
     name = "oracle"
     title = "RabbitMQ"
@@ -181,6 +180,9 @@ class RabbitMq:
         self.settings = settings
 
     def __enter__(self):
+        # Separate from `up`, whose output is captured, so that the user sees the installer's progress.
+        if subprocess.run([RABBITMQ_CLUSTER, "install"], stdin=subprocess.DEVNULL).returncode != 0:
+            raise BrokerError("RabbitMQ is not installed; see the error above")
         self.directory = tempfile.mkdtemp(prefix="understudy-oracle-")
         self.port = free_ports(RABBITMQ_PORTS)
         self.environment = {
@@ -192,6 +194,7 @@ class RabbitMq:
         }
         try:
             self.script("up", RABBITMQ_START_SECONDS)
+            self.title = "RabbitMQ " + self.script("version", ADMINISTRATION_SECONDS).split()[-1]
         except BaseException:
             self.__exit__()
             raise
@@ -220,6 +223,7 @@ class RabbitMq:
             os.unlink(log)
         if status != 0:
             raise BrokerError(f"rabbitmq-cluster {command}:\n{said}")
+        return said
 
     def address(self, _suite):
         return self.port, "one node"
