@@ -61,7 +61,7 @@ def tune_offers_2047_channels_and_128_kib(b):
     equal((tune.channel_max, tune.frame_max, tune.heartbeat), (2047, 131072, 60))
 
 
-@behaviour
+@behaviour(differs="replies with the AMQP 0-9-1 header; RabbitMQ supports AMQP 1.0 and replies with its SASL header")
 def another_protocol_is_told_ours(b):
     """AMQP 1.0's header, and any other eight octets: the answer is the header of 0-9-1, then the end."""
     for greeting in (b"AMQP\x00\x01\x00\x00", b"AMQP\x01\x01\x00\x0a", b"GET / HT"):
@@ -72,7 +72,7 @@ def another_protocol_is_told_ours(b):
             part = connection.socket.recv(8)
             assert part, answer
             answer += part
-        equal(answer, amqp.PROTOCOL_HEADER)
+        equal(answer, b.either(amqp.PROTOCOL_HEADER, b"AMQP\x03\x01\x00\x00"))
         connection.await_dropped()
 
 
@@ -156,10 +156,11 @@ def more_channels_than_negotiated(b):
         connection.channel(3)
 
 
-@behaviour
+@behaviour(differs="accepts a frame_max of 4096, the protocol's minimum; RabbitMQ requires 8192")
 def frames_of_4096_octets(b):
     """F3: neither a large body nor large headers come in frames above what was negotiated."""
-    channel = b.connect(frame_max=4096).channel()
+    frame_max = b.either(4096, 8192)
+    channel = b.connect(frame_max=frame_max).channel()
     queue = b.queue(channel)
     body = bytes(range(256)) * 200
     headers = {f"h{n}": "v" * 100 for n in range(25)}
@@ -167,8 +168,8 @@ def frames_of_4096_octets(b):
     taken = b.await_message(channel, queue)
     equal(taken.message.body, body)
     equal(taken.message.headers, headers)
-    assert channel.connection.largest_frame <= 4096, channel.connection.largest_frame
-    equal(taken.message.frames, -(-len(body) // 4088))
+    assert channel.connection.largest_frame <= frame_max, channel.connection.largest_frame
+    equal(taken.message.frames, -(-len(body) // (frame_max - 8)))
 
 
 @behaviour(differs="the consumer's connection is closed, with a text that says what to do; RabbitMQ sends a frame above what was negotiated")
@@ -177,7 +178,8 @@ def headers_larger_than_a_frame_of_4096(b):
     publisher = b.confirming()
     queue = b.queue(publisher)
     b.confirmed(publisher, "", queue, b"x", headers={"long": "v" * 20000})
-    channel = b.connect(frame_max=4096).channel()
+    frame_max = b.either(4096, 8192)
+    channel = b.connect(frame_max=frame_max).channel()
     if b.ours:
         text = "FRAME_ERROR - properties of 20016 octets do not fit in a frame of 4096: reconnect with a larger frame_max"
         with b.fatal(501, text, (0, 0)):
@@ -185,17 +187,19 @@ def headers_larger_than_a_frame_of_4096(b):
         equal(len(b.await_message(publisher, queue).message.headers["long"]), 20000)
     else:
         b.get(channel, queue)
-    equal(channel.connection.largest_frame > 4096, b.either(False, True))
+    equal(channel.connection.largest_frame > frame_max, b.either(False, True))
 
 
 @behaviour(differs=WORDS_DIFFER)
 def a_frame_above_frame_max(b):
     """F3: 501, and the connection ends."""
-    channel = b.connect(frame_max=4096).channel()
+    frame_max = b.either(4096, 8192)
+    channel = b.connect(frame_max=frame_max).channel()
     queue = b.queue(channel)
     channel.send("basic.publish", routing_key=queue)
-    channel.connection.send_frame(HEADER, channel.number, encode_header(5000, {}))
-    channel.connection.send_frame(BODY, channel.number, b"x" * 5000)
+    size = b.either(5000, 9000)
+    channel.connection.send_frame(HEADER, channel.number, encode_header(size, {}))
+    channel.connection.send_frame(BODY, channel.number, b"x" * size)
     with b.fatal(501, b.either("FRAME_ERROR - a frame with 5000 octets of payload on channel 1, 4096 are negotiated", "FRAME_ERROR - type 3, …")):
         channel.connection.await_closed()
 

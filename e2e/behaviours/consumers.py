@@ -283,7 +283,7 @@ def get_from_a_quorum_queue_with_a_single_active_consumer(b):
         return
     text = (
         f"RESOURCE_LOCKED - cannot obtain access to locked queue '{queue}' in vhost '/'. basic.get operations are not "
-        "supported by quorum queues with single active consumer"
+        'supported by <<"quorum">> queues with single active consumer'
     )
     with b.refused(405, text, (60, 70)):
         channel.call("basic.get", queue=queue)

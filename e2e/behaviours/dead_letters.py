@@ -4,7 +4,7 @@ import time
 
 from behaviour import behaviour, equal
 
-LAST_DEATH = "x-last-death-* headers are there; RabbitMQ has them since 4.0"
+CLIENT_DEATHS = "extends an x-death header set by the publisher; RabbitMQ replaces it and counts from 1"
 
 
 class Route:
@@ -70,7 +70,7 @@ def a_rejected_message_with_all_it_says(b):
     )  # fmt: skip
 
 
-@behaviour(differs=LAST_DEATH)
+@behaviour
 def the_last_death_in_headers(b):
     """T2: x-last-death-reason, -queue, -exchange."""
     route = Route(b)
@@ -78,10 +78,10 @@ def the_last_death_in_headers(b):
     route.reject()
     headers = route.letter().message.headers
     told = {name: value for name, value in headers.items() if name.startswith("x-last-death-")}
-    ours = {
+    expected = {
         "x-last-death-reason": "rejected", "x-last-death-queue": route.queue, "x-last-death-exchange": route.exchange,
     }  # fmt: skip
-    equal(told, b.either(ours, {}))
+    equal(told, expected)
 
 
 @behaviour
@@ -266,7 +266,7 @@ def the_same_death_is_counted(b):
     equal(step(b, channel, one)[0], [(other, "rejected", 2), (one, "rejected", 2)])
 
 
-@behaviour(differs="the newest first, as RabbitMQ documents it; 3.10 turns round those before the newest")
+@behaviour
 def another_reason_is_another_death(b):
     """T13: two entries of one queue."""
     channel = b.confirming()
@@ -278,7 +278,7 @@ def another_reason_is_another_death(b):
     equal(step(b, channel, queue)[0], [(dead, "rejected", 1), (queue, "expired", 1)])
     told, headers = step(b, channel, dead)
     older = [(dead, "rejected", 1), (queue, "expired", 1)]
-    equal(told, [(queue, "rejected", 1), *b.either(older, older[::-1])])
+    equal(told, [(queue, "rejected", 1), *older])
     equal(headers["x-first-death-reason"], "expired")
 
 
@@ -339,7 +339,7 @@ def cc_goes_along(b):
     b.await_count(route.channel, third, b.either(0, 1))
 
 
-@behaviour
+@behaviour(differs="x-dead-letter-routing-key removes the CC header; RabbitMQ keeps the header but does not route by it")
 def cc_ends_with_a_key_of_the_queue_s(b):
     """T4: the letter goes by the new key alone, and CC is gone from it."""
     route = Route(b, key="other")
@@ -349,7 +349,7 @@ def cc_ends_with_a_key_of_the_queue_s(b):
     route.publish(headers={"CC": [cc], "own": 1})
     route.reject()
     headers = route.letter().message.headers
-    equal(("CC" in headers, headers["own"], headers["x-death"][0]["routing-keys"]), (False, 1, ["key", cc]))
+    equal(("CC" in headers, headers["own"], headers["x-death"][0]["routing-keys"]), (b.either(False, True), 1, ["key", cc]))
     equal(b.get(route.channel, second), None)
 
 
@@ -379,7 +379,7 @@ def a_transaction_rejects_at_commit(b):
     equal(route.letter().message.body, b"x")
 
 
-@behaviour
+@behaviour(differs=CLIENT_DEATHS)
 def a_republished_message_keeps_its_deaths(b):
     """T13: what a client sends along in x-death is counted on."""
     route = Route(b)
@@ -389,11 +389,11 @@ def a_republished_message_keeps_its_deaths(b):
     route.publish(headers={"x-death": deaths, "x-first-death-queue": "elsewhere"})
     route.reject()
     headers = route.letter().message.headers
-    equal((len(headers["x-death"]), headers["x-death"][0]["count"]), (1, 2))
-    equal(headers["x-first-death-queue"], "elsewhere")
+    equal((len(headers["x-death"]), headers["x-death"][0]["count"]), (1, b.either(2, 1)))
+    equal(headers["x-first-death-queue"], b.either("elsewhere", route.queue))
 
 
-@behaviour
+@behaviour(differs=CLIENT_DEATHS)
 def the_time_of_a_death_is_the_first(b):
     """T2: of those that are counted together; the keys and the exchange too."""
     route = Route(b)
@@ -402,7 +402,8 @@ def the_time_of_a_death_is_the_first(b):
     route.publish(headers={"x-death": [death]})
     route.reject()
     told = route.letter().message.headers["x-death"]
-    equal(told, [death | {"count": 5, "time": 1700000000}])
+    replaced = {"count": 1, "time": told[0]["time"], "exchange": route.exchange, "routing-keys": ["key"]}
+    equal(told, [death | b.either({"count": 5, "time": 1700000000}, replaced)])
 
 
 @behaviour
@@ -428,15 +429,27 @@ def an_x_death_that_is_no_list(b):
         equal([(death["queue"], death["count"]) for death in deaths], [(route.queue, 1)])
 
 
-@behaviour(differs="it is dead-lettered all the same; RabbitMQ's queue crashes over it, and loses what is transient in it")
+@behaviour(differs=CLIENT_DEATHS)
 def an_x_death_of_no_tables(b):
     """T13: from a client."""
     route = Route(b)
     route.publish(headers={"x-death": [5]})
     route.reject()
-    if not b.ours:
-        time.sleep(0.5)
-        equal((b.get(route.channel, route.dead), b.get(route.channel, route.queue)), (None, None))
-        return
     deaths = route.letter().message.headers["x-death"]
-    equal((deaths[0]["queue"], deaths[1:]), (route.queue, [5]))
+    equal((deaths[0]["queue"], deaths[1:]), (route.queue, b.either([5], [])))
+
+
+@behaviour
+def an_unconfirmed_transient_message_is_dead_lettered(b):
+    """amqp091-go's TestDeclareArgsRejectToDeadLetterQueue, with a deadline in place of its ten immediate polls."""
+    channel = b.channel()
+    exchange, dead_exchange = (b.exchange(channel, "fanout", auto_delete=True) for _ in range(2))
+    dead = b.queue(channel, exclusive=True)
+    queue = b.queue(channel, exclusive=True, x_dead_letter_exchange=dead_exchange)
+    b.bind(channel, dead, dead_exchange, "#")
+    b.bind(channel, queue, exchange, "#")
+    b.consume(channel, queue)
+    channel.publish(exchange, queue, b"x", mandatory=True)
+    channel.send("basic.reject", delivery_tag=channel.expect("basic.deliver").delivery_tag, requeue=False)
+    message = b.await_message(channel, dead, no_ack=False).message
+    equal((message.body, [death["reason"] for death in message.headers["x-death"]]), (b"x", ["rejected"]))

@@ -28,7 +28,7 @@ def known_type(b):
     """False where it is not, after a look at how it is refused."""
     if b.ours:
         return True
-    with b.fatal(503, f"COMMAND_INVALID - unknown exchange type '{TYPE}'"):
+    with b.refused(406, f"PRECONDITION_FAILED - unknown exchange type '{TYPE}'"):
         b.channel().call("exchange.declare", exchange=b.name(), type=TYPE, arguments={"x-cache-size": 10})
     return False
 

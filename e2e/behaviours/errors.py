@@ -366,10 +366,11 @@ def a_body_above_the_maximum(b):
         channel.next()
 
 
-@behaviour
+@behaviour(differs="closes the connection with 503, as the specification requires; RabbitMQ closes the channel with 406")
 def an_unknown_exchange_type(b):
     """503, which ends the connection."""
-    with b.fatal(503, "COMMAND_INVALID - unknown exchange type 'magic'", (40, 10)):
+    scope, code, name = b.either(("connection", 503, "COMMAND_INVALID"), ("channel", 406, "PRECONDITION_FAILED"))
+    with b.closes(scope, code, f"{name} - unknown exchange type 'magic'", (40, 10)):
         b.channel().call("exchange.declare", exchange=b.name(), type="magic")
 
 
@@ -477,12 +478,15 @@ def recover_async_without_requeue_is_not_there(b):
         channel.sync()
 
 
-@behaviour
+@behaviour(differs="rejects delivery modes other than 1 and 2; RabbitMQ accepts them")
 def an_unknown_delivery_mode(b):
     """406: there are 1 and 2."""
     for mode in (0, 3):
         channel = b.channel()
         channel.publish("", b.name(), b"x", delivery_mode=mode)
+        if not b.ours:
+            channel.sync()
+            continue
         with b.refused(406, f"PRECONDITION_FAILED - invalid message: {{delivery_mode_unknown,{mode}}}", (60, 40)):
             channel.sync()
 

@@ -59,14 +59,14 @@ def a_field_of_type_L_is_signed(b):
     equal(b.get(channel, queue).message.headers, {"n": -5})
 
 
-@behaviour
+@behaviour(differs="preserves the order of headers; RabbitMQ sorts them by name")
 def headers_keep_their_order(b):
     """And a name that is there twice does not end the connection."""
     channel = b.confirming()
     queue = b.queue(channel)
     headers = {name: n for n, name in enumerate("zaybxc")}
     b.confirmed(channel, "", queue, b"x", headers=headers)
-    equal(list(b.get(channel, queue).message.headers), list("zaybxc"))
+    equal(list(b.get(channel, queue).message.headers), list(b.either("zaybxc", "abcxyz")))
     one = amqp.encode_table({"a": 1})[4:]
     b.confirmed(channel, "", queue, b"x", headers=amqp.struct.pack(">I", 2 * len(one)) + one + one)
     equal(b.get(channel, queue).message.headers["a"], 1)

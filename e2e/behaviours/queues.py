@@ -199,20 +199,16 @@ def a_declare_without_a_type(b):
     if b.ours:
         channel.call("queue.declare", queue=queue, durable=True)
         return
-    text = f"PRECONDITION_FAILED - inequivalent arg 'x-queue-type' for queue '{queue}' in vhost '/': received none but current is …"
+    text = f"PRECONDITION_FAILED - inequivalent arg 'x-queue-type' for queue '{queue}' in vhost '/': received 'classic' but current is 'quorum'"
     with b.refused(406, text, (50, 10)):
         channel.call("queue.declare", queue=queue, durable=True)
 
 
-@behaviour(differs="a negative delivery limit is none, as in RabbitMQ 4; before it is refused")
+@behaviour
 def a_negative_delivery_limit(b):
     """Of an argument."""
     channel, queue = b.channel(), b.name()
     arguments = {"durable": True, "arguments": {"x-queue-type": "quorum", "x-delivery-limit": -1}}
-    if not b.ours:
-        with b.refused(406, "PRECONDITION_FAILED - invalid arg 'x-delivery-limit' for …", (50, 10)):
-            b.queue(channel, queue, **arguments)
-        return
     b.queue(channel, queue, **arguments)
     channel.publish("", queue, b"x")
     for _ in range(25):

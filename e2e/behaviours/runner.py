@@ -28,8 +28,8 @@ BOTH = ("ours", "oracle")
 AT_ONCE = 6
 # More than any volume has.
 ENDLESS_BYTES = 1 << 50
-# Of one broker's run.
-LIMIT_SECONDS = 150
+# Of one broker's run. RabbitMQ needs longer because every rabbitmqctl call starts an Erlang VM.
+LIMIT_SECONDS = {"ours": 150, "oracle": 600}
 
 
 def say(text=""):
@@ -65,8 +65,8 @@ def run(broker, surroundings, chosen):
             results[behaviour.name] = wrong
     took = time.monotonic() - started
     say(f"{broker.title}, {surroundings}: {sum(wrong is None for wrong in results.values())} of {len(chosen)}, {took:.0f} s")
-    if took > LIMIT_SECONDS:
-        sys.exit(f"that took more than {LIMIT_SECONDS} s")
+    if took > LIMIT_SECONDS[broker.name]:
+        sys.exit(f"that took more than {LIMIT_SECONDS[broker.name]} s")
     return results
 
 
@@ -119,6 +119,8 @@ def main():
                 if broker.name in results:
                     with broker:
                         results[broker.name] |= run(broker, surroundings, group)
+                    # Only a broker that has run has its version in its title.
+                    played = [broker if other.name == broker.name else other for other in played]
     except brokers.BrokerError as error:
         sys.exit(str(error))
     table(chosen, played, results)

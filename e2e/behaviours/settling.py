@@ -188,10 +188,10 @@ def counts(b, **arguments):
     return found
 
 
-@behaviour(differs="on redelivered messages only, as RabbitMQ documents it; 3.10 sends 0 with the others")
+@behaviour
 def a_quorum_queue_counts_returns(b):
     """x-delivery-count, of type long."""
-    equal(counts(b, durable=True, x_queue_type="quorum"), [b.either(None, ("l", 0)), ("l", 1), ("l", 2)])
+    equal(counts(b, durable=True, x_queue_type="quorum"), [None, ("l", 1), ("l", 2)])
 
 
 @behaviour(differs="every queue counts returns; RabbitMQ's classic queues do not")

@@ -3,46 +3,52 @@
 import amqp
 from behaviour import behaviour, equal
 
-
-def refusal(kind, name, user):
-    return f"ACCESS_REFUSED - access to {kind} '{name}' in vhost '/' refused for user '{user}'"
+REFUSAL_DIFFERS = "same reply code; RabbitMQ's text also names the missing permission (configure, write or read)"
 
 
-@behaviour
+def access(b, permission):
+    return b.either("access", f"{permission} access")
+
+
+def refusal(b, permission, kind, name, user):
+    return f"ACCESS_REFUSED - {access(b, permission)} to {kind} '{name}' in vhost '/' refused for user '{user}'"
+
+
+@behaviour(differs=REFUSAL_DIFFERS)
 def without_a_permission(b):
     """403: configure, write and read, each where it is needed."""
     channel = b.channel()
     queue, exchange = b.queue(channel), b.exchange(channel, "direct")
     user = b.user()
     connection = b.log_in(user)
-    for method, kind, arguments in (
-        ("queue.declare", "queue", {"queue": "new"}),
-        ("queue.delete", "queue", {"queue": queue}),
-        ("exchange.declare", "exchange", {"exchange": "new", "type": "direct"}),
-        ("exchange.delete", "exchange", {"exchange": exchange}),
-        ("queue.bind", "queue", {"queue": queue, "exchange": exchange}),
-        ("queue.purge", "queue", {"queue": queue}),
-        ("basic.get", "queue", {"queue": queue}),
-        ("basic.consume", "queue", {"queue": queue}),
+    for method, permission, kind, arguments in (
+        ("queue.declare", "configure", "queue", {"queue": "new"}),
+        ("queue.delete", "configure", "queue", {"queue": queue}),
+        ("exchange.declare", "configure", "exchange", {"exchange": "new", "type": "direct"}),
+        ("exchange.delete", "configure", "exchange", {"exchange": exchange}),
+        ("queue.bind", "write", "queue", {"queue": queue, "exchange": exchange}),
+        ("queue.purge", "read", "queue", {"queue": queue}),
+        ("basic.get", "read", "queue", {"queue": queue}),
+        ("basic.consume", "read", "queue", {"queue": queue}),
     ):
         own = connection.channel()
         numbers = amqp.BY_NAME[method][:2]
-        with b.refused(403, refusal(kind, arguments.get(kind), user), numbers):
+        with b.refused(403, refusal(b, permission, kind, arguments.get(kind), user), numbers):
             own.call(method, **arguments)
     own = connection.channel()
     own.publish(exchange, "k", b"x")
-    with b.refused(403, refusal("exchange", exchange, user), (60, 40)):
+    with b.refused(403, refusal(b, "write", "exchange", exchange, user), (60, 40)):
         own.sync()
 
 
-@behaviour
+@behaviour(differs=REFUSAL_DIFFERS)
 def the_default_exchange_s_name_in_permissions(b):
     """403: it is amq.default."""
     user = b.user(configure=".*", write="^behaviour", read=".*")
     channel = b.log_in(user).channel()
     queue = b.queue(channel)
     channel.publish("", queue, b"x")
-    with b.refused(403, refusal("exchange", "amq.default", user), (60, 40)):
+    with b.refused(403, refusal(b, "write", "exchange", "amq.default", user), (60, 40)):
         channel.sync()
 
 
@@ -56,26 +62,26 @@ def passive_declares_need_no_permission(b):
         channel.call("queue.declare", queue="nowhere", passive=True)
 
 
-@behaviour
+@behaviour(differs=REFUSAL_DIFFERS)
 def permissions_are_patterns(b):
     """Found anywhere in a name, unless they say ^ and $."""
     user = b.user(configure="^mine-", write=".*", read=".*")
     connection = b.log_in(user)
     b.queue(connection.channel(), "mine-" + b.name())
-    with b.refused(403, refusal("queue", "not-mine-", user)):
+    with b.refused(403, refusal(b, "configure", "queue", "not-mine-", user)):
         connection.channel().call("queue.declare", queue="not-mine-")
 
 
-@behaviour
+@behaviour(differs=REFUSAL_DIFFERS)
 def a_dead_letter_exchange_needs_permissions(b):
     """403: read of the queue and write to the exchange."""
     user = b.user(configure=".*", write="^behaviour", read=".*")
     channel = b.log_in(user).channel()
-    with b.refused(403, refusal("exchange", "elsewhere", user), (50, 10)):
+    with b.refused(403, refusal(b, "write", "exchange", "elsewhere", user), (50, 10)):
         b.queue(channel, x_dead_letter_exchange="elsewhere")
 
 
-@behaviour
+@behaviour(differs=REFUSAL_DIFFERS)
 def permission_changes_hold_at_once(b):
     """T11: on channels that are open, too."""
     user = b.user(configure=".*", write=".*", read=".*")
@@ -93,11 +99,11 @@ def permission_changes_hold_at_once(b):
         return False
 
     b.eventually(refused)
-    with b.refused(403, refusal("queue", queue, user), (50, 40)):
+    with b.refused(403, refusal(b, "configure", "queue", queue, user), (50, 40)):
         channel.call("queue.delete", queue=queue)
 
 
-@behaviour
+@behaviour(differs=REFUSAL_DIFFERS)
 def topic_permissions(b):
     """403: routing keys that a user may write."""
     channel = b.channel()
@@ -109,7 +115,7 @@ def topic_permissions(b):
     own.publish(exchange, "allowed.key", b"x")
     own.sync()
     own.publish(exchange, "other.key", b"x")
-    text = f"ACCESS_REFUSED - access to topic 'other.key' in exchange '{exchange}' in vhost '/' refused for user '{user}'"
+    text = f"ACCESS_REFUSED - {access(b, 'write')} to topic 'other.key' in exchange '{exchange}' in vhost '/' refused for user '{user}'"
     with b.refused(403, text, (60, 40)):
         own.sync()
 
@@ -196,7 +202,7 @@ def a_deleted_virtual_host_closes_its_connections(b):
         b.log_in(user, vhost=vhost)
 
 
-@behaviour
+@behaviour(differs=REFUSAL_DIFFERS)
 def topic_permissions_for_reading(b):
     """403: binding keys that a user may bind with."""
     channel = b.channel()
@@ -207,12 +213,12 @@ def topic_permissions_for_reading(b):
     own = connection.channel()
     queue = b.queue(own)
     b.bind(own, queue, exchange, "allowed.#")
-    text = f"ACCESS_REFUSED - access to topic 'other' in exchange '{exchange}' in vhost '/' refused for user '{user}'"
+    text = f"ACCESS_REFUSED - {access(b, 'read')} to topic 'other' in exchange '{exchange}' in vhost '/' refused for user '{user}'"
     with b.refused(403, text, (50, 20)):
         b.bind(own, queue, exchange, "other")
 
 
-@behaviour
+@behaviour(differs=REFUSAL_DIFFERS)
 def a_permission_to_publish_alone(b):
     """Write to the exchange is enough for it, and reading takes one of the queue."""
     channel = b.confirming()
@@ -221,6 +227,6 @@ def a_permission_to_publish_alone(b):
     own = b.log_in(user).channel()
     own.call("confirm.select")
     equal(b.confirmed(own, "", queue, b"x"), "ack")
-    with b.refused(403, refusal("queue", queue, user), (60, 70)):
+    with b.refused(403, refusal(b, "read", "queue", queue, user), (60, 70)):
         own.call("basic.get", queue=queue)
     equal(b.get(channel, queue).message.body, b"x")
