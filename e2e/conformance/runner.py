@@ -22,11 +22,10 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.append(os.path.join(HERE, ".."))
 import brokers  # noqa: E402, since it lies beside this directory.
 
-# How often a surprise is tried again: the suites count in fractions of a second, on machines that do something else too.
-SECOND_TRIES = 2
 # What stands on the list for a test: it fails; it may fail; the suite skips it by itself; it is not even started; it does not come,
 # since one before it hangs; it ends at once, and counts as passed, without having tried anything on this broker.
-OUTCOMES = {"fails", "may-fail", "skips", "not-run", "not-reached", "empty"}
+# "retry" marks a timing-dependent test that is run a second time and must pass then.
+OUTCOMES = {"fails", "may-fail", "retry", "skips", "not-run", "not-reached", "empty"}
 BOTH = ("ours", "oracle")
 
 
@@ -38,6 +37,8 @@ class Expected:
         for entry in entries:
             if entry["outcome"] not in OUTCOMES or not set(entry["on"]) <= set(BOTH):
                 sys.exit(f"expected.toml: {entry}")
+            if entry["outcome"] in ("may-fail", "retry") and not (entry.get("failure") and entry.get("reason")):
+                sys.exit(f"expected.toml: may-fail and retry entries need `failure` and `reason`: {entry['tests']}")
             for test in entry["tests"] if broker in entry["on"] else []:
                 self.known[test] = entry
         # What another broker's run has shown to exist.
@@ -51,7 +52,7 @@ class Expected:
         for test, entry in self.known.items():
             if entry["outcome"] in ("not-run", "not-reached"):
                 results.setdefault(test, (SKIPPED, ""))
-            elif entry["outcome"] == "empty" and test in results:
+            elif entry["outcome"] == "empty" and test in results and results[test][0] == PASSED:
                 results[test] = (SKIPPED, results[test][1])
         for test in self.others:
             results.setdefault(test, (FAILED, "it did not come"))
@@ -63,6 +64,8 @@ class Expected:
             listed = self.listed(test)
             if outcome == FAILED and listed not in ("fails", "may-fail"):
                 found[test] = f"failed: {detail.strip()}"
+            elif outcome == FAILED and self.known[test].get("failure", "") not in detail:
+                found[test] = f"failed without the expected text \"{self.known[test]['failure']}\": {detail.strip()}"
             elif outcome == SKIPPED and listed not in ("skips", "not-run", "not-reached", "empty"):
                 found[test] = f"was skipped: {detail.strip()}"
             elif outcome == PASSED and listed in ("fails", "skips", "not-run", "not-reached"):
@@ -77,19 +80,21 @@ class Expected:
 
 
 def play(suite, broker, expected, directory):
-    """Runs a suite, what failed by surprise once or twice more, and returns results and surprises."""
+    """Runs a suite and returns its results. Only tests listed as "retry" can run twice."""
     port, which = broker.address(suite.name)
     say(f"{suite.name}: on {broker.title} at 127.0.0.1:{port} ({which})")
     started = time.monotonic()
     results = suites.run(suite, port, expected.not_run(), None, directory)
-    for _ in range(SECOND_TRIES):
-        again = [test for test in expected.surprises(results) if results.get(test, (PASSED,))[0] == FAILED]
-        if not again or "(package)" in again:
-            break
-        say(f"{suite.name}: once more, {', '.join(again)}")
-        second = suite.test(suite, port, expected.not_run(), again, directory)
-        results |= {test: second[test] for test in again if test in second}
+    for test, entry in expected.known.items():
+        outcome, detail = results.get(test, (None, ""))
+        if entry["outcome"] == "retry" and outcome == FAILED and entry["failure"] in detail:
+            say(f"{suite.name}: RETRY {test}: {entry['reason']}\n{detail.strip()}")
+            results[test] = suites.run(suite, port, expected.not_run(), [test], directory).get(test, results[test])
     expected.complete(results)
+    surprises = expected.surprises(results)
+    for test, (outcome, _) in results.items():
+        if outcome == FAILED and test not in surprises:
+            say(f"{suite.name}: known failure of {test}: {expected.known[test]['reason']}")
     counts = count(results)
     say(f"{suite.name}: {counts[PASSED]} passed, {counts[FAILED]} failed, {counts[SKIPPED]} skipped, {time.monotonic() - started:.0f} s")
     return results
@@ -107,19 +112,20 @@ def table(chosen, played, outcomes):
     """The counts, and the reasons for what did not pass."""
     header = f"{'suite':<12} {'tests':>5}"
     for broker in played:
-        header += f"   {broker.title + ':':<11} passed failed skipped"
+        header += f"   {broker.title + ':':<16} passed failed skipped"
     say("\n" + header)
     for suite in chosen:
         every = set().union(*(outcomes.get((suite.name, broker.name), {}) for broker in played))
         row = f"{suite.name:<12} {len(every):>5}"
         for broker in played:
             counts = count(outcomes.get((suite.name, broker.name), {}))
-            row += f"   {'':<11} {counts[PASSED]:>6} {counts[FAILED]:>6} {counts[SKIPPED]:>7}"
+            row += f"   {'':<16} {counts[PASSED]:>6} {counts[FAILED]:>6} {counts[SKIPPED]:>7}"
         say(row)
 
 
 def reasons(chosen, entries):
     words = {"fails": "fails", "may-fail": "may fail", "skips": "skipped", "not-run": "not run", "not-reached": "not reached", "empty": "empty"}
+    words["retry"] = "one retry"
     titles = {"ours": "Understudy", "oracle": "RabbitMQ"}
     say("\nexpected")
     for suite in chosen:
@@ -152,6 +158,8 @@ def main():
         try:
             for suite in chosen:
                 suite.fetch()
+                if suite.build:
+                    suite.build(suite, directory)
             for broker in played:
                 with broker:
                     for suite in chosen:
@@ -164,7 +172,7 @@ def main():
                             surprises[(*at, "(all)")] = str(error)
                             continue
                         surprises |= {(*at, test): text for test, text in expected.surprises(outcomes[at]).items()}
-        except (brokers.BrokerError, sources.SourceError) as error:
+        except (brokers.BrokerError, sources.SourceError, suites.SuiteError) as error:
             sys.exit(str(error))
     played.reverse()
     table(chosen, played, outcomes)

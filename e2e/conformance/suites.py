@@ -31,6 +31,8 @@ class Suite:
     test: Callable
     # For all of it, builds included, on two busy cores; then it is ended.
     seconds: int
+    # Compiles the suite before any broker starts.
+    build: Callable | None = None
 
 
 class SuiteError(Exception):
@@ -38,9 +40,9 @@ class SuiteError(Exception):
 
 
 def run(suite, port, skip, only, directory):
-    """Raises SuiteError if the suite gave no results at all."""
+    """Raises SuiteError if the suite ran no test or did not finish."""
     results = suite.test(suite, port, skip, only, directory)
-    if not results:
+    if all(outcome == SKIPPED for outcome, _ in results.values()):
         raise SuiteError(f"{suite.name} ran no test; the end of its log:\n{tail(log_of(suite, directory))}")
     return results
 
@@ -98,30 +100,46 @@ def amqplib(suite, port, _skip, _only, directory):
             last = case.get("name")
             return " > ".join([file, *groups, last]) if os.path.basename(last) != file else f"{file} (the whole file)"
 
-        results |= junit(report, name)
+        results |= junit(report, name) or {f"{file} (the whole file)": (FAILED, "no results:\n" + tail(log_of(suite, directory)))}
     return results
 
 
-def lapin(suite, port, skip, only, directory):
-    source = suite.fetch()
+def lapin_cargo():
+    """The `cargo test` command for lapin and its environment."""
     environment = {
         **os.environ,
-        "AMQP_ADDR": f"amqp://127.0.0.1:{port}/%2f",
+        "CARGO_TERM_COLOR": "never",
         "CARGO_TARGET_DIR": os.path.join(TARGET, "lapin"),
         "CARGO_PROFILE_TEST_DEBUG": "0",
         "CARGO_PROFILE_DEV_DEBUG": "0",
     }
     # Without TLS, which no test of it uses.
     command = ["cargo", "test", "--locked", "--no-default-features", "--features", "default-runtime,smol", "--tests"]
+    return command, environment
+
+
+def build_lapin(suite, directory):
+    print("lapin: building its tests (a few minutes the first time)", flush=True)
+    command, environment = lapin_cargo()
+    execute(suite, [*command, "--no-run"], suite.fetch(), directory, environment, statuses=(0,))
+
+
+def lapin(suite, port, skip, only, directory):
+    source = suite.fetch()
+    command, environment = lapin_cargo()
+    environment["AMQP_ADDR"] = f"amqp://127.0.0.1:{port}/%2f"
     command += ["--no-fail-fast", "--", "--exact"]
     for test in skip:
         command += ["--skip", test.split(" ")[1]]
     command += [test.split(" ")[1] for test in only or []]
-    log = execute(suite, command, source, directory, environment)
+    log = execute(suite, command, source, directory, environment, statuses=(0, 101))
     results, file = {}, ""
     for line in log.splitlines():
         if found := re.match(r"\s+Running (?:unittests )?(\S+)", line):
             file = found[1]
+            results[f"{file} (the whole file)"] = (FAILED, "the test binary exited before printing its summary")
+        elif line.startswith("test result: "):
+            results.pop(f"{file} (the whole file)", None)
         elif found := re.match(r"test (.+?)(?: - should panic)? \.\.\. (ok|FAILED|ignored)", line):
             outcome = {"ok": PASSED, "FAILED": FAILED, "ignored": SKIPPED}[found[2]]
             results[f"{file} {found[1]}"] = (outcome, panic(log, found[1]) if outcome == FAILED else "")
@@ -191,11 +209,13 @@ def junit(report, name):
         walk(ElementTree.parse(report).getroot(), [])
     except (OSError, ElementTree.ParseError):
         return {}
+    # The next broker's run uses the same path and must not find these results there.
+    os.unlink(report)
     return results
 
 
-def execute(suite, command, source, directory, environment):
-    """Runs to its end, or to the suite's limit; returns what it wrote."""
+def execute(suite, command, source, directory, environment, statuses=(0, 1)):
+    """Returns the command's output. Raises SuiteError on a timeout, or an exit status that is not in `statuses`."""
     log = log_of(suite, directory)
     with open(log, "wb") as output:
         process = subprocess.Popen(
@@ -210,14 +230,15 @@ def execute(suite, command, source, directory, environment):
     try:
         process.wait(timeout=suite.seconds)
     except subprocess.TimeoutExpired:
-        with open(log, "a") as output:
-            output.write(f"\nended after {suite.seconds} s\n")
+        raise SuiteError(f"{suite.name} timed out after {suite.seconds} s; the end of its log:\n{tail(log)}") from None
     finally:
         try:
             os.killpg(process.pid, signal.SIGKILL)
         except ProcessLookupError:
             pass  # Nobody of it is left.
         process.wait()
+    if process.returncode not in statuses:
+        raise SuiteError(f"{suite.name} exited with status {process.returncode}; the end of its log:\n{tail(log)}")
     with open(log, errors="replace") as output:
         return output.read()
 
@@ -237,7 +258,7 @@ def tail(path, lines=25):
 SUITES = [
     Suite("amqp091-go", sources.amqp091_go, amqp091_go, 600),
     Suite("amqplib", sources.amqplib, amqplib, 240),
-    Suite("lapin", sources.lapin, lapin, 900),
+    Suite("lapin", sources.lapin, lapin, 900, build_lapin),
     Suite("py-amqp", lambda: sources.python_package("py-amqp"), py_amqp, 180),
     Suite("kombu", lambda: sources.python_package("kombu"), kombu, 300),
 ]
