@@ -103,7 +103,7 @@ class Play:
 
     def converse(self, directory, log):
         addresses = self.broker.addresses()[: 1 if self.name in ONE_ADDRESS else None]
-        given = {"addresses": addresses, "kills": self.kills, "directory": directory}
+        given = {"addresses": addresses, "kills": self.kills, "directory": directory, "oracle": self.broker.name == "oracle"}
         environment = {
             **os.environ,
             "UNDERSTUDY_PROGRAM": json.dumps(given),
@@ -177,6 +177,8 @@ class Play:
             self.scene("the brokers").checks.append(("log no errors", False, "\n".join(self.complaints[:20])))
         if self.wrong:
             self.scene("the program").checks.append(("comes to its end", False, self.wrong))
+        elif not any(scene.checks for scene in self.scenes.values()):
+            self.scene("the program").checks.append(("runs at least one check", False, "it reported no checks"))
         elif self.kills and not self.killed:
             self.scene("the program").checks.append(("has the primary killed", False, "it never asked for it"))
 
@@ -252,7 +254,7 @@ def main():
         done = Play(name, broker, not (arguments.oracle or arguments.no_kill)).run()
         done.finish()
         killed = f", killed {', '.join(done.killed)}" if done.killed else ""
-        say(f"{name}: {done.seconds:.0f} s{killed}, {len(done.failed())} failed")
+        say(f"{name}: {done.seconds:.0f} s on {broker.title}{killed}, {len(done.failed())} failed")
         if arguments.keep:
             os.makedirs(arguments.keep, exist_ok=True)
             with open(os.path.join(arguments.keep, name + ".log"), "w") as log:

@@ -20,7 +20,7 @@ from celery.exceptions import TimeoutError as NoResult  # noqa: E402
 from kombu.exceptions import OperationalError  # noqa: E402
 
 from celery_tasks import DOOMED, LEDGER, MAX_PRIORITY, URGENT, add, app, deadly, endless, fickle, length, total, weigh, work  # noqa: E402
-from program import EARLY_SECONDS, KILLS, LATE_SECONDS, Effects, check, done, kill_primary, log, same, wait_for  # noqa: E402
+from program import EARLY_SECONDS, KILLS, LATE_SECONDS, ORACLE, Effects, check, done, kill_primary, log, same, wait_for  # noqa: E402
 
 WORK, URGENT_TASKS = 120, 40
 # So many are done when the primary is killed, and half of them are published.
@@ -248,6 +248,10 @@ def for_later(ledger, when):
     work.delay(key, 0.0)
     wait_for(lambda: ledger.keys("end", "work", key), "the task behind those for later")
     early = len(ledger.keys("end", "work", f"later/{when}/"))
+    if ORACLE:
+        # With RabbitMQ 4, kombu uses per-consumer prefetch, which cannot be raised for an existing consumer.
+        check("tasks for later", f"on RabbitMQ 4 a due task waits behind them {when} the kill", early > 0, f"{early} ran first")
+        return due
     same("tasks for later", f"what is due is not stuck behind them {when} the kill", early, 0)
     return due
 

@@ -17,6 +17,8 @@ GIVEN = json.loads(os.environ["UNDERSTUDY_PROGRAM"])
 ADDRESSES = GIVEN["addresses"]
 # On RabbitMQ nobody is killed.
 KILLS = GIVEN["kills"]
+# True on RabbitMQ.
+ORACLE = GIVEN["oracle"]
 # For files of the program's own.
 DIRECTORY = GIVEN["directory"]
 # How long anything may take that is waited for.
