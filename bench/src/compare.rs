@@ -89,6 +89,8 @@ pub struct Failover {
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Comparison {
     pub peers: Vec<(&'static str, Vec<Round>)>,
+    /// `None` if RabbitMQ was not measured.
+    pub rabbitmq_version: Option<String>,
 }
 
 /// Runs all rounds. `progress` gets a line for each load. The clusters are stopped in any case, an interrupt included.
@@ -116,7 +118,15 @@ async fn compare_peers(
     progress: &mut impl FnMut(String),
 ) -> Result<Comparison, CompareError> {
     start_peers(plan, peers, progress).await?;
-    let mut comparison = Comparison { peers: peers.iter().map(|peer| (peer.name(), Vec::new())).collect() };
+    let mut rabbitmq_version = None;
+    for peer in &*peers {
+        if let Peer::RabbitMq(cluster) = peer {
+            let version = cluster.version().await;
+            rabbitmq_version = Some(version.map_err(|source| CompareError::Peer { peer: RABBITMQ, source })?);
+        }
+    }
+    let mut comparison =
+        Comparison { peers: peers.iter().map(|peer| (peer.name(), Vec::new())).collect(), rabbitmq_version };
     for number in 1..=plan.rounds {
         let mut rounds = vec![Round::default(); peers.len()];
         for shape in SHAPES {
@@ -165,7 +175,7 @@ async fn start_peers(
         peers.push(Peer::Understudy(started.map_err(|source| CompareError::Peer { peer: UNDERSTUDY, source })?));
     }
     if let Some(script) = &plan.rabbitmq_script {
-        progress("starting three RabbitMQ nodes".to_owned());
+        progress("starting three RabbitMQ nodes (the first run installs RabbitMQ)".to_owned());
         let started = RabbitCluster::start(
             script,
             &plan.dir.join(format!("understudy-bench-rabbitmq-{:016x}", rand::random::<u64>())),

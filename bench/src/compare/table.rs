@@ -39,6 +39,9 @@ pub fn render(comparison: &Comparison) -> String {
         line(&mut text, &format!("  {name}"), &spread(of(ours)), &spread(of(theirs)), &spread(ratios.collect()));
     }
     ledgers(&mut text, comparison);
+    if let Some(version) = &comparison.rabbitmq_version {
+        writeln!(text, "RabbitMQ version: {version}").expect(STRINGS_TAKE_ALL);
+    }
     text
 }
 
@@ -95,8 +98,10 @@ mod tests {
                 (UNDERSTUDY, vec![round(300.0, Some(100.0)), round(200.0, None), round(900.0, Some(50.0))]),
                 (RABBITMQ, vec![round(100.0, Some(200.0)), round(100.0, Some(1.0)), round(300.0, Some(200.0))]),
             ],
+            rabbitmq_version: Some("4.2.5".to_owned()),
         };
         let text = render(&comparison);
+        assert!(text.contains("RabbitMQ version: 4.2.5\n"), "{text}");
         let row = |name: &str| {
             text.lines()
                 .find(|line| line.contains(name))
@@ -118,7 +123,7 @@ mod tests {
 
     #[test]
     fn one_peer_alone_has_no_ratio() {
-        let text = render(&Comparison { peers: vec![(RABBITMQ, vec![round(100.0, None)])] });
+        let text = render(&Comparison { peers: vec![(RABBITMQ, vec![round(100.0, None)])], rabbitmq_version: None });
         let row = text.lines().find(|line| line.contains("confirmed, msg/s")).unwrap();
         assert_eq!(row.split_ascii_whitespace().collect::<Vec<_>>(), ["confirmed,", "msg/s", "-", "100", "-"]);
     }

@@ -41,6 +41,14 @@ impl RabbitCluster {
         self.addresses.clone()
     }
 
+    /// The RabbitMQ version that the first node is running.
+    ///
+    /// # Errors
+    /// If the node does not respond.
+    pub async fn version(&self) -> Result<String, PeerError> {
+        Ok(self.script(&["version"], COMMAND_LIMIT).await?.trim().to_owned())
+    }
+
     /// Address and process of the node that leads a queue.
     ///
     /// # Errors

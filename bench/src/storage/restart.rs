@@ -48,6 +48,8 @@ pub struct RestartReport {
     pub queues: usize,
     pub message_bytes: usize,
     pub peers: Vec<PeerRestarts>,
+    /// `None` if RabbitMQ was not measured.
+    pub rabbitmq_version: Option<String>,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -120,7 +122,15 @@ async fn measure(
         peers.push(Peer::Understudy(cluster));
     }
     if let Some(script) = &plan.rabbitmq_script {
+        progress("starting one RabbitMQ node (the first run installs RabbitMQ)".to_owned());
         peers.push(Peer::start_rabbitmq(script, plan).await?);
+    }
+    let mut rabbitmq_version = None;
+    for peer in &*peers {
+        if let Peer::RabbitMq(cluster) = peer {
+            let version = cluster.version().await;
+            rabbitmq_version = Some(version.map_err(|source| StorageError::Peer { peer: RABBITMQ, source })?);
+        }
     }
     let queues = queues::numbered(QUEUE_NAME, plan.queues);
     let mut measured = Vec::new();
@@ -137,7 +147,7 @@ async fn measure(
         }
     }
     let RestartPlan { messages, message_bytes, .. } = *plan;
-    Ok(RestartReport { messages, queues: plan.queues, message_bytes, peers: measured })
+    Ok(RestartReport { messages, queues: plan.queues, message_bytes, peers: measured, rabbitmq_version })
 }
 
 enum Peer {
@@ -291,6 +301,9 @@ impl fmt::Display for RestartReport {
             let verdict = if ratio <= GOAL { "reached" } else { "missed" };
             writeln!(f, "ratio {}, the goal of {GOAL} is {verdict}", spread(self.ratios()))?;
         }
+        if let Some(version) = &self.rabbitmq_version {
+            writeln!(f, "RabbitMQ version: {version}")?;
+        }
         if !self.is_complete() {
             writeln!(f, "MESSAGES ARE MISSING OR TOO MANY")?;
         }
@@ -310,13 +323,20 @@ mod tests {
 
     fn report(found: u64) -> RestartReport {
         let peers = vec![peer(OURS, &[99.0, 199.0], found), peer(RABBITMQ, &[999.0, 999.0], 1000)];
-        RestartReport { messages: 1000, queues: 10, message_bytes: 100, peers }
+        RestartReport {
+            messages: 1000,
+            queues: 10,
+            message_bytes: 100,
+            peers,
+            rabbitmq_version: Some("4.2.5".to_owned()),
+        }
     }
 
     #[test]
     fn ready_is_the_later_of_both_and_the_ratio_is_of_rounds() {
         let text = report(1000).to_string();
         assert!(text.contains("ratio 0.15 (0.10 to 0.20), the goal of 0.2 is reached\n"), "{text}");
+        assert!(text.contains("RabbitMQ version: 4.2.5\n"), "{text}");
         assert!(text.contains("150 (100 to 200)"), "{text}");
         assert!(report(1000).is_complete() && !text.contains("MISSING"));
     }
