@@ -1,6 +1,6 @@
 //! The operator: makes a broker cluster of each `BrokerCluster`, and elects a new primary within milliseconds of a death.
 //!
-//! Two halves. The reconciliation ([`controller`]) is five steps, one file each: [`dereference`] reads what no spec says,
+//! Two halves. The reconciliation (`controller`) is five steps, one file each: [`dereference`] reads what no spec says,
 //! [`validate`] makes the target of the spec, [`build`] the objects of the target (one file for each kind), [`apply`] brings
 //! them to the API server and writes nothing that is there already, [`status`] says what has come of it. The fast path
 //! ([`failover`]) is one task for each cluster, fed by the first half.
@@ -29,7 +29,7 @@ pub mod validate;
 mod watch_retry;
 
 #[cfg(test)]
-#[path = "../tests/fake/mod.rs"]
+#[path = "../tests/it/fake/mod.rs"]
 #[allow(dead_code, reason = "other tests need the rest of it")]
 mod fake;
 

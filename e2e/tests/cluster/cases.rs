@@ -45,7 +45,7 @@ const CASES: [Case; 24] = [
         what: "another cluster of the same name",
         tests: &["recreated"],
         elsewhere: &[
-            ("operator/tests/apply.rs", "what_belongs_to_another_cluster_of_the_name_is_left_alone"),
+            ("operator/tests/it/apply.rs", "what_belongs_to_another_cluster_of_the_name_is_left_alone"),
             ("operator/src/earlier.rs", "pods_are_waited_for_and_then_the_lease_goes"),
         ],
     },
@@ -53,14 +53,14 @@ const CASES: [Case; 24] = [
         number: 12,
         what: "a quota is in the way",
         tests: &["quota"],
-        elsewhere: &[("operator/tests/objects.rs", "requests_and_limits_are_always_set")],
+        elsewhere: &[("operator/tests/it/objects.rs", "requests_and_limits_are_always_set")],
     },
     Case { number: 13, what: "a password is rotated", tests: &["password"], elsewhere: &[] },
     Case {
         number: 14,
         what: "CRD and operator are upgraded",
         tests: &["upgraded"],
-        elsewhere: &[("operator/tests/apply.rs", "a_volume_that_grows_makes_another_stateful_set")],
+        elsewhere: &[("operator/tests/it/apply.rs", "a_volume_that_grows_makes_another_stateful_set")],
     },
     Case {
         number: 15,
@@ -73,7 +73,7 @@ const CASES: [Case; 24] = [
         number: 17,
         what: "liveness is local",
         tests: &["api_outage"],
-        elsewhere: &[("operator/tests/objects.rs", "probes_are_local")],
+        elsewhere: &[("operator/tests/it/objects.rs", "probes_are_local")],
     },
     Case {
         number: 18,
@@ -103,7 +103,7 @@ const CASES: [Case; 24] = [
         number: 24,
         what: "operator killed within a resize",
         tests: &["stopped_sizes"],
-        elsewhere: &[("operator/tests/objects.rs", "storage_grows_by_its_claims")],
+        elsewhere: &[("operator/tests/it/objects.rs", "storage_grows_by_its_claims")],
     },
     Case { number: 25, what: "probes by role", tests: &["probes"], elsewhere: &[] },
     Case {

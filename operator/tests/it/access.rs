@@ -1,8 +1,6 @@
 //! The ClusterRole of `manifests/base` grants what the operator's code calls, all of what it grants to brokers, and nothing
 //! else.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests are tests")]
-
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule};
@@ -56,7 +54,7 @@ fn grants(rules: &[PolicyRule]) -> BTreeSet<Grant> {
 }
 
 fn granted_to_operator() -> BTreeSet<Grant> {
-    let text = include_str!("../../manifests/base/access.yaml");
+    let text = include_str!("../../../manifests/base/access.yaml");
     let documents = serde_yaml::Deserializer::from_str(text).map(|d| serde_yaml::Value::deserialize(d).unwrap());
     let role = documents.into_iter().find(|document| document["kind"] == "ClusterRole").unwrap();
     let role: ClusterRole = serde_yaml::from_value(role).unwrap();

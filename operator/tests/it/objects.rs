@@ -1,8 +1,6 @@
 //! Every object of a cluster, against the committed text. `UPDATE_EXPECT=1 cargo test -p understudy-operator` writes them
 //! anew; read the difference before you commit it: what changes in a pod's template restarts every broker.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests are tests")]
-
 use expect_test::expect_file;
 use serde_json::Value;
 use time::OffsetDateTime;

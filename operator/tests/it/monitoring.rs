@@ -2,8 +2,6 @@
 //! documentation that are there. What needs promtool and a scrape is ignored unless `make monitoring-check` runs it, with
 //! `PROMTOOL` and `SCRAPE`, a file.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests are tests")]
-
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};

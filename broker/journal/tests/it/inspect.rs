@@ -1,21 +1,20 @@
 //! Looking at a store from outside: what is right is described, what is wrong is found with its place, what a broker would do
 //! is foretold, and nothing is changed.
 
-mod story;
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use story::*;
 use understudy_journal::inspect::{
     Damage, DamageKind, Depth, InspectError, Inspection, ReadOnlyDir, SegmentRole, User, inspect,
 };
 use understudy_journal::sim::{Faults, SimStorage};
 use understudy_journal::{DirStorage, Journal, JournalError, Options, Recovery, Storage};
 use understudy_record::{BasePiece, Frame, HeldMessage, Index, QueueId, Record, StoreId};
+
+use crate::story::*;
 
 /// Between two readings of what nobody changes.
 const UNUSED: Duration = Duration::ZERO;

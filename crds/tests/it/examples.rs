@@ -1,7 +1,5 @@
 //! The examples are what the API server takes and the operator understands, and one of them shows every field there is.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests are tests")]
-
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 

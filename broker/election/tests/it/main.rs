@@ -6,6 +6,7 @@ mod candidates;
 mod case;
 mod forced_by_name;
 mod identities;
+mod lease;
 mod replaced_by_a_backup;
 mod replaced_by_either;
 mod replaced_by_the_operator;

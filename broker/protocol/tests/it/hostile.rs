@@ -1,12 +1,10 @@
 //! Octets that no client would send: nothing panics, memory stays bounded, and a connection that ends says why once.
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-mod harness;
-
-use harness::{Raw, frame, header_frame, method_frame, publish_frames, start_ok};
 use proptest::prelude::*;
 use understudy_protocol::{Event, FieldTable, PROTOCOL_HEADER, basic, channel, connection, queue};
 use understudy_record::ShortStr;
+
+use crate::harness::{Raw, frame, header_frame, method_frame, publish_frames, start_ok};
 
 /// A client's ordinary hour: handshake, two channels, a declaration, messages of several shapes, an ack.
 fn ordinary_session() -> Vec<u8> {

@@ -2,8 +2,6 @@
 //! same objects, and each object has only fields that Kubernetes knows. Tests that need kustomize and helm are ignored unless
 //! `make manifests-check` runs them, with their paths in `KUSTOMIZE` and `HELM`; with `UPDATE_EXPECT=1` files are written anew.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests are tests")]
-
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;

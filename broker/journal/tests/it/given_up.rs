@@ -1,14 +1,13 @@
 //! Checkpoints that come to nothing, beside others that do: what they wrote goes, and nothing else does.
 
-mod story;
-
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use story::*;
 use understudy_journal::sim::{Faults, SimStorage};
 use understudy_journal::{CheckpointError, Checkpointer, Draft, Finished, Journal, Storage};
 use understudy_record::{BasePiece, Body, Frame, HeldMessage, Index, Message, QueueId, Record};
+
+use crate::story::*;
 
 fn opened() -> (SimStorage, Journal) {
     let storage = SimStorage::new();

@@ -1,12 +1,11 @@
 //! Torn tails are cut, damage is refused with its place (D2, D4); a disk that fails is never trusted again (D6).
 
-mod story;
-
 use proptest::prelude::*;
-use story::*;
 use understudy_journal::sim::{Faults, SimStorage};
 use understudy_journal::{JournalError, OpenError, ReadError, Storage};
 use understudy_record::Index;
+
+use crate::story::*;
 
 const FIRST: &str = "log-00000000-00000000.seg";
 

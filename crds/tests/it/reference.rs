@@ -1,7 +1,5 @@
 //! `docs/reference.md` says of every field what the schema says. `UPDATE_EXPECT=1 cargo test -p understudy-crds` writes it anew.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests are tests")]
-
 use std::fmt::Write as _;
 
 use expect_test::expect_file;
@@ -25,7 +23,7 @@ fn the_reference_is_current() {
     }
     text.push_str("\n## Rules\n\nWhat the API server refuses, beyond types and ranges:\n\n");
     rules(&mut text, "", schema);
-    expect_file!["../../docs/reference.md"].assert_eq(&text);
+    expect_file!["../../../docs/reference.md"].assert_eq(&text);
 }
 
 /// One table for the fields of an object, then those of the objects in it.

@@ -1,7 +1,5 @@
 //! Two ways to test a server connection: [`Raw`] writes frames by hand and reads the answers, [`Pair`] lets our own client
 //! talk to it. Time is virtual: it moves when a test says so.
-#![allow(dead_code, unreachable_pub, reason = "each test file uses its part")]
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::time::Duration;
 
@@ -13,23 +11,23 @@ use understudy_protocol::{
 use understudy_record::ShortStr;
 
 /// A frame as it is on the wire.
-pub fn frame(kind: u8, channel: u16, payload: &[u8]) -> Vec<u8> {
+pub(crate) fn frame(kind: u8, channel: u16, payload: &[u8]) -> Vec<u8> {
     let size = u32::try_from(payload.len()).unwrap().to_be_bytes();
     [&[kind][..], &channel.to_be_bytes(), &size, payload, &[0xce]].concat()
 }
 
-pub fn method_frame(channel: u16, method: impl Into<Method>) -> Vec<u8> {
+pub(crate) fn method_frame(channel: u16, method: impl Into<Method>) -> Vec<u8> {
     let mut payload = Vec::new();
     method.into().encode(&mut payload);
     frame(1, channel, &payload)
 }
 
-pub fn header_frame(channel: u16, body_size: u64, properties: &[u8]) -> Vec<u8> {
+pub(crate) fn header_frame(channel: u16, body_size: u64, properties: &[u8]) -> Vec<u8> {
     frame(2, channel, &[&[0, 60, 0, 0], &body_size.to_be_bytes()[..], properties].concat())
 }
 
 /// Publish method, header and one body frame.
-pub fn publish_frames(channel: u16, exchange: &str, key: &str, body: &[u8]) -> Vec<u8> {
+pub(crate) fn publish_frames(channel: u16, exchange: &str, key: &str, body: &[u8]) -> Vec<u8> {
     let exchange = ShortStr::try_from(exchange).unwrap();
     let routing_key = ShortStr::try_from(key).unwrap();
     let publish = basic::Publish { exchange, routing_key, ..Default::default() };
@@ -42,31 +40,31 @@ pub fn publish_frames(channel: u16, exchange: &str, key: &str, body: &[u8]) -> V
 }
 
 /// A server connection with a hand on its socket. Answers what a broker would answer to anyone named guest.
-pub struct Raw {
-    pub now: Duration,
-    pub server: ServerConnection,
+pub(crate) struct Raw {
+    pub(crate) now: Duration,
+    pub(crate) server: ServerConnection,
     buffer: BytesMut,
-    pub events: Vec<Event>,
+    pub(crate) events: Vec<Event>,
     /// Whether to answer events at once.
-    pub answers: bool,
+    pub(crate) answers: bool,
 }
 
 impl Raw {
-    pub fn new(config: ServerConfig) -> Self {
+    pub(crate) fn new(config: ServerConfig) -> Self {
         let now = Duration::from_secs(1_000);
         let server = ServerConnection::new(now, config);
         Self { now, server, buffer: BytesMut::new(), events: Vec::new(), answers: true }
     }
 
     /// Past the handshake, with no heartbeats.
-    pub fn open() -> Self {
+    pub(crate) fn open() -> Self {
         Self::open_with(
             ServerConfig::default(),
             &connection::TuneOk { channel_max: 2047, frame_max: 131_072, heartbeat: 0 },
         )
     }
 
-    pub fn open_with(config: ServerConfig, tune_ok: &connection::TuneOk) -> Self {
+    pub(crate) fn open_with(config: ServerConfig, tune_ok: &connection::TuneOk) -> Self {
         let mut raw = Self::new(config);
         let mut hello = PROTOCOL_HEADER.to_vec();
         hello.extend(method_frame(0, start_ok(&FieldTable::new())));
@@ -80,7 +78,7 @@ impl Raw {
     }
 
     /// With channels 1 to `count` open.
-    pub fn with_channels(count: u16) -> Self {
+    pub(crate) fn with_channels(count: u16) -> Self {
         let mut raw = Self::open();
         (1..=count).for_each(|channel| raw.send(&method_frame(channel, channel::Open {})));
         assert_eq!(raw.answered().len(), usize::from(count));
@@ -88,18 +86,18 @@ impl Raw {
         raw
     }
 
-    pub fn send(&mut self, octets: &[u8]) {
+    pub(crate) fn send(&mut self, octets: &[u8]) {
         self.buffer.extend_from_slice(octets);
         self.server.handle_bytes(self.now, &mut self.buffer);
         self.collect();
     }
 
-    pub fn send_method(&mut self, channel: u16, method: impl Into<Method>) {
+    pub(crate) fn send_method(&mut self, channel: u16, method: impl Into<Method>) {
         self.send(&method_frame(channel, method));
     }
 
     /// Lets time pass to the connection's next own step.
-    pub fn wait(&mut self) {
+    pub(crate) fn wait(&mut self) {
         self.now = self.server.poll_timeout().expect("a connection that waits for something");
         self.server.handle_timeout(self.now);
         self.collect();
@@ -115,19 +113,19 @@ impl Raw {
     }
 
     /// Everything the server wrote since the last call.
-    pub fn octets(&mut self) -> Bytes {
+    pub(crate) fn octets(&mut self) -> Bytes {
         let output = self.server.output();
         let length = output.remaining();
         output.copy_to_bytes(length)
     }
 
     /// The same as methods; heartbeats are left out.
-    pub fn answered(&mut self) -> Vec<(u16, Method)> {
+    pub(crate) fn answered(&mut self) -> Vec<(u16, Method)> {
         methods(&self.octets())
     }
 
     /// The connection.close or channel.close the server answered with, alone: channel, code, text, (class, method).
-    pub fn refusal(&mut self) -> (u16, u16, String, (u16, u16)) {
+    pub(crate) fn refusal(&mut self) -> (u16, u16, String, (u16, u16)) {
         let answered = self.answered();
         match &answered[..] {
             [(0, Method::ConnectionClose(close))] => {
@@ -141,7 +139,7 @@ impl Raw {
     }
 
     /// How it ended, if it did.
-    pub fn end(&self) -> Option<&End> {
+    pub(crate) fn end(&self) -> Option<&End> {
         let ends: Vec<&End> = self
             .events
             .iter()
@@ -152,7 +150,7 @@ impl Raw {
     }
 }
 
-pub fn start_ok(client_properties: &FieldTable) -> connection::StartOk {
+pub(crate) fn start_ok(client_properties: &FieldTable) -> connection::StartOk {
     connection::StartOk {
         client_properties: client_properties.clone(),
         mechanism: ShortStr::from_static("PLAIN"),
@@ -162,7 +160,7 @@ pub fn start_ok(client_properties: &FieldTable) -> connection::StartOk {
 }
 
 /// The method frames in `octets`, which hold nothing else but heartbeats and content.
-pub fn methods(octets: &[u8]) -> Vec<(u16, Method)> {
+pub(crate) fn methods(octets: &[u8]) -> Vec<(u16, Method)> {
     let mut methods = Vec::new();
     let mut rest = octets;
     while let [kind, a, b, s0, s1, s2, s3, after @ ..] = rest {
@@ -198,22 +196,22 @@ fn answer(server: &mut ServerConnection, now: Duration, event: &Event) {
 }
 
 /// Our client against our server.
-pub struct Pair {
-    pub now: Duration,
-    pub server: ServerConnection,
-    pub client: ClientConnection,
+pub(crate) struct Pair {
+    pub(crate) now: Duration,
+    pub(crate) server: ServerConnection,
+    pub(crate) client: ClientConnection,
     to_server: BytesMut,
     to_client: BytesMut,
-    pub server_events: Vec<Event>,
-    pub client_events: Vec<ClientEvent>,
+    pub(crate) server_events: Vec<Event>,
+    pub(crate) client_events: Vec<ClientEvent>,
     /// How many octets arrive at a time.
-    pub step: usize,
+    pub(crate) step: usize,
     /// Cuts the wire from client to server.
-    pub client_is_mute: bool,
+    pub(crate) client_is_mute: bool,
 }
 
 impl Pair {
-    pub fn new(server: ServerConfig, client: ClientConfig) -> Self {
+    pub(crate) fn new(server: ServerConfig, client: ClientConfig) -> Self {
         let now = Duration::from_secs(50);
         Self {
             now,
@@ -229,13 +227,13 @@ impl Pair {
     }
 
     /// Connected, with channel 1 open.
-    pub fn connected() -> Self {
+    pub(crate) fn connected() -> Self {
         let mut pair = Self::new(ServerConfig::default(), ClientConfig::default());
         pair.connect();
         pair
     }
 
-    pub fn connect(&mut self) {
+    pub(crate) fn connect(&mut self) {
         self.drive();
         self.client.open_channel(ChannelId(1));
         self.drive();
@@ -245,7 +243,7 @@ impl Pair {
     }
 
     /// Moves octets both ways until nothing moves.
-    pub fn drive(&mut self) {
+    pub(crate) fn drive(&mut self) {
         loop {
             let step = self.step;
             let output = self.client.output();
@@ -275,7 +273,7 @@ impl Pair {
     }
 
     /// Jumps to the next moment either side waits for; `false` if there is none.
-    pub fn wait(&mut self) -> bool {
+    pub(crate) fn wait(&mut self) -> bool {
         let Some(next) = self.server.poll_timeout().into_iter().chain(self.client.poll_timeout()).min() else {
             return false;
         };
@@ -288,6 +286,6 @@ impl Pair {
     }
 }
 
-pub const fn tag(tag: u64) -> DeliveryTag {
+pub(crate) const fn tag(tag: u64) -> DeliveryTag {
     DeliveryTag(tag)
 }

@@ -1,15 +1,14 @@
 //! The log's ordinary life: order, epochs, cuts, bases, readers.
 
-mod story;
-
 use std::io::{self, IoSlice};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use story::*;
 use understudy_journal::sim::SimStorage;
 use understudy_journal::{DirStorage, Journal, JournalError, Options, OrderError, ReadError, Storage, StorageFile};
 use understudy_record::{Epoch, Frame, Index};
+
+use crate::story::*;
 
 #[test]
 fn an_empty_directory_becomes_a_store_and_keeps_its_id() {

@@ -1,13 +1,12 @@
 //! A real directory: one broker at a time, and a clear word about what is wrong with it.
 
-mod story;
-
 use std::path::Path;
 
-use story::*;
 use understudy_journal::{DirError, DirStorage, Journal, OpenError, Storage};
 use understudy_record::version::ClusterVersion;
 use understudy_record::{FRAME_HEADER_BYTES, Frame, Rope};
+
+use crate::story::*;
 
 fn take(path: &Path) -> DirStorage {
     DirStorage::open(path).expect("a directory that may be used")

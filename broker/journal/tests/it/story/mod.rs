@@ -1,5 +1,4 @@
 //! Frames with contents that tell where they belong, and short ways to open a log and look at it.
-#![allow(dead_code, reason = "each test file uses its own part")]
 
 use std::sync::Arc;
 

@@ -1,18 +1,16 @@
 //! Our client and our server, end to end, on a virtual wire and in virtual time.
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
-mod harness;
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use harness::{Pair, tag};
 use proptest::prelude::*;
 use understudy_protocol::{
     BasicProperties, ChannelId, ClientConfig, ClientEnd, ClientEvent, DeliverRef, Delivery, End, Event, FieldTable,
     GetOkRef, Method, PublishRef, ReplyCode, ReturnRef, ServerConfig, basic, confirm, connection, queue,
 };
 use understudy_record::{Body, ShortStr};
+
+use crate::harness::{Pair, tag};
 
 const ONE: ChannelId = ChannelId(1);
 

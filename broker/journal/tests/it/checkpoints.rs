@@ -2,19 +2,18 @@
 //! broker here is a toy: queues of indexes. What counts is that the state which recovery gives is the one that the log's
 //! records give, and that every message a queue still holds can be read, whole.
 
-mod story;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use story::*;
 use understudy_journal::sim::{Faults, SimStorage};
 use understudy_journal::{CheckpointError, Checkpointer, Draft, Finished, Journal, LogReader, Storage};
 use understudy_record::{
     BasePiece, Frame, FrameKind, HeldMessage, Index, Message, PartRef, Position, QueueId, QueueSpec, Record, Replicate,
     ShortStr, StoreId,
 };
+
+use crate::story::*;
 
 /// Messages of a queue in one piece of a checkpoint: few, so that much happens between two pieces.
 const SLICE: usize = 3;

@@ -1,7 +1,5 @@
 //! The generated schema is the committed one. `UPDATE_EXPECT=1 cargo test -p understudy-crds` writes it anew.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests are tests")]
-
 use expect_test::expect_file;
 use kube::CustomResourceExt;
 use understudy_crds::BrokerCluster;
@@ -11,7 +9,7 @@ fn the_committed_schema_is_current() {
     let yaml = serde_yaml::to_string(&BrokerCluster::crd()).unwrap();
     let text =
         format!("# Generated from crds/src by `UPDATE_EXPECT=1 cargo test -p understudy-crds`; do not edit.\n{yaml}");
-    expect_file!["../yaml/brokercluster.yaml"].assert_eq(&text);
+    expect_file!["../../yaml/brokercluster.yaml"].assert_eq(&text);
 }
 
 /// What the API server stores can be decoded: no number is larger than the type that it is decoded to.

@@ -1,18 +1,16 @@
 //! What a server answers to frames in the wrong order, of the wrong size or form: each mistake, its code and text, and what
 //! lives on afterwards.
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
-mod harness;
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use harness::{Raw, frame, header_frame, method_frame, publish_frames, start_ok, tag};
 use understudy_protocol::{
     ChannelId, DeliverRef, End, Event, FieldTable, Method, MethodId, PROTOCOL_HEADER, ReplyCode, ServerConfig, access,
     basic, channel, connection, exchange, queue, tx,
 };
 use understudy_record::{Body, ShortStr};
+
+use crate::harness::{Raw, frame, header_frame, method_frame, publish_frames, start_ok, tag};
 
 const ONE: ChannelId = ChannelId(1);
 

@@ -1,11 +1,6 @@
 //! What the apply step writes, and what it does not, against an API server of a few lines.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests are tests")]
-
-mod fake;
-
 use expect_test::expect;
-use fake::FakeApi;
 use http::Method;
 use kube::Client;
 use serde_json::{Value, json};
@@ -15,6 +10,8 @@ use understudy_operator::apply::{Applied, ApplyError, apply};
 use understudy_operator::build::{VerifiedCredentials, build};
 use understudy_operator::dereference::{Observed, dereference};
 use understudy_operator::validate::{Defaults, validate};
+
+use crate::fake::FakeApi;
 
 const SET: &str = "/apis/apps/v1/namespaces/shop/statefulsets/orders";
 const BUDGET: &str = "/apis/policy/v1/namespaces/shop/poddisruptionbudgets/orders";

@@ -1,18 +1,16 @@
 //! Long bodies: in parts on their way in, piece by piece on their way out, and nothing else between on their channel.
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
-mod harness;
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use harness::{Pair, Raw, frame, header_frame, method_frame, tag};
 use proptest::prelude::*;
 use understudy_protocol::{
     ChannelId, ClientConfig, ClientEvent, DeliverRef, End, Event, GetOkRef, Method, MethodId, PublishRef, ReplyCode,
     ReturnRef, ServerConfig, basic, channel, connection, queue,
 };
 use understudy_record::{Body, ShortStr};
+
+use crate::harness::{Pair, Raw, frame, header_frame, method_frame, tag};
 
 const ONE: ChannelId = ChannelId(1);
 const TWO: ChannelId = ChannelId(2);

@@ -1,12 +1,11 @@
 //! Power fails at every write, sync, creation, renaming, removal and cut of a workload, and again during each recovery.
 //! What was reported durable must be there; what was cut must be gone; nothing may be there that was never written.
 
-mod story;
-
-use story::*;
 use understudy_journal::sim::{Faults, SimStorage};
 use understudy_journal::{Journal, JournalError};
 use understudy_record::{Epoch, Frame, Index, Position};
+
+use crate::story::*;
 
 /// Disks per point of failure, each of which forgets something else.
 const SEEDS: u64 = 12;

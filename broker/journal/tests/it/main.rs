@@ -1,0 +1,10 @@
+//! Integration tests of the journal, in one binary so that they are linked once.
+
+mod checkpoints;
+mod damage;
+mod directory;
+mod given_up;
+mod inspect;
+mod log;
+mod power_loss;
+mod story;

@@ -1,0 +1,8 @@
+//! Integration tests of the BrokerCluster types, in one binary so that they are linked once.
+
+#![expect(clippy::unwrap_used, reason = "test helpers fail by panicking")]
+
+mod examples;
+mod parse;
+mod reference;
+mod schema;
