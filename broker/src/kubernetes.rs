@@ -118,7 +118,7 @@ impl Announcer {
     async fn label(&self, role: &str) -> Result<(), Error> {
         let api: Api<Pod> = Api::namespaced(self.client.clone(), &self.namespace);
         let patch = Patch::Merge(json!({ "metadata": { "labels": { ROLE_LABEL: role } } }));
-        api.patch(&self.pod, &PatchParams::default(), &patch).await.map(drop)
+        api.patch_metadata(&self.pod, &PatchParams::default(), &patch).await.map(drop)
     }
 }
 

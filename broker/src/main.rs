@@ -4,15 +4,11 @@
 use std::process::ExitCode;
 
 use clap::Parser;
+use understudy_allocator as _;
 use understudy_broker::{Arguments, Config, INSPECT, run, run_inspect};
 
 // A broker keeps its rules.
 const _: () = assert!(!understudy_record::variant::IS_COMPILED_IN, "the feature `variants` is for simulations alone");
-
-/// Bodies are allocated on clients' threads and freed on the core thread. The C library's allocator keeps what is freed that
-/// way, so that a memory alarm would not end when the backlog is gone; this one gives it back within seconds.
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
     // Not a subcommand: in a pod the environment sets the broker's own arguments, which would come in its way.

@@ -6,11 +6,11 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use clap::Parser;
+use understudy_allocator as _;
 use understudy_sim::{Counts, Failure, run_seed};
 
-/// Simulated processes come and go by the thousand, each with its buffers.
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+/// Seeds between progress lines: about ten seconds on two cores.
+const PROGRESS_EVERY: u64 = 250;
 
 #[derive(Debug, Parser)]
 #[command(about = "Runs simulated clusters, one a seed, and says what was found")]
@@ -85,6 +85,9 @@ fn main() -> ExitCode {
                     }
                     let mut sum = sum.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
                     sum.0 += &outcome.counts;
+                    if (seed - from + 1).is_multiple_of(PROGRESS_EVERY) {
+                        eprintln!("sim: seed {} of {}", seed - from + 1, to - from);
+                    }
                     if let Some(failure) = failure {
                         sum.1.push(failure);
                         stop.store(!arguments.all, Ordering::Relaxed);

@@ -5,6 +5,7 @@ use std::process::Command;
 
 /// Each crate with the crates of this workspace it may use, and whether it is pure.
 const ARROWS: &[(&str, &[&str], bool)] = &[
+    ("understudy-allocator", &[], false),
     ("understudy-record", &[], true),
     ("understudy-protocol", &["understudy-record"], true),
     ("understudy-core", &["understudy-protocol", "understudy-record"], true),
@@ -27,6 +28,7 @@ const ARROWS: &[(&str, &[&str], bool)] = &[
     (
         "understudy-sim",
         &[
+            "understudy-allocator",
             "understudy-core",
             "understudy-election",
             "understudy-journal",
@@ -39,6 +41,7 @@ const ARROWS: &[(&str, &[&str], bool)] = &[
     (
         "understudy-broker",
         &[
+            "understudy-allocator",
             "understudy-core",
             "understudy-election",
             "understudy-journal",
