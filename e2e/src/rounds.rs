@@ -5,7 +5,7 @@ use std::fs::OpenOptions;
 use std::io::Write as _;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use understudy_bench::Account;
 use understudy_crds::{BrokerClusterStatus, FailoverRecord};
 
@@ -79,16 +79,27 @@ impl Rounds {
         file.and_then(|mut file| file.write_all(line.as_bytes())).with_context(|| format!("{path:?}"))
     }
 
+    /// # Errors
+    /// If the slowest round missed the goal.
+    pub fn check_goal(&self) -> Result<()> {
+        ensure!(!self.missed_goal(), "the failover time goal was missed: {}", self.row());
+        Ok(())
+    }
+
+    fn missed_goal(&self) -> bool {
+        let reaches = |limit: Duration| self.gaps.iter().any(|gap| u128::from(gap.unsigned_abs()) >= limit.as_millis());
+        self.goal.limit().is_some_and(reaches)
+    }
+
     fn row(&self) -> String {
         let mut line = format!("{:<20} {:>4} ", self.kind, self.gaps.len());
         for values in self.parts.iter().chain([&self.gaps]) {
             let text = median_and_most(values).map_or("-".to_owned(), |(median, most)| format!("{median}/{most}"));
             let _ = write!(line, " {text:>11}"); // writing to a String does not fail
         }
-        let verdict = match (self.goal.limit(), self.gaps.iter().max()) {
-            (Some(limit), Some(most)) => {
-                let met = u128::try_from(*most).is_ok_and(|most| most < limit.as_millis());
-                format!("{} (< {} s)", if met { "met" } else { "MISSED" }, limit.as_secs())
+        let verdict = match self.goal.limit() {
+            Some(limit) if !self.gaps.is_empty() => {
+                format!("{} (< {} s)", if self.missed_goal() { "MISSED" } else { "met" }, limit.as_secs())
             }
             _ => "-".to_owned(),
         };
@@ -137,6 +148,7 @@ mod tests {
             let failovers = vec![record(9, Some(999)), record(8, detect), record(7, Some(888))];
             let status = BrokerClusterStatus { failovers, ..BrokerClusterStatus::default() };
             rounds.add(Duration::from_millis(gap), 7, &status, &account).unwrap();
+            assert_eq!(rounds.check_goal().is_ok(), gap < 1_000);
             account.lost += 1;
         }
         let row = rounds.row();

@@ -115,7 +115,7 @@ async fn repeat(
         }
         // What was measured before something went wrong is told, too.
         rounds.write()?;
-        done
+        done.and_then(|()| rounds.check_goal())
     })
     .await;
 }

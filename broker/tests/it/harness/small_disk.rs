@@ -1,7 +1,6 @@
-//! A disk that a test can fill: a file system in memory, mounted in a namespace of its own that ends with the test. Where a
-//! test may not make one (a container without the right), it says so and is skipped.
+//! A disk that a test can fill: a tmpfs in a mount namespace that ends with the test.
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -11,28 +10,37 @@ pub(crate) struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// `None`, with a printed reason, where that is not allowed.
+    /// Returns `None` and reports the test as skipped if the disk cannot be mounted, as in a container without user namespaces.
+    ///
+    /// # Panics
+    /// In the same situation if `CI` is set: CI must run every test.
     pub(crate) fn mount(at: &Path, megabytes: u32) -> Option<Self> {
+        let cause = match Self::try_mount(at, megabytes) {
+            Ok(disk) => return Some(disk),
+            Err(cause) => format!("cannot mount a tmpfs ({cause}); install util-linux and allow user namespaces"),
+        };
+        assert!(std::env::var_os("CI").is_none_or(|value| value.is_empty()), "{cause}");
+        // The test harness captures `eprintln!` and discards it when the test returns normally.
+        _ = writeln!(std::io::stderr(), "\nSKIPPED {}: {cause}", std::thread::current().name().unwrap());
+        None
+    }
+
+    fn try_mount(at: &Path, megabytes: u32) -> std::io::Result<Self> {
         let script = format!(
             "mount -t tmpfs -o size={megabytes}m tmpfs '{}' && echo mounted && exec sleep infinity",
             at.display()
         );
         let mut unshare = Command::new("unshare");
         unshare.args(["--mount", "--user", "--map-root-user", "sh", "-c", &script]);
-        let spawned = unshare.stdin(Stdio::null()).stdout(Stdio::piped()).spawn();
-        let Ok(mut holder) = spawned else {
-            eprintln!("skipped: no `unshare` to make a small disk with");
-            return None;
-        };
-        let mut line = String::new();
-        let output = holder.stdout.take().expect("it is piped");
-        _ = BufReader::new(output).read_line(&mut line);
-        let disk = Self { holder };
-        if line.trim() != "mounted" {
-            eprintln!("skipped: a small disk cannot be mounted here");
-            return None;
+        unshare.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut disk = Self { holder: unshare.spawn()? };
+        let mut output = String::new();
+        BufReader::new(disk.holder.stdout.take().expect("it is piped")).read_line(&mut output)?;
+        if output.trim() == "mounted" {
+            return Ok(disk);
         }
-        Some(disk)
+        disk.holder.stderr.take().expect("it is piped").read_to_string(&mut output)?;
+        Err(std::io::Error::other(output.trim()))
     }
 
     /// What a command must be run through to see the disk.
