@@ -1,6 +1,6 @@
 //! Publishers that send again whatever was not confirmed, and the primary dies among them: each message is there once.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use understudy_protocol::{BasicProperties, ClientConfig, FieldTable, exchange, queue};
 
-use crate::harness::{Client, Cluster, LOOK_AGAIN, Settings, await_true, short};
+use crate::harness::{Client, Cluster, LOOK_AGAIN, Settings, await_true, drain_numbers, short};
 
 /// A client that gets no answer for so long tries the next broker.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
@@ -56,16 +56,6 @@ fn publish_all(brokers: &[SocketAddr], numbers: Vec<u32>, confirmed: &AtomicUsiz
     unreachable!("the doors go round")
 }
 
-/// How often each number is in a queue.
-fn drain(client: &mut Client, queue: &str) -> BTreeMap<u32, u32> {
-    let mut seen = BTreeMap::new();
-    while let Some(got) = client.get(queue, true) {
-        let body = got.body.to_contiguous();
-        *seen.entry(std::str::from_utf8(&body).unwrap().parse().unwrap()).or_default() += 1;
-    }
-    seen
-}
-
 #[test]
 fn kill_9_of_the_primary_amid_retries_leaves_each_message_once() {
     // Replicas restart from checkpoints, and what they know with them.
@@ -104,9 +94,9 @@ fn kill_9_of_the_primary_amid_retries_leaves_each_message_once() {
     }
     let again: usize = workers.into_iter().map(|worker| worker.join().unwrap()).sum();
     let mut client = cluster.client();
-    let whole: BTreeMap<u32, u32> = (0..MESSAGES).map(|number| (number, 1)).collect();
+    let whole: BTreeSet<u64> = (0..MESSAGES).map(u64::from).collect();
     for queue in ["held", "last", "behind"] {
-        assert_eq!(drain(&mut client, queue), whole, "in {queue}");
+        assert_eq!(drain_numbers(&mut client, queue), whole, "in {queue}");
     }
     eprintln!("{again} messages were sent again");
     assert!(again > 0, "four kills, and nobody had to send anything again");

@@ -11,9 +11,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use understudy_protocol::queue::Declare;
 use understudy_protocol::{ClientConfig, Delivery};
 
-use super::{Client, LOOK_AGAIN, PATIENCE};
+use super::{Client, LOOK_AGAIN, PATIENCE, short};
 
 /// Publishes that wait for their confirms.
 const WINDOW: usize = 64;
@@ -161,7 +162,8 @@ impl Published {
 /// Takes everything out of a queue that nobody else uses, acknowledged; each number may be there once.
 #[track_caller]
 pub(crate) fn drain_numbers(client: &mut Client, queue: &str) -> BTreeSet<u64> {
-    let count = client.declare(queue).expect("the queue is there").message_count;
+    let passive = || Declare { queue: short(queue), passive: true, ..Default::default() };
+    let count = client.declare_as(passive()).expect("the queue is there").message_count;
     client.consume(queue, 0).expect("a consumer");
     let mut seen = BTreeSet::new();
     for _ in 0..count {
@@ -172,7 +174,11 @@ pub(crate) fn drain_numbers(client: &mut Client, queue: &str) -> BTreeSet<u64> {
         assert!(seen.insert(number), "{number} is in the queue twice");
         client.ack(delivery.delivery_tag, false);
     }
-    assert_eq!(client.declare(queue).expect("the queue is there").message_count, 0, "messages came from nowhere");
+    assert_eq!(
+        client.declare_as(passive()).expect("the queue is there").message_count,
+        0,
+        "messages came from nowhere"
+    );
     seen
 }
 
