@@ -7,6 +7,7 @@ mod damage;
 mod disk_use;
 mod numbered;
 mod random;
+mod released;
 mod returning;
 mod settling;
 mod short_of_disk;

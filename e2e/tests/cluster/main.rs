@@ -23,6 +23,7 @@ mod operator_away;
 mod orders;
 mod probes;
 mod recreated;
+mod released;
 mod rights;
 mod rolling;
 mod scaling;

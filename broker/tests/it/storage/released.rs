@@ -1,0 +1,242 @@
+//! The data promise: the three data directories and the Lease that a released build left after `kill -9` open with all their
+//! contents. A committed archive is never regenerated; each release adds its own.
+
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::Value;
+use understudy_protocol::{BasicProperties, ClientConfig, FieldTable, FieldValue, exchange, queue, tx};
+
+use super::{files, patient, resumptions, small};
+use crate::harness::{Client, Cluster, await_true, short};
+
+const ARCHIVES: &[&str] = &[concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/data/store-2ebd1e9.tar.gz")];
+
+/// Two virtual hosts with the same contents. One is recovered from a checkpoint, the other from the log after it.
+const CHECKPOINTED: &str = "checkpointed";
+const LOGGED: &str = "logged";
+
+const ORDERS: u64 = 20;
+/// The first orders are acknowledged, the next is dead-lettered, and the one after it is requeued.
+const ACKNOWLEDGED: u64 = 5;
+const REJECTED: u64 = ACKNOWLEDGED;
+const REQUEUED: u64 = REJECTED + 1;
+
+#[test]
+fn every_replica_of_a_released_store_has_all_its_contents() {
+    for (archive, replica) in ARCHIVES.iter().flat_map(|archive| (0..3).map(move |replica| (archive, replica))) {
+        let cluster = Cluster::start_with(|settings| {
+            patient(settings);
+            if !settings.data.exists() {
+                tar(settings.data.parent().unwrap(), &["-xzf", archive]);
+            }
+        });
+        let primary = cluster.primary();
+        if primary != replica {
+            cluster.brokers[primary].hand_over(cluster.lease().unwrap().epoch, &cluster.name(replica)).unwrap();
+            assert_eq!(cluster.await_other_primary(primary), replica);
+        }
+        cluster.await_all_in_sync();
+
+        let released = std::fs::read_to_string(cluster.root.path().join("definitions.json")).unwrap();
+        let current = cluster.understudy(&["definitions", "export"]).unwrap();
+        let [released, current] = [released, current].map(|text| text.parse::<Value>().unwrap());
+        for (kind, entries) in released.as_object().unwrap().iter().filter(|(_, entries)| entries.is_array()) {
+            assert!(extends(&current[kind], entries), "{kind}: {entries} became {}", current[kind]);
+        }
+        check_messages(&mut connect(&cluster, CHECKPOINTED));
+        check_messages(&mut connect(&cluster, LOGGED));
+
+        // A full resync would hide a store that could not be read.
+        let resumed: Vec<String> = cluster.brokers.iter().flat_map(resumptions).collect();
+        assert!(resumed.len() >= 2 && resumed.iter().all(|how| how == "After"), "{resumed:?}");
+    }
+}
+
+/// Equality, except that objects in `current` may have more fields.
+fn extends(current: &Value, released: &Value) -> bool {
+    match (current, released) {
+        (Value::Object(_), Value::Object(old)) => old.iter().all(|(key, value)| extends(&current[key], value)),
+        (Value::Array(new), Value::Array(old)) => {
+            new.len() == old.len() && new.iter().zip(old).all(|(new, old)| extends(new, old))
+        }
+        _ => current == released,
+    }
+}
+
+fn check_messages(client: &mut Client) {
+    for number in REQUEUED..ORDERS {
+        let message = client.get("orders", true).unwrap();
+        assert_eq!(message.body.to_contiguous(), order(number));
+        assert_eq!((message.exchange, message.routing_key), (short("events"), short("order.new")));
+        let properties = message.properties.decode();
+        let headers = properties.headers.clone().unwrap();
+        assert_eq!(headers.get("tenant").and_then(FieldValue::as_str), Some("north"));
+        if number == REQUEUED {
+            assert_eq!(headers.get("x-delivery-count"), Some(&FieldValue::I64(1)));
+        }
+        assert_eq!(properties, BasicProperties { headers: Some(headers), ..order_properties(number) });
+    }
+    assert!(client.get("orders", true).is_none());
+    assert_eq!(drain(client, "dead"), [order(REJECTED)]);
+    assert_eq!(drain(client, "priorities"), ["5", "3", "1"]);
+    assert_eq!(drain(client, "transactions"), ["committed 1", "committed 2"]);
+    assert_eq!(drain(client, "purged"), ["after the purge"]);
+    assert!(drain(client, "large") == [large_body()], "the large message differs");
+
+    client.select_confirms();
+    publish_with_key(client, "old key");
+    publish_with_key(client, "new key");
+    client.publish_to("events", "order.new", "routed");
+    client.await_confirms().unwrap();
+    assert_eq!(drain(client, "deduplicated"), ["new key"]);
+    assert_eq!(drain(client, "orders"), ["routed"]);
+}
+
+#[test]
+#[ignore = "writes the archive RELEASED_ARCHIVE with the program RELEASED_BROKER; run once per release"]
+fn write_archive() {
+    let variable = |name| std::env::var(name).unwrap_or_else(|_| panic!("set {name} to an absolute path"));
+    let mut cluster = Cluster::start_with(|settings| {
+        patient(settings);
+        small(settings);
+        settings.program = variable("RELEASED_BROKER").into();
+    });
+    write_vhost(&cluster, CHECKPOINTED);
+    let mut client = cluster.client();
+    client.select_confirms();
+    let segments: Vec<_> = cluster.brokers.iter().map(|broker| files(&broker.settings.data, "log-")).collect();
+    client.declare("traffic").unwrap();
+    await_true("every replica has compacted its latest segment", || {
+        client.publish_confirmed("traffic", vec![0; 50_000]).unwrap();
+        client.purge("traffic").unwrap();
+        cluster.brokers.iter().zip(&segments).all(|(broker, segments)| {
+            let data = &broker.settings.data;
+            !files(data, "kept-").is_empty() && !data.join(segments.last().unwrap()).exists()
+        })
+    });
+    client.delete("traffic").unwrap();
+
+    // With the default sizes there is no further checkpoint.
+    for replica in 0..3 {
+        cluster.brokers[replica].settings.extra.clear();
+        cluster.brokers[replica].restart();
+        cluster.await_all_in_sync();
+    }
+    write_vhost(&cluster, LOGGED);
+    let definitions = cluster.understudy(&["definitions", "export"]).unwrap();
+    std::fs::write(cluster.root.path().join("definitions.json"), definitions).unwrap();
+
+    cluster.brokers.iter().for_each(|broker| broker.freeze());
+    cluster.brokers.iter_mut().for_each(|broker| broker.kill());
+    let archive = variable("RELEASED_ARCHIVE");
+    tar(cluster.root.path(), &["-czf", &archive, "test-0", "test-1", "test-2", "lease", "definitions.json"]);
+}
+
+fn write_vhost(cluster: &Cluster, vhost: &str) {
+    cluster.understudy(&["vhost", "add", vhost]).unwrap();
+    cluster.understudy_with(&["user", "add", vhost, "--tag", "monitoring"], "secret\n").unwrap();
+    let dead_letters = r#"{"dead-letter-exchange": "", "dead-letter-routing-key": "dead"}"#;
+    for command in [
+        &["permission", "set", vhost, ".*", ".*", ".*"][..],
+        &["permission", "set", vhost, "^order", ".*", "--topic", "events"],
+        &["limit", "set", "max-queues", "50"],
+        &["policy", "set", "dead-letters", "^orders$", dead_letters, "--apply-to", "queues"],
+    ] {
+        cluster.understudy(&[command, &["--vhost", vhost]].concat()).unwrap();
+    }
+    let mut client = connect(cluster, vhost);
+    write_topology(&mut client);
+    write_messages(&mut client);
+
+    let mut client = connect(cluster, vhost);
+    client.call(tx::Select {}).unwrap();
+    client.publish("transactions", "rolled back");
+    client.call(tx::Rollback {}).unwrap();
+    client.publish("transactions", "committed 1");
+    client.publish("transactions", "committed 2");
+    client.call(tx::Commit {}).unwrap();
+}
+
+fn write_topology(client: &mut Client) {
+    for name in ["orders", "dead", "transactions", "purged", "large", "deleted"] {
+        client.declare(name).unwrap();
+    }
+    client.delete("deleted").unwrap();
+    client.declare_with("priorities", FieldTable::new().with("x-max-priority", 5_i64)).unwrap();
+    let deduplication = FieldTable::new().with("x-message-deduplication", true).with("x-cache-size", 10_i64);
+    client.declare_with("deduplicated", deduplication).unwrap();
+    let (exchange, kind, routing_key) = (short("events"), short("topic"), short("order.*"));
+    client.call(exchange::Declare { exchange: exchange.clone(), kind, durable: true, ..Default::default() }).unwrap();
+    client.call(queue::Bind { queue: short("orders"), exchange, routing_key, ..Default::default() }).unwrap();
+}
+
+fn write_messages(client: &mut Client) {
+    client.select_confirms();
+    client.publish("large", large_body());
+    for number in 0..ORDERS {
+        client.publish_to_as("events", "order.new", order_properties(number), order(number));
+    }
+    for priority in [1, 5, 3] {
+        let properties = BasicProperties { priority: Some(priority), ..persistent() };
+        client.publish_as("priorities", properties, priority.to_string());
+    }
+    publish_with_key(client, "old key");
+    client.publish_confirmed("purged", "before the purge").unwrap();
+
+    assert_eq!(drain(client, "deduplicated"), ["old key"]);
+    for number in 0..=REQUEUED {
+        let tag = client.get("orders", false).unwrap().delivery_tag;
+        match number {
+            ..ACKNOWLEDGED => client.ack(tag, false),
+            _ => client.nack(tag, number == REQUEUED),
+        }
+    }
+    assert_eq!(client.purge("purged").unwrap(), 1);
+    client.publish_confirmed("purged", "after the purge").unwrap();
+}
+
+/// Logs in as the stored user that is named after the virtual host.
+fn connect(cluster: &Cluster, vhost: &str) -> Client {
+    let (user, password, virtual_host) = (vhost.into(), "secret".into(), vhost.into());
+    let config = ClientConfig { user, password, virtual_host, ..Default::default() };
+    Client::connect(cluster.brokers[cluster.primary()].amqp(), config).unwrap()
+}
+
+fn drain(client: &mut Client, queue: &str) -> Vec<String> {
+    let messages = std::iter::from_fn(|| client.get(queue, true));
+    messages.map(|message| String::from_utf8(message.body.to_contiguous().to_vec()).unwrap()).collect()
+}
+
+fn publish_with_key(client: &mut Client, key: &'static str) {
+    let headers = Some(FieldTable::new().with("x-deduplication-header", key));
+    client.publish_as("deduplicated", BasicProperties { headers, ..persistent() }, key);
+}
+
+fn order(number: u64) -> String {
+    format!("order {number}")
+}
+
+fn order_properties(number: u64) -> BasicProperties {
+    BasicProperties {
+        content_type: Some(short("text/plain")),
+        headers: Some(FieldTable::new().with("tenant", "north")),
+        message_id: Some(short(&number.to_string())),
+        timestamp: Some(1_700_000_000 + number),
+        ..persistent()
+    }
+}
+
+fn persistent() -> BasicProperties {
+    BasicProperties { delivery_mode: Some(2), ..Default::default() }
+}
+
+/// Large enough to be split across records, and compressible.
+fn large_body() -> String {
+    ('a'..='z').map(|letter| letter.to_string().repeat(100_000)).collect()
+}
+
+fn tar(directory: &Path, arguments: &[&str]) {
+    let status = Command::new("tar").current_dir(directory).args(arguments).status().unwrap();
+    assert!(status.success(), "tar {arguments:?}: {status}");
+}

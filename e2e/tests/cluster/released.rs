@@ -1,0 +1,93 @@
+//! A rolling upgrade from the last release under load, in the order of `docs/upgrade.md`: CRD and operator, then brokers.
+//! `e2e/released/build` provides the release's images and manifests.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, Result, ensure};
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::{Api, ListParams};
+use serde_json::json;
+use tokio::process::Command;
+use understudy_e2e::{Cluster, Load, RATE, Space, eventually, kill_process, with_temp_ns};
+
+use crate::{PATIENCE, recovered, small};
+
+const RELEASED_MANIFEST_VARIABLE: &str = "UNDERSTUDY_RELEASED_MANIFEST";
+const CURRENT_MANIFEST: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../manifests/install.yaml");
+const OPERATOR_NAMESPACE: &str = "understudy-system";
+const RELEASED_BROKER: &str = "understudy/broker:released";
+const CURRENT_BROKER: &str = "understudy/broker:dev";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a cluster: make upgrade-check"]
+async fn the_last_release_is_upgraded_under_load() {
+    with_temp_ns("released", |space| async move {
+        let released = std::env::var(RELEASED_MANIFEST_VARIABLE).context("run `make upgrade-check`")?;
+        // Start from the release alone, without the objects and field ownership of the current installation.
+        kubectl(&["delete", "--timeout=120s", "-f", CURRENT_MANIFEST]).await?;
+        install(&space, &released, "understudy/operator:released").await?;
+        let mut spec = small();
+        spec["image"] = json!(RELEASED_BROKER);
+        let cluster = space.create_cluster(spec).await?;
+        cluster.ready().await?;
+        let target = cluster.target().await?;
+        let backlog = Load::start_backlog(&target, "backlog").await?;
+        let load = Load::start(&target, "work").await?;
+        backlog.confirms(5 * RATE, PATIENCE).await?;
+
+        install(&space, CURRENT_MANIFEST, "understudy/operator:dev").await?;
+        // A new generation, so that the status awaited next is written by the new operator.
+        cluster.patch(json!({ "service": { "annotations": { "example.com/upgraded": "true" } } })).await?;
+        cluster.ready().await?;
+        kill_primary(&cluster, &load).await.context("released brokers under the current operator")?;
+        await_image(&cluster.api(), RELEASED_BROKER).await?;
+
+        let (epoch, reconnects) = (cluster.epoch().await?, load.reconnects());
+        cluster.patch(json!({ "image": CURRENT_BROKER })).await?;
+        cluster.ready_after(epoch).await?;
+        await_image(&cluster.api(), CURRENT_BROKER).await?;
+        load.confirms(RATE, PATIENCE).await?;
+        let reconnects = load.reconnects() - reconnects;
+        ensure!(reconnects == 1, "the rolling update disconnected the publisher {reconnects} times");
+
+        kill_primary(&cluster, &load).await.context("upgraded brokers")?;
+        for load in [load, backlog] {
+            let aftermath = load.finish().await?;
+            println!("{}", aftermath.account);
+            recovered(&cluster, epoch, &aftermath).await?;
+        }
+        Ok(())
+    })
+    .await;
+}
+
+/// Applies an installation manifest and waits until only its operator runs.
+async fn install(space: &Space, manifest: &str, operator_image: &str) -> Result<()> {
+    kubectl(&["apply", "--server-side", "-f", manifest]).await?;
+    kubectl(&["-n", OPERATOR_NAMESPACE, "rollout", "status", "deployment/understudy-operator", "--timeout=120s"])
+        .await?;
+    await_image(&Api::namespaced(space.client.clone(), OPERATOR_NAMESPACE), operator_image).await
+}
+
+async fn kubectl(arguments: &[&str]) -> Result<()> {
+    let output = Command::new("kubectl").args(arguments).output().await.context("cannot run kubectl")?;
+    ensure!(output.status.success(), "kubectl {arguments:?} failed: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(())
+}
+
+async fn await_image(pods: &Api<Pod>, image: &str) -> Result<()> {
+    eventually(&format!("every pod to have the image {image}"), PATIENCE, async || {
+        let specs = pods.list(&ListParams::default()).await?.items.into_iter().filter_map(|pod| pod.spec);
+        let images: BTreeSet<_> = specs.flat_map(|spec| spec.containers).filter_map(|it| it.image).collect();
+        ensure!(images.iter().eq([image]), "the images are {images:?}");
+        Ok(())
+    })
+    .await
+}
+
+async fn kill_primary(cluster: &Cluster, load: &Load) -> Result<()> {
+    let epoch = cluster.epoch().await?;
+    kill_process(cluster, &[cluster.primary().await?.name.to_string()])?;
+    cluster.ready_after(epoch).await?;
+    load.confirms(RATE, PATIENCE).await
+}
