@@ -14,7 +14,7 @@ pub(crate) fn print(text: &str) -> io::Result<()> {
 /// With a line break behind it.
 ///
 /// # Errors
-/// As [`print`].
+/// As [`print()`].
 pub(crate) fn print_line(line: impl Display) -> io::Result<()> {
     print(&format!("{line}\n"))
 }

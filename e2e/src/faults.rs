@@ -116,7 +116,7 @@ impl Cordon {
         Ok(Self { client: client.clone(), node: node.to_owned() })
     }
 
-    /// [`nodes_ready`] does it, too, before the next test.
+    /// `nodes_ready` does it, too, before the next test.
     ///
     /// # Errors
     /// If the API server does not take it.

@@ -9,8 +9,8 @@
 //! | 2 | transactions, records withheld from replicas that do not need them, records of the scrub |
 //! | 3 | the time, messages that expire, priorities in checkpoints; virtual hosts, users, permissions, limits, policies; message de-duplication |
 //!
-//! A new kind of record gets the next version that has not been released, a row here, and its place in [`Record::since`] or
-//! [`BasePiece::since`]. A build that a rolling upgrade may start from must know the version before: `OLDEST` moves up no
+//! A new kind of record gets the next version that has not been released, a row here, and its place in `Record::since` or
+//! `BasePiece::since`. A build that a rolling upgrade may start from must know the version before: `OLDEST` moves up no
 //! faster than that.
 //!
 //! With the feature `made-up-version`, for tests of upgrades, this is a build of the next version, which brought one kind of

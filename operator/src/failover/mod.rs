@@ -2,7 +2,7 @@
 //! old one is known to be gone, and leads clients to it. Also rolls outdated pods and writes the status, because it alone
 //! sees the brokers.
 //!
-//! Who may be elected is not decided here: `understudy-election` decides, on what [`sight`] has gathered, and the swap of the
+//! Who may be elected is not decided here: `understudy-election` decides, on what `sight` has gathered, and the swap of the
 //! Lease alone makes it so. Two operators at once are safe: one of two swaps is refused.
 
 mod actions;

@@ -1,7 +1,7 @@
-//! Step 5: what the object's status says. [`assess`] is pure; [`write`] is the only place that writes it.
+//! Step 5: what the object's status says. `assess` is pure; `write` is the only place that writes it.
 //!
 //! Nothing acts on the status. It is written when something that matters has changed, at once; progress alone at most every
-//! [`PROGRESS_EVERY`]; where it is only that all logs grow, every [`POSITIONS_EVERY`]; and never when nothing has.
+//! `PROGRESS_EVERY`; where it is only that all logs grow, every `POSITIONS_EVERY`; and never when nothing has.
 
 mod conditions;
 #[cfg(test)]
