@@ -1,106 +1,55 @@
-# What .ci/run does on one machine, as jobs that run side by side, and the cluster tests on kind instead of on network namespaces.
-#
-# This workflow has not run yet: where Understudy is developed there is neither GitHub nor a Docker engine. Its targets run there
-# all the same, by .ci/run; what is untried is what is only here: the images made by `docker build`, kind and its driver
-# (e2e/cluster/kind), the caches.
+# The gate runs for every change; `make check-all` runs nightly and on request. Cluster tests use kind.
 name: CI
 
 on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 2 * * *"
   workflow_dispatch:
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: true
 
 env:
   CI: "true"
-  CARGO_TERM_COLOR: never
+  CARGO_INCREMENTAL: "0"
+  UNDERSTUDY_CLUSTER: kind
 
 jobs:
-  quick:
+  checks:
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 180
     steps:
       - uses: actions/checkout@v4
-      - uses: actions/cache@v4
         with:
-          path: |
-            ~/.cargo/registry
-            target
-          key: quick-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml') }}
-      - run: make fmt-check
-      - run: make lint
-      - run: make unit
-
-  manifests:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 60
-    steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-go@v5
-        with:
-          go-version-file: tools/go/go.mod
-          cache-dependency-path: tools/go/go.sum
-      - uses: actions/cache@v4
-        with:
-          path: ~/.cache/understudy/tools
-          key: tools-${{ hashFiles('tools/go/go.sum') }}
-      - run: make manifests-check
-      - run: make monitoring-check
-      - run: git diff --exit-code
-
-  broker:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 90
-    strategy:
-      fail-fast: false
-      matrix:
-        target:
-          - sim SEEDS=0..2000
-          - sim-broken
-          - fuzz FUZZ=100000
-          - demo
-          - chaos CHAOS="--minutes 0.5 --rate 5000 --seed 7"
-          - clients
-          - conformance CONFORMANCE="--only ours"
-          - programs
-          - behaviours BEHAVIOURS="--only ours"
-    steps:
-      - uses: actions/checkout@v4
+          fetch-depth: 0 # the upgrade test builds the last release from history
       - uses: actions/setup-go@v5
         with:
           go-version: stable
           cache: false
       - uses: actions/setup-java@v4
-        if: startsWith(matrix.target, 'programs')
         with:
           distribution: temurin
           java-version: 17
-      - run: make ${{ matrix.target }}
-
-  e2e:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 90
-    env:
-      UNDERSTUDY_CLUSTER: kind
-    steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-go@v5
-        with:
-          go-version: stable
-          cache: false
-      - name: kind
+      - uses: mamba-org/setup-micromamba@v2
+      - name: Install kind
         run: |
           go install sigs.k8s.io/kind@v0.30.0
           echo "$(go env GOPATH)/bin" >> "$GITHUB_PATH"
-      # Root, since the tests run in the network of a node.
-      - run: sudo --preserve-env=HOME,CI,UNDERSTUDY_CLUSTER env "PATH=$PATH" make e2e
+      # Root is needed to mount small disks and to enter the network namespaces of nodes.
+      - name: Gate
+        if: github.event_name == 'push' || github.event_name == 'pull_request'
+        run: sudo --preserve-env env "PATH=$PATH" .ci/run
+      - name: All checks
+        if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+        run: sudo --preserve-env env "PATH=$PATH" make check-all
+      - run: git diff --exit-code
       - if: failure()
         uses: actions/upload-artifact@v4
         with:

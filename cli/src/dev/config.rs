@@ -36,8 +36,8 @@ pub(crate) enum ConfigError {
     #[error("there is no executable file {}: give the broker's with --broker-bin", .0.display())]
     NoSuchBroker(PathBuf),
     #[error(
-        "the broker's executable `{BROKER}` is neither beside this one nor on PATH: build it (cargo build -p {BROKER}), or \
-         say where it is with --broker-bin"
+        "the broker's executable `{BROKER}` is neither beside this one nor on PATH: install the package {BROKER} too \
+         (`make install`, or `cargo install`), or pass its path with --broker-bin"
     )]
     BrokerNotFound,
 }
