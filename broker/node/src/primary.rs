@@ -178,14 +178,17 @@ impl Node {
         let successor = holder.map_or_else(|| "another replica".to_owned(), |holder| holder.name.to_string());
         tracing::warn!(%epoch, %successor, "primary no longer");
         self.close_clients(&format!("{successor} is the primary now"));
-        if let Some(hand_over) = hand_over {
+        if let Some(hand_over) = &hand_over {
             self.gone_by = hand_over.gone_by(self.now);
-            hand_over.answer(Ok(())); // who asked sees in the Lease to whom
         }
         if self.leaving.is_some() {
             self.ended = true;
         }
         self.recover();
+        // Only now is the new role published, and the caller may connect or read the status as soon as it has the reply.
+        if let Some(hand_over) = hand_over {
+            hand_over.answer(Ok(()));
+        }
     }
 
     pub(crate) fn handle_follower(&mut self, stream: StreamId, event: FollowerEvent) {

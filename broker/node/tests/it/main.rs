@@ -3,3 +3,4 @@
 mod around;
 mod giving_way;
 mod scene;
+mod switchover;

@@ -24,6 +24,7 @@ pub(crate) const LOG_END: u64 = 9;
 pub(crate) struct Scene {
     pub(crate) node: Node,
     pub(crate) around: Around,
+    pub(crate) shared: Arc<Shared>,
     now: Duration,
     revision: u64,
     /// What followers are sent is dropped with these.
@@ -81,8 +82,8 @@ impl Scene {
         let recovered = Recovered { core, log, recorded_sets: RecordedSets::default(), inconsistency: None };
         let around = Around::default();
         let shared = Arc::new(Shared::new(id(1)));
-        let node = Node::new(Duration::ZERO, config(), id(1), Box::new(around.clone()), shared, recovered, 0);
-        let mut scene = Self { node, around, now: Duration::ZERO, revision: 0, streams: Vec::new() };
+        let node = Node::new(Duration::ZERO, config(), id(1), Box::new(around.clone()), shared.clone(), recovered, 0);
+        let mut scene = Self { node, around, shared, now: Duration::ZERO, revision: 0, streams: Vec::new() };
         let lease = Lease::from_parts(LeaseParts {
             holder: Some(id(1)),
             epoch: EPOCH,
