@@ -19,6 +19,7 @@ mod journal_thread;
 mod kubernetes;
 mod lease_requests;
 mod metrics;
+mod open_log;
 mod parent;
 mod peers;
 mod resources;

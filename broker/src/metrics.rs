@@ -308,6 +308,7 @@ impl ReplicationBytes {
             PrimaryMessage::Base(base) => self.base.inc_by(bytes(&base.frames)),
             PrimaryMessage::Welcome(_)
             | PrimaryMessage::Version(_)
+            | PrimaryMessage::LogId(_)
             | PrimaryMessage::Refusal(_)
             | PrimaryMessage::Waiting(_) => {}
         }

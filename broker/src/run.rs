@@ -8,9 +8,9 @@ use anyhow::{Context, anyhow};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Semaphore, mpsc, watch};
-use understudy_journal::{DirStorage, Journal, OpenError, Options, Progress};
+use understudy_journal::OpenError;
 use understudy_lease::{KubernetesLease, LeaseStore, LocalLease};
-use understudy_node::{ControlEvent, Event, Node, Rebuild, Recovered, Settings, Shared};
+use understudy_node::{ControlEvent, Event, Node, Settings, Shared};
 use understudy_proto::control_server::ControlServer;
 use understudy_proto::replica_server::ReplicaServer;
 use understudy_protocol::{FieldTable, FieldValue, ServerConfig};
@@ -29,6 +29,7 @@ use crate::journal_thread::JournalHandle;
 use crate::kubernetes::Announcer;
 use crate::lease_requests::{self, LeaseRequests};
 use crate::metrics::Metrics;
+use crate::open_log;
 use crate::peers::{Bandwidth, ControlService, MAX_MESSAGE_BYTES, ReplicaService, Tls, Upstream, server_builder};
 use crate::resources::Sampler;
 
@@ -119,17 +120,21 @@ async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
         tokio::spawn(pass_signals(events.clone()));
         return stand_aside(Aside::Fenced, control(shared, events, lease), &tls, grpc, heartbeat, event_inbox).await;
     }
-    let (opening, progress) = (config.clone(), shared.clone());
-    let opened = tokio::task::spawn_blocking(move || open_journal(&opening, &progress.recovery));
-    let (journal, recovered) = match opened.await? {
+    let (journal, recovered) = match open_log::open(&config, &shared).await {
         Err(error) if error.downcast_ref::<OpenError>().is_some_and(OpenError::needs_upgrade) => {
             let (lease, _) = lease_store(&config).await?;
             tokio::spawn(pass_signals(events.clone()));
             let why = Aside::Outdated(format!("{error:#}"));
             return stand_aside(why, control(shared, events, lease), &tls, grpc, heartbeat, event_inbox).await;
         }
+        Err(damage) if open_log::is_damage(&damage) => {
+            let (lease, _) = lease_store(&config).await?;
+            open_log::quarantine(&config, &*lease, damage).await?;
+            open_log::open(&config, &shared).await?
+        }
         opened => opened?,
     };
+    tokio::spawn(open_log::clear_quarantine(config.clone(), shared.clone()));
     let me = Identity { name: config.name.clone(), store: journal.store_id(), process };
     // Only now: a client that comes earlier is refused at once, and goes to the next address.
     let listeners = ClientListeners::bind(&config.clients).await?;
@@ -263,23 +268,6 @@ impl ClientListeners {
 async fn listen(address: std::net::SocketAddr, option: &str) -> anyhow::Result<TcpListener> {
     let listener = TcpListener::bind(address).await;
     listener.with_context(|| format!("cannot listen on {address}; choose another address with --{option}"))
-}
-
-fn open_journal(config: &Config, progress: &Progress) -> anyhow::Result<(Journal, Recovered)> {
-    let directory = &config.data_dir;
-    let storage = Arc::new(DirStorage::open(directory)?);
-    let mut rebuild = Rebuild::new(config.seed, config.accept_differences);
-    let fresh = StoreId(rand::random());
-    // One segment before the checkpoint stays: a follower that was away for a moment resumes.
-    let retain_bytes = config.segment_bytes;
-    let options = Options { segment_bytes: config.segment_bytes, retain_bytes, ..Options::default() };
-    let opened = Journal::open_watched(storage, options, fresh, progress, &mut |frame| rebuild.take(frame));
-    let (journal, recovery) = opened.with_context(|| format!("the log in {} cannot be opened", directory.display()))?;
-    if let Some(cut) = &recovery.cut {
-        tracing::warn!(segment = %cut.segment, offset = cut.offset, bytes = cut.bytes, "cut a torn tail: what was never confirmed");
-    }
-    let recovered = rebuild.finish(&journal).map_err(anyhow::Error::msg)?;
-    Ok((journal, recovered))
 }
 
 async fn lease_store(config: &Config) -> anyhow::Result<(Arc<dyn LeaseStore>, Option<kube::Client>)> {

@@ -10,7 +10,7 @@ use understudy_record::{Identity, Member, Position, ReplicaName};
 use crate::Lease;
 use crate::decide::Decision;
 use crate::reason::{FailoverReason, LostMember, LostWhy, WaitReason};
-use crate::view::{Contact, Report, StoreState, View};
+use crate::view::{Contact, Report, Role, StoreState, View};
 
 /// The members of one Lease's set, as one view knows them.
 #[derive(Debug)]
@@ -27,6 +27,7 @@ pub(crate) struct Muster<'a> {
 impl<'a> Muster<'a> {
     pub(crate) fn of(lease: &'a Lease, view: &'a View) -> Self {
         let mut muster = Self { electable: Vec::new(), away: Vec::new(), lost: Vec::new(), outdated: Vec::new() };
+        let committed = lease.continuity().committed;
         for member in lease.in_sync() {
             let lost = |why| LostMember { member: member.clone(), why };
             match view.heard(&member.name) {
@@ -35,6 +36,9 @@ impl<'a> Muster<'a> {
                 None => muster.lost.push(lost(LostWhy::Removed)),
                 Some(report) if !member.is(&report.identity) => muster.lost.push(lost(not_the_member(member, report))),
                 Some(report) if report.state == StoreState::Dirty => muster.lost.push(lost(LostWhy::Damaged)),
+                Some(report) if is_rolled_back(report, committed) => {
+                    muster.lost.push(lost(LostWhy::RolledBack { last: report.last, committed }));
+                }
                 Some(report) if Some(&report.identity) == lease.holder() => muster.away.push(member),
                 Some(_) if view.spec.fenced.contains(&member.name) => muster.away.push(member),
                 Some(report) => match report.knows.check(lease.cluster_version()) {
@@ -84,6 +88,12 @@ impl<'a> Muster<'a> {
         let lost = self.lost.into_iter().chain(self.outdated).collect();
         Decision::Wait { reason: WaitReason::MembersAway { cause, away, lost }, until: None }
     }
+}
+
+/// Rule 9. The report of a replica that has followed a primary may be older than the Lease, so a short log proves nothing
+/// there; that primary checked the log before it accepted the replica.
+fn is_rolled_back(report: &Report, committed: Position) -> bool {
+    report.role == Role::Idle && report.last < committed && !is_broken(Variant::ElectRolledBack)
 }
 
 /// The highest log, then the preferred primary, then the first name; a replica that the spec is about to remove only if

@@ -82,9 +82,11 @@ pub(crate) fn may_be_lost(now: Duration, view: &View, candidate: &Report, mut lo
     lost.retain(|LostMember { member, why }| match why {
         LostWhy::Unheard => !ahead.iter().any(|ahead| ahead.name == member.name), // told, and more
         LostWhy::Damaged => member.name != candidate.identity.name,               // the same
-        LostWhy::StoreReplaced { .. } | LostWhy::MemoryLost { .. } | LostWhy::Removed | LostWhy::Outdated { .. } => {
-            true
-        }
+        LostWhy::StoreReplaced { .. }
+        | LostWhy::MemoryLost { .. }
+        | LostWhy::RolledBack { .. }
+        | LostWhy::Removed
+        | LostWhy::Outdated { .. } => true,
     });
     MayBeLost {
         candidate: candidate.identity.name.clone(),

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::version::ClusterVersion;
-use understudy_record::{Epoch, Identity, Member, ReplicaName};
+use understudy_record::{Epoch, Identity, LogId, Member, Position, ReplicaName};
 
 /// A primary that has not renewed for an hour is not waited for in any sensible configuration; a longer duration is a
 /// damaged Lease or a unit taken for another.
@@ -35,6 +35,19 @@ pub struct Lease {
     duration: Duration,
     cluster_version: ClusterVersion,
     renewed: Option<Renewal>,
+    continuity: Continuity,
+}
+
+/// What the Lease records about the log, so that a store that was rolled back can be recognised (rule 9).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Continuity {
+    /// Every primary after this epoch was elected from the in-sync set, so it must hold every record that was committed in
+    /// this epoch or later. A forced election or a recovery of the Lease starts a new sequence.
+    pub since: Epoch,
+    /// The commit position when a primary last wrote the Lease. Every member of the set holds the log up to here.
+    pub committed: Position,
+    /// The ID of the last primary's log. A primary whose store has none takes this one.
+    pub log_id: Option<LogId>,
 }
 
 /// When the Lease was last written, by the writer's wall clock, in microseconds since 1970. Shown to people; compared with
@@ -129,6 +142,24 @@ impl Lease {
         self.renewed
     }
 
+    pub fn continuity(&self) -> Continuity {
+        self.continuity
+    }
+
+    /// For lease stores: the continuity that was read. Without it, a Lease starts a new sequence at its own epoch.
+    #[must_use]
+    pub fn with_continuity(self, continuity: Continuity) -> Self {
+        Self { continuity, ..self }
+    }
+
+    /// The same Lease with the ID and commit position of the primary's log. The position never moves back.
+    #[must_use]
+    pub fn with_log(mut self, log_id: Option<LogId>, committed: Position) -> Self {
+        self.continuity.log_id = log_id.or(self.continuity.log_id);
+        self.continuity.committed = self.continuity.committed.max(committed);
+        self
+    }
+
     /// The entry of the set that speaks of `identity`, if there is one: its name, its store and, where the set names
     /// processes, its process.
     pub fn entry_of(&self, identity: &Identity) -> Option<&Member> {
@@ -169,7 +200,8 @@ impl Lease {
         if duration < Duration::from_millis(1) || duration > MAX_LEASE_DURATION {
             return Err(MalformedLease::Duration(duration));
         }
-        Ok(Self { holder, epoch, given, in_sync, duration, cluster_version, renewed })
+        let continuity = Continuity { since: epoch, committed: Position::default(), log_id: None };
+        Ok(Self { holder, epoch, given, in_sync, duration, cluster_version, renewed, continuity })
     }
 
     /// A new cluster's first Lease: epoch 1, the first version. Every store in `in_sync` is empty, so each holds all there is.
@@ -194,19 +226,20 @@ impl Lease {
         }
         let stays = |member: &&Member| member.is(candidate) || reachable.iter().any(|identity| member.is(identity));
         let in_sync = self.in_sync.iter().filter(stays).cloned().collect();
-        Self::held_by(candidate, self.next_epoch()?, in_sync, self.duration, self.cluster_version)
+        let elected = Self::held_by(candidate, self.next_epoch()?, in_sync, self.duration, self.cluster_version)?;
+        Ok(elected.with_continuity(self.continuity))
     }
 
     /// Rule 4, the primary's change of its set, smaller or larger. Holder and epoch stay.
     pub fn with_set(&self, primary: &Identity, in_sync: BTreeSet<Member>) -> Result<Self, NotHolder> {
         self.check_holder(primary)?;
-        Ok(Self::from_parts(LeaseParts { in_sync, ..self.parts() })?)
+        Ok(self.changed(LeaseParts { in_sync, ..self.parts() })?)
     }
 
     /// Liveness only: the same configuration once more. The store stamps the time.
     pub fn renewed(&self, primary: &Identity, duration: Duration) -> Result<Self, NotHolder> {
         self.check_holder(primary)?;
-        Ok(Self::from_parts(LeaseParts { duration, ..self.parts() })?)
+        Ok(self.changed(LeaseParts { duration, ..self.parts() })?)
     }
 
     /// The primary raises the cluster's version: every replica has said that it knows `version`. Everything else stays.
@@ -227,7 +260,7 @@ impl Lease {
     pub fn as_it_was(&self, primary: &Identity, duration: Duration) -> Result<Self, NotHolder> {
         self.check_holder(primary)?;
         let given = self.given.0.checked_add(RECREATION_EPOCH_GAP).map_or(self.given, Epoch);
-        Ok(Self::from_parts(LeaseParts { given: Some(given), duration, ..self.parts() })?)
+        Ok(self.changed(LeaseParts { given: Some(given), duration, ..self.parts() })?)
     }
 
     /// Rule 7: the Lease was deleted and no primary lives. `epoch` lies above all that any replica knows, and every store
@@ -244,7 +277,8 @@ impl Lease {
 
     /// A person's word in place of rule 1: no member of the set is left, and the person takes the loss.
     pub(crate) fn force(&self, candidate: &Identity, in_sync: BTreeSet<Member>) -> Result<Self, NotElectable> {
-        Self::held_by(candidate, self.next_epoch()?, in_sync, self.duration, self.cluster_version)
+        let forced = Self::held_by(candidate, self.next_epoch()?, in_sync, self.duration, self.cluster_version)?;
+        Ok(forced.with_log(self.continuity.log_id, Position::default()))
     }
 
     fn held_by(
@@ -273,8 +307,13 @@ impl Lease {
         Err(NotHolder::HeldByAnother { claimant: primary.clone(), holder: self.holder.clone(), epoch: self.epoch })
     }
 
+    /// A change by the holder, which keeps the continuity.
+    fn changed(&self, parts: LeaseParts) -> Result<Self, MalformedLease> {
+        Ok(Self::from_parts(parts)?.with_continuity(self.continuity))
+    }
+
     fn parts(&self) -> LeaseParts {
-        let Self { holder, epoch, given, in_sync, duration, cluster_version, renewed } = self.clone();
+        let Self { holder, epoch, given, in_sync, duration, cluster_version, renewed, .. } = self.clone();
         LeaseParts { holder, epoch, given: Some(given), in_sync, duration, cluster_version, renewed }
     }
 }

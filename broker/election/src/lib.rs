@@ -17,8 +17,8 @@ mod view;
 
 pub use decide::{Decision, decide};
 pub use lease::{
-    Lease, LeaseParts, MAX_LEASE_DURATION, MAX_MEMBERS, MalformedLease, NotElectable, NotHolder, RECREATION_EPOCH_GAP,
-    Renewal,
+    Continuity, Lease, LeaseParts, MAX_LEASE_DURATION, MAX_MEMBERS, MalformedLease, NotElectable, NotHolder,
+    RECREATION_EPOCH_GAP, Renewal,
 };
 pub use reason::{
     Ahead, BlockedReason, FORCE_PRIMARY_ANNOTATION, FORCE_RECOVERY_ANNOTATION, FailoverReason, LastHeard, LostMember,

@@ -137,6 +137,8 @@ pub enum LostWhy {
     MemoryLost { now: Identity },
     /// Its store is not clean.
     Damaged,
+    /// Its log ends before the commit position in the Lease, as after a restore from a snapshot.
+    RolledBack { last: Position, committed: Position },
     /// The spec does not have it any more, and it does not answer.
     Removed,
     /// It is in the spec and does not answer.
@@ -418,6 +420,9 @@ impl fmt::Display for LostMember {
             }
             LostWhy::MemoryLost { .. } => write!(f, "{name} was restarted and lost what it had in memory"),
             LostWhy::Damaged => write!(f, "{name} has a damaged or unfinished store"),
+            LostWhy::RolledBack { last, committed } => {
+                write!(f, "the volume of {name} was rolled back to {last} after {committed} was committed")
+            }
             LostWhy::Removed => write!(f, "{name} was removed from the cluster"),
             LostWhy::Unheard => write!(f, "{name} does not answer"),
             LostWhy::Outdated { why } => write!(f, "the build of {name} {why}"),

@@ -5,6 +5,8 @@
 
 use std::fmt;
 
+use understudy_record::LogId;
+
 use crate::Lease;
 
 /// The Lease as a store has it.
@@ -83,6 +85,14 @@ impl Incarnation {
 
     pub fn as_str(&self) -> &str {
         &self.0
+    }
+
+    /// The ID that a primary elected in this Lease gives to a log when neither has one. It is derived from the Lease (128-bit FNV-1a),
+    /// so a successor that the ID did not reach chooses the same one.
+    pub fn log_id(&self) -> LogId {
+        const OFFSET: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
+        const PRIME: u128 = 0x0100_0000_0000_0000_0000_013b;
+        LogId(self.0.bytes().fold(OFFSET, |hash, byte| (hash ^ u128::from(byte)).wrapping_mul(PRIME)))
     }
 }
 

@@ -116,6 +116,11 @@ pub enum OpenError {
 }
 
 impl OpenError {
+    /// The store's own files are corrupt or incomplete, so a copy from another replica would repair it.
+    pub fn is_damage(&self) -> bool {
+        matches!(self, Self::Damaged { .. } | Self::MetaDamaged { .. })
+    }
+
     /// Nothing is wrong with the directory: a newer build opens it, and the present one never will.
     pub fn needs_upgrade(&self) -> bool {
         matches!(self, Self::Version { .. } | Self::UnknownKind { .. })

@@ -5,6 +5,7 @@ use crate::Storage;
 use crate::checkpoint::{self, CHECKPOINT_DRAFT_NAME, CHECKPOINT_NAME, Entry, FindError, Found};
 use crate::dir::LOCK_NAME;
 use crate::error::{Failure, OpenError};
+use crate::quarantine::QUARANTINE_NAME;
 use crate::segment::{SEGMENT_HEADER_BYTES, SegmentId, SegmentKind};
 use crate::store::{STORE_DRAFT_NAME, STORE_NAME, StoreMeta};
 
@@ -19,6 +20,8 @@ pub(crate) enum FileName {
     Segment(SegmentId),
     /// A file system's own.
     LostAndFound,
+    /// The directory that holds a damaged log until the replica is in sync again.
+    Quarantine,
     /// Not a broker's.
     Foreign,
 }
@@ -32,6 +35,7 @@ impl FileName {
             CHECKPOINT_NAME => Self::Checkpoint,
             CHECKPOINT_DRAFT_NAME => Self::CheckpointDraft,
             "lost+found" => Self::LostAndFound,
+            QUARANTINE_NAME => Self::Quarantine,
             name => SegmentId::from_name(name).map_or(Self::Foreign, Self::Segment),
         }
     }
@@ -111,7 +115,7 @@ impl Files {
         };
         for name in names {
             let what = match FileName::of(name) {
-                FileName::Lock | FileName::Store | FileName::LostAndFound => continue,
+                FileName::Lock | FileName::Store | FileName::LostAndFound | FileName::Quarantine => continue,
                 FileName::Foreign => {
                     files.foreign.push(name.clone());
                     continue;
@@ -221,8 +225,14 @@ mod tests {
     use crate::checkpoint::{Manifest, create_draft};
     use crate::sim::SimStorage;
 
-    const META: StoreMeta =
-        StoreMeta { id: StoreId(7), epoch: Epoch(1), generation: 2, flaw: None, version: ClusterVersion::FIRST };
+    const META: StoreMeta = StoreMeta {
+        id: StoreId(7),
+        epoch: Epoch(1),
+        generation: 2,
+        flaw: None,
+        version: ClusterVersion::FIRST,
+        log_id: None,
+    };
 
     /// As found on a disk that has a checkpoint of `generation`, for a log from segment 3 on, with one kept segment of each
     /// kind, 100 bytes long.

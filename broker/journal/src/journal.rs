@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::version::ClusterVersion;
-use understudy_record::{Epoch, Frame, FrameKind, Index, Position, StoreId};
+use understudy_record::{Epoch, Frame, FrameKind, Index, LogId, Position, StoreId};
 
 use crate::base::Aside;
 use crate::checkpoint::{CHECKPOINT_DRAFT_NAME, CHECKPOINT_NAME};
@@ -136,6 +136,11 @@ impl Journal {
 
     pub fn store_id(&self) -> StoreId {
         self.meta.id
+    }
+
+    /// The log that this store holds; `None` until a primary has assigned one.
+    pub fn log_id(&self) -> Option<LogId> {
+        self.meta.log_id
     }
 
     /// The highest version of the cluster that this store has heard of and will remember.
@@ -302,11 +307,7 @@ impl Journal {
         if epoch <= self.meta.epoch {
             return Ok(());
         }
-        let meta = StoreMeta { epoch, ..self.meta };
-        let written = meta.write(&*self.storage);
-        self.or_fail(written)?;
-        self.meta = meta;
-        Ok(())
+        self.replace_meta(StoreMeta { epoch, ..self.meta })
     }
 
     /// Remembers the cluster's version if it is higher than what is known: from here on the log may hold what it brought.
@@ -316,11 +317,13 @@ impl Journal {
         if version <= self.meta.version {
             return Ok(());
         }
-        let meta = StoreMeta { version, ..self.meta };
-        let written = meta.write(&*self.storage);
-        self.or_fail(written)?;
-        self.meta = meta;
-        Ok(())
+        self.replace_meta(StoreMeta { version, ..self.meta })
+    }
+
+    /// Records which log this store holds. Durable on return.
+    pub fn persist_log_id(&mut self, log_id: LogId) -> Result<(), JournalError> {
+        self.usable()?;
+        self.replace_meta(StoreMeta { log_id: Some(log_id), ..self.meta })
     }
 
     /// Remembers that the log is not to be counted on, until another one has taken its place; the first reason stays. Durable
@@ -330,7 +333,10 @@ impl Journal {
         if self.meta.flaw.is_some() {
             return Ok(());
         }
-        let meta = StoreMeta { flaw: Some(flaw), ..self.meta };
+        self.replace_meta(StoreMeta { flaw: Some(flaw), ..self.meta })
+    }
+
+    fn replace_meta(&mut self, meta: StoreMeta) -> Result<(), JournalError> {
         let written = meta.write(&*self.storage);
         self.or_fail(written)?;
         self.meta = meta;

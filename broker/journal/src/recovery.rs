@@ -127,7 +127,8 @@ pub(crate) fn check_version(storage: &dyn Storage, meta: StoreMeta) -> Result<()
 /// Begins a store in a directory that has none.
 fn begin(storage: &dyn Storage, id: StoreId, names: &[String]) -> Result<Opened, OpenError> {
     remove_all(storage, left_by_first_start(storage, names)?.into_iter())?;
-    let meta = StoreMeta { id, epoch: Epoch(0), generation: 0, flaw: None, version: ClusterVersion::FIRST };
+    let meta =
+        StoreMeta { id, epoch: Epoch(0), generation: 0, flaw: None, version: ClusterVersion::FIRST, log_id: None };
     let id = SegmentId::log(0, 0);
     let tail = create_segment(storage, meta.id, id, Position::default())?;
     tail.sync_data().map_err(Failure::of(storage, "sync", &id.name()))?;
@@ -144,7 +145,9 @@ fn left_by_first_start<'a>(storage: &dyn Storage, names: &'a [String]) -> Result
     let mut left = Vec::new();
     for name in names {
         match FileName::of(name) {
-            FileName::Lock | FileName::LostAndFound => {}
+            FileName::Lock | FileName::LostAndFound | FileName::Quarantine => {}
+            // The directory was a store before, and a store tolerates other files.
+            FileName::Foreign if FileName::Quarantine.is_in(names) => {}
             FileName::StoreDraft | FileName::CheckpointDraft => left.push(&**name),
             FileName::Segment(_) if files::has_frames(storage, name)? => {
                 return Err(OpenError::StoreMissing { place: storage.place() });

@@ -1,12 +1,12 @@
 //! The file `store`: whose directory this is, the highest epoch it knows (rule 2), which generation of the log is the
-//! current one, whether that one is not to be counted on, and the highest version of the cluster that it knows. A few lines of
-//! text with a checksum, replaced as a whole and durably. It is written only when the current generation's first segment exists,
+//! current one, whether that one is not to be counted on, the highest version of the cluster that it knows, and the log's ID. A few
+//! lines of text with a checksum, replaced as a whole and durably. It is written only when the current generation's first segment exists,
 //! so a store without it has lost something.
 
 use std::io::IoSlice;
 
 use understudy_record::version::ClusterVersion;
-use understudy_record::{Epoch, Index, StoreId};
+use understudy_record::{Epoch, Index, LogId, StoreId};
 
 use crate::error::{Failure, OpenError};
 use crate::storage::read_full;
@@ -39,19 +39,22 @@ pub(crate) struct StoreMeta {
     pub(crate) flaw: Option<Flaw>,
     /// What it brought may stand in the log.
     pub(crate) version: ClusterVersion,
+    /// `None` until a primary assigns one. Builds that predate log IDs ignore this line and drop it when they rewrite the file.
+    pub(crate) log_id: Option<LogId>,
 }
 
 impl StoreMeta {
     fn encode(&self) -> String {
-        let Self { id, epoch, generation, flaw, version } = self;
+        let Self { id, epoch, generation, flaw, version, log_id } = self;
         // The last line is not there without need: a build that does not know it takes the one before for its own.
         let damaged = match flaw {
             None => "no".to_owned(),
             Some(Flaw::Unreadable) => "yes".to_owned(),
             Some(Flaw::Inconsistent(at)) => format!("yes\ninconsistent-at {at}"),
         };
+        let log_id = log_id.map(|log_id| format!("log {log_id}\n")).unwrap_or_default();
         let lines = format!(
-            "{TITLE}\nformat {FORMAT}\nid {id}\nepoch {epoch}\ngeneration {generation}\ndamaged {damaged}\nversion {version}\n"
+            "{TITLE}\nformat {FORMAT}\nid {id}\nepoch {epoch}\ngeneration {generation}\ndamaged {damaged}\nversion {version}\n{log_id}"
         );
         format!("{lines}checksum {:08x}\n", crc32c::crc32c(lines.as_bytes()))
     }
@@ -134,8 +137,9 @@ fn decode(bytes: &[u8]) -> Result<StoreMeta, DecodeError> {
         Some(Err(_)) => return Err(bad),
         None => ClusterVersion::FIRST, // a store of before there were versions
     };
+    let Ok(log_id) = optional("log").map(str::parse).transpose() else { return Err(bad) };
     match parsed {
-        (Ok(id), Ok(epoch), Ok(generation)) => Ok(StoreMeta { id, epoch, generation, flaw, version }),
+        (Ok(id), Ok(epoch), Ok(generation)) => Ok(StoreMeta { id, epoch, generation, flaw, version, log_id }),
         _ => Err(bad),
     }
 }
@@ -144,8 +148,14 @@ fn decode(bytes: &[u8]) -> Result<StoreMeta, DecodeError> {
 mod tests {
     use super::*;
 
-    const META: StoreMeta =
-        StoreMeta { id: StoreId(0xfeed), epoch: Epoch(12), generation: 3, flaw: None, version: ClusterVersion(2) };
+    const META: StoreMeta = StoreMeta {
+        id: StoreId(0xfeed),
+        epoch: Epoch(12),
+        generation: 3,
+        flaw: None,
+        version: ClusterVersion(2),
+        log_id: None,
+    };
 
     #[test]
     fn the_file_is_text_for_people() {
@@ -167,6 +177,14 @@ mod tests {
         }
         let flawed = StoreMeta { flaw: Some(Flaw::Inconsistent(Index(77))), ..META }.encode();
         assert!(flawed.contains("\ndamaged yes\ninconsistent-at 77\nversion 2\nchecksum "), "{flawed}");
+    }
+
+    #[test]
+    fn the_log_id_is_an_optional_last_line() {
+        let identified = StoreMeta { log_id: Some(LogId(0xabc)), ..META };
+        let text = identified.encode();
+        assert!(text.contains("\nversion 2\nlog 00000000000000000000000000000abc\nchecksum "), "{text}");
+        assert_eq!(decode(text.as_bytes()), Ok(identified));
     }
 
     #[test]

@@ -33,7 +33,9 @@ use kube::runtime::watcher;
 use understudy_election::{Lease, Stored, Version};
 
 use crate::{LeaseError, LeaseStore, SwapError, with_causes};
-pub use encoding::{DURATION_ANNOTATION, GIVEN_EPOCH_ANNOTATION, IN_SYNC_ANNOTATION, VERSION_ANNOTATION};
+pub use encoding::{
+    CONTINUITY_ANNOTATION, DURATION_ANNOTATION, GIVEN_EPOCH_ANNOTATION, IN_SYNC_ANNOTATION, VERSION_ANNOTATION,
+};
 
 /// A primary renews twice within its Lease's duration, so a watch that shows nothing for three quarters of it has either lost
 /// its connection without noticing or watches a primary that does not renew. One read tells which. It is within these bounds; where

@@ -6,6 +6,7 @@
 //! since a primary that takes an unknown answer for a refusal confirms messages it may lose (rule 3).
 
 mod causes;
+mod continuity;
 mod kubernetes;
 mod local;
 
@@ -15,7 +16,8 @@ use understudy_election::{Lease, Stored, Version};
 
 pub use causes::with_causes;
 pub use kubernetes::{
-    DURATION_ANNOTATION, GIVEN_EPOCH_ANNOTATION, IN_SYNC_ANNOTATION, KubernetesLease, VERSION_ANNOTATION,
+    CONTINUITY_ANNOTATION, DURATION_ANNOTATION, GIVEN_EPOCH_ANNOTATION, IN_SYNC_ANNOTATION, KubernetesLease,
+    VERSION_ANNOTATION,
 };
 pub use local::LocalLease;
 

@@ -21,7 +21,7 @@ use understudy_election::{Incarnation, Lease, LeaseParts, MAX_MEMBERS, Renewal, 
 use understudy_record::version::ClusterVersion;
 use understudy_record::{Epoch, Identity, Member};
 
-use crate::{LeaseError, LeaseStore, SwapError};
+use crate::{LeaseError, LeaseStore, SwapError, continuity};
 
 /// How often a watch looks. A few hundred bytes from the page cache 200 times a second cost next to nothing, and a failover
 /// waits for this at most.
@@ -75,6 +75,8 @@ struct OnDisk {
     cluster_version: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     renewed_us: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    continuity: Option<String>,
 }
 
 impl LocalLease {
@@ -165,6 +167,7 @@ fn successor(expected: &Version, lease: &Lease) -> Result<OnDisk, SwapError> {
         cluster_version: Some(lease.cluster_version().0),
         duration_ms: Some(u64::try_from(lease.duration().as_millis()).unwrap_or(u64::MAX)),
         renewed_us: Some(i64::try_from(now_us).unwrap_or(i64::MAX)),
+        continuity: Some(continuity::encode(lease)),
     })
 }
 
@@ -179,7 +182,7 @@ fn decode(bytes: &[u8]) -> Result<Stored, LeaseError> {
     }
     let on_disk: OnDisk = serde_json::from_slice(bytes).map_err(|error| malformed(FILE, error.to_string()))?;
     let version = on_disk.version();
-    let OnDisk { holder, epoch, given, in_sync, duration_ms, cluster_version, renewed_us, .. } = on_disk;
+    let OnDisk { holder, epoch, given, in_sync, duration_ms, cluster_version, renewed_us, continuity, .. } = on_disk;
     // One that has lost a part of its content is damaged.
     if holder.is_none() && epoch.is_none() && given.is_none() && in_sync.is_none() {
         return Ok(Stored::Blank(version));
@@ -198,7 +201,7 @@ fn decode(bytes: &[u8]) -> Result<Stored, LeaseError> {
         renewed: renewed_us.map(Renewal),
     };
     let lease = Lease::from_parts(parts).map_err(|error| malformed(FILE, error.to_string()))?;
-    Ok(Stored::Held(lease, version))
+    Ok(Stored::Held(continuity::decode(lease, continuity.as_deref(), "continuity")?, version))
 }
 
 fn lock(path: &Path) -> Result<File, SwapError> {

@@ -27,11 +27,26 @@ pub(crate) struct BackupRole {
     redial: Redial,
     /// Why there was no connection, as last told: the same is not worth a line every half second.
     told: String,
+    /// Set once a primary has reported another log ID, until a primary accepts this store.
+    foreign: Option<String>,
 }
 
 impl BackupRole {
     pub(crate) fn new(backup: Backup) -> Self {
-        Self { backup, link: None, sender: None, target: None, redial: Redial::at(Duration::ZERO), told: String::new() }
+        Self {
+            backup,
+            link: None,
+            sender: None,
+            target: None,
+            redial: Redial::at(Duration::ZERO),
+            told: String::new(),
+            foreign: None,
+        }
+    }
+
+    /// Why this store is not part of the cluster's log, if it is not (rule 9).
+    pub(crate) fn foreign(&self) -> Option<&str> {
+        self.foreign.as_deref()
     }
 
     /// `false`: there is no connection.
@@ -162,6 +177,7 @@ impl Node {
                 if let PrimaryMessage::Welcome(welcome) = &message {
                     role.redial.welcomed = Some(now);
                     role.told.clear();
+                    role.foreign = None;
                     tracing::info!(primary = %welcome.primary, epoch = %welcome.epoch, resume = ?welcome.resume, "following");
                 }
                 self.with_backup(|backup, now, out| match message {
@@ -169,6 +185,7 @@ impl Node {
                     PrimaryMessage::Records(records) => backup.handle_records(now, records, out),
                     PrimaryMessage::Base(base) => backup.handle_base(now, base, out),
                     PrimaryMessage::Version(version) => backup.handle_version(version, out),
+                    PrimaryMessage::LogId(log_id) => backup.handle_log_id(log_id, out),
                     PrimaryMessage::Waiting(waiting) => backup.handle_waiting(now, waiting, out),
                     PrimaryMessage::Refusal(refusal) => {
                         tracing::debug!(epoch = %refusal.epoch, "refused: {}", refusal.reason);
@@ -205,10 +222,16 @@ impl Node {
         let outcome = step(&mut role.backup, self.now, &mut outputs);
         self.carry_out_backup(outputs);
         self.look_for_difference();
-        if let Err(error) = outcome {
-            tracing::warn!("the primary is not followed: {error}");
-            self.drop_upstream(true);
+        let Err(error) = outcome else { return };
+        match (&error, &mut self.role) {
+            (FollowError::ForeignLog { .. }, Role::Backup(role)) => {
+                if role.foreign.replace(error.to_string()).is_none() {
+                    tracing::error!("{error}");
+                }
+            }
+            _ => tracing::warn!("the primary is not followed: {error}"),
         }
+        self.drop_upstream(true);
     }
 
     pub(crate) fn carry_out_backup(&mut self, outputs: Vec<BackupOutput>) {
@@ -217,6 +240,7 @@ impl Node {
             match output {
                 BackupOutput::PersistEpoch(epoch) => self.around.order(Order::PersistEpoch(epoch)),
                 BackupOutput::PersistVersion(version) => self.around.order(Order::PersistVersion(version)),
+                BackupOutput::PersistLogId(log_id) => self.around.order(Order::PersistLogId(log_id)),
                 BackupOutput::Truncate(after) => {
                     tracing::info!(%after, "cutting a tail that the primary does not have");
                     self.recorded_sets.cut_after(after);

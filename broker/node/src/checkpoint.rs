@@ -166,10 +166,11 @@ impl Node {
     }
 
     fn begin_checkpoint(&mut self) {
-        let history = match &self.role {
+        // The start of a checkpoint keeps the commit index, which would otherwise go with the records that it replaces (rule 9).
+        let (history, committed) = match &self.role {
             Role::Recovering => return,
-            Role::Primary(role) => role.primary.history(),
-            Role::Backup(role) => role.backup.history(),
+            Role::Primary(role) => (role.primary.history(), role.primary.committed()),
+            Role::Backup(role) => (role.backup.history(), role.backup.known_committed()),
         };
         let last = self.core.last_index();
         let Some(epoch) = history.epoch_at(last) else { return };
@@ -187,7 +188,7 @@ impl Node {
         checkpoints.peak_bytes = self.core.message_bytes();
         let (around, id) = (&mut self.around, checkpoints.current);
         around.checkpoint(id, CheckpointOrder::Begin);
-        around.checkpoint(id, CheckpointOrder::Pieces { committed: Index(0), pieces });
+        around.checkpoint(id, CheckpointOrder::Pieces { committed, pieces });
         checkpoints.stage = Stage::Reading { sync_point, queues, before: Index(u64::MAX) };
     }
 

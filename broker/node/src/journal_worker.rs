@@ -5,7 +5,7 @@ use std::sync::mpsc;
 
 use understudy_journal::{Finished, Flaw, Journal, JournalError};
 use understudy_record::version::ClusterVersion;
-use understudy_record::{Epoch, Frame, Index};
+use understudy_record::{Epoch, Frame, Index, LogId};
 use understudy_replication::Session;
 
 use crate::{Installed, JournalEvent, Rebuild};
@@ -31,6 +31,7 @@ pub enum Order {
     PersistEpoch(Epoch),
     /// Of the cluster, before anything that it brought is appended.
     PersistVersion(ClusterVersion),
+    PersistLogId(LogId),
     Truncate(Index),
     BeginBase,
     CompleteBase(Session),
@@ -117,6 +118,7 @@ impl JournalWorker {
             }
             Order::PersistEpoch(epoch) => self.journal.persist_epoch(epoch),
             Order::PersistVersion(version) => self.journal.persist_version(version),
+            Order::PersistLogId(log_id) => self.journal.persist_log_id(log_id),
             Order::Truncate(after) => self.journal.truncate_after(after),
             Order::BeginBase => self.give_up_base().and_then(|()| self.journal.begin_base()),
             Order::CompleteBase(session) => {

@@ -17,7 +17,7 @@ use understudy_replication::{
 
 use crate::administration::Administered;
 use crate::hand_over::HandOver;
-use crate::{BacklogReply, BacklogRequest, ChunkToSend, Flow, FollowerEvent, Node, Role, versions};
+use crate::{BacklogReply, BacklogRequest, ChunkToSend, Flow, FollowerEvent, Node, Order, Role, versions};
 
 /// One chunk of a backlog: large enough for the disk and the network, small enough that the core thread, which chooses it, is
 /// free again after some tens of microseconds.
@@ -108,7 +108,7 @@ impl Node {
         let mut outputs = Vec::new();
         // Never lower than what this store knows: somebody may have put the Lease back by hand.
         let cluster_version = lease.cluster_version().max(role.backup.cluster_version());
-        let log = match role.backup.handle_elected(epoch, cluster_version, &mut outputs) {
+        let mut log = match role.backup.handle_elected(epoch, cluster_version, &mut outputs) {
             Ok(log) => log,
             Err(error) => {
                 tracing::error!(%epoch, "elected, but cannot take the role: {error}");
@@ -119,6 +119,11 @@ impl Node {
         self.carry_out_backup(outputs);
         if !self.may_take_over() {
             return;
+        }
+        if log.history.log_id().is_none() {
+            let log_id = lease.continuity().log_id.unwrap_or_else(|| version.incarnation().log_id());
+            self.around.order(Order::PersistLogId(log_id));
+            log.history = log.history.with_log_id(Some(log_id));
         }
         let config = PrimaryConfig {
             me: self.me.clone(),
@@ -134,7 +139,8 @@ impl Node {
             max_catch_ups: self.config.max_catch_ups,
         };
         let in_sync: Vec<_> = lease.in_sync().iter().cloned().collect();
-        let primary = Primary::new(self.now, config, epoch, log, lease.in_sync().clone());
+        let mut primary = Primary::new(self.now, config, epoch, log, lease.in_sync().clone());
+        primary.set_continuity(lease.continuity());
         let holder = match lease.holder() {
             Some(holder) if is_broken(Variant::ResumeOldRole) => holder.clone(),
             _ => self.me.clone(),
@@ -451,6 +457,8 @@ impl Node {
         self.drive_hand_over();
         let (stalled, hears_all) = (self.is_stalled(), self.hears_all());
         let Role::Primary(role) = &mut self.role else { return };
+        let history = role.primary.history();
+        role.keeper.set_log(history.log_id(), history.position_at(role.primary.committed()));
         match role.keeper.poll_request(self.now, !stalled, hears_all) {
             Ok(None) => {}
             Ok(Some(request)) => self.around.request_lease(role.primary.epoch(), request),

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 
 use understudy_core::{ApplyError, Core};
 use understudy_journal::{Flaw, Journal};
-use understudy_record::{Frame, FrameKind, Index};
+use understudy_record::{BasePiece, Frame, FrameKind, Index};
 use understudy_replication::{History, RecoveredLog};
 
 use crate::recorded_sets::RecordedSets;
@@ -39,6 +39,8 @@ pub struct Rebuild {
     core: Core,
     pending: VecDeque<Frame>,
     committed: Index,
+    /// From the stamps of records and of a snapshot's start. Its later pieces may be stamped with a position ahead of the commit.
+    known_committed: Index,
     applied: Index,
     recorded_sets: RecordedSets,
     inconsistency: Option<Inconsistency>,
@@ -53,6 +55,7 @@ impl Rebuild {
             core: Core::new(seed),
             pending: VecDeque::new(),
             committed: Index(0),
+            known_committed: Index(0),
             applied: Index(0),
             recorded_sets: RecordedSets::default(),
             inconsistency: None,
@@ -67,11 +70,18 @@ impl Rebuild {
         }
         match frame.kind {
             FrameKind::Base => {
-                let applied = self.core.apply_base(frame.decode_base()?);
+                let piece = frame.decode_base()?;
+                if matches!(piece, BasePiece::Start { .. }) {
+                    self.known_committed = self.known_committed.max(frame.committed);
+                }
+                let applied = self.core.apply_base(piece);
                 self.applied = self.applied.max(frame.position.index);
                 self.judge(frame.position.index, applied);
             }
-            FrameKind::Record => self.pending.push_back(frame),
+            FrameKind::Record => {
+                self.known_committed = self.known_committed.max(frame.committed);
+                self.pending.push_back(frame);
+            }
         }
         while self.pending.front().is_some_and(|frame| frame.position.index <= self.committed)
             && let Some(frame) = self.pending.pop_front()
@@ -102,7 +112,9 @@ impl Rebuild {
         let (epochs, last) = (journal.epochs(), journal.last());
         let history = History::new(epochs.to_vec(), last.index)
             .filter(|history| history.last() == last)
-            .ok_or_else(|| format!("the log's epochs {epochs:?} do not lead to its end {last}"))?;
+            .ok_or_else(|| format!("the log's epochs {epochs:?} do not lead to its end {last}"))?
+            .with_log_id(journal.log_id())
+            .with_committed(self.known_committed);
         let Self { core, pending, applied, recorded_sets, inconsistency, accepts_differences, .. } = self;
         let accepted = |flaw: &Flaw| accepts_differences && matches!(flaw, Flaw::Inconsistent(_));
         let flaw = journal.flaw().filter(|flaw| !accepted(flaw));

@@ -110,6 +110,22 @@ pub enum RoleStatus {
 }
 
 impl NodeStatus {
+    /// Hides the log of a store that belongs to another cluster, so that no elector compares its epochs or elects it (rule 9).
+    fn without_log(self, why: &str) -> Self {
+        Self {
+            role: RoleStatus::Backup { primary: None, lost: None, clean: false, catch_up: None },
+            epoch: Epoch(0),
+            last: Position::default(),
+            first: Index(0),
+            durable: Position::default(),
+            committed: Index(0),
+            in_sync: Vec::new(),
+            waits: Some(why.to_owned()),
+            cluster_version: ClusterVersion::FIRST,
+            ..self
+        }
+    }
+
     pub fn is_clean(&self) -> bool {
         match &self.role {
             RoleStatus::Recovering | RoleStatus::Outdated | RoleStatus::Fenced | RoleStatus::Ended => false,
@@ -258,7 +274,15 @@ impl Shared {
 
 impl Node {
     pub fn publish_status(&mut self) {
-        let status = self.status();
+        let status = match &self.role {
+            Role::Backup(role)
+                if !self.ended
+                    && let Some(why) = role.foreign() =>
+            {
+                self.status().without_log(why)
+            }
+            _ => self.status(),
+        };
         let door = self.door();
         if !self.is_primary() {
             self.shared.set_flow(Flow::Open);

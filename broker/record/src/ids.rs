@@ -39,6 +39,11 @@ pub struct Position {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StoreId(pub u128);
 
+/// Identifies one cluster's log across all its stores. Epochs and positions of different logs are not comparable (rule 9).
+/// Written as 32 hex digits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct LogId(pub u128);
+
 /// One process start. Written as 16 hex digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProcessId(pub u64);
@@ -229,6 +234,7 @@ macro_rules! hex {
     };
 }
 hex!(StoreId, u128, 32, "{:032x}", "store id");
+hex!(LogId, u128, 32, "{:032x}", "log id");
 hex!(ProcessId, u64, 16, "{:016x}", "process id");
 
 impl fmt::Display for Position {

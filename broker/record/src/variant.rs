@@ -22,6 +22,14 @@ pub enum Variant {
     RecoverFromSome,
     /// Rule 8: a process takes up the role of the one before it.
     ResumeOldRole,
+    /// Rule 9: a log of another cluster is compared by its epochs.
+    AcceptForeignLog,
+    /// Rule 9: a member whose log ends before the Lease's commit position can be elected.
+    ElectRolledBack,
+    /// Rule 9: a member that lacks committed records stays in the set while it catches up.
+    KeepRolledBack,
+    /// Rule 9: a primary replaces committed records that it lacks.
+    DiscardCommitted,
     /// A dequeue that comes before its message, during a catch-up, is forgotten.
     ForgetEarlyDequeue,
     /// A follower's log counts as the primary's own as far as it is as long.
@@ -31,7 +39,7 @@ pub enum Variant {
 }
 
 impl Variant {
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 16] = [
         Self::ElectOutsider,
         Self::AcknowledgeAtOnce,
         Self::UnknownIsRefused,
@@ -41,6 +49,10 @@ impl Variant {
         Self::ShrinkWithoutLease,
         Self::RecoverFromSome,
         Self::ResumeOldRole,
+        Self::AcceptForeignLog,
+        Self::ElectRolledBack,
+        Self::KeepRolledBack,
+        Self::DiscardCommitted,
         Self::ForgetEarlyDequeue,
         Self::KeepTail,
         Self::ReportUnsynced,

@@ -32,7 +32,7 @@ impl ClusterVersion {
     pub const OLDEST: Self = Self::FIRST;
 
     /// The newest cluster that this build may be part of.
-    pub const NEWEST: Self = Self(3 + cfg!(feature = "made-up-version") as u32);
+    pub const NEWEST: Self = Self(4 + cfg!(feature = "made-up-version") as u32);
 
     /// As a wire or a file has it, where 0 stands for what was not said.
     pub fn said(number: u32) -> Self {

@@ -128,6 +128,14 @@ impl Commit {
         }
     }
 
+    /// `member` has reconnected with a log that matches only up to `index`. Its earlier acknowledgements beyond that no longer
+    /// count (rule 9).
+    pub fn limit_durable(&mut self, member: &Member, index: Index) {
+        if let Some(known) = self.durable.get_mut(member) {
+            *known = index.min(*known);
+        }
+    }
+
     /// Proposes the set without `leavers`; returns what to write to the Lease. Until the outcome is known commits still wait
     /// for them, so no confirm goes out on the strength of a set that is not in force (rule 4).
     pub fn propose_without(&mut self, leavers: &InSyncSet) -> Result<InSyncSet, ProposeError> {

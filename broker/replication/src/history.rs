@@ -1,14 +1,17 @@
 //! Which epoch wrote which part of the log. Two logs that agree on a position agree on everything before it, since one
-//! primary writes an epoch and starts from a log that holds the earlier ones.
+//! primary writes an epoch and starts from a log that holds the earlier ones. This applies only to copies of one log, so a history
+//! also carries the log's ID (rule 9).
 
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::{Epoch, Index, Position};
+use understudy_record::{Epoch, Index, LogId, Position};
 
 /// Where each epoch began, oldest first, and where the log ends.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct History {
     starts: Vec<Position>,
     last: Index,
+    log_id: Option<LogId>,
+    committed: Index,
 }
 
 /// A replica's log as it takes the primary's role: nothing of the new epoch is in it yet.
@@ -27,7 +30,33 @@ impl History {
         let ordered = starts.windows(2).all(|pair| pair[0].epoch < pair[1].epoch && pair[0].index < pair[1].index);
         let within = starts.last().is_none_or(|start| start.index <= last);
         let complete = last == Index(0) || !starts.is_empty();
-        (ordered && within && complete).then_some(Self { starts, last })
+        (ordered && within && complete).then_some(Self { starts, last, ..Self::default() })
+    }
+
+    #[must_use]
+    pub fn with_log_id(self, log_id: Option<LogId>) -> Self {
+        Self { log_id, ..self }
+    }
+
+    /// The same history, known to be committed up to `committed` or to its end, whichever is lower.
+    #[must_use]
+    pub fn with_committed(self, committed: Index) -> Self {
+        Self { committed: committed.min(self.last), ..self }
+    }
+
+    /// `None` for a new store, and for a store that only builds without log IDs have used.
+    pub fn log_id(&self) -> Option<LogId> {
+        self.log_id
+    }
+
+    /// A lower bound of the commit index: a primary has reported these records as committed.
+    pub fn committed(&self) -> Index {
+        self.committed
+    }
+
+    /// This log's ID, if it has records and is not the log `other`.
+    pub fn foreign_id(&self, other: LogId) -> Option<LogId> {
+        self.log_id.filter(|own| *own != other && self.last > Index(0) && !is_broken(Variant::AcceptForeignLog))
     }
 
     pub fn starts(&self) -> &[Position] {
@@ -55,6 +84,7 @@ impl History {
     pub fn truncate_after(&mut self, index: Index) {
         self.starts.retain(|start| start.index <= index);
         self.last = self.last.min(index);
+        self.committed = self.committed.min(index);
     }
 
     /// The epoch that wrote `index`; `None` outside the log.

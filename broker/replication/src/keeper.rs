@@ -9,7 +9,7 @@ use std::time::Duration;
 use understudy_election::{Incarnation, Lease, NotHolder, Stored, Version};
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::version::ClusterVersion;
-use understudy_record::{Epoch, Identity};
+use understudy_record::{Epoch, Identity, LogId, Position};
 
 use crate::commit::{InSyncSet, SwapOutcome};
 
@@ -94,6 +94,9 @@ pub struct LeaseKeeper {
     successor: Option<(Identity, BTreeSet<Identity>)>,
     /// The version to raise the cluster to.
     raise_to: Option<ClusterVersion>,
+    /// The ID and commit position of the primary's log, which every write records (rule 9).
+    log_id: Option<LogId>,
+    committed: Position,
     in_flight: Option<LeaseRequest>,
     /// A write of ours may be on its way still, though no answer came.
     must_read: bool,
@@ -117,6 +120,8 @@ impl LeaseKeeper {
             wanted: None,
             successor: None,
             raise_to: None,
+            log_id: None,
+            committed: Position::default(),
             in_flight: None,
             must_read: false,
             next_renewal: now,
@@ -134,6 +139,11 @@ impl LeaseKeeper {
     pub fn propose(&mut self, set: InSyncSet) {
         self.wanted = Some(set);
         self.not_before = RETRY_AT_ONCE;
+    }
+
+    /// Sets what the next write records about the log. It causes no write of its own.
+    pub fn set_log(&mut self, log_id: Option<LogId>, committed: Position) {
+        (self.log_id, self.committed) = (log_id, committed);
     }
 
     /// Raises the cluster's version, once nothing else is to be written: nobody waits for it.
@@ -208,11 +218,14 @@ impl LeaseKeeper {
             Some(Gone::Absent) => LeaseRequest::Create,
             Some(Gone::Blank(expected)) => {
                 let lease = self.known.as_it_was(&self.me, self.duration);
-                LeaseRequest::Swap { expected, lease: self.or_pause(now, lease)? }
+                LeaseRequest::Swap { expected, lease: self.or_pause(now, lease)?.with_log(self.log_id, self.committed) }
             }
             None => {
                 let lease = self.next_lease();
-                LeaseRequest::Swap { expected: self.version.clone(), lease: self.or_pause(now, lease)? }
+                LeaseRequest::Swap {
+                    expected: self.version.clone(),
+                    lease: self.or_pause(now, lease)?.with_log(self.log_id, self.committed),
+                }
             }
         };
         self.in_flight = Some(request.clone());

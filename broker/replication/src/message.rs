@@ -1,7 +1,7 @@
 //! What primary and backup say to each other, as domain values. Their gRPC form is the shell's business.
 
 use understudy_record::version::{ClusterVersion, VersionRange};
-use understudy_record::{BacklogCursor, Epoch, Frame, Identity, Index, Position, QueueId};
+use understudy_record::{BacklogCursor, Epoch, Frame, Identity, Index, LogId, Position, QueueId};
 
 use crate::history::History;
 
@@ -48,6 +48,8 @@ pub enum PrimaryMessage {
     /// The cluster's version is this from here on: records that it brought may follow.
     Version(ClusterVersion),
     Waiting(Waiting),
+    /// The ID of the primary's log. It precedes a welcome, and the refusal of a follower that holds another log.
+    LogId(LogId),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

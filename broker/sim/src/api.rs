@@ -9,6 +9,8 @@ use understudy_replication::{LeaseAnswer, LeaseRequest};
 #[derive(Debug)]
 pub(crate) struct Api {
     stored: Stored,
+    /// Makes the Leases of different simulated clusters distinct, as UIDs do.
+    cluster: u64,
     /// Of the last write; never given twice.
     revision: u64,
     /// Every state there was: a list may be answered from a cache that is behind.
@@ -22,10 +24,11 @@ pub(crate) struct Api {
 }
 
 impl Api {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(cluster: u64) -> Self {
         let never = Duration::ZERO;
         Self {
             stored: Stored::Absent,
+            cluster,
             revision: 0,
             history: Vec::new(),
             down_until: never,
@@ -65,7 +68,9 @@ impl Api {
             LeaseRequest::Swap { expected, lease } if self.stored.version() == Some(&expected) => {
                 (Some(lease), expected.incarnation().clone())
             }
-            LeaseRequest::Create if !self.is_there() => (None, Incarnation::new(&revision)),
+            LeaseRequest::Create if !self.is_there() => {
+                (None, Incarnation::new(format!("{}-{revision}", self.cluster)))
+            }
             LeaseRequest::Swap { .. } | LeaseRequest::Create => return LeaseAnswer::Conflict,
         };
         self.revision += 1;

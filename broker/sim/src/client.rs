@@ -119,7 +119,8 @@ impl World {
         });
         let anyone = self.rng.random_range(0..self.machines.len());
         let machine = serving.filter(|_| self.rng.random_bool(0.9)).unwrap_or(anyone);
-        let Some(process) = &mut self.machines[machine].process else {
+        let Some(process) = self.machines[machine].process.as_mut().filter(|_| self.volumes.takes_clients(machine))
+        else {
             return self.later_client(client, ClientStep::Connect, 5..150);
         };
         let id = ConnectionId(self.network.number());

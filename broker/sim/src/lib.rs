@@ -3,7 +3,7 @@
 //! and what goes wrong; the same seed gives the same run, to the last event.
 //!
 //! What is simulated: clocks (drift, processes that stand still), the network (delay, cuts of one direction, breaks, order
-//! across connections), disks (slow, hanging, failing, full, power lost in the middle of a batch, lost for good), the API server
+//! across connections), disks (slow, hanging, failing, full, power lost in the middle of a batch, lost for good, restored, cloned, foreign), the API server
 //! (down, slow, answers lost before or after the write took effect, watches that lag), the Lease (deleted, also while those who hold everything are away), clients that
 //! publish, consume, return, purge and delete. What is checked stands in `ledger` (clients) and `witness` (logs).
 //!
@@ -28,6 +28,7 @@ mod report;
 mod run;
 mod schedule;
 mod streams;
+mod volumes;
 mod witness;
 mod world;
 

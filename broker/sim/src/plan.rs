@@ -9,6 +9,8 @@ use rand::seq::IndexedRandom;
 use understudy_node::Settings;
 use understudy_record::ReplicaName;
 
+use crate::volumes::Replacement;
+
 /// What can go wrong. See `faults` for what each does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fault {
@@ -89,6 +91,8 @@ pub struct Plan {
     pub(crate) absence: bool,
     /// A backup's disk hangs to the end: see `hung`.
     pub(crate) hung: bool,
+    /// One replica's volume is replaced by a copy: see `volumes`.
+    pub(crate) volume: Option<Replacement>,
 }
 
 pub(crate) const LEASE_DURATION: Duration = Duration::from_millis(2000);
@@ -126,6 +130,13 @@ impl Plan {
             faults = if rng.random_bool(0.5) { vec![Fault::ApiSlow] } else { Vec::new() };
             stormy = millis(16_000);
         }
+        let is_eligible = replicas > 1 && !replicated_only && !absence && !hung;
+        let volume = Replacement::ALL.choose(rng).copied().filter(|_| rng.random_bool(0.25) && is_eligible);
+        if let Some(replacement) = volume {
+            let allows = |fault: &Fault| !matches!(fault, Fault::DeleteLease | Fault::LoseDisk);
+            faults.retain(|fault| replacement.allows_other_faults() && allows(fault));
+            stormy += millis(3_000);
+        }
         Self {
             replicas,
             min_in_sync: rng.random_range(1..=2.min(replicas)),
@@ -148,6 +159,7 @@ impl Plan {
             watch_lag: millis(*[20, 200, 3000].choose(rng).unwrap_or(&20)),
             absence,
             hung,
+            volume,
         }
     }
 
@@ -161,6 +173,6 @@ impl Plan {
 
     /// Whether the network, the processes, the disks and the Lease are left alone.
     pub(crate) fn is_fair(&self) -> bool {
-        self.faults.is_empty() && self.lost_answers == 0 && !self.absence && !self.hung
+        self.faults.is_empty() && self.lost_answers == 0 && !self.absence && !self.hung && self.volume.is_none()
     }
 }

@@ -18,6 +18,7 @@ pub struct Counts {
     pub crashes: u64,
     pub power_losses: u64,
     pub disks_lost: u64,
+    pub volumes_replaced: u64,
     pub leases_deleted: u64,
     pub leases_recreated: u64,
     pub published: u64,
@@ -51,6 +52,7 @@ impl AddAssign<&Self> for Counts {
         self.crashes += crashes;
         self.power_losses += power_losses;
         self.disks_lost += disks_lost;
+        self.volumes_replaced += other.volumes_replaced;
         self.leases_deleted += leases_deleted;
         self.leases_recreated += leases_recreated;
         self.published += published;
@@ -71,11 +73,12 @@ impl fmt::Display for Counts {
         let Self { checkpoints, crashes, power_losses, disks_lost, leases_deleted, leases_recreated, .. } = self;
         let Self { published, confirmed, delivered, redelivered, settled, died, expired, sent_again, given_up, .. } =
             self;
+        let volumes_replaced = self.volumes_replaced;
         write!(
             f,
             "{seeds} seeds: {events} events; {elections} elections and {hand_overs} hand-overs, {shrinks} shrinks, \
              {grows} grows, {catch_ups} catch-ups, {resumes} resumes, {tails_cut} tails cut, {checkpoints} checkpoints; \
-             {crashes} crashes, {power_losses} power losses, {disks_lost} disks lost, {leases_deleted} Leases deleted \
+             {crashes} crashes, {power_losses} power losses, {disks_lost} disks lost, {volumes_replaced} volumes replaced, {leases_deleted} Leases deleted \
              and {leases_recreated} made anew; {published} messages published, {confirmed} confirmed, {delivered} \
              delivered ({redelivered} again), {settled} settled for good, {died} rejected and {expired} expired and dead-lettered, {sent_again} sent again by key; {given_up} left to a person"
         )

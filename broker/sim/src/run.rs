@@ -4,6 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use understudy_node::{Door, NodeStatus, RoleStatus};
+use understudy_record::Member;
 
 use crate::client::{Client, ClientStep, Kind};
 use crate::ledger::{QUEUES, TIMED};
@@ -118,8 +119,9 @@ fn run_until(
 /// Faults spare the last copy as far as they can foresee it. An elector that decided by what it had heard a moment before a disk
 /// was lost may still have left nobody else in the set: then it is right that everything waits for a person.
 fn no_member_is_left(world: &World) -> bool {
-    let exists = |store| world.machines.iter().any(|machine| machine.store == Some(store));
-    world.api.lease().is_some_and(|lease| !lease.in_sync().iter().any(|member| exists(member.store)))
+    let standings = world.standings();
+    let exists = |member: &Member| standings.iter().any(|it| it.name == member.name && it.store == Some(member.store));
+    world.api.lease().is_some_and(|lease| !lease.in_sync().iter().any(exists))
 }
 
 fn statuses(world: &World) -> impl Iterator<Item = Option<NodeStatus>> + '_ {
@@ -143,7 +145,7 @@ fn brief(status: Option<NodeStatus>) -> String {
 }
 
 /// One serves, and everybody is in its set.
-fn is_whole(world: &World) -> bool {
+pub(crate) fn is_whole(world: &World) -> bool {
     let Some(lease) = world.api.lease() else { return false };
     let serving = |machine: &crate::machine::Machine| {
         let process = machine.process.as_ref();

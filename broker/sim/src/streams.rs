@@ -208,6 +208,7 @@ impl World {
             PrimaryMessage::Base(_) => self.counts.catch_ups += 1,
             PrimaryMessage::Welcome(welcome) => {
                 self.counts.resumes += u64::from(matches!(welcome.resume, Resume::After(_)));
+                self.replaced_volume_welcomed(place.machine)?;
             }
             _ => {}
         }

@@ -42,6 +42,7 @@ pub(crate) struct Witness {
 /// A replica as it stands to the set: where it is, and who it is now.
 pub(crate) struct Standing {
     pub(crate) place: usize,
+    pub(crate) name: understudy_record::ReplicaName,
     pub(crate) identity: Option<Identity>,
     pub(crate) store: Option<understudy_record::StoreId>,
 }
@@ -176,7 +177,11 @@ impl Witness {
         ids: impl Iterator<Item = &'a MessageId> + Clone,
     ) -> Result<(), String> {
         for standing in all {
-            let Some(member) = lease.in_sync().iter().find(|member| Some(member.store) == standing.store) else {
+            let Some(member) = lease
+                .in_sync()
+                .iter()
+                .find(|member| member.name == standing.name && Some(member.store) == standing.store)
+            else {
                 continue; // not a member, or one whose disk is gone
             };
             let of_process = member.process.is_some();

@@ -26,6 +26,7 @@ use crate::network::{Link, Network, Place};
 use crate::plan::Plan;
 use crate::report::Counts;
 use crate::schedule::Schedule;
+use crate::volumes::Volumes;
 use crate::witness::{Standing, Witness};
 
 /// How often a process looks at its clocks.
@@ -83,6 +84,7 @@ pub(crate) enum Happening {
     FaultEnds(FaultStep),
     Absence(Absence),
     Hung(Hung),
+    Volume,
     OperatorLooks,
     Request(Asker, LeaseRequest, bool),
     Answer(Asker, LeaseRequest, LeaseAnswer),
@@ -100,6 +102,7 @@ pub(crate) struct World {
     pub(crate) clients: Vec<Client>,
     pub(crate) ledger: Ledger,
     pub(crate) witness: Witness,
+    pub(crate) volumes: Volumes,
     pub(crate) counts: Counts,
     pub(crate) is_calm: bool,
     /// To the API server, and not taken effect yet; some never will.
@@ -121,11 +124,12 @@ impl World {
             schedule: Schedule::new(),
             machines,
             network: Network::default(),
-            api: Api::new(),
+            api: Api::new(seed),
             operator: Operator::default(),
             clients: Vec::new(),
             ledger: Ledger::default(),
             witness: Witness::default(),
+            volumes: Volumes::default(),
             counts: Counts { seeds: 1, ..Counts::default() },
             is_calm: false,
             requests_under_way: 0,
@@ -166,6 +170,9 @@ impl World {
         if self.plan.hung {
             self.schedule.after(Duration::from_millis(1500), Happening::Hung(Hung::Begin));
         }
+        if self.plan.volume.is_some() {
+            self.schedule.after(Duration::from_millis(1000), Happening::Volume);
+        }
     }
 
     /// Takes the next step.
@@ -193,6 +200,7 @@ impl World {
                 Ok(())
             }
             Happening::Hung(step) => self.hung(step),
+            Happening::Volume => self.volume_step(),
             Happening::OperatorLooks => {
                 self.operator_looks();
                 Ok(())
@@ -231,7 +239,11 @@ impl World {
             Happening::Client(client, _) => (1 << 48) | *client as u64,
             Happening::Thaw(machine) => (6 << 48) | *machine as u64,
             Happening::Start(machine, _) => (2 << 48) | *machine as u64,
-            Happening::Fault | Happening::FaultEnds(_) | Happening::Absence(_) | Happening::Hung(_) => 3 << 48,
+            Happening::Fault
+            | Happening::FaultEnds(_)
+            | Happening::Absence(_)
+            | Happening::Hung(_)
+            | Happening::Volume => 3 << 48,
             Happening::OperatorLooks | Happening::OperatorSees(_) => 4 << 48,
             Happening::Request(..) | Happening::Answer(..) => 5 << 48,
         };
@@ -244,6 +256,7 @@ impl World {
                 | Happening::OperatorLooks
                 | Happening::Absence(_)
                 | Happening::Hung(_)
+                | Happening::Volume
                 | Happening::Client(..)
                 | Happening::To(_, ForProcess::Client(_) | ForProcess::Checkpoint) => return,
                 Happening::To(place, ForProcess::Message(link, PrimaryMessage::Records(records))) => {
@@ -305,7 +318,8 @@ impl World {
         let standing = |(place, machine): (usize, &Machine)| Standing {
             place,
             identity: machine.process.as_ref().map(|process| process.identity.clone()),
-            store: machine.store,
+            name: machine.name.clone(),
+            store: machine.store.filter(|_| !self.volumes.is_replaced(place)),
         };
         self.machines.iter().enumerate().map(standing).collect()
     }
@@ -522,7 +536,9 @@ impl World {
         if process.node.has_ended() {
             let (status, flaw) = (process.shared.status.borrow().clone(), process.around.shelf().flaw);
             self.tell(|_| format!("machine {} ends: {:?}", place.machine, status.failure));
-            if let Some(flaw) = flaw {
+            if let Some(flaw) = flaw
+                && !self.accept_flaw(place, flaw)?
+            {
                 return Err(format!("{} is not to be counted on ({flaw:?}): {:?}", status.me, status.failure));
             }
             self.end_process(place.machine, true);
@@ -532,7 +548,9 @@ impl World {
         }
         let starts_work = process.node.has_work() && !std::mem::replace(&mut process.works, true);
         let committed = process.shared.status.borrow().committed;
-        self.witness.committed(place.machine, &process.identity, committed)?;
+        if !self.volumes.is_replaced(place.machine) {
+            self.witness.committed(place.machine, &process.identity, committed)?;
+        }
         if starts_work {
             self.schedule.after(Duration::from_micros(50), Happening::To(place, ForProcess::Work));
         }
@@ -547,6 +565,7 @@ impl World {
                 if let Order::Truncate(_) = &order {
                     self.counts.tails_cut += 1;
                 }
+                self.volumes.check_order(place.machine, &order)?;
                 self.witness.ordered(place.machine, &identity, &order)?;
                 let Some(process) = self.process_at(place) else { return Ok(()) };
                 process.orders.push_back(order);

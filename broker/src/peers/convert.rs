@@ -6,7 +6,9 @@ use bytes::Bytes;
 use tonic::Status as RpcStatus;
 use understudy_proto::{self as wire, wire_identity};
 use understudy_record::version::{ClusterVersion, VersionRange};
-use understudy_record::{BacklogCursor, Epoch, Frame, Identity, Index, Member, Position, QueueId, ReplicaName, Rope};
+use understudy_record::{
+    BacklogCursor, Epoch, Frame, Identity, Index, LogId, Member, Position, QueueId, ReplicaName, Rope,
+};
 use understudy_replication::{
     Acknowledge, BacklogQueue, Base, CatchUpProgress, FollowerCatchUp, HalfBase, Hello, History, PrimaryMessage,
     Records, Refusal, Resume, SyncId, Waiting, Welcome,
@@ -36,6 +38,10 @@ impl From<ConvertError> for RpcStatus {
 fn identity(from: Option<&wire::Identity>) -> Result<Identity, ConvertError> {
     let from = from.ok_or(ConvertError::Missing("identity"))?;
     wire::identity(from).map_err(|error| ConvertError::Field { field: "identity", value: error.to_string() })
+}
+
+fn log_id(text: &str) -> Result<LogId, ConvertError> {
+    text.parse::<LogId>().map_err(|error| ConvertError::Field { field: "log_id", value: error.to_string() })
 }
 
 fn position_to_wire(position: Position) -> wire::Position {
@@ -100,6 +106,8 @@ fn hello_to_wire(hello: &Hello, cluster: &str) -> wire::Hello {
         clean: hello.clean,
         first: hello.first.0,
         inconsistent_at: 0,
+        log_id: hello.history.log_id().map(|id| id.to_string()).unwrap_or_default(),
+        committed: hello.history.committed().0,
         half_base: hello.half_base.map(|half| wire::HalfBase { epoch: half.epoch.0, sync_id: half.sync_id.0 }),
     }
 }
@@ -113,10 +121,11 @@ pub(super) fn hello(from: wire::Hello, cluster: &str) -> Result<Hello, ConvertEr
     let history = History::new(starts, last.index).filter(|history| history.last() == last);
     let history =
         history.ok_or_else(|| ConvertError::Field { field: "epochs", value: format!("not leading to {last}") })?;
+    let log_id = (!from.log_id.is_empty()).then(|| log_id(&from.log_id)).transpose()?;
     Ok(Hello {
         follower: identity(from.follower.as_ref())?,
         epoch: Epoch(from.epoch),
-        history,
+        history: history.with_log_id(log_id).with_committed(Index(from.committed)),
         first: Index(from.first),
         floor: Index(from.floor),
         clean: from.clean,
@@ -157,6 +166,7 @@ pub(super) fn primary_message_to_wire(message: PrimaryMessage) -> wire::PrimaryM
         PrimaryMessage::Refusal(refusal) => {
             Message::Refusal(wire::Refusal { epoch: refusal.epoch.0, primary: String::new(), reason: refusal.reason })
         }
+        PrimaryMessage::LogId(log_id) => Message::LogId(log_id.to_string()),
         PrimaryMessage::Version(version) => Message::Version(version.0),
         PrimaryMessage::Base(base) => Message::Base(wire::Base {
             epoch: base.epoch.0,
@@ -205,6 +215,7 @@ pub(super) fn primary_message(from: wire::PrimaryMessage) -> Result<PrimaryMessa
         Message::Refusal(refusal) => {
             PrimaryMessage::Refusal(Refusal { epoch: Epoch(refusal.epoch), reason: refusal.reason })
         }
+        Message::LogId(text) => PrimaryMessage::LogId(log_id(&text)?),
         Message::Version(version) => PrimaryMessage::Version(ClusterVersion::said(version)),
         Message::Base(base) => PrimaryMessage::Base(Base {
             epoch: Epoch(base.epoch),

@@ -34,3 +34,4 @@ mod tls;
 mod traffic;
 mod transactions;
 mod versions;
+mod volumes;

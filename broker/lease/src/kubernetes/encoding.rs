@@ -10,13 +10,15 @@ use understudy_election::{Incarnation, Lease, LeaseParts, MAX_MEMBERS, Malformed
 use understudy_record::version::ClusterVersion;
 use understudy_record::{Epoch, Member};
 
-use crate::{LeaseError, SwapError};
+use crate::{LeaseError, SwapError, continuity};
 
 pub const IN_SYNC_ANNOTATION: &str = "understudy.dev/in-sync";
 /// The highest epoch that may have been given, where it is above the Lease's own; not there otherwise.
 pub const GIVEN_EPOCH_ANNOTATION: &str = "understudy.dev/given-epoch";
 pub const DURATION_ANNOTATION: &str = "understudy.dev/lease-duration-ms";
 pub const VERSION_ANNOTATION: &str = "understudy.dev/version";
+/// The log's ID, its commit position at the last write, and the epoch since which no election was forced.
+pub const CONTINUITY_ANNOTATION: &str = "understudy.dev/continuity";
 
 const HOLDER_FIELD: &str = "spec.holderIdentity";
 const EPOCH_FIELD: &str = "spec.leaseTransitions";
@@ -53,7 +55,7 @@ pub(super) fn decode(object: Option<&KubeLease>) -> Result<Stored, LeaseError> {
         renewed: spec.renew_time.as_ref().map(|time| Renewal(time.0.as_microsecond())),
     };
     let lease = Lease::from_parts(parts).map_err(|error| malformed(field_of(&error), error))?;
-    Ok(Stored::Held(lease, version))
+    Ok(Stored::Held(continuity::decode(lease, annotation(CONTINUITY_ANNOTATION), CONTINUITY_ANNOTATION)?, version))
 }
 
 /// Our fields, in an object of which the rest stays as it is.
@@ -90,6 +92,7 @@ fn annotations(lease: &Lease) -> BTreeMap<String, String> {
         (IN_SYNC_ANNOTATION.to_owned(), members.join(",")),
         (DURATION_ANNOTATION.to_owned(), lease.duration().as_millis().to_string()),
         (VERSION_ANNOTATION.to_owned(), lease.cluster_version().to_string()),
+        (CONTINUITY_ANNOTATION.to_owned(), continuity::encode(lease)),
     ]
     .into_iter()
     .chain(given)

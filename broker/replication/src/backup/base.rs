@@ -51,7 +51,10 @@ impl Backup {
         };
         let history = History::new(epochs, sync_point.index).filter(|history| history.last() == sync_point);
         let history = history.filter(|_| sync_point == base.sync_point);
-        self.history = history.ok_or_else(|| FollowError::BadBase("its epochs are not in order".into()))?;
+        self.history = history
+            .ok_or_else(|| FollowError::BadBase("its epochs are not in order".into()))?
+            .with_log_id(self.history.log_id());
+        self.known_committed = Index(0);
         self.first = sync_point.index.next();
         (self.committed, self.applied, self.floor) = (sync_point.index, sync_point.index, sync_point.index);
         self.session += 1;

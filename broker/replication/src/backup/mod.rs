@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::version::{ClusterVersion, UnknownVersion, VersionRange};
-use understudy_record::{BacklogCursor, Epoch, Frame, Identity, Index, QueueId};
+use understudy_record::{BacklogCursor, Epoch, Frame, Identity, Index, LogId, QueueId};
 
 use crate::catch_up::{CatchUp, CatchUpProgress};
 use crate::history::{History, OwnLog};
@@ -56,6 +56,8 @@ pub enum BackupOutput {
     PersistEpoch(Epoch),
     /// Journal: remember the cluster's version before anything that it brought is written.
     PersistVersion(ClusterVersion),
+    /// Journal: record which log this store holds, before any record of it is written.
+    PersistLogId(LogId),
     /// Journal: cut the log after this index.
     Truncate(Index),
     /// Journal: append, and report the session and last index once durable.
@@ -105,6 +107,11 @@ pub enum FollowError {
     Version(#[from] UnknownVersion),
     #[error("the base is damaged: {0}")]
     BadBase(String),
+    #[error(
+        "the data directory belongs to another cluster: it holds log {own}, and the primary has log {primary}. It is left \
+         unchanged and takes no part in this cluster. Attach the correct volume, or an empty one to copy the primary's data"
+    )]
+    ForeignLog { own: LogId, primary: LogId },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -152,6 +159,8 @@ pub struct Backup {
     first: Index,
     /// What the primary has said is committed.
     committed: Index,
+    /// Unlike `committed`, this never counts a snapshot position, which may be ahead of the commit.
+    known_committed: Index,
     /// How far the state has come; with a base, no lower than what the base shows.
     floor: Index,
     applied: Index,
@@ -182,6 +191,7 @@ impl Backup {
             cluster_version,
             first,
             committed: applied,
+            known_committed: history.committed(),
             floor: floor.max(applied),
             applied,
             pending,
@@ -223,6 +233,11 @@ impl Backup {
 
     pub fn committed(&self) -> Index {
         self.committed
+    }
+
+    /// The last record of this log that a primary has reported as committed.
+    pub fn known_committed(&self) -> Index {
+        self.known_committed.min(self.history.last().index)
     }
 
     /// The last record that no loss of power takes from this log.
@@ -285,7 +300,7 @@ impl Backup {
         Hello {
             follower: self.config.me.clone(),
             epoch: self.known_epoch,
-            history: self.history.clone(),
+            history: self.history_with_committed(),
             first: self.first,
             floor: self.floor(),
             clean: self.is_clean(),
@@ -321,6 +336,19 @@ impl Backup {
         if epoch > self.known_epoch {
             self.known_epoch = epoch;
             out.push(BackupOutput::PersistEpoch(epoch));
+        }
+        Ok(())
+    }
+
+    /// Adopts the primary's log ID, unless this store has records of another log (rule 9).
+    pub fn handle_log_id(&mut self, primary: LogId, out: &mut Vec<BackupOutput>) -> Result<(), FollowError> {
+        let Link::Greeting { .. } = self.link else { return Err(FollowError::OutOfPlace { what: "a log ID" }) };
+        if let Some(own) = self.history.foreign_id(primary) {
+            return Err(FollowError::ForeignLog { own, primary });
+        }
+        if self.history.log_id() != Some(primary) {
+            self.history = std::mem::take(&mut self.history).with_log_id(Some(primary));
+            out.push(BackupOutput::PersistLogId(primary));
         }
         Ok(())
     }
@@ -377,6 +405,9 @@ impl Backup {
                 if after < self.floor() {
                     return Err(FollowError::BelowFloor { after, floor: self.floor() });
                 }
+                // After a forced election, what an earlier primary committed beyond this point is not part of the log.
+                self.committed = self.committed.min(after);
+                self.known_committed = self.known_committed.min(after);
                 if after < last {
                     self.history.truncate_after(after);
                     while self.pending.back().is_some_and(|frame| frame.position.index > after) {
@@ -433,6 +464,7 @@ impl Backup {
         // All or nothing: the history never names a record that was not given to the journal.
         records.frames.iter().for_each(|frame| self.history.extend(frame.position));
         self.committed = self.committed.max(records.committed);
+        self.known_committed = self.known_committed.max(records.committed);
         let due = records.frames.is_empty() || self.config.replicated_only;
         let at_once = is_broken(Variant::AcknowledgeAtOnce);
         if due && self.epoch_is_durable || at_once {
@@ -518,7 +550,11 @@ impl Backup {
         self.admit_epoch(epoch, out)?;
         self.session += 1;
         out.push(BackupOutput::Apply(self.pending.drain(..).collect()));
-        Ok(OwnLog { history: self.history.clone(), first: self.first, durable: self.durable })
+        Ok(OwnLog { history: self.history_with_committed(), first: self.first, durable: self.durable })
+    }
+
+    fn history_with_committed(&self) -> History {
+        self.history.clone().with_committed(self.known_committed)
     }
 
     fn floor(&self) -> Index {

@@ -19,6 +19,12 @@ impl Primary {
         live_messages: u64,
         out: &mut Vec<PrimaryOutput>,
     ) {
+        // Rule 9 comes first: an epoch of another log says nothing about this primary.
+        if let Some(why) = self.foreign_log(hello) {
+            self.drop_streams_of(now, &hello.follower, out);
+            self.send_log_id(stream, hello, out);
+            return self.refuse(stream, &why, out);
+        }
         if hello.epoch > self.epoch {
             self.refuse(stream, "the follower knows a higher epoch", out);
             out.push(PrimaryOutput::Demote { epoch: hello.epoch });
@@ -45,6 +51,19 @@ impl Primary {
             return;
         }
         let common = self.history.common_prefix(&hello.history);
+        if let Some(why) = self.own_rollback(hello, common) {
+            self.refuse(stream, &why, out);
+            return out.push(PrimaryOutput::GiveWay(why));
+        }
+        if hello.clean && self.is_rolled_back(&member, common) {
+            self.commit.limit_durable(&member, common);
+            self.mark_lost(now, member, Duration::ZERO);
+            let why = format!(
+                "the volume of {} was rolled back: it lacks committed records after {common}; it must leave the in-sync set first",
+                hello.follower.name
+            );
+            return self.refuse(stream, &why, out);
+        }
         let missing = self.last().index.0 - common.0;
         let cheap = counted || missing <= self.config.resume_records.max(live_messages.saturating_mul(2));
         let possible = hello.clean && common >= hello.floor && self.gives_back(common.next());
@@ -69,6 +88,8 @@ impl Primary {
             None if possible && cheap => Resume::After(common),
             None => Resume::Base,
         };
+        self.commit.limit_durable(&member, common);
+        self.send_log_id(stream, hello, out);
         let welcome = Welcome { epoch: self.epoch, primary: self.config.me.clone(), version: self.version, resume };
         out.push(PrimaryOutput::Send(stream, PrimaryMessage::Welcome(welcome)));
         self.lost.remove(&member);

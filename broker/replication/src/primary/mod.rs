@@ -3,6 +3,7 @@
 //! It does not talk to the Lease: it proposes a set and is told the outcome. It does not know the state behind the
 //! records: where a follower needs a base, the caller makes one.
 
+mod continuity;
 mod followers;
 mod hold;
 mod membership;
@@ -13,6 +14,7 @@ mod versions;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use understudy_election::Continuity;
 use understudy_record::version::{ClusterVersion, VersionRange};
 use understudy_record::{Epoch, Frame, Identity, Index, Member, Position};
 
@@ -91,8 +93,8 @@ pub enum PrimaryOutput {
     Demote {
         epoch: Epoch,
     },
-    /// A member of the set lacks what the own log does not give back. It holds all that was confirmed and can be elected, and is
-    /// the better primary: this process is to end, with its store marked as damaged.
+    /// A follower has a better log: it holds committed records that this primary lacks or cannot read. This process must end,
+    /// with its store marked as damaged.
     GiveWay(String),
     /// A new primary may exist by now: no client may go on here (rule 6).
     CloseClients(String),
@@ -159,6 +161,8 @@ pub struct Primary {
     commit: Commit,
     confirmable: Index,
     history: History,
+    /// From the Lease that elected this primary. Without it, followers are not checked against earlier epochs.
+    continuity: Option<Continuity>,
     /// First index the own journal holds as records.
     log_first: Index,
     /// The last record found that the own journal holds and does not give back: who lacks it needs a base.
@@ -208,6 +212,7 @@ impl Primary {
             member,
             confirmable: Index(0),
             history,
+            continuity: None,
             log_first,
             unreadable: Index(0),
             own_durable,

@@ -311,6 +311,7 @@ impl World {
         for output in out {
             match output {
                 BackupOutput::PersistEpoch(epoch) => self.orders.push_back(Order::PersistEpoch(epoch)),
+                BackupOutput::PersistLogId(_) => unreachable!("these logs have no ID"),
                 BackupOutput::PersistVersion(_) => {} // nothing here is of a later one
                 BackupOutput::Truncate(after) => self.orders.push_back(Order::Truncate(after)),
                 BackupOutput::Append(session, frames) => {
@@ -410,6 +411,7 @@ impl World {
                     PrimaryMessage::Records(records) => backup.handle_records(now, records, out),
                     PrimaryMessage::Base(base) => backup.handle_base(now, base, out),
                     PrimaryMessage::Waiting(waiting) => backup.handle_waiting(now, waiting, out),
+                    PrimaryMessage::LogId(log_id) => backup.handle_log_id(log_id, out),
                     PrimaryMessage::Version(version) => backup.handle_version(version, out),
                     PrimaryMessage::Refusal(refusal) => panic!("{refusal:?}"),
                 });

@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "the simulation makes the frames it reads")]
 
 mod catch_up;
+mod continuity;
 mod durable;
 mod forced;
 mod in_sync;

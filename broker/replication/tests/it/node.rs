@@ -214,6 +214,7 @@ impl Node {
         for output in outputs {
             match output {
                 BackupOutput::PersistEpoch(epoch) => self.orders.push_back(Order::PersistEpoch(epoch)),
+                BackupOutput::PersistLogId(_) => unreachable!("these logs have no ID"),
                 BackupOutput::PersistVersion(version) => self.orders.push_back(Order::PersistVersion(version)),
                 BackupOutput::Truncate(after) => {
                     assert!(after >= self.last_index, "cut after {after}, applied {}", self.last_index);

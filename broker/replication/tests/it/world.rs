@@ -491,6 +491,7 @@ impl World {
                 M::Records(records) => backup.handle_records(now, records, out).is_ok(),
                 M::Base(base) => backup.handle_base(now, base, out).is_ok(),
                 M::Version(version) => backup.handle_version(version, out).is_ok(),
+                M::LogId(log_id) => backup.handle_log_id(log_id, out).is_ok(),
                 M::Waiting(waiting) => backup.handle_waiting(now, waiting, out).is_ok(),
                 M::Refusal(_) => false,
             }),

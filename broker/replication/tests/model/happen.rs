@@ -371,6 +371,7 @@ impl Step<'_> {
             PrimaryMessage::Base(base) => self.backup(number, |it, out| it.handle_base(NOW, base, out)),
             PrimaryMessage::Refusal(_) => self.hang_up(number),
             PrimaryMessage::Waiting(waiting) => self.backup(number, |it, out| it.handle_waiting(NOW, waiting, out)),
+            PrimaryMessage::LogId(_) => unreachable!("the model's logs have no ID"),
             PrimaryMessage::Version(_) => {} // all are of one build
         }
     }

@@ -1,0 +1,70 @@
+//! Moves a log that cannot be opened into a subdirectory, so that a new store can begin in its place. The caller decides whether
+//! that is safe.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::files::FileName;
+use crate::store::STORE_NAME;
+use crate::{DirStorage, Storage};
+
+pub(crate) const QUARANTINE_NAME: &str = "damaged";
+const KEEP_NAME: &str = "keep";
+
+/// The place for one damaged log in a data directory.
+#[derive(Debug)]
+pub struct Quarantine {
+    data_dir: PathBuf,
+    path: PathBuf,
+}
+
+impl Quarantine {
+    pub fn of(data_dir: &Path) -> Self {
+        Self { data_dir: data_dir.to_owned(), path: data_dir.join(QUARANTINE_NAME) }
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Whether there is something to delete that is not marked to be kept.
+    pub fn is_removable(&self) -> bool {
+        self.path.exists() && !self.path.join(KEEP_NAME).exists()
+    }
+
+    /// Leaves the deletion to an administrator. Durable on return.
+    pub fn keep(&self) -> io::Result<()> {
+        File::create(self.path.join(KEEP_NAME))?;
+        File::open(&self.path)?.sync_all()
+    }
+
+    /// Moves the log's files, holding the data directory's lock. Durable on return. The file `store` goes last: after a crash
+    /// the remaining files are the same store, and if it still cannot be opened, the next call moves them.
+    ///
+    /// # Errors
+    /// If the directory is in use, a damaged log is there already, or a file cannot be moved.
+    pub fn move_log(&self) -> io::Result<()> {
+        let storage = DirStorage::open(&self.data_dir).map_err(io::Error::other)?;
+        if self.path.join(STORE_NAME).exists() {
+            return Err(io::Error::new(io::ErrorKind::AlreadyExists, "it already holds an earlier damaged log"));
+        }
+        fs::create_dir_all(&self.path)?;
+        let mut names = storage.list()?;
+        names.retain(|name| matches!(FileName::of(name), FileName::Segment(_) | FileName::Checkpoint));
+        names.sort();
+        for group in [names, vec![STORE_NAME.to_owned()]] {
+            for name in group {
+                fs::rename(self.data_dir.join(&name), self.path.join(&name))?;
+            }
+            File::open(&self.path)?.sync_all()?;
+            storage.sync_dir()?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the damaged log.
+    pub fn remove(&self) -> io::Result<()> {
+        fs::remove_dir_all(&self.path)
+    }
+}

@@ -1,0 +1,82 @@
+//! The text form of a Lease's [`Continuity`], which both stores use: `epoch=7 since=1 committed=7:1234 log=ID`.
+//!
+//! `epoch` is the epoch of the Lease that the text was written for. A build that predates this field keeps the annotation when it
+//! changes the Lease, even in a forced election, so only the log ID counts once the epochs differ.
+
+use understudy_election::{Continuity, Lease};
+use understudy_record::{Epoch, Position};
+
+use crate::LeaseError;
+
+pub(crate) fn encode(lease: &Lease) -> String {
+    let Continuity { since, committed, log_id } = lease.continuity();
+    let log = log_id.map(|log_id| format!(" log={log_id}")).unwrap_or_default();
+    format!("epoch={} since={since} committed={committed}{log}", lease.epoch())
+}
+
+/// Adds the continuity in `text` to `lease`. `field` names the text in an error.
+pub(crate) fn decode(lease: Lease, text: Option<&str>, field: &'static str) -> Result<Lease, LeaseError> {
+    let Some(text) = text else { return Ok(lease) };
+    let (epoch, continuity) = parse(text).ok_or_else(|| LeaseError::Malformed {
+        field,
+        why: format!("expected `epoch=N since=N committed=N:N`, found {text:?}; remove it"),
+    })?;
+    Ok(if epoch == lease.epoch() {
+        lease.with_continuity(continuity)
+    } else {
+        lease.with_log(continuity.log_id, Position::default())
+    })
+}
+
+/// Unknown words are ignored, so that a later build can add some.
+fn parse(text: &str) -> Option<(Epoch, Continuity)> {
+    let value = |name: &str| text.split(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
+    let (epoch, index) = value("committed")?.split_once(':')?;
+    let committed = Position::new(epoch.parse().ok()?, index.parse().ok()?);
+    let log_id = value("log").map(str::parse).transpose().ok()?;
+    Some((value("epoch")?.parse().ok()?, Continuity { since: value("since")?.parse().ok()?, committed, log_id }))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::time::Duration;
+
+    use understudy_record::{Identity, Index, LogId, ProcessId, ReplicaName, StoreId};
+
+    use super::*;
+
+    const UNKNOWN: Continuity =
+        Continuity { since: Epoch(2), committed: Position { epoch: Epoch(0), index: Index(0) }, log_id: None };
+
+    /// Epoch 2, as a store reads it before it looks at the continuity.
+    fn lease() -> Lease {
+        let me = Identity { name: ReplicaName::new("a"), store: StoreId(1), process: ProcessId(1) };
+        let first = Lease::bootstrap(&me, [me.member(false)].into(), Duration::from_secs(5)).unwrap();
+        first.elect(&me, &BTreeSet::new()).unwrap().with_continuity(UNKNOWN)
+    }
+
+    #[test]
+    fn round_trip() {
+        let committed = Position::new(Epoch(2), Index(40));
+        let written = lease().with_continuity(Continuity { since: Epoch(1), committed, log_id: Some(LogId(7)) });
+        assert_eq!(encode(&written), "epoch=2 since=1 committed=2:40 log=00000000000000000000000000000007");
+        assert_eq!(decode(lease(), Some(&encode(&written)), "field"), Ok(written));
+    }
+
+    #[test]
+    fn only_the_log_id_outlasts_an_election_by_an_older_build() {
+        let read = |text| decode(lease(), text, "field").unwrap().continuity();
+        assert_eq!(read(None), UNKNOWN);
+        let stale = "epoch=1 since=1 committed=1:40 log=00000000000000000000000000000007";
+        assert_eq!(read(Some(stale)), Continuity { log_id: Some(LogId(7)), ..UNKNOWN });
+    }
+
+    #[test]
+    fn malformed_text_names_the_field() {
+        for text in ["", "epoch=2 since=1", "epoch=2 since=x committed=2:40", "epoch=2 since=1 committed=40"] {
+            let error = decode(lease(), Some(text), "field").unwrap_err();
+            assert!(matches!(error, LeaseError::Malformed { field: "field", .. }), "{text:?}: {error}");
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! Opens the log at startup. A damaged log is replaced by an empty store when other replicas hold every confirmed message.
+
+use std::sync::Arc;
+
+use anyhow::Context;
+use understudy_journal::{DirStorage, Journal, OpenError, Options, Progress, Quarantine};
+use understudy_lease::LeaseStore;
+use understudy_node::{NodeStatus, Rebuild, Recovered, RoleStatus, Shared};
+use understudy_record::StoreId;
+
+use crate::config::Config;
+
+pub(crate) async fn open(config: &Arc<Config>, shared: &Arc<Shared>) -> anyhow::Result<(Journal, Recovered)> {
+    let (config, shared) = (config.clone(), shared.clone());
+    tokio::task::spawn_blocking(move || open_journal(&config, &shared.recovery)).await?
+}
+
+fn open_journal(config: &Config, progress: &Progress) -> anyhow::Result<(Journal, Recovered)> {
+    let directory = &config.data_dir;
+    let storage = Arc::new(DirStorage::open(directory)?);
+    let mut rebuild = Rebuild::new(config.seed, config.accept_differences);
+    let fresh = StoreId(rand::random());
+    // One segment before the checkpoint stays: a follower that was away for a moment resumes.
+    let retain_bytes = config.segment_bytes;
+    let options = Options { segment_bytes: config.segment_bytes, retain_bytes, ..Options::default() };
+    let opened = Journal::open_watched(storage, options, fresh, progress, &mut |frame| rebuild.take(frame));
+    let (journal, recovery) = opened.with_context(|| format!("the log in {} cannot be opened", directory.display()))?;
+    if let Some(cut) = &recovery.cut {
+        tracing::warn!(segment = %cut.segment, offset = cut.offset, bytes = cut.bytes, "cut a torn tail: what was never confirmed");
+    }
+    let recovered = rebuild.finish(&journal).map_err(anyhow::Error::msg)?;
+    Ok((journal, recovered))
+}
+
+pub(crate) fn is_damage(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<OpenError>().is_some_and(OpenError::is_damage)
+}
+
+/// Moves the damaged log into quarantine if the Lease's in-sync set does not include this replica. Otherwise the log may be the
+/// only copy of a confirmed message, and `damage` is returned.
+pub(crate) async fn quarantine(config: &Config, lease: &dyn LeaseStore, damage: anyhow::Error) -> anyhow::Result<()> {
+    let stored = match lease.read().await {
+        Ok(stored) => stored,
+        Err(error) => {
+            tracing::warn!("cannot tell whether other replicas are in sync: {error}");
+            return Err(damage);
+        }
+    };
+    if stored.lease().is_none_or(|lease| lease.in_sync().iter().any(|member| member.name == config.name)) {
+        return Err(damage);
+    }
+    let quarantine = Quarantine::of(&config.data_dir);
+    let path = quarantine.path().display();
+    if let Err(error) = quarantine.move_log() {
+        return Err(damage.context(format!("cannot move the damaged log to {path}: {error}")));
+    }
+    tracing::error!(
+        cause = %damage.root_cause(),
+        "moved the damaged log to {path}; this replica resynchronises from the primary and deletes that directory once it is in sync"
+    );
+    Ok(())
+}
+
+/// Deletes a quarantined log once this replica is an in-sync backup. If it is forced to be the primary before that, the damaged log
+/// may be the better copy, and is kept for an administrator.
+pub(crate) async fn clear_quarantine(config: Arc<Config>, shared: Arc<Shared>) {
+    let quarantine = Quarantine::of(&config.data_dir);
+    if !quarantine.is_removable() {
+        return;
+    }
+    let mut statuses = shared.status.subscribe();
+    let ready = statuses.wait_for(NodeStatus::is_ready).await;
+    let Ok(is_backup) = ready.map(|status| matches!(status.role, RoleStatus::Backup { .. })) else { return };
+    let path = quarantine.path().display().to_string();
+    let done = tokio::task::spawn_blocking(move || if is_backup { quarantine.remove() } else { quarantine.keep() });
+    match done.await.unwrap_or_else(|error| Err(error.into())) {
+        Ok(()) if is_backup => tracing::info!("in sync again: deleted the damaged log in {path}"),
+        Ok(()) => tracing::warn!("elected before resynchronising: the damaged log in {path} stays until you delete it"),
+        Err(error) => {
+            tracing::warn!("cannot update {path}: {error}; delete it when you no longer need the damaged log")
+        }
+    }
+}
