@@ -35,7 +35,9 @@ impl Tls {
     /// If there is none among them, or one makes no sense.
     pub fn trusting(authorities: &[u8]) -> Result<Self, TlsError> {
         let mut roots = RootCertStore::empty();
-        for certificate in CertificateDer::pem_slice_iter(authorities) {
+        let pem =
+            understudy_text::decode_lossy(authorities).map_err(|error| TlsError::Unreadable(error.to_string()))?;
+        for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
             roots.add(certificate.map_err(|error| TlsError::Unreadable(error.to_string()))?)?;
         }
         if roots.is_empty() {
@@ -227,5 +229,11 @@ mod tests {
         assert_eq!(refused(""), "no certificate in PEM form: nothing that is one");
         let nonsense = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
         assert!(refused(nonsense).starts_with("no certificate of an authority: "), "{}", refused(nonsense));
+    }
+
+    #[test]
+    fn a_byte_order_mark_does_not_hide_the_first_certificate() {
+        let pem = "\u{feff}-----BEGIN CERTIFICATE-----\r\nAAAA\r\n-----END CERTIFICATE-----\r\n";
+        assert!(matches!(Tls::trusting(pem.as_bytes()), Err(TlsError::Unusable(_))));
     }
 }

@@ -278,3 +278,23 @@ async fn a_cluster_made_anew_begins_without_the_status_of_the_one_before() {
         assert_eq!(assigned(&operator).unwrap().status.is_some(), is_own, "{uid}");
     }
 }
+
+#[tokio::test]
+async fn definitions_are_read_with_a_byte_order_mark_and_from_binary_data() {
+    let read = async |section: &str, value: Value| {
+        let api = api();
+        let map =
+            json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {}, section: {"definitions.json": value}});
+        api.put("/api/v1/namespaces/shop/configmaps/topology", map);
+        let operator = operator(&api);
+        let spec = json!({"definitions": {"configMapName": "topology"}});
+        let problem = steps(&cluster("u-1", json!({}), spec), &operator).await.err().and_then(|all| all.problem());
+        let text = assigned(&operator).unwrap().target.definitions.map(|given| given.text.to_string());
+        text.ok_or_else(|| problem.unwrap().message)
+    };
+    let binary = |bytes: &[u8]| json!(k8s_openapi::ByteString(bytes.to_vec()));
+    assert_eq!(read("data", json!("\u{feff}{}\r\n")).await.unwrap(), "{}\r\n");
+    assert_eq!(read("binaryData", binary(b"\xff\xfe{\0}\0")).await.unwrap(), "{}");
+    let message = read("binaryData", binary(b"{\n\"gr\xf6\": 1}")).await.unwrap_err();
+    assert!(message.contains("definitions.json cannot be read: line 2 is not valid UTF-8"), "{message}");
+}

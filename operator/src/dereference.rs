@@ -56,6 +56,8 @@ pub enum Missing {
     NotThere { field: &'static str, kind: &'static str, name: String },
     #[error("{field} names the {kind} {name}, which has no {key}: add it, or name another")]
     NoKey { field: &'static str, kind: &'static str, name: String, key: String },
+    #[error("{field} names the ConfigMap {name}, whose {key} cannot be read: {why}")]
+    NotText { field: &'static str, name: String, key: String, why: String },
     #[error("no pod is made or replaced before cert-manager has issued the Secret {name}: {why}")]
     NotIssued {
         name: String,
@@ -70,7 +72,7 @@ impl Missing {
     /// A pod that mounted it would wait for it without a word.
     pub(crate) fn is_mounted(&self) -> bool {
         match self {
-            Self::NotThere { field, .. } | Self::NoKey { field, .. } => {
+            Self::NotThere { field, .. } | Self::NoKey { field, .. } | Self::NotText { field, .. } => {
                 ![USERS_FIELD, DEFINITIONS_FIELD].contains(field)
             }
             Self::NotIssued { .. } => true,
@@ -189,8 +191,12 @@ async fn given_text(
     let map = maps.get_opt(&name).await;
     let map = map.map_err(|source| DereferenceError::Read { what: FIELD, source: Box::new(source) })?;
     let Some(map) = map else { return Ok(Err(Missing::NotThere { field: FIELD, kind: KIND, name })) };
-    let text = map.data.and_then(|mut data| data.remove(&key));
-    Ok(text.ok_or(Missing::NoKey { field: FIELD, kind: KIND, name, key }))
+    // `kubectl create configmap --from-file` puts a file that is not UTF-8 into `binaryData`.
+    let bytes = map.data.and_then(|mut data| data.remove(&key)).map(String::into_bytes);
+    let bytes = bytes.or_else(|| Some(map.binary_data?.remove(&key)?.0));
+    let Some(bytes) = bytes else { return Ok(Err(Missing::NoKey { field: FIELD, kind: KIND, name, key })) };
+    let text = understudy_text::decode(&bytes);
+    Ok(text.map_err(|error| Missing::NotText { field: FIELD, name, key, why: error.to_string() }))
 }
 
 /// With what the Certificate says of it, as far as it can be read.

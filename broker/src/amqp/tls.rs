@@ -170,7 +170,9 @@ fn read(path: &Path) -> Result<Vec<u8>, CertificateError> {
     if length > MAX_FILE_BYTES {
         return Err(cannot(format!("has {length} bytes, more than {MAX_FILE_BYTES}")));
     }
-    std::fs::read(path).map_err(|error| cannot(format!("cannot be read: {error}")))
+    let bytes = std::fs::read(path).map_err(|error| cannot(format!("cannot be read: {error}")))?;
+    let text = understudy_text::decode_lossy(&bytes).map_err(|error| cannot(format!("cannot be read: {error}")))?;
+    Ok(text.into_bytes())
 }
 
 fn load(files: &ClientTls, contents: &Contents) -> Result<Loaded, CertificateError> {

@@ -79,7 +79,7 @@ impl UsersFile {
 }
 
 fn read(path: &Path) -> Result<HashMap<String, String>, UsersError> {
-    let text = std::fs::read_to_string(path);
+    let text = std::fs::read(path).and_then(|bytes| understudy_text::decode(&bytes).map_err(std::io::Error::other));
     parse(path, &text.map_err(|source| UsersError::Read { path: path.into(), source })?)
 }
 

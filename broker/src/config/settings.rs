@@ -43,7 +43,8 @@ impl SettingsFile {
         if size > MAX_BYTES {
             return Err(read_error(format!("it has {size} bytes, more than {MAX_BYTES}")));
         }
-        self.parse(&std::fs::read_to_string(&self.path).map_err(|error| read_error(error.to_string()))?)
+        let bytes = std::fs::read(&self.path).map_err(|error| read_error(error.to_string()))?;
+        self.parse(&understudy_text::decode(&bytes).map_err(|error| read_error(error.to_string()))?)
     }
 
     fn parse(&self, text: &str) -> Result<Settings, SettingsError> {

@@ -204,7 +204,9 @@ impl Tls {
 fn contents(directory: &Path) -> Result<[Vec<u8>; 3], TlsError> {
     let read = |file: &str| {
         let path = directory.join(file);
-        std::fs::read(&path).map_err(|source| TlsError::Read { path, source })
+        let text =
+            std::fs::read(&path).and_then(|bytes| understudy_text::decode_lossy(&bytes).map_err(std::io::Error::other));
+        text.map(String::into_bytes).map_err(|source| TlsError::Read { path, source })
     };
     Ok([read("ca.crt")?, read("tls.crt")?, read("tls.key")?])
 }

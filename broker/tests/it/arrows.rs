@@ -7,6 +7,7 @@ use std::process::Command;
 const ARROWS: &[(&str, &[&str], bool)] = &[
     ("understudy-allocator", &[], false),
     ("understudy-record", &[], true),
+    ("understudy-text", &[], true),
     ("understudy-protocol", &["understudy-record"], true),
     ("understudy-core", &["understudy-protocol", "understudy-record"], true),
     ("understudy-journal", &["understudy-record"], false),
@@ -51,10 +52,15 @@ const ARROWS: &[(&str, &[&str], bool)] = &[
             "understudy-protocol",
             "understudy-record",
             "understudy-replication",
+            "understudy-text",
         ],
         false,
     ),
-    ("understudy-definitions", &["understudy-proto", "understudy-protocol", "understudy-record"], false),
+    (
+        "understudy-definitions",
+        &["understudy-proto", "understudy-protocol", "understudy-record", "understudy-text"],
+        false,
+    ),
     ("understudy-crds", &[], false),
     (
         "understudy-operator",
@@ -65,6 +71,7 @@ const ARROWS: &[(&str, &[&str], bool)] = &[
             "understudy-lease",
             "understudy-proto",
             "understudy-record",
+            "understudy-text",
         ],
         false,
     ),
@@ -78,10 +85,11 @@ const ARROWS: &[(&str, &[&str], bool)] = &[
             "understudy-lease",
             "understudy-proto",
             "understudy-record",
+            "understudy-text",
         ],
         false,
     ),
-    ("understudy-bench", &["understudy-journal", "understudy-protocol", "understudy-record"], false),
+    ("understudy-bench", &["understudy-journal", "understudy-protocol", "understudy-record", "understudy-text"], false),
     ("understudy-e2e", &["understudy-bench", "understudy-crds", "understudy-proto", "understudy-record"], false),
 ];
 

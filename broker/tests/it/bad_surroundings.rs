@@ -243,8 +243,8 @@ fn a_users_file_that_makes_no_sense() {
         fails(&settings, &tls, &[&path, words]);
         assert!(!settings.data.exists(), "the data directory was touched");
     }
-    fs::write(&users, [0xff, 0xfe]).unwrap();
-    fails(&settings, &tls, &["cannot read the users file", &path]);
+    fs::write(&users, b"zo\xeb:").unwrap();
+    fails(&settings, &tls, &["cannot read the users file", &path, "line 1 is not valid UTF-8"]);
 }
 
 #[test]

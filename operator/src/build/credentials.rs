@@ -21,7 +21,7 @@ const PASSWORD_CHARS: usize = 32;
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialError {
     #[error(
-        "Secret {secret}: {key} is absent, empty, not UTF-8, or holds a line break; set it, or delete the Secret to have a new one made"
+        "Secret {secret}: {key} is absent, empty, neither UTF-8 nor UTF-16, or has several lines; set it, or delete the Secret to have a new one made"
     )]
     Unusable { secret: String, key: &'static str },
     #[error("Secret {secret}: the user's name holds a ':', which ends a name in the users file; choose another")]
@@ -125,10 +125,13 @@ pub(super) fn secret(
     Ok(Secret { metadata, data: Some(data), type_: Some("Opaque".into()), ..Secret::default() })
 }
 
+/// A value made with `kubectl create secret --from-file` has the file's byte-order mark and final line ending. Neither is
+/// part of the user name or password.
 fn text(secret: &Secret, key: &'static str) -> Result<String, CredentialError> {
     let bytes = secret.data.as_ref().and_then(|data| data.get(key));
-    let text = bytes.and_then(|bytes| String::from_utf8(bytes.0.clone()).ok());
-    text.filter(|text| !text.is_empty() && !text.contains(['\n', '\r', '\0']))
+    let text = bytes.and_then(|bytes| understudy_text::decode(&bytes.0).ok());
+    text.map(|text| text.trim_end_matches(['\r', '\n']).to_owned())
+        .filter(|text| !text.is_empty() && !text.contains(['\n', '\r', '\0']))
         .ok_or_else(|| CredentialError::Unusable { secret: secret.metadata.name.clone().unwrap_or_default(), key })
 }
 
@@ -230,5 +233,17 @@ mod tests {
             let error = rebuilt(&damaged, &verified).unwrap_err().to_string();
             assert!(error.contains(expected) && error.contains("orders-user"), "{error}");
         }
+    }
+
+    #[test]
+    fn credentials_from_files_lose_the_byte_order_mark_and_line_ending() {
+        let password = "\u{feff}sécret\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let data =
+            [("username".into(), ByteString("\u{feff}anna\n".into())), ("password".into(), ByteString(password))];
+        let given = Secret { data: Some(data.into()), ..Secret::default() };
+        let observed = Observed { given_user_secret: Some(given), ..Observed::default() };
+        let made = secret(&cluster(), &client_ports(&cluster()), &observed, &VerifiedCredentials::default()).unwrap();
+        assert_eq!([field(&made, "username"), field(&made, "password")], ["anna", "sécret"]);
+        assert!(matches(&field(&made, "users"), "anna", "sécret"));
     }
 }
