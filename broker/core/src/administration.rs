@@ -145,6 +145,11 @@ pub(crate) fn refused<T>(why: impl Into<String>) -> Result<T, Refusal> {
     Err(Refusal::Refused(why.into()))
 }
 
+/// The cause of a regular expression's error. The lines before it draw the pattern, which a one-line message cannot show.
+pub(crate) fn pattern_error(error: &str) -> &str {
+    error.rsplit_once("\nerror: ").map_or(error, |(_, cause)| cause)
+}
+
 impl Core {
     /// Carries out one command. `true`: something has changed, by the records up to the present last one.
     ///
@@ -372,7 +377,7 @@ impl Core {
         let vhost = self.vhost_id(vhost)?;
         for text in [&permission.configure, &permission.write, &permission.read] {
             check_size(&[text], &[])?;
-            check_pattern(text).or_else(|why| refused(format!("'{text}' is no pattern: {why}")))?;
+            check_pattern(text).or_else(|why| refused(format!("'{text}' is no pattern: {}", pattern_error(&why))))?;
         }
         self.recorded_user(&user)?;
         if self.state.accounts.permission(&user, vhost) == Some(&permission) {
@@ -397,7 +402,8 @@ impl Core {
         let vhost = self.vhost_id(vhost)?;
         for text in [&permission.write, &permission.read] {
             check_size(&[text], &[])?;
-            check_topic_pattern(text).or_else(|why| refused(format!("'{text}' is no pattern: {why}")))?;
+            check_topic_pattern(text)
+                .or_else(|why| refused(format!("'{text}' is no pattern: {}", pattern_error(&why))))?;
         }
         self.recorded_user(&user)?;
         if self.state.accounts.topic_permission(&user, vhost, &exchange) == Some(&permission) {

@@ -3,7 +3,8 @@
 //!
 //! Of each kind at most one counts for a queue or exchange: of those that match its name, apply to what it is, and set nothing
 //! that its type does not have, the one of the highest priority; among equals, where RabbitMQ does not say, the one whose name
-//! comes first. Where policy and operator policy set the same number, the smaller counts; with an argument:
+//! comes first. Where policy and operator policy set the same number, the smaller counts; where both set `overflow`, the
+//! operator policy's. With an argument:
 //!
 //! | setting | counts |
 //! | --- | --- |
@@ -28,7 +29,7 @@ use understudy_protocol::{FieldTable, FieldValue};
 use understudy_record::{Admin, ApplyTo, PolicySpec, QueueId, QueueSpec, Replicate, ShortStr, VhostId};
 
 use crate::access::compile;
-use crate::administration::{Refusal, refused};
+use crate::administration::{AdminCommand, Refusal, pattern_error, refused};
 use crate::arguments::{self, QUEUE_TYPE, REPLICATE};
 use crate::core::Core;
 use crate::effect::Outputs;
@@ -88,9 +89,25 @@ const WITHOUT_EFFECT: [&str; 17] = [
     "target-group-size",
 ];
 
-/// What an operator may set.
-const OPERATORS: [&str; 7] =
-    [DELIVERY_LIMIT, EXPIRES, "max-in-memory-bytes", "max-in-memory-length", MAX_LENGTH, MAX_LENGTH_BYTES, MESSAGE_TTL];
+/// Numbers that are validated as in RabbitMQ but have no effect either.
+const NUMBERS_WITHOUT_EFFECT: [&str; 3] = ["initial-cluster-size", "max-in-memory-bytes", "max-in-memory-length"];
+
+/// The keys that an operator policy may set: those of RabbitMQ 4, and the mirroring keys of RabbitMQ 3.
+const OPERATORS: [&str; 13] = [
+    DELIVERY_LIMIT,
+    EXPIRES,
+    "ha-mode",
+    "ha-params",
+    "ha-sync-mode",
+    "max-in-memory-bytes",
+    "max-in-memory-length",
+    MAX_LENGTH,
+    MAX_LENGTH_BYTES,
+    MESSAGE_TTL,
+    OVERFLOW,
+    "queue-version",
+    "target-group-size",
+];
 
 /// A policy with one of these does not apply to a classic queue, as in RabbitMQ.
 const NOT_OF_CLASSIC: [&str; 6] = [
@@ -323,8 +340,9 @@ impl<'a> Settings<'a> {
         self.values(key).filter_map(FieldValue::as_int).filter_map(|value| u64::try_from(value).ok()).min()
     }
 
+    /// The operator policy's value overrides the policy's.
     pub(crate) fn text(self, key: &str) -> Option<&'a str> {
-        self.values(key).find_map(FieldValue::as_str)
+        self.values(key).filter_map(FieldValue::as_str).last()
     }
 
     pub(crate) fn replicate(self) -> Option<Replicate> {
@@ -335,6 +353,15 @@ impl<'a> Settings<'a> {
 /// The argument's name without the `x-`.
 fn replicate_key() -> &'static str {
     REPLICATE.trim_start_matches("x-")
+}
+
+impl AdminCommand {
+    /// The policy keys in this command that the broker stores but does not act on.
+    pub fn keys_without_effect(&self) -> Vec<&'static str> {
+        let Self::SetPolicy { policy, .. } = self else { return Vec::new() };
+        let definition = arguments::decode(&policy.definition).unwrap_or_default();
+        WITHOUT_EFFECT.into_iter().chain(NUMBERS_WITHOUT_EFFECT).filter(|key| definition.contains(key)).collect()
+    }
 }
 
 impl Core {
@@ -356,7 +383,7 @@ impl Core {
             return refused(format!("a definition of more than {MAX_POLICY_BYTES} octets"));
         }
         if let Err(why) = NamePattern::new(&policy.pattern) {
-            return refused(format!("pattern should be regular expression but is invalid: {why}"));
+            return refused(format!("pattern should be regular expression but is invalid: {}", pattern_error(&why)));
         }
         policy.definition = arguments::sorted(&policy.definition).or_else(|failure| refused(failure.text()))?;
         let definition = arguments::decode(&policy.definition).unwrap_or_default();
@@ -515,8 +542,8 @@ mod tests {
         assert_eq!(refusal("dead-letter-exchange", 1_i32, false), "1 is not a valid dead letter exchange name");
         assert_eq!(refusal("overflow", text("spill"), false), r#"<<"spill">> is not a valid overflow value"#);
         assert_eq!(refusal("overflow", text("drop-head"), false), "");
-        let unknown = r#"[{<<"overflow">>,<<"drop-head">>}] are not recognised policy settings"#;
-        assert_eq!(refusal("overflow", text("drop-head"), true), unknown);
+        let unknown = r#"[{<<"dead-letter-exchange">>,<<"x">>}] are not recognised policy settings"#;
+        assert_eq!(refusal("dead-letter-exchange", text("x"), true), unknown);
         assert_eq!(refusal("max-length", 0_i32, true), "");
         assert_eq!(refusal("understudy-replicate", text("none"), false), "");
         assert_ne!(refusal("understudy-replicate", text("no"), false), "");

@@ -154,18 +154,27 @@ fn tags(texts: &[String]) -> Result<Vec<ShortStr>, String> {
     texts.iter().map(|text| name(text)).collect()
 }
 
-/// Of each change: of those that made sense the core's, of the others what is wrong.
-pub(super) fn outcomes(wrong: Vec<Result<(), String>>, outcomes: AdminOutcomes) -> wire::AdministerReply {
+/// A warning about the parts of a command that have no effect. Empty if there are none.
+pub(super) fn warning(command: &AdminCommand) -> String {
+    match command.keys_without_effect().as_slice() {
+        [] => String::new(),
+        [key] => format!("key '{key}' is stored but has no effect"),
+        keys => format!("keys '{}' are stored but have no effect", keys.join("', '")),
+    }
+}
+
+/// One outcome per change. `checked` has the [`warning`] of each change that went to the core, and the error of each other.
+pub(super) fn outcomes(checked: Vec<Result<String, String>>, outcomes: AdminOutcomes) -> wire::AdministerReply {
     use wire::admin_outcome::Kind;
     let mut outcomes = outcomes.into_iter();
-    let all = wrong.into_iter().filter_map(|change| match change {
-        Ok(()) => outcomes.next(),
+    let all = checked.into_iter().filter_map(|change| match change {
+        Ok(warning) => Some(outcomes.next()?.map(|changed| (changed, warning))),
         Err(why) => Some(Err(Refusal::Refused(why))),
     });
     let outcomes = all.map(|outcome| {
         let (kind, why) = match outcome {
-            Ok(true) => (Kind::Changed, String::new()),
-            Ok(false) => (Kind::Unchanged, String::new()),
+            Ok((true, warning)) => (Kind::Changed, warning),
+            Ok((false, warning)) => (Kind::Unchanged, warning),
             Err(Refusal::Differs(why)) => (Kind::Differs, why),
             Err(Refusal::Refused(why)) => (Kind::Refused, why),
         };

@@ -125,11 +125,12 @@ impl wire::control_server::Control for ControlService {
         &self,
         request: Request<wire::AdministerRequest>,
     ) -> Result<Response<wire::AdministerReply>, Status> {
-        let mut commands = Vec::new();
-        let wrong = administration::commands(request.into_inner())?.into_iter();
-        let wrong = wrong.map(|command| command.map(|command| commands.push(command))).collect();
+        let changes = administration::commands(request.into_inner())?;
+        let checked = changes.iter().map(|change| change.as_ref().map(administration::warning).map_err(String::clone));
+        let checked = checked.collect();
+        let commands = changes.into_iter().flatten().collect();
         let outcomes = self.ask(|reply| ControlEvent::Administer(commands, reply)).await?;
-        Ok(Response::new(administration::outcomes(wrong, outcomes)))
+        Ok(Response::new(administration::outcomes(checked, outcomes)))
     }
 
     async fn read_definitions(

@@ -89,6 +89,21 @@ fn only_the_highest_priority_counts_and_an_operator_s_bounds_it() {
 }
 
 #[test]
+fn an_operator_policy_overrides_the_overflow_of_a_policy() {
+    let mut story = story();
+    story.say(1, 1, [declare("a", "")]);
+    story.administer([
+        policy("p", "", 0, &[("max-length", number(1)), ("overflow", text_value("drop-head"))]),
+        operator(policy("o", "", 0, &[("overflow", text_value("reject-publish")), ("target-group-size", number(3))])),
+    ]);
+    story.say(1, 1, [select()]).say(1, 1, publishes("a", 1..=1)).skip();
+    story.say(1, 1, publishes("a", 2..=2));
+    story.expect(expect![[r#"
+        1/1 > refuse 2
+    "#]]);
+}
+
+#[test]
 fn arguments_and_policies_together() {
     let mut story = story();
     let own = [("x-max-length", number(2)), ("x-overflow", text_value("reject-publish"))];
@@ -294,7 +309,7 @@ fn what_is_wrong_is_refused_and_in_another_virtual_host_nothing_matches() {
         policy("p", "(", 0, &[("max-length", number(1))]),
         policy("p", "", 0, &[]),
         policy("p", "", 0, &[("max-size", number(1))]),
-        operator(policy("p", "", 0, &[("overflow", text_value("drop-head"))])),
+        operator(policy("p", "", 0, &[("dead-letter-exchange", text_value("x"))])),
         policy("", "", 0, &[("max-length", number(1))]),
         clear_policy("p"),
         AdminCommand::ClearPolicy { vhost: short("/"), operator: true, name: short("p") },
@@ -303,12 +318,11 @@ fn what_is_wrong_is_refused_and_in_another_virtual_host_nothing_matches() {
         policy("p", "", 0, &[("max-length", number(0))]),
     ]);
     let text = story.take_text();
-    let text = text.replace("regex parse error:\n    (\n    ^\nerror: unclosed group", "…");
     expect![[r#"
-        refused: pattern should be regular expression but is invalid: …
+        refused: pattern should be regular expression but is invalid: unclosed group
         refused: no policy provided
         refused: [{<<"max-size">>,1}] are not recognised policy settings
-        refused: [{<<"overflow">>,<<"drop-head">>}] are not recognised policy settings
+        refused: [{<<"dead-letter-exchange">>,<<"x">>}] are not recognised policy settings
         refused: a policy needs a name, which is text
         refused: there is no policy 'p' in virtual host '/'
         refused: there is no operator policy 'p' in virtual host '/'
