@@ -18,6 +18,7 @@ mod inspect;
 mod journal_thread;
 mod kubernetes;
 mod lease_requests;
+mod logging;
 mod metrics;
 mod open_log;
 mod parent;
@@ -27,4 +28,5 @@ mod run;
 
 pub use config::{Arguments, Config, ConfigError};
 pub use inspect::{INSPECT, run_inspect};
+pub use logging::init_logging;
 pub use run::run;

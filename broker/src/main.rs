@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use understudy_allocator as _;
-use understudy_broker::{Arguments, Config, INSPECT, run, run_inspect};
+use understudy_broker::{Arguments, Config, INSPECT, init_logging, run, run_inspect};
 
 // A broker keeps its rules.
 const _: () = assert!(!understudy_record::variant::IS_COMPILED_IN, "the feature `variants` is for simulations alone");
@@ -16,14 +16,7 @@ fn main() -> ExitCode {
     if std::env::args_os().nth(1).is_some_and(|word| word == INSPECT) {
         return run_inspect(arguments);
     }
-    tracing_subscriber::fmt()
-        .with_env_filter(
-            tracing_subscriber::EnvFilter::try_from_default_env()
-                .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new("info,kube_client=warn,tower=warn,h2=warn")),
-        )
-        .with_writer(std::io::stderr)
-        .with_ansi(false)
-        .init();
+    init_logging();
     let outcome = Config::try_from(Arguments::parse()).map_err(anyhow::Error::from).and_then(run);
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

@@ -166,7 +166,7 @@ async fn read_on(api: Api<Pod>, pod: String, mut parameters: LogParams, timestam
             Err(error) => {
                 let text = format!("{error:#}");
                 if told.as_ref() != Some(&text) {
-                    eprintln!("-- {pod}: {text} --");
+                    eprintln!("-- {pod}: {} --", understudy_text::escape(&text));
                     told = Some(text);
                 }
             }

@@ -24,12 +24,13 @@ mod switchover;
 use std::process::ExitCode;
 
 use clap::Parser;
+use understudy_text::escape;
 
 fn main() -> ExitCode {
     match arguments::Arguments::parse().run() {
         Ok(code) => code,
         Err(error) => {
-            eprintln!("{}: {error:#}", arguments::bin_name());
+            eprintln!("{}: {}", arguments::bin_name(), escape(&format!("{error:#}")));
             ExitCode::FAILURE
         }
     }

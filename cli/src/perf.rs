@@ -68,6 +68,8 @@ async fn perform(kubernetes: &Kubernetes, options: &PerfOptions, out: &mut impl 
     };
     let deleted = jobs.delete(&job, &DeleteParams::background()).await;
     if let Err(error) = deleted {
+        let error = error.to_string();
+        let error = understudy_text::escape(&error);
         eprintln!("the Job {job} is not taken away, and goes {KEPT_AFTER_SECONDS} s after its end: {error}");
     }
     outcome

@@ -80,7 +80,7 @@ pub(crate) async fn resume(options: NamedOrderOptions) -> anyhow::Result<ExitCod
 async fn give(options: OrderOptions, yes: bool, name: Option<String>, order: Order) -> anyhow::Result<ExitCode> {
     let kubernetes = Kubernetes::reach(&options.reach).await?;
     let said = carry_out(&kubernetes, name.as_deref(), &order, Manner::of(&options, yes)).await?;
-    crate::output::print_line(said)?;
+    crate::output::print_line(understudy_text::escape(&said))?;
     Ok(ExitCode::SUCCESS)
 }
 

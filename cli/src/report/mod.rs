@@ -33,7 +33,7 @@ pub(crate) async fn run(options: ReportOptions) -> anyhow::Result<ExitCode> {
     let folder = format!("understudy-{}", bundle.cluster);
     pack(&bundle, &folder, now, file).with_context(unwritten)?;
     for problem in &bundle.problems {
-        eprintln!("not in it: {problem}");
+        eprintln!("not in it: {}", understudy_text::escape(problem));
     }
     crate::output::print_line(path.display())?;
     Ok(ExitCode::SUCCESS)

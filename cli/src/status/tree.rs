@@ -2,6 +2,7 @@
 
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+use understudy_text::escape;
 
 use super::summary::{Condition, Failover, Replica, Summary, columns};
 
@@ -32,15 +33,17 @@ enum Paint {
 }
 
 impl View {
+    /// Escapes the text, and colours it if colours are on.
     fn paint(&self, paint: Paint, text: &str) -> String {
+        let text = escape(text);
         let code = match paint {
-            Paint::Plain => return text.to_owned(),
+            Paint::Plain => return text.into_owned(),
             Paint::Bold => "1",
             Paint::Good => "32",
             Paint::Doubtful => "33",
             Paint::Bad => "31",
         };
-        if self.colour && !text.is_empty() { format!("\x1b[{code}m{text}\x1b[0m") } else { text.to_owned() }
+        if self.colour && !text.is_empty() { format!("\x1b[{code}m{text}\x1b[0m") } else { text.into_owned() }
     }
 
     /// `3 min`; nothing if it is no time.
@@ -72,7 +75,7 @@ impl Summary {
         if view.failovers {
             more.push_str(&self.failover_table());
         } else if let Some(last) = &self.last_failover {
-            more.push_str(&format!("Last change of primary: {}\n", last.to_text(view)));
+            more.push_str(&format!("Last change of primary: {}\n", escape(&last.to_text(view))));
         }
         if !more.is_empty() {
             text.push_str(&format!("\n{more}"));
@@ -84,7 +87,7 @@ impl Summary {
     fn complaints(&self, view: &View) -> String {
         let mut text = String::new();
         let mut say = |paint: Paint, what: &str, more: &str| {
-            text.push_str(&format!("{}{more}\n", view.paint(paint, what)));
+            text.push_str(&format!("{}{}\n", view.paint(paint, what), escape(more)));
         };
         let bad: Vec<&Condition> = self.conditions.iter().filter(|condition| !self.is_good(condition)).collect();
         let mut told: Vec<(&str, &str)> = Vec::new();

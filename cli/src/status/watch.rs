@@ -4,6 +4,8 @@
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
+use understudy_text::escape;
+
 use super::summary::{CatchUp, Summary};
 use super::tree::View;
 
@@ -22,7 +24,7 @@ pub(super) async fn watch(
         let text = match look().await {
             Ok(summary) if is_terminal => summary.to_text(&view()),
             Ok(summary) => summary.to_line(),
-            Err(error) => format!("{error:#}\n"),
+            Err(error) => format!("{}\n", escape(&format!("{error:#}"))),
         };
         if text != shown {
             let mut out = std::io::stdout().lock();
@@ -60,7 +62,7 @@ impl Summary {
         }
         let waiting = self.conditions.iter().filter(|c| c.status == "False");
         parts.extend(waiting.map(|c| format!("{} {}: {}", c.kind, c.reason, c.message)));
-        format!("{}\n", parts.join("; "))
+        format!("{}\n", escape(&parts.join("; ")))
     }
 }
 

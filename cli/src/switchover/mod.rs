@@ -95,7 +95,7 @@ impl Outcome {
         if json {
             crate::output::print_line(serde_json::to_string_pretty(self)?)?;
         } else {
-            crate::output::print_line(&self.message)?;
+            crate::output::print_line(understudy_text::escape(&self.message))?;
         }
         Ok(ExitCode::SUCCESS)
     }
@@ -128,7 +128,7 @@ fn of_epoch(epoch: Option<u64>) -> String {
 impl Consent {
     /// Says what may be lost, and asks whoever sits there unless it was said beforehand.
     fn ask(self, what_may_be_lost: &str) -> anyhow::Result<()> {
-        eprintln!("{what_may_be_lost}");
+        eprintln!("{}", understudy_text::escape(what_may_be_lost));
         if self.given {
             return Ok(());
         }

@@ -261,3 +261,14 @@ fn ages_are_told_in_the_unit_that_says_most() {
     assert_eq!(age("yesterday"), None);
     assert_eq!(view().age(None), None);
 }
+
+#[test]
+fn control_characters_in_messages_are_escaped() {
+    const TEXT: &str = "queue a\nb\x1b[2J";
+    let mut status = well();
+    status["conditions"][1] = condition("Ready", "False", "Diverged", TEXT);
+    status["replicaStatuses"][0]["message"] = TEXT.into();
+    status["failovers"][0]["reason"] = TEXT.into();
+    let text = summary(json!({}), status).to_text(&view());
+    assert_eq!(text.matches(r"queue a\nb\u{1b}[2J").count(), 3, "{text}");
+}
