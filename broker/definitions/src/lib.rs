@@ -3,17 +3,20 @@
 //!
 //! The crate knows no file and no connection: who has the text and who speaks to a primary use it.
 
-mod entries;
+mod entry;
 mod export;
 mod json;
+mod passwords;
 mod plan;
 mod report;
+mod sections;
 
 use argon2::Argon2;
 use argon2::password_hash::{PasswordHasher, SaltString};
 
 pub use export::export;
 pub use json::{from_arguments, to_arguments};
+pub use passwords::PlainPasswords;
 pub use plan::{Plan, plan};
 pub use report::Report;
 

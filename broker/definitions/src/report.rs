@@ -3,6 +3,7 @@
 use std::fmt;
 
 use serde::Serialize;
+use understudy_text::escape;
 
 /// What became of it.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
@@ -16,7 +17,7 @@ pub struct Report {
     pub differs: Vec<String>,
     /// Why not, one line for each; by the broker, or since no change can be made of the entry.
     pub refused: Vec<String>,
-    /// What there is not here, or not yet. Nothing that could be here is lost with it.
+    /// Entries, fields and policy keys that have no effect in this broker. They do not fail the import.
     pub not_taken: Vec<String>,
     /// Changes that were sent and have no answer: they may be made.
     pub unanswered: Vec<String>,
@@ -30,7 +31,7 @@ impl Report {
         [&self.differs, &self.refused, &self.unanswered, &self.not_sent].into_iter().all(Vec::is_empty)
     }
 
-    /// Each line, with what kind of line it is.
+    /// Each line with its kind, escaped for display.
     pub fn lines(&self) -> impl Iterator<Item = String> {
         let kinds = [
             ("differs", &self.differs),
@@ -39,7 +40,7 @@ impl Report {
             ("no answer", &self.unanswered),
             ("not sent", &self.not_sent),
         ];
-        kinds.into_iter().flat_map(|(kind, lines)| lines.iter().map(move |line| format!("{kind}: {line}")))
+        kinds.into_iter().flat_map(|(kind, lines)| lines.iter().map(move |line| format!("{kind}: {}", escape(line))))
     }
 }
 

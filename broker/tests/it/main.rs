@@ -33,5 +33,6 @@ mod switchover;
 mod tls;
 mod traffic;
 mod transactions;
+mod user_text;
 mod versions;
 mod volumes;

@@ -11,6 +11,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail, ensure};
 use understudy_proto::{AdminChange, AdminOutcome, admin_change::Change, admin_outcome::Kind};
+use understudy_text::escape;
 
 use crate::arguments::{
     DefinitionsCommand, DefinitionsOptions, LimitCommand, LimitOptions, PermissionCommand, PermissionOptions,
@@ -140,10 +141,12 @@ pub(crate) async fn definitions(options: DefinitionsOptions) -> anyhow::Result<E
         DefinitionsCommand::Import { file, vhost, json, place } => {
             let text = read_file(&file)?;
             let place = place.place()?;
-            let has_open_guest = place.definitions(false).await?.open_guest;
-            let plan = understudy_definitions::plan(&text, &vhost, has_open_guest);
-            let plan = plan.with_context(|| format!("{} is no file of definitions", file.display()))?;
-            let Administered { outcomes, sent, failure } = place.administer(&plan.changes()).await;
+            let current = place.definitions(false).await?;
+            let plan = understudy_definitions::plan(&text, &vhost, current.open_guest);
+            let plan = plan.with_context(|| format!("{} is not a valid definitions file", file.display()))?;
+            let mut changes = plan.changes();
+            plan.plain_passwords().reuse_stored_hashes(&mut changes, &current.users);
+            let Administered { outcomes, sent, failure } = place.administer(&changes).await;
             let report = plan.report_of(outcomes, sent);
             if json {
                 output::print_line(serde_json::to_string_pretty(&report)?)?;
@@ -176,9 +179,12 @@ async fn carry_out(place: PlaceOptions, change: Change, done: &str, unchanged: &
     }
     let AdminOutcome { kind, why } = outcomes.into_iter().next().context("the broker did not say what became of it")?;
     match Kind::try_from(kind) {
-        Ok(Kind::Changed) => output::print_line(done)?,
-        Ok(Kind::Unchanged) => output::print_line(unchanged)?,
+        Ok(Kind::Changed) => output::print_line(escape(done))?,
+        Ok(Kind::Unchanged) => output::print_line(escape(unchanged))?,
         _ => bail!("{why}"),
+    }
+    if !why.is_empty() {
+        eprintln!("warning: {}", escape(&why));
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -191,9 +197,8 @@ fn given_password(argument: Option<String>) -> anyhow::Result<String> {
             if std::io::stdin().is_terminal() {
                 eprintln!("Password (it is shown as you type):");
             }
-            let mut line = String::new();
-            std::io::stdin().read_line(&mut line)?;
-            line.trim_end_matches(['\r', '\n']).to_owned()
+            let line = understudy_text::read_line(std::io::stdin().lock());
+            line.context("cannot read the password from standard input")?
         }
     };
     ensure!(!password.is_empty(), "a password is needed, as an argument or on standard input");

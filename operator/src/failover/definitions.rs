@@ -84,12 +84,12 @@ impl Task {
         let holder = holder.name.clone();
         match plan(given.text.as_bytes(), DEFAULT_VHOST, false) {
             Ok(plan) => {
-                if self.peers.send(&holder, Command::Administer(plan.changes())) {
+                if self.peers.send(&holder, Command::Administer(plan.changes(), plan.plain_passwords().clone())) {
                     self.import.sent = Some(Sent { to: holder, hash: given.hash, plan });
                 }
             }
             Err(error) => {
-                let text = format!("it is no file of definitions: {error}");
+                let text = format!("not a valid definitions file: {error}");
                 self.announcer.warning("DefinitionsRefused", "Import", text.clone());
                 self.import.done = Some(DefinitionsStatus {
                     hash: given.hash,

@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity as TlsIdentity};
+use understudy_definitions::PlainPasswords;
 use understudy_election::Loss;
 use understudy_lease::with_causes;
 use understudy_proto as wire;
@@ -57,7 +58,7 @@ pub(crate) enum Command {
     HandOver(wire::HandOverRequest),
     Fence(wire::FenceRequest),
     /// All of these, in order, in as many requests as it takes.
-    Administer(Vec<wire::AdminChange>),
+    Administer(Vec<wire::AdminChange>, PlainPasswords),
 }
 
 #[derive(Debug)]
@@ -224,8 +225,8 @@ impl Peer {
                     Ok(Err(status)) => tracing::warn!(%name, %status, "fence"),
                     Err(_) => tracing::warn!(%name, "fence: no answer"),
                 },
-                Command::Administer(changes) => {
-                    let kind = PeerEventKind::Administered(administer(client, changes).await);
+                Command::Administer(changes, passwords) => {
+                    let kind = PeerEventKind::Administered(administer(client, changes, passwords).await);
                     let _ = events.send(PeerEvent { name, at: Instant::now(), kind }).await; // nobody waits any more
                 }
             }
@@ -240,8 +241,18 @@ impl Peer {
 /// One outcome for each change. What was made before a request failed stays: to make it again changes nothing.
 async fn administer(
     mut client: ControlClient<Channel>,
-    changes: Vec<wire::AdminChange>,
+    mut changes: Vec<wire::AdminChange>,
+    passwords: PlainPasswords,
 ) -> Result<Vec<wire::AdminOutcome>, String> {
+    if !passwords.is_empty() {
+        let stored = timeout(ADMINISTER_TIMEOUT, stored_users(&mut client)).await;
+        let stored = stored.map_err(|_| "no answer")?.map_err(|status| status.message().to_owned())?;
+        let verified = tokio::task::spawn_blocking(move || {
+            passwords.reuse_stored_hashes(&mut changes, &stored);
+            changes
+        });
+        changes = verified.await.map_err(|error| error.to_string())?;
+    }
     let mut outcomes = Vec::with_capacity(changes.len());
     for changes in changes.chunks(CHANGES_PER_REQUEST) {
         let request = wire::AdministerRequest { changes: changes.to_vec() };
@@ -252,6 +263,15 @@ async fn administer(
         }
     }
     Ok(outcomes)
+}
+
+async fn stored_users(client: &mut ControlClient<Channel>) -> Result<Vec<wire::UserDefinition>, tonic::Status> {
+    let mut parts = client.read_definitions(wire::ReadDefinitionsRequest { topology: false }).await?.into_inner();
+    let mut users = Vec::new();
+    while let Some(part) = parts.message().await? {
+        users.extend(part.users);
+    }
+    Ok(users)
 }
 
 fn endpoint(address: &Address) -> Result<Endpoint, tonic::transport::Error> {

@@ -1,0 +1,356 @@
+//! Translates each section of a definitions file into changes. Omitted fields take RabbitMQ's defaults. An entry or field
+//! that makes no change is reported: as refused if it is invalid, as not taken if it has no effect in this broker.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+use serde_json::{Map, Value};
+use understudy_proto::admin_change::Change;
+use understudy_proto::limit_change::Of;
+use understudy_proto::{
+    BindingDefinition, ExchangeDefinition, HashAlgorithm, Limit, LimitChange, PermissionDefinition, PolicyDefinition,
+    QueueDefinition, TopicPermissionDefinition, UserDefinition, VhostDefinition,
+};
+
+use crate::entry::{Entry, integer};
+use crate::json::to_arguments;
+use crate::{OWN_ALGORITHM, Plan, SHA256, SHA512, hash};
+
+/// Top-level keys that describe the file or the broker that exported it.
+const FILE_METADATA: [&str; 9] = [
+    "rabbit_version",
+    "rabbitmq_version",
+    "rabbitmq_definition_format",
+    "product_name",
+    "product_version",
+    "original_cluster_name",
+    "original_vhost_name",
+    "explanation",
+    "metadata",
+];
+
+const QUEUE_TYPE: &str = "x-queue-type";
+const DEFAULT_QUEUE_TYPE: &str = "default_queue_type";
+
+/// The prefix of `amq.rabbitmq.log`, `amq.rabbitmq.trace` and `amq.rabbitmq.event`.
+const RABBITMQ_EXCHANGES: &str = "amq.rabbitmq.";
+const NO_RABBITMQ_EXCHANGES: &str = "this broker has no log, trace or event exchanges";
+const SERVER_NAMED: &str = "clients declare server-named queues again when they connect";
+
+/// `default_vhost` applies to entries that name none.
+pub(crate) fn read(sections: Map<String, Value>, default_vhost: &str, has_open_guest: bool) -> Plan {
+    let mut reader = Reader {
+        sections,
+        default_vhost,
+        default_queue_types: HashMap::new(),
+        subject: String::new(),
+        plan: Plan::default(),
+    };
+    // The export of a single virtual host has that host's metadata at the top level.
+    let metadata = reader.sections.get("metadata");
+    if let Some(kind) = metadata.and_then(|metadata| metadata.get(DEFAULT_QUEUE_TYPE)?.as_str()).map(str::to_owned) {
+        reader.default_queue_type(default_vhost, kind);
+    }
+    // Each section comes after those that it refers to.
+    reader.section("vhosts", Reader::vhost);
+    reader.section("users", Reader::user);
+    if has_open_guest {
+        reader.remove_open_guest();
+    }
+    reader.section("permissions", Reader::permission);
+    reader.section("topic_permissions", Reader::topic_permission);
+    reader.section("parameters", Reader::parameter);
+    reader.section("global_parameters", Reader::global_parameter);
+    reader.section("policies", |reader, entry| reader.policy(entry, false));
+    reader.section("exchanges", Reader::exchange);
+    reader.section("queues", Reader::queue);
+    reader.section("bindings", Reader::binding);
+    let Reader { sections, mut plan, .. } = reader;
+    for name in sections.keys().filter(|name| !FILE_METADATA.contains(&name.as_str())) {
+        plan.skip(format!("section '{name}' has no effect: it is unknown"));
+    }
+    plan
+}
+
+struct Reader<'a> {
+    /// The sections that have not been read yet.
+    sections: Map<String, Value>,
+    default_vhost: &'a str,
+    /// By virtual host.
+    default_queue_types: HashMap<String, String>,
+    /// The current entry as the report names it: by position until its name has been read.
+    subject: String,
+    plan: Plan,
+}
+
+impl Reader<'_> {
+    fn section(&mut self, name: &str, read: impl Fn(&mut Self, &mut Entry) -> Result<(), String>) {
+        let entries = match self.sections.remove(name) {
+            None | Some(Value::Null) => return,
+            Some(Value::Array(entries)) => entries,
+            Some(_) => return self.plan.refuse(format!("section '{name}' must be a list")),
+        };
+        for (position, entry) in entries.into_iter().enumerate() {
+            self.subject = format!("entry {} of '{name}'", position + 1);
+            let Value::Object(fields) = entry else {
+                self.plan.refuse(format!("{} must be an object", self.subject));
+                continue;
+            };
+            let mut entry = Entry::new(fields);
+            match read(self, &mut entry) {
+                Ok(()) => entry.unread().for_each(|field| self.skip_field(&field, "it is unknown or unsupported")),
+                Err(why) => self.plan.refuse(format!("{}: {why}", self.subject)),
+            }
+        }
+    }
+
+    fn push(&mut self, change: Change) {
+        self.plan.push(self.subject.clone(), change);
+    }
+
+    fn skip_entry(&mut self, entry: &mut Entry, why: &str) {
+        entry.discard();
+        self.plan.skip(format!("{} has no effect: {why}", self.subject));
+    }
+
+    fn skip_field(&mut self, field: &str, why: &str) {
+        self.plan.skip(format!("{}: field '{field}' has no effect: {why}", self.subject));
+    }
+
+    /// Reads the entry's name and virtual host, and names the entry by them.
+    fn name_and_vhost(&mut self, entry: &mut Entry, kind: &str) -> Result<(String, String), String> {
+        let (name, vhost) = (entry.text("name")?, entry.text_or("vhost", self.default_vhost)?);
+        self.subject = format!("{kind} '{name}' in vhost '{vhost}'");
+        Ok((name, vhost))
+    }
+
+    fn vhost(&mut self, entry: &mut Entry) -> Result<(), String> {
+        let name = entry.text("name")?;
+        self.subject = format!("vhost '{name}'");
+        entry.flatten("metadata")?;
+        let (description, tags) = (entry.text_or("description", "")?, entry.tags()?.unwrap_or_default());
+        let vhost = VhostDefinition { name: name.clone(), description, tags, ..VhostDefinition::default() };
+        self.push(Change::AddVhost(vhost));
+        if let Some(kind) = entry.optional_text(DEFAULT_QUEUE_TYPE)? {
+            self.default_queue_type(&name, kind);
+        }
+        self.limits(&Of::Vhost(name), entry.table("limits")?);
+        Ok(())
+    }
+
+    /// The broker does not store a default queue type, so it can only be applied to the queues of this file.
+    fn default_queue_type(&mut self, vhost: &str, kind: String) {
+        // RabbitMQ exports "undefined" for a virtual host without one.
+        if matches!(kind.as_str(), "" | "classic" | "undefined") {
+            return;
+        }
+        self.plan.skip(format!(
+            "default queue type '{kind}' of vhost '{vhost}' has no effect on queues that clients create: they are \
+             classic, also for policies, unless they set {QUEUE_TYPE}"
+        ));
+        self.default_queue_types.insert(vhost.to_owned(), kind);
+    }
+
+    fn user(&mut self, entry: &mut Entry) -> Result<(), String> {
+        let name = entry.text("name")?;
+        self.subject = format!("user '{name}'");
+        let is_administrator = entry.flag_or("administrator", false)?;
+        let tags = entry.tags()?.or_else(|| is_administrator.then(|| vec!["administrator".to_owned()]));
+        let (algorithm, password_hash) = self.password(entry)?;
+        self.push(Change::PutUser(UserDefinition {
+            name: name.clone(),
+            algorithm: algorithm.into(),
+            password_hash,
+            tags: tags.unwrap_or_default(),
+            ..UserDefinition::default()
+        }));
+        self.limits(&Of::User(name), entry.table("limits")?);
+        Ok(())
+    }
+
+    fn password(&mut self, entry: &mut Entry) -> Result<(HashAlgorithm, String), String> {
+        let algorithm = entry.text_or("hashing_algorithm", SHA256)?;
+        match (entry.optional_text("password_hash")?, entry.optional_text("password")?) {
+            (Some(hash), password) => {
+                if password.is_some() {
+                    self.skip_field("password", "'password_hash' takes precedence");
+                }
+                match algorithm.as_str() {
+                    SHA256 => Ok((HashAlgorithm::RabbitSha256, hash)),
+                    SHA512 => Ok((HashAlgorithm::RabbitSha512, hash)),
+                    OWN_ALGORITHM => Ok((HashAlgorithm::Argon2id, hash)),
+                    other => Err(format!("passwords cannot be verified by {other}")),
+                }
+            }
+            (None, Some(password)) => {
+                let hash = hash(&password).map_err(|error| error.to_string())?;
+                self.plan.remember_password(hash.clone(), password);
+                Ok((HashAlgorithm::Argon2id, hash))
+            }
+            (None, None) => Ok((HashAlgorithm::Argon2id, String::new())),
+        }
+    }
+
+    /// A file that brings users ends the built-in `guest`, unless it defines its own.
+    fn remove_open_guest(&mut self) {
+        if self.plan.user_names().next().is_some() && self.plan.user_names().all(|name| name != "guest") {
+            let subject = "user 'guest' with the password 'guest', which ends with the first users";
+            self.plan.push(subject.to_owned(), Change::DeleteUser("guest".into()));
+        }
+    }
+
+    /// A negative limit means no limit.
+    fn limits(&mut self, of: &Of, limits: Map<String, Value>) {
+        let owner = match of {
+            Of::Vhost(name) => format!("vhost '{name}'"),
+            Of::User(name) => format!("user '{name}'"),
+        };
+        for (name, value) in limits {
+            let limit = match name.as_str() {
+                "max-connections" => Limit::MaxConnections,
+                "max-queues" => Limit::MaxQueues,
+                "max-channels" => Limit::MaxChannels,
+                _ => {
+                    self.plan.skip(format!("limit {name} of {owner} has no effect: it is unknown"));
+                    continue;
+                }
+            };
+            let Some(value) = integer(&value) else {
+                self.plan.refuse(format!("limit {name} of {owner} must be an integer, not {value}"));
+                continue;
+            };
+            let change = LimitChange { limit: limit.into(), value: u64::try_from(value).ok(), of: Some(of.clone()) };
+            self.plan.push(format!("{name} of {owner}"), Change::SetLimit(change));
+        }
+    }
+
+    fn permission(&mut self, entry: &mut Entry) -> Result<(), String> {
+        let (user, vhost) = (entry.text("user")?, entry.text_or("vhost", self.default_vhost)?);
+        self.subject = format!("permission of user '{user}' in vhost '{vhost}'");
+        let (configure, write, read) = (entry.text("configure")?, entry.text("write")?, entry.text("read")?);
+        self.push(Change::SetPermission(PermissionDefinition { user, vhost, configure, write, read }));
+        Ok(())
+    }
+
+    fn topic_permission(&mut self, entry: &mut Entry) -> Result<(), String> {
+        let (user, vhost) = (entry.text("user")?, entry.text_or("vhost", self.default_vhost)?);
+        let exchange = entry.text("exchange")?;
+        self.subject = format!("topic permission of user '{user}' in vhost '{vhost}' at exchange '{exchange}'");
+        let (exchange, write, read) = (exchange.into(), entry.text("write")?, entry.text("read")?);
+        self.push(Change::SetTopicPermission(TopicPermissionDefinition { user, vhost, exchange, write, read }));
+        Ok(())
+    }
+
+    fn parameter(&mut self, entry: &mut Entry) -> Result<(), String> {
+        let component = entry.text_or("component", "")?;
+        if component == "operator_policy" {
+            return self.policy(entry, true);
+        }
+        let (name, vhost) = (entry.text_or("name", "")?, entry.text_or("vhost", self.default_vhost)?);
+        self.subject = format!("parameter '{name}' of component '{component}' in vhost '{vhost}'");
+        match component.as_str() {
+            "vhost-limits" => self.limits(&Of::Vhost(vhost), entry.table("value")?),
+            _ => self.skip_entry(entry, "this broker has no such component"),
+        }
+        Ok(())
+    }
+
+    fn global_parameter(&mut self, entry: &mut Entry) -> Result<(), String> {
+        self.subject = format!("global parameter '{}'", entry.text_or("name", "")?);
+        self.skip_entry(entry, "global parameters are not stored or exported");
+        Ok(())
+    }
+
+    /// An operator policy is a parameter, with the policy's fields in `value`.
+    fn policy(&mut self, entry: &mut Entry, operator: bool) -> Result<(), String> {
+        let (name, vhost) = self.name_and_vhost(entry, if operator { "operator policy" } else { "policy" })?;
+        if operator {
+            entry.flatten("value")?;
+        }
+        self.push(Change::SetPolicy(PolicyDefinition {
+            vhost,
+            operator,
+            name,
+            pattern: entry.text("pattern")?,
+            apply_to: entry.text_or("apply-to", "all")?,
+            priority: entry.integer_or("priority", 0)?,
+            definition: to_arguments(&entry.table("definition")?)?,
+        }));
+        Ok(())
+    }
+
+    fn exchange(&mut self, entry: &mut Entry) -> Result<(), String> {
+        let (name, vhost) = self.name_and_vhost(entry, "exchange")?;
+        if name.is_empty() {
+            self.skip_entry(entry, "the default exchange always exists");
+        } else if name.starts_with(RABBITMQ_EXCHANGES) {
+            self.skip_entry(entry, NO_RABBITMQ_EXCHANGES);
+        } else {
+            self.push(Change::DeclareExchange(ExchangeDefinition {
+                vhost,
+                name: name.into(),
+                r#type: entry.text("type")?,
+                durable: entry.flag_or("durable", true)?,
+                auto_delete: entry.flag_or("auto_delete", false)?,
+                internal: entry.flag_or("internal", false)?,
+                arguments: arguments(entry)?,
+            }));
+        }
+        Ok(())
+    }
+
+    fn queue(&mut self, entry: &mut Entry) -> Result<(), String> {
+        let (name, vhost) = self.name_and_vhost(entry, "queue")?;
+        if name.starts_with("amq.") {
+            self.skip_entry(entry, SERVER_NAMED);
+            return Ok(());
+        }
+        let (durable, auto_delete) = (entry.flag_or("durable", true)?, entry.flag_or("auto_delete", false)?);
+        let mut arguments = entry.table("arguments")?;
+        // As in RabbitMQ, a transient or auto-delete queue is classic whatever the default.
+        let default = self.default_queue_types.get(&vhost).filter(|_| durable && !auto_delete).cloned();
+        if let Some(kind) = entry.optional_text("type")?.or(default).filter(|kind| kind != "classic") {
+            arguments.entry(QUEUE_TYPE).or_insert(kind.into());
+        }
+        let (name, arguments) = (name.into(), to_arguments(&arguments)?);
+        self.push(Change::DeclareQueue(QueueDefinition { vhost, name, durable, auto_delete, arguments }));
+        Ok(())
+    }
+
+    fn binding(&mut self, entry: &mut Entry) -> Result<(), String> {
+        let (source, destination) = (entry.text("source")?, entry.text("destination")?);
+        let (kind, routing_key) = (entry.text("destination_type")?, entry.text_or("routing_key", "")?);
+        let vhost = entry.text_or("vhost", self.default_vhost)?;
+        self.subject =
+            format!("binding of {kind} '{destination}' to exchange '{source}' by '{routing_key}' in vhost '{vhost}'");
+        let to_queue = match kind.as_str() {
+            "queue" => true,
+            "exchange" => false,
+            _ => return Err("field 'destination_type' must be 'queue' or 'exchange'".to_owned()),
+        };
+        if to_queue && destination.starts_with("amq.") {
+            self.skip_entry(entry, SERVER_NAMED);
+        } else if to_queue && source.is_empty() && routing_key == destination {
+            self.skip_entry(entry, "every queue is already bound to the default exchange by its name");
+        } else if source.starts_with(RABBITMQ_EXCHANGES) {
+            self.skip_entry(entry, NO_RABBITMQ_EXCHANGES);
+        } else {
+            self.push(Change::Bind(BindingDefinition {
+                vhost,
+                source: source.into(),
+                destination: destination.into(),
+                to_queue,
+                routing_key: routing_key.into(),
+                arguments: arguments(entry)?,
+            }));
+        }
+        Ok(())
+    }
+}
+
+fn arguments(entry: &mut Entry) -> Result<Bytes, String> {
+    to_arguments(&entry.table("arguments")?)
+}
+
+#[cfg(test)]
+mod tests;
