@@ -262,7 +262,7 @@ impl Check<'_> {
             Command::BasicConsume { queue, .. } => {
                 (Need::Read, Kind::Queue, resolved(queue).filter(|queue| !is_pseudo_queue(queue)))
             }
-            Command::BasicPublish(publish) => {
+            Command::PublishBegin(publish) | Command::BasicPublish(publish) => {
                 self.of(Need::Write, Kind::Exchange, &publish.exchange)?;
                 return self.of_topics(Need::Write, &publish.exchange, || {
                     let (mut keys, _) = copies::of(&Properties::from_raw(publish.properties.clone()))?;

@@ -1,6 +1,8 @@
 //! Connections and channels: their coming and going, and which command goes where. What each command does is in the
 //! modules of its subject.
 
+use std::ops::RangeInclusive;
+
 use understudy_protocol::MethodId;
 use understudy_record::{QueueId, VhostId};
 
@@ -17,6 +19,13 @@ const CONNECTION_OPEN: MethodId = MethodId::new(10, 40);
 pub(crate) struct Origin {
     pub(crate) connection: ConnectionId,
     pub(crate) channel: ChannelId,
+}
+
+impl Origin {
+    /// All channels of a connection, as a range of keys.
+    pub(crate) fn all_of(connection: ConnectionId) -> RangeInclusive<Self> {
+        Self { connection, channel: ChannelId(0) }..=Self { connection, channel: ChannelId(u16::MAX) }
+    }
 }
 
 /// Who has asked for something, and in which virtual host.
@@ -117,10 +126,8 @@ impl Core {
                 self.consume(caller, wish, out)
             }
             Command::BasicCancel { consumer_tag, no_wait } => self.cancel(origin, consumer_tag, no_wait, out),
-            Command::PublishPart { body } => {
-                self.publish_part(origin, body, out);
-                Ok(())
-            }
+            Command::PublishBegin(head) => self.begin_publish(caller, &head),
+            Command::PublishPart { body } => self.publish_part(origin, body, out),
             Command::BasicPublish(publish) => self.publish(caller, publish, out),
             Command::BasicGet { queue, no_ack } => self.take_one(caller, queue, no_ack, out),
             Command::BasicAck { delivery_tag, multiple } => {

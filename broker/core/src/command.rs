@@ -94,6 +94,9 @@ pub enum Command {
         consumer_tag: ShortStr,
         no_wait: bool,
     },
+    /// The head of a large message, sent before its first part; `body` is ignored. It closes the channel if the publish is
+    /// not permitted, so that no part is stored. The final [`Self::BasicPublish`] is checked again.
+    PublishBegin(Publish),
     /// Part of a large message's body, ahead of the [`Self::BasicPublish`] that has the rest. Written at once.
     PublishPart {
         body: Body,

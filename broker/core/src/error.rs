@@ -170,6 +170,14 @@ pub(crate) fn too_many_transactions(bytes: u64) -> Failure {
     ))
 }
 
+pub(crate) fn too_many_unclaimed_parts(bytes: u64) -> Failure {
+    precondition_failed(format!(
+        "other large messages of this connection that are unfinished or in open transactions have reached the limit of {} MiB; \
+         finish or commit them first, or use more connections",
+        bytes >> 20
+    ))
+}
+
 pub(crate) fn not_implemented(cause: impl Into<String>) -> Failure {
     Failure::new(ReplyCode::NotImplemented, cause)
 }
@@ -191,7 +199,7 @@ pub(crate) fn method_id(command: &Command) -> MethodId {
         Command::BasicQos { .. } => (60, 10),
         Command::BasicConsume { .. } => (60, 20),
         Command::BasicCancel { .. } => (60, 30),
-        Command::PublishPart { .. } | Command::BasicPublish(_) => (60, 40),
+        Command::PublishBegin(_) | Command::PublishPart { .. } | Command::BasicPublish(_) => (60, 40),
         Command::BasicGet { .. } => (60, 70),
         Command::BasicAck { .. } => (60, 80),
         Command::BasicReject { .. } => (60, 90),

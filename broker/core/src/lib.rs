@@ -223,6 +223,11 @@ pub const MAX_TRANSACTION_BYTES: u64 = 16 << 20;
 /// largest; thousands of ordinary ones.
 pub const MAX_OPEN_TRANSACTIONS_BYTES: u64 = 128 << 20;
 
+/// Disk that one connection may occupy with large messages that are unfinished or in open transactions, in bytes: four
+/// messages of the default maximum size. The message being sent does not count, so a message of any permitted size fits and
+/// the total stays below this limit plus one message.
+pub const MAX_UNCLAIMED_BYTES_PER_CONNECTION: u64 = 512 << 20;
+
 /// Messages read back from the log in one go for one queue: what a disk gives in about a millisecond, and half a step's
 /// deliveries.
 pub const LOAD_BYTES: u64 = 512 << 10;

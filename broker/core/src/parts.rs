@@ -174,6 +174,10 @@ impl Parts {
     }
 }
 
+pub(crate) fn part_bytes(parts: &[PartRef]) -> u64 {
+    parts.iter().map(|part| u64::from(part.bytes)).sum()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

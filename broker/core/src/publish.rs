@@ -7,6 +7,7 @@ use bytes::Bytes;
 use understudy_protocol::{Properties, ReplyCode};
 use understudy_record::{Body, Index, Message, PartRef, QueueId, Record, SeenKey, ShortStr};
 
+use crate::MAX_UNCLAIMED_BYTES_PER_CONNECTION;
 use crate::arguments;
 use crate::client::{Caller, Origin};
 use crate::command::Publish;
@@ -16,6 +17,7 @@ use crate::deduplication::Passing;
 use crate::effect::{EffectKind, Outputs};
 use crate::error::{self, Failure};
 use crate::exchange::Routed;
+use crate::parts::part_bytes;
 use crate::transaction::Held;
 
 /// A user's tag: it may claim that messages are another's.
@@ -136,11 +138,29 @@ impl Core {
         }
     }
 
+    /// Refuses a large message before its first part if the complete message would be refused.
+    pub(crate) fn begin_publish(&mut self, caller: Caller, head: &Publish) -> Result<(), Failure> {
+        self.check_and_complete(caller, head, &Properties::from_raw(head.properties.clone())).map(drop)
+    }
+
     /// Part of a large message's body, ahead of the message.
-    pub(crate) fn publish_part(&mut self, origin: Origin, body: Body, out: &mut Outputs) {
+    pub(crate) fn publish_part(&mut self, origin: Origin, body: Body, out: &mut Outputs) -> Result<(), Failure> {
+        if self.other_unclaimed_bytes(origin) >= MAX_UNCLAIMED_BYTES_PER_CONNECTION {
+            return Err(error::too_many_unclaimed_parts(MAX_UNCLAIMED_BYTES_PER_CONNECTION));
+        }
         let bytes = u32::try_from(body.len()).expect("a part is far below 4 GiB");
         let index = self.write(Record::Part { body }, out);
         self.uploads.entry(origin).or_default().push(PartRef { index, bytes });
+        Ok(())
+    }
+
+    /// Bytes of the connection's parts that no message in a queue has claimed, without the message that `origin` is sending.
+    fn other_unclaimed_bytes(&self, origin: Origin) -> u64 {
+        let others = self.uploads.range(Origin::all_of(origin.connection)).filter(|(other, _)| **other != origin);
+        let unfinished: u64 = others.map(|(_, parts)| part_bytes(parts)).sum();
+        let channels = self.connections.get(&origin.connection).into_iter().flat_map(|it| it.channels.values());
+        let transactions = channels.filter_map(|channel| channel.transaction.as_deref());
+        unfinished + transactions.map(|transaction| transaction.part_bytes).sum::<u64>()
     }
 
     /// The parts that came on this channel since its last message.

@@ -18,6 +18,7 @@ use crate::deduplication::Passing;
 use crate::effect::{EffectKind, Outputs};
 use crate::error::{self, Failure};
 use crate::exchange::Routed;
+use crate::parts::part_bytes;
 use crate::session::{Answer, Reply, Unacked};
 use crate::settle::{Fate, Settlement, take_unacked};
 use crate::{MAX_OPEN_TRANSACTIONS_BYTES, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_MESSAGES, TRANSACTIONS_SINCE};
@@ -31,6 +32,8 @@ pub(crate) struct Transaction {
     pub(crate) published: Vec<Held>,
     /// In memory for its sake.
     pub(crate) bytes: u64,
+    /// In the log for its sake: the parts of its large messages.
+    pub(crate) part_bytes: u64,
     /// In the order in which the client settled them.
     pub(crate) settled: Vec<HeldSettlement>,
 }
@@ -151,6 +154,7 @@ impl Core {
             return Err(refusal);
         }
         transaction.bytes += bytes;
+        transaction.part_bytes += held.message.parts.as_deref().map_or(0, part_bytes);
         transaction.published.push(held);
         self.transactions.bytes += bytes;
         Ok(())
@@ -181,7 +185,7 @@ impl Core {
         }
         let channel = self.channel_mut(origin);
         let was_at_limit = channel.is_at_limit();
-        let Transaction { published, bytes, settled } = take(channel.transaction.as_deref_mut())?;
+        let Transaction { published, bytes, settled, .. } = take(channel.transaction.as_deref_mut())?;
         self.transactions.bytes -= bytes;
         published.iter().for_each(|held| self.answer(&held.message));
         let (passing, mut letters) = (Passing::at(self.time.wall_ms), Vec::new());

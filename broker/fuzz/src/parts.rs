@@ -165,7 +165,10 @@ impl Peer {
                         self.server.connection_closed();
                     }
                 }
-                Event::PublishPart(..) | Event::ChannelFailed { .. } | Event::UpdateSecret { .. } => {}
+                Event::PublishBegin(..)
+                | Event::PublishPart(..)
+                | Event::ChannelFailed { .. }
+                | Event::UpdateSecret { .. } => {}
             }
         }
     }

@@ -64,7 +64,11 @@ impl Broker {
     fn new() -> Self {
         let client = |id| Client {
             id: ConnectionId(id),
-            server: ServerConnection::new(Duration::ZERO, script::config()),
+            server: {
+                let mut server = ServerConnection::new(Duration::ZERO, script::config());
+                server.announce_parts();
+                server
+            },
             buffer: BytesMut::new(),
             registered: false,
             ended: false,
@@ -195,6 +199,9 @@ impl Broker {
                 }
                 Event::ChannelFailed { channel, .. } => {
                     self.core.handle(id, ChannelId(channel.0), Command::ChannelClose, out);
+                }
+                Event::PublishBegin(channel, head) => {
+                    self.core.handle(id, ChannelId(channel.0), convert::publish_begin(head), out);
                 }
                 Event::PublishPart(channel, body) => {
                     self.core.handle(id, ChannelId(channel.0), Command::PublishPart { body }, out);

@@ -337,6 +337,15 @@ pub(crate) fn read_header(bytes: &Bytes, frame: Frame, max_size: u64) -> Result<
     Ok((size, properties))
 }
 
+impl Assembly<basic::Publish> {
+    /// The publish being assembled, without its body, if the body comes in parts.
+    pub(crate) fn head_of_parts(&self) -> Option<Publish> {
+        let Self::Body(partial) = self else { return None };
+        let head = || Publish::from_content((partial.head.clone(), partial.properties.clone(), Body::default()));
+        (partial.part_bytes != usize::MAX).then(head)
+    }
+}
+
 impl Publish {
     pub(crate) fn from_content((head, properties, body): Content<basic::Publish>) -> Self {
         let basic::Publish { exchange, routing_key, mandatory, immediate } = head;

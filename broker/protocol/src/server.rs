@@ -104,6 +104,9 @@ pub enum Event {
     ChannelOpen(ChannelId),
     /// Of the classes exchange, queue, basic (never publish), confirm, tx.
     Method(ChannelId, Method),
+    /// The method and properties of a publish whose body follows in parts; `body` is empty. Emitted only after
+    /// [`ServerConnection::announce_parts`].
+    PublishBegin(ChannelId, Publish),
     /// The next part of a long body, as soon as it has come. They precede the [`Event::Publish`] that has the last, on the
     /// same channel; if the channel or the connection closes before that they come to nothing.
     PublishPart(ChannelId, Body),
@@ -193,6 +196,7 @@ pub struct ServerConnection {
     /// What came in while waiting for the caller's word.
     stash: BytesMut,
     blocked: bool,
+    announces_parts: bool,
 }
 
 /// A mistake that costs the connection.
@@ -226,7 +230,13 @@ impl ServerConnection {
             client_properties: FieldTable::new(),
             stash: BytesMut::new(),
             blocked: false,
+            announces_parts: false,
         }
+    }
+
+    /// Enables [`Event::PublishBegin`], so that the caller can refuse a large message before it stores any part.
+    pub fn announce_parts(&mut self) {
+        self.announces_parts = true;
     }
 
     /// What the client said about itself in start-ok.

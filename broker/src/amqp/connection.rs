@@ -81,7 +81,8 @@ pub(super) struct Connection {
 impl Connection {
     pub(super) fn new(amqp: Arc<Amqp>, peer: Peer) -> Self {
         let id = ConnectionId(amqp.next_connection.fetch_add(1, Ordering::Relaxed));
-        let protocol = ServerConnection::new(amqp.started.elapsed(), amqp.server_for(&peer));
+        let mut protocol = ServerConnection::new(amqp.started.elapsed(), amqp.server_for(&peer));
+        protocol.announce_parts();
         let (sender, inbox) = mpsc::unbounded_channel();
         let outbox = Outbox {
             sender,
@@ -268,6 +269,7 @@ impl Connection {
                 Event::Open { virtual_host } => self.open(&virtual_host).await,
                 Event::ChannelOpen(channel) => self.push(channel, Command::ChannelOpen),
                 Event::ChannelClose(channel) => self.push(channel, Command::ChannelClose),
+                Event::PublishBegin(channel, head) => self.push(channel, convert::publish_begin(head)),
                 Event::PublishPart(channel, body) => {
                     self.is_publisher = true;
                     self.outbox.upload.add(body.len());

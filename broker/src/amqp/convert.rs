@@ -96,14 +96,22 @@ pub(super) fn command(method: Method) -> Option<Command> {
 }
 
 pub(super) fn publish(publish: understudy_protocol::Publish) -> Command {
-    Command::BasicPublish(understudy_core::Publish {
+    Command::BasicPublish(to_core(publish))
+}
+
+pub(super) fn publish_begin(head: understudy_protocol::Publish) -> Command {
+    Command::PublishBegin(to_core(head))
+}
+
+fn to_core(publish: understudy_protocol::Publish) -> understudy_core::Publish {
+    understudy_core::Publish {
         exchange: publish.exchange,
         routing_key: publish.routing_key,
         mandatory: publish.mandatory,
         immediate: publish.immediate,
         properties: publish.properties.as_bytes().clone(),
         body: publish.body,
-    })
+    }
 }
 
 /// A body that follows what was begun: its parts, and what comes after them.

@@ -28,4 +28,5 @@ mod selective;
 mod settling;
 mod topology;
 mod transactions;
+mod unclaimed;
 mod vhosts;

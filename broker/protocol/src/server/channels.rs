@@ -75,6 +75,9 @@ impl ServerConnection {
                 };
                 let mut parts = Vec::new();
                 let taken = assembly.take(bytes, frame, &limits, &mut parts);
+                if self.announces_parts && frame.kind == FrameKind::Header {
+                    self.events.extend(assembly.head_of_parts().map(|head| Event::PublishBegin(frame.channel, head)));
+                }
                 self.events.extend(parts.into_iter().map(|part| Event::PublishPart(frame.channel, part)));
                 match taken {
                     Ok(None) => {}

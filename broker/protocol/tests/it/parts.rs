@@ -72,6 +72,18 @@ fn a_body_is_whole_up_to_the_bound_and_in_full_parts_beyond() {
 }
 
 #[test]
+fn only_a_body_in_parts_is_announced_and_before_its_first_part() {
+    let mut raw = raw();
+    raw.server.announce_parts();
+    raw.send(&[publish(2), header_frame(2, 100, &[0, 0])].concat());
+    raw.send(&[publish(1), header_frame(1, 101, &[0, 0]), frame(3, 1, &text(101))].concat());
+    let [Event::PublishBegin(ONE, head), Event::PublishPart(ONE, _), Event::Publish(ONE, _)] = &raw.events[..] else {
+        panic!("{:?}", raw.events)
+    };
+    assert_eq!((head.routing_key.as_bytes(), head.body.len()), (&b"q"[..], 0));
+}
+
+#[test]
 fn a_part_is_handed_over_as_soon_as_it_has_come() {
     let mut raw = raw();
     raw.send(&[publish(1), header_frame(1, 300, &[0, 0])].concat());
