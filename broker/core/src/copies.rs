@@ -58,7 +58,7 @@ pub(crate) fn keys(headers: &FieldTable) -> Result<(Vec<ShortStr>, bool), Failur
 /// Nearly no message has them, and a look at its octets is much less than decoding its headers: a name stands behind its
 /// length.
 fn may_be_in(properties: &[u8]) -> bool {
-    properties.windows(3).any(|octets| octets == b"\x02CC") || properties.windows(4).any(|octets| octets == b"\x03BCC")
+    properties.windows(3).any(|octets| matches!(octets, b"\x02CC" | b"\x03BC"))
 }
 
 #[cfg(test)]

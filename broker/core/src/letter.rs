@@ -1,6 +1,10 @@
 //! What a dead letter says: the message, as it is published again, with an account of its deaths in its headers (`x-death`,
 //! `x-first-death-*`, `x-last-death-*`), and whether it goes in circles. As RabbitMQ does it; where it goes is the queue's rule,
 //! when it is written is in `dead_letter`.
+//!
+//! Cycle detection uses only the deaths since the message was last published by a client, as in RabbitMQ 4. A stored message
+//! has no place for that history except its headers, so the order of fields, which has no meaning in AMQP, tells the two
+//! apart: an `x-death` entry written by the broker starts with `count`, and one sent by a client is stored with `count` last.
 
 use bytes::Bytes;
 use understudy_protocol::{FieldTable, FieldValue, Properties};
@@ -10,6 +14,7 @@ use crate::copies;
 use crate::queue_rules::DeadLetterTo;
 
 const DEATHS: &str = "x-death";
+const COUNT: &str = "count";
 
 /// Why a message left its queue without having been consumed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,17 +95,46 @@ impl Letter {
         Self { message, more_keys, deaths, reason: death.reason }
     }
 
-    /// It has been in `queue` before, and since then nobody has rejected it: by itself it would go round for ever (T13).
+    /// It has died in `queue` before, and no client has rejected or published it since: it would loop forever.
     pub(crate) fn goes_in_circles(&self, queue: &ShortStr) -> bool {
         if self.reason == Reason::Rejected {
             return false;
         }
         let says = |death: &FieldValue, what, wanted: &[u8]| entry(death, what).is_some_and(|found| found == wanted);
-        let Some(last) = self.deaths.iter().position(|death| says(death, "queue", queue.as_bytes())) else {
-            return false;
-        };
-        self.deaths[..=last].iter().all(|death| !says(death, "reason", Reason::Rejected.name().as_bytes()))
+        let deaths = self.deaths.iter().take_while(|death| death.as_table().is_some_and(is_from_broker));
+        deaths
+            .take_while(|death| !says(death, "reason", Reason::Rejected.name().as_bytes()))
+            .any(|death| says(death, "queue", queue.as_bytes()))
     }
+}
+
+/// A publisher's properties with its `x-death` entries marked as a client's. `None` if nothing has to change.
+pub(crate) fn mark_client_deaths(properties: &Properties) -> Option<Properties> {
+    // Searching for the encoded name is much cheaper than decoding the headers.
+    if !properties.has_headers() || !properties.as_bytes().windows(8).any(|octets| octets == b"\x07x-death") {
+        return None;
+    }
+    let mut marked = properties.decode();
+    let headers = marked.headers.as_mut()?;
+    let mut deaths = headers.get(DEATHS)?.as_array()?.to_vec();
+    for death in &mut deaths {
+        if let FieldValue::Table(death) = death
+            && let Some(count) = death.get(COUNT).cloned()
+        {
+            *death = without_count(death).chain([(ShortStr::from_static(COUNT), count)]).collect();
+        }
+    }
+    headers.insert(ShortStr::from_static(DEATHS), FieldValue::Array(deaths));
+    Some(marked.encode())
+}
+
+fn is_from_broker(death: &FieldTable) -> bool {
+    death.iter().next().is_some_and(|(name, _)| name.as_bytes() == COUNT.as_bytes())
+}
+
+fn without_count(death: &FieldTable) -> impl Iterator<Item = (ShortStr, FieldValue)> {
+    let others = death.iter().filter(|(name, _)| name.as_bytes() != COUNT.as_bytes());
+    others.map(|(name, value)| (name.clone(), value.clone()))
 }
 
 /// All deaths, this one first: one entry for each queue and reason.
@@ -117,14 +151,14 @@ fn told(
         says("queue", death.queue.as_bytes()) && says("reason", death.reason.name().as_bytes())
     });
     let newest = match same.map(|place| earlier.remove(place)) {
-        Some(FieldValue::Table(mut again)) => {
-            let count = again.get("count").and_then(FieldValue::as_int).unwrap_or(0);
-            again.insert(ShortStr::from_static("count"), FieldValue::I64(count.saturating_add(1)));
-            again
+        Some(FieldValue::Table(again)) => {
+            let count = again.get(COUNT).and_then(FieldValue::as_int).unwrap_or(0);
+            let count = (ShortStr::from_static(COUNT), FieldValue::I64(count.saturating_add(1)));
+            std::iter::once(count).chain(without_count(&again)).collect()
         }
         _ => {
             let mut table = FieldTable::new()
-                .with("count", FieldValue::I64(1))
+                .with(COUNT, FieldValue::I64(1))
                 .with("reason", FieldValue::from(death.reason.name()))
                 .with("queue", text(death.queue))
                 .with("time", FieldValue::Timestamp(death.time))

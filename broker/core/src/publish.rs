@@ -17,6 +17,7 @@ use crate::deduplication::Passing;
 use crate::effect::{EffectKind, Outputs};
 use crate::error::{self, Failure};
 use crate::exchange::Routed;
+use crate::letter::mark_client_deaths;
 use crate::parts::part_bytes;
 use crate::transaction::Held;
 
@@ -188,8 +189,9 @@ impl Core {
     ) -> Result<(Vec<ShortStr>, Option<Bytes>), Failure> {
         self.check_publish(caller, publish, properties)?;
         let named = self.name_reply_consumer(caller.origin, properties)?;
-        let (more_keys, stripped) = copies::of(named.as_ref().unwrap_or(properties))?;
-        Ok((more_keys, stripped.or(named.map(|named| named.as_bytes().clone()))))
+        let changed = mark_client_deaths(named.as_ref().unwrap_or(properties)).or(named);
+        let (more_keys, stripped) = copies::of(changed.as_ref().unwrap_or(properties))?;
+        Ok((more_keys, stripped.or(changed.map(|changed| changed.as_bytes().clone()))))
     }
 
     fn check_publish(&self, caller: Caller, publish: &Publish, properties: &Properties) -> Result<(), Failure> {
