@@ -358,8 +358,10 @@ impl Node {
         for load in self.loads.extract_if(.., |load| load.indexes.last().is_none_or(|last| *last <= written)) {
             self.around.load(epoch, load);
         }
-        // A part that is to be read is of a committed message, which own log had before that.
-        self.out.part_loads.drain(..).for_each(|load| self.around.load_part(epoch, load));
+        // A client can reject a message before its parts are written. The other requests stay for a later step.
+        for load in self.out.part_loads.extract_if(.., |load| load.part.index <= written) {
+            self.around.load_part(epoch, load);
+        }
     }
 
     pub(crate) fn is_primary(&self) -> bool {
