@@ -134,13 +134,17 @@ impl Core {
                 self.settle(origin, delivery_tag, multiple, Settlement::Dequeue)
             }
             Command::BasicNack { delivery_tag, multiple, requeue } => {
-                self.settle(origin, delivery_tag, multiple, Settlement::of_nack(requeue))
+                self.rejecting(origin, |core| core.settle(origin, delivery_tag, multiple, Settlement::of_nack(requeue)))
             }
             Command::BasicReject { delivery_tag, requeue } => {
-                self.settle(origin, delivery_tag, false, Settlement::of_nack(requeue))
+                self.rejecting(origin, |core| core.settle(origin, delivery_tag, false, Settlement::of_nack(requeue)))
             }
-            Command::BasicRecover { requeue } => self.recover(origin, requeue, false, out),
-            Command::BasicRecoverAsync { requeue } => self.recover(origin, requeue, true, out),
+            Command::BasicRecover { requeue } => {
+                self.rejecting(origin, |core| core.recover(origin, requeue, false, out))
+            }
+            Command::BasicRecoverAsync { requeue } => {
+                self.rejecting(origin, |core| core.recover(origin, requeue, true, out))
+            }
             Command::ConfirmSelect { no_wait } => {
                 let channel = self.channel_mut(origin);
                 if channel.transaction.is_some() {
@@ -156,7 +160,15 @@ impl Core {
         }
     }
 
-    /// Closes the channel or, for a hard error, the connection.
+    /// Runs a command that may dead-letter messages, and records them as this channel's.
+    fn rejecting<T>(&mut self, origin: Origin, command: impl FnOnce(&mut Self) -> T) -> T {
+        let result = command(self);
+        self.rejections.assign(origin);
+        result
+    }
+
+    /// Closes the channel or, for a hard error, the connection. A channel error may report that something exists or does not,
+    /// so it waits for the commit of the topology.
     pub(crate) fn fail(&mut self, origin: Origin, error: AmqpError, out: &mut Outputs) {
         if error.code.is_hard() {
             if let Some(connection) = self.connections.get_mut(&origin.connection) {
@@ -171,7 +183,7 @@ impl Core {
         let channel = self.channel_mut(origin);
         (channel.replies, channel.closing) = (replies, true);
         self.clear_channel(origin, failed, out);
-        self.reply(origin, EffectKind::CloseChannel { error }, out);
+        self.reply_after(self.state.topology_index, false, origin, EffectKind::CloseChannel { error }, out);
     }
 
     pub(crate) fn close_channels(&mut self, id: ConnectionId, out: &mut Outputs) {
@@ -202,15 +214,16 @@ impl Core {
             self.end_transaction(*transaction, out);
         }
         if let Some(connection) = self.connections.get_mut(&origin.connection) {
-            connection.waiting_replies -= channel.replies.len();
+            channel.replies.iter().for_each(|reply| connection.remove_waiting(reply));
         }
         let gets = channel.replies.into_iter().filter_map(|reply| match reply.answer {
             Answer::Loading(get) => Some(get),
             _ => None,
         });
         self.forget_gets(origin, gets);
+        self.rejections.assign(origin);
         self.write_settled(out);
-        left.into_iter().for_each(|queue| self.delete_if_abandoned(queue, out));
+        left.into_iter().for_each(|queue| _ = self.delete_if_abandoned(queue, out));
     }
 
     /// Deliveries to this client pause while it does not read what it was sent.

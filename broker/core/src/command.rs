@@ -12,7 +12,7 @@ pub struct ConnectionId(pub u64);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     ChannelOpen,
-    /// The client closed the channel; the shell has answered close-ok.
+    /// The client closed the channel; the shell answers close-ok when [`crate::Core::poll_close`] says so.
     ChannelClose,
     ExchangeDeclare {
         name: ShortStr,

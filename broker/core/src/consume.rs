@@ -102,10 +102,8 @@ impl Core {
             true => None,
             false => self.channel_mut(origin).consumers.remove(&tag).and_then(|id| self.forget_consumer(id)),
         };
-        self.reply_unless(no_wait, origin, EffectKind::BasicCancelOk { consumer_tag: tag }, out);
-        if let Some(queue) = queue {
-            self.delete_if_abandoned(queue, out);
-        }
+        let gate = queue.and_then(|queue| self.delete_if_abandoned(queue, out)).unwrap_or_default();
+        self.reply_after(gate, no_wait, origin, EffectKind::BasicCancelOk { consumer_tag: tag }, out);
         Ok(())
     }
 
@@ -180,7 +178,7 @@ impl Core {
         let Some(queue) = self.state.queues.get_mut(&id) else { return Ok(()) };
         let next = queue.peek().map(|(index, entry)| (index, entry.message().cloned(), entry.delivery_count));
         let Some((index, message, delivery_count)) = next.filter(|_| no_ack || !full) else {
-            self.reply_after(id.0, false, origin, EffectKind::BasicGetEmpty, out);
+            self.reply_after(self.state.last_index, false, origin, EffectKind::BasicGetEmpty, out);
             return Ok(());
         };
         queue.hand_out(index);

@@ -13,6 +13,7 @@ use understudy_record::{BacklogCursor, BasePiece, Index, PartRef, QueueId, Recor
 use crate::access::Rules;
 use crate::base::{BacklogChunk, BaseState, HeldChunk};
 use crate::client::Origin;
+use crate::close::Closes;
 use crate::command::ConnectionId;
 use crate::dead_letter::DeadLetters;
 use crate::direct_reply::DirectReplies;
@@ -21,6 +22,7 @@ use crate::expiry::Expiries;
 use crate::gates::Gates;
 use crate::load::Loads;
 use crate::queue::Queue;
+use crate::rejections::Rejections;
 use crate::session::{Connection, Consumer, ConsumerId};
 use crate::settle::Settled;
 use crate::state::{ApplyError, Keep, State};
@@ -48,6 +50,8 @@ pub struct Core {
     pub(crate) waiting: BTreeSet<(Index, QueueId)>,
     pub(crate) reply_gates: Gates,
     pub(crate) confirm_gates: Gates,
+    pub(crate) closes: Closes,
+    pub(crate) rejections: Rejections,
     pub(crate) loads: Loads,
     /// Of each channel, the parts that came ahead of the message that will claim them.
     pub(crate) uploads: BTreeMap<Origin, Vec<PartRef>>,
@@ -99,6 +103,8 @@ impl Core {
             waiting: BTreeSet::new(),
             reply_gates: Gates::default(),
             confirm_gates: Gates::default(),
+            closes: Closes::default(),
+            rejections: Rejections::default(),
             loads: Loads::default(),
             uploads: BTreeMap::new(),
             transactions: Transactions::default(),

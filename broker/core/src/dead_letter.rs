@@ -172,6 +172,9 @@ impl Core {
         let condemned = queue.session.condemned.get_or_insert_default();
         if condemned.known.insert(index) {
             condemned.order.push_back((index, reason));
+            if matches!(reason, Reason::Rejected | Reason::DeliveryLimit) {
+                self.rejections.note(id, index);
+            }
         }
         self.go_on_with_condemned(id);
     }
@@ -190,7 +193,7 @@ impl Core {
     pub(crate) fn write_dead_letters(&mut self, out: &mut Outputs) -> bool {
         let mut work = MAX_DEAD_LETTERS_PER_STEP;
         while work > 0 && !self.dead_letters.are_many() {
-            let Some(id) = self.dead_letters.queues.pop_front() else { return false };
+            let Some(id) = self.dead_letters.queues.pop_front() else { break };
             let Some(queue) = self.state.queues.get_mut(&id) else { continue };
             let Some(mut condemned) = queue.session.condemned.take() else { continue };
             condemned.listed = false;
@@ -209,6 +212,7 @@ impl Core {
                 self.ask_for_condemned(id, out);
             }
         }
+        self.finish_rejections(out);
         !self.dead_letters.queues.is_empty() && !self.dead_letters.are_many()
     }
 

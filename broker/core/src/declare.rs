@@ -175,7 +175,8 @@ impl Core {
         }
         let queue = self.queue_named(vhost, &name)?;
         self.refuse_locked(queue, Some(origin))?;
-        self.declared(origin, queue.id, no_wait, out);
+        // Clients use a passive declare to read the message count.
+        self.declared(origin, queue.id, self.state.last_index, no_wait, out);
         Ok(())
     }
 
@@ -203,7 +204,8 @@ impl Core {
             }
         };
         let id = self.ensure_queue(vhost, Some(origin), name, flags, arguments, out)?;
-        self.declared(origin, id, no_wait, out);
+        // Some clients declare before each publish, so this does not wait for the publishes that its count includes.
+        self.declared(origin, id, id.0, no_wait, out);
         Ok(())
     }
 
@@ -287,14 +289,14 @@ impl Core {
         Ok(())
     }
 
-    fn declared(&mut self, origin: Origin, id: QueueId, no_wait: bool, out: &mut Outputs) {
+    fn declared(&mut self, origin: Origin, id: QueueId, gate: Index, no_wait: bool, out: &mut Outputs) {
         self.note_use(id);
         let Some(queue) = self.state.queues.get(&id) else { return };
-        let name = queue.spec.name.clone();
+        let (name, gate) = (queue.spec.name.clone(), gate.max(queue.session.purged));
         let (message_count, consumer_count) = (count(queue.ready()), count(queue.session.consumers.len()));
         self.channel_mut(origin).last_queue = name.clone();
         let reply = EffectKind::QueueDeclareOk { name, message_count, consumer_count };
-        self.reply_after(id.0, no_wait, origin, reply, out);
+        self.reply_after(gate, no_wait, origin, reply, out);
     }
 
     /// Deleting what does not exist succeeds.
@@ -377,12 +379,11 @@ impl Core {
         Some(Cancelled { deleted: gate, consumers })
     }
 
-    /// An auto-delete queue that has just lost its last consumer.
-    pub(crate) fn delete_if_abandoned(&mut self, id: QueueId, out: &mut Outputs) {
-        let queue = self.state.queues.get(&id);
-        if queue.is_some_and(|queue| queue.spec.auto_delete && queue.session.consumers.is_empty()) {
-            self.delete_queue(id, out);
-        }
+    /// Deletes an auto-delete queue that has just lost its last consumer. Returns the last record of the deletion.
+    pub(crate) fn delete_if_abandoned(&mut self, id: QueueId, out: &mut Outputs) -> Option<Index> {
+        self.state.queues.get(&id).filter(|queue| queue.spec.auto_delete && queue.session.consumers.is_empty())?;
+        self.delete_queue(id, out);
+        Some(self.state.last_index)
     }
 
     /// All ready messages go; what is delivered and unacknowledged stays.
@@ -400,7 +401,6 @@ impl Core {
         self.write_settled_of(id, out);
         let queue = self.queue_named(vhost, &name)?;
         let message_count = count(queue.ready());
-        let mut gate = Index(0);
         if queue.unacked() <= MAX_MESSAGES_PER_RECORD {
             let (up_to, except) = (self.state.last_index, queue.unacked_indexes());
             if message_count > 0 {
@@ -408,16 +408,21 @@ impl Core {
                     true => Record::PurgeHere { queue: id, up_to, except },
                     false => Record::Purge { queue: id, up_to, except },
                 };
-                gate = self.write(record, out);
+                self.write(record, out);
             }
         } else {
             // The exceptions would not fit one record, so the messages that go are listed instead.
             let here = !queue.is_replicated();
             for messages in queue.ready_indexes().chunks(MAX_MESSAGES_PER_RECORD) {
-                gate = self.write(dequeue(here, id, messages.to_vec()), out);
+                self.write(dequeue(here, id, messages.to_vec()), out);
             }
         }
-        self.reply_after(gate.max(id.0), no_wait, origin, EffectKind::QueuePurgeOk { message_count }, out);
+        // Even if nothing was ready: an uncommitted purge or acknowledgement may be the reason.
+        let gate = self.state.last_index;
+        if let Some(queue) = self.state.queues.get_mut(&id) {
+            queue.session.purged = gate;
+        }
+        self.reply_after(gate, no_wait, origin, EffectKind::QueuePurgeOk { message_count }, out);
         Ok(())
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 use understudy_protocol::Properties;
-use understudy_record::{Message, ShortStr};
+use understudy_record::{Index, Message, ShortStr};
 
 use crate::MAX_WAITING_ANSWERS_BYTES;
 use crate::client::Origin;
@@ -37,7 +37,8 @@ pub(crate) struct ReplyConsumer {
     key: ShortStr,
     /// Its consume-ok is out.
     started: bool,
-    waiting: VecDeque<Arc<Message>>,
+    /// In order, each with the index whose commit it waits for.
+    waiting: VecDeque<(Index, Arc<Message>)>,
     waiting_bytes: u64,
 }
 
@@ -113,19 +114,24 @@ impl Core {
         Ok(Some(named.encode()))
     }
 
-    /// A message that was published to the default exchange goes to the consumer that its routing key names, if it is one.
-    /// What its client does not read in time is dropped above a bound.
-    pub(crate) fn answer(&mut self, message: &Message) {
+    /// The channel that a message is a direct reply to: it is published to the default exchange with that channel's key.
+    pub(crate) fn reply_channel(&self, message: &Message) -> Option<Origin> {
         if self.direct_replies.by_key.is_empty() || !message.exchange.is_empty() {
-            return;
+            return None;
         }
-        let Some(origin) = self.direct_replies.by_key.get(&message.routing_key).copied() else { return };
+        self.direct_replies.by_key.get(&message.routing_key).copied()
+    }
+
+    /// If the message is a direct reply, delivers it once `gate` is committed. Replies that the client does not read in time
+    /// are dropped above a bound.
+    pub(crate) fn answer(&mut self, message: &Message, gate: Index) {
+        let Some(origin) = self.reply_channel(message) else { return };
         let Some(consumer) = &mut self.channel_mut(origin).reply_consumer else { return };
         let bytes = held_bytes(message);
         if !consumer.waiting.is_empty() && consumer.waiting_bytes + bytes > MAX_WAITING_ANSWERS_BYTES {
             return;
         }
-        consumer.waiting.push_back(Arc::new(message.clone()));
+        consumer.waiting.push_back((gate, Arc::new(message.clone())));
         consumer.waiting_bytes += bytes;
         self.direct_replies.waited_for.insert(origin);
     }
@@ -151,15 +157,20 @@ impl Core {
         if !writable || !consumer.started {
             return false;
         }
-        let (waiting, tag) = (std::mem::take(&mut consumer.waiting), consumer.tag.clone());
-        consumer.waiting_bytes = 0;
-        for message in waiting {
+        let due = consumer.waiting.iter().take_while(|(gate, _)| *gate <= self.committed).count();
+        let due: Vec<_> = consumer.waiting.drain(..due).map(|(_, message)| message).collect();
+        consumer.waiting_bytes -= due.iter().map(|message| held_bytes(message)).sum::<u64>();
+        let (tag, is_done) = (consumer.tag.clone(), consumer.waiting.is_empty());
+        if is_done {
+            consumer.waiting.shrink_to_fit();
+        }
+        for message in due {
             let (consumer_tag, delivery_tag) = (tag.clone(), self.channel_mut(origin).take_tag());
             let (redelivered, delivery_count) = (false, 0);
             let kind = EffectKind::BasicDeliver { consumer_tag, delivery_tag, redelivered, delivery_count, message };
             self.emit(origin, kind, out);
         }
-        true
+        is_done
     }
 }
 

@@ -24,7 +24,8 @@
 //! in the log alone, on every replica, and what the core hands out names them. Whoever sends them reads them there.
 //!
 //! The primary's state runs ahead of the commit; what clients see does not. A reply waits for the record it follows from, a
-//! delivery for its message's commit, a publisher confirm for the confirm horizon.
+//! delivery for its message's commit, a publisher confirm for the confirm horizon, and `close-ok` for everything that the
+//! client sent before its close ([`Core::await_close`]).
 //!
 //! # Virtual hosts and users
 //!
@@ -55,6 +56,7 @@ mod arguments;
 mod base;
 mod binding;
 mod client;
+mod close;
 mod command;
 mod confirms;
 mod consume;
@@ -86,6 +88,7 @@ mod policies;
 mod publish;
 mod queue;
 mod queue_rules;
+mod rejections;
 mod reply;
 mod runs;
 mod scrub;
@@ -107,6 +110,7 @@ mod vhost;
 pub use accounts::GUEST;
 pub use administration::{AdminCommand, Limit, LimitOf, Login, Refusal};
 pub use base::{BacklogChunk, BacklogItem, BacklogMessage, HeldChunk};
+pub use close::CloseOutcome;
 pub use command::{Account, ChannelId, Command, ConnectionId, ConnectionInfo, DeliveryTag, Publish};
 pub use core::Core;
 pub use definitions::{BindingDefinition, Definitions, UserDefinition, VhostDefinition};
@@ -161,6 +165,10 @@ pub const MAX_MESSAGES_PER_RECORD: usize = 1 << 17;
 /// Answers of direct reply-to that wait for one channel, in bytes: what a client that reads has on its way at any time is
 /// far less, and what is beyond is dropped, as if it had come too late.
 pub const MAX_WAITING_ANSWERS_BYTES: u64 = 16 << 20;
+
+/// How long `close-ok` waits for a commit before the connection is ended without it. Several backup timeouts, so that a close
+/// outlasts the removal of a failed backup from the in-sync set.
+pub const CLOSE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// Consumers of one channel: each channel's close visits them all.
 pub const MAX_CONSUMERS_PER_CHANNEL: usize = 1 << 16;

@@ -51,7 +51,7 @@ impl Core {
             let again = (is_duplicate || !seen.is_empty()).then_some(more_keys);
             return self.publish_later(origin, Held::of_publisher(message, targets, mandatory, again), out);
         }
-        self.answer(&message);
+        self.answer(&message, Index(0));
         let is_unrouted = targets.is_empty();
         if self.take_out_duplicates(&mut targets, &message.properties, &passing) {
             is_duplicate = true;
@@ -63,7 +63,9 @@ impl Core {
             return Ok(());
         }
         if targets.is_empty() {
-            self.drop_unrouted(origin, message, mandatory && is_unrouted, out);
+            if let Some(returned) = self.drop_unrouted(message, mandatory && is_unrouted, out) {
+                self.emit(origin, returned, out);
+            }
             let remembered = self.write_seen_alone(seen, out);
             // A duplicate is confirmed no sooner than its original, which the log has by now.
             let gate = match is_duplicate || remembered.is_some() {
@@ -130,13 +132,11 @@ impl Core {
         }
     }
 
-    /// No queue takes it.
-    pub(crate) fn drop_unrouted(&mut self, origin: Origin, message: Message, mandatory: bool, out: &mut Outputs) {
+    /// No queue takes it. Returns the `basic.return` of a mandatory message.
+    pub(crate) fn drop_unrouted(&mut self, message: Message, mandatory: bool, out: &mut Outputs) -> Option<EffectKind> {
         self.discard(message.parts.as_ref(), out);
-        if mandatory {
-            let (text, message) = (ReplyCode::NoRoute.name().to_owned(), Arc::new(message));
-            self.emit(origin, EffectKind::BasicReturn { code: ReplyCode::NoRoute, text, message }, out);
-        }
+        let code = ReplyCode::NoRoute;
+        mandatory.then(|| EffectKind::BasicReturn { code, text: code.name().to_owned(), message: Arc::new(message) })
     }
 
     /// Refuses a large message before its first part if the complete message would be refused.

@@ -64,6 +64,8 @@ pub(crate) struct QueueSession {
     /// Those that may take the next message.
     pub(crate) active: Turns,
     pub(crate) exclusive_consumer: bool,
+    /// The end of the log after its last purge.
+    pub(crate) purged: Index,
     /// Of a queue with `x-single-active-consumer`: the one of its consumers that gets messages.
     pub(crate) single_active: Option<ConsumerId>,
     /// In the list of queues that have something to deliver.

@@ -1,5 +1,19 @@
 //! Effects and their order: replies on one channel keep the order of their commands, each waits for the commit of what it
 //! speaks of, and a message that has to be read back for its reading; deliveries and confirms are streams of their own.
+//!
+//! | Answer | Waits for the commit of |
+//! | --- | --- |
+//! | `exchange.declare-ok`, `consume-ok` | the declaration |
+//! | `queue.declare-ok` | the declaration and the queue's last purge |
+//! | passive `queue.declare-ok`, `purge-ok`, `get-empty` | the whole log, since they report what a queue contains |
+//! | `bind-ok`, `unbind-ok`, `delete-ok`, a channel error | the last topology change |
+//! | `cancel-ok`, `basic.cancel` | the deletion of the queue, if it is deleted |
+//! | `get-ok` | the message |
+//! | `tx.commit-ok`, a transaction's returns and direct replies | the transaction |
+//! | `close-ok` | see `close` |
+//!
+//! The other answers wait for no record, because a failover cannot make them false: a returned or refused message is not stored,
+//! and after `recover-ok` the messages are requeued either way. `recover-ok` must also precede the redeliveries.
 
 use understudy_record::Index;
 
@@ -66,12 +80,12 @@ impl Core {
 
     /// What a client has asked for and is not answered yet, in bytes of memory: it may wait for as long as confirms do.
     pub fn waiting_bytes(&self, id: ConnectionId) -> usize {
-        self.connections.get(&id).map_or(0, |connection| connection.waiting_replies * size_of::<Reply>())
+        self.connections.get(&id).map_or(0, |connection| connection.waiting_bytes)
     }
 
     pub(crate) fn push_reply(&mut self, origin: Origin, reply: Reply, out: &mut Outputs) {
         if let Some(connection) = self.connections.get_mut(&origin.connection) {
-            connection.waiting_replies += 1;
+            connection.add_waiting(&reply);
         }
         let replies = &mut self.channel_mut(origin).replies;
         replies.push_back(reply);
@@ -85,7 +99,13 @@ impl Core {
         loop {
             let Some(connection) = self.connections.get_mut(&origin.connection) else { return };
             let Some(channel) = connection.channels.get_mut(&origin.channel) else { return };
-            let Some(reply) = channel.replies.front() else { return };
+            let Some(reply) = channel.replies.front_mut() else { return };
+            if matches!(reply.answer, Answer::CommitAfterDeadLetters) {
+                if self.rejections.are_pending(origin) {
+                    return;
+                }
+                (reply.gate, reply.answer) = (self.state.last_index, Answer::Known(EffectKind::TxCommitOk));
+            }
             let (reached, gates) = match reply.confirmable {
                 true => (confirmable, &mut self.confirm_gates),
                 false => (committed, &mut self.reply_gates),
@@ -95,11 +115,10 @@ impl Core {
                 return;
             }
             // What it speaks of is being read back.
-            if matches!(channel.replies.front(), Some(Reply { answer: Answer::Loading(_), .. })) {
-                return;
-            }
-            let Some(Reply { answer: Answer::Known(effect), start, .. }) = channel.replies.pop_front() else { return };
-            connection.waiting_replies -= 1;
+            let is_known = |reply: &mut Reply| matches!(reply.answer, Answer::Known(_));
+            let Some(reply) = channel.replies.pop_front_if(is_known) else { return };
+            connection.remove_waiting(&reply);
+            let Reply { answer: Answer::Known(effect), start, .. } = reply else { return };
             if matches!(effect, EffectKind::CloseChannel { .. }) {
                 connection.channels.remove(&origin.channel);
             }

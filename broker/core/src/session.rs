@@ -31,6 +31,8 @@ pub(crate) struct Connection {
     pub(crate) channels: BTreeMap<ChannelId, Channel>,
     /// Replies that wait for a commit, on all its channels.
     pub(crate) waiting_replies: usize,
+    /// Memory that those replies take, in bytes.
+    pub(crate) waiting_bytes: usize,
     /// Queues that go when it goes.
     pub(crate) exclusive_queues: BTreeSet<QueueId>,
 }
@@ -38,7 +40,27 @@ pub(crate) struct Connection {
 impl Connection {
     pub(crate) fn new(info: ConnectionInfo, vhost: VhostId, access: Access) -> Self {
         let (channels, exclusive_queues) = (BTreeMap::new(), BTreeSet::new());
-        Self { info, vhost, access, writable: true, failed: false, channels, waiting_replies: 0, exclusive_queues }
+        Self {
+            info,
+            vhost,
+            access,
+            writable: true,
+            failed: false,
+            channels,
+            waiting_replies: 0,
+            waiting_bytes: 0,
+            exclusive_queues,
+        }
+    }
+
+    pub(crate) fn add_waiting(&mut self, reply: &Reply) {
+        self.waiting_replies += 1;
+        self.waiting_bytes += reply.bytes();
+    }
+
+    pub(crate) fn remove_waiting(&mut self, reply: &Reply) {
+        self.waiting_replies -= 1;
+        self.waiting_bytes -= reply.bytes();
     }
 }
 
@@ -130,9 +152,22 @@ pub(crate) struct Reply {
     pub(crate) start: Option<ConsumerId>,
 }
 
+impl Reply {
+    /// Constant while it waits. The message of a `basic.get` is not counted: the shell limits unanswered gets.
+    fn bytes(&self) -> usize {
+        let returned = match &self.answer {
+            Answer::Known(EffectKind::BasicReturn { message, .. }) => message.properties.len() + message.body.len(),
+            _ => 0,
+        };
+        size_of::<Self>() + returned
+    }
+}
+
 #[derive(Debug)]
 pub(crate) enum Answer {
     Known(EffectKind),
+    /// A `tx.commit-ok` whose gate is not known before the transaction's rejected messages are dead-lettered.
+    CommitAfterDeadLetters,
     /// A `basic.get` that took a message which has to be read back first.
     Loading(LoadingGet),
 }

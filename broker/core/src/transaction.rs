@@ -6,6 +6,9 @@
 //! exchange which drops duplicates is routed anew with the commit, and whether a message is one is decided then. Consuming,
 //! `basic.get`, `basic.recover` and all declarations take effect at once: they are in no transaction. How the log holds a
 //! transaction together is in `staged`.
+//!
+//! One exception: a rejected message that is large or not in memory is dead-lettered by records after the transaction's.
+//! `commit-ok` waits for those too, but a failover before `commit-ok` can keep the rest and requeue that message.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -187,27 +190,34 @@ impl Core {
         let was_at_limit = channel.is_at_limit();
         let Transaction { published, bytes, settled, .. } = take(channel.transaction.as_deref_mut())?;
         self.transactions.bytes -= bytes;
-        published.iter().for_each(|held| self.answer(&held.message));
+        let messages = published.iter().map(|held| &held.message);
+        let direct_replies: Vec<Message> = messages.filter(|it| self.reply_channel(it).is_some()).cloned().collect();
+        let is_empty = published.is_empty() && settled.is_empty();
         let (passing, mut letters) = (Passing::at(self.time.wall_ms), Vec::new());
         let settled = self.settle_held(origin, settled, !was_at_limit, &mut letters, &passing);
+        self.rejections.assign(origin);
         if was_at_limit {
             self.resume_channel(origin);
         }
         let (mut routed, dropped, is_any_duplicate) = self.split_by_fate(origin, published, &passing);
         routed.append(&mut letters);
         // What no queue takes is as good as taken once the topology by which it is so cannot be undone, and a duplicate once
-        // its original cannot.
-        let mut gate = if dropped.is_empty() { Index(0) } else { self.state.topology_index };
+        // its original cannot. Likewise an acknowledgement whose queue has been deleted.
+        let mut gate = if is_empty { Index(0) } else { self.state.topology_index };
         if is_any_duplicate {
             gate = self.state.last_index;
         }
-        for Held { message, mandatory, .. } in dropped {
-            self.drop_unrouted(origin, message, mandatory, out);
-        }
+        let returns: Vec<EffectKind> =
+            dropped.into_iter().filter_map(|held| self.drop_unrouted(held.message, held.mandatory, out)).collect();
         if let Some(decision) = self.write_transaction(routed, settled, passing.orphans(), out) {
             gate = decision;
         }
-        let answer = Answer::Known(EffectKind::TxCommitOk);
+        direct_replies.iter().for_each(|message| self.answer(message, gate));
+        returns.into_iter().for_each(|returned| self.reply_after(gate, false, origin, returned, out));
+        let answer = match self.rejections.are_pending(origin) {
+            true => Answer::CommitAfterDeadLetters,
+            false => Answer::Known(EffectKind::TxCommitOk),
+        };
         self.push_reply(origin, Reply { gate, confirmable: true, answer, start: None }, out);
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use understudy_core::{Command, ConnectionId, Effect, EffectKind};
+use understudy_core::{CLOSE_TIMEOUT, ChannelId, CloseOutcome, Command, ConnectionId, Effect, EffectKind};
 
 use understudy_record::Index;
 
@@ -20,6 +20,8 @@ pub(crate) struct Client {
     waiting: Vec<Effect>,
     /// Bytes of answers that the core holds back, as the outbox has them.
     held_back: usize,
+    /// It has done more than open and close channels, so its closes wait for a commit.
+    has_worked: bool,
 }
 
 impl Client {
@@ -41,7 +43,8 @@ impl Node {
                 Role::Primary(role) if !role.isolated => {
                     let opened = self.core.connection_opened(id, info);
                     if opened.is_ok() {
-                        self.clients.insert(id, Client { outbox, waiting: Vec::new(), held_back: 0 });
+                        self.clients
+                            .insert(id, Client { outbox, waiting: Vec::new(), held_back: 0, has_worked: false });
                     }
                     _ = answer.send(opened); // who asked may have gone: its end comes as an event of its own
                 }
@@ -65,35 +68,56 @@ impl Node {
                     self.core.handle_writable(id, true, &mut self.out);
                 }
             }
-            ClientEvent::Closed { id } => {
-                if self.clients.remove(&id).is_some() {
+            ClientEvent::Closing { id } => {
+                if self.clients.contains_key(&id) {
                     self.core.connection_closed(id, &mut self.out);
+                    self.begin_close(id, ChannelId::CONNECTION);
                 }
             }
+            ClientEvent::Closed { id } => _ = self.remove_client(id),
         }
     }
 
-    fn take_commands(&mut self, id: ConnectionId, commands: Vec<(understudy_core::ChannelId, Command)>) {
-        if !self.clients.contains_key(&id) {
-            return; // closed by the broker; what crossed is dropped
+    fn remove_client(&mut self, id: ConnectionId) -> Option<Client> {
+        let client = self.clients.remove(&id)?;
+        self.core.connection_closed(id, &mut self.out);
+        Some(client)
+    }
+
+    /// The core has freed the channel or, for channel 0, the connection.
+    fn begin_close(&mut self, id: ConnectionId, channel: ChannelId) {
+        if self.clients.get(&id).is_some_and(|client| client.has_worked) {
+            self.core.await_close(id, channel);
+        } else {
+            self.send_after_effects(id, Outgoing::ChannelCloseOk(channel));
         }
+    }
+
+    /// Effects for an earlier channel of the same number must go out first.
+    fn send_after_effects(&mut self, id: ConnectionId, answer: Outgoing) {
+        self.send_effects();
+        if let Some(client) = self.clients.get(&id) {
+            _ = client.outbox.sender.send(answer);
+        }
+    }
+
+    fn take_commands(&mut self, id: ConnectionId, commands: Vec<(ChannelId, Command)>) {
+        let Some(client) = self.clients.get_mut(&id) else {
+            return; // closed by the broker; what crossed is dropped
+        };
+        let is_work = |(_, command): &(_, Command)| !matches!(command, Command::ChannelOpen | Command::ChannelClose);
+        client.has_worked = client.has_worked || commands.iter().any(is_work);
         for (channel, command) in commands {
-            let answer = match &command {
-                Command::ChannelOpen => Some(Outgoing::ChannelOpenOk(channel)),
-                Command::ChannelClose => Some(Outgoing::ChannelCloseOk(channel)),
-                _ => None,
-            };
+            let (opens, closes) = (matches!(command, Command::ChannelOpen), matches!(command, Command::ChannelClose));
             let part_bytes = if let Command::PublishPart { body } = &command { body.len() } else { 0 };
             self.core.handle(id, channel, command, &mut self.out);
             if part_bytes > 0 {
                 self.note_part(id, part_bytes);
             }
-            let is_refused = matches!(answer, Some(Outgoing::ChannelOpenOk(_))) && !self.core.has_channel(id, channel);
-            if let Some(answer) = answer.filter(|_| !is_refused) {
-                self.dispatch_effects(); // whatever the channel's number meant before goes out first
-                if let Some(client) = self.clients.get(&id) {
-                    _ = client.outbox.sender.send(answer);
-                }
+            if opens && self.core.has_channel(id, channel) {
+                self.send_after_effects(id, Outgoing::ChannelOpenOk(channel));
+            } else if closes {
+                self.begin_close(id, channel);
             }
         }
         self.note_held_back(id);
@@ -128,8 +152,26 @@ impl Node {
         }
     }
 
-    /// Hands each connection what is for it, in order.
+    /// Hands each connection what is for it, in order, and answers the closes that are committed or have timed out.
     pub(crate) fn dispatch_effects(&mut self) {
+        self.send_effects();
+        while let Some(outcome) = self.core.poll_close() {
+            match outcome {
+                CloseOutcome::Committed(id, channel) => self.send_after_effects(id, Outgoing::ChannelCloseOk(channel)),
+                CloseOutcome::TimedOut(id) => {
+                    let Some(client) = self.remove_client(id) else { continue };
+                    let reason = format!(
+                        "close not committed within {} s: acknowledged messages may be redelivered and unconfirmed \
+                         publishes may be lost; check the cluster's replicas and disks",
+                        CLOSE_TIMEOUT.as_secs()
+                    );
+                    _ = client.outbox.sender.send(Outgoing::Force(reason));
+                }
+            }
+        }
+    }
+
+    fn send_effects(&mut self) {
         if self.out.effects.is_empty() {
             return;
         }

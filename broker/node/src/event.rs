@@ -43,6 +43,10 @@ pub enum ClientEvent {
     Writable {
         id: ConnectionId,
     },
+    /// The client sent `connection.close`. Answered by [`Outgoing::ChannelCloseOk`] for channel 0, or [`Outgoing::Force`].
+    Closing {
+        id: ConnectionId,
+    },
     Closed {
         id: ConnectionId,
     },
@@ -112,6 +116,7 @@ impl Drop for Upload {
 pub enum Outgoing {
     Effects(Vec<Effect>),
     ChannelOpenOk(ChannelId),
+    /// Everything sent before the close is committed. Channel 0 stands for the connection.
     ChannelCloseOk(ChannelId),
     /// The broker closes: 320 with this text.
     Force(String),

@@ -75,6 +75,8 @@ pub(super) struct Connection {
     user: String,
     account: Account,
     blocked: bool,
+    /// The client has sent `connection.close`, and the answer waits for a commit.
+    closing: bool,
     ended: bool,
 }
 
@@ -109,6 +111,7 @@ impl Connection {
             user: String::new(),
             account: Account::default(),
             blocked: false,
+            closing: false,
             ended: false,
         }
     }
@@ -134,7 +137,8 @@ impl Connection {
             let has_commands = !self.commands.is_empty();
             let uploads = upload.is_full();
             let overfull = self.untaken_bytes() > OVERFULL_BYTES;
-            let may_read = !has_commands && !begun && !uploads && !overfull && !self.protocol.is_closed();
+            let is_over = self.closing || self.protocol.is_closed();
+            let may_read = !has_commands && !begun && !uploads && !overfull && !is_over;
             let excused = begun || uploads || (self.first_publish.is_some() && self.publishers_must_wait());
             let waits = self.blocked || begun || sendable < self.commands.len();
             let may_wait = self.is_publisher && self.protocol.is_open();
@@ -417,6 +421,7 @@ impl Connection {
                 self.outbox.pending_bytes.fetch_sub(bytes, Ordering::AcqRel);
             }
             Outgoing::ChannelOpenOk(channel) => self.protocol.open_channel(ChannelId(channel.0)),
+            Outgoing::ChannelCloseOk(ChannelId::CONNECTION) => self.protocol.connection_closed(),
             Outgoing::ChannelCloseOk(channel) => self.protocol.channel_closed(ChannelId(channel.0)),
             Outgoing::Force(reason) => {
                 self.registered = false; // the core has forgotten it
@@ -424,6 +429,7 @@ impl Connection {
                 self.gets = Gets::default();
                 self.first_publish = None;
                 self.protocol.close_connection(now, ReplyCode::ConnectionForced, &reason, MethodId::NONE);
+                self.protocol.refuse_close(ReplyCode::ConnectionForced, &reason);
             }
         }
     }
@@ -445,9 +451,13 @@ impl Connection {
             end => tracing::info!(peer = %self.peer, "connection ended: {end}"),
         }
         self.hand_over().await;
-        self.deregister().await;
-        if let End::ByPeer { .. } = end {
-            self.protocol.connection_closed();
+        match end {
+            End::ByPeer { .. } if self.registered => {
+                self.closing = true;
+                _ = self.amqp.clients.send(ClientEvent::Closing { id: self.id }).await;
+            }
+            End::ByPeer { .. } => self.protocol.connection_closed(),
+            _ => self.deregister().await,
         }
     }
 

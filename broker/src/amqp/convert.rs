@@ -185,6 +185,8 @@ pub(super) fn send(
             to.send_nack(channel, DeliveryTag(delivery_tag.0), multiple);
             return Ok(None);
         }
+        // The error crossed the client's own close, which is answered after its commit.
+        EffectKind::CloseChannel { .. } if to.is_channel_closing(channel) => return Ok(None),
         EffectKind::CloseChannel { error } => {
             to.close_channel(channel, error.code, bare(&error.text, error.code), cause(error.class, error.method));
             return Ok(None);

@@ -303,9 +303,9 @@ fn a_transaction_takes_its_rejected_along() {
         .evict()
         .say(1, 1, [nack(2, false, false), Command::TxCommit])
         .expect(expect![[r#"
-            1/1 > tx.commit-ok
             log 8 staged 'two' (rejected in a x1) for #2
             log 9 transaction of 1 staged, dequeue 4 from #1
+            1/1 > tx.commit-ok
         "#]]);
 }
 

@@ -565,7 +565,7 @@ fn a_cluster_in_the_midst_of_an_upgrade_refuses() {
     story.say(1, 1, [keyed("a", "k", "1"), keyed("a", "k", "2"), knowing("a", &[])]).commit().expect(expect![[r#"
         log 2 publish '1' to #1
         log 3 publish '2' to #1
-        1/1 > channel.close 406 PRECONDITION_FAILED - inequivalent arg 'x-message-deduplication' for queue 'a' in vhost '/': received 'true' but current is 'false'; it was declared when not every replica knew the argument: delete it and declare it again (50,10)
         committed 3, confirmable 3
+        1/1 > channel.close 406 PRECONDITION_FAILED - inequivalent arg 'x-message-deduplication' for queue 'a' in vhost '/': received 'true' but current is 'false'; it was declared when not every replica knew the argument: delete it and declare it again (50,10)
     "#]]);
 }

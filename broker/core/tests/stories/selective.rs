@@ -319,12 +319,12 @@ fn nothing_of_it_is_written_before_every_replica_knows_it() {
         log 2 declare queue a durable
         log 3 declare queue b
         log 4 publish '1' to #1
-        1/2 > channel.close 406 PRECONDITION_FAILED - invalid arg 'x-understudy-replicate' for exchange 'x' in vhost '/': not every replica of this cluster has a version that knows it; upgrade them all (40,10)
         committed 4, confirmable 4
         1/1 > queue.declare-ok mine, 0 messages, 0 consumers
         1/1 > queue.declare-ok a, 0 messages, 0 consumers
         1/1 > queue.declare-ok b, 0 messages, 0 consumers
         1/1 > channel.close 406 PRECONDITION_FAILED - invalid arg 'x-understudy-replicate' for queue 'c' in vhost '/': not every replica of this cluster has a version that knows it; upgrade them all (50,10)
+        1/2 > channel.close 406 PRECONDITION_FAILED - invalid arg 'x-understudy-replicate' for exchange 'x' in vhost '/': not every replica of this cluster has a version that knows it; upgrade them all (40,10)
     "#]]);
     assert_eq!(story.core.writer(), None);
 }

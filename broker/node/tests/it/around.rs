@@ -14,6 +14,7 @@ use understudy_replication::{LeaseRequest, StreamId};
 pub(crate) struct Noted {
     pub(crate) orders: Vec<Order>,
     pub(crate) log_reads: Vec<(StreamId, Index)>,
+    pub(crate) part_loads: Vec<PartLoad>,
     pub(crate) lease_requests: Vec<LeaseRequest>,
     pub(crate) flaw: Option<Flaw>,
     /// To be set by the test.
@@ -66,7 +67,9 @@ impl Surroundings for Around {
 
     fn load(&mut self, _: Epoch, _: Load) {}
 
-    fn load_part(&mut self, _: Epoch, _: PartLoad) {}
+    fn load_part(&mut self, _: Epoch, load: PartLoad) {
+        self.noted().part_loads.push(load);
+    }
 
     fn read_backlog(&mut self, _: ChunkToSend, _: oneshot::Sender<Result<BacklogReply, String>>) {}
 

@@ -1,6 +1,9 @@
 //! One node, event by event, where a whole cluster in simulated time would come to the moment too rarely.
 
 mod around;
+mod client;
+mod closing;
 mod giving_way;
+mod part_reads;
 mod scene;
 mod switchover;

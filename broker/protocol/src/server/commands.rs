@@ -152,6 +152,22 @@ impl ServerConnection {
         }
     }
 
+    /// Answers [`super::End::ByPeer`] with a `connection.close` of our own in place of `close-ok`, and ends the connection.
+    /// `text` is without the code's name. Does nothing unless the peer waits for that answer.
+    pub fn refuse_close(&mut self, code: ReplyCode, text: &str) {
+        if self.phase == Phase::PeerClosing {
+            let close =
+                connection::Close { reply_code: code.number(), reply_text: code.text(text), ..Default::default() };
+            self.output.push_method(ChannelId::CONNECTION, &close.into());
+            self.phase = Phase::Closed;
+        }
+    }
+
+    /// Whether the peer has sent `channel.close` and waits for [`Self::channel_closed`].
+    pub fn is_channel_closing(&self, channel: ChannelId) -> bool {
+        self.channels.get(usize::from(channel.0)).is_some_and(|slot| matches!(slot.state, State::PeerClosing))
+    }
+
     /// Tells the client that its publishes will not be read for now, if it wants to be told.
     pub fn block(&mut self, reason: &str) {
         if self.phase == Phase::Open && !self.blocked && self.client_capability("connection.blocked") {
