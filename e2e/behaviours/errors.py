@@ -366,11 +366,10 @@ def a_body_above_the_maximum(b):
         channel.next()
 
 
-@behaviour(differs="closes the connection with 503, as the specification requires; RabbitMQ closes the channel with 406")
+@behaviour
 def an_unknown_exchange_type(b):
-    """503, which ends the connection."""
-    scope, code, name = b.either(("connection", 503, "COMMAND_INVALID"), ("channel", 406, "PRECONDITION_FAILED"))
-    with b.closes(scope, code, f"{name} - unknown exchange type 'magic'", (40, 10)):
+    """406, which closes only the channel."""
+    with b.refused(406, "PRECONDITION_FAILED - unknown exchange type 'magic'", (40, 10)):
         b.channel().call("exchange.declare", exchange=b.name(), type="magic")
 
 

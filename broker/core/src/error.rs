@@ -140,7 +140,7 @@ pub(crate) fn internal_exchange(vhost: &ShortStr, name: &ShortStr) -> Failure {
 }
 
 pub(crate) fn unknown_exchange_type(kind: &ShortStr) -> Failure {
-    Failure::new(ReplyCode::CommandInvalid, format!("unknown exchange type '{kind}'"))
+    precondition_failed(format!("unknown exchange type '{kind}'"))
 }
 
 pub(crate) fn malformed_table() -> Failure {

@@ -87,12 +87,6 @@ fn mistakes() -> Vec<Mistake> {
         ),
         mistake("a heartbeat on a channel", frame(HEARTBEAT, 1, &[]), 505, "UNEXPECTED_FRAME - heartbeat on channel 1"),
         mistake(
-            "an exchange type that is none",
-            method(1, exchange::Declare { exchange: short("x"), kind: short("maze"), ..Default::default() }),
-            503,
-            "COMMAND_INVALID - unknown exchange type 'maze'",
-        ),
-        mistake(
             "prefetch in octets",
             method(1, basic::Qos { prefetch_size: 1, ..Default::default() }),
             540,
@@ -178,6 +172,8 @@ fn soft_mistakes_cost_the_channel_only() {
     };
     let passive = queue::Declare { queue: short("nowhere"), passive: true, ..Default::default() };
     assert_eq!(refused(passive.into()), (404, "NOT_FOUND - no queue 'nowhere' in vhost '/'".into()));
+    let unknown = exchange::Declare { exchange: short("x"), kind: short("maze"), ..Default::default() };
+    assert_eq!(refused(unknown.into()), (406, "PRECONDITION_FAILED - unknown exchange type 'maze'".into()));
     let reserved = queue::Declare { queue: short("amq.mine"), ..Default::default() };
     assert_eq!(refused(reserved.into()).0, 403);
     let durable = |durable| queue::Declare { queue: short("q"), durable, ..Default::default() };

@@ -189,16 +189,22 @@ fn bad_arguments_406() {
 }
 
 #[test]
+fn an_unknown_exchange_type_closes_only_the_channel() {
+    expect![[r#"
+        channel.close 406 PRECONDITION_FAILED - unknown exchange type 'pigeon' (40,10)
+    "#]]
+    .assert_eq(&refusals([exchange("y", "pigeon", "")]));
+}
+
+#[test]
 fn hard_errors_close_the_connection() {
     let commands = [
-        exchange("y", "pigeon", ""),
         publish_with("", "q", "", "immediate", &BasicProperties::default()),
         Command::BasicQos { prefetch_size: 1, prefetch_count: 0, global: false },
         Command::BasicRecover { requeue: false },
         declare_with("s", "", arguments(&[("x-queue-type", text_value("stream"))])),
     ];
     expect![[r#"
-        connection.close 503 COMMAND_INVALID - unknown exchange type 'pigeon' (40,10)
         connection.close 540 NOT_IMPLEMENTED - immediate=true (60,40)
         connection.close 540 NOT_IMPLEMENTED - prefetch_size!=0 (1) (60,10)
         connection.close 540 NOT_IMPLEMENTED - requeue=false (60,110)
