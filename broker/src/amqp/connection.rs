@@ -5,6 +5,7 @@
 //! Where publishers must wait, a connection goes on being read until it publishes: acknowledgements and all else that stands
 //! before its first publish take effect, the publish and what stands behind it wait, and nothing more is read, so that what
 //! waits is bounded by one read. Deliveries to it go on. A connection that does not publish notices nothing.
+//! A blocked connection is probed with heartbeats, since the end of its stream is behind the data that is not read.
 
 mod opening;
 
@@ -48,6 +49,9 @@ const OVERFULL_BYTES: usize = 16 << 20;
 /// Messages that have begun to come and are not whole, on all channels of a connection: each costs up to a mebibyte before its
 /// parts go to the log. A client that sends one message after the other has one.
 const MAX_ASSEMBLING_BYTES: usize = 64 << 20;
+
+/// Between two probes of a blocked connection. The second write to a closed socket fails; a relay adds up to two more.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Connection {
     amqp: Arc<Amqp>,
@@ -129,6 +133,7 @@ impl Connection {
         let mut untaken = Untaken::default();
         // Octets since unfinished messages were looked at.
         let mut unlooked = 0;
+        let mut next_probe = None;
         while !(self.protocol.is_closed() && self.protocol.output().is_empty()) {
             let begun = self.has_begun_to_publish();
             self.show_flow();
@@ -141,6 +146,8 @@ impl Connection {
             let may_read = !has_commands && !begun && !uploads && !overfull && !is_over;
             let excused = begun || uploads || (self.first_publish.is_some() && self.publishers_must_wait());
             let waits = self.blocked || begun || sendable < self.commands.len();
+            let is_held = begun || (self.first_publish.is_some() && self.is_flow_blocked());
+            next_probe = is_held.then(|| next_probe.unwrap_or_else(|| Instant::now() + PROBE_INTERVAL));
             let may_wait = self.is_publisher && self.protocol.is_open();
             let has_room = self.protocol.output().remaining() < OUTPUT_BYTES;
             let streams = self.streaming.is_some();
@@ -197,6 +204,10 @@ impl Connection {
                     self.protocol.handle_timeout(now);
                     self.drain_events().await;
                 }
+                () = sleep_until(next_probe), if is_held => {
+                    next_probe = None;
+                    self.protocol.probe();
+                }
                 changed = flow_turns(&mut flow, waits), if waits || may_wait => {
                     if changed.is_err() { return self.end().await }
                 }
@@ -212,6 +223,11 @@ impl Connection {
 
     fn publishers_must_wait(&self) -> bool {
         *self.amqp.flow.borrow() != Flow::Open
+    }
+
+    /// Publishers must wait for long: an alarm, or too few replicas in sync.
+    fn is_flow_blocked(&self) -> bool {
+        matches!(&*self.amqp.flow.borrow(), Flow::Blocked(_))
     }
 
     /// How many of the commands may go to the core: while publishers must wait, those before the first publish; and not more
@@ -242,7 +258,7 @@ impl Connection {
     /// Publishers must wait for long, and part of a message has been read: the rest of it, which may be large, stays in the
     /// socket.
     fn has_begun_to_publish(&mut self) -> bool {
-        let begun = matches!(&*self.amqp.flow.borrow(), Flow::Blocked(_)) && self.protocol.is_amid_publish();
+        let begun = self.is_flow_blocked() && self.protocol.is_amid_publish();
         self.is_publisher |= begun;
         begun
     }

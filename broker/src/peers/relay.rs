@@ -145,7 +145,7 @@ pub(super) fn serve_relayed(
     let (mut reading, mut writing): (tokio::io::ReadHalf<DuplexStream>, tokio::io::WriteHalf<DuplexStream>) =
         tokio::io::split(outer);
     tokio::spawn(amqp.clone().serve(inner, client));
-    tokio::spawn(async move {
+    let upward = tokio::spawn(async move {
         if writing.write_all(&first).await.is_err() {
             return;
         }
@@ -162,7 +162,9 @@ pub(super) fn serve_relayed(
         while reading.read_buf(&mut buffer).await.is_ok_and(|count| count > 0) {
             let data = buffer.split().freeze();
             if sender.send(wire::RelayBytes { data, ..wire::RelayBytes::default() }).await.is_err() {
-                return;
+                // The client is gone. Writes of the connection fail only once both halves are dropped, and the other task
+                // keeps its half for as long as a blocked connection does not read.
+                return upward.abort();
             }
             buffer.reserve(PIECE_BYTES);
         }

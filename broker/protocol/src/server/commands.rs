@@ -177,6 +177,14 @@ impl ServerConnection {
         }
     }
 
+    /// Sends a heartbeat, even if none were negotiated, unless other output is waiting. A caller that does not read learns
+    /// that the peer has closed its socket only from a failed write.
+    pub fn probe(&mut self) {
+        if matches!(self.phase, Phase::Open | Phase::PeerClosing) && self.output.is_empty() {
+            self.output.push_heartbeat();
+        }
+    }
+
     /// Takes back [`Self::block`].
     pub fn unblock(&mut self) {
         if self.phase == Phase::Open && self.blocked {
