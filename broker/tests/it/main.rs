@@ -26,6 +26,7 @@ mod large;
 mod leaving;
 mod limits;
 mod min_in_sync;
+mod refusals;
 mod relay;
 mod scrub;
 mod selective;
