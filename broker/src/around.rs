@@ -34,6 +34,10 @@ pub(crate) struct Around {
 }
 
 impl Surroundings for Around {
+    fn entropy(&mut self) -> [u8; 32] {
+        rand::random()
+    }
+
     fn order(&mut self, order: Order) {
         self.journal.order(order);
     }

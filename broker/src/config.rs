@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
+use understudy_core::AutoDeleteGrace;
 use understudy_node::{NodeConfig, Settings};
 use understudy_record::{ReplicaName, Replicate};
 
@@ -128,6 +129,13 @@ pub struct Arguments {
     /// another consumer timeout; 0: never.
     #[arg(long, value_name = "MS", default_value_t = 30 * 60 * 1000)]
     consumer_timeout_ms: u64,
+    /// After a change of primary, delete an auto-delete queue with its messages if no consumer returns within this many
+    /// milliseconds. 0 keeps the queue until a consumer has come and gone.
+    #[arg(long, value_name = "MS", default_value_t = AutoDeleteGrace::DEFAULT.named.as_millis() as u64)]
+    auto_delete_grace_ms: u64,
+    /// Like --auto-delete-grace-ms, for auto-delete queues that the server named.
+    #[arg(long, value_name = "MS", default_value_t = AutoDeleteGrace::DEFAULT.server_named.as_millis() as u64)]
+    server_named_grace_ms: u64,
     /// Within so many milliseconds the primary writes down what all of its state is, slice by slice, and every backup compares
     /// it with its own; 0: never.
     #[arg(long, value_name = "MS", default_value_t = 600_000)]
@@ -155,7 +163,7 @@ pub struct Arguments {
     /// In Kubernetes: the node that this replica runs on.
     #[arg(long, env = "NODE_NAME", hide = true)]
     node_name: Option<String>,
-    /// Seed of generated names and of jitter; random if absent.
+    /// Mixed into generated names, which also have a secret random part. Default: random.
     #[arg(long, hide = true)]
     seed: Option<u64>,
     #[command(flatten)]
@@ -250,6 +258,7 @@ pub struct Config {
     pub promotion: Promotion,
     pub exit_with_parent: bool,
     pub seed: u64,
+    pub(crate) auto_delete_grace: AutoDeleteGrace,
 }
 
 /// Where a replica's gRPC port is.
@@ -431,6 +440,10 @@ impl TryFrom<Arguments> for Config {
             promotion: given.promotion,
             exit_with_parent: given.exit_with_parent,
             seed: given.seed.unwrap_or_else(rand::random),
+            auto_delete_grace: AutoDeleteGrace {
+                named: Duration::from_millis(given.auto_delete_grace_ms),
+                server_named: Duration::from_millis(given.server_named_grace_ms),
+            },
         })
     }
 }

@@ -50,6 +50,9 @@ const BEHAVES_AS: (&str, &str) = ("RabbitMQ", "3.13.7");
 /// Connections get so long to hear why they are closed, once the core thread has ended.
 const LAST_WORDS: Duration = Duration::from_millis(300);
 
+/// How long a graceful stop waits for the journal to write the last records, which withdraw the delivery look-ahead.
+const LAST_WRITES: Duration = Duration::from_secs(1);
+
 /// Runs one replica until it is told to end, or must.
 ///
 /// # Errors
@@ -159,6 +162,7 @@ async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
     let log_reads = LogReads::new(reader.clone(), events.clone(), handle.clone(), catch_ups.clone());
     let lease_requests = LeaseRequests::new(lease.clone(), events.clone(), handle);
     let (damage_noted, noted) = std::sync::mpsc::channel();
+    let unwritten = journal.queued();
     let around =
         Around { config: config.clone(), journal, checkpoints, upstream, log_reads, lease_requests, damage_noted };
     let (ended_sender, mut ended) = watch::channel(false);
@@ -171,8 +175,12 @@ async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
         ended: ended_sender,
     };
     let (node_config, node_me, node_shared) = (config.node(), me.clone(), shared.clone());
-    core_thread
-        .spawn(move |now| Node::new(now, node_config, node_me, Box::new(around), node_shared, recovered, log_bytes))?;
+    let auto_delete_grace = config.auto_delete_grace;
+    core_thread.spawn(move |now| {
+        let mut node = Node::new(now, node_config, node_me, Box::new(around), node_shared, recovered, log_bytes);
+        node.set_auto_delete_grace(auto_delete_grace);
+        node
+    })?;
 
     let amqp = Arc::new(Amqp {
         server: server_config(&config),
@@ -238,6 +246,9 @@ async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
 
     tokio::spawn(pass_signals(events));
     _ = ended.wait_for(|ended| *ended).await;
+    if shared.failure().is_none() {
+        _ = tokio::time::timeout(LAST_WRITES, unwritten.below(1)).await;
+    }
     tokio::time::sleep(LAST_WORDS).await;
     match shared.failure() {
         Some(reason) => Err(anyhow!(reason)),

@@ -162,6 +162,15 @@ impl State {
                 self.wall_ms = wall_ms;
                 Ok(())
             }
+            (BaseState::Topology { sync_point }, BasePiece::Marks { marks }) => self.set_marks(sync_point, &marks),
+            (BaseState::Topology { .. }, BasePiece::MarksBegin { unmarked_up_to }) => {
+                self.unmarked_up_to = Some(unmarked_up_to);
+                Ok(())
+            }
+            (BaseState::Topology { sync_point }, BasePiece::Consumed { queue }) => {
+                self.queue_mut(sync_point, queue)?.had_consumer = true;
+                Ok(())
+            }
             (BaseState::Topology { .. }, BasePiece::Keys { of, keys }) => self.take_keys(vhost, of, &keys),
             (BaseState::Backlog { .. }, BasePiece::Keys { keys, .. }) => {
                 self.expected_keys = keys.into_iter().map(|held| (Index(held.place), held.key)).collect();
@@ -250,6 +259,8 @@ impl State {
         }
         pieces.extend(self.limits_and_accounts().map(BasePiece::Admin));
         pieces.extend(self.topology_keys());
+        pieces.extend(self.mark_pieces());
+        pieces.extend(self.consumed_pieces());
         let parts: Vec<PartRef> = self.parts.unclaimed().collect();
         pieces.extend((!parts.is_empty()).then_some(BasePiece::Parts { message: Index(0), parts }));
         pieces.extend((self.wall_ms > 0).then_some(BasePiece::Time { wall_ms: self.wall_ms }));

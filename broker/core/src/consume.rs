@@ -73,6 +73,7 @@ impl Core {
                 queue.session.single_active.get_or_insert(consumer);
             }
         }
+        self.note_consumed(id, out);
         if wish.no_wait {
             self.start_consumer(consumer);
         } else {
@@ -117,6 +118,8 @@ impl Core {
         }
         if queue.session.consumers.is_empty() {
             queue.session.exclusive_consumer = false;
+            queue.session.fresh_above = None;
+            self.marks.withdraw(queue);
             // Its head is no longer spared.
             self.state.evictable.note(queue);
         }
@@ -159,6 +162,7 @@ impl Core {
 
     /// `basic.get`. A message that is published but not committed is taken, and handed over with its commit: a client that
     /// publishes and then gets finds what it published. One that is stored is taken too, and handed over when it is read.
+    /// The reply also waits for the commit of the message's delivery mark.
     pub(crate) fn take_one(
         &mut self,
         caller: Caller,
@@ -171,22 +175,26 @@ impl Core {
         let queue = self.queue_named(vhost, &name)?;
         self.refuse_locked(queue, Some(origin))?;
         let id = queue.id;
+        self.begin_marks(out);
         self.write_settled_of(id, out);
         self.note_use(id);
         self.drop_expired_head(id);
         let full = self.channel_mut(origin).is_full();
         let Some(queue) = self.state.queues.get_mut(&id) else { return Ok(()) };
         let next = queue.peek().map(|(index, entry)| (index, entry.message().cloned(), entry.delivery_count));
-        let Some((index, message, delivery_count)) = next.filter(|_| no_ack || !full) else {
+        let Some((index, message, returns)) = next.filter(|_| no_ack || !full) else {
             self.reply_after(self.state.last_index, false, origin, EffectKind::BasicGetEmpty, out);
             return Ok(());
         };
         queue.hand_out(index);
         let message_count = count(queue.ready());
         self.state.evictable.note(queue);
-        let redelivered = self.is_redelivered(index, delivery_count);
+        let Some(queue) = self.state.queues.get(&id) else { return Ok(()) };
+        let (redelivered, delivery_count) = self.redelivery(queue, index, returns);
+        let gate = self.mark_for_get(id, index, out).map(|gate| gate.max(index));
         let unacked = Unacked { queue: id, index, consumer: None };
-        let answer = match message {
+        // A get that waits for a switchover is treated like one of a stored message, which stays in its queue meanwhile.
+        let answer = match message.filter(|_| gate.is_some()) {
             Some(message) => {
                 let delivery_tag = self.track(origin, unacked, no_ack);
                 Answer::Known(EffectKind::BasicGetOk {
@@ -197,9 +205,9 @@ impl Core {
                     message,
                 })
             }
-            None => self.take_stored(origin, unacked, no_ack, (redelivered, delivery_count), message_count),
+            None => self.take_stored(origin, unacked, no_ack, (redelivered, delivery_count), message_count, gate),
         };
-        self.push_reply(origin, Reply { gate: index, confirmable: false, answer, start: None }, out);
+        self.push_reply(origin, Reply { gate: gate.unwrap_or(index), confirmable: false, answer, start: None }, out);
         self.ask_for_messages(id, out);
         Ok(())
     }

@@ -10,6 +10,7 @@ use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 use understudy_record::{BacklogCursor, BasePiece, Index, PartRef, QueueId, Record, Replicate, ShortStr, VhostId};
 
+use crate::abandoned::AutoDeleteGrace;
 use crate::access::Rules;
 use crate::base::{BacklogChunk, BaseState, HeldChunk};
 use crate::client::Origin;
@@ -21,6 +22,7 @@ use crate::effect::{AmqpError, Outputs};
 use crate::expiry::Expiries;
 use crate::gates::Gates;
 use crate::load::Loads;
+use crate::marks::Marks;
 use crate::queue::Queue;
 use crate::rejections::Rejections;
 use crate::session::{Connection, Consumer, ConsumerId};
@@ -61,6 +63,8 @@ pub struct Core {
     pub(crate) time: Time,
     pub(crate) expiries: Expiries,
     pub(crate) unused: Unused,
+    pub(crate) auto_delete_grace: AutoDeleteGrace,
+    pub(crate) marks: Marks,
     /// How long a delivery may wait for its acknowledgement.
     pub(crate) consumer_timeout: Option<Duration>,
     pub(crate) next_ack_check: Duration,
@@ -80,7 +84,7 @@ pub struct Core {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     Replica,
-    /// What was in a queue at `promoted_at` may have been delivered before, by the predecessor.
+    /// The records up to `promoted_at` are inherited.
     Primary {
         promoted_at: Index,
     },
@@ -113,6 +117,8 @@ impl Core {
             time: Time::default(),
             expiries: Expiries::default(),
             unused: Unused::default(),
+            auto_delete_grace: AutoDeleteGrace::DEFAULT,
+            marks: Marks::default(),
             consumer_timeout: None,
             next_ack_check: Duration::ZERO,
             rules: HashMap::new(),
@@ -231,24 +237,30 @@ impl Core {
 
     // ---- a primary
 
-    /// Becomes the primary; commands are taken from here on. Every message present counts as possibly delivered, since
-    /// deliveries are not logged, and is ready. All of them are stored: they are read back when somebody consumes.
+    /// Becomes the primary; commands are taken from here on. Every message present is ready, and is flagged as redelivered
+    /// if a delivery mark covers it. All of them are stored: they are read back when somebody consumes.
     ///
-    /// Exclusive queues are deleted: their owners were connections of the predecessor. Auto-delete queues stay: their
-    /// consumers are about to come back, and what is in them was confirmed; each goes with the next last consumer. What is not
+    /// Exclusive queues are deleted: their owners were connections of the predecessor. Auto-delete queues stay for a
+    /// [grace period](AutoDeleteGrace), in which their consumers can come back. What is not
     /// replicated is emptied or deleted, unless the last primary had this store too.
     pub fn promote(&mut self, out: &mut Outputs) {
         debug_assert!(self.base_complete(), "half of a sync point is no state to serve");
         self.role = Role::Primary { promoted_at: self.state.last_index };
         self.state.queues.values_mut().for_each(Queue::hand_out_from_start);
+        self.inherit_marks();
         let mut exclusive: Vec<_> =
             self.state.queues.values().filter(|queue| queue.spec.exclusive).map(|queue| queue.id).collect();
         exclusive.sort_unstable();
         exclusive.into_iter().for_each(|queue| self.delete_queue(queue, out));
         self.clear_unreplicated(out);
-        self.watch_all_lengths();
+        self.keep_excess_messages();
         self.watch_all_deadlines();
         self.watch_all_unused();
+    }
+
+    /// Replaces the seed of generated names. A replica that becomes the primary again needs a new one, or its names repeat.
+    pub fn seed_names(&mut self, seed: [u8; 32]) {
+        self.rng = StdRng::from_seed(seed);
     }
 
     /// What every replica of the cluster knows how to apply: nothing newer is written. 1 until this is called; it only
@@ -302,12 +314,6 @@ impl Core {
     pub(crate) fn is_settled(&self, vhost: VhostId) -> bool {
         let inherited = matches!(self.role, Role::Primary { promoted_at } if vhost.0 <= promoted_at);
         inherited || vhost.0 <= self.committed
-    }
-
-    /// Whether this message may have reached a client before.
-    pub(crate) fn is_redelivered(&self, index: Index, delivery_count: u32) -> bool {
-        let inherited = matches!(self.role, Role::Primary { promoted_at } if index <= promoted_at);
-        inherited || delivery_count > 0
     }
 }
 

@@ -1,6 +1,7 @@
 //! Handing messages to consumers: queues in turn, the consumers of a queue in turn, committed messages only. Only queues
 //! that have both a message and a consumer that may take it are looked at. A message that is not in memory is read back first.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use understudy_record::{Index, Message, QueueId};
@@ -8,6 +9,7 @@ use understudy_record::{Index, Message, QueueId};
 use crate::client::Origin;
 use crate::core::Core;
 use crate::effect::{EffectKind, Outputs};
+use crate::queue::Queue;
 use crate::session::{ConsumerId, Turn, Unacked};
 use crate::{MAX_DELIVERED_BYTES_PER_STEP, MAX_DELIVERIES_PER_STEP, MAX_DELIVERIES_PER_TURN};
 
@@ -17,16 +19,30 @@ enum TurnEnd {
     Share,
     /// Its next message is not committed yet.
     Uncommitted(Index),
+    /// No committed delivery mark covers its next message.
+    Unmarked,
     /// Its next message is not in memory.
     Stored,
     /// No message, or nobody who may take it.
     Nothing,
 }
 
+impl Queue {
+    /// Gives the queue a turn when `index` is committed, unless it has no consumer in turn or a turn is coming anyway.
+    pub(crate) fn wake_at_commit(&mut self, index: Index, waiting: &mut BTreeSet<(Index, QueueId)>) {
+        let session = &mut self.session;
+        if !session.active.is_empty() && !session.dirty && !session.waiting {
+            session.waiting = true;
+            waiting.insert((index, self.id));
+        }
+    }
+}
+
 impl Core {
     /// Ends a step: writes what was acknowledged in it, and hands out messages. `true` if more could be handed out at once:
     /// call again without waiting.
     pub fn deliver(&mut self, out: &mut Outputs) -> bool {
+        self.begin_marks(out);
         self.write_settled(out);
         self.hand_out_answers(out);
         let (mut messages, mut bytes) = (MAX_DELIVERIES_PER_STEP, MAX_DELIVERED_BYTES_PER_STEP);
@@ -37,16 +53,17 @@ impl Core {
             if messages < before || matches!(end, TurnEnd::Stored) {
                 self.ask_for_messages(id, out);
             }
+            self.note_turn(id, before - messages, matches!(end, TurnEnd::Unmarked));
             let Some(queue) = self.state.queues.get_mut(&id) else { continue };
             queue.session.dirty = false;
-            if !matches!(end, TurnEnd::Share) {
+            if !matches!(end, TurnEnd::Share | TurnEnd::Unmarked) {
                 queue.session.fresh_above = None;
             }
             match end {
                 TurnEnd::Share => self.mark_dirty(id),
                 TurnEnd::Uncommitted(index) => self.expect_commit(id, index),
-                // It is read back: `handle_loaded` goes on.
-                TurnEnd::Stored | TurnEnd::Nothing => {}
+                // `handle_loaded` continues with a stored message, `renew_marks` with an unmarked one.
+                TurnEnd::Stored | TurnEnd::Unmarked | TurnEnd::Nothing => {}
             }
         }
         self.write_settled(out);
@@ -55,6 +72,7 @@ impl Core {
         let more_dead = self.write_dead_letters(out);
         self.delete_unused(out);
         self.close_overdue(out);
+        self.renew_marks(out);
         more_to_drop || more_dead || self.expiries_are_due() || !self.dirty.is_empty()
     }
 
@@ -71,15 +89,19 @@ impl Core {
                 (share, *messages) = (share - 1, *messages - 1);
                 continue;
             }
-            let (message, delivery_count) = (entry.message().cloned(), entry.delivery_count);
+            let (message, redelivery) = (entry.message().cloned(), self.redelivery(queue, index, entry.delivery_count));
+            let is_marked = self.mark_gate(queue, index).is_some_and(|gate| gate <= self.committed);
             let weight = u64::from(entry.memory_bytes());
             let Some(message) = message else {
                 return if self.next_consumer(id).is_some() { TurnEnd::Stored } else { TurnEnd::Nothing };
             };
             let Some(consumer) = self.next_consumer(id) else { return TurnEnd::Nothing };
+            if !is_marked {
+                return TurnEnd::Unmarked;
+            }
             *bytes = bytes.saturating_sub(weight);
             (share, *messages) = (share - 1, *messages - 1);
-            self.deliver_one(id, index, delivery_count, message, consumer, out);
+            self.deliver_one(id, index, redelivery, message, consumer, out);
         }
         TurnEnd::Share
     }
@@ -109,7 +131,7 @@ impl Core {
         &mut self,
         queue: QueueId,
         index: Index,
-        delivery_count: u32,
+        (redelivered, delivery_count): (bool, u32),
         message: Arc<Message>,
         id: ConsumerId,
         out: &mut Outputs,
@@ -133,7 +155,6 @@ impl Core {
             channel.last_served = id;
         }
         let delivery_tag = self.track(origin, Unacked { queue, index, consumer: Some(id) }, no_ack);
-        let redelivered = self.is_redelivered(index, delivery_count);
         let kind = EffectKind::BasicDeliver { consumer_tag, delivery_tag, redelivered, delivery_count, message };
         self.emit(origin, kind, out);
     }
@@ -143,7 +164,10 @@ impl Core {
     /// The queue may have something to deliver.
     pub(crate) fn mark_dirty(&mut self, id: QueueId) {
         let Some(queue) = self.state.queues.get_mut(&id) else { return };
-        if !queue.session.active.is_empty() && !queue.session.dirty {
+        if queue.session.active.is_empty() {
+            // No turn follows that would end the reprieve from expiry.
+            queue.session.fresh_above = None;
+        } else if !queue.session.dirty {
             queue.session.dirty = true;
             self.dirty.push_back(id);
         }

@@ -84,11 +84,11 @@ impl Core {
         assert_eq!(self.consumers.len(), consumers, "every consumer is at one queue");
         for queue in self.state.queues.values() {
             let asked = queue.session.loading.is_some() || queue.session.wanting;
-            let idle = !queue.session.dirty && !queue.session.waiting && !asked;
+            let idle = !queue.session.dirty && !queue.session.waiting && !asked && !queue.session.marks.is_stalled();
             let stuck = idle && queue.ready() > 0 && !queue.session.active.is_empty();
             assert!(!stuck, "queue {} has messages and consumers in turn, and nobody will look at it", queue.id);
             self.assert_condemned_go_on(queue);
-            let due = queue.session.gets.iter().any(|get| get.index <= self.committed);
+            let due = queue.session.gets.iter().any(|get| get.is_due(self.committed));
             assert!(!due || asked, "queue {} has a get that waits for its message, which nobody asks for", queue.id);
         }
         if self.role != Role::Replica {
@@ -116,6 +116,9 @@ impl State {
                 BasePiece::Admin(change) => writeln!(out, "{change:?}")?,
                 BasePiece::Keys { of, keys } => writeln!(out, "{of:?} remembers {keys:?}")?,
                 BasePiece::Parts { parts, .. } => writeln!(out, "unclaimed {parts:?}")?,
+                BasePiece::Marks { .. } | BasePiece::MarksBegin { .. } | BasePiece::Consumed { .. } => {
+                    writeln!(out, "{piece:?}")?;
+                }
                 _ => {}
             }
         }

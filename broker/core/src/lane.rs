@@ -15,6 +15,7 @@ use understudy_record::{Index, Message};
 use crate::ahead::Window;
 use crate::deadlines::Deadlines;
 use crate::entry::Entry;
+use crate::lane_mark::LaneMark;
 use crate::runs::Runs;
 use crate::slots::Slots;
 
@@ -25,6 +26,7 @@ pub(crate) struct Lane {
     bytes: u64,
     /// The highest index handed out so far; what is above it is ready.
     pub(crate) cursor: u64,
+    pub(crate) mark: LaneMark,
     /// Handed out and come back: below the cursor, and ready.
     pub(crate) returned: BTreeSet<u64>,
     /// Handed out and neither settled nor come back.
@@ -51,6 +53,7 @@ impl Default for Lane {
             entries: Slots::default(),
             bytes: 0,
             cursor: 0,
+            mark: LaneMark::default(),
             returned: BTreeSet::new(),
             unacked: 0,
             unacked_bytes: 0,

@@ -38,8 +38,9 @@
 //! A message that a consumer gave back, or that one held whose channel ended, is *redelivered* from then on, and says how
 //! often it came back (the delivery count). Each return is a record, so the count is the same on every replica and survives
 //! failover, restart, checkpoint and catch-up: a new primary has every return whose record was committed, and may have
-//! later ones. What the old primary's clients held when it ended was not given back: a new primary marks all that it finds
-//! as redelivered, since it may have been delivered, and counts nothing for it.
+//! later ones. A new primary also flags the messages that its predecessor may have delivered, according to the logged delivery
+//! marks: those that were unacknowledged and, after a failover, up to [`MAX_LOOK_AHEAD`] more per queue. This does not count
+//! as a return. Below cluster version [`DELIVERY_MARKS_SINCE`] it flags every message that it finds.
 //!
 //! # Not enforced
 //!
@@ -47,6 +48,7 @@
 //!
 //! [`Record`]: understudy_record::Record
 
+mod abandoned;
 mod access;
 mod accounts;
 mod ack_timeout;
@@ -80,9 +82,12 @@ mod gates;
 mod headers;
 mod keys;
 mod lane;
+mod lane_mark;
 mod letter;
 mod limits;
 mod load;
+mod look_ahead;
+mod marks;
 mod parts;
 mod policies;
 mod publish;
@@ -107,6 +112,7 @@ mod turns;
 mod unused;
 mod vhost;
 
+pub use abandoned::AutoDeleteGrace;
 pub use accounts::GUEST;
 pub use administration::{AdminCommand, Limit, LimitOf, Login, Refusal};
 pub use base::{BacklogChunk, BacklogItem, BacklogMessage, HeldChunk};
@@ -189,6 +195,26 @@ pub const ADMINISTRATION_SINCE: u32 = 3;
 
 /// The version of the cluster from which on queues and exchanges drop duplicates. Replicas before it do not know their records.
 pub const DEDUPLICATION_SINCE: u32 = 3;
+
+/// The cluster version from which delivery marks, and the first consumers of auto-delete queues, are logged.
+pub const DELIVERY_MARKS_SINCE: u32 = 4;
+
+/// The most undelivered messages of one queue that a failover flags as redelivered. It is also the most that one queue
+/// delivers per commit round trip: 400,000 messages a second with commits of 10 ms.
+pub const MAX_LOOK_AHEAD: usize = 4096;
+
+/// The look-ahead of a queue with idle or slow consumers, so that their next deliveries do not wait for a commit.
+pub const MIN_LOOK_AHEAD: usize = 8;
+
+/// The look-ahead grows by the deliveries of one such period. It is longer than a commit takes on a slow disk.
+pub const LOOK_AHEAD_PERIOD: std::time::Duration = std::time::Duration::from_millis(100);
+
+/// A queue without consumers gets a look-ahead after this many `basic.get`s in quick succession. Occasional gets wait for one
+/// commit each, and leave nothing else flagged.
+pub const GETS_BEFORE_LOOK_AHEAD: usize = 32;
+
+/// Delivery marks in one record or snapshot piece: 68 KiB, far below a frame's bound.
+pub const MARKS_PER_RECORD: usize = 4096;
 
 /// The largest `x-cache-size`: so many keys take about 110 MB, and a checkpoint lists them in one go, in some tens of milliseconds.
 pub const MAX_CACHE_SIZE: u64 = 1_000_000;

@@ -6,6 +6,9 @@
 //! and only those whose commit is through.
 //!
 //! A limit refuses publishers, who hear of it. Of a dead letter nobody would hear, so one that comes to a full queue is taken.
+//!
+//! A change of primary makes unacknowledged messages ready, which can put a queue over its limit. That alone drops nothing:
+//! until the queue is within its limit again, it drops only as much as is published to it. See [`Excess`].
 
 use std::collections::BTreeMap;
 
@@ -28,6 +31,19 @@ pub(crate) struct Limits {
     /// Their bodies and properties, in bytes.
     bytes: u64,
     overflow: Overflow,
+}
+
+/// The state of a queue that a change of primary has put over its limit.
+#[derive(Debug)]
+pub(crate) struct Excess {
+    /// A different limit, set by a policy, is enforced in full.
+    limits: Limits,
+    /// Messages up to this index are inherited, or counted below.
+    counted_up_to: Index,
+    /// Messages that were added and for which none has been dropped yet.
+    added_messages: u64,
+    /// The same in bytes.
+    added_bytes: u64,
 }
 
 /// What happens to a publish to a full queue.
@@ -80,6 +96,27 @@ impl Queue {
         self.drops_oldest() && self.rules.limits.is_some_and(passed)
     }
 
+    /// Whether the oldest message has to go.
+    fn must_drop(&self) -> bool {
+        let Some(excess) = &self.session.excess else { return self.is_too_long() };
+        excess.added_messages > 0 && excess.limits.are_passed(self.ready() as u64, 0)
+            || excess.added_bytes > 0 && excess.limits.are_passed(0, self.ready_bytes())
+    }
+
+    /// Counts the messages added since the last call, or ends the excess.
+    fn update_excess(&mut self, last_index: Index) {
+        let Some(mut excess) = self.session.excess.take() else { return };
+        if self.rules.limits != Some(excess.limits) || !self.is_too_long() {
+            return;
+        }
+        for (_, entry) in self.entries_from(excess.counted_up_to.next()) {
+            excess.added_messages += 1;
+            excess.added_bytes += u64::from(entry.bytes());
+        }
+        excess.counted_up_to = last_index;
+        self.session.excess = Some(excess);
+    }
+
     /// A publish of so many messages more would be refused.
     fn refuses(&self, messages: u64, bytes: u64) -> bool {
         self.rules
@@ -128,10 +165,14 @@ impl Core {
         }
     }
 
-    /// A new primary knows of no queue whether it is too long.
-    pub(crate) fn watch_all_lengths(&mut self) {
-        let limited = self.state.queues.values().filter(|queue| queue.drops_oldest()).map(|queue| queue.id);
-        self.too_long = limited.collect();
+    /// Queues that are over their limit now keep their messages. [`Self::promote`] calls this; so does a primary that has
+    /// closed all its clients for a reason of its own, before the step ends.
+    pub fn keep_excess_messages(&mut self) {
+        let counted_up_to = self.state.last_index;
+        for queue in self.state.queues.values_mut().filter(|queue| queue.is_too_long()) {
+            let excess = |limits| Box::new(Excess { limits, counted_up_to, added_messages: 0, added_bytes: 0 });
+            queue.session.excess = queue.rules.limits.map(excess);
+        }
     }
 
     /// `true` if more could go at once.
@@ -148,17 +189,24 @@ impl Core {
     fn drop_oldest_of(&mut self, id: QueueId, work: &mut usize, out: &mut Outputs) -> bool {
         let Some(queue) = self.state.queues.get_mut(&id) else { return false };
         let session = &queue.session;
-        if session.dirty || session.loading.is_some() && !session.active.is_empty() {
+        if session.dirty || (session.loading.is_some() || session.marks.is_stalled()) && !session.active.is_empty() {
             return true; // somebody may take them yet
         }
+        queue.update_excess(self.state.last_index);
         let mut dropped: Vec<Index> = Vec::new();
-        while *work > 0 && dropped.len() < MAX_MESSAGES_PER_RECORD && queue.is_too_long() {
-            let Some((index, _)) = queue.peek_least().filter(|(index, _)| *index <= self.committed) else { break };
+        while *work > 0 && dropped.len() < MAX_MESSAGES_PER_RECORD && queue.must_drop() {
+            let Some((index, entry)) = queue.peek_least().filter(|(index, _)| *index <= self.committed) else { break };
+            let bytes = u64::from(entry.bytes());
+            if let Some(excess) = &mut queue.session.excess {
+                excess.added_messages = excess.added_messages.saturating_sub(1);
+                excess.added_bytes = excess.added_bytes.saturating_sub(bytes);
+            }
             queue.hand_out(index);
             dropped.push(index);
             *work -= 1;
         }
-        let (still_too_long, dies) = (queue.is_too_long(), queue.rules.dead_letter.is_some());
+        queue.update_excess(self.state.last_index);
+        let (still_too_long, dies) = (queue.must_drop(), queue.rules.dead_letter.is_some());
         self.state.evictable.note(queue);
         if dies {
             dropped.into_iter().for_each(|index| self.condemn(id, index, Reason::MaxLength));

@@ -50,6 +50,14 @@ pub(crate) struct WaitingGet {
     origin: Origin,
     /// In the batch that is on its way for its sake. It may be there by chance too.
     asked: bool,
+    /// The record that must be committed first. `None`: it waits for the outcome of a switchover.
+    gate: Option<Index>,
+}
+
+impl WaitingGet {
+    pub(crate) fn is_due(&self, committed: Index) -> bool {
+        self.gate.is_some_and(|gate| gate <= committed)
+    }
 }
 
 /// What is being read back for all queues.
@@ -58,7 +66,7 @@ pub(crate) struct Loads {
     bytes: u64,
     /// Queues that ask when others have what they asked for; each at most once.
     wanting: VecDeque<QueueId>,
-    /// Queues with a get, or a condemned one, of a stored message that is not committed; only a new primary has such.
+    /// Queues with a get, or a condemned one, of a stored message whose record or delivery mark is not committed.
     pub(crate) uncommitted: BTreeSet<(Index, QueueId)>,
 }
 
@@ -111,6 +119,10 @@ impl Core {
         messages.sort_unstable_by_key(|(index, _)| *index);
         let mut answers = Vec::with_capacity(gets.len());
         for get in gets {
+            if !get.is_due(self.committed) {
+                self.state.queues.get_mut(&id).into_iter().for_each(|queue| queue.session.gets.push(get));
+                continue;
+            }
             if let Ok(place) = messages.binary_search_by_key(&get.index, |(index, _)| *index) {
                 answers.push((get, Some(Arc::new(messages[place].1.clone()))));
                 continue;
@@ -140,7 +152,7 @@ impl Core {
         if session.loading.is_some() || session.wanting {
             return;
         }
-        let gets = session.gets.iter().any(|get| get.index <= committed);
+        let gets = session.gets.iter().any(|get| get.is_due(committed));
         let consumed = !session.consumers.is_empty() && !queue.has_enough_ahead();
         let condemned = queue.waits_for_condemned(committed);
         if !gets && !consumed && !condemned {
@@ -152,7 +164,7 @@ impl Core {
             return;
         }
         let mut batch = Batch::of(queue.reach);
-        for get in queue.session.gets.iter_mut().filter(|get| get.index <= committed) {
+        for get in queue.session.gets.iter_mut().filter(|get| get.is_due(committed)) {
             get.asked = batch.add(get.index, get.bytes);
             if !get.asked {
                 break;
@@ -207,6 +219,7 @@ impl Core {
         no_ack: bool,
         (redelivered, delivery_count): (bool, u32),
         message_count: u32,
+        gate: Option<Index>,
     ) -> Answer {
         let Unacked { queue, index, .. } = unacked;
         let now = self.time.steady;
@@ -218,12 +231,21 @@ impl Core {
         }
         if let Some(queue) = self.state.queues.get_mut(&queue) {
             let bytes = queue.entry(index).map_or(0, Entry::memory_bytes);
-            queue.session.gets.push(WaitingGet { index, bytes, origin, asked: false });
+            queue.session.gets.push(WaitingGet { index, bytes, origin, asked: false, gate });
         }
-        if index > self.committed {
-            self.loads.uncommitted.insert((index, queue));
+        if let Some(gate) = gate.filter(|gate| *gate > self.committed) {
+            self.loads.uncommitted.insert((gate, queue));
         }
         Answer::Loading(LoadingGet { queue, index, no_ack, delivery_tag, redelivered, delivery_count, message_count })
+    }
+
+    /// The switchover was given up, and the log now has marks for the gets that waited for it.
+    pub(crate) fn release_held_gets(&mut self, id: QueueId, out: &mut Outputs) {
+        let gate = self.state.last_index;
+        let Some(queue) = self.state.queues.get_mut(&id) else { return };
+        queue.session.gets.iter_mut().for_each(|get| _ = get.gate.get_or_insert(gate));
+        self.loads.uncommitted.insert((gate, id));
+        self.ask_for_committed(out);
     }
 
     /// `None`: the message is gone; `gate` is the record by which it went.

@@ -235,11 +235,8 @@ impl Core {
         if let Some(first) = queue.first_deadline() {
             self.expiries.watch(queue, first.get());
         }
-        let session = &mut queue.session;
-        if !session.active.is_empty() && !session.dirty && !session.waiting {
-            session.waiting = true;
-            self.waiting.insert((index, id));
-        }
+        self.marks.note_added(queue);
+        queue.wake_at_commit(index, &mut self.waiting);
     }
 
     fn confirm_when_committed(&mut self, origin: Origin, index: Index) {

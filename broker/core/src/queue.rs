@@ -18,7 +18,11 @@ use crate::entry::Entry;
 use crate::evict::Listed;
 use crate::keys::{KeyRules, Keys};
 use crate::lane::Lane;
+use crate::lane_mark::LaneMark;
+use crate::limits::Excess;
 use crate::load::{Asked, WaitingGet};
+use crate::look_ahead::Pace;
+use crate::marks::QueueMarks;
 use crate::policies::Settings;
 use crate::queue_rules::QueueRules;
 use crate::session::ConsumerId;
@@ -32,6 +36,8 @@ pub(crate) struct Queue {
     pub(crate) rules: QueueRules,
     /// What it knows, if it drops duplicates.
     pub(crate) keys: Option<Box<Keys>>,
+    /// Logged for auto-delete queues only.
+    pub(crate) had_consumer: bool,
     /// Of the lowest priority; mostly there is no other.
     lane: Lane,
     /// Of the priorities from 1 on, as far as there were messages.
@@ -87,6 +93,10 @@ pub(crate) struct QueueSession {
     pub(crate) unused_until: Option<Duration>,
     /// Messages on their way to where its dead letters go.
     pub(crate) condemned: Option<Box<Condemned>>,
+    pub(crate) marks: QueueMarks,
+    pub(crate) pace: Pace,
+    /// Set while the queue is over its length limit because of a change of primary.
+    pub(crate) excess: Option<Box<Excess>>,
 }
 
 /// What a piece of backlog led to.
@@ -115,6 +125,7 @@ impl Queue {
             keys: spec.deduplicates.then(|| Box::new(Keys::new(KeyRules::of(&spec.arguments)))),
             vhost,
             spec,
+            had_consumer: false,
             lane: Lane::default(),
             upper_lanes: Vec::new(),
             backlog: None,
@@ -147,6 +158,16 @@ impl Queue {
         self.upper_lanes.iter_mut().rev().chain(std::iter::once(&mut self.lane))
     }
 
+    /// The same, each with its priority.
+    pub(crate) fn lanes_by_priority(&self) -> impl Iterator<Item = (u8, &Lane)> {
+        (0..=u8::try_from(self.upper_lanes.len()).unwrap_or(u8::MAX)).rev().zip(self.lanes())
+    }
+
+    /// The delivery mark of the message's lane.
+    pub(crate) fn mark_of(&self, index: Index) -> &LaneMark {
+        &self.lane_of(index).mark
+    }
+
     /// In which the message is, if it is here.
     fn lane_of(&self, index: Index) -> &Lane {
         self.upper_lanes.iter().find(|lane| lane.entries.contains(index.0)).unwrap_or(&self.lane)
@@ -157,7 +178,7 @@ impl Queue {
     }
 
     /// For messages of this priority, or the highest that the queue has.
-    fn lane_for(&mut self, priority: u8) -> &mut Lane {
+    pub(crate) fn lane_for(&mut self, priority: u8) -> &mut Lane {
         match usize::from(priority.min(self.rules.max_priority)) {
             0 => &mut self.lane,
             priority => {

@@ -27,6 +27,8 @@ pub(crate) struct QueueRules {
     pub(crate) consumer_timeout: Option<u64>,
     /// How long the queue is there without being used, in milliseconds.
     pub(crate) expires: Option<u64>,
+    /// Declared as a quorum queue.
+    pub(crate) is_quorum: bool,
 }
 
 /// Where messages go that leave a queue without having been consumed.
@@ -64,6 +66,7 @@ impl QueueRules {
             dead_letter: exchange.map(|exchange| Box::new(DeadLetterTo { exchange, routing_key })),
             delivery_limit: delivery_limit.map(|limit| u32::try_from(limit).unwrap_or(u32::MAX)),
             single_active_consumer: flag(SINGLE_ACTIVE_CONSUMER),
+            is_quorum: by_policy,
             consumer_timeout: timeouts.filter(|timeout| *timeout > 0).min(),
             message_ttl: least(MESSAGE_TTL, policies::MESSAGE_TTL),
             max_priority: number(MAX_PRIORITY).map_or(0, |most| u8::try_from(most).unwrap_or(u8::MAX)),

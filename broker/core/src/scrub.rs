@@ -205,6 +205,7 @@ impl State {
             parts.fold(Digest::default().word(sum), |digest, part| digest.word(part.index.0).word(part.bytes.into()));
         let digest =
             self.limits_and_accounts().chain(self.policies()).fold(digest, |digest, change| digest.admin(&change));
+        let digest = self.unmarked_up_to.map_or(digest, |index| digest.word(index.0));
         StateDigest::Topology { exchanges, queues: self.queues.len() as u64, digest: digest.finish() }
     }
 
@@ -217,6 +218,11 @@ impl State {
             digest = digest.word(self.bound_to(queue.vhost, &Destination::Queue(queue.id)));
             if let Some(keys) = queue.keys.as_ref().filter(|_| queue.is_replicated()) {
                 digest = digest.word(keys.len() as u64).word(keys.sum());
+            }
+            // Neither exists below cluster version 4, so older replicas compute the same digest.
+            digest = queue.marks().fold(digest, |digest, mark| digest.word(mark.priority.into()).word(mark.up_to.0));
+            if queue.had_consumer {
+                digest = digest.flags([true]);
             }
         }
         let (mut messages, mut end) = (0, to);

@@ -98,6 +98,8 @@ pub(crate) struct State {
     pub(crate) remembered: usize,
     /// Of the messages of the sync point's next piece.
     pub(crate) expected_keys: HashMap<Index, MessageKey>,
+    /// Messages up to this index may have been delivered without a delivery mark. `None`: marks are not in use.
+    pub(crate) unmarked_up_to: Option<Index>,
 }
 
 /// A message on its way into its queues.
@@ -146,6 +148,7 @@ impl Default for State {
             deduplicating: 0,
             remembered: 0,
             expected_keys: HashMap::new(),
+            unmarked_up_to: None,
         }
     }
 }
@@ -191,6 +194,9 @@ impl State {
             Record::StagedHere { targets, here, message } => self.stage(index, targets, here, message, keep)?,
             Record::Transaction { staged, settled } => self.decide(index, *staged, settled)?,
             Record::Seen { keys, alone } => self.see(index, keys, *alone)?,
+            Record::Marks { marks } => self.set_marks(index, marks)?,
+            Record::MarksBegin { unmarked_up_to } => self.unmarked_up_to = Some(*unmarked_up_to),
+            Record::Consumed { queue } => self.queue_mut(index, *queue)?.had_consumer = true,
             Record::Part { body } => self.parts.add(index, u32::try_from(body.len()).unwrap_or(u32::MAX)),
             Record::Discard { parts } => self.parts.discard(index, parts)?,
             Record::Dequeue { queue, messages } | Record::DequeueHere { queue, messages } => {
@@ -440,6 +446,10 @@ impl State {
 
     fn queue(&self, index: Index, id: QueueId) -> Result<&Queue, ApplyError> {
         self.queues.get(&id).ok_or(ApplyError::UnknownQueue { index, queue: id })
+    }
+
+    pub(crate) fn queue_mut(&mut self, index: Index, id: QueueId) -> Result<&mut Queue, ApplyError> {
+        self.queues.get_mut(&id).ok_or(ApplyError::UnknownQueue { index, queue: id })
     }
 
     pub(crate) fn vhost_mut(&mut self, index: Index, id: VhostId) -> Result<&mut Vhost, ApplyError> {

@@ -65,6 +65,10 @@ impl Turns {
         self.places.first_key_value().map(|(_, id)| *id)
     }
 
+    pub(crate) fn iter(&self) -> impl Iterator<Item = ConsumerId> {
+        self.places.values().copied()
+    }
+
     /// Behind all that have at least this priority.
     pub(crate) fn enter(&mut self, id: ConsumerId, priority: i64) -> Place {
         self.enter_at(id, Reverse(priority))

@@ -18,8 +18,9 @@ impl Core {
     /// The queue is used now.
     pub(crate) fn note_use(&mut self, id: QueueId) {
         let Some(queue) = self.state.queues.get_mut(&id) else { return };
-        let Some(lives) = queue.rules.expires else { return };
-        let until = self.time.steady.saturating_add(Duration::from_millis(lives));
+        let expires = queue.rules.expires.map(Duration::from_millis);
+        let Some(lives) = expires.into_iter().chain(self.auto_delete_grace.of(queue)).min() else { return };
+        let until = self.time.steady.saturating_add(lives);
         if let Some(earlier) = queue.session.unused_until.replace(until) {
             self.unused.0.remove(&(earlier, id));
         }
@@ -34,7 +35,7 @@ impl Core {
     }
 
     pub(crate) fn watch_all_unused(&mut self) {
-        let expiring = self.state.queues.values().filter(|queue| queue.rules.expires.is_some());
+        let expiring = self.state.queues.values().filter(|queue| queue.rules.expires.is_some() || queue.had_consumer);
         let expiring: Vec<QueueId> = expiring.map(|queue| queue.id).collect();
         expiring.into_iter().for_each(|queue| self.note_use(queue));
     }

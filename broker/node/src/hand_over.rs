@@ -1,5 +1,5 @@
-//! A hand-over in good order: publishers pause, everything taken from them is committed, one swap, and clients are closed with
-//! the successor's name. If it comes to nothing, publishers go on as if nothing had been asked.
+//! A hand-over in good order: publishers and first deliveries pause, the log is committed, one swap, and clients are closed with
+//! the successor's name. If it comes to nothing, both resume as if nothing had been asked.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -57,6 +57,13 @@ impl HandOver {
 }
 
 impl Node {
+    /// A switchover is under way, or this is the last step of a graceful stop without a successor.
+    pub(crate) fn is_giving_up_role(&self) -> bool {
+        let Role::Primary(role) = &self.role else { return false };
+        self.ended && self.leaving.is_some()
+            || role.hand_over.as_ref().is_some_and(|hand_over| hand_over.pauses_publishers(self.now))
+    }
+
     /// Somebody asks for a hand-over; the answer comes with the outcome.
     pub(crate) fn handle_hand_over(&mut self, epoch: Epoch, to: Option<ReplicaName>, goes_away: bool, asker: Asker) {
         if let Err(reason) = self.hand_over(epoch, to) {

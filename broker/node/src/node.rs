@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use understudy_core::{ConnectionId, Core, KEY_BYTES, Load, Outputs, PartLoad, Time};
+use understudy_core::{AutoDeleteGrace, ConnectionId, Core, KEY_BYTES, Load, Outputs, PartLoad, Time};
 use understudy_election::{Incarnation, Lease, Stored, Version};
 use understudy_journal::Flaw;
 use understudy_record::version::VersionRange;
@@ -55,6 +55,9 @@ pub struct Node {
     pub(crate) uploads: VecDeque<(Index, ConnectionId, usize)>,
     /// The newest Lease seen.
     pub(crate) lease: Option<(Lease, Version)>,
+    /// The last epoch at whose start this process is known to have been in the in-sync set.
+    pub(crate) in_sync_before: Option<Epoch>,
+    pub(crate) auto_delete_grace: AutoDeleteGrace,
     /// The blank Lease that is there instead, as was last seen.
     pub(crate) blank_seen: Option<Incarnation>,
     pub(crate) lease_order: LeaseOrder,
@@ -107,6 +110,8 @@ impl Node {
             clients: BTreeMap::new(),
             uploads: VecDeque::new(),
             lease: None,
+            in_sync_before: None,
+            auto_delete_grace: AutoDeleteGrace::DEFAULT,
             blank_seen: None,
             lease_order: LeaseOrder::default(),
             recorded_sets: RecordedSets::default(),
@@ -128,6 +133,11 @@ impl Node {
         };
         node.become_backup(recovered);
         node
+    }
+
+    /// Takes effect when this replica next becomes the primary.
+    pub fn set_auto_delete_grace(&mut self, grace: AutoDeleteGrace) {
+        self.auto_delete_grace = grace;
     }
 
     /// A turn begins. Whatever has come is to be handled before the clocks are looked at ([`Node::tick`]): after a pause of
@@ -281,6 +291,12 @@ impl Node {
         {
             return; // an old state, from a watch that lags
         }
+        if let (Some(new), Some((known, _))) = (seen.lease(), &self.lease)
+            && known.given().0.checked_add(1) == Some(new.epoch().0)
+            && known.entry_of(&self.me).is_some()
+        {
+            self.in_sync_before = Some(new.epoch());
+        }
         self.blank_seen = seen.blank().cloned();
         self.lease = seen.into_held();
         self.publish_status();
@@ -322,6 +338,7 @@ impl Node {
 
     /// Carries out what the batch led to, until nothing more follows from it.
     pub fn settle(&mut self) {
+        self.core.set_switchover(self.is_giving_up_role());
         self.more_to_deliver = self.is_primary() && self.core.deliver(&mut self.out);
         loop {
             self.order_loads();

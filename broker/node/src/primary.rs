@@ -167,11 +167,25 @@ impl Node {
         self.core.set_default_replication(self.config.replicate);
         self.core.set_time(self.time);
         self.set_consumer_timeout();
+        self.core.set_auto_delete_grace(self.auto_delete_grace);
+        self.seed_names(epoch);
+        // A forced promotion or a recovery without the Lease can pick a log that lacks committed records.
+        if self.in_sync_before != Some(epoch) {
+            self.core.distrust_delivery_marks();
+        }
         self.core.append(Record::EpochStart { primary: self.me.clone(), in_sync }, &mut self.out);
         self.take_up_version(epoch, cluster_version);
         self.core.promote(&mut self.out);
         self.settle();
         self.publish_status();
+    }
+
+    /// No two terms as primary share a seed, even without entropy.
+    fn seed_names(&mut self, epoch: Epoch) {
+        let mut seed = self.around.entropy();
+        let term = [self.config.seed, epoch.0, self.me.process.0].into_iter().flat_map(u64::to_le_bytes);
+        seed.iter_mut().zip(term).for_each(|(byte, term)| *byte ^= term);
+        self.core.seed_names(seed);
     }
 
     /// Another primary exists, or may (rule 5): clients are closed, and what ran ahead of the commit is forgotten.
@@ -315,6 +329,7 @@ impl Node {
                     role.isolated = true;
                     tracing::error!("{reason}");
                     self.end_clients(&reason);
+                    self.core.keep_excess_messages();
                     self.publish_status();
                 }
                 PrimaryOutput::ServeClients => {

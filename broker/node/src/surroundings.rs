@@ -63,4 +63,10 @@ pub trait Surroundings: Send {
 
     /// To the Lease's store, for the primary of `epoch`; answered with [`LeaseEvent::Answer`](crate::LeaseEvent).
     fn request_lease(&mut self, epoch: Epoch, request: LeaseRequest);
+
+    /// Secret random bytes for the names that a primary generates. With the default, names are unique but can be predicted from
+    /// [`NodeConfig::seed`](crate::NodeConfig), which lets a simulation replay them.
+    fn entropy(&mut self) -> [u8; 32] {
+        [0; 32]
+    }
 }

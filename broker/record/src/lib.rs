@@ -12,6 +12,7 @@ mod fields;
 mod frame;
 mod ids;
 mod keys;
+mod marks;
 mod record;
 mod scrub;
 pub mod variant;
@@ -30,6 +31,7 @@ pub use ids::{
     Epoch, Identity, Index, LogId, Member, ParseIdError, Position, ProcessId, QueueId, ReplicaName, ShortStr, StoreId,
     VhostId,
 };
+pub use marks::DeliveryMark;
 pub use record::{
     BasePiece, Binding, Destination, ExchangeKind, ExchangeSpec, HeldKey, HeldMessage, KeyedBy, Message, MessageKey,
     PartRef, QueueSpec, Record, RecordError, Replicate, SeenKey, Settled,

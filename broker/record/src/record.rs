@@ -12,6 +12,7 @@ use crate::fields::{
     read_settled, write_binding, write_exchange, write_held, write_message, write_parts, write_queue,
 };
 use crate::keys::{read_keys, read_seen, write_keys, write_seen};
+use crate::marks::{DeliveryMark, read_marks, write_marks};
 use crate::scrub::{StateDigest, read_digests, write_digests};
 use crate::wire::{Reader, Writer};
 use crate::{Body, Epoch, Identity, Index, Member, Position, QueueId, ShortStr, StoreId, VhostId, VhostSpec};
@@ -137,6 +138,18 @@ pub enum Record {
         change: Box<Record>,
     },
     Admin(Admin),
+    /// Sets delivery marks, higher or lower than before.
+    Marks {
+        marks: Vec<DeliveryMark>,
+    },
+    /// From here on delivery marks cover every delivery. Messages up to `unmarked_up_to` may have been delivered without one.
+    MarksBegin {
+        unmarked_up_to: Index,
+    },
+    /// This auto-delete queue has had a consumer, so a new primary deletes it unless a consumer returns.
+    Consumed {
+        queue: QueueId,
+    },
     /// Changes nothing. Of a version that there is not, for tests of upgrades.
     #[cfg(feature = "made-up-version")]
     MadeUp {
@@ -200,6 +213,18 @@ pub enum BasePiece {
     Keys {
         of: KeyedBy,
         keys: Vec<HeldKey>,
+    },
+    /// Delivery marks at the snapshot position. After their queues and before [`Self::TopologyEnd`].
+    Marks {
+        marks: Vec<DeliveryMark>,
+    },
+    /// The last [`Record::MarksBegin`]. Before [`Self::TopologyEnd`].
+    MarksBegin {
+        unmarked_up_to: Index,
+    },
+    /// See [`Record::Consumed`]. After the queue and before [`Self::TopologyEnd`].
+    Consumed {
+        queue: QueueId,
     },
     /// The topology is whole; from here on live records and backlog may follow in any order.
     TopologyEnd,
@@ -450,6 +475,10 @@ impl Record {
     const EXCHANGE_DECLARE_DEDUPLICATING: u8 = 71;
     const SEEN: u8 = 72;
 
+    const MARKS: u8 = 80;
+    const MARKS_BEGIN: u8 = 81;
+    const CONSUMED: u8 = 82;
+
     /// A record of this tag may stand in a [`Self::In`].
     const fn is_of_a_vhost(tag: u8) -> bool {
         matches!(
@@ -546,6 +575,9 @@ impl Record {
             Self::Seen { keys, alone } => write_seen(w.u8(Self::SEEN).bool(*alone), keys),
             Self::In { vhost, change } => change.encode_meta(w.u8(Self::IN_VHOST).vhost(*vhost).0),
             Self::Admin(change) => change.write(w),
+            Self::Marks { marks } => write_marks(w.u8(Self::MARKS), marks),
+            Self::MarksBegin { unmarked_up_to } => _ = w.u8(Self::MARKS_BEGIN).u64(unmarked_up_to.0),
+            Self::Consumed { queue } => _ = w.u8(Self::CONSUMED).u64(queue.0.0),
             #[cfg(feature = "made-up-version")]
             Self::MadeUp { epoch } => _ = w.u8(Self::MADE_UP).u64(epoch.0),
         }
@@ -620,6 +652,9 @@ impl Record {
             11 => Self::Requeue { queue: r.queue()?, messages: r.indexes()? },
             12 => Self::Purge { queue: r.queue()?, up_to: r.index()?, except: r.indexes()? },
             Self::SCRUB => Self::Scrub { digests: read_digests(&mut r)? },
+            Self::MARKS => Self::Marks { marks: read_marks(&mut r)? },
+            Self::MARKS_BEGIN => Self::MarksBegin { unmarked_up_to: r.index()? },
+            Self::CONSUMED => Self::Consumed { queue: r.queue()? },
             Self::TIME => Self::Time { wall_ms: r.u64()? },
             Self::SEEN => {
                 let alone = r.bool()?;
@@ -654,6 +689,9 @@ impl BasePiece {
     const DEDUPLICATING_EXCHANGE: u8 = 23;
     const DEDUPLICATING_QUEUE: u8 = 24;
     const KEYS: u8 = 25;
+    const MARKS: u8 = 30;
+    const MARKS_BEGIN: u8 = 31;
+    const CONSUMED: u8 = 32;
 
     /// A piece of this tag may stand in a [`Self::In`].
     const fn is_of_a_vhost(tag: u8) -> bool {
@@ -695,6 +733,9 @@ impl BasePiece {
             Self::Writer { store } => _ = w.u8(15).u128(store.0),
             Self::Binding(binding) => write_binding(w.u8(4), binding),
             Self::TopologyEnd => _ = w.u8(5),
+            Self::Marks { marks } => write_marks(w.u8(Self::MARKS), marks),
+            Self::MarksBegin { unmarked_up_to } => _ = w.u8(Self::MARKS_BEGIN).u64(unmarked_up_to.0),
+            Self::Consumed { queue } => _ = w.u8(Self::CONSUMED).u64(queue.0.0),
             Self::Keys { of, keys } => write_keys(w.u8(Self::KEYS), of, keys),
             Self::Message { queue, index, delivery_count, expires_ms, message } => {
                 w.u8(match (*expires_ms > 0, message.parts.is_some()) {
@@ -773,6 +814,9 @@ impl BasePiece {
             15 => Self::Writer { store: StoreId(r.u128()?) },
             4 => Self::Binding(read_binding(&mut r)?),
             5 => Self::TopologyEnd,
+            Self::MARKS => Self::Marks { marks: read_marks(&mut r)? },
+            Self::MARKS_BEGIN => Self::MarksBegin { unmarked_up_to: r.index()? },
+            Self::CONSUMED => Self::Consumed { queue: r.queue()? },
             tag @ (Self::MESSAGE
             | Self::MESSAGE_IN_PARTS
             | Self::EXPIRING_MESSAGE

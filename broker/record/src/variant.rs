@@ -36,10 +36,12 @@ pub enum Variant {
     KeepTail,
     /// What was written is reported as durable without a sync.
     ReportUnsynced,
+    /// A message is delivered before a committed delivery mark covers it.
+    DeliverBeforeMark,
 }
 
 impl Variant {
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::ElectOutsider,
         Self::AcknowledgeAtOnce,
         Self::UnknownIsRefused,
@@ -56,6 +58,7 @@ impl Variant {
         Self::ForgetEarlyDequeue,
         Self::KeepTail,
         Self::ReportUnsynced,
+        Self::DeliverBeforeMark,
     ];
 }
 

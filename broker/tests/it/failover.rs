@@ -64,23 +64,6 @@ fn a_consumer_at_work_sees_every_confirmed_message_and_knows_a_second_delivery_b
 }
 
 #[test]
-fn everything_that_was_in_a_queue_at_a_failover_is_marked_as_redelivered() {
-    let mut cluster = Cluster::start();
-    let mut client = cluster.client();
-    client.declare("work").unwrap();
-    client.select_confirms();
-    client.publish_confirmed("work", "1").unwrap();
-    let primary = cluster.primary();
-    cluster.brokers[primary].kill();
-    let successor = cluster.await_other_primary(primary);
-    let mut client = Client::guest(cluster.brokers[successor].amqp());
-    client.select_confirms();
-    client.publish_confirmed("work", "2").unwrap();
-    let flags = [client.get("work", true), client.get("work", true)].map(|got| got.unwrap().redelivered);
-    assert_eq!(flags, [true, false]);
-}
-
-#[test]
 fn sigterm_of_the_primary_hands_over_and_tells_its_clients_to_whom() {
     // Who waited for the primary that has left, rather than go on without it, would wait so long.
     let backup_timeout = Duration::from_secs(8);

@@ -127,7 +127,7 @@ fn a_large_message_outlives_its_primary_a_restart_of_all_and_the_disk_of_a_backu
     cluster.brokers[first].restart();
     let mut client = cluster.client();
     client.consume("large", 1).unwrap();
-    next_whole(&mut client, &body, true);
+    next_whole(&mut client, &body, false);
     drop(client); // unacknowledged
 
     cluster.await_all_in_sync();

@@ -31,6 +31,7 @@ mod relay;
 mod scrub;
 mod selective;
 mod storage;
+mod successor;
 mod switchover;
 mod tls;
 mod traffic;

@@ -8,14 +8,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use expect_test::Expect;
 use understudy_core::{
-    Account, AdminCommand, ChannelId, Command, ConnectionId, ConnectionInfo, Core, DeliveryTag, Effect, EffectKind,
-    LOAD_BYTES, LOAD_MESSAGES, Load, Outputs, PartLoad, Publish, Refusal, Time,
+    Account, AdminCommand, ChannelId, Command, ConnectionId, ConnectionInfo, Core, DELIVERY_MARKS_SINCE, DeliveryTag,
+    Effect, EffectKind, LOAD_BYTES, LOAD_MESSAGES, Load, Outputs, PartLoad, Publish, Refusal, Time,
 };
 use understudy_protocol::{BasicProperties, FieldTable, FieldValue, Properties};
 use understudy_record::{
-    Admin, ApplyTo, BasePiece, Binding, Body, Destination, Epoch, HashAlgorithm, Identity, Index, KeyedBy, Message,
-    PartRef, PasswordHash, Permission, PolicySpec, Position, ProcessId, QueueId, Record, ReplicaName, Replicate,
-    Settled, ShortStr, StoreId, TopicPermission, UserSpec, VhostSpec,
+    Admin, ApplyTo, BasePiece, Binding, Body, DeliveryMark, Destination, Epoch, HashAlgorithm, Identity, Index,
+    KeyedBy, Message, PartRef, PasswordHash, Permission, PolicySpec, Position, ProcessId, QueueId, Record, ReplicaName,
+    Replicate, Settled, ShortStr, StoreId, TopicPermission, UserSpec, VhostSpec,
 };
 
 pub(crate) struct Story {
@@ -85,6 +85,14 @@ pub(crate) fn uncommitted_story() -> Story {
     Story::with(promoted(Core::new(1)))
 }
 
+/// Like [`story`], in a cluster that logs delivery marks. Record 1 says so.
+pub(crate) fn marked_story() -> Story {
+    let mut story = story();
+    story.core.set_cluster_version(DELIVERY_MARKS_SINCE);
+    story.wait(0).skip();
+    story
+}
+
 pub(crate) fn promoted(mut core: Core) -> Core {
     let mut out = Outputs::default();
     core.set_cluster_version(3);
@@ -115,6 +123,31 @@ impl Story {
         next.commit().skip();
         let log = [self.log.clone(), std::mem::take(&mut next.log)].concat();
         Self { auto_commit: true, log, ..next }
+    }
+
+    /// `core`, which has this story's log up to some record, becomes the primary of a cluster that logs delivery marks. From
+    /// here on each step commits.
+    pub(crate) fn taken_over_by(&self, mut core: Core) -> Self {
+        let log = self.log[..core.last_index().0 as usize].to_vec();
+        core.set_cluster_version(DELIVERY_MARKS_SINCE);
+        let mut next = Self { auto_commit: true, log, ..self.successor(core) };
+        let mut out = Outputs::default();
+        next.core.append(epoch_start(), &mut out);
+        next.core.promote(&mut out);
+        next.end_step(out).skip();
+        next
+    }
+
+    /// From here on each step commits, or nothing does until [`Self::commit`].
+    pub(crate) fn auto_commit(&mut self, on: bool) -> &mut Self {
+        self.auto_commit = on;
+        self
+    }
+
+    /// A step after a switchover has begun, or has been given up.
+    pub(crate) fn switchover(&mut self, under_way: bool) -> &mut Self {
+        self.core.set_switchover(under_way);
+        self.end_step(Outputs::default())
     }
 
     /// What is read back stays away until [`Self::answer`].
@@ -275,10 +308,10 @@ impl Story {
     }
 
     fn end_step(&mut self, mut out: Outputs) -> &mut Self {
+        let mut committed = Index(self.log.last().map_or(0, |(index, _)| index.0));
         loop {
             let more = self.core.deliver(&mut out);
             self.core.assert_consistent();
-            let committed = Index(self.log.last().map_or(0, |(index, _)| index.0));
             self.write_down(std::mem::take(&mut out));
             if self.auto_part_load && !self.part_loads.is_empty() {
                 self.load_parts(&mut out);
@@ -292,6 +325,7 @@ impl Story {
             }
             let last = self.core.last_index();
             if self.auto_commit && committed < last {
+                committed = last;
                 self.core.handle_committed(last, last, &mut out);
             } else if !more {
                 return self;
@@ -720,6 +754,15 @@ pub(crate) fn describe_record(record: &Record) -> String {
         Record::Dequeue { queue, messages } => format!("dequeue {} from #{queue}", list(messages)),
         Record::Requeue { queue, messages } => format!("requeue {} in #{queue}", list(messages)),
         Record::Purge { queue, up_to, except } => format!("purge #{queue} up to {up_to} except [{}]", list(except)),
+        Record::Marks { marks } => {
+            let describe = |mark: &DeliveryMark| match mark.priority {
+                0 => format!("#{} up to {}", mark.queue, mark.up_to),
+                priority => format!("#{} priority {priority} up to {}", mark.queue, mark.up_to),
+            };
+            format!("mark {}", marks.iter().map(describe).collect::<Vec<_>>().join(", "))
+        }
+        Record::MarksBegin { unmarked_up_to } => format!("marks begin above {unmarked_up_to}"),
+        Record::Consumed { queue } => format!("consumed #{queue}"),
         Record::Time { wall_ms } => format!("it is {wall_ms}"),
         Record::Seen { keys, alone } => {
             let keys: Vec<_> = keys.iter().map(|seen| format!("{} until {}", seen.exchange, seen.expires_ms)).collect();

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use expect_test::expect;
-use understudy_core::{Command, MAX_DROPPED_PER_STEP};
+use understudy_core::{Command, ConnectionId, MAX_DROPPED_PER_STEP, Outputs};
 use understudy_protocol::FieldValue;
 
 use crate::harness::*;
@@ -147,14 +147,57 @@ fn a_transaction_that_a_queue_refuses_is_refused() {
         "#]]);
 }
 
-/// A new primary looks at all of them.
+/// A new primary of queue `a`, whose 100 messages of 5 bytes each were all unacknowledged.
+fn failed_over_with_100_unacknowledged(limits: &[(&str, FieldValue)]) -> Story {
+    let mut story = story();
+    story.say(1, 1, [limited("a", limits)]);
+    for number in 100..200 {
+        story.say(1, 1, [publish("a", &number.to_string())]).say(1, 1, [get("a", "")]);
+    }
+    story.restarted()
+}
+
+fn ready(story: &Story) -> usize {
+    story.core.stats().messages_ready
+}
+
 #[test]
-fn a_limit_holds_after_a_failover() {
-    let mut story = uncommitted_story();
-    story.say(1, 1, [limited("a", &[limit("x-max-length", 1)])]).say(1, 1, publishes("a", 1..=3)).skip();
-    story.restarted().say(1, 1, []).say(1, 1, [get("a", "")]).expect(expect![[r#"
-        1/1 > get-ok 1: '3' redelivered, 0 left
-    "#]]);
+fn a_failover_drops_nothing_and_then_each_publish_drops_one_until_the_limit_is_reached() {
+    for limits in [limit("x-max-length", 10), limit("x-max-length-bytes", 50)] {
+        let mut story = failed_over_with_100_unacknowledged(&[limits]);
+        assert_eq!(ready(story.wait(1000)), 100);
+        assert_eq!(ready(story.say(1, 1, publishes("a", 200..=202))), 100);
+        story.skip().say(1, 1, [get("a", "")]).expect(expect!["1/1 > get-ok 1: '103' redelivered, 99 left\n"]);
+        assert_eq!(ready(story.say(1, 1, [nack(1, false, true)])), 100, "a return drops nothing either");
+        story.say(1, 1, (0..50).map(|_| get("a", "no-ack")));
+        assert_eq!(ready(story.say(1, 1, publishes("a", 203..=203))), 50);
+        story.say(1, 1, (0..45).map(|_| get("a", "no-ack")));
+        assert_eq!(ready(story.say(1, 1, publishes("a", 204..=223))), 10);
+        story.say(2, 1, [get("a", "")]).say(1, 1, publishes("a", 224..=224));
+        assert_eq!(ready(story.close_connection(2)), 10, "the limit is enforced in full again");
+    }
+}
+
+#[test]
+fn a_limit_that_a_policy_lowers_after_a_failover_is_enforced_in_full() {
+    let mut story = failed_over_with_100_unacknowledged(&[limit("x-max-length", 10)]);
+    assert_eq!(ready(story.administer([policy("other", "^b$", 0, &[limit("max-length", 5)])])), 100);
+    assert_eq!(ready(story.administer([policy("lower", "^a$", 0, &[limit("max-length", 5)])])), 5);
+}
+
+#[test]
+fn a_primary_that_closes_its_clients_drops_nothing() {
+    let mut story = story();
+    story.say(1, 1, [limited("a", &[limit("x-max-length", 1)]), consume("a", "c", "")]).say(
+        1,
+        1,
+        publishes("a", 1..=5),
+    );
+    let mut out = Outputs::default();
+    story.core.connection_closed(ConnectionId(1), &mut out);
+    story.core.keep_excess_messages();
+    story.take_outputs(out);
+    assert_eq!(ready(story.wait(1)), 5);
 }
 
 /// What it took it keeps, though what its consumers had comes back to it.

@@ -5,6 +5,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
+mod abandoned;
 mod answers;
 mod client_deaths;
 mod confirms;
@@ -24,6 +25,7 @@ mod policies;
 mod priorities;
 mod random;
 mod ranks;
+mod redelivery;
 mod replicas;
 mod scrub;
 mod selective;

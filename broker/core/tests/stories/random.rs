@@ -480,7 +480,8 @@ struct World {
 
 impl World {
     fn new() -> Self {
-        let core = promoted(Core::new(1));
+        let mut core = promoted(Core::new(1));
+        core.set_cluster_version(understudy_core::DELIVERY_MARKS_SINCE);
         Self {
             scrub: core.begin_scrub(),
             core,

@@ -46,7 +46,7 @@ fn publish_record(targets: &[u64]) -> Record {
 }
 
 #[test]
-fn a_new_primary_marks_all_it_has_as_redelivered_and_clears_exclusive_queues() {
+fn without_delivery_marks_a_new_primary_flags_all_it_has_and_clears_exclusive_queues() {
     let mut old = story();
     old.say(1, 1, [declare("a", "durable"), declare("mine", "exclusive"), declare("auto", "auto-delete")]);
     old.say(1, 1, [publish("a", "1"), publish("a", "2"), publish("mine", "m"), publish("auto", "kept")]);

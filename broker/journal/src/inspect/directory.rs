@@ -303,6 +303,9 @@ impl CheckpointSeen {
             | BasePiece::TopologyEnd
             | BasePiece::Writer { .. }
             | BasePiece::Time { .. }
+            | BasePiece::Marks { .. }
+            | BasePiece::MarksBegin { .. }
+            | BasePiece::Consumed { .. }
             | BasePiece::Message { .. }
             | BasePiece::Part { .. }
             | BasePiece::QueueDone { .. }

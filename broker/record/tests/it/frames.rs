@@ -4,9 +4,10 @@ use bytes::{Bytes, BytesMut};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use understudy_record::{
-    BasePiece, Binding, Body, Destination, Epoch, ExchangeKind, ExchangeSpec, FRAME_HEADER_BYTES, Frame, FrameError,
-    HeldKey, HeldMessage, Identity, Index, KeyedBy, Member, Message, MessageKey, PartRef, Position, ProcessId, QueueId,
-    QueueSpec, Record, ReplicaName, Replicate, Rope, SeenKey, Settled, ShortStr, StoreId, VhostId, peek_header,
+    BasePiece, Binding, Body, DeliveryMark, Destination, Epoch, ExchangeKind, ExchangeSpec, FRAME_HEADER_BYTES, Frame,
+    FrameError, HeldKey, HeldMessage, Identity, Index, KeyedBy, Member, Message, MessageKey, PartRef, Position,
+    ProcessId, QueueId, QueueSpec, Record, ReplicaName, Replicate, Rope, SeenKey, Settled, ShortStr, StoreId, VhostId,
+    peek_header,
 };
 
 fn bytes(most: usize) -> impl Strategy<Value = Bytes> {
@@ -150,6 +151,9 @@ fn record() -> impl Strategy<Value = Record> {
         (queue(), index(), indexes()).prop_map(|(queue, up_to, except)| Record::PurgeHere { queue, up_to, except }),
         (vec(seen(), 0..9), any::<bool>()).prop_map(|(keys, alone)| Record::Seen { keys, alone }),
         Just(Record::Withheld),
+        vec(mark(), 0..9).prop_map(|marks| Record::Marks { marks }),
+        index().prop_map(|unmarked_up_to| Record::MarksBegin { unmarked_up_to }),
+        queue().prop_map(|queue| Record::Consumed { queue }),
         any::<u64>().prop_map(|wall_ms| Record::Time { wall_ms }),
         body().prop_map(|body| Record::Part { body }),
         indexes().prop_map(|parts| Record::Discard { parts }),
@@ -157,6 +161,10 @@ fn record() -> impl Strategy<Value = Record> {
         (queue(), indexes()).prop_map(|(queue, messages)| Record::Requeue { queue, messages }),
         (queue(), index(), indexes()).prop_map(|(queue, up_to, except)| Record::Purge { queue, up_to, except }),
     ]
+}
+
+fn mark() -> impl Strategy<Value = DeliveryMark> {
+    (queue(), any::<u8>(), index()).prop_map(|(queue, priority, up_to)| DeliveryMark { queue, priority, up_to })
 }
 
 fn seen() -> impl Strategy<Value = SeenKey> {
@@ -214,6 +222,9 @@ fn piece() -> impl Strategy<Value = BasePiece> {
         ),
         any::<u64>().prop_map(|wall_ms| BasePiece::Time { wall_ms }),
         queue().prop_map(|queue| BasePiece::QueueDone { queue }),
+        vec(mark(), 0..9).prop_map(|marks| BasePiece::Marks { marks }),
+        index().prop_map(|unmarked_up_to| BasePiece::MarksBegin { unmarked_up_to }),
+        queue().prop_map(|queue| BasePiece::Consumed { queue }),
         index().prop_map(|floor| BasePiece::End { floor }),
         (queue(), held()).prop_map(|(queue, messages)| BasePiece::Held { queue, messages }),
         (index(), body()).prop_map(|(index, body)| BasePiece::Part { index, body }),

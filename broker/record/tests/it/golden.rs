@@ -4,9 +4,10 @@
 use bytes::{Bytes, BytesMut};
 use expect_test::{Expect, expect};
 use understudy_record::{
-    BasePiece, Binding, Body, Destination, Epoch, ExchangeKind, ExchangeSpec, Frame, HeldKey, HeldMessage, Identity,
-    Index, KeyedBy, Member, Message, MessageKey, PartRef, Position, ProcessId, QueueId, QueueSpec, Record, RecordError,
-    ReplicaName, Replicate, Rope, SeenKey, Settled, ShortStr, StateDigest, StoreId, VhostId,
+    BasePiece, Binding, Body, DeliveryMark, Destination, Epoch, ExchangeKind, ExchangeSpec, Frame, HeldKey,
+    HeldMessage, Identity, Index, KeyedBy, Member, Message, MessageKey, PartRef, Position, ProcessId, QueueId,
+    QueueSpec, Record, RecordError, ReplicaName, Replicate, Rope, SeenKey, Settled, ShortStr, StateDigest, StoreId,
+    VhostId,
 };
 
 fn hex(bytes: &[u8]) -> String {
@@ -679,6 +680,21 @@ fn time() {
         106745230100000000
     "#]],
     );
+}
+
+#[test]
+fn delivery_marks() {
+    let marks = vec![DeliveryMark { queue: queue(5), priority: 3, up_to: Index(42) }];
+    check_record(&Record::Marks { marks: marks.clone() }, &expect!["50010000000500000000000000032a00\n000000000000\n"]);
+    check_piece(&BasePiece::Marks { marks }, &expect!["1e010000000500000000000000032a00\n000000000000\n"]);
+    check_record(&Record::MarksBegin { unmarked_up_to: Index(42) }, &expect!["512a00000000000000\n"]);
+    check_piece(&BasePiece::MarksBegin { unmarked_up_to: Index(42) }, &expect!["1f2a00000000000000\n"]);
+}
+
+#[test]
+fn consumed() {
+    check_record(&Record::Consumed { queue: queue(5) }, &expect!["520500000000000000\n"]);
+    check_piece(&BasePiece::Consumed { queue: queue(5) }, &expect!["200500000000000000\n"]);
 }
 
 #[test]

@@ -107,7 +107,7 @@ fn what_is_requeued_comes_back_in_its_place_and_marked_also_from_disk() {
     broker.restart();
     broker.await_ready();
     let mut client = client_of(&broker);
-    // After a restart nobody knows what was delivered; so each may have been.
+    // The consumer had them all.
     assert_eq!(take_all(&mut client, "work"), left.iter().map(|number| (*number, true)).collect::<Vec<_>>());
 }
 
@@ -140,10 +140,13 @@ fn a_message_of_three_queues_lives_until_the_last_has_let_go() {
     broker.restart();
     broker.await_ready();
     let mut client = client_of(&broker);
-    assert_eq!(take_all(&mut client, "a"), in_order(MESSAGES..MESSAGES + 1, true));
+    // The last message may be within the look-ahead of the gets before it, so either flag is right.
+    assert!(matches!(take_all(&mut client, "a")[..], [(MESSAGES, _)]));
     checkpoints_pass(&broker, 2);
-    let odd: Vec<_> = (0..MESSAGES).filter(|number| number % 2 == 1).chain([MESSAGES]).collect();
-    assert_eq!(take_all(&mut client, "b"), odd.iter().map(|number| (*number, true)).collect::<Vec<_>>());
+    let odd: Vec<_> = (0..MESSAGES).filter(|number| number % 2 == 1).map(|number| (number, true)).collect();
+    let mut left = take_all(&mut client, "b");
+    assert!(matches!(left.pop(), Some((MESSAGES, _))));
+    assert_eq!(left, odd);
     assert_eq!(client.delete("a").unwrap(), 0);
     checkpoints_pass(&broker, 2);
 
@@ -151,5 +154,5 @@ fn a_message_of_three_queues_lives_until_the_last_has_let_go() {
     broker.await_ready();
     let mut client = client_of(&broker);
     assert_eq!(take_all(&mut client, "b"), []);
-    assert_eq!(take_all(&mut client, "c"), in_order(0..MESSAGES + 1, true));
+    assert_eq!(take_all(&mut client, "c"), in_order(0..MESSAGES + 1, false));
 }
