@@ -35,7 +35,8 @@ pub struct Lease {
     duration: Duration,
     cluster_version: ClusterVersion,
     renewed: Option<Renewal>,
-    continuity: Continuity,
+    /// Boxed to keep the enums that carry a Lease small.
+    continuity: Box<Continuity>,
 }
 
 /// What the Lease records about the log, so that a store that was rolled back can be recognised (rule 9).
@@ -143,13 +144,13 @@ impl Lease {
     }
 
     pub fn continuity(&self) -> Continuity {
-        self.continuity
+        *self.continuity
     }
 
     /// For lease stores: the continuity that was read. Without it, a Lease starts a new sequence at its own epoch.
     #[must_use]
     pub fn with_continuity(self, continuity: Continuity) -> Self {
-        Self { continuity, ..self }
+        Self { continuity: Box::new(continuity), ..self }
     }
 
     /// The same Lease with the ID and commit position of the primary's log. The position never moves back.
@@ -200,7 +201,7 @@ impl Lease {
         if duration < Duration::from_millis(1) || duration > MAX_LEASE_DURATION {
             return Err(MalformedLease::Duration(duration));
         }
-        let continuity = Continuity { since: epoch, committed: Position::default(), log_id: None };
+        let continuity = Box::new(Continuity { since: epoch, committed: Position::default(), log_id: None });
         Ok(Self { holder, epoch, given, in_sync, duration, cluster_version, renewed, continuity })
     }
 
@@ -227,7 +228,7 @@ impl Lease {
         let stays = |member: &&Member| member.is(candidate) || reachable.iter().any(|identity| member.is(identity));
         let in_sync = self.in_sync.iter().filter(stays).cloned().collect();
         let elected = Self::held_by(candidate, self.next_epoch()?, in_sync, self.duration, self.cluster_version)?;
-        Ok(elected.with_continuity(self.continuity))
+        Ok(elected.with_continuity(self.continuity()))
     }
 
     /// Rule 4, the primary's change of its set, smaller or larger. Holder and epoch stay.
@@ -309,7 +310,7 @@ impl Lease {
 
     /// A change by the holder, which keeps the continuity.
     fn changed(&self, parts: LeaseParts) -> Result<Self, MalformedLease> {
-        Ok(Self::from_parts(parts)?.with_continuity(self.continuity))
+        Ok(Self::from_parts(parts)?.with_continuity(self.continuity()))
     }
 
     fn parts(&self) -> LeaseParts {
