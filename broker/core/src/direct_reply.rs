@@ -122,7 +122,7 @@ impl Core {
         self.direct_replies.by_key.get(&message.routing_key).copied()
     }
 
-    /// If the message is a direct reply, delivers it once `gate` is committed. Replies that the client does not read in time
+    /// If the message is a direct reply, delivers it once `gate` may be confirmed. Replies that the client does not read in time
     /// are dropped above a bound.
     pub(crate) fn answer(&mut self, message: &Message, gate: Index) {
         let Some(origin) = self.reply_channel(message) else { return };
@@ -157,7 +157,7 @@ impl Core {
         if !writable || !consumer.started {
             return false;
         }
-        let due = consumer.waiting.iter().take_while(|(gate, _)| *gate <= self.committed).count();
+        let due = consumer.waiting.iter().take_while(|(gate, _)| *gate <= self.confirmable).count();
         let due: Vec<_> = consumer.waiting.drain(..due).map(|(_, message)| message).collect();
         consumer.waiting_bytes -= due.iter().map(|message| held_bytes(message)).sum::<u64>();
         let (tag, is_done) = (consumer.tag.clone(), consumer.waiting.is_empty());

@@ -162,7 +162,7 @@ impl Node {
                     let Some(client) = self.remove_client(id) else { continue };
                     let reason = format!(
                         "close not committed within {} s: acknowledged messages may be redelivered and unconfirmed \
-                         publishes may be lost; check the cluster's replicas and disks",
+                         publishes may be lost; a replica or disk is slow, or rejected messages are still being dead-lettered",
                         CLOSE_TIMEOUT.as_secs()
                     );
                     _ = client.outbox.sender.send(Outgoing::Force(reason));

@@ -83,7 +83,10 @@ fn a_direct_reply_waits_for_its_transaction() {
     let mut story = after([declare("q", ""), consume("amq.rabbitmq.reply-to", "c", "no-ack"), request]);
     let Some((_, Record::Publish { message, .. })) = story.log.last() else { panic!("{:?}", story.log) };
     let name = Properties::from_raw(message.properties.clone()).reply_to().unwrap().to_string();
+    let before = story.core.last_index().0;
     story.say(2, 1, [TxSelect]).skip().say(2, 1, [publish("q", "result"), publish(&name, "reply"), TxCommit]);
+    let last = story.core.last_index().0;
+    assert!(!story.commit_to(last, before).take_text().contains(" > "), "committed, but below minInSync");
     assert_only_after_commit(&mut story, &["2/1 > tx.commit-ok", "1/1 > deliver 1 to c: 'reply'"]);
 }
 

@@ -89,9 +89,15 @@ impl ServerConnection {
                 Ok(())
             }
             Some(State::Closing { .. }) => self.handle_frame_of_closing(bytes, frame),
+            // Other threads of the client may use the channel until `close-ok`, which can take a commit, so their frames are
+            // discarded. Discarding a `channel.open` would leave the client waiting.
             Some(State::PeerClosing) => {
-                let text = format!("frame on channel {} after channel.close", frame.channel);
-                Err(Fault::new(ReplyCode::ChannelError, MethodId::NONE, text))
+                let id = method::read_id(&mut Reader::part(bytes, frame.start, frame.end));
+                if frame.kind == FrameKind::Method && id.is_ok_and(|id| id == channel::Open::ID) {
+                    let text = format!("frame on channel {} after channel.close", frame.channel);
+                    return Err(Fault::new(ReplyCode::ChannelError, MethodId::NONE, text));
+                }
+                Ok(())
             }
             Some(State::Free) | None => self.handle_frame_of_free(bytes, frame),
         }

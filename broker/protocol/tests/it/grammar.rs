@@ -356,6 +356,18 @@ fn channel_closes_that_cross_are_both_answered() {
     assert_eq!(raw.answered(), [(1, channel::CloseOk {}.into())]);
 }
 
+#[test]
+fn frames_between_a_client_s_close_and_close_ok_are_discarded() {
+    let mut raw = Raw::with_channels(1);
+    raw.answers = false;
+    raw.send_method(1, channel::Close::default());
+    raw.events.clear();
+    raw.send_method(1, basic::Ack { delivery_tag: tag(1), multiple: false });
+    assert_eq!(raw.events, []);
+    raw.server.channel_closed(ONE);
+    assert_eq!(raw.answered(), [(1, channel::CloseOk {}.into())]);
+}
+
 /// What the broker decided for a channel's earlier life never reaches the next channel of that number.
 #[test]
 fn a_reopened_number_hears_nothing_from_its_earlier_life() {
