@@ -133,7 +133,8 @@ pub struct Arguments {
     /// milliseconds. 0 keeps the queue until a consumer has come and gone.
     #[arg(long, value_name = "MS", default_value_t = AutoDeleteGrace::DEFAULT.named.as_millis() as u64)]
     auto_delete_grace_ms: u64,
-    /// Like --auto-delete-grace-ms, for auto-delete queues that the server named.
+    /// After a change of primary, delete a server-named auto-delete queue with its messages if no consumer returns within this
+    /// many milliseconds. 0 keeps the queue until a consumer has come and gone.
     #[arg(long, value_name = "MS", default_value_t = AutoDeleteGrace::DEFAULT.server_named.as_millis() as u64)]
     server_named_grace_ms: u64,
     /// Within so many milliseconds the primary writes down what all of its state is, slice by slice, and every backup compares

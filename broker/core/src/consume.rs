@@ -193,8 +193,10 @@ impl Core {
         let (redelivered, delivery_count) = self.redelivery(queue, index, returns);
         let gate = self.mark_for_get(id, index, out).map(|gate| gate.max(index));
         let unacked = Unacked { queue: id, index, consumer: None };
-        // A get that waits for a switchover is treated like one of a stored message, which stays in its queue meanwhile.
-        let answer = match message.filter(|_| gate.is_some()) {
+        // A get that waits for a switchover, or a no-ack get that waits for its mark, is treated like one of a stored message,
+        // which stays in its queue until the reply is sent.
+        let waits_for_mark = |gate| no_ack && index <= self.committed && gate > self.committed;
+        let answer = match message.filter(|_| gate.is_some_and(|gate| !waits_for_mark(gate))) {
             Some(message) => {
                 let delivery_tag = self.track(origin, unacked, no_ack);
                 Answer::Known(EffectKind::BasicGetOk {

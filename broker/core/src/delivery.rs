@@ -70,10 +70,10 @@ impl Core {
         self.expire(out);
         let more_to_drop = self.drop_oldest(out);
         let more_dead = self.write_dead_letters(out);
-        self.delete_unused(out);
+        let more_unused = self.delete_unused(out);
         self.close_overdue(out);
         self.renew_marks(out);
-        more_to_drop || more_dead || self.expiries_are_due() || !self.dirty.is_empty()
+        more_to_drop || more_dead || more_unused || self.expiries_are_due() || !self.dirty.is_empty()
     }
 
     fn take_turn(&mut self, id: QueueId, messages: &mut usize, bytes: &mut u64, out: &mut Outputs) -> TurnEnd {

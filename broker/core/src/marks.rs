@@ -29,8 +29,8 @@ use crate::{DELIVERY_MARKS_SINCE, LOOK_AHEAD_PERIOD, MARKS_PER_RECORD, MAX_LOOK_
 pub(crate) struct Marks {
     /// Deliveries are subject to marks.
     in_use: bool,
-    /// The log may lack committed marks.
-    distrusted: bool,
+    /// Marks that began before this record may be incomplete.
+    trusted_from: Index,
     /// Every message up to this index is flagged.
     flag_up_to: Index,
     /// The record that must be committed before the marks count.
@@ -65,13 +65,13 @@ impl QueueMarks {
 }
 
 impl Core {
-    /// To be called before [`Self::promote`] if this replica may lack committed records, as after a forced promotion. All
-    /// messages that it holds are then flagged as redelivered.
-    pub fn distrust_delivery_marks(&mut self) {
-        self.marks.distrusted = true;
+    /// To be called before [`Self::promote`]. The log may have lost committed records before `index`, as in a forced promotion.
+    /// Unless a primary has restarted the marks since then, all messages are flagged as redelivered.
+    pub fn trust_delivery_marks_from(&mut self, index: Index) {
+        self.marks.trusted_from = index;
     }
 
-    /// While a switchover is under way, no message is delivered for the first time, and the next [`Self::deliver`] withdraws
+    /// While a switchover is under way, no mark is raised, and the next [`Self::deliver`] withdraws
     /// the look-ahead. No effect below cluster version [`DELIVERY_MARKS_SINCE`].
     pub fn set_switchover(&mut self, under_way: bool) {
         self.marks.paused = under_way;
@@ -79,7 +79,7 @@ impl Core {
 
     pub(crate) fn inherit_marks(&mut self) {
         let promoted_at = self.state.last_index;
-        let unmarked_up_to = self.state.unmarked_up_to.filter(|_| !self.marks.distrusted);
+        let unmarked_up_to = self.state.unmarked_up_to.filter(|begun| *begun >= self.marks.trusted_from);
         self.marks.in_use = unmarked_up_to.is_some();
         self.marks.flag_up_to = unmarked_up_to.unwrap_or(promoted_at);
         self.marks.valid_from = promoted_at;
@@ -107,10 +107,10 @@ impl Core {
 
     /// The `redelivered` flag and the delivery count to report for a message that has come back `returns` times.
     pub(crate) fn redelivery(&self, queue: &Queue, index: Index, returns: u32) -> (bool, u32) {
-        if returns > 0 || index <= self.marks.flag_up_to {
+        if returns > 0 {
             return (true, returns);
         }
-        let inherited = index <= queue.mark_of(index).inherited();
+        let inherited = index <= self.marks.flag_up_to || index <= queue.mark_of(index).inherited();
         // Clients of quorum queues expect a count with every redelivery. It does not count towards the delivery limit.
         (inherited, u32::from(inherited && queue.rules.is_quorum))
     }
@@ -279,6 +279,9 @@ impl Marks {
     /// A message was added to the queue. If it will be delivered soon, its mark is committed together with it.
     pub(crate) fn note_added(&mut self, queue: &mut Queue) {
         if !queue.session.consumers.is_empty() || queue.session.pace.is_draining() {
+            // It may overtake a full look-ahead of lower priority.
+            let has_priorities = queue.lanes_by_priority().nth(1).is_some();
+            queue.session.marks.may_shrink |= has_priorities;
             self.review(queue);
         }
     }

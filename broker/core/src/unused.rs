@@ -10,11 +10,24 @@ use understudy_record::QueueId;
 use crate::core::Core;
 use crate::effect::Outputs;
 
+/// Queues deleted in one step at most. After a change of primary, all abandoned queues are due at the same moment.
+const MAX_DELETIONS_PER_STEP: usize = 256;
+
 /// When to look at which queue; each at most once.
 #[derive(Debug, Default)]
-pub(crate) struct Unused(BTreeSet<(Duration, QueueId)>);
+pub(crate) struct Unused {
+    deadlines: BTreeSet<(Duration, QueueId)>,
+    paused: bool,
+}
 
 impl Core {
+    /// No queue is deleted for being unused while clients cannot use it. The timers restart when they can again.
+    pub fn set_serving(&mut self, serving: bool) {
+        if std::mem::replace(&mut self.unused.paused, !serving) && serving {
+            self.watch_all_unused();
+        }
+    }
+
     /// The queue is used now.
     pub(crate) fn note_use(&mut self, id: QueueId) {
         let Some(queue) = self.state.queues.get_mut(&id) else { return };
@@ -22,9 +35,9 @@ impl Core {
         let Some(lives) = expires.into_iter().chain(self.auto_delete_grace.of(queue)).min() else { return };
         let until = self.time.steady.saturating_add(lives);
         if let Some(earlier) = queue.session.unused_until.replace(until) {
-            self.unused.0.remove(&(earlier, id));
+            self.unused.deadlines.remove(&(earlier, id));
         }
-        self.unused.0.insert((until, id));
+        self.unused.deadlines.insert((until, id));
     }
 
     /// How long the queue is there without being used is another from now on.
@@ -40,10 +53,12 @@ impl Core {
         expiring.into_iter().for_each(|queue| self.note_use(queue));
     }
 
-    /// At the end of a step.
-    pub(crate) fn delete_unused(&mut self, out: &mut Outputs) {
-        while let Some((until, id)) = self.unused.0.first().copied().filter(|(until, _)| *until <= self.time.steady) {
-            self.unused.0.remove(&(until, id));
+    /// At the end of a step. `true` if more may be due.
+    pub(crate) fn delete_unused(&mut self, out: &mut Outputs) -> bool {
+        for _ in 0..MAX_DELETIONS_PER_STEP {
+            let is_due = |(until, _): &(Duration, QueueId)| *until <= self.time.steady && !self.unused.paused;
+            let Some((until, id)) = self.unused.deadlines.first().copied().filter(is_due) else { return false };
+            self.unused.deadlines.remove(&(until, id));
             let Some(queue) = self.state.queues.get_mut(&id) else { continue };
             queue.session.unused_until = None;
             // With the last consumer the time begins.
@@ -51,12 +66,13 @@ impl Core {
                 self.delete_queue(id, out);
             }
         }
+        true
     }
 
     /// The queue is gone, or is looked at no more.
     pub(crate) fn forget_unused(&mut self, queue: QueueId, unused_until: Option<Duration>) {
         if let Some(until) = unused_until {
-            self.unused.0.remove(&(until, queue));
+            self.unused.deadlines.remove(&(until, queue));
         }
     }
 }

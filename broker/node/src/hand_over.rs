@@ -1,5 +1,5 @@
-//! A hand-over in good order: publishers and first deliveries pause, the log is committed, one swap, and clients are closed with
-//! the successor's name. If it comes to nothing, both resume as if nothing had been asked.
+//! A switchover: publishers and first deliveries pause, the log is committed, the Lease is updated, and clients are closed with
+//! the successor's name. If it fails, publishers and deliveries resume.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

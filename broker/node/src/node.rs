@@ -55,8 +55,6 @@ pub struct Node {
     pub(crate) uploads: VecDeque<(Index, ConnectionId, usize)>,
     /// The newest Lease seen.
     pub(crate) lease: Option<(Lease, Version)>,
-    /// The last epoch at whose start this process is known to have been in the in-sync set.
-    pub(crate) in_sync_before: Option<Epoch>,
     pub(crate) auto_delete_grace: AutoDeleteGrace,
     /// The blank Lease that is there instead, as was last seen.
     pub(crate) blank_seen: Option<Incarnation>,
@@ -110,7 +108,6 @@ impl Node {
             clients: BTreeMap::new(),
             uploads: VecDeque::new(),
             lease: None,
-            in_sync_before: None,
             auto_delete_grace: AutoDeleteGrace::DEFAULT,
             blank_seen: None,
             lease_order: LeaseOrder::default(),
@@ -291,12 +288,6 @@ impl Node {
         {
             return; // an old state, from a watch that lags
         }
-        if let (Some(new), Some((known, _))) = (seen.lease(), &self.lease)
-            && known.given().0.checked_add(1) == Some(new.epoch().0)
-            && known.entry_of(&self.me).is_some()
-        {
-            self.in_sync_before = Some(new.epoch());
-        }
         self.blank_seen = seen.blank().cloned();
         self.lease = seen.into_held();
         self.publish_status();
@@ -339,6 +330,9 @@ impl Node {
     /// Carries out what the batch led to, until nothing more follows from it.
     pub fn settle(&mut self) {
         self.core.set_switchover(self.is_giving_up_role());
+        if let Role::Primary(role) = &self.role {
+            self.core.set_serving(role.is_serving());
+        }
         self.more_to_deliver = self.is_primary() && self.core.deliver(&mut self.out);
         loop {
             self.order_loads();

@@ -62,6 +62,11 @@ struct Sync {
 const UNCLAIMED: QueueId = QueueId(Index(0));
 
 impl PrimaryRole {
+    /// Clients can connect and get answers.
+    pub(crate) fn is_serving(&self) -> bool {
+        self.announced_commit && !self.isolated
+    }
+
     fn handle_alarms(&mut self, stream: StreamId, alarms: Alarms) {
         let Some((follower, known)) = self.alarms.get_mut(&stream) else { return };
         *known = alarms;
@@ -139,6 +144,9 @@ impl Node {
             max_catch_ups: self.config.max_catch_ups,
         };
         let in_sync: Vec<_> = lease.in_sync().iter().cloned().collect();
+        // A forced promotion or a recovery without the Lease can pick a log that lacks committed records.
+        let first_continuous = log.history.starts().iter().find(|start| start.epoch >= lease.continuity().since);
+        let continuous_from = first_continuous.map_or(log.history.last().index.next(), |start| start.index);
         let mut primary = Primary::new(self.now, config, epoch, log, lease.in_sync().clone());
         primary.set_continuity(lease.continuity());
         let holder = match lease.holder() {
@@ -169,10 +177,7 @@ impl Node {
         self.set_consumer_timeout();
         self.core.set_auto_delete_grace(self.auto_delete_grace);
         self.seed_names(epoch);
-        // A forced promotion or a recovery without the Lease can pick a log that lacks committed records.
-        if self.in_sync_before != Some(epoch) {
-            self.core.distrust_delivery_marks();
-        }
+        self.core.trust_delivery_marks_from(continuous_from);
         self.core.append(Record::EpochStart { primary: self.me.clone(), in_sync }, &mut self.out);
         self.take_up_version(epoch, cluster_version);
         self.core.promote(&mut self.out);
@@ -197,6 +202,7 @@ impl Node {
         let hand_over = role.hand_over.take();
         let successor = holder.map_or_else(|| "another replica".to_owned(), |holder| holder.name.to_string());
         tracing::warn!(%epoch, %successor, "primary no longer");
+        self.dispatch_effects(); // answers that were committed in this batch
         self.close_clients(&format!("{successor} is the primary now"));
         if let Some(hand_over) = &hand_over {
             self.gone_by = hand_over.gone_by(self.now);

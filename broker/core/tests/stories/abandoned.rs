@@ -56,3 +56,14 @@ fn consumers_from_before_the_cluster_version_was_raised_count() {
     old.wait(0);
     assert_eq!(names(old.taken_over_by(old.replica()).wait(600_000)), ["unused", "plain"]);
 }
+
+#[test]
+fn the_grace_period_does_not_run_while_clients_are_refused() {
+    let old = with_consumers(marked_story());
+    let mut new = old.taken_over_by(old.replica());
+    new.core.set_serving(false);
+    assert_eq!(names(new.wait(600_000)), ["generated", "named", "unused", "plain"]);
+    new.core.set_serving(true);
+    assert_eq!(names(new.wait(4_999)), ["generated", "named", "unused", "plain"]);
+    assert_eq!(names(new.wait(1)), ["named", "unused", "plain"]);
+}

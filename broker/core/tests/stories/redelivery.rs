@@ -180,7 +180,7 @@ fn raising_the_cluster_version_keeps_the_flags_of_earlier_deliveries() {
 fn a_replica_that_may_lack_records_flags_everything_and_so_do_its_successors() {
     let story = with_backlog(marked_story(), 3);
     let mut forced = story.replica();
-    forced.distrust_delivery_marks();
+    forced.trust_delivery_marks_from(forced.last_index().next());
     assert_eq!(flagged(story.taken_over_by(forced).say(1, 1, publishes(3..5))), [0, 1, 2]);
 }
 
@@ -309,4 +309,13 @@ proptest! {
         story.say(1, 1, [consume("a", "all", "no-ack")]);
         prop_assert_eq!(story.core.queues()[0].1, 0);
     }
+}
+
+#[test]
+fn a_no_ack_get_that_waits_for_its_mark_leaves_the_message_in_the_queue() {
+    let mut story = with_backlog(marked_story(), 1);
+    assert_eq!(deliveries(story.auto_commit(false).say(1, 1, [get("a", "no-ack")])), []);
+    assert_eq!(flagged(&story), [0], "a successor still has it");
+    assert_eq!(deliveries(story.commit()), [(0, false)]);
+    assert_eq!(story.replica().stats().messages_ready, 0);
 }
