@@ -71,7 +71,8 @@ interface-check: monitoring-check ## Check that released flags, CRD fields, reas
 	python=$$(tools/need-python) && "$$python" e2e/released/interface.py $(SCRAPE) $(INTERFACE)
 
 upgrade-check: need ## Build the last release from git history and upgrade a Kubernetes cluster from it under load
-	e2e/run released::
+	@# Its own output directory, so that check-all keeps the logs of a failed `make e2e`.
+	UNDERSTUDY_E2E_OUT=e2e-upgrade e2e/run released::
 
 dist-check: dist ## Run the demo from the archive, outside the checkout
 	e2e/installed archive

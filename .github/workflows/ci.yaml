@@ -54,7 +54,7 @@ jobs:
         uses: actions/upload-artifact@v4
         with:
           name: e2e
-          path: target/e2e
+          path: target/e2e*
 
   # The Dockerfile is what people build; `make e2e` makes the same images without it.
   images:
