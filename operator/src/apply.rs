@@ -234,10 +234,13 @@ async fn apply_one(
         }
         (Mode::Apply, live) => {
             let live_uid = live.as_ref().and_then(ResourceExt::uid);
-            let desired = with_hash(&prepared.value);
+            let mut desired = with_hash(&prepared.value);
             let live = live.map(|live| encode(prepared, &live)).transpose()?;
             if let Some(live) = live.filter(|live| covers(live, &desired)) {
                 return Ok((Outcome::Unchanged, Some(live)));
+            }
+            if let Some(version) = prepared.value.pointer("/metadata/resourceVersion") {
+                desired["metadata"]["resourceVersion"] = version.clone();
             }
             let params = PatchParams::apply(FIELD_MANAGER).force();
             let live_uid = live_uid.filter(|_| resource.kind == "StatefulSet");
@@ -343,7 +346,10 @@ pub(crate) fn controller(metadata: &ObjectMeta) -> Option<&OwnerReference> {
 
 fn with_hash(value: &Value) -> Value {
     let mut desired = value.clone();
-    let hash = hash(value);
+    if let Some(metadata) = desired.get_mut("metadata").and_then(Value::as_object_mut) {
+        metadata.remove("resourceVersion"); // a precondition, not content
+    }
+    let hash = hash(&desired);
     if let Some(metadata) = desired.get_mut("metadata").and_then(Value::as_object_mut) {
         let annotations = metadata.entry("annotations").or_insert_with(|| json!({}));
         if let Some(annotations) = annotations.as_object_mut() {

@@ -298,3 +298,30 @@ async fn definitions_are_read_with_a_byte_order_mark_and_from_binary_data() {
     let message = read("binaryData", binary(b"{\n\"gr\xf6\": 1}")).await.unwrap_err();
     assert!(message.contains("definitions.json cannot be read: line 2 is not valid UTF-8"), "{message}");
 }
+
+#[tokio::test]
+async fn a_secret_that_is_edited_during_a_reconciliation_keeps_the_edit() {
+    const SECRET: &str = "/api/v1/namespaces/shop/secrets/orders-user";
+    let api = api();
+    let operator = operator(&api);
+    let stored = cluster("u-1", json!({}), json!({}));
+    steps(&stored, &operator).await.unwrap();
+
+    let target = assigned(&operator).unwrap().target;
+    let observed = dereference(&operator.client, &target.cluster).await.unwrap();
+    let built = build(&target, &observed, &operator.verified, OffsetDateTime::now_utc()).unwrap();
+    let password = json!(k8s_openapi::ByteString(b"rotated".to_vec()));
+    api.change(SECRET, |secret| {
+        secret["data"]["password"] = password.clone();
+        secret["metadata"]["resourceVersion"] = "1000".into();
+    });
+    let (_, failures) = apply(&operator.client, &target.cluster, built, observed.stateful_set).await;
+    assert_eq!(api.get(SECRET).unwrap()["data"]["password"], password);
+    assert!(matches!(&failures[..], [conflict] if conflict.is_passing()), "{failures:?}");
+
+    let users = api.get(SECRET).unwrap()["data"]["users"].clone();
+    steps(&stored, &operator).await.unwrap();
+    let data = api.get(SECRET).unwrap()["data"].clone();
+    assert_eq!(data["password"], password);
+    assert_ne!(data["users"], users, "the next reconciliation takes up the new password");
+}

@@ -59,7 +59,7 @@ pub struct Prepared {
     pub resource: ApiResource,
     pub name: String,
     pub mode: Mode,
-    /// With `apiVersion` and `kind`.
+    /// With `apiVersion` and `kind`. A `resourceVersion` in it is a precondition of the write.
     pub value: Value,
 }
 
@@ -176,6 +176,7 @@ pub fn build(
     });
     // Last: where its kind does not exist, everything else is there all the same.
     objects.push(foreign::pod_monitor(cluster));
+    require_observed_secrets(&mut objects, observed);
     let templates = volumes::claim_template_before(cluster, observed).map(|template| serde_json::to_value([template]));
     let encode = |source| BuildError::Encode { kind: "StatefulSet".into(), source };
     Ok(Built {
@@ -187,6 +188,23 @@ pub fn build(
         resizing: volumes::resizing(cluster, observed),
         failures,
     })
+}
+
+/// Secrets are built from their own contents, so each is written only over the version that was read. Otherwise a concurrent edit,
+/// such as a new password, would be overwritten with the old value.
+fn require_observed_secrets(objects: &mut [Prepared], observed: &Observed) {
+    let Observed { user_secret, tls_secret, authority_secret, client_tls_secret, client_authority_secret, .. } =
+        observed;
+    for read in
+        [user_secret, tls_secret, authority_secret, client_tls_secret, client_authority_secret].into_iter().flatten()
+    {
+        let is_it = |object: &&mut Prepared| {
+            object.resource.kind == "Secret" && read.metadata.name.as_ref() == Some(&object.name)
+        };
+        if let (Some(object), Some(version)) = (objects.iter_mut().find(is_it), &read.metadata.resource_version) {
+            object.value["metadata"]["resourceVersion"] = version.clone().into();
+        }
+    }
 }
 
 fn absent<K: Resource<DynamicType = ()>>(name: String) -> Prepared {

@@ -110,6 +110,12 @@ impl State {
             },
             Method::PATCH => {
                 let (before, after) = (self.objects.get(path), sent());
+                let expected = &after["metadata"]["resourceVersion"];
+                if !expected.is_null()
+                    && before.is_some_and(|before| before["metadata"]["resourceVersion"] != *expected)
+                {
+                    return status(StatusCode::CONFLICT, "Conflict");
+                }
                 let claims = |object: &Value| object["spec"]["volumeClaimTemplates"].clone();
                 if before.is_some_and(|before| claims(before) != claims(&after)) {
                     let (code, mut answer) = status(StatusCode::UNPROCESSABLE_ENTITY, "Invalid");
