@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use crate::harness::{Client, PATIENCE, Single, drain_numbers};
+use crate::harness::{Client, LOOK_AGAIN, PATIENCE, Single, drain_numbers};
 
 /// What each message carries behind its number.
 const PADDING: usize = 8 << 10;
@@ -49,11 +49,15 @@ fn a_consumer_that_does_not_read_holds_up_nobody_and_its_messages_come_back() {
     awake.consume("work", 0).unwrap();
     let mut seen = 0;
     let deadline = Instant::now() + PATIENCE;
+    // A scrape for each message would take most of the deadline.
     while ready() > 0 {
-        let delivery = awake.next_delivery(deadline).expect("the other consumer is served");
-        awake.ack(delivery.delivery_tag, false);
-        seen += 1;
+        assert!(Instant::now() < deadline, "the other consumer is not served: {seen} came");
+        while let Some(delivery) = awake.next_delivery(Instant::now() + LOOK_AGAIN) {
+            awake.ack(delivery.delivery_tag, false);
+            seen += 1;
+        }
     }
+    assert!((1..MESSAGES).contains(&seen), "{seen} came");
     drop(asleep);
     while seen < MESSAGES {
         let delivery = awake.next_delivery(deadline).unwrap_or_else(|| panic!("{seen} came"));

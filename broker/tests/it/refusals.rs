@@ -39,8 +39,8 @@ fn names_from_clients_are_escaped_in_the_log() {
 
     broker.await_log("attempt to reuse consumer tag");
     let log = broker.log();
-    assert!(!log.contains("\nforged") && !log.contains('\r'), "{log}");
-    for what in ["vhost", "mechanism", "tag"] {
-        assert!(log.contains(&format!(r"a\r\nforged \u{{1b}}{what}")), "{what}: {log}");
+    assert!(!log.contains("\nforged") && !log.contains(['\r', '\x1b']), "{log}");
+    for what in [r"\x1bvhost", r"\u{1b}mechanism", r"\x1btag"] {
+        assert!(log.contains(&format!(r"a\r\nforged {what}")), "{what}: {log}");
     }
 }
