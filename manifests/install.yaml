@@ -66,6 +66,14 @@ spec:
                       A replica counts although its state is not what its last primary had: for a cluster in which no replica's is, once
                       somebody has decided whose counts. To be taken out again when that is over.
                     type: boolean
+                  autoDeleteGrace:
+                    description: |-
+                      After a change of primary, a client-named auto-delete queue is deleted with its messages if no consumer returns within this
+                      time. At most `1440m`; `0s` keeps the queue. Default: 60s.
+                    maxLength: 10
+                    nullable: true
+                    pattern: ^[0-9]+(ms|s|m)$
+                    type: string
                   checkpointRate:
                     description: 'What checkpoints may write in a second, 1Mi to 64Gi.
                       If absent: 64Mi.'
@@ -112,6 +120,14 @@ spec:
                     nullable: false
                     pattern: ^[0-9]+(\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                     x-kubernetes-int-or-string: true
+                  serverNamedGrace:
+                    description: |-
+                      After a change of primary, a server-named auto-delete queue is deleted with its messages if no consumer returns within this
+                      time. At most `1440m`; `0s` keeps the queue. Default: 5s.
+                    maxLength: 10
+                    nullable: true
+                    pattern: ^[0-9]+(ms|s|m)$
+                    type: string
                 type: object
               clients:
                 default:

@@ -138,6 +138,10 @@ spec:
     resumeRecords: 50000
     # Within this time all of the state is compared on all replicas.
     scrubInterval: 10m
+    # After a change of primary, an auto-delete queue is deleted if no consumer returns within this time.
+    autoDeleteGrace: 60s
+    # The same for queues that the server named.
+    serverNamedGrace: 5s
     # From a client's connection to connection.open.
     handshakeTimeout: 10s
     # true: a replica counts although its state is not what its last primary had; see docs/troubleshooting.md.

@@ -29,6 +29,16 @@ pub struct Broker {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[0-9]+(ms|s|m)$"), length(max = 10))]
     pub scrub_interval: Option<String>,
+    /// After a change of primary, a client-named auto-delete queue is deleted with its messages if no consumer returns within this
+    /// time. At most `1440m`; `0s` keeps the queue. Default: 60s.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = "^[0-9]+(ms|s|m)$"), length(max = 10))]
+    pub auto_delete_grace: Option<String>,
+    /// After a change of primary, a server-named auto-delete queue is deleted with its messages if no consumer returns within this
+    /// time. At most `1440m`; `0s` keeps the queue. Default: 5s.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = "^[0-9]+(ms|s|m)$"), length(max = 10))]
+    pub server_named_grace: Option<String>,
     /// A client has this time from its connection's beginning to `connection.open`, `1s` to `2m`. If absent: 10s.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[0-9]+(ms|s|m)$"), length(max = 10))]

@@ -21,6 +21,10 @@ pub struct BrokerOptions {
     pub resume_records: Option<u64>,
     /// Zero: never.
     pub scrub_interval: Option<Duration>,
+    /// Zero keeps the queue.
+    pub auto_delete_grace: Option<Duration>,
+    /// Zero keeps the queue.
+    pub server_named_grace: Option<Duration>,
     pub handshake_timeout: Option<Duration>,
     pub accept_differences: bool,
 }
@@ -47,6 +51,18 @@ pub(super) fn parse(broker: &Broker) -> Result<BrokerOptions, InvalidCluster> {
         checkpoint_rate: size("spec.broker.checkpointRate", &broker.checkpoint_rate, 64 * GIB)?,
         resume_records: broker.resume_records.map(records).transpose()?,
         scrub_interval: time("spec.broker.scrubInterval", &broker.scrub_interval, Duration::ZERO, MINUTE * 1440)?,
+        auto_delete_grace: time(
+            "spec.broker.autoDeleteGrace",
+            &broker.auto_delete_grace,
+            Duration::ZERO,
+            MINUTE * 1440,
+        )?,
+        server_named_grace: time(
+            "spec.broker.serverNamedGrace",
+            &broker.server_named_grace,
+            Duration::ZERO,
+            MINUTE * 1440,
+        )?,
         handshake_timeout: time("spec.broker.handshakeTimeout", &broker.handshake_timeout, MINUTE / 60, MINUTE * 2)?,
         accept_differences: broker.accept_differences,
     })

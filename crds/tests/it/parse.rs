@@ -118,6 +118,8 @@ fn an_empty_spec_is_a_cluster_of_three() {
                 checkpoint_rate: None,
                 resume_records: None,
                 scrub_interval: None,
+                auto_delete_grace: None,
+                server_named_grace: None,
                 handshake_timeout: None,
                 accept_differences: false,
             },

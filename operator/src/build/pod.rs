@@ -175,6 +175,8 @@ fn arguments(cluster: &ValidatedCluster) -> Vec<String> {
         ("checkpoint-rate", cluster.broker.checkpoint_rate),
         ("resume-records", cluster.broker.resume_records),
         ("scrub-interval-ms", cluster.broker.scrub_interval.map(millis)),
+        ("auto-delete-grace-ms", cluster.broker.auto_delete_grace.map(millis)),
+        ("server-named-grace-ms", cluster.broker.server_named_grace.map(millis)),
         ("handshake-timeout-ms", cluster.broker.handshake_timeout.map(millis)),
         ("max-catch-ups", Some(cluster.max_catch_ups).filter(|n| *n != DEFAULT_MAX_CATCH_UPS).map(u64::from)),
     ];

@@ -474,6 +474,8 @@ spec:
         - --checkpoint-rate=134217728
         - --resume-records=1000
         - --scrub-interval-ms=0
+        - --auto-delete-grace-ms=120000
+        - --server-named-grace-ms=0
         - --handshake-timeout-ms=5000
         - --max-catch-ups=2
         - --replicate=configuration
