@@ -238,7 +238,7 @@ impl Core {
     // ---- a primary
 
     /// Becomes the primary; commands are taken from here on. Every message present is ready, and is flagged as redelivered
-    /// if a delivery mark covers it. All of them are stored: they are read back when somebody consumes.
+    /// if a delivery mark covers it. All of them are stored: they are read back for a consumer.
     ///
     /// Exclusive queues are deleted: their owners were connections of the predecessor. Auto-delete queues stay for a
     /// [grace period](AutoDeleteGrace), in which their consumers can come back. What is not
