@@ -11,6 +11,7 @@ use crate::harness::{Cluster, short};
 fn with_messages(count: usize, min_in_sync: usize) -> Cluster {
     let cluster = Cluster::start_with(|settings| {
         (settings.backup_timeout_ms, settings.lease_duration_ms) = (60_000, 60_000);
+        settings.extra.push("--stall-timeout-ms=60000".into());
         settings.min_in_sync = min_in_sync;
     });
     let mut client = cluster.client();

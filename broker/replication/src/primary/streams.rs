@@ -27,14 +27,19 @@ impl Primary {
     pub(super) fn close_silent(&mut self, now: Duration, out: &mut Vec<PrimaryOutput>) {
         let timeout = self.config.backup_timeout;
         let stall = self.config.stall_timeout;
-        let silent = self.followers.iter().filter(|(_, follower)| {
-            follower.still_for(now) >= stall || now.saturating_sub(follower.last_heard) >= timeout
+        let overdue = self.followers.iter().filter_map(|(stream, follower)| {
+            let reason = if now.saturating_sub(follower.last_heard) >= timeout {
+                format!("silent for {} ms", timeout.as_millis())
+            } else if follower.still_for(now) >= stall {
+                format!("no write completed for {} ms", stall.as_millis())
+            } else {
+                return None;
+            };
+            Some((*stream, follower.member.clone(), reason))
         });
-        for stream in silent.map(|(stream, _)| *stream).collect::<Vec<_>>() {
-            if let Some(follower) = self.followers.get(&stream) {
-                self.mark_lost(now, follower.member.clone(), Duration::ZERO);
-            }
-            self.close(now, stream, &format!("silent for {} ms", timeout.as_millis()), out);
+        for (stream, member, reason) in overdue.collect::<Vec<_>>() {
+            self.mark_lost(now, member, Duration::ZERO);
+            self.close(now, stream, &reason, out);
         }
     }
 
