@@ -246,15 +246,14 @@ impl State {
     pub(crate) fn topology(&self) -> Vec<BasePiece> {
         let mut pieces = Vec::new();
         let mut queues: BTreeMap<VhostId, Vec<&Queue>> = BTreeMap::new();
-        self.queues.values().for_each(|queue| queues.entry(queue.vhost).or_default().push(queue));
+        self.queues.oldest_first().for_each(|queue| queues.entry(queue.vhost).or_default().push(queue));
         for vhost in self.vhosts.iter() {
             if vhost.id != VhostId::DEFAULT {
                 pieces.push(BasePiece::Vhost { id: vhost.id, spec: vhost.spec.clone() });
             }
             // Before what they are for.
             pieces.extend(vhost.policies.changes(vhost.id).map(BasePiece::Admin));
-            let mut queues = queues.remove(&vhost.id).unwrap_or_default();
-            queues.sort_unstable_by_key(|queue| queue.id);
+            let queues = queues.remove(&vhost.id).unwrap_or_default();
             pieces.extend(vhost.topology(&queues).map(|piece| piece.within(vhost.id)));
         }
         pieces.extend(self.limits_and_accounts().map(BasePiece::Admin));
@@ -339,16 +338,16 @@ impl Vhost {
     fn topology(&self, queues: &[&Queue]) -> impl Iterator<Item = BasePiece> {
         let mut exchanges: Vec<_> = self.exchanges.values().collect();
         exchanges.sort_unstable_by_key(|exchange| &exchange.spec.name);
-        let mut bindings = Vec::new();
+        let mut bindings: Vec<&Binding> = Vec::new();
         for exchange in &exchanges {
             let first = bindings.len();
-            bindings.extend(exchange.bindings());
-            bindings[first..].sort_unstable_by(|one, other| binding_order(one).cmp(&binding_order(other)));
+            bindings.extend(exchange.bindings().map(|binding| &**binding));
+            bindings[first..].sort_by_cached_key(|binding| binding_order(binding));
         }
         let exchanges = exchanges.into_iter().filter(|exchange| !exchange.is_built_in());
         let exchanges = exchanges.map(|exchange| BasePiece::Exchange(exchange.spec.clone()));
         let queues = queues.iter().map(|queue| BasePiece::Queue { id: queue.id, spec: queue.spec.clone() });
-        let bindings = bindings.into_iter().map(|binding| BasePiece::Binding((**binding).clone()));
+        let bindings = bindings.into_iter().map(|binding| BasePiece::Binding(binding.clone()));
         exchanges.chain(queues).chain(bindings)
     }
 }

@@ -196,7 +196,7 @@ impl Core {
 
     /// Gives back what a channel held, now that it is gone: consumers, deliveries, and the queues that go with their last
     /// consumer. Its unsent replies and confirms are dropped.
-    fn clear_channel(&mut self, origin: Origin, channel: Channel, out: &mut Outputs) {
+    pub(crate) fn clear_channel(&mut self, origin: Origin, channel: Channel, out: &mut Outputs) {
         let cut_off = self.take_upload(origin);
         self.discard(cut_off.as_ref(), out);
         self.unconfirmed -= channel.confirms.as_ref().map_or(0, |confirms| confirms.waiting());
@@ -233,7 +233,7 @@ impl Core {
         connection.writable = writable;
         if resumed {
             let channels: Vec<ChannelId> = connection.channels.keys().copied().collect();
-            channels.into_iter().for_each(|channel| self.resume_channel(Origin { connection: id, channel }));
+            channels.into_iter().for_each(|channel| self.resume_whole_channel(Origin { connection: id, channel }));
         }
     }
 

@@ -178,7 +178,7 @@ impl Core {
         self.begin_marks(out);
         self.write_settled_of(id, out);
         self.note_use(id);
-        self.drop_expired_head(id);
+        self.drop_expired_head(id, usize::MAX);
         let full = self.channel_mut(origin).is_full();
         let Some(queue) = self.state.queues.get_mut(&id) else { return Ok(()) };
         let next = queue.peek().map(|(index, entry)| (index, entry.message().cloned(), entry.delivery_count));

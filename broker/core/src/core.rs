@@ -46,6 +46,8 @@ pub struct Core {
     pub(crate) settled: BTreeMap<QueueId, Settled>,
     /// Queues that have something to deliver, in turn; each at most once.
     pub(crate) dirty: VecDeque<QueueId>,
+    /// Channels that may have room for consumers which are still parked.
+    pub(crate) resuming: BTreeSet<Origin>,
     /// Queues whose oldest messages may have to go.
     pub(crate) too_long: BTreeSet<QueueId>,
     /// Queues whose next message waits for its commit; each at most once.
@@ -103,6 +105,7 @@ impl Core {
             last_consumer: ConsumerId(0),
             settled: BTreeMap::new(),
             dirty: VecDeque::new(),
+            resuming: BTreeSet::new(),
             too_long: BTreeSet::new(),
             waiting: BTreeSet::new(),
             reply_gates: Gates::default(),
@@ -173,13 +176,17 @@ impl Core {
         *users -= 1;
         if *users == 0 {
             self.state.syncs.remove(&sync_point);
-            self.state.queues.values_mut().for_each(|queue| queue.forget_sync(sync_point));
+            let returned = self.state.queues.values().filter(|queue| queue.has_returns_since_sync());
+            for id in returned.map(|queue| queue.id).collect::<Vec<_>>() {
+                self.state.queues.get_mut(&id).into_iter().for_each(|queue| queue.forget_sync(sync_point));
+            }
         }
     }
 
     /// Parts of large messages that are not to leave the log, though no queue holds their messages any more: somebody is
     /// sending them. For a checkpoint that was read up to now.
     pub fn pinned_parts(&mut self) -> Vec<PartRef> {
+        self.state.free_deleted(usize::MAX);
         self.state.parts.pinned()
     }
 
@@ -201,10 +208,7 @@ impl Core {
 
     /// Each queue with its number of messages and their bytes, oldest queue first.
     pub fn queues(&self) -> Vec<(QueueId, u64, u64)> {
-        let mut queues: Vec<_> =
-            self.state.queues.values().map(|queue| (queue.id, queue.len() as u64, queue.bytes())).collect();
-        queues.sort_unstable();
-        queues
+        self.state.queues.oldest_first().map(|queue| (queue.id, queue.len() as u64, queue.bytes())).collect()
     }
 
     /// The next part of a queue's backlog: messages that are still there, with indexes up to `sync_point`, newest first, each

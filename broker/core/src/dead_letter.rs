@@ -82,6 +82,12 @@ impl DeadLetters {
     }
 }
 
+/// What a letter counts for until it is committed. Each queue after the first counts as 256 bytes, which bounds the work that one
+/// commit gives the backups.
+fn weight(letter: &Held) -> u64 {
+    u64::from(message_bytes(&letter.message)) + 256 * letter.targets.len().saturating_sub(1) as u64
+}
+
 /// What becomes of the first condemned one.
 enum Next {
     /// `None`: nobody wants it. It was routed by so many keys beside its own.
@@ -235,10 +241,11 @@ impl Core {
                 goes_on = true;
                 break;
             }
+            let work_before = self.state.work.units();
             match self.next_letter(id, index, reason, condemned, &passing) {
                 Next::Letter(letter, more_keys) => {
-                    done += more_keys;
-                    bytes += letter.as_ref().map_or(0, |held| u64::from(message_bytes(&held.message)));
+                    done += more_keys.max(self.state.work.units() - work_before);
+                    bytes += letter.as_deref().map_or(0, weight);
                     letters.extend(letter.map(|held| *held));
                     gone.push(index);
                 }
@@ -307,7 +314,7 @@ impl Core {
     fn address(&self, vhost: VhostId, letter: Letter, passing: &Passing) -> Option<Held> {
         let Message { routing_key, properties, exchange, .. } = &letter.message;
         let routed = Routed::new(routing_key, &letter.more_keys, properties, passing);
-        let mut targets = self.state.vhost(vhost).route(exchange, &routed);
+        let mut targets = self.state.vhost(vhost).route(exchange, &routed, &self.state.work);
         targets.retain(|target| {
             self.state.queues.get(target).is_some_and(|queue| !letter.goes_in_circles(&queue.spec.name))
         });

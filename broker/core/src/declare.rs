@@ -399,8 +399,9 @@ impl Core {
         self.refuse_locked(queue, Some(origin))?;
         let id = queue.id;
         self.write_settled_of(id, out);
+        let purged_ahead = std::mem::take(&mut self.channel_mut(origin).purged_ahead);
         let queue = self.queue_named(vhost, &name)?;
-        let message_count = count(queue.ready());
+        let message_count = count(purged_ahead + queue.ready());
         if queue.unacked() <= MAX_MESSAGES_PER_RECORD {
             let (up_to, except) = (self.state.last_index, queue.unacked_indexes());
             if message_count > 0 {

@@ -14,6 +14,7 @@ use crate::binding::BindWish;
 use crate::core::Core;
 use crate::declare::{ExchangeFlags, QueueFlags};
 use crate::effect::Outputs;
+use crate::exchange::Exchange;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BindingDefinition {
@@ -96,13 +97,24 @@ impl Core {
             false => self.exchange_binding(vhost, destination, wish),
         };
         let binding = binding.map_err(|failure| refusal(false, &failure))?;
-        // A number's type does not come through a text.
-        let is_there =
-            self.state.bindings_to(vhost, &binding.destination).any(|other| is_same_binding(other, &binding));
-        if !is_there {
+        if binding.arguments.is_empty() || !self.has_equivalent_binding(vhost, &binding) {
             self.ensure_bound(vhost, binding, out);
         }
         Ok(())
+    }
+
+    /// A definitions file does not keep the types of numbers, so arguments are compared by value.
+    fn has_equivalent_binding(&self, vhost: VhostId, binding: &Binding) -> bool {
+        const MAX_SEARCHED: usize = 32;
+        let is_same = |other: &Binding| {
+            self.state.work.add(1);
+            other.destination == binding.destination && is_same_binding(other, binding)
+        };
+        let to_destination = || self.state.bindings_to(vhost, &binding.destination);
+        match self.state.vhost(vhost).exchanges.get(&binding.source).and_then(Exchange::header_index) {
+            Some(index) if to_destination().nth(MAX_SEARCHED).is_some() => index.similar(binding).any(is_same),
+            _ => to_destination().any(is_same),
+        }
     }
 
     /// `topology`: with exchanges, queues and bindings. Visits all there is.

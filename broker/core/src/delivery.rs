@@ -66,6 +66,7 @@ impl Core {
                 TurnEnd::Stored | TurnEnd::Unmarked | TurnEnd::Nothing => {}
             }
         }
+        self.resume_channels();
         self.write_settled(out);
         self.expire(out);
         let more_to_drop = self.drop_oldest(out);
@@ -73,7 +74,8 @@ impl Core {
         let more_unused = self.delete_unused(out);
         self.close_overdue(out);
         self.renew_marks(out);
-        more_to_drop || more_dead || more_unused || self.expiries_are_due() || !self.dirty.is_empty()
+        let more_to_deliver = !self.dirty.is_empty() || !self.resuming.is_empty();
+        more_to_drop || more_dead || more_unused || more_to_deliver || self.expiries_are_due()
     }
 
     fn take_turn(&mut self, id: QueueId, messages: &mut usize, bytes: &mut u64, out: &mut Outputs) -> TurnEnd {
@@ -117,6 +119,7 @@ impl Core {
             if let Some(consumer) = self.consumers.get_mut(&first) {
                 consumer.turn = Turn::Parked;
             }
+            self.wait_for_channel(first);
         }
     }
 
@@ -181,15 +184,6 @@ impl Core {
     /// It may be able to take messages again.
     pub(crate) fn resume_consumer(&mut self, id: ConsumerId) {
         self.enter_turn(id, Turn::Parked);
-    }
-
-    /// All consumers of the channel may, beginning with the one after that which was served last.
-    pub(crate) fn resume_channel(&mut self, origin: Origin) {
-        let channel = self.channel_mut(origin);
-        let mut consumers: Vec<ConsumerId> = channel.consumers.values().copied().collect();
-        let last_served = channel.last_served;
-        consumers.sort_unstable_by_key(|id| (*id <= last_served, *id));
-        consumers.into_iter().for_each(|consumer| self.resume_consumer(consumer));
     }
 
     fn enter_turn(&mut self, id: ConsumerId, from: Turn) {

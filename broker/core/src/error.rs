@@ -162,6 +162,13 @@ pub(crate) fn transaction_too_large(messages: usize, bytes: u64) -> Failure {
     ))
 }
 
+pub(crate) fn transaction_too_wide(copies: usize) -> Failure {
+    precondition_failed(format!(
+        "transaction too large: at most {copies} messages, counted once per destination queue, can wait for one commit; \
+         commit more often"
+    ))
+}
+
 pub(crate) fn too_many_transactions(bytes: u64) -> Failure {
     precondition_failed(format!(
         "the transactions of all channels hold {} MiB that wait for their commits, the most there may be; try again, and \

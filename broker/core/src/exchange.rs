@@ -9,9 +9,10 @@ use hashbrown::{HashMap, HashSet};
 use understudy_protocol::{FieldTable, FieldValue, Properties};
 use understudy_record::{Binding, ExchangeKind, ExchangeSpec, Index, Replicate, ShortStr, VhostId};
 
+use crate::arc_set::{ArcSet, remove_from};
 use crate::arguments::{self, ALTERNATE_EXCHANGE};
 use crate::deduplication::Passing;
-use crate::headers::HeaderMatch;
+use crate::header_index::HeaderIndex;
 use crate::keys::{KeyRules, Keys};
 use crate::policies::{self, Settings};
 use crate::topic::TopicTrie;
@@ -42,11 +43,11 @@ pub(crate) struct Exchange {
 
 #[derive(Debug)]
 enum Routes {
-    Direct(HashMap<ShortStr, Vec<Arc<Binding>>>),
+    Direct(HashMap<ShortStr, ArcSet<Binding>>),
     /// All bindings.
     Fanout,
     Topic(TopicTrie),
-    Headers(Vec<(HeaderMatch, Arc<Binding>)>),
+    Headers(Box<HeaderIndex>),
 }
 
 /// What routing looks at. The headers are decoded when the first exchange asks for them.
@@ -94,7 +95,7 @@ impl Exchange {
             ExchangeKind::Direct => Routes::Direct(HashMap::new()),
             ExchangeKind::Fanout | ExchangeKind::MessageDeduplication => Routes::Fanout,
             ExchangeKind::Topic => Routes::Topic(TopicTrie::default()),
-            ExchangeKind::Headers => Routes::Headers(Vec::new()),
+            ExchangeKind::Headers => Routes::Headers(Box::default()),
         };
         let alternate = own_alternate(&spec);
         let keys = spec.deduplicates.then(|| Box::new(Keys::new(KeyRules::of(&spec.arguments))));
@@ -149,10 +150,10 @@ impl Exchange {
     pub(crate) fn bind(&mut self, binding: &Arc<Binding>) {
         self.bindings.insert(binding.clone());
         match &mut self.routes {
-            Routes::Direct(by_key) => by_key.entry(binding.routing_key.clone()).or_default().push(binding.clone()),
+            Routes::Direct(by_key) => by_key.entry(binding.routing_key.clone()).or_default().insert(binding.clone()),
             Routes::Fanout => {}
             Routes::Topic(trie) => trie.insert(binding.clone()),
-            Routes::Headers(all) => all.push((HeaderMatch::parse(&binding.arguments), binding.clone())),
+            Routes::Headers(index) => index.insert(binding.clone()),
         }
     }
 
@@ -160,18 +161,10 @@ impl Exchange {
     pub(crate) fn unbind(&mut self, binding: &Binding) -> Option<Arc<Binding>> {
         let binding = self.bindings.take(binding)?;
         match &mut self.routes {
-            Routes::Direct(by_key) => {
-                let left = by_key.get_mut(&binding.routing_key).map(|bound| {
-                    remove_one(bound, |other| Arc::ptr_eq(other, &binding));
-                    bound.len()
-                });
-                if left == Some(0) {
-                    by_key.remove(&binding.routing_key);
-                }
-            }
+            Routes::Direct(by_key) => remove_from(by_key, &binding.routing_key, &binding),
             Routes::Fanout => {}
             Routes::Topic(trie) => trie.remove(&binding),
-            Routes::Headers(all) => remove_one(all, |(_, other)| Arc::ptr_eq(other, &binding)),
+            Routes::Headers(index) => index.remove(&binding),
         }
         Some(binding)
     }
@@ -182,24 +175,28 @@ impl Exchange {
         !message.passing.pass(vhost, &self.spec.name, keys, message.headers())
     }
 
-    /// Calls `found` with every binding that `message` takes, once for each.
-    pub(crate) fn for_each_match<'a>(&'a self, message: &Routed<'_>, mut found: impl FnMut(&'a Arc<Binding>)) {
+    pub(crate) fn header_index(&self) -> Option<&HeaderIndex> {
+        match &self.routes {
+            Routes::Headers(index) => Some(index),
+            _ => None,
+        }
+    }
+
+    /// Calls `found` with every binding that `message` takes, once for each. Returns the steps of the search beyond those.
+    pub(crate) fn for_each_match<'a>(&'a self, message: &Routed<'_>, found: impl FnMut(&'a Arc<Binding>)) -> usize {
         match &self.routes {
             Routes::Direct(by_key) => {
-                message.keys().filter_map(|key| by_key.get(key)).flatten().for_each(found);
+                message.keys().filter_map(|key| by_key.get(key)).flat_map(ArcSet::iter).for_each(found);
+                message.more_keys.len()
             }
-            Routes::Fanout => self.bindings.iter().for_each(found),
-            Routes::Topic(trie) if message.has_one_key() => {
-                trie.for_each_match(message.routing_key.as_bytes(), found);
+            Routes::Fanout => {
+                self.bindings.iter().for_each(found);
+                0
             }
+            Routes::Topic(trie) if message.has_one_key() => trie.for_each_match(message.routing_key.as_bytes(), found),
             Routes::Topic(trie) => trie.for_each_match_of_any(message.keys().map(ShortStr::as_bytes), found),
-            Routes::Headers(all) => {
-                for (matcher, binding) in all {
-                    if matcher.matches(message.headers()) {
-                        found(binding);
-                    }
-                }
-            }
+            Routes::Headers(index) if index.is_empty() => 0,
+            Routes::Headers(index) => index.for_each_match(message.headers(), found),
         }
     }
 }
@@ -208,12 +205,6 @@ fn own_alternate(spec: &ExchangeSpec) -> Option<ShortStr> {
     let arguments = arguments::decode(&spec.arguments);
     let alternate = arguments.as_ref().and_then(|table| table.get(ALTERNATE_EXCHANGE)).and_then(FieldValue::as_bytes);
     alternate.cloned().and_then(ShortStr::new).map(|name| name.detached())
-}
-
-fn remove_one<T>(items: &mut Vec<T>, is_it: impl FnMut(&T) -> bool) {
-    if let Some(place) = items.iter().position(is_it) {
-        items.swap_remove(place);
-    }
 }
 
 #[cfg(test)]

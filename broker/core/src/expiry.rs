@@ -126,14 +126,19 @@ impl Core {
         }
     }
 
-    /// The queue's next message is none that is due.
-    pub(crate) fn drop_expired_head(&mut self, id: QueueId) {
-        while let Some(queue) = self.state.queues.get(&id)
+    /// Expires up to `limit` messages at the head of the queue, and returns their number.
+    pub(crate) fn drop_expired_head(&mut self, id: QueueId, limit: usize) -> usize {
+        let mut expired = 0;
+        while expired < limit
+            && let Some(queue) = self.state.queues.get(&id)
             && let Some((index, _)) = queue.peek()
             && self.is_expired(queue, index)
         {
             self.expire_next(id, index);
+            expired += 1;
         }
+        self.state.work.add(expired);
+        expired
     }
 
     /// Something is to be looked at.

@@ -3,7 +3,7 @@
 //! value asks only that the header be there.
 
 use bytes::Bytes;
-use understudy_protocol::{FieldTable, FieldValue};
+use understudy_protocol::FieldValue;
 
 use crate::arguments;
 
@@ -30,9 +30,17 @@ impl HeaderMatch {
         matches!(mode, b"all" | b"any" | b"all-with-x" | b"any-with-x")
     }
 
-    /// With nothing wanted, `all` matches everything and `any` nothing, as in RabbitMQ.
-    pub(crate) fn matches(&self, headers: &FieldTable) -> bool {
-        let mut held = self.wanted.iter().map(|(name, wanted)| match headers.get(name) {
+    pub(crate) fn is_any(&self) -> bool {
+        self.any
+    }
+
+    pub(crate) fn conditions(&self) -> &[(String, FieldValue)] {
+        &self.wanted
+    }
+
+    /// `header` looks up a header of the message. Without conditions, `all` matches everything and `any` nothing, as in RabbitMQ.
+    pub(crate) fn matches<'a>(&self, header: impl Fn(&str) -> Option<&'a FieldValue>) -> bool {
+        let mut held = self.wanted.iter().map(|(name, wanted)| match header(name) {
             Some(found) => matches!(wanted, FieldValue::Void) || same(wanted, found),
             None => false,
         });
@@ -51,6 +59,11 @@ fn same(wanted: &FieldValue, found: &FieldValue) -> bool {
     }
 }
 
+/// Equal for numbers that match, whatever their types.
+pub(crate) fn number(value: &FieldValue) -> Option<f64> {
+    float(value).or_else(|| arguments::whole(value).map(|whole| whole as f64))
+}
+
 fn float(value: &FieldValue) -> Option<f64> {
     match value {
         FieldValue::F32(value) => Some(f64::from(*value)),
@@ -61,6 +74,7 @@ fn float(value: &FieldValue) -> Option<f64> {
 
 #[cfg(test)]
 mod tests {
+    use understudy_protocol::FieldTable;
     use understudy_record::ShortStr;
 
     use super::*;
@@ -76,7 +90,8 @@ mod tests {
     }
 
     fn matches(arguments: &[(&'static str, FieldValue)], headers: &[(&'static str, FieldValue)]) -> bool {
-        HeaderMatch::parse(&arguments::encode(&table(arguments))).matches(&table(headers))
+        let headers = table(headers);
+        HeaderMatch::parse(&arguments::encode(&table(arguments))).matches(|name| headers.get(name))
     }
 
     /// Case P15.

@@ -54,6 +54,7 @@ mod accounts;
 mod ack_timeout;
 mod administration;
 mod ahead;
+mod arc_set;
 mod arguments;
 mod base;
 mod binding;
@@ -79,6 +80,7 @@ mod evict;
 mod exchange;
 mod expiry;
 mod gates;
+mod header_index;
 mod headers;
 mod keys;
 mod lane;
@@ -88,11 +90,13 @@ mod limits;
 mod load;
 mod look_ahead;
 mod marks;
+mod parked;
 mod parts;
 mod policies;
 mod publish;
 mod queue;
 mod queue_rules;
+mod queues;
 mod rejections;
 mod reply;
 mod runs;
@@ -100,6 +104,7 @@ mod scrub;
 mod selective;
 mod session;
 mod settle;
+mod slicing;
 mod slots;
 mod staged;
 mod state;
@@ -111,6 +116,7 @@ mod transaction;
 mod turns;
 mod unused;
 mod vhost;
+mod work;
 
 pub use abandoned::AutoDeleteGrace;
 pub use accounts::GUEST;
@@ -248,6 +254,13 @@ pub const MAX_TAGS: usize = 64;
 
 /// Messages of one transaction: its commit writes them in one step, which should stay at some tens of milliseconds.
 pub const MAX_TRANSACTION_MESSAGES: usize = 1 << 15;
+
+/// The same, counted once for each destination queue. A commit cannot be sliced, and this many take under a second, which is
+/// below the default backup timeout.
+pub const MAX_TRANSACTION_COPIES: usize = 1 << 20;
+
+/// Messages purged, or freed after their queue's deletion, in one slice: a few milliseconds.
+pub const MESSAGES_PER_SLICE: usize = 1 << 15;
 
 /// What the messages of one transaction take in memory before the commit, in bytes, of large ones without their parts: a
 /// fraction of what may be on its way to the disk and the backups at any time, since it gets there at once.

@@ -92,7 +92,7 @@ impl Core {
             return;
         }
         let mut changes = Vec::new();
-        for id in self.state.queue_ids() {
+        for id in self.state.queues.ids() {
             self.note_consumed(id, out);
             if let Some(queue) = self.state.queues.get(&id).filter(|queue| !queue.spec.exclusive) {
                 queue.plan_marks_to_cursor(&mut changes);
@@ -206,7 +206,7 @@ impl Core {
     /// When a switchover begins or is given up, every queue's look-ahead changes.
     fn follow_switchover(&mut self, out: &mut Outputs) {
         if std::mem::replace(&mut self.marks.was_paused, self.marks.paused) != self.marks.paused {
-            for id in self.state.queue_ids() {
+            for id in self.state.queues.ids() {
                 let Some(queue) = self.state.queues.get_mut(&id) else { continue };
                 queue.session.marks.may_shrink = true;
                 self.marks.review(queue);
@@ -330,13 +330,6 @@ impl State {
         marks.sort_unstable_by_key(|mark| (mark.queue, mark.priority));
         let pieces = marks.chunks(MARKS_PER_RECORD).map(|marks| BasePiece::Marks { marks: marks.to_vec() });
         pieces.chain(self.unmarked_up_to.map(|unmarked_up_to| BasePiece::MarksBegin { unmarked_up_to })).collect()
-    }
-
-    /// Oldest first, so that the records do not depend on a hash map's order.
-    fn queue_ids(&self) -> Vec<QueueId> {
-        let mut ids: Vec<QueueId> = self.queues.keys().copied().collect();
-        ids.sort_unstable();
-        ids
     }
 }
 

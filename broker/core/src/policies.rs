@@ -20,13 +20,12 @@
 //! Patterns are those of permissions: regular expressions that match anywhere unless they are anchored, without what looks
 //! ahead or back, except for one that begins with `^(?!…)`, as `^(?!amq\.)`.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use regex::bytes::Regex;
 use understudy_protocol::{FieldTable, FieldValue};
-use understudy_record::{Admin, ApplyTo, PolicySpec, QueueId, QueueSpec, Replicate, ShortStr, VhostId};
+use understudy_record::{Admin, ApplyTo, PolicySpec, QueueSpec, Replicate, ShortStr, VhostId};
 
 use crate::access::compile;
 use crate::administration::{AdminCommand, Refusal, pattern_error, refused};
@@ -396,7 +395,7 @@ impl Core {
         if others.count() >= MAX_POLICIES {
             return refused(format!("there are {MAX_POLICIES} policies in this virtual host, the most there may be"));
         }
-        self.write_policy(vhost, Admin::PolicyPut { vhost, operator, policy }, out)
+        self.write_policy(Admin::PolicyPut { vhost, operator, policy }, out)
     }
 
     pub(crate) fn clear_policy(
@@ -411,18 +410,15 @@ impl Core {
             let kind = if operator { "operator policy" } else { "policy" };
             return refused(format!("there is no {kind} '{name}' in virtual host '{vhost}'"));
         }
-        self.write_policy(id, Admin::PolicyDelete { vhost: id, operator, name }, out)
+        self.write_policy(Admin::PolicyDelete { vhost: id, operator, name }, out)
     }
 
     /// What a queue is let have may be less than it has, and it may go sooner or later than was thought.
-    fn write_policy(&mut self, vhost: VhostId, change: Admin, out: &mut Outputs) -> Result<(), Refusal> {
-        let queues: Vec<QueueId> = self.state.vhost(vhost).names.values().copied().collect();
-        let lives = |core: &Self, id: &QueueId| core.state.queues.get(id).and_then(|queue| queue.rules.expires);
-        let before: BTreeMap<QueueId, Option<u64>> = queues.iter().map(|id| (*id, lives(self, id))).collect();
+    fn write_policy(&mut self, change: Admin, out: &mut Outputs) -> Result<(), Refusal> {
         self.write_admin(change, out)?;
-        for (id, expires) in before {
+        for (id, expires_changed) in std::mem::take(&mut self.state.changed_rules) {
             self.watch_length(id);
-            if lives(self, &id) != expires {
+            if expires_changed {
                 self.renew_use(id);
             }
         }

@@ -38,7 +38,7 @@ impl Core {
         };
         let passing = Passing::at(self.time.wall_ms);
         let routed = Routed::new(&publish.routing_key, &more_keys, &publish.properties, &passing);
-        let mut targets = self.state.vhost(vhost).route(&publish.exchange, &routed);
+        let mut targets = self.state.vhost(vhost).route(&publish.exchange, &routed, &self.state.work);
         let (seen, mut is_duplicate) = passing.passed();
         let transactional = self.is_transactional(origin);
         // In a transaction its queues may still go before the commit.

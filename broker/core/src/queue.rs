@@ -26,6 +26,7 @@ use crate::marks::QueueMarks;
 use crate::policies::Settings;
 use crate::queue_rules::QueueRules;
 use crate::session::ConsumerId;
+use crate::slots::Slots;
 use crate::turns::{Consumers, Turns};
 
 #[derive(Debug)]
@@ -250,9 +251,10 @@ impl Queue {
         merged(lanes.collect(), |key, best| key > best)
     }
 
-    pub(crate) fn into_entries(self) -> impl Iterator<Item = (Index, Entry)> {
+    /// The entries of each lane that has any.
+    pub(crate) fn into_entries(self) -> impl Iterator<Item = Slots<Entry>> {
         let lanes = self.upper_lanes.into_iter().chain(std::iter::once(self.lane));
-        lanes.flat_map(|lane| lane.entries.into_items()).map(|(key, entry)| (Index(key), entry))
+        lanes.map(|lane| lane.entries).filter(|entries| entries.len() > 0)
     }
 
     /// `expires`: when it leaves by itself, in milliseconds since 1970.
@@ -378,6 +380,10 @@ impl Queue {
         }
         let since = self.returns_since_sync.get(&(sync_point, index)).copied().unwrap_or(0);
         entry.delivery_count.saturating_sub(since)
+    }
+
+    pub(crate) fn has_returns_since_sync(&self) -> bool {
+        !self.returns_since_sync.is_empty()
     }
 
     pub(crate) fn forget_sync(&mut self, sync_point: Index) {

@@ -11,6 +11,7 @@ use crate::command::{ChannelId, ConnectionId, ConnectionInfo, DeliveryTag};
 use crate::confirms::Confirms;
 use crate::direct_reply::ReplyConsumer;
 use crate::effect::EffectKind;
+use crate::parked::Parked;
 use crate::slots::Slots;
 use crate::transaction::Transaction;
 use crate::turns::Place;
@@ -77,6 +78,9 @@ pub(crate) struct Channel {
     pub(crate) reply_consumer: Option<Box<ReplyConsumer>>,
     /// Who had the last delivery: the others are ahead of it when the channel's limit lets go.
     pub(crate) last_served: ConsumerId,
+    pub(crate) parked: Parked,
+    /// Messages that the slices of the current `queue.purge` have removed.
+    pub(crate) purged_ahead: usize,
     /// `basic.qos` without `global`: the limit of consumers yet to come. 0: none.
     pub(crate) consumer_prefetch: u16,
     /// `basic.qos` with `global`: all consumers of the channel together. 0: none.
@@ -102,6 +106,8 @@ impl Default for Channel {
             consumers: BTreeMap::new(),
             reply_consumer: None,
             last_served: ConsumerId(0),
+            parked: Parked::default(),
+            purged_ahead: 0,
             consumer_prefetch: 0,
             channel_prefetch: 0,
             last_queue: ShortStr::EMPTY,

@@ -11,7 +11,7 @@ use crate::dead_letter::Reason;
 use crate::effect::{EffectKind, Outputs};
 use crate::error::{self, Failure};
 use crate::queue::Queue;
-use crate::session::Unacked;
+use crate::session::{Turn, Unacked};
 use crate::slots::Slots;
 
 /// Of one queue, in this step.
@@ -119,6 +119,8 @@ impl Core {
             consumer.unacked -= 1;
             if resume {
                 self.resume_consumer(id);
+            } else if consumer.turn == Turn::Parked {
+                self.wait_for_channel(id);
             }
         }
     }
@@ -141,6 +143,7 @@ impl Core {
 
     /// To be written at the end of the step. A queue that is gone took its messages along.
     pub(crate) fn note_settled(&mut self, unacked: Unacked, settlement: Settlement) {
+        self.state.work.add(1);
         let Some(queue) = self.state.queues.get(&unacked.queue) else { return };
         let fate = queue.fate(unacked.index, settlement);
         if let Fate::Dies(reason) = fate {

@@ -193,6 +193,13 @@ impl<T> Slots<T> {
         self.rings.retain(|ring| ring.live > 0);
     }
 
+    /// Removes and returns the first items, one ring of them.
+    pub(crate) fn take_first_ring(&mut self) -> impl Iterator<Item = (u64, T)> + use<T> {
+        let ring = self.rings.pop_front();
+        self.live -= ring.as_ref().map_or(0, |ring| ring.live);
+        ring.into_iter().flat_map(|ring| ring.slots).filter_map(|(key, item)| item.map(|item| (key, item)))
+    }
+
     pub(crate) fn into_items(self) -> impl Iterator<Item = (u64, T)> {
         let slots = self.rings.into_iter().flat_map(|ring| ring.slots);
         slots.filter_map(|(key, item)| item.map(|item| (key, item)))

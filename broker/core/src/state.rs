@@ -2,7 +2,7 @@
 //! (which applies what it has just written) and on every backup, so it decides nothing and asks nobody.
 
 use std::cell::OnceCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,6 +12,7 @@ use understudy_record::{
     StoreId, VhostId,
 };
 
+use crate::MESSAGES_PER_SLICE;
 use crate::accounts::Accounts;
 use crate::base::BaseState;
 use crate::deduplication::headers_of;
@@ -22,10 +23,16 @@ use crate::parts::Parts;
 use crate::policies::Concerned;
 use crate::queue::Queue;
 use crate::queue_rules::QueueRules;
+use crate::queues::Queues;
 use crate::scrub::Difference;
+use crate::slots::Slots;
 use crate::staged::Staged;
 use crate::tally::Tally;
 use crate::vhost::{Vhost, Vhosts};
+use crate::work::Work;
+
+/// Units of [`Work`] for a record that changes the topology.
+const TOPOLOGY_WORK: usize = 8;
 
 /// A record that does not fit what this replica has: it has diverged and must start over from its primary.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -63,7 +70,12 @@ pub enum ApplyError {
 #[derive(Debug)]
 pub(crate) struct State {
     pub(crate) vhosts: Vhosts,
-    pub(crate) queues: HashMap<QueueId, Queue>,
+    pub(crate) queues: Queues,
+    /// The messages of deleted queues, until they are freed.
+    pub(crate) deleted: VecDeque<Slots<Entry>>,
+    /// The queues whose rules the last change of policies changed, each with whether `expires` changed.
+    pub(crate) changed_rules: Vec<(QueueId, bool)>,
+    pub(crate) work: Work,
     pub(crate) accounts: Accounts,
     pub(crate) last_index: Index,
     /// The last record that changed exchanges, queues or bindings.
@@ -127,7 +139,10 @@ impl Default for State {
     fn default() -> Self {
         Self {
             vhosts: Vhosts::default(),
-            queues: HashMap::new(),
+            queues: Queues::default(),
+            deleted: VecDeque::new(),
+            changed_rules: Vec::new(),
+            work: Work::default(),
             accounts: Accounts::default(),
             last_index: Index(0),
             topology_index: Index(0),
@@ -210,9 +225,10 @@ impl State {
             Record::Purge { queue, up_to, except } | Record::PurgeHere { queue, up_to, except } => {
                 let unknown = ApplyError::UnknownQueue { index, queue: *queue };
                 let queue = self.queues.get_mut(queue).ok_or(unknown)?;
-                let remembered = queue.remembered();
+                let (remembered, length) = (queue.remembered(), queue.len());
                 let (tally, parts) = (&mut self.tally, &mut self.parts);
                 queue.purge(*up_to, except, |index, entry| release(tally, parts, index, &entry));
+                self.work.add(length - queue.len() + except.len());
                 if !queue.is_replicated() && matches!(record, Record::Purge { .. }) {
                     // A new primary has not got what was in it: whoever sends it again is to be heard.
                     queue.keys.iter_mut().for_each(|keys| keys.clear());
@@ -235,6 +251,11 @@ impl State {
         }
         if is_topology(record) {
             self.topology_index = index;
+            self.work.add(TOPOLOGY_WORK);
+        }
+        if !self.deleted.is_empty() {
+            // All of a short queue at once. A caller that never frees deleted messages still gets its memory back.
+            self.free_deleted(if is_topology(record) { MESSAGES_PER_SLICE } else { 1 });
         }
         self.last_index = index;
         Ok(())
@@ -275,7 +296,7 @@ impl State {
         if let Some(vhost) = self.vhosts.get_mut(queue.vhost) {
             vhost.names.insert(queue.spec.name.clone(), queue.id);
         }
-        self.queues.insert(queue.id, queue);
+        self.queues.insert(queue);
     }
 
     fn delete_queue(&mut self, index: Index, id: QueueId) -> Result<(), ApplyError> {
@@ -284,7 +305,7 @@ impl State {
             vhost.names.remove(&queue.spec.name);
             vhost.unbind_destination(&Destination::Queue(id));
         }
-        self.release_all(queue);
+        self.deleted.extend(queue.into_entries());
         Ok(())
     }
 
@@ -300,8 +321,19 @@ impl State {
         Some(queue)
     }
 
-    fn release_all(&mut self, queue: Queue) {
-        queue.into_entries().for_each(|(index, entry)| release(&mut self.tally, &mut self.parts, index, &entry));
+    /// Frees at least `messages` of the deleted queues' messages, or all of them.
+    pub(crate) fn free_deleted(&mut self, messages: usize) {
+        let mut freed = 0;
+        while freed < messages
+            && let Some(entries) = self.deleted.front_mut()
+        {
+            for (index, entry) in entries.take_first_ring() {
+                release(&mut self.tally, &mut self.parts, Index(index), &entry);
+                freed += 1;
+            }
+            self.deleted.pop_front_if(|entries| entries.len() == 0);
+        }
+        self.work.add(freed);
     }
 
     pub(crate) fn bind(&mut self, index: Index, vhost: VhostId, binding: &Binding) -> Result<(), ApplyError> {
@@ -326,7 +358,7 @@ impl State {
                 self.remembered -= vhost.remembered();
                 for queue in vhost.names.into_values() {
                     if let Some(queue) = self.take_out_queue(queue) {
-                        self.release_all(queue);
+                        self.deleted.extend(queue.into_entries());
                     }
                 }
                 self.accounts.forget_vhost(*id);
@@ -355,11 +387,18 @@ impl State {
     fn renew_rules(&mut self, vhost: VhostId, concerned: &Concerned) {
         let Some(vhost) = self.vhosts.get_mut(vhost) else { return };
         vhost.renew_alternates(concerned);
+        self.changed_rules.clear();
+        self.work.add((vhost.names.len() + vhost.exchanges.len()) / 4);
         for (_, id) in vhost.names.iter().filter(|(name, _)| concerned.has(name)) {
             let Some(queue) = self.queues.get_mut(id) else { continue };
             self.limited -= usize::from(queue.rules.limits.is_some());
             self.expiring -= usize::from(queue.rules.message_ttl.is_some());
-            queue.rules = QueueRules::of(&queue.spec.arguments, vhost.policies.of_queue(&queue.spec));
+            let rules = QueueRules::of(&queue.spec.arguments, vhost.policies.of_queue(&queue.spec));
+            self.work.add(TOPOLOGY_WORK);
+            if rules != queue.rules {
+                self.changed_rules.push((*id, rules.expires != queue.rules.expires));
+            }
+            queue.rules = rules;
             self.limited += usize::from(queue.rules.limits.is_some());
             self.expiring += usize::from(queue.rules.message_ttl.is_some());
         }
@@ -409,6 +448,7 @@ impl State {
         if let Some(parts) = parts {
             self.parts.claim(index, parts, targets.len() + here.len());
         }
+        self.work.add(targets.len() + here.len());
         let stored = || Entry::stored(bytes, 0, parts.is_some());
         let headers = OnceCell::new();
         let resident = resident.map(|message| (message, stored().memory_bytes()));
@@ -476,7 +516,7 @@ impl State {
     }
 
     pub(crate) fn assert_consistent(&self) {
-        self.queues.values().for_each(Queue::assert_consistent);
+        self.queues.assert_consistent();
         let names: usize = self.vhosts.iter().map(|vhost| vhost.names.len()).sum();
         assert_eq!(self.queues.len(), names, "each queue has one name");
         for queue in self.queues.values() {
@@ -494,8 +534,9 @@ impl State {
         let deduplicating = self.queues.values().filter(|queue| queue.keys.is_some()).count();
         assert_eq!(self.deduplicating, deduplicating, "queues that drop duplicates");
         assert_eq!(self.remembered, self.count_keys(), "keys that are remembered");
-        self.tally.assert_consistent(self.queues.values().flat_map(Queue::entries));
-        self.parts.assert_consistent(self.queues.values().flat_map(Queue::entries));
+        let deleted = || self.deleted.iter().flat_map(Slots::iter).map(|(index, entry)| (Index(index), entry));
+        self.tally.assert_consistent(self.queues.values().flat_map(Queue::entries).chain(deleted()));
+        self.parts.assert_consistent(self.queues.values().flat_map(Queue::entries).chain(deleted()));
         self.evictable.assert_consistent(self.queues.values());
     }
 }

@@ -35,13 +35,19 @@ pub struct QueueStats {
 }
 
 impl Core {
-    /// Visits every queue and connection.
+    /// Brings the totals up to date, so that [`Self::stats`] need not visit the queues that have changed so far.
+    pub fn update_stats(&mut self) {
+        self.state.queues.recount();
+    }
+
+    /// Visits every virtual host and connection, and the queues that have changed since [`Self::update_stats`].
     pub fn stats(&self) -> Stats {
+        let depth = self.state.queues.depth();
         Stats {
             queues: self.state.queues.len(),
             exchanges: self.state.vhosts.iter().map(|vhost| vhost.exchanges.len()).sum(),
-            messages_ready: self.state.queues.values().map(|queue| queue.ready()).sum(),
-            messages_unacked: self.state.queues.values().map(|queue| queue.unacked()).sum(),
+            messages_ready: depth.ready,
+            messages_unacked: depth.unacked,
             message_bytes: self.state.tally.bytes(),
             resident_bytes: self.state.tally.resident_bytes(),
             connections: self.connections.len(),

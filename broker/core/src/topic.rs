@@ -9,6 +9,8 @@ use bytes::Bytes;
 use hashbrown::{HashMap, HashSet};
 use understudy_record::Binding;
 
+use crate::arc_set::ArcSet;
+
 type NodeId = u32;
 const ROOT: NodeId = 0;
 
@@ -26,7 +28,7 @@ struct Node {
     hash: Option<NodeId>,
     /// This node is the `#` of its parent: it also stays where it is on any word.
     is_hash: bool,
-    bindings: Vec<Arc<Binding>>,
+    bindings: ArcSet<Binding>,
 }
 
 impl Default for TopicTrie {
@@ -45,7 +47,7 @@ impl TopicTrie {
                 None => self.add_child(at, word),
             };
         }
-        self.node_mut(at).bindings.push(binding);
+        self.node_mut(at).bindings.insert(binding);
     }
 
     pub(crate) fn remove(&mut self, binding: &Arc<Binding>) {
@@ -57,10 +59,7 @@ impl TopicTrie {
                 None => return,
             }
         }
-        let leaf = self.node_mut(path[path.len() - 1]);
-        if let Some(place) = leaf.bindings.iter().position(|other| Arc::ptr_eq(other, binding)) {
-            leaf.bindings.swap_remove(place);
-        }
+        self.node_mut(path[path.len() - 1]).bindings.remove(binding);
         for depth in (1..path.len()).rev() {
             if !self.node(path[depth]).is_empty() {
                 break;
@@ -69,9 +68,11 @@ impl TopicTrie {
         }
     }
 
-    /// Calls `found` with the bindings of each pattern that matches `key`; once for each.
-    pub(crate) fn for_each_match<'a>(&'a self, key: &[u8], found: impl FnMut(&'a Arc<Binding>)) {
-        self.matching(key).iter().flat_map(|at| &self.node(*at).bindings).for_each(found);
+    /// Calls `found` with the bindings of each pattern that matches `key`; once for each. Returns the nodes visited.
+    pub(crate) fn for_each_match<'a>(&'a self, key: &[u8], found: impl FnMut(&'a Arc<Binding>)) -> usize {
+        let mut visited = 0;
+        self.matching(key, &mut visited).iter().flat_map(|at| self.node(*at).bindings.iter()).for_each(found);
+        visited
     }
 
     /// The same for each pattern that matches at least one of the keys.
@@ -79,20 +80,22 @@ impl TopicTrie {
         &'a self,
         keys: impl Iterator<Item = &'k [u8]>,
         mut found: impl FnMut(&'a Arc<Binding>),
-    ) {
-        let mut known = HashSet::new();
+    ) -> usize {
+        let (mut known, mut visited) = (HashSet::new(), 0);
         for key in keys {
-            let matching = self.matching(key).into_iter().filter(|at| known.insert(*at));
-            matching.flat_map(|at| &self.node(at).bindings).for_each(&mut found);
+            let matching = self.matching(key, &mut visited).into_iter().filter(|at| known.insert(*at));
+            matching.flat_map(|at| self.node(at).bindings.iter()).for_each(&mut found);
         }
+        visited
     }
 
     /// The nodes at which the key ends, each once.
-    fn matching(&self, key: &[u8]) -> Vec<NodeId> {
+    fn matching(&self, key: &[u8], visited: &mut usize) -> Vec<NodeId> {
         let (mut here, mut next) = (Vec::with_capacity(8), Vec::with_capacity(8));
         self.reach(ROOT, &mut here);
         for word in words(key) {
             next.clear();
+            *visited += here.len();
             for at in &here {
                 let node = self.node(*at);
                 if node.is_hash {

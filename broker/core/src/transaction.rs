@@ -24,7 +24,10 @@ use crate::exchange::Routed;
 use crate::parts::part_bytes;
 use crate::session::{Answer, Reply, Unacked};
 use crate::settle::{Fate, Settlement, take_unacked};
-use crate::{MAX_OPEN_TRANSACTIONS_BYTES, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_MESSAGES, TRANSACTIONS_SINCE};
+use crate::{
+    MAX_OPEN_TRANSACTIONS_BYTES, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_COPIES, MAX_TRANSACTION_MESSAGES,
+    TRANSACTIONS_SINCE,
+};
 
 /// What a message that waits for its commit takes beside body and properties, in bytes, about.
 const HELD_BYTES: u64 = 256;
@@ -37,6 +40,8 @@ pub(crate) struct Transaction {
     pub(crate) bytes: u64,
     /// In the log for its sake: the parts of its large messages.
     pub(crate) part_bytes: u64,
+    /// Its messages, counted once for each queue they go to.
+    copies: usize,
     /// In the order in which the client settled them.
     pub(crate) settled: Vec<HeldSettlement>,
 }
@@ -147,6 +152,8 @@ impl Core {
             || transaction.bytes + bytes > MAX_TRANSACTION_BYTES
         {
             Some(error::transaction_too_large(MAX_TRANSACTION_MESSAGES, MAX_TRANSACTION_BYTES))
+        } else if transaction.copies + held.targets.len() > MAX_TRANSACTION_COPIES {
+            Some(error::transaction_too_wide(MAX_TRANSACTION_COPIES))
         } else if open + bytes > MAX_OPEN_TRANSACTIONS_BYTES {
             Some(error::too_many_transactions(MAX_OPEN_TRANSACTIONS_BYTES))
         } else {
@@ -157,6 +164,7 @@ impl Core {
             return Err(refusal);
         }
         transaction.bytes += bytes;
+        transaction.copies += held.targets.len();
         transaction.part_bytes += held.message.parts.as_deref().map_or(0, part_bytes);
         transaction.published.push(held);
         self.transactions.bytes += bytes;
@@ -261,7 +269,7 @@ impl Core {
             let Held { targets, message, mandatory, again, seen } = held;
             if let (Some(more_keys), Some(vhost)) = (again, vhost) {
                 let routed = Routed::new(&message.routing_key, more_keys, &message.properties, passing);
-                *targets = self.state.vhost(vhost).route(&message.exchange, &routed);
+                *targets = self.state.vhost(vhost).route(&message.exchange, &routed, &self.state.work);
                 let passed = passing.passed();
                 *seen = passed.0;
                 is_any_duplicate |= passed.1;

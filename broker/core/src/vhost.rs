@@ -3,7 +3,7 @@
 //!
 //! The default one, `/`, exists without a record and cannot be deleted; it stands apart, so that finding it costs nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use hashbrown::{HashMap, HashSet};
@@ -11,12 +11,17 @@ use understudy_record::{
     Binding, Destination, ExchangeSpec, Index, QueueId, ShortStr, VhostId, VhostLimits, VhostSpec,
 };
 
+use crate::arc_set::{ArcSet, remove_from};
 use crate::exchange::{Exchange, Routed};
 use crate::policies::{Concerned, Policies, Target};
 use crate::state::{ApplyError, detached};
+use crate::work::Work;
 
 /// What the default virtual host is called.
 pub const DEFAULT_VHOST: &str = "/";
+
+/// Trie nodes, comparisons or matching bindings that make one unit of [`Work`].
+const ROUTING_STEPS_PER_UNIT: usize = 4;
 
 #[derive(Debug)]
 pub(crate) struct Vhost {
@@ -27,7 +32,7 @@ pub(crate) struct Vhost {
     pub(crate) exchanges: HashMap<ShortStr, Exchange>,
     /// Of its queues.
     pub(crate) names: HashMap<ShortStr, QueueId>,
-    by_destination: HashMap<Destination, Vec<Arc<Binding>>>,
+    by_destination: HashMap<Destination, ArcSet<Binding>>,
 }
 
 impl Vhost {
@@ -88,7 +93,7 @@ impl Vhost {
         }
         let binding = Arc::new(detached_binding(binding));
         exchange.bind(&binding);
-        self.by_destination.entry(binding.destination.clone()).or_default().push(binding);
+        self.by_destination.entry(binding.destination.clone()).or_default().insert(binding);
         Ok(())
     }
 
@@ -102,57 +107,49 @@ impl Vhost {
     }
 
     pub(crate) fn unbind_destination(&mut self, destination: &Destination) {
-        for binding in self.by_destination.remove(destination).unwrap_or_default() {
+        for binding in self.by_destination.remove(destination).unwrap_or_default().iter() {
             if let Some(source) = self.exchanges.get_mut(&binding.source) {
-                source.unbind(&binding);
+                source.unbind(binding);
             }
         }
     }
 
     fn forget_destination(&mut self, binding: &Arc<Binding>) {
-        let left = self.by_destination.get_mut(&binding.destination).map(|bound| {
-            if let Some(place) = bound.iter().position(|other| Arc::ptr_eq(other, binding)) {
-                bound.swap_remove(place);
-            }
-            bound.len()
-        });
-        if left == Some(0) {
-            self.by_destination.remove(&binding.destination);
-        }
+        remove_from(&mut self.by_destination, &binding.destination, binding);
     }
 
     // ---- reading
 
     /// In no order.
     pub(crate) fn bindings_to(&self, destination: &Destination) -> impl Iterator<Item = &Binding> {
-        self.by_destination.get(destination).into_iter().flatten().map(|binding| &**binding)
+        self.by_destination.get(destination).into_iter().flat_map(ArcSet::iter).map(|binding| &**binding)
     }
 
     /// Exchanges that have a binding to `destination`, in order, each once.
     pub(crate) fn sources_of(&self, destination: &Destination) -> Vec<ShortStr> {
-        let mut sources: Vec<_> = self.bindings_to(destination).map(|binding| binding.source.clone()).collect();
-        sources.sort();
-        sources.dedup();
-        sources
+        let mut sources = BTreeSet::new();
+        sources.extend(self.bindings_to(destination).map(|binding| &binding.source));
+        sources.into_iter().cloned().collect()
     }
 
     /// The queues that a message published to `exchange` reaches, in order, each once. Bindings from exchange to exchange are
     /// followed, and where an exchange has none that takes it its alternate; each exchange is visited once, so cycles end.
-    pub(crate) fn route(&self, exchange: &ShortStr, message: &Routed<'_>) -> Vec<QueueId> {
+    pub(crate) fn route(&self, exchange: &ShortStr, message: &Routed<'_>, work: &Work) -> Vec<QueueId> {
         if exchange.is_empty() && message.has_one_key() {
             return self.names.get(message.routing_key).copied().into_iter().collect();
         }
         // Each binding leads here once at most, whatever the keys.
         let mut targets = Vec::new();
         let mut onward = Onward::default();
-        self.collect_matches(exchange, message, &mut targets, &mut onward);
+        let mut steps = self.collect_matches(exchange, message, &mut targets, &mut onward);
         let mut visited = 0;
         while let Some(next) = onward.order.get(visited).copied() {
             visited += 1;
             if next != exchange {
-                self.collect_matches(next, message, &mut targets, &mut onward);
+                steps += self.collect_matches(next, message, &mut targets, &mut onward);
             }
         }
+        work.add(visited + (steps + targets.len()) / ROUTING_STEPS_PER_UNIT);
         if targets.len() > 1 {
             targets.sort_unstable();
             targets.dedup();
@@ -160,20 +157,22 @@ impl Vhost {
         targets
     }
 
+    /// Returns the steps of the search.
     fn collect_matches<'a>(
         &'a self,
         name: &ShortStr,
         message: &Routed<'_>,
         targets: &mut Vec<QueueId>,
         onward: &mut Onward<'a>,
-    ) {
+    ) -> usize {
         if name.is_empty() {
-            return targets.extend(message.keys().filter_map(|key| self.names.get(key)));
+            targets.extend(message.keys().filter_map(|key| self.names.get(key)));
+            return message.keys().count();
         }
-        let Some(exchange) = self.exchanges.get(name) else { return };
-        let mut taken = false;
+        let Some(exchange) = self.exchanges.get(name) else { return 0 };
+        let (mut taken, mut steps) = (false, 0);
         if !exchange.drops(self.id, message) {
-            exchange.for_each_match(message, |binding| {
+            steps = exchange.for_each_match(message, |binding| {
                 taken = true;
                 match &binding.destination {
                     Destination::Queue(queue) => targets.push(*queue),
@@ -184,6 +183,7 @@ impl Vhost {
         if let Some(alternate) = exchange.alternate().filter(|_| !taken) {
             onward.add(alternate);
         }
+        steps
     }
 }
 

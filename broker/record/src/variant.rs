@@ -30,6 +30,8 @@ pub enum Variant {
     KeepRolledBack,
     /// Rule 9: a primary replaces committed records that it lacks.
     DiscardCommitted,
+    /// A client's request runs before its earlier, deferred ones.
+    OvertakeDeferredJob,
     /// A dequeue that comes before its message, during a catch-up, is forgotten.
     ForgetEarlyDequeue,
     /// A follower's log counts as the primary's own as far as it is as long.
@@ -41,7 +43,7 @@ pub enum Variant {
 }
 
 impl Variant {
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::ElectOutsider,
         Self::AcknowledgeAtOnce,
         Self::UnknownIsRefused,
@@ -55,6 +57,7 @@ impl Variant {
         Self::ElectRolledBack,
         Self::KeepRolledBack,
         Self::DiscardCommitted,
+        Self::OvertakeDeferredJob,
         Self::ForgetEarlyDequeue,
         Self::KeepTail,
         Self::ReportUnsynced,

@@ -16,6 +16,7 @@ mod desk;
 mod direct_replies;
 mod errors;
 mod expiry;
+mod growth;
 mod harness;
 mod large;
 mod limits;
