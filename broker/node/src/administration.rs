@@ -7,6 +7,7 @@ use tokio::sync::oneshot;
 use understudy_core::{AdminCommand, Definitions, Refusal};
 use understudy_record::Index;
 
+use crate::jobs::Job;
 use crate::{Node, Role};
 
 /// Of each command: whether it has changed anything, or why it was not carried out.
@@ -22,19 +23,36 @@ pub(crate) struct Administered {
     waiting: VecDeque<(Index, AdminOutcomes, AdminReply<AdminOutcomes>)>,
 }
 
+/// A request that is being carried out.
+pub(crate) struct AdminJob {
+    commands: VecDeque<AdminCommand>,
+    outcomes: AdminOutcomes,
+    reply: Option<AdminReply<AdminOutcomes>>,
+}
+
 impl Node {
-    /// All of them in this turn, whatever becomes of each. Their answers come together.
+    /// Carries out the commands in order, whatever becomes of each. Their answers come together.
     pub(crate) fn administer(&mut self, commands: Vec<AdminCommand>, reply: AdminReply<AdminOutcomes>) {
         if let Err(reason) = self.may_administer() {
             _ = reply.send(Err(reason));
             return;
         }
-        let outcomes = commands.into_iter().map(|command| self.core.administer(command, &mut self.out)).collect();
+        self.submit(Job::Administer(AdminJob { commands: commands.into(), outcomes: Vec::new(), reply: Some(reply) }));
+    }
+
+    /// One step of [`Job::Administer`]; `true`: it is done.
+    pub(crate) fn run_next_change(&mut self, job: &mut AdminJob) -> bool {
+        if let Some(command) = job.commands.pop_front() {
+            let allowed = self.may_administer().map_err(Refusal::Refused);
+            job.outcomes.push(allowed.and_then(|()| self.core.administer(command, &mut self.out)));
+        }
+        let Some(reply) = job.reply.take_if(|_| job.commands.is_empty()) else { return false };
         let gate = self.core.last_index();
         if let Role::Primary(role) = &mut self.role {
-            role.administered.waiting.push_back((gate, outcomes, reply));
+            role.administered.waiting.push_back((gate, std::mem::take(&mut job.outcomes), reply));
         }
         self.answer_administered();
+        true
     }
 
     fn may_administer(&self) -> Result<(), String> {

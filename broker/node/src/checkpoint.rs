@@ -143,7 +143,8 @@ impl Node {
 
     /// There is more to read, and somebody to take it.
     pub(crate) fn wants_slice(&self) -> bool {
-        self.checkpoints.is_reading() && self.around.has_room_for_pieces()
+        // The last slice would free all deleted messages in one go, to find the parts that are still being sent.
+        self.checkpoints.is_reading() && !self.core.has_deleted_messages() && self.around.has_room_for_pieces()
     }
 
     fn may_checkpoint(&self) -> bool {

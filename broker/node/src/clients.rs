@@ -1,11 +1,13 @@
 //! Clients' connections as the core thread knows them: their way in and their way out.
 
+use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 
 use understudy_core::{CLOSE_TIMEOUT, ChannelId, CloseOutcome, Command, ConnectionId, Effect, EffectKind};
 
 use understudy_record::Index;
 
+use crate::jobs::{Job, Sender};
 use crate::{ClientEvent, Node, Outbox, Outgoing, Role};
 
 /// Bytes waiting for one client's socket above which it gets no more deliveries, until it has read most of them. A client
@@ -25,6 +27,12 @@ pub(crate) struct Client {
 }
 
 impl Client {
+    /// Closes the connection with 320. Its task has to read again, to see the client's answer.
+    fn force(self, reason: String) {
+        self.outbox.upload.set_deferred(false);
+        _ = self.outbox.sender.send(Outgoing::Force(reason));
+    }
+
     /// They count like what waits for the socket: who asks on and on while nothing can be committed is not read for ever.
     fn note_held_back(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.held_back, bytes);
@@ -51,12 +59,7 @@ impl Node {
                 _ => _ = outbox.sender.send(Outgoing::Force(format!("{} is not the primary", self.me.name))),
             },
             ClientEvent::Commands { id, commands } => self.take_commands(id, commands),
-            ClientEvent::ChannelFailed { id, channel } => {
-                if self.clients.contains_key(&id) {
-                    self.core.handle(id, channel, Command::ChannelClose, &mut self.out);
-                    self.note_held_back(id);
-                }
-            }
+            ClientEvent::ChannelFailed { id, channel } => self.submit(Job::DropChannel(id, channel)),
             ClientEvent::Unreadable { id, reason } => {
                 // Of a client that was closed meanwhile: the log may be another by now.
                 if self.clients.contains_key(&id) {
@@ -68,13 +71,42 @@ impl Node {
                     self.core.handle_writable(id, true, &mut self.out);
                 }
             }
-            ClientEvent::Closing { id } => {
-                if self.clients.contains_key(&id) {
-                    self.core.connection_closed(id, &mut self.out);
-                    self.begin_close(id, ChannelId::CONNECTION);
-                }
-            }
-            ClientEvent::Closed { id } => _ = self.remove_client(id),
+            ClientEvent::Closing { id } => self.submit(Job::End { id, answer: true }),
+            ClientEvent::Closed { id } => self.submit(Job::End { id, answer: false }),
+        }
+    }
+
+    /// One step of [`Job::DropChannel`]; `true`: it is done.
+    pub(crate) fn drop_channel(&mut self, id: ConnectionId, channel: ChannelId) -> bool {
+        if self.clients.contains_key(&id) {
+            self.core.handle(id, channel, Command::ChannelClose, &mut self.out);
+        }
+        true
+    }
+
+    /// One step of [`Job::End`]; `true`: it is done.
+    pub(crate) fn end_connection(&mut self, id: ConnectionId, answer: bool) -> bool {
+        if !self.clients.contains_key(&id) {
+            return true;
+        }
+        if self.core.wind_down(id, &mut self.out) {
+            return false;
+        }
+        if answer {
+            self.core.connection_closed(id, &mut self.out);
+            self.begin_close(id, ChannelId::CONNECTION);
+        } else {
+            self.remove_client(id);
+        }
+        true
+    }
+
+    /// A client is not read while it has deferred jobs.
+    pub(crate) fn pause_reading(&self, sender: Sender, paused: bool) {
+        if let Sender::Client(id) = sender
+            && let Some(client) = self.clients.get(&id)
+        {
+            client.outbox.upload.set_deferred(paused);
         }
     }
 
@@ -107,7 +139,15 @@ impl Node {
         };
         let is_work = |(_, command): &(_, Command)| !matches!(command, Command::ChannelOpen | Command::ChannelClose);
         client.has_worked = client.has_worked || commands.iter().any(is_work);
-        for (channel, command) in commands {
+        self.submit(Job::Commands(id, commands.into()));
+    }
+
+    /// One step of [`Job::Commands`]; `true`: it is done.
+    pub(crate) fn run_next_command(&mut self, id: ConnectionId, commands: &mut VecDeque<(ChannelId, Command)>) -> bool {
+        // The core ignores the commands of a connection that has been closed meanwhile.
+        let is_short =
+            |(channel, command): &mut (ChannelId, Command)| !self.core.prepare(id, *channel, command, &mut self.out);
+        if let Some((channel, command)) = commands.pop_front_if(is_short) {
             let (opens, closes) = (matches!(command, Command::ChannelOpen), matches!(command, Command::ChannelClose));
             let part_bytes = if let Command::PublishPart { body } = &command { body.len() } else { 0 };
             self.core.handle(id, channel, command, &mut self.out);
@@ -120,11 +160,11 @@ impl Node {
                 self.begin_close(id, channel);
             }
         }
-        self.note_held_back(id);
+        commands.is_empty()
     }
 
     /// After commands: a channel that closes takes its answers with it, and says nothing of them.
-    fn note_held_back(&mut self, id: ConnectionId) {
+    pub(crate) fn note_held_back(&mut self, id: ConnectionId) {
         let Some(client) = self.clients.get_mut(&id) else { return };
         let before = client.held_back;
         client.note_held_back(self.core.waiting_bytes(id));
@@ -165,7 +205,7 @@ impl Node {
                          publishes may be lost; a replica or disk is slow, or rejected messages are still being dead-lettered",
                         CLOSE_TIMEOUT.as_secs()
                     );
-                    _ = client.outbox.sender.send(Outgoing::Force(reason));
+                    client.force(reason);
                 }
             }
         }
@@ -211,7 +251,7 @@ impl Node {
     /// Every client is told why and closed; nothing they had asked for is answered any more.
     pub(crate) fn close_clients(&mut self, reason: &str) {
         for client in std::mem::take(&mut self.clients).into_values() {
-            _ = client.outbox.sender.send(Outgoing::Force(reason.to_owned()));
+            client.force(reason.to_owned());
         }
     }
 }

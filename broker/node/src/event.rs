@@ -69,23 +69,37 @@ pub struct Outbox {
 /// another connection waits for at most, beside its own record.
 const UPLOAD_BYTES: usize = 2 << 20;
 
-/// Parts of large messages that one connection has handed over and that are not committed yet.
+/// What one connection has handed over and the core thread has not finished: uncommitted parts of large messages, and deferred
+/// commands.
 #[derive(Debug)]
 pub struct Upload {
     bytes: AtomicUsize,
     /// Of all connections.
     total: Arc<AtomicUsize>,
+    deferred: AtomicBool,
     shrunk: Notify,
 }
 
 impl Upload {
     pub fn beside(total: &Arc<AtomicUsize>) -> Self {
-        Self { bytes: AtomicUsize::new(0), total: total.clone(), shrunk: Notify::new() }
+        Self {
+            bytes: AtomicUsize::new(0),
+            total: total.clone(),
+            deferred: AtomicBool::new(false),
+            shrunk: Notify::new(),
+        }
     }
 
-    /// Nothing more is to be read until some of it is committed.
+    /// Nothing more is to be read until some of it is finished.
     pub fn is_full(&self) -> bool {
-        self.bytes.load(Ordering::Acquire) > 0 && self.total.load(Ordering::Acquire) >= UPLOAD_BYTES
+        self.deferred.load(Ordering::Acquire)
+            || self.bytes.load(Ordering::Acquire) > 0 && self.total.load(Ordering::Acquire) >= UPLOAD_BYTES
+    }
+
+    pub(crate) fn set_deferred(&self, deferred: bool) {
+        if self.deferred.swap(deferred, Ordering::AcqRel) && !deferred {
+            self.shrunk.notify_one();
+        }
     }
 
     pub fn add(&self, bytes: usize) {

@@ -5,6 +5,7 @@
 //! used as plain queues: nothing is awaited.
 
 mod administration;
+mod allowance;
 mod backup;
 mod checkpoint;
 mod checkpoint_worker;
@@ -13,6 +14,7 @@ mod config;
 mod damage;
 mod event;
 mod hand_over;
+mod jobs;
 mod journal_worker;
 mod lease_order;
 mod log_reads;

@@ -16,6 +16,7 @@ use understudy_record::{Alarms, Body, Epoch, Frame, Identity, Index, Message, Po
 use understudy_replication::{Backup, BackupConfig, LogReadError};
 
 use crate::config::Settings;
+use crate::jobs::Jobs;
 use crate::lease_order::LeaseOrder;
 use crate::recorded_sets::RecordedSets;
 use crate::{
@@ -51,6 +52,7 @@ pub struct Node {
     pub(crate) role: Role,
     pub(crate) around: Box<dyn Surroundings>,
     pub(crate) clients: BTreeMap<ConnectionId, clients::Client>,
+    pub(crate) jobs: Jobs,
     /// Parts of large messages that are not committed yet, in order, whose they are and their bytes.
     pub(crate) uploads: VecDeque<(Index, ConnectionId, usize)>,
     /// The newest Lease seen.
@@ -106,6 +108,7 @@ impl Node {
             role: Role::Recovering,
             around,
             clients: BTreeMap::new(),
+            jobs: Jobs::default(),
             uploads: VecDeque::new(),
             lease: None,
             auto_delete_grace: AutoDeleteGrace::DEFAULT,
@@ -143,6 +146,8 @@ impl Node {
         self.now = time.steady;
         self.time = time;
         self.core.set_time(time);
+        self.core.free_deleted();
+        self.jobs.begin_turn();
     }
 
     /// The state, for comparison.
@@ -157,7 +162,10 @@ impl Node {
 
     /// Something could be done at once, without anything happening.
     pub fn has_work(&self) -> bool {
-        self.is_primary() && (self.more_to_deliver || self.more_to_evict) || self.wants_slice()
+        self.is_primary() && (self.more_to_deliver || self.more_to_evict)
+            || self.has_runnable_jobs()
+            || self.core.has_deleted_messages()
+            || self.wants_slice()
     }
 
     pub fn handle(&mut self, event: Event) {
@@ -333,6 +341,7 @@ impl Node {
         if let Role::Primary(role) = &self.role {
             self.core.set_serving(role.is_serving());
         }
+        self.resume_job();
         self.more_to_deliver = self.is_primary() && self.core.deliver(&mut self.out);
         loop {
             self.order_loads();
@@ -401,7 +410,9 @@ impl Node {
             })
             .collect();
         versions::check_writable(&frames, role.primary.cluster_version());
-        self.checkpoints.note_written(frames.iter().map(Frame::len).sum());
+        let bytes = frames.iter().map(Frame::len).sum();
+        self.checkpoints.note_written(bytes);
+        role.allowance.note_written(bytes);
         self.around.order(Order::Append(Writer::Primary(epoch), frames.clone()));
         role.primary.handle_appended(self.now, &frames, &mut role.outputs);
         self.note_sets(&frames);
@@ -467,6 +478,7 @@ impl Node {
         self.give_up_checkpoint();
         self.scrubber.give_up_pass();
         self.uploads.clear(); // their connections are closed
+        self.jobs.clear();
         self.role = Role::Recovering;
         self.core = Core::new(0);
         self.out = Outputs::default();

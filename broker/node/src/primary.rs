@@ -16,6 +16,7 @@ use understudy_replication::{
 };
 
 use crate::administration::Administered;
+use crate::allowance::Allowance;
 use crate::hand_over::HandOver;
 use crate::{BacklogReply, BacklogRequest, ChunkToSend, Flow, FollowerEvent, Node, Order, Role, versions};
 
@@ -47,6 +48,7 @@ pub(crate) struct PrimaryRole {
     proof: Option<(Incarnation, Index)>,
     pub(crate) hand_over: Option<HandOver>,
     pub(crate) administered: Administered,
+    pub(crate) allowance: Allowance,
     /// Who may log in, as others have been told last.
     pub(crate) login_version: Option<u64>,
 }
@@ -80,16 +82,23 @@ impl PrimaryRole {
 
     /// What the members of the set run short of, this replica (`own`) first. A backup that has left, or whose stream has
     /// ended, has nothing to say any more.
-    fn shortages(&mut self, me: &Identity, own: Alarms, with_process: bool) -> Vec<String> {
+    fn shortages(&mut self, me: &Identity, own: Alarms, with_process: bool) -> (Vec<String>, Vec<Alarms>) {
         self.alarms.retain(|stream, _| self.streams.contains_key(stream));
         let in_force = self.primary.in_force();
-        let mut texts = own.describe(me.name.as_str());
-        for (follower, alarms) in self.alarms.values().filter(|(_, alarms)| alarms.any()) {
-            if in_force.contains(&follower.member(with_process)) {
-                texts.extend(alarms.describe(follower.name.as_str()));
-            }
+        let backups = self.alarms.values().map(|(backup, alarms)| (backup, *alarms));
+        let short = std::iter::once((me, own)).chain(backups).filter(|(_, alarms)| alarms.any());
+        let (mut texts, mut all) = (Vec::new(), Vec::new());
+        for (replica, alarms) in short.filter(|(it, _)| *it == me || in_force.contains(&it.member(with_process))) {
+            texts.extend(alarms.describe(replica.name.as_str()));
+            all.push(alarms);
         }
-        texts
+        (texts, all)
+    }
+
+    /// For a moment: too much is uncommitted, or a switchover is under way.
+    pub(crate) fn pauses_publishers(&self, now: std::time::Duration) -> bool {
+        self.primary.unsettled_bytes() > UNCOMMITTED_BYTES
+            || self.hand_over.as_ref().is_some_and(|hand_over| hand_over.pauses_publishers(now))
     }
 
     fn complain(&mut self, trouble: String) {
@@ -169,6 +178,7 @@ impl Node {
             proof: None,
             hand_over: None,
             administered: Administered::default(),
+            allowance: Allowance::default(),
             login_version: None,
         }));
         tracing::info!(%epoch, %cluster_version, set = ?in_sync.iter().map(|m| m.name.to_string()).collect::<Vec<_>>(), "primary");
@@ -322,6 +332,7 @@ impl Node {
                     self.core.handle_committed(committed, confirmable, &mut self.out);
                     self.answer_administered();
                     self.release_uploads(committed);
+                    self.jobs.handle_committed(committed);
                 }
                 PrimaryOutput::Demote { epoch } => {
                     self.demote(epoch, None);
@@ -503,16 +514,17 @@ impl Node {
     pub(crate) fn set_flow(&mut self) {
         let with_process = self.config.replicated_only;
         let Role::Primary(role) = &mut self.role else { return };
-        let mut reasons = role.shortages(&self.me, self.alarms, with_process);
+        let (mut reasons, alarms) = role.shortages(&self.me, self.alarms, with_process);
+        let paused = role.pauses_publishers(self.now);
+        let has_allowance = role.allowance.review(&alarms) && !paused && !role.primary.is_below_min_in_sync();
+        self.shared.set_workers_may_publish(has_allowance);
         if role.primary.is_below_min_in_sync() {
             let have = role.primary.in_force().len();
             reasons.insert(0, format!("{have} replicas in sync, minInSync is {}", self.config.settings.min_in_sync));
         }
         let flow = if !reasons.is_empty() {
             Flow::Blocked(reasons.join("; "))
-        } else if role.primary.unsettled_bytes() > UNCOMMITTED_BYTES
-            || role.hand_over.as_ref().is_some_and(|hand_over| hand_over.pauses_publishers(self.now))
-        {
+        } else if paused {
             Flow::Paused
         } else {
             Flow::Open

@@ -1,7 +1,7 @@
 //! What the core thread lets others see: a snapshot of itself, whether clients may publish, and where the primary is.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -187,6 +187,7 @@ pub struct Shared {
     /// How far the reading of the log is.
     pub recovery: Progress,
     pub checkpoints: CheckpointCounts,
+    workers_may_publish: AtomicBool,
     failure: Mutex<Option<String>>,
     waits: Mutex<Option<String>>,
 }
@@ -223,6 +224,7 @@ impl Shared {
             login: watch::Sender::new(Arc::default()),
             recovery: Progress::default(),
             checkpoints: CheckpointCounts::default(),
+            workers_may_publish: AtomicBool::new(false),
             failure: Mutex::new(None),
             waits: Mutex::new(None),
         }
@@ -263,6 +265,18 @@ impl Shared {
         self.status.send_modify(|status| status.role = RoleStatus::Fenced);
     }
 
+    /// Connections that consume may publish although the flow is [`Flow::Blocked`]. A change wakes the watchers of `flow`.
+    pub fn workers_may_publish(&self) -> bool {
+        self.workers_may_publish.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_workers_may_publish(&self, may: bool) {
+        if may != self.workers_may_publish() {
+            self.workers_may_publish.store(may, Ordering::Release);
+            self.flow.send_modify(|_| {});
+        }
+    }
+
     pub fn set_flow(&self, flow: Flow) {
         self.flow.send_if_modified(|known| {
             let changed = *known != flow;
@@ -274,6 +288,7 @@ impl Shared {
 
 impl Node {
     pub fn publish_status(&mut self) {
+        self.core.update_stats();
         let status = match &self.role {
             Role::Backup(role)
                 if !self.ended

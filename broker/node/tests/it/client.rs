@@ -51,6 +51,11 @@ impl Client {
         }
     }
 
+    /// Its connection's task would not read.
+    pub(crate) fn is_paused(&self) -> bool {
+        self.outbox.upload.is_full()
+    }
+
     /// The answers to closes since the last call.
     pub(crate) fn close_answers(&mut self) -> Vec<String> {
         let answers = std::iter::from_fn(|| self.inbox.try_recv().ok()).filter_map(|outgoing| match outgoing {

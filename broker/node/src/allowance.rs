@@ -1,0 +1,54 @@
+//! How much workers may publish during a disk alarm.
+//!
+//! A worker that publishes a result before it acknowledges, on one connection, could otherwise never drain the backlog that raised
+//! the alarm. All workers together may fill a quarter of the space that was free when the alarm began.
+
+use understudy_record::Alarms;
+
+const FREE_SPACE_SHARE: u64 = 4;
+
+#[derive(Debug, Default)]
+pub(crate) struct Allowance {
+    /// Log bytes since the in-sync set was last free of disk alarms.
+    written: u64,
+}
+
+impl Allowance {
+    pub(crate) fn note_written(&mut self, bytes: usize) {
+        self.written += bytes as u64;
+    }
+
+    /// Whether workers may publish despite the alarms of the in-sync set. Never during a memory alarm.
+    pub(crate) fn review(&mut self, alarms: &[Alarms]) -> bool {
+        let Some(free) = alarms.iter().filter_map(|alarms| alarms.disk).map(|disk| disk.bytes).min() else {
+            self.written = 0;
+            return false;
+        };
+        self.written < free / FREE_SPACE_SHARE && alarms.iter().all(|alarms| alarms.memory.is_none())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use understudy_record::Shortage;
+
+    use super::*;
+
+    fn disk(free: u64) -> Alarms {
+        Alarms { memory: None, disk: Some(Shortage { bytes: free, watermark: 1000 }) }
+    }
+
+    #[test]
+    fn lasts_for_a_quarter_of_the_least_free_space_and_is_renewed_when_the_alarm_ends() {
+        let (mut allowance, alarms) = (Allowance::default(), [disk(800), disk(400)]);
+        allowance.note_written(5000);
+        assert!(!allowance.review(&[]));
+        allowance.note_written(99);
+        assert!(allowance.review(&alarms));
+        assert!(!allowance.review(&[disk(800), Alarms { memory: disk(1).disk, disk: None }]));
+        allowance.note_written(1);
+        assert!(!allowance.review(&alarms));
+        allowance.review(&[]);
+        assert!(allowance.review(&alarms));
+    }
+}

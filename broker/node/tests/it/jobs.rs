@@ -1,0 +1,144 @@
+//! Long requests are carried out in slices, between other clients' requests.
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+use understudy_core::{AdminCommand, Command, Publish};
+use understudy_node::{ControlEvent, Event};
+use understudy_record::{Body, ShortStr};
+
+use crate::client::Client;
+use crate::scene::Scene;
+
+const QUEUES: usize = 200;
+const PUBLISHES: usize = 500;
+
+fn name(number: usize) -> ShortStr {
+    ShortStr::try_from(format!("q{number}").as_str()).expect("a short name")
+}
+
+fn fanout() -> ShortStr {
+    ShortStr::from_static("amq.fanout")
+}
+
+fn declare(number: usize, exclusive: bool) -> [Command; 2] {
+    let (queue, arguments, no_wait) = (name(number), Bytes::new(), true);
+    [
+        Command::QueueDeclare {
+            name: queue.clone(),
+            passive: false,
+            durable: false,
+            exclusive,
+            auto_delete: false,
+            no_wait,
+            arguments: arguments.clone(),
+        },
+        Command::QueueBind { queue, exchange: fanout(), routing_key: ShortStr::EMPTY, no_wait, arguments },
+    ]
+}
+
+fn publish(exchange: ShortStr) -> Command {
+    let (properties, body) = (Bytes::from_static(&[0, 0]), Body::default());
+    Command::BasicPublish(Publish {
+        exchange,
+        routing_key: name(0),
+        mandatory: false,
+        immediate: false,
+        properties,
+        body,
+    })
+}
+
+/// Takes turns, each committed, until there is no work.
+fn finish(scene: &mut Scene) {
+    let mut turns = 0;
+    scene.journal_completes();
+    while scene.node.has_work() {
+        scene.wait(0);
+        scene.journal_completes();
+        turns += 1;
+        assert!(turns < 1000, "the work does not end");
+    }
+    scene.journal_completes();
+}
+
+fn with_queues(count: usize, exclusive: bool) -> (Scene, Client) {
+    let mut scene = Scene::of_primary(&[1]);
+    let client = Client::connect(&mut scene, 1);
+    client.send(&mut scene, (0..count).flat_map(|number| declare(number, exclusive)));
+    finish(&mut scene);
+    assert_eq!(scene.node.core().stats().queues, count);
+    (scene, client)
+}
+
+fn ready(scene: &Scene) -> usize {
+    scene.node.core().stats().messages_ready
+}
+
+#[test]
+fn a_burst_to_a_wide_fanout_is_sliced_and_other_clients_are_served_meanwhile() {
+    let (mut scene, mut client) = with_queues(QUEUES, false);
+    client.send(&mut scene, vec![publish(fanout()); PUBLISHES]);
+    client.close(&mut scene, 0);
+    let first = ready(&scene);
+    assert!((1..QUEUES * PUBLISHES / 4).contains(&first), "{first} in the first turn");
+    assert!(client.is_paused());
+
+    let other = Client::connect(&mut scene, 2);
+    other.send(&mut scene, [publish(ShortStr::EMPTY)]);
+    assert_eq!(ready(&scene), first + 1);
+    assert_eq!(client.close_answers(), [""; 0]);
+
+    finish(&mut scene);
+    assert_eq!(ready(&scene), QUEUES * PUBLISHES + 1);
+    assert_eq!(client.close_answers(), ["close-ok 0"]);
+    assert!(!client.is_paused());
+}
+
+#[test]
+fn expensive_publishes_wait_while_nothing_is_committed_and_cheap_ones_do_not() {
+    for batch in [1, PUBLISHES] {
+        let (mut scene, client) = with_queues(QUEUES, false);
+        (0..PUBLISHES / batch).for_each(|_| client.send(&mut scene, vec![publish(fanout()); batch]));
+        (0..100).for_each(|_| scene.wait(0));
+        let ahead = ready(&scene);
+        assert!(ahead < QUEUES * PUBLISHES / 2, "{ahead} are uncommitted");
+        assert!(!scene.node.has_work());
+
+        let other = Client::connect(&mut scene, 2);
+        (0..3).for_each(|_| other.send(&mut scene, vec![publish(ShortStr::EMPTY); 100]));
+        assert_eq!(ready(&scene), ahead + 300);
+
+        finish(&mut scene);
+        assert_eq!(ready(&scene), QUEUES * PUBLISHES + 300);
+    }
+}
+
+#[test]
+fn many_exclusive_queues_are_deleted_in_slices_before_close_ok() {
+    let (mut scene, mut client) = with_queues(5000, true);
+    client.close(&mut scene, 0);
+    scene.journal_completes();
+    assert!(scene.node.core().stats().queues > 0);
+    assert_eq!(client.close_answers(), [""; 0]);
+    finish(&mut scene);
+    assert_eq!(scene.node.core().stats().queues, 0);
+    assert_eq!(client.close_answers(), ["close-ok 0"]);
+}
+
+#[test]
+fn a_long_administrative_request_is_sliced_and_answered_as_a_whole() {
+    let mut scene = Scene::of_primary(&[1]);
+    scene.node.set_slice_work(100);
+    let commands = (0..QUEUES).map(|number| AdminCommand::DeclareQueue {
+        vhost: ShortStr::from_static("/"),
+        name: name(number),
+        durable: true,
+        auto_delete: false,
+        arguments: Bytes::new(),
+    });
+    let (reply, mut answer) = oneshot::channel();
+    scene.turn(Event::Control(ControlEvent::Administer(commands.collect(), reply)));
+    assert!((1..QUEUES).contains(&scene.node.core().stats().queues));
+    finish(&mut scene);
+    assert_eq!(answer.try_recv(), Ok(Ok(vec![Ok(true); QUEUES])));
+}
