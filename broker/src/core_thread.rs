@@ -18,9 +18,9 @@ const TICK: Duration = Duration::from_millis(20);
 const EVENT_BATCH: usize = 256;
 const CLIENT_BATCH: usize = 64;
 
-/// After so long the clients that are left wait for the next turn: what one read asks for may take long (thousands of messages, each
-/// routed by wildcards), and heartbeats are due.
-const CLIENTS_TURN: Duration = Duration::from_millis(20);
+/// After this time the remaining client events wait for the next turn, because heartbeats are due. The node bounds the time that
+/// one event takes.
+const CLIENTS_TURN: Duration = Duration::from_millis(10);
 
 /// How long the end of a process that has found damage waits for the disk to remember it.
 const MARK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -57,12 +57,12 @@ impl CoreThread {
         let mut clients = Vec::with_capacity(CLIENT_BATCH);
         let mut left: VecDeque<ClientEvent> = VecDeque::with_capacity(CLIENT_BATCH);
         while !node.has_ended() {
-            let mut ticked = false;
+            let (mut ticked, accepts) = (false, node.accepts_client_events());
             tokio::select! {
                 biased;
                 _ = tick.tick() => ticked = true,
                 count = self.events.recv_many(&mut events, EVENT_BATCH) => if count == 0 { break },
-                count = self.clients.recv_many(&mut clients, CLIENT_BATCH), if left.is_empty() => if count == 0 { break },
+                count = self.clients.recv_many(&mut clients, CLIENT_BATCH), if accepts && left.is_empty() => if count == 0 { break },
                 () = std::future::ready(()), if node.has_work() || !left.is_empty() => {}
             }
             while events.len() < EVENT_BATCH
@@ -70,7 +70,8 @@ impl CoreThread {
             {
                 events.push(event);
             }
-            while left.len() + clients.len() < CLIENT_BATCH
+            while accepts
+                && left.len() + clients.len() < CLIENT_BATCH
                 && let Ok(event) = self.clients.try_recv()
             {
                 clients.push(event);

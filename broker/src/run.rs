@@ -191,6 +191,7 @@ async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
         places: Arc::new(Semaphore::new(config.clients.max_connections)),
         clients,
         flow: shared.flow.subscribe(),
+        shared: shared.clone(),
         next_connection: std::sync::atomic::AtomicU64::new(1),
         started,
         metrics,

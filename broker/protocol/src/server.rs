@@ -304,6 +304,12 @@ impl ServerConnection {
         self.consume(now, buffer);
     }
 
+    /// Frees the memory that a burst has left unused. For connections that have become idle.
+    pub fn shrink_to_fit(&mut self) {
+        self.events.shrink_to_fit();
+        self.stash = BytesMut::from(&self.stash[..]);
+    }
+
     /// The caller has not read the socket up to now, by its own choice: the peer's silence meant nothing.
     pub fn handle_unread(&mut self, now: Duration) {
         self.heartbeat.handle_received(now);

@@ -5,6 +5,7 @@
 //! Where publishers must wait, a connection goes on being read until it publishes: acknowledgements and all else that stands
 //! before its first publish take effect, the publish and what stands behind it wait, and nothing more is read, so that what
 //! waits is bounded by one read. Deliveries to it go on. A connection that does not publish notices nothing.
+//! During a disk alarm a worker may be exempt: see `worker_credit`.
 //! A blocked connection is probed with heartbeats, since the end of its stream is behind the data that is not read.
 
 mod opening;
@@ -25,13 +26,12 @@ use understudy_record::Body;
 
 use super::gets::Gets;
 use super::large::{self, Streaming};
-use super::socket::{Untaken, Written, part, read_some, sleep_until, write_all_of, write_some};
+use super::read_buffer::ReadBuffer;
+use super::socket::{Untaken, Written, part, sleep_until, write_all_of, write_some};
 use super::traffic::Traffic;
+use super::worker_credit::WorkerCredit;
 use super::{Amqp, Peer, convert};
 use understudy_node::{ClientEvent, Flow, Outbox, Outgoing, Upload, effect_cost};
-
-/// The read buffer grows by at least so much. One read's worth of publishes is one batch for the core.
-const READ_BYTES: usize = 64 << 10;
 
 /// Encoded bytes waiting for the socket above which no more effects are taken from the outbox.
 const OUTPUT_BYTES: usize = 256 << 10;
@@ -64,6 +64,7 @@ pub(super) struct Connection {
     first_publish: Option<usize>,
     gets: Gets,
     traffic: Traffic,
+    credit: WorkerCredit,
     /// It has ever published, or begun to: it is told when publishers must wait.
     is_publisher: bool,
     outbox: Outbox,
@@ -105,6 +106,7 @@ impl Connection {
             commands: Vec::new(),
             first_publish: None,
             gets: Gets::default(),
+            credit: WorkerCredit::default(),
             is_publisher: false,
             outbox,
             inbox,
@@ -126,7 +128,7 @@ impl Connection {
         let mut flow = self.amqp.flow.clone();
         let clients = self.amqp.clients.clone();
         let upload = self.outbox.upload.clone();
-        let mut buffer = BytesMut::with_capacity(READ_BYTES);
+        let mut buffer = ReadBuffer::default();
         let mut outgoing = Vec::with_capacity(OUTBOX_BATCH);
         // TLS may hold back what it was given.
         let mut unflushed = false;
@@ -145,13 +147,14 @@ impl Connection {
             let is_over = self.closing || self.protocol.is_closed();
             let may_read = !has_commands && !begun && !uploads && !overfull && !is_over;
             let excused = begun || uploads || (self.first_publish.is_some() && self.publishers_must_wait());
-            let waits = self.blocked || begun || sendable < self.commands.len();
+            let waits = self.blocked || begun || sendable < self.commands.len() || self.is_exempt();
             let is_held = begun || (self.first_publish.is_some() && self.is_flow_blocked());
             next_probe = is_held.then(|| next_probe.unwrap_or_else(|| Instant::now() + PROBE_INTERVAL));
             let may_wait = self.is_publisher && self.protocol.is_open();
             let has_room = self.protocol.output().remaining() < OUTPUT_BYTES;
             let streams = self.streaming.is_some();
-            let wanted = self.protocol.wanted_bytes(&buffer).max(READ_BYTES);
+            let wanted = self.protocol.wanted_bytes(buffer.bytes());
+            let shrinks_at = buffer.shrinks_at();
             let output = self.protocol.output();
             let has_output = !output.is_empty() || unflushed;
             let give_up = untaken.since(has_output && !excused).map(|since| since + self.amqp.options.send_timeout);
@@ -176,11 +179,11 @@ impl Connection {
                     let Ok(written) = written else { return self.end().await };
                     unflushed = written == Written::Some;
                 }
-                read = read_some(&mut reading, &mut buffer, wanted), if may_read => {
+                read = buffer.read(&mut reading, wanted), if may_read => {
                     match read {
                         Ok(0) | Err(_) => self.protocol.handle_eof(),
                         Ok(count) => {
-                            self.protocol.handle_bytes(self.now(), &mut buffer);
+                            self.protocol.handle_bytes(self.now(), buffer.bytes());
                             unlooked += count;
                         }
                     }
@@ -190,7 +193,10 @@ impl Connection {
                     }
                     self.drain_events().await;
                 }
-                () = sleep_until(wake.into_iter().chain(give_up).min()) => {
+                () = sleep_until(wake.into_iter().chain(give_up).chain(shrinks_at).min()) => {
+                    if buffer.shrink(Instant::now()) {
+                        self.protocol.shrink_to_fit();
+                    }
                     if give_up.is_some_and(|at| at <= Instant::now()) {
                         self.amqp.metrics.unread_connections.inc();
                         let patience = self.amqp.options.send_timeout;
@@ -222,12 +228,17 @@ impl Connection {
     }
 
     fn publishers_must_wait(&self) -> bool {
-        *self.amqp.flow.borrow() != Flow::Open
+        !self.is_exempt() && *self.amqp.flow.borrow() != Flow::Open
+    }
+
+    /// This connection may publish although others are blocked.
+    fn is_exempt(&self) -> bool {
+        self.credit.is_left() && self.amqp.shared.workers_may_publish()
     }
 
     /// Publishers must wait for long: an alarm, or too few replicas in sync.
     fn is_flow_blocked(&self) -> bool {
-        matches!(&*self.amqp.flow.borrow(), Flow::Blocked(_))
+        !self.is_exempt() && matches!(&*self.amqp.flow.borrow(), Flow::Blocked(_))
     }
 
     /// How many of the commands may go to the core: while publishers must wait, those before the first publish; and not more
@@ -265,7 +276,9 @@ impl Connection {
 
     /// Tells a publisher that publishes are held for long, and when they are not any more.
     fn show_flow(&mut self) {
-        match &*self.amqp.flow.borrow() {
+        let is_exempt = self.is_exempt();
+        let flow = self.amqp.flow.borrow();
+        match if is_exempt { &Flow::Open } else { &*flow } {
             Flow::Blocked(reason) if !self.blocked && self.is_publisher && self.protocol.is_open() => {
                 self.protocol.block(reason);
                 self.blocked = true;
@@ -339,6 +352,9 @@ impl Connection {
     /// The first `count` of the commands.
     fn take_commands(&mut self, count: usize) -> Vec<(understudy_core::ChannelId, Command)> {
         let taken = self.take_first(count);
+        if self.is_exempt() {
+            self.credit.spend(&taken);
+        }
         self.gets.note_sent(&taken);
         self.traffic.add_up();
         taken
@@ -416,6 +432,7 @@ impl Connection {
                     bytes += effect_cost(&effect);
                     self.gets.note_answered(effect.channel, &effect.kind);
                     self.traffic.note_sent(effect.channel, &effect.kind);
+                    self.credit.note_sent(&effect.kind);
                     let channel = ChannelId(effect.channel.0);
                     match convert::send(&mut self.protocol, now, channel, effect.kind) {
                         Ok(None) => {}
@@ -522,7 +539,7 @@ where
 {
     let mut protocol = ServerConnection::new(started.elapsed(), config);
     let (mut reading, mut writing) = tokio::io::split(stream);
-    let mut buffer = BytesMut::with_capacity(READ_BYTES);
+    let mut buffer = BytesMut::new();
     while !(protocol.is_closed() && protocol.output().is_empty()) {
         let wake = protocol.poll_timeout().map(|at| started + at);
         let closed = protocol.is_closed();

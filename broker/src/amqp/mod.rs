@@ -8,10 +8,12 @@ mod gets;
 mod large;
 mod login;
 mod peer;
+mod read_buffer;
 mod socket;
 mod tls;
 mod traffic;
 mod users_file;
+mod worker_credit;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -60,6 +62,7 @@ pub(crate) struct Amqp {
     pub(crate) places: Arc<Semaphore>,
     pub(crate) clients: mpsc::Sender<ClientEvent>,
     pub(crate) flow: watch::Receiver<Flow>,
+    pub(crate) shared: Arc<Shared>,
     pub(crate) next_connection: AtomicU64,
     pub(crate) started: Instant,
     pub(crate) metrics: Arc<Metrics>,

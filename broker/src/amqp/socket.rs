@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use bytes::{Buf, BytesMut};
+use bytes::Buf;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// How long the last words may take to reach a client that does not read, and the client to hang up.
@@ -58,17 +58,6 @@ pub(super) async fn write_some<W: AsyncWrite + Unpin>(to: &mut W, output: &mut i
         Poll::Ready(flushed) => flushed.map(|()| Written::All),
         Poll::Pending => Ok(Written::Some),
     }
-}
-
-pub(super) async fn read_some<R: AsyncRead + Unpin>(
-    from: &mut R,
-    buffer: &mut BytesMut,
-    wanted: usize,
-) -> std::io::Result<usize> {
-    if buffer.capacity() - buffer.len() < wanted / 4 {
-        buffer.reserve(wanted);
-    }
-    from.read_buf(buffer).await
 }
 
 /// Nothing is lost if the future is dropped.

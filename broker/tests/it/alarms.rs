@@ -94,21 +94,23 @@ fn a_backup_low_on_disk_stops_publishers_until_there_is_room_and_nobody_else() {
 
     // A consumer is served and acknowledges, and hears nothing of it.
     expect_deliveries(&mut consumer, 2..6);
-    // One that publishes too gets its deliveries all the same; its acknowledgements stand behind its publish.
+    // A blocked connection still gets deliveries. They make it a worker, which may publish.
     let mut other = cluster.client();
     other.consume("work", 3).unwrap();
     (7..10).for_each(|_| _ = other.next_delivery(Instant::now() + PATIENCE).expect("three more"));
     let mut worker = cluster.client();
+    worker.declare("results").unwrap();
     worker.select_confirms();
     worker.consume("work", 0).unwrap();
-    worker.publish("work", "12");
+    worker.publish("results", "12");
     assert!(worker.await_blocked().starts_with(&begins));
     drop(other);
     expect_deliveries(&mut worker, 7..10);
     expect_deliveries(&mut consumer, 6..7);
-    primary.await_metric("messages_unacknowledged", 3);
+    worker.await_confirms().unwrap();
+    primary.await_metric("messages_unacknowledged", 0);
     assert!(!publisher.await_confirm(Instant::now() + A_WHILE), "confirmed in spite of the alarm");
-    assert_eq!(primary.metric("messages_ready"), Some(0));
+    assert_eq!(primary.metric("messages_ready"), Some(1));
     assert!(!consumer.has_been_blocked());
     assert!(hasty.ended().is_none());
 
@@ -116,14 +118,41 @@ fn a_backup_low_on_disk_stops_publishers_until_there_is_room_and_nobody_else() {
     publisher.await_unblocked();
     publisher.await_confirms().unwrap();
     hasty.await_ended();
-    worker.await_unblocked();
-    worker.await_confirms().unwrap();
     worker.close();
     consumer.close();
-    assert_eq!(drain_numbers(&mut cluster.client(), "work"), [10, 11, 12].into());
+    assert_eq!(drain_numbers(&mut cluster.client(), "work"), [10, 11].into());
     primary.await_metric("publishers_blocked", 0);
     backup.await_metric("disk_alarm", 0);
     publisher.publish_confirmed("work", "13").unwrap();
+}
+
+#[test]
+fn a_worker_that_publishes_before_it_acknowledges_drains_its_queue_during_a_disk_alarm() {
+    const TASKS: u32 = 50;
+    let mut broker = Single::start();
+    let mut publisher = Client::guest(broker.amqp());
+    publisher.declare("work").unwrap();
+    publisher.declare("results").unwrap();
+    publisher.select_confirms();
+    (0..TASKS).for_each(|number| publisher.publish("work", number.to_string()));
+    publisher.await_confirms().unwrap();
+    broker.settings.extra.push(format!("--disk-free-watermark={}", 1_u64 << 60));
+    broker.restart();
+    broker.await_metric("publishers_blocked", 1);
+    let mut worker = Client::guest(broker.amqp());
+    worker.consume("work", 2).unwrap();
+    for _ in 0..TASKS {
+        let task = worker.next_delivery(Instant::now() + PATIENCE).expect("the next task");
+        worker.publish("results", task.body.to_contiguous().to_vec());
+        worker.ack(task.delivery_tag, false);
+    }
+    broker.await_metric("messages_unacknowledged", 0);
+    assert!(!worker.has_been_blocked());
+    // It has earned four publishes with each task, and has used one of them.
+    worker.select_confirms();
+    (0..3 * TASKS).for_each(|number| worker.publish_confirmed("results", (TASKS + number).to_string()).unwrap());
+    assert!(worker.await_blocked().starts_with("solo-0 is low on disk: "));
+    assert_eq!(drain_numbers(&mut Client::guest(broker.amqp()), "results").len() as u32, 4 * TASKS);
 }
 
 #[test]

@@ -1,0 +1,85 @@
+//! A connection's read buffer: large while the client sends much, and small again when it has stopped.
+
+use std::time::{Duration, Instant};
+
+use bytes::BytesMut;
+use tokio::io::{AsyncRead, AsyncReadExt};
+
+/// A busy connection's buffer grows by at least this much. One read's worth of publishes is one batch for the core.
+const BUSY_BYTES: usize = 64 << 10;
+
+/// The same for any other connection. Thousands are idle most of the time.
+const QUIET_BYTES: usize = 4 << 10;
+
+/// A read of this size makes a connection busy.
+const LARGE_READ_BYTES: usize = QUIET_BYTES / 4;
+
+/// A connection is quiet again after a whole period without a large read.
+const PERIOD: Duration = Duration::from_secs(2);
+
+#[derive(Default)]
+pub(crate) struct ReadBuffer {
+    bytes: BytesMut,
+    /// The end of the current period; `None` while the connection is quiet.
+    period_ends: Option<Instant>,
+    had_large_read: bool,
+}
+
+impl ReadBuffer {
+    /// What has been read and not taken out.
+    pub(crate) fn bytes(&mut self) -> &mut BytesMut {
+        &mut self.bytes
+    }
+
+    /// Appends to the buffer. `missing`: the bytes that its last frame lacks. Nothing is lost if the future is dropped.
+    pub(crate) async fn read<R: AsyncRead + Unpin>(&mut self, from: &mut R, missing: usize) -> std::io::Result<usize> {
+        let wanted = missing.max(if self.period_ends.is_some() { BUSY_BYTES } else { QUIET_BYTES });
+        if self.bytes.capacity() - self.bytes.len() < wanted / 4 {
+            self.bytes.reserve(wanted);
+        }
+        let count = from.read_buf(&mut self.bytes).await?;
+        if count >= LARGE_READ_BYTES {
+            self.had_large_read = true;
+            self.period_ends.get_or_insert_with(|| Instant::now() + PERIOD);
+        }
+        Ok(count)
+    }
+
+    /// When to call [`Self::shrink`].
+    pub(crate) fn shrinks_at(&self) -> Option<Instant> {
+        self.period_ends
+    }
+
+    /// Frees the spare memory if the connection has become quiet, and returns whether it has.
+    pub(crate) fn shrink(&mut self, now: Instant) -> bool {
+        if self.period_ends.is_none_or(|end| now < end) {
+            return false;
+        }
+        if std::mem::take(&mut self.had_large_read) {
+            self.period_ends = Some(now + PERIOD);
+            return false;
+        }
+        (self.bytes, self.period_ends) = (BytesMut::from(&self.bytes[..]), None);
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn is_small_again_after_a_burst_and_keeps_an_unfinished_frame() {
+        let (mut buffer, mut burst) = (ReadBuffer::default(), &[7; 100_000][..]);
+        while buffer.read(&mut burst, 0).await.unwrap() > 0 {}
+        drop(buffer.bytes().split_to(99_997));
+        let end = buffer.shrinks_at().unwrap();
+        assert!(!buffer.shrink(end), "the period had large reads");
+        assert!(!buffer.shrink(end + PERIOD / 2));
+        assert!(buffer.shrink(end + PERIOD));
+        buffer.read(&mut &[8][..], 0).await.unwrap();
+        assert_eq!(buffer.bytes()[..], [7, 7, 7, 8]);
+        assert!(buffer.bytes().capacity() <= 2 * QUIET_BYTES);
+        assert_eq!(buffer.shrinks_at(), None);
+    }
+}
