@@ -9,7 +9,7 @@ unexport MAKEFLAGS
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 
 .DEFAULT_GOAL := help
-.PHONY: help demo chaos test unit sim sim-broken clients conformance behaviours programs fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-storage need clean made-up
+.PHONY: help demo chaos test unit sim sim-broken clients conformance behaviours programs fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-storage bench-growth need clean made-up
 .PHONY: check check-all install dist dist-check cargo-install-check interface-check upgrade-check e2e-main lint-rust lint-scripts doc deny
 
 help: ## This list
@@ -193,6 +193,9 @@ bench: release ## Ours beside RabbitMQ's quorum queues on this machine, in one r
 
 bench-storage: release ## The log alone: its limit, restart, memory, disk, and what checkpoints cost
 	for what in limit restart backlog old steady; do target/release/understudy-bench $$what || exit; done
+
+bench-growth: release ## CPU time and stalls with many queues, bindings, consumers and connections: GROWTH="fanout queues"
+	target/release/understudy-bench growth $(GROWTH)
 
 clean: ## Build results
 	$(CARGO) clean

@@ -8,6 +8,7 @@ use understudy_bench::compare::ComparePlan;
 use understudy_bench::limit::LimitPlan;
 use understudy_bench::storage::backlog::BacklogPlan;
 use understudy_bench::storage::catch_up::CatchUpPlan;
+use understudy_bench::storage::growth::{GrowthPlan, Workload};
 use understudy_bench::storage::old::OldPlan;
 use understudy_bench::storage::restart::RestartPlan;
 use understudy_bench::storage::steady::SteadyPlan;
@@ -39,6 +40,24 @@ pub(crate) enum Command {
     /// Half of full speed while a backup with an empty disk fills itself from a backlog
     #[command(name = "catchup")]
     CatchUp(CatchUpArgs),
+    /// CPU time and stalls of the primary with many queues, bindings, consumers or connections; exits with 1 if a goal is missed
+    Growth(GrowthArgs),
+}
+
+#[derive(Args)]
+pub(crate) struct GrowthArgs {
+    /// The workloads to run (default: all)
+    #[arg(value_enum)]
+    workloads: Vec<Workload>,
+    #[command(flatten)]
+    pub(crate) ours: OursArgs,
+}
+
+impl GrowthArgs {
+    pub(crate) fn plan(&self) -> GrowthPlan {
+        let workloads = if self.workloads.is_empty() { Workload::value_variants() } else { &self.workloads };
+        GrowthPlan { dev: self.ours.plan(3), workloads: workloads.to_vec() }
+    }
 }
 
 /// Our own cluster, as several measures start it.

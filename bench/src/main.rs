@@ -14,13 +14,15 @@ use understudy_bench::compare::{compare, render};
 use understudy_bench::limit::{limit, plot, svg, table};
 use understudy_bench::storage::backlog::backlog;
 use understudy_bench::storage::catch_up::catch_up;
+use understudy_bench::storage::growth::growth;
 use understudy_bench::storage::old::old;
 use understudy_bench::storage::restart::restart;
 use understudy_bench::storage::steady::steady;
 use understudy_bench::{Target, Tls, run_load};
 
 use arguments::{
-    BacklogArgs, CatchUpArgs, Cli, Command, CompareArgs, LimitArgs, OldArgs, RestartArgs, RunArgs, SteadyArgs,
+    BacklogArgs, CatchUpArgs, Cli, Command, CompareArgs, GrowthArgs, LimitArgs, OldArgs, RestartArgs, RunArgs,
+    SteadyArgs,
 };
 
 fn main() -> ExitCode {
@@ -32,6 +34,7 @@ fn main() -> ExitCode {
         Command::Old(args) => runtime(1).and_then(|runtime| runtime.block_on(measure_old(args))),
         Command::Steady(args) => runtime(1).and_then(|runtime| runtime.block_on(measure_steady(args))),
         Command::CatchUp(args) => runtime(1).and_then(|runtime| runtime.block_on(measure_catch_up(args))),
+        Command::Growth(args) => runtime(1).and_then(|runtime| runtime.block_on(measure_growth(args))),
         Command::Limit(args) => runtime(1).and_then(|runtime| runtime.block_on(measure_limit(args))),
     };
     outcome.unwrap_or_else(|error| {
@@ -124,6 +127,12 @@ async fn measure_catch_up(args: CatchUpArgs) -> anyhow::Result<ExitCode> {
     print_report(&report, args.ours.json)?;
     let is_good = report.is_good() && report.account.is_clean();
     Ok(if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+async fn measure_growth(args: GrowthArgs) -> anyhow::Result<ExitCode> {
+    let report = growth(&args.plan(), |line| eprintln!("{line}")).await?;
+    print_report(&report, args.ours.json)?;
+    Ok(if report.meets_goals() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 async fn measure_old(args: OldArgs) -> anyhow::Result<ExitCode> {

@@ -30,7 +30,7 @@ pub enum PeerError {
 }
 
 /// Runs a command to its end and gives its standard output.
-async fn output_of(command: &mut tokio::process::Command, limit: Duration) -> Result<String, PeerError> {
+pub(crate) async fn output_of(command: &mut tokio::process::Command, limit: Duration) -> Result<String, PeerError> {
     let shown = format!("{:?}", command.as_std());
     let program = PathBuf::from(command.as_std().get_program());
     let running = command

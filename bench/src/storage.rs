@@ -4,6 +4,7 @@
 
 pub mod backlog;
 pub mod catch_up;
+pub mod growth;
 pub mod old;
 mod queues;
 mod ready;

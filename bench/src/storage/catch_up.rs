@@ -219,7 +219,7 @@ async fn measure(
 }
 
 /// The backup ends, and its next process finds an empty directory. Returns when that was started.
-async fn empty(cluster: &DevCluster, backup: &str) -> Result<Instant, StorageError> {
+pub(super) async fn empty(cluster: &DevCluster, backup: &str) -> Result<Instant, StorageError> {
     let pid = cluster.pid_of(backup).ok_or_else(|| ours_failed(format!("{backup} does not run")))?;
     let data = cluster.data_of(backup);
     let aside = data.with_extension("emptied");
@@ -233,7 +233,7 @@ async fn empty(cluster: &DevCluster, backup: &str) -> Result<Instant, StorageErr
     Ok(started)
 }
 
-async fn await_value(
+pub(super) async fn await_value(
     address: &str,
     name: &str,
     limit: Duration,
