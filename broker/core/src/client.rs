@@ -207,6 +207,7 @@ impl Core {
         for consumer in channel.consumers.values() {
             left.extend(self.forget_consumer(*consumer));
         }
+        self.state.work.add(channel.consumers.len() + channel.unacked.len());
         for (_, unacked) in channel.unacked.into_items() {
             self.note_settled(unacked, crate::settle::Settlement::Requeue);
         }

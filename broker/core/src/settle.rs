@@ -95,6 +95,8 @@ impl Core {
         let was_at_limit = channel.is_at_limit();
         if multiple {
             let settled = take_unacked(&mut channel.unacked, tag, multiple)?;
+            // Acknowledgements are never deferred as expensive: they cost less than the deliveries did, and they free resources.
+            self.state.work.add(if settlement == Settlement::Dequeue { 0 } else { settled.len() });
             settled.into_iter().for_each(|(_, unacked)| self.settle_one(origin, unacked, settlement, !was_at_limit));
         } else {
             let unacked = channel.unacked.remove(tag.0).ok_or_else(|| error::unknown_delivery_tag(tag))?;
@@ -143,7 +145,6 @@ impl Core {
 
     /// To be written at the end of the step. A queue that is gone took its messages along.
     pub(crate) fn note_settled(&mut self, unacked: Unacked, settlement: Settlement) {
-        self.state.work.add(1);
         let Some(queue) = self.state.queues.get(&unacked.queue) else { return };
         let fate = queue.fate(unacked.index, settlement);
         if let Fate::Dies(reason) = fate {

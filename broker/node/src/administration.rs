@@ -42,9 +42,11 @@ impl Node {
 
     /// One step of [`Job::Administer`]; `true`: it is done.
     pub(crate) fn run_next_change(&mut self, job: &mut AdminJob) -> bool {
+        if !matches!(&self.role, Role::Primary(role) if !role.isolated) {
+            return true; // without a reply, the caller learns that the request may have been carried out in part
+        }
         if let Some(command) = job.commands.pop_front() {
-            let allowed = self.may_administer().map_err(Refusal::Refused);
-            job.outcomes.push(allowed.and_then(|()| self.core.administer(command, &mut self.out)));
+            job.outcomes.push(self.core.administer(command, &mut self.out));
         }
         let Some(reply) = job.reply.take_if(|_| job.commands.is_empty()) else { return false };
         let gate = self.core.last_index();

@@ -1,9 +1,10 @@
 //! How much workers may publish during a disk alarm.
 //!
 //! A worker that publishes a result before it acknowledges, on one connection, could otherwise never drain the backlog that raised
-//! the alarm. All workers together may fill a quarter of the space that was free when the alarm began.
+//! the alarm. Workers may publish while half the watermark is free. Free space is only sampled, so they also stop when the log has
+//! grown by a quarter of the space that was free when the alarm began.
 
-use understudy_record::Alarms;
+use understudy_record::{Alarms, Shortage};
 
 const FREE_SPACE_SHARE: u64 = 4;
 
@@ -24,28 +25,28 @@ impl Allowance {
             self.written = 0;
             return false;
         };
-        self.written < free / FREE_SPACE_SHARE && alarms.iter().all(|alarms| alarms.memory.is_none())
+        let is_mild = |alarms: &Alarms| alarms.memory.is_none() && !alarms.disk.is_some_and(Shortage::is_below_half);
+        self.written < free / FREE_SPACE_SHARE && alarms.iter().all(is_mild)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use understudy_record::Shortage;
-
     use super::*;
 
     fn disk(free: u64) -> Alarms {
-        Alarms { memory: None, disk: Some(Shortage { bytes: free, watermark: 1000 }) }
+        Alarms { memory: None, disk: Some(Shortage { bytes: free, watermark: 800 }) }
     }
 
     #[test]
     fn lasts_for_a_quarter_of_the_least_free_space_and_is_renewed_when_the_alarm_ends() {
-        let (mut allowance, alarms) = (Allowance::default(), [disk(800), disk(400)]);
+        let (mut allowance, alarms) = (Allowance::default(), [disk(700), disk(400)]);
         allowance.note_written(5000);
         assert!(!allowance.review(&[]));
         allowance.note_written(99);
         assert!(allowance.review(&alarms));
-        assert!(!allowance.review(&[disk(800), Alarms { memory: disk(1).disk, disk: None }]));
+        assert!(!allowance.review(&[disk(700), disk(399)]));
+        assert!(!allowance.review(&[disk(700), Alarms { memory: disk(1).disk, disk: None }]));
         allowance.note_written(1);
         assert!(!allowance.review(&alarms));
         allowance.review(&[]);

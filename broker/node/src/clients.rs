@@ -24,6 +24,8 @@ pub(crate) struct Client {
     held_back: usize,
     /// It has done more than open and close channels, so its closes wait for a commit.
     has_worked: bool,
+    /// Its close has arrived, so it gets no more deliveries while its earlier requests are carried out.
+    is_ending: bool,
 }
 
 impl Client {
@@ -51,8 +53,10 @@ impl Node {
                 Role::Primary(role) if !role.isolated => {
                     let opened = self.core.connection_opened(id, info);
                     if opened.is_ok() {
-                        self.clients
-                            .insert(id, Client { outbox, waiting: Vec::new(), held_back: 0, has_worked: false });
+                        self.clients.insert(
+                            id,
+                            Client { outbox, waiting: Vec::new(), held_back: 0, has_worked: false, is_ending: false },
+                        );
                     }
                     _ = answer.send(opened); // who asked may have gone: its end comes as an event of its own
                 }
@@ -67,13 +71,20 @@ impl Node {
                 }
             }
             ClientEvent::Writable { id } => {
-                if self.clients.contains_key(&id) {
+                if self.clients.get(&id).is_some_and(|client| !client.is_ending) {
                     self.core.handle_writable(id, true, &mut self.out);
                 }
             }
-            ClientEvent::Closing { id } => self.submit(Job::End { id, answer: true }),
-            ClientEvent::Closed { id } => self.submit(Job::End { id, answer: false }),
+            ClientEvent::Closing { id } => self.begin_end(id, true),
+            ClientEvent::Closed { id } => self.begin_end(id, false),
         }
+    }
+
+    fn begin_end(&mut self, id: ConnectionId, answer: bool) {
+        let Some(client) = self.clients.get_mut(&id) else { return };
+        client.is_ending = true;
+        self.core.handle_writable(id, false, &mut self.out);
+        self.submit(Job::End { id, answer });
     }
 
     /// One step of [`Job::DropChannel`]; `true`: it is done.
@@ -250,6 +261,7 @@ impl Node {
 
     /// Every client is told why and closed; nothing they had asked for is answered any more.
     pub(crate) fn close_clients(&mut self, reason: &str) {
+        self.jobs.forget_clients();
         for client in std::mem::take(&mut self.clients).into_values() {
             client.force(reason.to_owned());
         }

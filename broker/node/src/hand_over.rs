@@ -44,6 +44,11 @@ impl HandOver {
         now.saturating_sub(self.begun) < HAND_OVER_TIMEOUT
     }
 
+    /// The Lease may change at any moment, so further records would not be committed.
+    pub(crate) fn is_past_draining(&self, now: Duration) -> bool {
+        self.is_asked && self.pauses_publishers(now)
+    }
+
     /// Until when clients are better off elsewhere than relayed.
     pub(crate) fn gone_by(&self, now: Duration) -> Option<Duration> {
         self.goes_away.then_some(now + GOES_WITHIN)
@@ -129,7 +134,7 @@ impl Node {
         let Role::Primary(role) = &mut self.role else { return };
         let Some(hand_over) = role.hand_over.as_mut().filter(|hand_over| !hand_over.is_asked) else { return };
         let paused_for = self.now.saturating_sub(hand_over.begun);
-        let is_drained = role.primary.committed() == role.primary.last().index;
+        let is_drained = role.primary.committed() == role.primary.last().index && self.jobs.are_done();
         if paused_for < PAUSE_IS_SEEN_WITHIN || (!is_drained && paused_for < DRAIN_TIMEOUT) {
             return;
         }

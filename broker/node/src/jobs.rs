@@ -3,7 +3,8 @@
 //! A request runs at once, for one slice of work at most. What is left becomes a deferred job, and its sender's later requests wait
 //! behind it. Each turn resumes one job, in rotation, so heartbeats and other clients are served in between.
 //!
-//! Backups repeat the primary's work when it is committed, without slicing. Jobs therefore wait while too much work is uncommitted.
+//! Backups repeat the primary's work when it is committed, without slicing. Jobs therefore wait while too much expensive work is
+//! uncommitted. Only work that can be deferred counts as such, so the wait ends with the next commits.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -21,7 +22,7 @@ const SLICE_WORK: usize = 8192;
 /// Slices that may be uncommitted before deferred jobs wait.
 const UNCOMMITTED_SLICES: usize = 4;
 
-/// While too much is uncommitted, a request is deferred when it has cost more than this for each of its commands.
+/// What a command costs beyond this is expensive work. The bytes of uncommitted records bound the rest.
 const ORDINARY_WORK: usize = 8;
 
 /// Deferred jobs, each one read of a client at most, above which no further requests are accepted.
@@ -62,7 +63,7 @@ pub(crate) struct Jobs {
     count: usize,
     /// No job has been resumed in this turn.
     may_resume: bool,
-    /// The last record and the work of each slice that is not committed.
+    /// The last record and the expensive work of each slice that is not committed.
     uncommitted: VecDeque<(Index, usize)>,
     uncommitted_work: usize,
 }
@@ -89,6 +90,17 @@ impl Jobs {
     /// The primary's role has ended.
     pub(crate) fn clear(&mut self) {
         *self = Self::new(self.slice_work);
+    }
+
+    /// All clients have been closed.
+    pub(crate) fn forget_clients(&mut self) {
+        self.deferred.retain(|sender, _| *sender == Sender::Administrators);
+        self.rotation.retain(|sender| *sender == Sender::Administrators);
+        self.count = self.deferred.values().map(VecDeque::len).sum();
+    }
+
+    pub(crate) fn are_done(&self) -> bool {
+        self.count == 0
     }
 
     pub(crate) fn begin_turn(&mut self) {
@@ -145,7 +157,8 @@ impl Node {
 
     pub(crate) fn has_runnable_jobs(&self) -> bool {
         let Role::Primary(role) = &self.role else { return false };
-        !self.jobs.rotation.is_empty() && !self.jobs.is_far_ahead() && !role.pauses_publishers(self.now)
+        let is_handed_over = role.hand_over.as_ref().is_some_and(|hand_over| hand_over.is_past_draining(self.now));
+        !self.jobs.rotation.is_empty() && !self.jobs.is_far_ahead() && !is_handed_over
     }
 
     /// Gives the next sender one slice, once per turn.
@@ -183,7 +196,7 @@ impl Node {
     /// Works on the job until it is done or has cost `limit`. Returns whether it is done, and the cost.
     fn run(&mut self, job: &mut Job, limit: usize) -> (bool, usize) {
         self.core.take_work();
-        let (before, mut work) = (self.core.last_index(), 0);
+        let (before, mut work, mut ordinary) = (self.core.last_index(), 0, 0);
         let is_done = loop {
             let is_done = match job {
                 Job::Commands(id, commands) => self.run_next_command(*id, commands),
@@ -192,6 +205,7 @@ impl Node {
                 Job::Administer(job) => self.run_next_change(job),
             };
             work += 1 + self.core.take_work();
+            ordinary += ORDINARY_WORK;
             if is_done || work >= limit {
                 break is_done;
             }
@@ -200,8 +214,8 @@ impl Node {
             self.note_held_back(id);
         }
         let last = self.core.last_index();
-        if last > before {
-            self.jobs.note_uncommitted(last, work);
+        if last > before && work > ordinary {
+            self.jobs.note_uncommitted(last, work - ordinary);
         }
         (is_done, work)
     }

@@ -96,7 +96,7 @@ impl PrimaryRole {
     }
 
     /// For a moment: too much is uncommitted, or a switchover is under way.
-    pub(crate) fn pauses_publishers(&self, now: std::time::Duration) -> bool {
+    fn pauses_publishers(&self, now: std::time::Duration) -> bool {
         self.primary.unsettled_bytes() > UNCOMMITTED_BYTES
             || self.hand_over.as_ref().is_some_and(|hand_over| hand_over.pauses_publishers(now))
     }

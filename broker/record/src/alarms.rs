@@ -7,12 +7,19 @@ pub struct Alarms {
     pub disk: Option<Shortage>,
 }
 
-/// As of when the alarm began: it reads the same until it ends. In bytes.
+/// As of when the alarm began or, for a disk, when its free space last crossed half the watermark. In bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shortage {
     /// In use (memory) or free (disk).
     pub bytes: u64,
     pub watermark: u64,
+}
+
+impl Shortage {
+    /// Of a disk: less than half the watermark is free.
+    pub fn is_below_half(self) -> bool {
+        self.bytes < self.watermark / 2
+    }
 }
 
 impl Alarms {

@@ -57,9 +57,12 @@ pub(crate) fn after(before: Alarms, sample: &Sample, marks: &Watermarks) -> Alar
     let disk = sample.volume.map_or(before.disk, |volume| {
         let (bytes, watermark) = (volume.free, marks.disk_free(volume.total));
         let (more, less) = DISK_BAND;
+        let now = Shortage { bytes, watermark };
         match before.disk {
-            None => (bytes < watermark).then_some(Shortage { bytes, watermark }),
-            held => held.filter(|_| bytes < watermark.saturating_mul(more) / less),
+            None => (bytes < watermark).then_some(now),
+            Some(_) if bytes >= watermark.saturating_mul(more) / less => None,
+            // The primary lets workers publish down to half the watermark.
+            Some(held) => Some(if held.is_below_half() == now.is_below_half() { held } else { now }),
         }
     });
     Alarms { memory, disk }
@@ -112,10 +115,17 @@ mod tests {
 
     #[test]
     fn disk_is_short_below_its_mark_until_well_above_it() {
-        let steps = [(100, false), (99, true), (0, true), (110, true), (119, true), (120, false), (101, false)];
+        let steps = [(100, false), (99, true), (50, true), (110, true), (119, true), (120, false), (101, false)];
         let seen = check(steps.map(|(bytes, held)| (free(bytes), held)));
         assert_eq!(seen[1].disk, Some(Shortage { bytes: 99, watermark: 100 }));
         assert_eq!(seen[4], seen[1]);
+    }
+
+    #[test]
+    fn the_free_space_is_reported_again_when_it_crosses_half_the_watermark() {
+        let seen = check([99, 50, 49, 0, 60].map(|bytes| (free(bytes), true)));
+        let reported: Vec<_> = seen.iter().filter_map(|alarms| alarms.disk).map(|disk| disk.bytes).collect();
+        assert_eq!(reported, [99, 99, 49, 49, 60]);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use understudy_protocol::ClientConfig;
 
-use crate::harness::{Client, Cluster, PATIENCE, Single, SmallDisk, drain_numbers};
+use crate::harness::{Client, Cluster, PATIENCE, Single, SmallDisk, await_some, drain_numbers};
 
 /// How long something that must not happen is given to happen. Above the broker's own rhythms: it looks at its resources
 /// twice a second.
@@ -14,8 +14,8 @@ const A_WHILE: Duration = Duration::from_millis(1500);
 
 const DISK_MEGABYTES: u32 = 64;
 const WATERMARK: u64 = 32 << 20;
-/// What of the disk is left beside it is well below the watermark.
-const OTHERS_MEGABYTES: u32 = 48;
+/// Leaves less than the watermark free, and more than half of it.
+const OTHERS_MEGABYTES: u32 = 40;
 
 /// A cluster of which one backup lives on a disk that others can fill.
 struct Crowded {
@@ -136,7 +136,8 @@ fn a_worker_that_publishes_before_it_acknowledges_drains_its_queue_during_a_disk
     publisher.select_confirms();
     (0..TASKS).for_each(|number| publisher.publish("work", number.to_string()));
     publisher.await_confirms().unwrap();
-    broker.settings.extra.push(format!("--disk-free-watermark={}", 1_u64 << 60));
+    let watermark = await_some("a sample", || broker.metric("disk_free_bytes").filter(|free| *free > 0)) / 5 * 7;
+    broker.settings.extra.push(format!("--disk-free-watermark={watermark}"));
     broker.restart();
     broker.await_metric("publishers_blocked", 1);
     let mut worker = Client::guest(broker.amqp());

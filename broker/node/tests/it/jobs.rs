@@ -7,7 +7,7 @@ use understudy_node::{ControlEvent, Event};
 use understudy_record::{Body, ShortStr};
 
 use crate::client::Client;
-use crate::scene::Scene;
+use crate::scene::{EPOCH, LOG_END, Scene};
 
 const QUEUES: usize = 200;
 const PUBLISHES: usize = 500;
@@ -111,6 +111,56 @@ fn expensive_publishes_wait_while_nothing_is_committed_and_cheap_ones_do_not() {
         finish(&mut scene);
         assert_eq!(ready(&scene), QUEUES * PUBLISHES + 300);
     }
+}
+
+#[test]
+fn uncommitted_ordinary_publishes_do_not_hold_deferred_jobs_back() {
+    let (mut scene, client) = with_queues(QUEUES, false);
+    let other = Client::connect(&mut scene, 2);
+    (0..40).for_each(|_| other.send(&mut scene, vec![publish(ShortStr::EMPTY); 1000]));
+    client.send(&mut scene, vec![publish(fanout()); 50]);
+    assert!(client.is_paused());
+    scene.wait(0);
+    assert_eq!(ready(&scene), 40_000 + 50 * QUEUES);
+}
+
+#[test]
+fn a_client_that_has_closed_gets_no_deliveries_while_its_jobs_are_finished() {
+    let (mut scene, client) = with_queues(QUEUES, false);
+    let consume = Command::BasicConsume {
+        queue: name(0),
+        consumer_tag: name(0),
+        no_local: false,
+        no_ack: true,
+        exclusive: false,
+        no_wait: true,
+        arguments: Bytes::new(),
+    };
+    client.send(&mut scene, std::iter::once(consume).chain(vec![publish(fanout()); PUBLISHES]));
+    client.close(&mut scene, 0);
+    finish(&mut scene);
+    assert_eq!(ready(&scene), QUEUES * PUBLISHES);
+}
+
+#[test]
+fn a_switchover_waits_for_deferred_jobs() {
+    let mut scene = Scene::of_primary(&[1, 2]);
+    scene.comes(2, LOG_END);
+    let commit = |scene: &mut Scene| {
+        scene.journal_completes();
+        scene.acknowledges(2, scene.node.core().last_index());
+    };
+    commit(&mut scene);
+    scene.node.set_slice_work(100);
+    let client = Client::connect(&mut scene, 1);
+    client.send(&mut scene, (0..QUEUES).flat_map(|number| declare(number, false)));
+    let (reply, _answer) = oneshot::channel();
+    scene.turn(Event::Control(ControlEvent::HandOver { epoch: EPOCH, to: None, goes_away: false, reply }));
+    while scene.around.noted().lease_requests.is_empty() {
+        scene.wait(1);
+        commit(&mut scene);
+    }
+    assert_eq!(scene.node.core().stats().queues, QUEUES);
 }
 
 #[test]
