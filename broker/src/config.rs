@@ -158,7 +158,7 @@ pub struct Arguments {
     /// End when the process that started this one ends.
     #[arg(long)]
     exit_with_parent: bool,
-    /// In Kubernetes: the address that clients reach this replica by.
+    /// The IP address at which clients and the other replicas reach this replica.
     #[arg(long, env = "POD_IP", hide = true)]
     pod_ip: Option<String>,
     /// In Kubernetes: the node that this replica runs on.
@@ -260,6 +260,8 @@ pub struct Config {
     pub exit_with_parent: bool,
     pub seed: u64,
     pub(crate) auto_delete_grace: AutoDeleteGrace,
+    /// The gRPC address that this replica gives to the others, if it knows its IP address.
+    pub(crate) own_address: Option<SocketAddr>,
 }
 
 /// Where a replica's gRPC port is.
@@ -378,6 +380,7 @@ impl TryFrom<Arguments> for Config {
             Some(file) => file.read()?,
             None => options,
         };
+        let own_ip = given.pod_ip.as_deref().and_then(|ip| ip.parse().ok());
         let lease = match given.lease.split_once(':') {
             Some(("local", directory)) if !directory.is_empty() => LeasePlace::Local(directory.into()),
             Some(("kubernetes", place)) => {
@@ -441,6 +444,7 @@ impl TryFrom<Arguments> for Config {
             promotion: given.promotion,
             exit_with_parent: given.exit_with_parent,
             seed: given.seed.unwrap_or_else(rand::random),
+            own_address: own_ip.map(|ip| SocketAddr::new(ip, given.grpc_listen.port())),
             auto_delete_grace: AutoDeleteGrace {
                 named: Duration::from_millis(given.auto_delete_grace_ms),
                 server_named: Duration::from_millis(given.server_named_grace_ms),
@@ -455,6 +459,14 @@ impl Config {
         match &self.peers {
             Peers::Listed(list) => list.get(replica).cloned(),
             Peers::Pattern(pattern) => Some(pattern.replace("{name}", replica.as_str())),
+        }
+    }
+
+    /// Empty outside Kubernetes.
+    pub(crate) fn namespace(&self) -> String {
+        match &self.lease {
+            LeasePlace::Kubernetes { namespace, .. } => namespace.clone(),
+            LeasePlace::Local(_) => String::new(),
         }
     }
 
@@ -554,6 +566,12 @@ mod tests {
         let config = parse(&GOOD).unwrap();
         assert_eq!(config.address_of(&ReplicaName::new("a-1")), Some("127.0.0.1:2".into()));
         assert_eq!(config.address_of(&ReplicaName::new("a-2")), None);
+    }
+
+    #[test]
+    fn an_ipv6_address_is_advertised_in_brackets() {
+        let config = parse(&[&GOOD[..], &["--pod-ip", "2001:db8::7"]].concat()).unwrap();
+        assert_eq!(config.own_address.unwrap().to_string(), "[2001:db8::7]:7672");
     }
 
     #[test]

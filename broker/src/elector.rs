@@ -14,12 +14,11 @@ use understudy_election::{
     decide, whom_to_follow,
 };
 use understudy_lease::LeaseStore;
-use understudy_proto::control_client::ControlClient;
 use understudy_proto::{self as wire, Said};
 use understudy_record::ReplicaName;
 
 use crate::config::{Config, Promotion};
-use crate::peers::{Tls, status_to_wire};
+use crate::peers::{Dialer, status_to_wire};
 use understudy_node::{ControlEvent, Event, LeaseEvent, NodeStatus, RoleStatus, Settings, Shared};
 
 /// How often a backup without a primary looks around.
@@ -32,7 +31,7 @@ pub(crate) struct BackupElector {
     pub(crate) config: Arc<Config>,
     pub(crate) started: Instant,
     pub(crate) shared: Arc<Shared>,
-    pub(crate) tls: Tls,
+    pub(crate) dialer: Dialer,
     pub(crate) lease: Arc<dyn LeaseStore>,
     pub(crate) settings: watch::Receiver<Settings>,
     pub(crate) events: Sender<Event>,
@@ -158,7 +157,7 @@ impl BackupElector {
         known.retain(|name, _| others.contains(name));
         let answers = join_all(others.into_iter().map(async |name| {
             let answer = match self.config.address_of(&name) {
-                Some(address) => tokio::time::timeout(ASK_TIMEOUT, self.ask(&address)).await,
+                Some(address) => tokio::time::timeout(ASK_TIMEOUT, self.ask(&name, &address)).await,
                 None => Ok(Err(())),
             };
             (name, answer)
@@ -187,10 +186,7 @@ impl BackupElector {
         }
     }
 
-    async fn ask(&self, address: &str) -> Result<wire::Status, ()> {
-        let channel = self.tls.connect(address).await.map_err(|_| ())?;
-        let request = wire::WatchRequest { interval_ms: 0 };
-        let mut statuses = ControlClient::new(channel).watch(request).await.map_err(|_| ())?.into_inner();
-        statuses.message().await.ok().flatten().ok_or(())
+    async fn ask(&self, name: &ReplicaName, address: &str) -> Result<wire::Status, ()> {
+        self.dialer.connect(name, address).await.map(|connection| connection.status).map_err(drop)
     }
 }

@@ -30,7 +30,9 @@ use crate::kubernetes::Announcer;
 use crate::lease_requests::{self, LeaseRequests};
 use crate::metrics::Metrics;
 use crate::open_log;
-use crate::peers::{Bandwidth, ControlService, MAX_MESSAGE_BYTES, ReplicaService, Tls, Upstream, server_builder};
+use crate::peers::{
+    AddressBook, Bandwidth, ControlService, Dialer, MAX_MESSAGE_BYTES, ReplicaService, Tls, Upstream, server_builder,
+};
 use crate::resources::Sampler;
 
 /// Events for the core thread that must not wait behind clients' commands: acknowledgements, the journal's reports, peers.
@@ -110,8 +112,12 @@ async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
     // Taken for good only when the log has been read; a port that somebody else has is said before anything is touched.
     drop(ClientListeners::bind(&config.clients).await?);
 
+    let addresses = AddressBook::new(config.name.clone(), config.own_address);
+    let dialer = Dialer::new(config.cluster.clone(), config.namespace(), tls.clone(), addresses.clone());
     let control = |shared, events, lease| ControlService {
         cluster: config.cluster.clone(),
+        namespace: config.namespace(),
+        addresses: addresses.clone(),
         data_dir: config.data_dir.clone(),
         started,
         shared,
@@ -119,19 +125,19 @@ async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
         lease,
     };
     if fence::is_set(&config.data_dir) {
-        let (lease, _) = lease_store(&config).await?;
+        let (lease, _) = lease_store(&config, &addresses).await?;
         tokio::spawn(pass_signals(events.clone()));
         return stand_aside(Aside::Fenced, control(shared, events, lease), &tls, grpc, heartbeat, event_inbox).await;
     }
     let (journal, recovered) = match open_log::open(&config, &shared).await {
         Err(error) if error.downcast_ref::<OpenError>().is_some_and(OpenError::needs_upgrade) => {
-            let (lease, _) = lease_store(&config).await?;
+            let (lease, _) = lease_store(&config, &addresses).await?;
             tokio::spawn(pass_signals(events.clone()));
             let why = Aside::Outdated(format!("{error:#}"));
             return stand_aside(why, control(shared, events, lease), &tls, grpc, heartbeat, event_inbox).await;
         }
         Err(damage) if open_log::is_damage(&damage) => {
-            let (lease, _) = lease_store(&config).await?;
+            let (lease, _) = lease_store(&config, &addresses).await?;
             open_log::quarantine(&config, &*lease, damage).await?;
             open_log::open(&config, &shared).await?
         }
@@ -144,7 +150,7 @@ async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
     tracing::info!(%me, version = env!("CARGO_PKG_VERSION"), "starting");
     Sampler::new(&config, shared.clone(), events.clone()).start()?;
 
-    let (lease, kubernetes) = lease_store(&config).await?;
+    let (lease, kubernetes) = lease_store(&config, &addresses).await?;
     let reader = journal.reader();
     let (maker, log_bytes) = (journal.checkpointer(), journal.log_bytes());
     let journal = JournalHandle::start(journal, events.clone())?;
@@ -153,7 +159,7 @@ async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
     let upstream = Upstream::new(
         config.cluster.clone(),
         me.clone(),
-        tls.clone(),
+        dialer.clone(),
         events.clone(),
         journal.queued(),
         metrics.received_bytes(),
@@ -197,7 +203,7 @@ async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
         uploads: Arc::default(),
         reader,
     });
-    serve_peers(&config, &tls, grpc, started, &shared, &events, &lease, &amqp, catch_ups);
+    serve_peers(control(shared.clone(), events.clone(), lease.clone()), &tls, grpc, &amqp, catch_ups);
     tokio::spawn(lease_requests::watch(lease.clone(), events.clone()));
     let (settings, changes) = watch::channel(config.settings.clone());
     if let Some(file) = config.settings_file.clone() {
@@ -208,7 +214,7 @@ async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
         config: config.clone(),
         started,
         shared: shared.clone(),
-        tls: tls.clone(),
+        dialer: dialer.clone(),
         lease,
         settings: changes,
         events: events.clone(),
@@ -229,7 +235,7 @@ async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
     let doorway = Doorway {
         amqp,
         shared: shared.clone(),
-        tls,
+        dialer,
         name: config.name.to_string(),
         backup_connections: config.backup_connections,
         relay_grace: config.backup_timeout,
@@ -281,14 +287,17 @@ async fn listen(address: std::net::SocketAddr, option: &str) -> anyhow::Result<T
     listener.with_context(|| format!("cannot listen on {address}; choose another address with --{option}"))
 }
 
-async fn lease_store(config: &Config) -> anyhow::Result<(Arc<dyn LeaseStore>, Option<kube::Client>)> {
+async fn lease_store(
+    config: &Config,
+    addresses: &AddressBook,
+) -> anyhow::Result<(Arc<dyn LeaseStore>, Option<kube::Client>)> {
     match &config.lease {
-        LeasePlace::Local(directory) => Ok((Arc::new(LocalLease::new(directory.clone())), None)),
+        LeasePlace::Local(directory) => Ok((addresses.attach(LocalLease::new(directory.clone())), None)),
         LeasePlace::Kubernetes { namespace, name, .. } => {
             let client = kube::Client::try_default().await;
             let client = client.context("no access to the Kubernetes API: is this a pod with a service account?")?;
             let lease = KubernetesLease::new(client.clone(), namespace, name, LEASE_REQUEST_TIMEOUT);
-            Ok((Arc::new(lease), Some(client)))
+            Ok((addresses.attach(lease), Some(client)))
         }
     }
 }
@@ -327,28 +336,11 @@ fn server_config(config: &Config) -> ServerConfig {
     }
 }
 
-#[expect(clippy::too_many_arguments, reason = "the parts that the two services are made of, once")]
-fn serve_peers(
-    config: &Config,
-    tls: &Tls,
-    listener: TcpListener,
-    started: Instant,
-    shared: &Arc<Shared>,
-    events: &mpsc::Sender<Event>,
-    lease: &Arc<dyn LeaseStore>,
-    amqp: &Arc<Amqp>,
-    catch_ups: Arc<Bandwidth>,
-) {
-    let (door, amqp) = (shared.door.subscribe(), amqp.clone());
-    let replica = ReplicaService::new(config.cluster.clone(), events.clone(), amqp, door, catch_ups);
-    let control = ControlService {
-        cluster: config.cluster.clone(),
-        data_dir: config.data_dir.clone(),
-        started,
-        shared: shared.clone(),
-        events: events.clone(),
-        lease: lease.clone(),
-    };
+fn serve_peers(control: ControlService, tls: &Tls, listener: TcpListener, amqp: &Arc<Amqp>, catch_ups: Arc<Bandwidth>) {
+    let ControlService { cluster, events, shared, addresses, .. } = &control;
+    let door = shared.door.subscribe();
+    let replica =
+        ReplicaService::new(cluster.clone(), events.clone(), amqp.clone(), door, catch_ups, addresses.clone());
     let replica = ReplicaServer::new(replica)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);

@@ -12,6 +12,7 @@
 #   restore                           thaw and heal every node that needs it
 #   stop apiserver | start apiserver  connections are refused | it is ready again
 #   halt apiserver | resume apiserver connections are taken, and nothing is answered | it is ready again
+#   halt dns | resume dns             cluster DNS answers nothing | it answers again
 #   pid NS POD [CONTAINER]            print the container's first process, as this machine numbers it
 #   netns NODE                        print the path of the node's network namespace
 #   audit                             print the path of the log of all writes to the API server

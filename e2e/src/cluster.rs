@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::events::v1::Event;
 use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, PostParams};
@@ -235,6 +235,17 @@ impl Cluster {
     /// If the Secret cannot be read or lacks a key.
     pub async fn target(&self) -> Result<Target> {
         self.target_at(|host, port| vec![format!("{host}:{port}")]).await
+    }
+
+    /// The same user at the Service's IP address, for tests in which DNS is silent or out of date.
+    ///
+    /// # Errors
+    /// If the Service or the Secret cannot be read.
+    pub async fn target_by_ip(&self) -> Result<Target> {
+        let service: Service = self.read(&self.name).await?;
+        let ip = service.spec.and_then(|spec| spec.cluster_ip).context("the Service has no IP address")?;
+        let host = if ip.contains(':') { format!("[{ip}]") } else { ip };
+        self.target_at(|_, port| vec![format!("{host}:{port}")]).await
     }
 
     /// The same user at other addresses.

@@ -73,6 +73,14 @@ impl Outage {
         Self::begin(&["apiserver"], "halt", "resume")
     }
 
+    /// Cluster DNS receives queries and answers none.
+    ///
+    /// # Errors
+    /// If that cannot be done.
+    pub fn silence_dns() -> Result<Self> {
+        Self::begin(&["dns"], "halt", "resume")
+    }
+
     /// Of the API server: returns once it is ready.
     ///
     /// # Errors

@@ -5,8 +5,10 @@
 //! Invariants of every value: the set is not empty, no name stands in it twice, and the holder, if any, is a member of it.
 //! No constructor lowers the cluster's version.
 
-use std::collections::BTreeSet;
+use core::net::SocketAddr;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use understudy_record::variant::{Variant, is_broken};
@@ -37,6 +39,7 @@ pub struct Lease {
     renewed: Option<Renewal>,
     /// Boxed to keep the enums that carry a Lease small.
     continuity: Box<Continuity>,
+    addresses: Arc<BTreeMap<ReplicaName, SocketAddr>>,
 }
 
 /// What the Lease records about the log, so that a store that was rolled back can be recognised (rule 9).
@@ -161,6 +164,17 @@ impl Lease {
         self
     }
 
+    /// The members' gRPC addresses, as far as the last writer knew them. They are hints that may be out of date, and no rule
+    /// depends on them. A Lease that is derived from this one has none until its writer adds them.
+    pub fn addresses(&self) -> &BTreeMap<ReplicaName, SocketAddr> {
+        &self.addresses
+    }
+
+    #[must_use]
+    pub fn with_addresses(self, addresses: BTreeMap<ReplicaName, SocketAddr>) -> Self {
+        Self { addresses: Arc::new(addresses), ..self }
+    }
+
     /// The entry of the set that speaks of `identity`, if there is one: its name, its store and, where the set names
     /// processes, its process.
     pub fn entry_of(&self, identity: &Identity) -> Option<&Member> {
@@ -202,7 +216,8 @@ impl Lease {
             return Err(MalformedLease::Duration(duration));
         }
         let continuity = Box::new(Continuity { since: epoch, committed: Position::default(), log_id: None });
-        Ok(Self { holder, epoch, given, in_sync, duration, cluster_version, renewed, continuity })
+        let addresses = Arc::default();
+        Ok(Self { holder, epoch, given, in_sync, duration, cluster_version, renewed, continuity, addresses })
     }
 
     /// A new cluster's first Lease: epoch 1, the first version. Every store in `in_sync` is empty, so each holds all there is.

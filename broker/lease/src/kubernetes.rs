@@ -10,6 +10,7 @@
 //! | highest epoch given | annotation `understudy.dev/given-epoch`, where it is above the epoch |
 //! | duration | `spec.leaseDurationSeconds`, rounded up; in full in annotation `understudy.dev/lease-duration-ms` |
 //! | cluster's version | annotation `understudy.dev/version`; absent: 1 |
+//! | members' addresses | annotation `understudy.dev/addresses`; a write without addresses leaves it unchanged |
 //! | renewed | `spec.renewTime`, by the writer's clock |
 //! | incarnation | `metadata.uid` |
 //!
@@ -34,7 +35,8 @@ use understudy_election::{Lease, Stored, Version};
 
 use crate::{LeaseError, LeaseStore, SwapError, with_causes};
 pub use encoding::{
-    CONTINUITY_ANNOTATION, DURATION_ANNOTATION, GIVEN_EPOCH_ANNOTATION, IN_SYNC_ANNOTATION, VERSION_ANNOTATION,
+    ADDRESSES_ANNOTATION, CONTINUITY_ANNOTATION, DURATION_ANNOTATION, GIVEN_EPOCH_ANNOTATION, IN_SYNC_ANNOTATION,
+    VERSION_ANNOTATION,
 };
 
 /// A primary renews twice within its Lease's duration, so a watch that shows nothing for three quarters of it has either lost
@@ -126,7 +128,7 @@ impl LeaseStore for KubernetesLease {
 
     async fn swap(&self, expected: &Version, lease: &Lease) -> Result<Version, SwapError> {
         let mut object = self.object_at(expected).await?;
-        encoding::write_into(&mut object, lease)?;
+        encoding::write_into(&mut object, lease, expected.incarnation())?;
         let swapped = self.bounded(self.api.replace(&self.name, &PostParams::default(), &object)).await;
         // A 404 is the Lease's: it was deleted, so what was expected is there no more.
         self.written(&swapped.map_err(|failure| failure.of_write(Missing::Conflict))?)

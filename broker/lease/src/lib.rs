@@ -5,6 +5,7 @@
 //! `understudy-election`). What it must get right is the answer to a write: applied, certainly not applied, or unknown,
 //! since a primary that takes an unknown answer for a refusal confirms messages it may lose (rule 3).
 
+mod addresses;
 mod causes;
 mod continuity;
 mod kubernetes;
@@ -16,8 +17,8 @@ use understudy_election::{Lease, Stored, Version};
 
 pub use causes::with_causes;
 pub use kubernetes::{
-    CONTINUITY_ANNOTATION, DURATION_ANNOTATION, GIVEN_EPOCH_ANNOTATION, IN_SYNC_ANNOTATION, KubernetesLease,
-    VERSION_ANNOTATION,
+    ADDRESSES_ANNOTATION, CONTINUITY_ANNOTATION, DURATION_ANNOTATION, GIVEN_EPOCH_ANNOTATION, IN_SYNC_ANNOTATION,
+    KubernetesLease, VERSION_ANNOTATION,
 };
 pub use local::LocalLease;
 

@@ -21,7 +21,7 @@ use understudy_election::{Incarnation, Lease, LeaseParts, MAX_MEMBERS, Renewal, 
 use understudy_record::version::ClusterVersion;
 use understudy_record::{Epoch, Identity, Member};
 
-use crate::{LeaseError, LeaseStore, SwapError, continuity};
+use crate::{LeaseError, LeaseStore, SwapError, addresses, continuity};
 
 /// How often a watch looks. A few hundred bytes from the page cache 200 times a second cost next to nothing, and a failover
 /// waits for this at most.
@@ -37,7 +37,7 @@ const LOCK_RETRY: Duration = Duration::from_millis(1);
 const ABANDONED: Duration = Duration::from_secs(60);
 
 /// A Lease's file at most: a set of the most members a Lease may have, with room for long names. What is longer is damaged.
-const MAX_FILE_BYTES: usize = MAX_MEMBERS * 512 + 1_024;
+const MAX_FILE_BYTES: usize = MAX_MEMBERS * 1_024 + 1_024;
 
 const FILE: &str = "lease.json";
 const LOCK: &str = "lease.lock";
@@ -77,6 +77,8 @@ struct OnDisk {
     renewed_us: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     continuity: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    addresses: Option<String>,
 }
 
 impl LocalLease {
@@ -168,6 +170,7 @@ fn successor(expected: &Version, lease: &Lease) -> Result<OnDisk, SwapError> {
         duration_ms: Some(u64::try_from(lease.duration().as_millis()).unwrap_or(u64::MAX)),
         renewed_us: Some(i64::try_from(now_us).unwrap_or(i64::MAX)),
         continuity: Some(continuity::encode(lease)),
+        addresses: addresses::encode(lease, expected.incarnation()),
     })
 }
 
@@ -201,6 +204,7 @@ fn decode(bytes: &[u8]) -> Result<Stored, LeaseError> {
         renewed: renewed_us.map(Renewal),
     };
     let lease = Lease::from_parts(parts).map_err(|error| malformed(FILE, error.to_string()))?;
+    let lease = addresses::decode(lease, on_disk.addresses.as_deref(), version.incarnation());
     Ok(Stored::Held(continuity::decode(lease, continuity.as_deref(), "continuity")?, version))
 }
 

@@ -32,7 +32,7 @@ use understudy_protocol::ServerConfig;
 
 use crate::config::{BackupConnections, Clients, Mechanism};
 use crate::metrics::{AmqpsMetrics, Metrics};
-use crate::peers::{Tls, Way, relay};
+use crate::peers::{Dialer, Way, relay};
 use understudy_node::{ClientEvent, Door, Flow, Shared};
 
 /// How long a client that arrives while no primary is known is kept waiting: an election takes less, and a client that
@@ -73,7 +73,7 @@ pub(crate) struct Amqp {
 pub(crate) struct Doorway {
     pub(crate) amqp: Arc<Amqp>,
     pub(crate) shared: Arc<Shared>,
-    pub(crate) tls: Tls,
+    pub(crate) dialer: Dialer,
     pub(crate) name: String,
     pub(crate) backup_connections: BackupConnections,
     /// What a primary that is one no longer has to close the clients that are relayed to it.
@@ -178,7 +178,7 @@ impl Doorway {
                 (Door::At { name, address }, BackupConnections::Relay) => {
                     let opened = || self.amqp.metrics.relayed_connections.inc();
                     let way = Way {
-                        tls: &self.tls,
+                        dialer: &self.dialer,
                         name: name.clone(),
                         address,
                         door: self.shared.door.subscribe(),

@@ -14,7 +14,7 @@ use understudy_lease::LeaseStore;
 use understudy_proto as wire;
 use understudy_record::Epoch;
 
-use super::{administration, convert};
+use super::{AddressBook, administration, convert};
 use crate::fence;
 use understudy_node::{AdminReply, ControlEvent, Event, LeaseEvent, RoleStatus, Shared};
 
@@ -27,6 +27,9 @@ const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct ControlService {
     pub(crate) cluster: String,
+    /// Empty outside Kubernetes.
+    pub(crate) namespace: String,
+    pub(crate) addresses: AddressBook,
     pub(crate) data_dir: PathBuf,
     pub(crate) started: Instant,
     pub(crate) shared: Arc<Shared>,
@@ -43,12 +46,13 @@ impl wire::control_server::Control for ControlService {
         let asked = Duration::from_millis(request.into_inner().interval_ms.into());
         let interval = if asked.is_zero() { DEFAULT_INTERVAL } else { asked.max(SHORTEST_INTERVAL) };
         let (sender, statuses) = mpsc::channel(1);
-        let (cluster, started) = (self.cluster.clone(), self.started);
+        let (cluster, namespace, started) = (self.cluster.clone(), self.namespace.clone(), self.started);
         let mut watch = self.shared.status.subscribe();
         tokio::spawn(async move {
             loop {
                 let snapshot = watch.borrow_and_update().clone();
-                let status = convert::status_to_wire(&snapshot, &cluster, started.elapsed());
+                let mut status = convert::status_to_wire(&snapshot, &cluster, started.elapsed());
+                status.namespace.clone_from(&namespace);
                 if sender.send(Ok(status)).await.is_err() {
                     return;
                 }
@@ -69,9 +73,13 @@ impl wire::control_server::Control for ControlService {
     }
 
     async fn follow(&self, request: Request<wire::FollowRequest>) -> Result<Response<wire::FollowReply>, Status> {
-        self.read_lease().await?;
         let request = request.into_inner();
-        if let Some(primary) = convert::replica_name(&request.primary) {
+        let primary = convert::replica_name(&request.primary);
+        if let Some(primary) = &primary {
+            self.addresses.report(primary, &request.grpc_address);
+        }
+        self.read_lease().await?;
+        if let Some(primary) = primary {
             let event = ControlEvent::Follow(Epoch(request.epoch), primary); // of use where there is no Lease
             self.events.send(Event::Control(event)).await.map_err(|_| Status::unavailable("the broker is ending"))?;
         }

@@ -1,5 +1,6 @@
 //! Wire messages to domain values and back. What a peer sends wrong is an error that names the field, never a panic.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -67,7 +68,11 @@ pub(super) fn frames(pieces: Vec<Bytes>) -> Result<Vec<Frame>, ConvertError> {
     if rope.is_empty() { Ok(frames) } else { Err(ConvertError::PartialFrame { bytes: rope.len() }) }
 }
 
-pub(super) fn to_primary_to_wire(word: ToPrimary, cluster: &str) -> wire::FollowerMessage {
+pub(super) fn to_primary_to_wire(
+    word: ToPrimary,
+    cluster: &str,
+    own_address: Option<SocketAddr>,
+) -> wire::FollowerMessage {
     use wire::follower_message::Message;
     let alarms = match &word {
         ToPrimary::Acknowledge(_, alarms) if alarms.any() => Some((*alarms).into()),
@@ -76,7 +81,8 @@ pub(super) fn to_primary_to_wire(word: ToPrimary, cluster: &str) -> wire::Follow
     let message = match word {
         ToPrimary::Hello(hello, inconsistent_at) => {
             let inconsistent_at = inconsistent_at.map_or(0, |at| at.0);
-            Message::Hello(wire::Hello { inconsistent_at, ..hello_to_wire(&hello, cluster) })
+            let grpc_address = own_address.map(|address| address.to_string()).unwrap_or_default();
+            Message::Hello(wire::Hello { inconsistent_at, grpc_address, ..hello_to_wire(&hello, cluster) })
         }
         ToPrimary::Acknowledge(ack, _) => Message::Acknowledge(wire::Acknowledge {
             epoch: ack.epoch.0,
@@ -106,6 +112,7 @@ fn hello_to_wire(hello: &Hello, cluster: &str) -> wire::Hello {
         clean: hello.clean,
         first: hello.first.0,
         inconsistent_at: 0,
+        grpc_address: String::new(),
         log_id: hello.history.log_id().map(|id| id.to_string()).unwrap_or_default(),
         committed: hello.history.committed().0,
         half_base: hello.half_base.map(|half| wire::HalfBase { epoch: half.epoch.0, sync_id: half.sync_id.0 }),

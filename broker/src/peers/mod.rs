@@ -1,18 +1,22 @@
 //! The other replicas, over gRPC: what is served to them and to the operator, how this one follows, relays and asks.
 //! Wire types end here: everything inside speaks in domain types.
 
+mod addresses;
 mod administration;
 mod bandwidth;
 mod control;
 mod convert;
+mod dial;
 mod relay;
 mod replica;
 mod tls;
 mod upstream;
 
+pub(crate) use addresses::AddressBook;
 pub(crate) use bandwidth::Bandwidth;
 pub(crate) use control::ControlService;
 pub(crate) use convert::status_to_wire;
+pub(crate) use dial::Dialer;
 pub(crate) use relay::{Way, relay};
 pub(crate) use replica::ReplicaService;
 pub(crate) use tls::{Tls, server_builder};

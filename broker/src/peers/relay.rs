@@ -16,7 +16,7 @@ use understudy_proto as wire;
 use understudy_proto::replica_client::ReplicaClient;
 use understudy_record::ReplicaName;
 
-use super::{MAX_MESSAGE_BYTES, Tls};
+use super::{Dialer, MAX_MESSAGE_BYTES};
 use crate::amqp::{Amqp, Peer, part};
 
 /// What is read from one side before it is passed on.
@@ -27,7 +27,7 @@ const PIECES_IN_FLIGHT: usize = 16;
 
 /// To whom a client is relayed, and until when.
 pub(crate) struct Way<'a> {
-    pub(crate) tls: &'a Tls,
+    pub(crate) dialer: &'a Dialer,
     pub(crate) name: ReplicaName,
     pub(crate) address: String,
     pub(crate) door: watch::Receiver<Door>,
@@ -91,7 +91,7 @@ impl Way<'_> {
     async fn open(&self, first: wire::RelayBytes) -> Result<Opened, String> {
         let mut door = self.door.clone();
         tokio::select! {
-            opened = open(self.tls, &self.address, first) => opened,
+            opened = open(self.dialer, &self.name, &self.address, first) => opened,
             () = tokio::time::sleep_until(self.deadline) => Err("it does not answer".to_owned()),
             Ok(_) = door.wait_for(|door| self.leads_elsewhere(door)) => Err("it is the primary no longer".to_owned()),
         }
@@ -124,9 +124,8 @@ impl Way<'_> {
 type Opened = (mpsc::Sender<wire::RelayBytes>, Streaming<wire::RelayBytes>);
 
 /// Without a limit of its own: after a failover thousands come at once, and a dial that is given up begins anew behind the others.
-async fn open(tls: &Tls, address: &str, first: wire::RelayBytes) -> Result<Opened, String> {
-    let dialled = tls.endpoint(address).map_err(|error| error.to_string())?.connect().await;
-    let channel = dialled.map_err(|error| error.to_string())?;
+async fn open(dialer: &Dialer, name: &ReplicaName, address: &str, first: wire::RelayBytes) -> Result<Opened, String> {
+    let channel = dialer.connect(name, address).await?.channel;
     let mut replica = ReplicaClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
     let (sender, pieces) = mpsc::channel(PIECES_IN_FLIGHT);
     sender.send(first).await.map_err(|error| error.to_string())?;

@@ -12,7 +12,7 @@ use understudy_proto as wire;
 use understudy_record::{Alarms, Epoch, Frame, Index, QueueId, ReplicaName};
 use understudy_replication::{StreamId, SyncId};
 
-use super::{Bandwidth, convert};
+use super::{AddressBook, Bandwidth, convert};
 use crate::amqp::{Amqp, Peer};
 use crate::metrics::Metrics;
 use understudy_node::{BacklogReply, BacklogRequest, Door, Event, Flow, FollowerEvent};
@@ -28,6 +28,7 @@ pub(crate) struct ReplicaService {
     metrics: Arc<Metrics>,
     /// For all catch-ups together.
     catch_ups: Arc<Bandwidth>,
+    addresses: AddressBook,
     next_stream: AtomicU64,
 }
 
@@ -38,9 +39,10 @@ impl ReplicaService {
         amqp: Arc<Amqp>,
         door: watch::Receiver<Door>,
         catch_ups: Arc<Bandwidth>,
+        addresses: AddressBook,
     ) -> Self {
         let metrics = amqp.metrics.clone();
-        Self { cluster, events, amqp, door, metrics, catch_ups, next_stream: AtomicU64::new(1) }
+        Self { cluster, events, amqp, door, metrics, catch_ups, addresses, next_stream: AtomicU64::new(1) }
     }
 }
 
@@ -62,8 +64,9 @@ impl wire::replica_server::Replica for ReplicaService {
         else {
             return Err(Status::invalid_argument("a follower's first word is its hello"));
         };
-        let inconsistent_at = hello.inconsistent_at;
+        let (inconsistent_at, address) = (hello.inconsistent_at, hello.grpc_address.clone());
         let hello = convert::hello(hello, &self.cluster)?;
+        self.addresses.report(&hello.follower.name, &address);
         let follower = hello.follower.name.clone();
         let sent = self.metrics.sent_to(&hello.follower.name);
         let stream = StreamId(self.next_stream.fetch_add(1, Ordering::Relaxed));

@@ -25,10 +25,6 @@ const CERTIFICATE_NAME: &str = "localhost";
 /// A connection attempt to a replica that does not answer.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// From the name to the handshake's end. The system takes connections for a process that is frozen, and a name's server may be
-/// silent too. Far above what a busy machine takes, and above what electors wait for an answer.
-pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
-
 /// A connection that carries a call and brings nothing for so long is asked whether anybody is there; without an answer
 /// it ends. Whoever is behind it may be gone without a word: a node that lost its power, a link that was cut.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
@@ -75,14 +71,6 @@ pub(crate) enum TlsError {
     Read { path: PathBuf, source: std::io::Error },
     #[error("{} {what}; --tls-dir must hold ca.crt, tls.crt and tls.key, in PEM", path.display())]
     Senseless { path: PathBuf, what: String },
-}
-
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum DialError {
-    #[error(transparent)]
-    Failed(#[from] tonic::transport::Error),
-    #[error("no answer within {} s", DIAL_TIMEOUT.as_secs())]
-    Silent,
 }
 
 impl Tls {
@@ -192,11 +180,6 @@ impl Tls {
         let endpoint = self.endpoint(address)?;
         let endpoint = endpoint.initial_stream_window_size(BACKLOG_STREAM_WINDOW_BYTES);
         Ok(endpoint.initial_connection_window_size(BACKLOG_CONNECTION_WINDOW_BYTES).connect_lazy())
-    }
-
-    pub(crate) async fn connect(&self, address: &str) -> Result<Channel, DialError> {
-        let dialled = tokio::time::timeout(DIAL_TIMEOUT, self.endpoint(address)?.connect()).await;
-        Ok(dialled.map_err(|_| DialError::Silent)??)
     }
 }
 

@@ -1,6 +1,7 @@
 //! A backup's connection to its primary: dialled here, spoken over by the core thread, frames checked on the way in.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::StreamExt;
 use tokio::runtime::Handle;
@@ -15,8 +16,7 @@ use understudy_record::{BacklogCursor, Epoch, Frame, Index, QueueId};
 use understudy_replication::{Backlog, SyncId};
 
 use super::convert;
-use super::tls::{DIAL_TIMEOUT, DialError};
-use super::{MAX_MESSAGE_BYTES, Tls};
+use super::{Dialer, MAX_MESSAGE_BYTES};
 use crate::journal_thread::Queued;
 use crate::metrics::ReplicationBytes;
 use understudy_node::{Event, Target, ToPrimary, UpstreamEvent};
@@ -24,6 +24,10 @@ use understudy_node::{Event, Target, ToPrimary, UpstreamEvent};
 /// Of what waits for this replica's disk, in bytes, above which no more of a backlog is taken: a catch-up goes as fast as
 /// the disk, and not into memory. Little, so that one sync is short, for who shares the disk and for the live records between.
 const QUEUED_BYTES: usize = 2 << 20;
+
+/// The limit for a lookup, a connection and its handshake together. The kernel accepts connections for a frozen process, and DNS
+/// may be silent. Far above what a busy machine needs, and above the time that electors wait for an answer.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) struct Upstream {
     shared: Arc<UpstreamShared>,
@@ -35,7 +39,7 @@ pub(crate) struct Upstream {
 struct UpstreamShared {
     cluster: String,
     me: understudy_record::Identity,
-    tls: Tls,
+    dialer: Dialer,
     events: mpsc::Sender<Event>,
     /// What waits for this replica's disk.
     queued: Arc<Queued>,
@@ -46,13 +50,13 @@ impl Upstream {
     pub(crate) fn new(
         cluster: String,
         me: understudy_record::Identity,
-        tls: Tls,
+        dialer: Dialer,
         events: mpsc::Sender<Event>,
         queued: Arc<Queued>,
         received: ReplicationBytes,
         runtime: Handle,
     ) -> Self {
-        let shared = Arc::new(UpstreamShared { cluster, me, tls, events, queued, received });
+        let shared = Arc::new(UpstreamShared { cluster, me, dialer, events, queued, received });
         Self { shared, runtime, next_link: 1, task: None }
     }
 
@@ -84,18 +88,18 @@ impl UpstreamShared {
     /// Until the connection ends; returns how.
     async fn follow(self: &Arc<Self>, link: u64, target: &Target) -> UpstreamEvent {
         let closed = |reset, reason| UpstreamEvent::Closed { reset, reason };
-        let channel = match self.tls.connect(&target.address).await {
+        let failed = |reset, reason| closed(reset, format!("{} at {}: {reason}", target.name, target.address));
+        let connection =
+            match tokio::time::timeout(DIAL_TIMEOUT, self.dialer.connect(&target.name, &target.address)).await {
+                Ok(Ok(connection)) => connection,
+                Ok(Err(reason)) => return failed(true, reason),
+                Err(_) => return failed(false, no_answer(DIAL_TIMEOUT)),
+            };
+        let backlogs = match self.dialer.tls().backlog_channel(&connection.address.to_string()) {
             Ok(channel) => channel,
-            Err(error) => {
-                let reset = !matches!(error, DialError::Silent);
-                return closed(reset, format!("{} at {}: {}", target.name, target.address, describe(&error)));
-            }
+            Err(error) => return failed(true, with_causes(&error)),
         };
-        let backlogs = match self.tls.backlog_channel(&target.address) {
-            Ok(channel) => channel,
-            Err(error) => return closed(true, format!("{} at {}: {}", target.name, target.address, describe(&error))),
-        };
-        let mut client = ReplicaClient::new(channel)
+        let mut client = ReplicaClient::new(connection.channel)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
         let (sender, words) = mpsc::unbounded_channel();
@@ -108,7 +112,7 @@ impl UpstreamShared {
                     tokio::spawn(me.clone().fetch(fetch, backlogs.clone(), from));
                     None
                 }
-                word => Some(convert::to_primary_to_wire(word, &cluster)),
+                word => Some(convert::to_primary_to_wire(word, &cluster, me.dialer.own_address())),
             };
             std::future::ready(wire)
         });
@@ -151,7 +155,7 @@ impl UpstreamShared {
         };
         // The first one dials; the answer to each comes before anything is read for it.
         let opened = tokio::time::timeout(DIAL_TIMEOUT, client.fetch_queue(request)).await;
-        let opened = opened.map_err(|_| DialError::Silent.to_string())?;
+        let opened = opened.map_err(|_| no_answer(DIAL_TIMEOUT))?;
         let mut chunks = opened.map_err(|status| status.message().to_owned())?.into_inner();
         loop {
             let chunk = chunks.message().await.map_err(|status| status.message().to_owned())?;
@@ -182,11 +186,6 @@ struct Fetch {
     queue: QueueId,
 }
 
-/// A transport error with its causes: the outermost says nothing.
-fn describe(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut text = with_causes(error);
-    if text.contains("certificate") {
-        text.push_str("; every replica's --tls-dir must be of one authority");
-    }
-    text
+fn no_answer(limit: Duration) -> String {
+    format!("no answer within {} s", limit.as_secs())
 }

@@ -9,6 +9,7 @@ mod apply;
 mod cases;
 mod certificates;
 mod clock_skew;
+mod dns;
 mod everything;
 mod killed;
 mod kubectl;

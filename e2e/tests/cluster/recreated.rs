@@ -43,7 +43,8 @@ async fn another_cluster_of_the_name_keeps_what_is_its_own() {
             replace_operator(&space.client).await?;
             tokio::time::sleep(QUIET).await;
             ensure!(uids(&new).await? == made, "{retention}: {made:?} became {:?}", uids(&new).await?);
-            let load = Load::start(&new.target().await?, "work").await?;
+            // DNS may still have the address of the previous Service of this name.
+            let load = Load::start(&new.target_by_ip().await?, "work").await?;
             load.confirms(100, PATIENCE).await?;
             load.finish().await?;
             new.api::<BrokerCluster>().delete(&new.name, &DeleteParams::default()).await?;

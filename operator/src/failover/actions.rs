@@ -12,7 +12,7 @@ use understudy_record::ReplicaName;
 use super::adopt::adopt;
 use super::catch_ups::News;
 use super::endpoint::{PrimaryAddress, publish};
-use super::peer::{Address, Command};
+use super::peer::{Address, Command, grpc_address};
 use super::pods::PodFacts;
 use super::roll::{self, Order, RollPod, RollRules, RollStep};
 use super::standing::Standing;
@@ -62,10 +62,11 @@ impl Task {
         let Some(lease) = self.held() else { return };
         let Some(holder) = lease.holder().filter(|holder| holder.name != *name) else { return };
         let host = self.names.pod_host(holder.name.as_str(), &self.cluster().namespace);
+        let ip = self.address(&holder.name).map(|address| address.ip);
         let request = wire::FollowRequest {
             epoch: lease.epoch().0,
             primary: holder.name.to_string(),
-            grpc_address: format!("{host}:{GRPC_PORT}"),
+            grpc_address: ip.map_or_else(|| format!("{host}:{GRPC_PORT}"), grpc_address),
         };
         self.peers.send(name, Command::Follow(request));
     }

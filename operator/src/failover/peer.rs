@@ -274,11 +274,16 @@ async fn stored_users(client: &mut ControlClient<Channel>) -> Result<Vec<wire::U
     Ok(users)
 }
 
+/// The `host:port` of a broker's gRPC server.
+pub(super) fn grpc_address(ip: IpAddr) -> String {
+    match ip {
+        IpAddr::V4(ip) => format!("{ip}:{GRPC_PORT}"),
+        IpAddr::V6(ip) => format!("[{ip}]:{GRPC_PORT}"),
+    }
+}
+
 fn endpoint(address: &Address) -> Result<Endpoint, tonic::transport::Error> {
-    let uri = match address.ip {
-        IpAddr::V4(ip) => format!("https://{ip}:{GRPC_PORT}"),
-        IpAddr::V6(ip) => format!("https://[{ip}]:{GRPC_PORT}"),
-    };
+    let uri = format!("https://{}", grpc_address(address.ip));
     let tls = ClientTlsConfig::new()
         .ca_certificate(Certificate::from_pem(&address.tls.authorities))
         .identity(TlsIdentity::from_pem(&address.tls.certificate, &address.tls.key))

@@ -10,7 +10,7 @@ use understudy_election::{Incarnation, Lease, LeaseParts, MAX_MEMBERS, Malformed
 use understudy_record::version::ClusterVersion;
 use understudy_record::{Epoch, Member};
 
-use crate::{LeaseError, SwapError, continuity};
+use crate::{LeaseError, SwapError, addresses, continuity};
 
 pub const IN_SYNC_ANNOTATION: &str = "understudy.dev/in-sync";
 /// The highest epoch that may have been given, where it is above the Lease's own; not there otherwise.
@@ -19,6 +19,8 @@ pub const DURATION_ANNOTATION: &str = "understudy.dev/lease-duration-ms";
 pub const VERSION_ANNOTATION: &str = "understudy.dev/version";
 /// The log's ID, its commit position at the last write, and the epoch since which no election was forced.
 pub const CONTINUITY_ANNOTATION: &str = "understudy.dev/continuity";
+/// The members' gRPC addresses, so that replicas reach each other without DNS.
+pub const ADDRESSES_ANNOTATION: &str = "understudy.dev/addresses";
 
 const HOLDER_FIELD: &str = "spec.holderIdentity";
 const EPOCH_FIELD: &str = "spec.leaseTransitions";
@@ -55,15 +57,17 @@ pub(super) fn decode(object: Option<&KubeLease>) -> Result<Stored, LeaseError> {
         renewed: spec.renew_time.as_ref().map(|time| Renewal(time.0.as_microsecond())),
     };
     let lease = Lease::from_parts(parts).map_err(|error| malformed(field_of(&error), error))?;
+    let lease = addresses::decode(lease, annotation(ADDRESSES_ANNOTATION), version.incarnation());
     Ok(Stored::Held(continuity::decode(lease, annotation(CONTINUITY_ANNOTATION), CONTINUITY_ANNOTATION)?, version))
 }
 
 /// Our fields, in an object of which the rest stays as it is.
-pub(super) fn write_into(object: &mut KubeLease, lease: &Lease) -> Result<(), SwapError> {
+pub(super) fn write_into(object: &mut KubeLease, lease: &Lease, incarnation: &Incarnation) -> Result<(), SwapError> {
     let ours = spec(lease)?;
     let all = object.metadata.annotations.get_or_insert_default();
     all.remove(GIVEN_EPOCH_ANNOTATION);
     all.extend(annotations(lease));
+    all.extend(addresses::encode(lease, incarnation).map(|text| (ADDRESSES_ANNOTATION.to_owned(), text)));
     // Absent, they are kept; the API server fills in what this write changes.
     object.metadata.managed_fields = None;
     let spec = object.spec.get_or_insert_default();

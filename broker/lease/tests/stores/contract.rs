@@ -24,8 +24,10 @@ pub(crate) async fn what_is_written_is_read(stores: Handles) {
     assert!(read.renewed_at().is_some());
 
     let smaller = first.with_set(&identity("a"), set(&["a", "b"])).unwrap();
+    let smaller = smaller.with_addresses([(identity("b").name, "[2001:db8::8]:7672".parse().unwrap())].into());
     let version = two.swap(&version, &smaller).await.unwrap();
     let (read, read_version) = held(one.as_ref()).await;
+    assert_eq!(read.addresses(), smaller.addresses());
     assert!(read.same_configuration(&smaller), "{read}");
     assert_eq!((read_version.clone(), read.cluster_version()), (version.clone(), ClusterVersion::FIRST));
 

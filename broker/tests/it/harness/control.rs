@@ -4,7 +4,7 @@ use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity
 use understudy_proto as wire;
 use understudy_proto::control_client::ControlClient;
 
-use super::{Broker, PATIENCE, loopback};
+use super::{Broker, PATIENCE, await_true, loopback};
 
 impl Broker {
     /// Asks it to give its role to `to`, or to whoever is furthest; the new primary and its epoch, or how it said no.
@@ -20,6 +20,15 @@ impl Broker {
     fn ask_to_hand_over(&self, request: wire::HandOverRequest) -> Result<(String, u64), String> {
         let reply = self.control(async |mut control| control.hand_over(request).await);
         reply.map(|reply| (reply.primary, reply.epoch)).map_err(|status| status.message().to_owned())
+    }
+
+    /// Gives it a loopback address for `primary`, as the operator does after an election.
+    pub(crate) fn follow(&self, primary: &str, port: u16) {
+        let request =
+            wire::FollowRequest { epoch: 0, primary: primary.to_owned(), grpc_address: loopback(port).to_string() };
+        await_true("the broker accepts the address", || {
+            self.control(async |mut control| control.follow(request.clone()).await).is_ok()
+        });
     }
 
     /// Keeps it out, or lets it in again: its process ends.

@@ -1,0 +1,208 @@
+//! Connects to another replica. Its known IP addresses and its configured address are tried at the same time, and the first
+//! connection on which that replica identifies itself is used. So neither a stale IP address nor slow DNS delays the other.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures::future::{BoxFuture, Shared};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use tonic::transport::Channel;
+use understudy_lease::with_causes;
+use understudy_proto as wire;
+use understudy_proto::control_client::ControlClient;
+use understudy_record::ReplicaName;
+
+use super::{AddressBook, Tls};
+
+/// How soon IP addresses that failed are tried again while DNS has not answered.
+const RETRY: Duration = Duration::from_millis(200);
+
+type Lookup = Shared<BoxFuture<'static, Result<Vec<SocketAddr>, String>>>;
+
+#[derive(Clone)]
+pub(crate) struct Dialer {
+    cluster: String,
+    /// Empty outside Kubernetes.
+    namespace: String,
+    tls: Tls,
+    book: AddressBook,
+    lookups: Lookups,
+}
+
+/// A connection to the replica that was asked for.
+pub(crate) struct Connection {
+    pub(crate) channel: Channel,
+    pub(crate) address: SocketAddr,
+    /// The status with which it identified itself.
+    pub(crate) status: wire::Status,
+}
+
+impl Dialer {
+    pub(crate) fn new(cluster: String, namespace: String, tls: Tls, book: AddressBook) -> Self {
+        Self { cluster, namespace, tls, book, lookups: Lookups::default() }
+    }
+
+    pub(super) fn tls(&self) -> &Tls {
+        &self.tls
+    }
+
+    pub(super) fn own_address(&self) -> Option<SocketAddr> {
+        self.book.own()
+    }
+
+    /// `configured` is the replica's `host:port` from the command line. The caller sets the time limit.
+    ///
+    /// # Errors
+    /// Once every address has failed, with the reason for each.
+    pub(crate) async fn connect(&self, name: &ReplicaName, configured: &str) -> Result<Connection, String> {
+        self.race(name, configured, self.lookups.resolve(configured)).await
+    }
+
+    async fn race(
+        &self,
+        name: &ReplicaName,
+        configured: &str,
+        lookup: impl Future<Output = Result<Vec<SocketAddr>, String>>,
+    ) -> Result<Connection, String> {
+        let mut lookup = pin!(lookup);
+        let mut resolved: Option<Vec<SocketAddr>> = None;
+        let mut attempts = FuturesUnordered::new();
+        let (mut tried, mut failures) = (BTreeSet::new(), BTreeSet::new());
+        loop {
+            let changed = self.book.changed();
+            for address in self.book.of(name).into_iter().chain(resolved.iter().flatten().copied()) {
+                if tried.insert(address) {
+                    attempts.push(async move { (address, self.attempt(name, address).await) });
+                }
+            }
+            if resolved.is_some() && attempts.is_empty() {
+                return Err(Vec::from_iter(failures).join("; "));
+            }
+            let is_idle = attempts.is_empty();
+            tokio::select! {
+                Some((address, outcome)) = attempts.next() => match outcome {
+                    Ok(connection) => return Ok(connection),
+                    Err(reason) if address.to_string() == configured => _ = failures.insert(reason),
+                    Err(reason) => _ = failures.insert(format!("{address}: {reason}")),
+                },
+                found = &mut lookup, if resolved.is_none() => {
+                    failures.extend(found.as_ref().err().cloned());
+                    resolved = Some(found.unwrap_or_default());
+                }
+                () = changed => {}
+                () = tokio::time::sleep(RETRY), if is_idle => tried.clear(),
+            }
+        }
+    }
+
+    async fn attempt(&self, name: &ReplicaName, address: SocketAddr) -> Result<Connection, String> {
+        let endpoint = self.tls.endpoint(&address.to_string()).map_err(|error| describe(&error))?;
+        let channel = endpoint.connect().await.map_err(|error| describe(&error))?;
+        let refused = |status: tonic::Status| status.message().to_owned();
+        let mut control = ControlClient::new(channel.clone());
+        let mut statuses = control.watch(wire::WatchRequest { interval_ms: 0 }).await.map_err(refused)?.into_inner();
+        let status = statuses.message().await.map_err(refused)?.ok_or("the broker sent no status")?;
+        check_identity(&status, &self.cluster, &self.namespace, name)?;
+        Ok(Connection { channel, address, status })
+    }
+}
+
+/// A certificate proves only that the peer has the cluster's CA. Every replica has that, and so has a copy of the cluster in
+/// another namespace.
+fn check_identity(status: &wire::Status, cluster: &str, namespace: &str, name: &ReplicaName) -> Result<(), String> {
+    let found = status.identity.as_ref().map_or("", |identity| identity.name.as_str());
+    if status.cluster != cluster || found != name.as_str() {
+        return Err(format!("the address belongs to {found:?} of cluster {:?}", status.cluster));
+    }
+    if !status.namespace.is_empty() && status.namespace != namespace {
+        return Err(format!("the address belongs to a broker in namespace {:?}", status.namespace));
+    }
+    Ok(())
+}
+
+/// A transport error with its causes, since the outermost one says nothing.
+fn describe(error: &(dyn std::error::Error + 'static)) -> String {
+    let mut text = with_causes(error);
+    if text.contains("certificate") {
+        text.push_str("; every replica's --tls-dir must be of one authority");
+    }
+    text
+}
+
+/// DNS lookups in progress, at most one per name. A lookup cannot be cancelled and occupies a thread of the pool that also reads
+/// the log, so one lookup per dial would use up that pool while DNS is silent.
+#[derive(Clone, Default)]
+struct Lookups(Arc<Mutex<BTreeMap<String, Lookup>>>);
+
+impl Lookups {
+    fn resolve(&self, host: &str) -> Lookup {
+        let mut running = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let start = || {
+            let (lookups, host) = (self.clone(), host.to_owned());
+            let task = tokio::spawn(async move {
+                let found = tokio::net::lookup_host(host.as_str()).await.map(Vec::from_iter);
+                lookups.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&host);
+                found.map_err(|error| error.to_string())
+            });
+            task.map(|joined| joined.unwrap_or_else(|error| Err(error.to_string()))).boxed().shared()
+        };
+        running.entry(host.to_owned()).or_insert_with(start).clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_named_replica_of_this_cluster_is_accepted() {
+        let is_accepted = |cluster: &str, namespace: &str, name: &str| {
+            let identity = Some(wire::Identity { name: name.into(), ..Default::default() });
+            let status =
+                wire::Status { cluster: cluster.into(), namespace: namespace.into(), identity, ..Default::default() };
+            check_identity(&status, "orders", "shop", &ReplicaName::new("orders-1")).is_ok()
+        };
+        assert!(is_accepted("orders", "shop", "orders-1"));
+        assert!(is_accepted("orders", "", "orders-1"), "an earlier release reports no namespace");
+        assert!(!is_accepted("orders", "shop", "orders-2"));
+        assert!(!is_accepted("billing", "shop", "orders-1"));
+        assert!(!is_accepted("orders", "shop-copy", "orders-1"));
+    }
+
+    #[tokio::test]
+    async fn concurrent_dials_share_one_lookup() {
+        let lookups = Lookups::default();
+        let (first, second) = (lookups.resolve("[::1]:7672"), lookups.resolve("[::1]:7672"));
+        assert!(first.ptr_eq(&second));
+        assert_eq!(second.await, Ok(vec!["[::1]:7672".parse().unwrap()]));
+        assert!(!first.ptr_eq(&lookups.resolve("[::1]:7672")), "a finished lookup is not cached");
+    }
+
+    #[tokio::test]
+    async fn an_address_is_dialled_and_retried_while_dns_is_silent() {
+        let directory = tempfile::tempdir().unwrap();
+        let rcgen::CertifiedKey { cert, signing_key } =
+            rcgen::generate_simple_self_signed(["localhost".into()]).unwrap();
+        for (file, pem) in [("ca.crt", cert.pem()), ("tls.crt", cert.pem()), ("tls.key", signing_key.serialize_pem())] {
+            std::fs::write(directory.path().join(file), pem).unwrap();
+        }
+        let (name, book) = (ReplicaName::new("orders-1"), AddressBook::new(ReplicaName::new("orders-0"), None));
+        let dialer = Dialer::new("orders".into(), String::new(), Tls::read(directory.path()).unwrap(), book.clone());
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let peer = async {
+            book.report(&name, &listener.local_addr().unwrap().to_string());
+            for _ in 0..2 {
+                drop(listener.accept().await.unwrap());
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = dialer.race(&name, "silent:7672", std::future::pending()) => panic!("the dial gave up"),
+            accepted = tokio::time::timeout(Duration::from_secs(60), peer) => accepted.unwrap(),
+        }
+    }
+}
