@@ -6,7 +6,8 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use prometheus::{
-    Encoder, Gauge, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, Opts, Registry, TextEncoder,
+    Encoder, Gauge, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
+    TextEncoder,
 };
 use understudy_record::{Frame, ReplicaName};
 use understudy_replication::{CatchUpProgress, PrimaryMessage};
@@ -52,6 +53,7 @@ pub(crate) struct Metrics {
     inconsistencies: IntCounter,
     unreadable_reads: IntCounter,
     follower_inconsistencies: IntCounterVec,
+    follower_slow: IntGaugeVec,
     sent_bytes: IntCounterVec,
     received_bytes: IntCounterVec,
     catch_up: CatchUpGauges,
@@ -80,6 +82,11 @@ impl Metrics {
             &["follower"],
         )?;
         registry.register(Box::new(follower_inconsistencies.clone()))?;
+        let follower_slow = IntGaugeVec::new(
+            Opts::new("follower_slow", "1 while this primary counts the backup as slow"),
+            &["follower"],
+        )?;
+        registry.register(Box::new(follower_slow.clone()))?;
         let vector = |name: &str, help: &str, labels: &[&str]| -> Result<IntCounterVec, prometheus::Error> {
             let vector = IntCounterVec::new(Opts::new(name, help), labels)?;
             registry.register(Box::new(vector.clone()))?;
@@ -144,6 +151,7 @@ impl Metrics {
                 "How often this replica, as primary, could not read back from its own disk what a follower lacks",
             )?,
             follower_inconsistencies,
+            follower_slow,
             sent_bytes: vector(
                 "replication_sent_bytes_total",
                 "Bytes of frames sent to followers: of the log, of queues' backlogs, of topologies as of a sync point",
@@ -208,6 +216,7 @@ impl Metrics {
         status: &NodeStatus,
         usage: &Usage,
         checkpoints: &CheckpointCounts,
+        slow_backups: &[ReplicaName],
     ) -> Result<Vec<u8>, prometheus::Error> {
         let number = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
         self.epoch.set(number(status.epoch.0));
@@ -276,6 +285,14 @@ impl Metrics {
             RoleStatus::Backup { catch_up, .. } => catch_up.unwrap_or_default(),
             _ => CatchUpProgress::default(),
         });
+        // Another request must not gather between the reset and the new values.
+        let _alone = self.following.lock().unwrap_or_else(PoisonError::into_inner);
+        self.follower_slow.reset();
+        if let RoleStatus::Primary { followers, .. } = &status.role {
+            for name in followers.iter().map(|follower| &follower.identity.name).chain(slow_backups) {
+                self.follower_slow.with_label_values(&[name.as_str()]).set(slow_backups.contains(name).into());
+            }
+        }
         let mut text = Vec::new();
         TextEncoder::new().encode(&self.registry.gather(), &mut text)?;
         Ok(text)

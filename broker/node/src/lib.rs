@@ -21,6 +21,7 @@ mod primary;
 mod recorded_sets;
 mod recovery;
 mod scrub;
+mod slow_backups;
 mod status;
 mod surroundings;
 mod versions;

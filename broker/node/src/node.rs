@@ -466,6 +466,7 @@ impl Node {
         self.around.hang_up();
         self.give_up_checkpoint();
         self.scrubber.give_up_pass();
+        self.shared.set_slow_backups(Vec::new());
         self.uploads.clear(); // their connections are closed
         self.role = Role::Recovering;
         self.core = Core::new(0);

@@ -444,6 +444,7 @@ impl Node {
         let Role::Primary(role) = &mut self.role else { return };
         role.primary.handle_lease_contact(role.keeper.answers(self.now));
         role.primary.handle_timeout(self.now, &mut role.outputs);
+        self.check_slow_backups();
         self.tick_version();
         let Role::Primary(role) = &mut self.role else { return };
         if stalled && role.hand_over.is_none() {

@@ -189,6 +189,7 @@ pub struct Shared {
     pub checkpoints: CheckpointCounts,
     failure: Mutex<Option<String>>,
     waits: Mutex<Option<String>>,
+    slow_backups: Mutex<Vec<ReplicaName>>,
 }
 
 impl Shared {
@@ -225,6 +226,7 @@ impl Shared {
             checkpoints: CheckpointCounts::default(),
             failure: Mutex::new(None),
             waits: Mutex::new(None),
+            slow_backups: Mutex::default(),
         }
     }
 
@@ -248,6 +250,17 @@ impl Shared {
 
     fn waits(&self) -> Option<String> {
         self.waits.lock().ok().and_then(|waits| waits.clone())
+    }
+
+    /// The backups that this primary counts as slow. Empty in any other role.
+    pub fn slow_backups(&self) -> Vec<ReplicaName> {
+        self.slow_backups.lock().map(|slow| slow.clone()).unwrap_or_default()
+    }
+
+    pub(crate) fn set_slow_backups(&self, names: Vec<ReplicaName>) {
+        if let Ok(mut slow) = self.slow_backups.lock() {
+            *slow = names;
+        }
     }
 
     /// The store is of a newer build: no core thread will ever say anything.

@@ -38,10 +38,12 @@ pub enum Variant {
     ReportUnsynced,
     /// A message is delivered before a committed delivery mark covers it.
     DeliverBeforeMark,
+    /// Rule 4: commits stop waiting for a slow backup that the Lease still lists.
+    EvictWithoutLease,
 }
 
 impl Variant {
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::ElectOutsider,
         Self::AcknowledgeAtOnce,
         Self::UnknownIsRefused,
@@ -59,6 +61,7 @@ impl Variant {
         Self::KeepTail,
         Self::ReportUnsynced,
         Self::DeliverBeforeMark,
+        Self::EvictWithoutLease,
     ];
 }
 

@@ -178,7 +178,7 @@ impl Commit {
         Ok(set)
     }
 
-    /// Of a broken rule 6 alone: the set as if the Lease had been changed.
+    /// For broken variants only: the set as if the Lease had been changed.
     pub(crate) fn pretend_without(&mut self, leavers: &InSyncSet) {
         self.in_force.retain(|member| !leavers.contains(member));
         self.proposed = None;

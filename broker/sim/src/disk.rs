@@ -9,6 +9,9 @@ use crate::faults::POWER_IS_BACK;
 use crate::network::Place;
 use crate::world::{ForProcess, Happening, World};
 
+/// One sync of a slow disk: below the backup timeout, and long enough for the backup to count as slow.
+const SLOW_SYNC: Duration = Duration::from_millis(300);
+
 impl World {
     pub(crate) fn begin_batch(&mut self, place: Place) {
         let now = self.schedule.now;
@@ -16,6 +19,7 @@ impl World {
             0 => self.rng.random_range(5_000..80_000),
             _ => self.rng.random_range(100..2_500),
         });
+        let takes = if now < self.machines[place.machine].slow_until { SLOW_SYNC } else { takes };
         let at = (now + takes).max(self.machines[place.machine].stalled_until);
         if let Some(process) = self.process_at(place) {
             process.batch_since = Some(now);

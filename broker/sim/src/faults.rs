@@ -92,6 +92,7 @@ impl World {
                 self.schedule.after(span, Happening::FaultEnds(FaultStep::DiskMended(machine)));
             }
             Fault::StallDisk => self.machines[machine].stalled_until = now + self.span(100..4000),
+            Fault::SlowDisk => self.machines[machine].slow_until = now + self.span(1000..5000),
             Fault::ApiDown => {
                 let span = self.span(200..6000);
                 self.api.down_until = self.api.down_until.max(now + span);
@@ -243,6 +244,7 @@ impl World {
             let machine = &mut self.machines[place];
             machine.disk.set_faults(Faults::default());
             machine.stalled_until = now;
+            machine.slow_until = now;
             machine.has_power = true;
             if machine.process.is_none() {
                 self.plan_start(place, 10..300);

@@ -43,6 +43,8 @@ pub(crate) struct Machine {
     pub(crate) deferred: Vec<(Place, ForProcess)>,
     /// The disk answers no sync before.
     pub(crate) stalled_until: Duration,
+    /// Until then every sync is slow.
+    pub(crate) slow_until: Duration,
     /// This clock against the world's.
     pub(crate) clock_offset: Duration,
     pub(crate) clock_rate: f64,
@@ -103,6 +105,7 @@ impl Machine {
             frozen_until: Duration::ZERO,
             deferred: Vec::new(),
             stalled_until: Duration::ZERO,
+            slow_until: Duration::ZERO,
             clock_offset: Duration::ZERO,
             clock_rate: 1.0,
             ended_at: Duration::ZERO,

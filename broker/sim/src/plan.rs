@@ -36,6 +36,8 @@ pub(crate) enum Fault {
     BreakLink,
     /// One replica is told another `minInSync`.
     Retell,
+    /// Every sync of one disk takes long, for a while.
+    SlowDisk,
 }
 
 pub(crate) const FAULTS: [Fault; 21] = [
@@ -114,6 +116,9 @@ impl Plan {
         // Nobody can tell whether a process that is gone was the only one with everything.
         if replicated_only {
             faults.retain(|fault| *fault != Fault::DeleteLease);
+        }
+        if faults.contains(&Fault::StallDisk) {
+            faults.push(Fault::SlowDisk);
         }
         let replicas = *[1, 2, 3, 3, 3, 3, 3, 5].choose(rng).unwrap_or(&3);
         let millis = Duration::from_millis;

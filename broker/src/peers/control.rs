@@ -47,12 +47,14 @@ impl wire::control_server::Control for ControlService {
         let interval = if asked.is_zero() { DEFAULT_INTERVAL } else { asked.max(SHORTEST_INTERVAL) };
         let (sender, statuses) = mpsc::channel(1);
         let (cluster, namespace, started) = (self.cluster.clone(), self.namespace.clone(), self.started);
-        let mut watch = self.shared.status.subscribe();
+        let shared = self.shared.clone();
+        let mut watch = shared.status.subscribe();
         tokio::spawn(async move {
             loop {
                 let snapshot = watch.borrow_and_update().clone();
                 let mut status = convert::status_to_wire(&snapshot, &cluster, started.elapsed());
                 status.namespace.clone_from(&namespace);
+                status.slow_backups = shared.slow_backups().iter().map(ToString::to_string).collect();
                 if sender.send(Ok(status)).await.is_err() {
                     return;
                 }

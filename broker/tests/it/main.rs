@@ -31,6 +31,7 @@ mod refusals;
 mod relay;
 mod scrub;
 mod selective;
+mod slow_backup;
 mod storage;
 mod successor;
 mod switchover;

@@ -206,10 +206,14 @@ fn ready(snapshot: &Snapshot<'_>, available: &Verdict) -> Verdict {
     if snapshot.workload.update_revision.is_none() {
         return verdict(False, "Rolling", "the StatefulSet's controller has not seen the newest template yet".into());
     }
+    let is_slow = |name: &String| snapshot.serving().is_some_and(|primary| primary.slow_backups.contains(name));
     let outside: Vec<String> = names
         .iter()
         .filter(|name| !snapshot.works_in_set(name))
-        .map(|name| format!("{name} ({})", role(snapshot.seen(name), snapshot.now)))
+        .map(|name| match is_slow(name) {
+            true => format!("{name} (too slow: check its disk, CPU and network)"),
+            false => format!("{name} ({})", role(snapshot.seen(name), snapshot.now)),
+        })
         .collect();
     if !outside.is_empty() {
         return verdict(False, "NotInSync", format!("not in sync: {}", outside.join(", ")));

@@ -20,6 +20,10 @@ pub enum Hold {
     EpochStart,
     /// It has not written the Lease itself since it was elected (rule 7).
     LeaseNotWritten,
+    /// A member keeps delaying commits and is still in the set.
+    Slow {
+        member: Member,
+    },
 }
 
 impl fmt::Display for Hold {
@@ -37,6 +41,11 @@ impl fmt::Display for Hold {
             Self::LeaseNotWritten => {
                 f.write_str("the new primary has not been able to renew the Lease yet: the API server must answer once")
             }
+            Self::Slow { member } => write!(
+                f,
+                "{} is slow and delays confirms; it leaves the in-sync set when minInSync allows: check its disk, CPU and network",
+                member.name
+            ),
             Self::EpochStart => f.write_str("the new primary is bringing its log to the in-sync backups"),
         }
     }

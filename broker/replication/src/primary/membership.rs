@@ -89,7 +89,8 @@ impl Primary {
             let whole = follower.floor.is_some_and(|floor| durable >= floor) && durable >= self.commit.epoch_start()
                 || is_broken(Variant::AdmitTooEarly);
             // A name stands once in a set: its earlier store has to leave before this one joins.
-            current && whole && !self.commit.counted().any(|member| member.name == follower.member.name)
+            let is_new = !self.commit.counted().any(|member| member.name == follower.member.name);
+            current && whole && is_new && !self.is_too_slow_to_join(&follower.identity)
         });
         let Some(newcomer) = ready.map(|follower| follower.member.clone()) else { return };
         if self.commit.await_newcomer(newcomer).is_ok() {

@@ -7,6 +7,7 @@ mod continuity;
 mod followers;
 mod hold;
 mod membership;
+mod pace;
 mod streams;
 mod syncs;
 mod versions;
@@ -182,6 +183,7 @@ pub struct Primary {
     /// Members without a live stream.
     lost: BTreeMap<Member, Lost>,
     syncs: syncs::Syncs,
+    paces: pace::Paces,
     awaiting_since: Duration,
     /// A member should have left the set since then, and the Lease has not been changed.
     isolated_since: Option<Duration>,
@@ -224,6 +226,7 @@ impl Primary {
             early: BTreeMap::new(),
             lost,
             syncs: syncs::Syncs::default(),
+            paces: pace::Paces::default(),
             awaiting_since: now,
             isolated_since: None,
             serving: true,
@@ -311,8 +314,9 @@ impl Primary {
         if self.is_below_min_in_sync() {
             return Some(Hold::BelowMinInSync { have: self.in_force().len(), need: self.config.min_in_sync });
         }
+        let slow = self.slow_member().map(|member| Hold::Slow { member });
         if self.commit.committed() == self.last().index {
-            return None;
+            return slow;
         }
         if !self.commit.is_lease_held() && self.commit.held_by_all() >= self.commit.epoch_start() {
             return Some(Hold::LeaseNotWritten);
@@ -330,7 +334,7 @@ impl Primary {
             Some(follower) => follower.still_for(now),
             None => now.saturating_sub(self.own_progress),
         };
-        (still_for >= SLOW_AFTER).then(|| Hold::WaitingFor { member: slowest.clone(), lost: false })
+        slow.or_else(|| (still_for >= SLOW_AFTER).then(|| Hold::WaitingFor { member: slowest.clone(), lost: false }))
     }
 
     /// What the follower is about to read from the log is what it lacked when it came, and nobody's confirm waits for it: the

@@ -12,6 +12,7 @@ mod mended;
 mod node;
 mod pair;
 mod scenarios;
+mod slow;
 mod store;
 mod turns;
 mod versions;

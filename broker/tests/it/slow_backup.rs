@@ -1,0 +1,35 @@
+//! A backup that runs only now and then is named and leaves the in-sync set. The rule itself is tested in the replication crate.
+
+use std::time::Duration;
+
+use crate::harness::{Cluster, Load, await_true};
+
+#[test]
+fn a_backup_that_keeps_pausing_is_named_and_removed() {
+    let cluster = Cluster::start_with(|settings| {
+        // The pauses are far below the backup timeout. The limits of the rule follow the stall timeout.
+        settings.backup_timeout_ms = 20_000;
+        settings.lease_duration_ms = 20_000;
+        settings.extra.push("--stall-timeout-ms=3000".into());
+    });
+    let (primary, [slow, other]) = (cluster.primary(), cluster.backups());
+    let load = Load::paced(vec![cluster.brokers[primary].amqp()], "work", 100);
+    load.await_more(10);
+    let name = cluster.name(slow);
+    let metric = format!("follower_slow{{follower=\"{name}\"}}");
+    assert_eq!(cluster.brokers[primary].metric(&metric), Some(0));
+    await_true("the backup counts as slow", || {
+        cluster.brokers[slow].freeze();
+        std::thread::sleep(Duration::from_millis(1000));
+        cluster.brokers[slow].thaw();
+        load.await_more(1);
+        cluster.brokers[primary].metric(&metric) == Some(1)
+    });
+    // Frozen, it cannot recover before the test has looked.
+    cluster.brokers[slow].freeze();
+    assert_eq!(cluster.brokers[primary].status().unwrap().slow_backups, std::slice::from_ref(&name));
+    cluster.await_set(&[primary, other]);
+    cluster.brokers[primary].await_log(&format!("backup {name} is slow"));
+    load.await_more(10);
+    load.stop();
+}
