@@ -10,8 +10,8 @@ use tokio::sync::oneshot;
 use understudy_core::{Load, PartLoad};
 use understudy_journal::{Flaw, LogReader};
 use understudy_node::{
-    BacklogReply, CheckpointId, CheckpointOrder, ChunkToSend, Event, FollowerEvent, Order, Surroundings, Target,
-    read_log, read_messages, read_part,
+    BacklogReply, BacklogSender, CheckpointId, CheckpointOrder, ChunkToSend, Event, FollowerEvent, Order, Surroundings,
+    Target, read_log, read_messages, read_part,
 };
 use understudy_record::{Epoch, Frame, Index, ReplicaName};
 use understudy_replication::{LeaseRequest, StreamId};
@@ -90,6 +90,10 @@ impl Surroundings for Around {
         self.log_reads.backlog(chunk, reply);
     }
 
+    fn read_backlogs(&mut self, chunks: Vec<(ChunkToSend, BacklogSender)>) {
+        self.log_reads.backlogs(chunks);
+    }
+
     fn request_lease(&mut self, epoch: Epoch, request: LeaseRequest) {
         self.lease_requests.send(epoch, request);
     }
@@ -137,6 +141,16 @@ impl LogReads {
         self.runtime.spawn_blocking(move || {
             let body = read_part(&mut reader, load.part.index);
             _ = events.blocking_send(Event::PartLoaded(epoch, load, body));
+        });
+    }
+
+    /// [`Self::backlog`] for several queues in one job.
+    fn backlogs(&self, chunks: Vec<(ChunkToSend, BacklogSender)>) {
+        let (mut reader, events) = (self.reader.clone(), self.events.clone());
+        self.runtime.spawn_blocking(move || {
+            if let Some(event) = ChunkToSend::answer_all(chunks, &mut reader) {
+                _ = events.blocking_send(event);
+            }
         });
     }
 

@@ -280,6 +280,9 @@ impl Node {
                 BackupOutput::Fetch { epoch, sync_id, queue, from } => {
                     _ = role.say(ToPrimary::Fetch { epoch, sync_id, queue, from });
                 }
+                BackupOutput::FetchBatch { epoch, sync_id, queues } => {
+                    _ = role.say(ToPrimary::FetchBatch { epoch, sync_id, queues });
+                }
                 BackupOutput::Close(reason) => {
                     tracing::warn!("closing the connection to the primary: {reason}");
                     self.around.hang_up();

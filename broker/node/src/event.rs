@@ -172,10 +172,15 @@ pub enum FollowerEvent {
     },
     Backlog {
         request: BacklogRequest,
-        reply: oneshot::Sender<Result<BacklogReply, String>>,
+        reply: BacklogSender,
     },
+    /// One chunk of each of several queues. If they are too large together, the first ones are answered and the other senders
+    /// are dropped.
+    Backlogs(Vec<(BacklogRequest, BacklogSender)>),
     Closed,
 }
+
+pub type BacklogSender = oneshot::Sender<Result<BacklogReply, String>>;
 
 #[derive(Clone, Copy, Debug)]
 pub struct BacklogRequest {
@@ -213,6 +218,11 @@ pub enum ToPrimary {
         sync_id: SyncId,
         queue: QueueId,
         from: BacklogCursor,
+    },
+    FetchBatch {
+        epoch: Epoch,
+        sync_id: SyncId,
+        queues: Vec<(QueueId, BacklogCursor)>,
     },
 }
 

@@ -32,8 +32,8 @@ pub use checkpoint_worker::{Brakes, CheckpointId, CheckpointOrder, CheckpointWor
 pub use clients::cost as effect_cost;
 pub use config::{NodeConfig, Settings};
 pub use event::{
-    BacklogReply, BacklogRequest, ClientEvent, ControlEvent, Event, FollowerEvent, JournalEvent, LeaseEvent, Outbox,
-    Outgoing, ToPrimary, Upload, UpstreamEvent,
+    BacklogReply, BacklogRequest, BacklogSender, ClientEvent, ControlEvent, Event, FollowerEvent, JournalEvent,
+    LeaseEvent, Outbox, Outgoing, ToPrimary, Upload, UpstreamEvent,
 };
 pub use journal_worker::{JournalWorker, Order, Writer};
 pub use log_reads::{ChunkToSend, read_log, read_messages, read_part};

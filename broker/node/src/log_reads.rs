@@ -1,6 +1,8 @@
 //! What reads of the journal beside the node give: records for followers that memory no longer serves, messages that queues
 //! want back, and backlogs for replicas that start over. May block: for a thread of its own.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -10,7 +12,7 @@ use understudy_journal::{LogReader, ReadError};
 use understudy_record::{BasePiece, Body, Frame, Index, Message, PartRef, Position, QueueId};
 use understudy_replication::LogReadError;
 
-use crate::{BacklogReply, Event};
+use crate::{BacklogReply, BacklogSender, Event};
 
 /// One read, in bytes: a follower far behind gets the log in pieces of this size.
 const READ_BYTES: usize = 1 << 20;
@@ -42,14 +44,39 @@ impl ChunkToSend {
         event
     }
 
+    /// The same for several chunks. Their messages are read in one pass over the log, not with one seek per queue.
+    #[must_use]
+    pub fn answer_all(chunks: Vec<(Self, BacklogSender)>, reader: &mut LogReader) -> Option<Event> {
+        let mut stored: Vec<Index> = chunks.iter().flat_map(|(chunk, _)| chunk.stored()).collect();
+        stored.sort_unstable();
+        stored.dedup();
+        // After an error each chunk reads for itself, and the one that is affected reports it.
+        let read = read_messages(reader, &stored).unwrap_or_default().into_iter();
+        let read: BTreeMap<_, _> = read.filter_map(|(index, message)| Some((index, Arc::new(message?)))).collect();
+        let mut event = None;
+        for (mut chunk, reply) in chunks {
+            for item in &mut chunk.chunk.items {
+                if let BacklogItem::Message(BacklogMessage { index, message: message @ None, .. }) = item {
+                    *message = read.get(index).cloned();
+                }
+            }
+            event = event.or(chunk.answer(reader, reply));
+        }
+        event
+    }
+
+    /// The messages that are not in memory, oldest first.
+    fn stored(&self) -> impl Iterator<Item = Index> {
+        self.chunk.items.iter().rev().filter_map(|item| match item {
+            BacklogItem::Message(BacklogMessage { index, message: None, .. }) => Some(*index),
+            BacklogItem::Message(_) | BacklogItem::Part(_) => None,
+        })
+    }
+
     /// # Errors
     /// If the log does not give what was counted.
     fn fill(mut self, reader: &mut LogReader) -> Result<BacklogReply, LogReadError> {
-        let stored = self.chunk.items.iter().rev().filter_map(|item| match item {
-            BacklogItem::Message(BacklogMessage { index, message: None, .. }) => Some(*index),
-            BacklogItem::Message(_) | BacklogItem::Part(_) => None,
-        });
-        let stored: Vec<Index> = stored.collect();
+        let stored: Vec<Index> = self.stored().collect();
         // Newest first, as they are used.
         let mut read = read_messages(reader, &stored)?.into_iter().rev();
         let gone = |index| {

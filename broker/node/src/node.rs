@@ -34,6 +34,13 @@ const MESSAGE_OVERHEAD_BYTES: u64 = 512;
 /// How long an orderly end may take, after which the process ends all the same.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Makes room for the next frame, so that many frames share one allocation.
+pub(crate) fn reserve_arena(arena: &mut BytesMut) {
+    if arena.capacity() < ARENA_RESERVE_BYTES {
+        arena.reserve(ARENA_BYTES);
+    }
+}
+
 /// How this process stands to the log.
 pub(crate) enum Role {
     /// The journal is being read again; what arrives is dropped.
@@ -394,9 +401,7 @@ impl Node {
             .records
             .drain(..)
             .map(|(index, record)| {
-                if arena.capacity() < ARENA_RESERVE_BYTES {
-                    arena.reserve(ARENA_BYTES);
-                }
+                reserve_arena(arena);
                 Frame::record(Position { epoch, index }, committed, &record, arena)
             })
             .collect();

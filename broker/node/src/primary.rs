@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use tokio::sync::{mpsc, oneshot};
-use understudy_core::BacklogChunk;
+use understudy_core::{BacklogChunk, BacklogItem};
 use understudy_election::{Incarnation, Lease, Version};
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::version::VersionRange;
@@ -17,7 +17,10 @@ use understudy_replication::{
 
 use crate::administration::Administered;
 use crate::hand_over::HandOver;
-use crate::{BacklogReply, BacklogRequest, ChunkToSend, Flow, FollowerEvent, Node, Order, Role, versions};
+use crate::node::reserve_arena;
+use crate::{
+    BacklogReply, BacklogRequest, BacklogSender, ChunkToSend, Flow, FollowerEvent, Node, Order, Role, versions,
+};
 
 /// One chunk of a backlog: large enough for the disk and the network, small enough that the core thread, which chooses it, is
 /// free again after some tens of microseconds.
@@ -258,6 +261,7 @@ impl Node {
             FollowerEvent::Backlog { request, reply } => {
                 self.backlog(request, reply);
             }
+            FollowerEvent::Backlogs(requests) => self.backlogs(requests),
             FollowerEvent::Closed => {
                 if role.streams.remove(&stream).is_some() {
                     tracing::info!(?stream, "a follower's stream ended");
@@ -361,7 +365,11 @@ impl Node {
             in_sync: role.primary.in_force().iter().cloned().collect(),
         };
         let pieces = std::iter::once(start).chain(self.core.snapshot_topology()).chain([BasePiece::TopologyEnd]);
-        let frames: Vec<Frame> = pieces.map(|piece| Frame::base(sync_point, committed, &piece, &mut arena)).collect();
+        let encode = |piece| {
+            reserve_arena(&mut arena);
+            Frame::base(sync_point, committed, &piece, &mut arena)
+        };
+        let frames: Vec<Frame> = pieces.map(encode).collect();
         versions::check_writable(&frames, role.primary.cluster_version());
         let queues = self.core.backlogs();
         let unclaimed = self.core.unclaimed_parts();
@@ -388,6 +396,29 @@ impl Node {
             Ok(chunk) => self.around.read_backlog(chunk, reply),
             Err(reason) => _ = reply.send(Err(reason)),
         }
+    }
+
+    /// Stops once the chunks add up to twice the limits of one chunk. A backup's batches are about half of that.
+    fn backlogs(&mut self, requests: Vec<(BacklogRequest, BacklogSender)>) {
+        let (mut chunks, mut items, mut bytes) = (Vec::new(), 0, 0);
+        for (request, reply) in requests.into_iter().take(2 * BACKLOG_CHUNK_MESSAGES) {
+            if items >= 2 * BACKLOG_CHUNK_MESSAGES || bytes >= 2 * BACKLOG_CHUNK_BYTES {
+                break;
+            }
+            match self.next_chunk(request) {
+                Ok(next) => {
+                    let weigh = |item: &BacklogItem| match item {
+                        BacklogItem::Part(part) => part.bytes as usize,
+                        BacklogItem::Message(message) => message.bytes as usize,
+                    };
+                    items += next.chunk.items.len();
+                    bytes += next.chunk.items.iter().map(weigh).sum::<usize>();
+                    chunks.push((next, reply));
+                }
+                Err(reason) => _ = reply.send(Err(reason)),
+            }
+        }
+        self.around.read_backlogs(chunks);
     }
 
     fn next_chunk(&mut self, request: BacklogRequest) -> Result<ChunkToSend, String> {

@@ -9,7 +9,7 @@ use understudy_journal::Flaw;
 use understudy_record::{Epoch, Index, ReplicaName};
 use understudy_replication::{LeaseRequest, StreamId};
 
-use crate::{BacklogReply, CheckpointId, CheckpointOrder, ChunkToSend, Order};
+use crate::{BacklogReply, BacklogSender, CheckpointId, CheckpointOrder, ChunkToSend, Order};
 
 /// Whom the Lease names.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,6 +60,11 @@ pub trait Surroundings: Send {
 
     /// Makes a backlog's pieces, with what is not in memory read from the log.
     fn read_backlog(&mut self, chunk: ChunkToSend, reply: oneshot::Sender<Result<BacklogReply, String>>);
+
+    /// The same for the chunks of several queues, which can share one job.
+    fn read_backlogs(&mut self, chunks: Vec<(ChunkToSend, BacklogSender)>) {
+        chunks.into_iter().for_each(|(chunk, reply)| self.read_backlog(chunk, reply));
+    }
 
     /// To the Lease's store, for the primary of `epoch`; answered with [`LeaseEvent::Answer`](crate::LeaseEvent).
     fn request_lease(&mut self, epoch: Epoch, request: LeaseRequest);

@@ -1,7 +1,7 @@
 //! A base under way on a backup: which queues are fetched and how far, and how fast it goes. It outlives the connection, so that
 //! the same primary can go on with it. What is journalled and applied is the backup's business.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use understudy_record::{BacklogCursor, Epoch, Position, QueueId};
@@ -9,8 +9,16 @@ use understudy_record::{BacklogCursor, Epoch, Position, QueueId};
 use crate::backup::Session;
 use crate::message::{Backlog, BacklogQueue, Base, HalfBase, SyncId};
 
-/// Queues whose backlog is fetched at the same time: enough to hide a round trip, few enough to leave the live stream room.
-const PARALLEL_FETCHES: usize = 4;
+/// Requests in progress at the same time: enough to hide a round trip, few enough to leave the live stream room.
+const PARALLEL_REQUESTS: usize = 4;
+
+/// Limits of a request for several queues. Together they cost the primary about as much as one chunk of a large queue.
+const BATCH_QUEUES: usize = 512;
+const BATCH_MESSAGES: u64 = 512;
+const BATCH_BYTES: u64 = 512 << 10;
+
+/// The queues of one request, each with the place at which its backlog continues.
+pub(crate) type Request = Vec<(QueueId, BacklogCursor)>;
 
 /// The rate is that of so many samples, taken at least so far apart: of the last ten seconds.
 const RATE_SAMPLES: usize = 20;
@@ -40,6 +48,8 @@ pub struct CatchUpProgress {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Fetch {
     queue: BacklogQueue,
+    /// The first queue of its request.
+    request: QueueId,
     cursor: BacklogCursor,
     messages: u64,
     bytes: u64,
@@ -51,7 +61,9 @@ pub(crate) struct CatchUp {
     sync_id: SyncId,
     sync_point: Position,
     waiting: VecDeque<BacklogQueue>,
-    fetching: Vec<Fetch>,
+    fetching: BTreeMap<QueueId, Fetch>,
+    /// The number of unfinished queues of each request, by its first queue.
+    requests: BTreeMap<QueueId, usize>,
     totals: CatchUpProgress,
     /// Of queues that are done.
     messages_done: u64,
@@ -79,7 +91,8 @@ impl CatchUp {
             sync_id: base.sync_id,
             sync_point: base.sync_point,
             waiting: base.queues.iter().copied().collect(),
-            fetching: Vec::new(),
+            fetching: BTreeMap::new(),
+            requests: BTreeMap::new(),
             totals,
             messages_done: 0,
             bytes_done: 0,
@@ -125,38 +138,56 @@ impl CatchUp {
     }
 
     /// The same primary goes on. Returns what was being fetched, and how far it had come.
-    pub(crate) fn resume(&mut self, now: Duration) -> impl Iterator<Item = (QueueId, BacklogCursor)> {
+    pub(crate) fn resume(&mut self, now: Duration) -> impl Iterator<Item = Request> + use<> {
         self.parted = None;
         self.last_progress = now;
         self.totals.resumed = true;
         self.samples = [(now, self.fetched_bytes)].into();
-        self.fetching.iter().map(|fetch| (fetch.queue.queue, fetch.cursor))
+        let mut requests: BTreeMap<QueueId, Request> = BTreeMap::new();
+        for (queue, fetch) in &self.fetching {
+            requests.entry(fetch.request).or_default().push((*queue, fetch.cursor));
+        }
+        requests.into_values()
     }
 
-    /// The next queue to fetch, if there is one and room for it.
-    pub(crate) fn fetch_next(&mut self) -> Option<(QueueId, BacklogCursor)> {
-        if self.fetching.len() >= PARALLEL_FETCHES {
+    /// The next request, if a queue is waiting and there is room. With `may_batch`, small queues share a request.
+    pub(crate) fn next_request(&mut self, may_batch: bool) -> Option<Request> {
+        if self.requests.len() >= PARALLEL_REQUESTS {
             return None;
         }
-        let queue = self.waiting.pop_front()?;
-        self.fetching.push(Fetch { queue, cursor: BacklogCursor::START, messages: 0, bytes: 0 });
-        Some((queue.queue, BacklogCursor::START))
+        let first = self.waiting.front()?.queue;
+        let (mut messages, mut bytes) = (0_u64, 0_u64);
+        let fitting = self.waiting.iter().take(if may_batch { BATCH_QUEUES } else { 1 }).take_while(|queue| {
+            (messages, bytes) = (messages.saturating_add(queue.messages), bytes.saturating_add(queue.bytes));
+            messages <= BATCH_MESSAGES && bytes <= BATCH_BYTES
+        });
+        let count = fitting.count().max(1);
+        self.requests.insert(first, count);
+        let mut request = Request::with_capacity(count);
+        for queue in self.waiting.drain(..count) {
+            let cursor = BacklogCursor::START;
+            self.fetching.insert(queue.queue, Fetch { queue, request: first, cursor, messages: 0, bytes: 0 });
+            request.push((queue.queue, cursor));
+        }
+        Some(request)
     }
 
     /// Takes note of a part of a backlog; `false` if it is not the one that comes next.
     pub(crate) fn take(&mut self, now: Duration, backlog: &Backlog) -> bool {
-        let place = self.fetching.iter().position(|fetch| fetch.queue.queue == backlog.queue);
-        let Some((place, fetch)) = place.and_then(|place| Some((place, self.fetching.get_mut(place)?))) else {
-            return false;
-        };
+        let Some(fetch) = self.fetching.get_mut(&backlog.queue) else { return false };
         if fetch.cursor != backlog.from {
             return false;
         }
         fetch.cursor = backlog.next;
         fetch.messages = fetch.messages.saturating_add(backlog.messages).min(fetch.queue.messages);
         fetch.bytes = fetch.bytes.saturating_add(backlog.bytes).min(fetch.queue.bytes);
-        if backlog.done {
-            let fetch = self.fetching.swap_remove(place);
+        if backlog.done
+            && let Some(fetch) = self.fetching.remove(&backlog.queue)
+        {
+            self.requests.retain(|request, left| {
+                *left -= usize::from(*request == fetch.request);
+                *left > 0
+            });
             self.messages_done += fetch.queue.messages;
             self.bytes_done += fetch.queue.bytes;
             self.totals.queues_done += 1;
@@ -173,7 +204,7 @@ impl CatchUp {
     }
 
     pub(crate) fn progress(&self, now: Duration) -> CatchUpProgress {
-        let fetching = |count: fn(&Fetch) -> u64| self.fetching.iter().map(count).sum::<u64>();
+        let fetching = |count: fn(&Fetch) -> u64| self.fetching.values().map(count).sum::<u64>();
         let bytes_done = self.bytes_done + fetching(|fetch| fetch.bytes);
         let (since, before) = self.samples.front().copied().unwrap_or_default();
         let seconds = now.saturating_sub(since).as_secs_f64();
@@ -225,7 +256,7 @@ mod tests {
     #[test]
     fn what_has_left_a_queue_counts_as_done_with_it() {
         let mut catch_up = catch_up(vec![queue(1, 50, 500), queue(2, 50, 500)]);
-        assert!(catch_up.fetch_next().is_some() && catch_up.fetch_next().is_some() && catch_up.fetch_next().is_none());
+        assert_eq!(std::iter::from_fn(|| catch_up.next_request(false)).count(), 2);
         assert!(catch_up.take(at(5), &chunk(1, BacklogCursor::START, 70, 20, false)));
         let progress = catch_up.progress(at(10));
         assert_eq!((progress.messages_done, progress.bytes_done, progress.bytes_per_second), (20, 200, 20));
@@ -239,20 +270,20 @@ mod tests {
     #[test]
     fn a_part_is_taken_once_and_in_its_place() {
         let mut catch_up = catch_up(vec![queue(1, 50, 500)]);
-        catch_up.fetch_next();
+        catch_up.next_request(false);
         assert!(catch_up.take(at(1), &chunk(1, BacklogCursor::START, 70, 20, false)));
         assert!(!catch_up.take(at(1), &chunk(1, BacklogCursor::START, 70, 20, false)), "twice");
         assert!(!catch_up.take(at(1), &chunk(1, Index(60).into(), 50, 5, false)), "one is missing");
         assert!(!catch_up.take(at(1), &chunk(2, BacklogCursor::START, 70, 20, false)), "nobody asked for it");
         catch_up.part(at(2));
-        assert_eq!(catch_up.resume(at(3)).collect::<Vec<_>>(), [(QueueId(Index(1)), Index(70).into())]);
+        assert_eq!(catch_up.resume(at(3)).collect::<Vec<_>>(), [[(QueueId(Index(1)), Index(70).into())]]);
         assert!(catch_up.progress(at(3)).resumed);
     }
 
     #[test]
     fn a_rate_is_that_of_the_last_seconds() {
         let mut catch_up = catch_up(vec![queue(1, 1 << 40, 1 << 40)]);
-        catch_up.fetch_next();
+        catch_up.next_request(false);
         assert_eq!(catch_up.progress(at(0)).remaining, None);
         let mut from = BacklogCursor::START;
         for second in 1..=100 {

@@ -197,6 +197,15 @@ impl World {
             ToPrimary::Fetch { epoch, sync_id, queue, from } => {
                 return self.begin_fetch(place, Fetch { link: id, epoch, sync_id, queue, from });
             }
+            ToPrimary::FetchBatch { epoch, sync_id, queues } => {
+                let request = |(queue, from)| {
+                    let (number, (reply, answer)) = (self.network.number(), tokio::sync::oneshot::channel());
+                    self.network.fetches.insert(number, Fetch { link: id, epoch, sync_id, queue, from });
+                    self.process_at(place)?.replies.insert(number, answer);
+                    Some((BacklogRequest { epoch, sync_id, queue, from }, reply))
+                };
+                FollowerEvent::Backlogs(queues.into_iter().filter_map(request).collect())
+            }
         };
         self.turn(place, |process| process.node.handle(Event::Follower(StreamId(id), event)))
     }

@@ -94,7 +94,9 @@ pub(super) fn to_primary_to_wire(
         ToPrimary::Leaving(reason, inconsistent_at) => {
             Message::Leaving(wire::Leaving { reason, inconsistent_at: inconsistent_at.map_or(0, |at| at.0) })
         }
-        ToPrimary::Fetch { .. } => panic!("a fetch is a call of its own, not a word on the stream"),
+        ToPrimary::Fetch { .. } | ToPrimary::FetchBatch { .. } => {
+            panic!("a fetch is a call of its own, not a word on the stream")
+        }
     };
     wire::FollowerMessage { message: Some(message), alarms }
 }

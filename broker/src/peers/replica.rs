@@ -158,6 +158,28 @@ impl wire::replica_server::Replica for ReplicaService {
         Ok(Response::new(ReceiverStream::new(chunks)))
     }
 
+    async fn fetch_queues(
+        &self,
+        request: Request<wire::FetchQueuesRequest>,
+    ) -> Result<Response<wire::BacklogChunks>, Status> {
+        let wire::FetchQueuesRequest { epoch, sync_id, follower, queues } = request.into_inner();
+        let requests = queues.into_iter().map(|wire::QueueCursor { queue, from }| BacklogRequest {
+            epoch: Epoch(epoch),
+            sync_id: SyncId(sync_id),
+            queue: QueueId(Index(queue)),
+            from: convert::cursor(from),
+        });
+        let urgent = matches!(*self.amqp.flow.borrow(), Flow::Blocked(_));
+        let chunks = self.catch_ups.make(urgent, fetch_chunks(&self.events, requests.collect())).await?;
+        let last = chunks.last().ok_or_else(|| Status::unavailable("not the primary, or no queue was requested"))?;
+        self.catch_ups.note(last.as_of);
+        let bytes = chunks.iter().flat_map(|chunk| &chunk.frames).map(Frame::len).sum();
+        self.catch_ups.pass(bytes).await;
+        let follower = follower.map(|follower| follower.name).unwrap_or_default();
+        self.metrics.sent_to(&ReplicaName::new(&follower)).backlog.inc_by(bytes as u64);
+        Ok(Response::new(wire::BacklogChunks { chunks: chunks.into_iter().map(convert::backlog_to_wire).collect() }))
+    }
+
     async fn relay(
         &self,
         request: Request<Streaming<wire::RelayBytes>>,
@@ -183,4 +205,19 @@ async fn fetch_chunk(events: &mpsc::Sender<Event>, request: BacklogRequest) -> R
     send(events, StreamId(0), FollowerEvent::Backlog { request, reply }).await?;
     let answer = answer.await.map_err(|_| Status::unavailable("the broker is ending"))?;
     answer.map_err(Status::failed_precondition)
+}
+
+/// The chunks that the core thread answers, which are those of the first requests.
+async fn fetch_chunks(
+    events: &mpsc::Sender<Event>,
+    requests: Vec<BacklogRequest>,
+) -> Result<Vec<BacklogReply>, Status> {
+    let (replies, answers): (Vec<_>, Vec<_>) = requests.iter().map(|_| oneshot::channel()).unzip();
+    send(events, StreamId(0), FollowerEvent::Backlogs(requests.into_iter().zip(replies).collect())).await?;
+    let mut chunks = Vec::with_capacity(answers.len());
+    for answer in answers {
+        let Ok(chunk) = answer.await else { break };
+        chunks.push(chunk.map_err(Status::failed_precondition)?);
+    }
+    Ok(chunks)
 }

@@ -29,6 +29,10 @@ const QUEUED_BYTES: usize = 2 << 20;
 /// may be silent. Far above what a busy machine needs, and above the time that electors wait for an answer.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// The limit for one request for several queues. The primary may hold the answer back for some seconds to stay within its
+/// catch-up bandwidth.
+const BATCH_TIMEOUT: Duration = Duration::from_secs(30);
+
 pub(crate) struct Upstream {
     shared: Arc<UpstreamShared>,
     runtime: Handle,
@@ -108,8 +112,11 @@ impl UpstreamShared {
         let words = UnboundedReceiverStream::new(words).filter_map(move |word| {
             let wire = match word {
                 ToPrimary::Fetch { epoch, sync_id, queue, from } => {
-                    let fetch = Fetch { link, epoch, sync_id, queue };
-                    tokio::spawn(me.clone().fetch(fetch, backlogs.clone(), from));
+                    tokio::spawn(me.clone().fetch(Fetch { link, epoch, sync_id }, backlogs.clone(), queue, from));
+                    None
+                }
+                ToPrimary::FetchBatch { epoch, sync_id, queues } => {
+                    tokio::spawn(me.clone().fetch_batch(Fetch { link, epoch, sync_id }, backlogs.clone(), queues));
                     None
                 }
                 word => Some(convert::to_primary_to_wire(word, &cluster, me.dialer.own_address())),
@@ -136,15 +143,30 @@ impl UpstreamShared {
     }
 
     /// One queue's backlog. An error ends the connection: the catch-up goes on over the next one.
-    async fn fetch(self: Arc<Self>, fetch: Fetch, channel: Channel, from: BacklogCursor) {
-        if let Err(reason) = self.fetch_all(fetch, channel, from).await {
-            let reason = format!("queue {} cannot be fetched: {reason}", fetch.queue);
+    async fn fetch(self: Arc<Self>, fetch: Fetch, channel: Channel, queue: QueueId, from: BacklogCursor) {
+        if let Err(reason) = self.fetch_all(fetch, channel, queue, from).await {
+            let reason = format!("queue {queue} cannot be fetched: {reason}");
             self.say(fetch.link, UpstreamEvent::Closed { reset: true, reason }).await;
         }
     }
 
-    async fn fetch_all(&self, fetch: Fetch, channel: Channel, mut from: BacklogCursor) -> Result<(), String> {
-        let Fetch { link, epoch, sync_id, queue } = fetch;
+    /// The same for several small queues.
+    async fn fetch_batch(self: Arc<Self>, fetch: Fetch, channel: Channel, queues: Vec<(QueueId, BacklogCursor)>) {
+        let count = queues.len();
+        if let Err(reason) = self.fetch_whole_batch(fetch, channel, queues).await {
+            let reason = format!("{count} queues cannot be fetched: {reason}");
+            self.say(fetch.link, UpstreamEvent::Closed { reset: true, reason }).await;
+        }
+    }
+
+    async fn fetch_all(
+        &self,
+        fetch: Fetch,
+        channel: Channel,
+        queue: QueueId,
+        mut from: BacklogCursor,
+    ) -> Result<(), String> {
+        let Fetch { epoch, sync_id, .. } = fetch;
         let mut client = ReplicaClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
         let request = wire::FetchQueueRequest {
             epoch: epoch.0,
@@ -160,30 +182,75 @@ impl UpstreamShared {
         loop {
             let chunk = chunks.message().await.map_err(|status| status.message().to_owned())?;
             let chunk = chunk.ok_or("the primary ended it before its end")?;
-            let frames = convert::frames(chunk.pieces).map_err(|error| error.to_string())?;
-            self.received.backlog.inc_by(frames.iter().map(Frame::len).sum::<usize>() as u64);
-            let (as_of, done, next) = (Index(chunk.as_of), chunk.done, convert::cursor(chunk.next));
-            let (messages, bytes) = (chunk.messages, chunk.bytes);
-            let backlog = Backlog { sync_id, queue, from, next, as_of, frames, messages, bytes, done };
-            from = next;
-            let (taken, is_taken) = oneshot::channel();
-            self.say(link, UpstreamEvent::Backlog(backlog, taken)).await;
+            let (is_taken, next) = self.pass_chunk(fetch, queue, from, chunk).await?;
             // Who is gone takes no more.
-            if is_taken.await.is_err() || done {
-                return Ok(());
-            }
+            let (Ok(()), Some(next)) = (is_taken.await, next) else { return Ok(()) };
+            from = next;
             self.queued.below(QUEUED_BYTES).await;
         }
     }
+
+    async fn fetch_whole_batch(
+        &self,
+        fetch: Fetch,
+        channel: Channel,
+        mut queues: Vec<(QueueId, BacklogCursor)>,
+    ) -> Result<(), String> {
+        let mut client = ReplicaClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
+        while !queues.is_empty() {
+            self.queued.below(QUEUED_BYTES).await;
+            let cursor = |(queue, from): &(QueueId, BacklogCursor)| wire::QueueCursor {
+                queue: queue.0.0,
+                from: Some(convert::cursor_to_wire(*from)),
+            };
+            let request = wire::FetchQueuesRequest {
+                epoch: fetch.epoch.0,
+                sync_id: fetch.sync_id.0,
+                follower: Some(wire::wire_identity(&self.me)),
+                queues: queues.iter().map(cursor).collect(),
+            };
+            let reply = tokio::time::timeout(BATCH_TIMEOUT, client.fetch_queues(request)).await;
+            let reply = reply.map_err(|_| no_answer(BATCH_TIMEOUT))?.map_err(|status| status.message().to_owned())?;
+            let chunks = reply.into_inner().chunks;
+            let unanswered = queues.split_off(chunks.len().min(queues.len()));
+            let mut last = None;
+            for ((queue, from), chunk) in std::mem::replace(&mut queues, unanswered).into_iter().zip(chunks) {
+                let (is_taken, next) = self.pass_chunk(fetch, queue, from, chunk).await?;
+                queues.extend(next.map(|next| (queue, next)));
+                last = Some(is_taken);
+            }
+            if last.ok_or("the primary answered for no queue")?.await.is_err() {
+                break; // the connection was given up
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives a chunk to the core thread. Returns a signal that it was taken, and where the queue continues unless it is done.
+    async fn pass_chunk(
+        &self,
+        fetch: Fetch,
+        queue: QueueId,
+        from: BacklogCursor,
+        chunk: wire::BacklogChunk,
+    ) -> Result<(oneshot::Receiver<()>, Option<BacklogCursor>), String> {
+        let frames = convert::frames(chunk.pieces).map_err(|error| error.to_string())?;
+        self.received.backlog.inc_by(frames.iter().map(Frame::len).sum::<usize>() as u64);
+        let (as_of, done, next) = (Index(chunk.as_of), chunk.done, convert::cursor(chunk.next));
+        let (sync_id, messages, bytes) = (fetch.sync_id, chunk.messages, chunk.bytes);
+        let backlog = Backlog { sync_id, queue, from, next, as_of, frames, messages, bytes, done };
+        let (taken, is_taken) = oneshot::channel();
+        self.say(fetch.link, UpstreamEvent::Backlog(backlog, taken)).await;
+        Ok((is_taken, (!done).then_some(next)))
+    }
 }
 
-/// What is fetched, and for which connection to the primary.
+/// The catch-up and the connection to the primary that a fetch belongs to.
 #[derive(Clone, Copy)]
 struct Fetch {
     link: u64,
     epoch: Epoch,
     sync_id: SyncId,
-    queue: QueueId,
 }
 
 fn no_answer(limit: Duration) -> String {

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::harness::{Broker, Client, Cluster, Load, await_some, await_true, drain_numbers};
+use understudy_protocol::queue;
+
+use crate::harness::{Broker, CHANNEL, Client, Cluster, Load, await_some, await_true, drain_numbers, short};
 
 #[test]
 fn a_backup_whose_disk_was_lost_catches_up_under_load_and_has_everything() {
@@ -91,6 +93,38 @@ fn a_message_of_20_mb_is_on_every_replica_also_through_a_catch_up() {
     let mut client = Client::guest(cluster.brokers[backup].amqp());
     let got = client.get("large", true).expect("it is there");
     assert!(got.body.to_contiguous() == body, "{} octets came", got.body.len());
+}
+
+#[test]
+fn many_small_queues_are_caught_up_with_their_messages() {
+    const COUNT: usize = 600;
+    // Without a memory budget the messages are read from the log.
+    let mut cluster = Cluster::start_with(|settings| {
+        settings.extra.extend(["--resume-records=0".into(), "--memory-budget=0".into()]);
+    });
+    let mut client = cluster.client();
+    client.select_confirms();
+    // The log must be more than twice as long as the live messages, or the backup replays it.
+    (0..COUNT).for_each(|number| {
+        let declare = queue::Declare { queue: short(&format!("q{number}")), no_wait: true, ..Default::default() };
+        client.send(CHANNEL, declare);
+        client.publish(&format!("q{number}"), number.to_string());
+    });
+    client.await_confirms().unwrap();
+    let ([backup, _], primary) = (cluster.backups(), cluster.primary());
+    cluster.brokers[backup].kill();
+    std::fs::remove_dir_all(&cluster.brokers[backup].settings.data).unwrap();
+    cluster.brokers[backup].restart();
+    cluster.await_all_in_sync();
+    let log = cluster.brokers[primary].log();
+    assert!(log.contains(&format!("queues={COUNT}")), "the backup got no snapshot:\n{log}");
+
+    cluster.brokers[primary].hand_over(cluster.lease().unwrap().epoch, &cluster.name(backup)).unwrap();
+    cluster.brokers[backup].await_metric("messages_ready", COUNT as u64);
+    let mut client = Client::guest(cluster.brokers[backup].amqp());
+    for number in (0..COUNT).step_by(73) {
+        assert_eq!(drain(&mut client, &format!("q{number}")), [number]);
+    }
 }
 
 const QUEUES: [&str; 4] = ["a", "b", "c", "d"];

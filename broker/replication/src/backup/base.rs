@@ -3,18 +3,22 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
-use understudy_record::{BasePiece, Frame, Index};
+use understudy_record::version::ClusterVersion;
+use understudy_record::{BasePiece, Epoch, Frame, Index};
 
 use super::{Backup, BackupOutput, Building, FollowError, Link, Session};
-use crate::catch_up::CatchUp;
+use crate::catch_up::{CatchUp, Request};
 use crate::history::History;
-use crate::message::{Acknowledge, Backlog, Base, Waiting};
+use crate::message::{Acknowledge, Backlog, Base, SyncId, Waiting};
 use crate::primary::KEPT_TIMEOUTS;
 
 /// A catch-up that has brought nothing for so many times the backup timeout, or for so long, is begun anew: the longer of the
 /// two, since a limited bandwidth may make a part of it take some seconds.
 const STUCK_TIMEOUTS: u32 = 5;
 const STUCK_AT_LEAST: Duration = Duration::from_secs(10);
+
+/// From this version on every primary answers a request for several queues.
+const BATCHES_SINCE: ClusterVersion = ClusterVersion(4);
 
 impl Backup {
     /// Others' bases come first.
@@ -128,8 +132,8 @@ impl Backup {
     pub(super) fn fetch_next(&mut self, out: &mut Vec<BackupOutput>) {
         let Building::Base(catch_up) = &mut self.building else { return };
         let (epoch, sync_id) = (self.known_epoch, catch_up.name().sync_id);
-        while let Some((queue, from)) = catch_up.fetch_next() {
-            out.push(BackupOutput::Fetch { epoch, sync_id, queue, from });
+        while let Some(request) = catch_up.next_request(self.cluster_version >= BATCHES_SINCE) {
+            out.push(fetch(epoch, sync_id, request));
         }
         let reached = self.history.last().index >= self.floor; // what the base shows effects of
         if catch_up.has_all() && catch_up.completing().is_none() && reached {
@@ -140,5 +144,12 @@ impl Backup {
             out.push(BackupOutput::ApplyBase(end));
             out.push(BackupOutput::CompleteBase(self.session));
         }
+    }
+}
+
+pub(super) fn fetch(epoch: Epoch, sync_id: SyncId, queues: Request) -> BackupOutput {
+    match queues[..] {
+        [(queue, from)] => BackupOutput::Fetch { epoch, sync_id, queue, from },
+        _ => BackupOutput::FetchBatch { epoch, sync_id, queues },
     }
 }

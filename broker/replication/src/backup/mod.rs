@@ -82,6 +82,12 @@ pub enum BackupOutput {
         queue: QueueId,
         from: BacklogCursor,
     },
+    /// Ask the primary for the backlogs of several small queues in one request. Requires cluster version 4.
+    FetchBatch {
+        epoch: Epoch,
+        sync_id: SyncId,
+        queues: Vec<(QueueId, BacklogCursor)>,
+    },
     /// End the connection; dial again.
     Close(String),
     /// The half base is of no use: read the old log again, as at a start.
@@ -376,14 +382,8 @@ impl Backup {
                 let named = HalfBase { epoch: self.known_epoch, sync_id };
                 match &mut self.building {
                     Building::Base(catch_up) if catch_up.name() == named => {
-                        let epoch = self.known_epoch;
                         out.push(BackupOutput::Barrier(self.session));
-                        out.extend(catch_up.resume(now).map(|(queue, from)| BackupOutput::Fetch {
-                            epoch,
-                            sync_id,
-                            queue,
-                            from,
-                        }));
+                        out.extend(catch_up.resume(now).map(|request| base::fetch(named.epoch, sync_id, request)));
                     }
                     // It has become whole since the hello.
                     Building::Nothing if self.completed == Some(named) => {

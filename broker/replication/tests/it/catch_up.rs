@@ -337,6 +337,7 @@ impl World {
                     self.sum.resumed += usize::from(from != BacklogCursor::START);
                     self.link.as_mut().expect("it is connected").fetches.push(Fetch { sync_id, queue, from });
                 }
+                BackupOutput::FetchBatch { .. } => unreachable!("batches need cluster version 4"),
                 BackupOutput::Close(_) => self.link = None,
                 BackupOutput::Recover => {
                     self.sum.recovered += 1;

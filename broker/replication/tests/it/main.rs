@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "the simulation makes the frames it reads")]
 
+mod batches;
 mod catch_up;
 mod continuity;
 mod durable;

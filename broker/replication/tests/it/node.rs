@@ -236,6 +236,7 @@ impl Node {
                 BackupOutput::Fetch { epoch, sync_id, from, .. } => {
                     self.acts.push(Act::Say(ToPrimary::Fetch { epoch, sync_id, from }));
                 }
+                BackupOutput::FetchBatch { .. } => unreachable!("these stores have one queue"),
                 BackupOutput::Close(_) => self.acts.push(Act::HangUp),
                 BackupOutput::Recover => return self.recover(now),
             }
