@@ -13,7 +13,7 @@ use understudy_node::{
     BacklogReply, BacklogSender, CheckpointId, CheckpointOrder, ChunkToSend, Event, FollowerEvent, Order, Surroundings,
     Target, read_log, read_messages, read_part,
 };
-use understudy_record::{Epoch, Frame, Index, ReplicaName};
+use understudy_record::{Epoch, Frame, Index, ProcessId, ReplicaName};
 use understudy_replication::{LeaseRequest, StreamId};
 
 use crate::checkpoint_thread::CheckpointHandle;
@@ -29,7 +29,9 @@ pub(crate) struct Around {
     pub(crate) upstream: Upstream,
     pub(crate) log_reads: LogReads,
     pub(crate) lease_requests: LeaseRequests,
-    /// Told when the journal has marked the store as damaged.
+    /// The processes that had stopped gracefully when this one opened the store.
+    pub(crate) stopped: Vec<ProcessId>,
+    /// Told when the journal has marked the store as damaged or stopped.
     pub(crate) damage_noted: std::sync::mpsc::Sender<()>,
 }
 
@@ -48,6 +50,14 @@ impl Surroundings for Around {
 
     fn mark_flawed(&mut self, flaw: Flaw) {
         self.journal.order(Order::MarkFlawed(flaw, self.damage_noted.clone()));
+    }
+
+    fn stopped(&self) -> Vec<ProcessId> {
+        self.stopped.clone()
+    }
+
+    fn mark_stopped(&mut self, process: ProcessId) {
+        self.journal.order(Order::MarkStopped(process, self.damage_noted.clone()));
     }
 
     fn checkpoint(&mut self, id: CheckpointId, order: CheckpointOrder) {

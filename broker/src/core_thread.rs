@@ -25,6 +25,9 @@ const CLIENTS_TURN: Duration = Duration::from_millis(20);
 /// How long the end of a process that has found damage waits for the disk to remember it.
 const MARK_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long a graceful stop waits for the log to be synced and the stop to be recorded. Within the pod's grace period of 60 s.
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+
 pub(crate) struct CoreThread {
     pub(crate) started: Instant,
     pub(crate) events: mpsc::Receiver<Event>,
@@ -95,6 +98,15 @@ impl CoreThread {
             }
         }
         node.publish_status();
+        if node.finish() {
+            drop((node, self.events)); // the journal must not wait for room in the inbox
+            if self.damage_noted.recv_timeout(STOP_TIMEOUT) == Err(std::sync::mpsc::RecvTimeoutError::Timeout) {
+                tracing::warn!(
+                    "the log was not synced within {} s: this stop counts as a crash",
+                    STOP_TIMEOUT.as_secs()
+                );
+            }
+        }
         (self.damage_noted, self.ended)
     }
 }

@@ -152,7 +152,7 @@ async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
 
     let (lease, kubernetes) = lease_store(&config, &addresses).await?;
     let reader = journal.reader();
-    let (maker, log_bytes) = (journal.checkpointer(), journal.log_bytes());
+    let (maker, log_bytes, stopped) = (journal.checkpointer(), journal.log_bytes(), journal.stopped());
     let journal = JournalHandle::start(journal, events.clone())?;
     let catch_ups = Arc::new(Bandwidth::new(config.catch_up_bandwidth));
     let checkpoints = CheckpointHandle::start(maker, config.checkpoint_rate, events.clone())?;
@@ -169,8 +169,16 @@ async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
     let lease_requests = LeaseRequests::new(lease.clone(), events.clone(), handle);
     let (damage_noted, noted) = std::sync::mpsc::channel();
     let unwritten = journal.queued();
-    let around =
-        Around { config: config.clone(), journal, checkpoints, upstream, log_reads, lease_requests, damage_noted };
+    let around = Around {
+        config: config.clone(),
+        journal,
+        checkpoints,
+        upstream,
+        log_reads,
+        lease_requests,
+        stopped,
+        damage_noted,
+    };
     let (ended_sender, mut ended) = watch::channel(false);
     let core_thread = CoreThread {
         started,

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::version::ClusterVersion;
-use understudy_record::{Epoch, Identity, LogId, Member, Position, ReplicaName};
+use understudy_record::{Epoch, Identity, LogId, Member, Position, ProcessId, ReplicaName};
 
 /// A primary that has not renewed for an hour is not waited for in any sensible configuration; a longer duration is a
 /// damaged Lease or a unit taken for another.
@@ -256,6 +256,21 @@ impl Lease {
     pub fn renewed(&self, primary: &Identity, duration: Duration) -> Result<Self, NotHolder> {
         self.check_holder(primary)?;
         Ok(self.changed(LeaseParts { duration, ..self.parts() })?)
+    }
+
+    /// Rules 1 and 8 where members are processes: `successor` takes the place of an earlier process of its store. `stopped` are
+    /// the processes that stopped gracefully, so that the store holds everything they acknowledged. `None` if the set has none
+    /// of them. The role is not passed on: if that process held the Lease, nobody holds it until an election.
+    pub fn with_successor(&self, successor: &Identity, stopped: &[ProcessId]) -> Option<Self> {
+        let earlier = |process: &ProcessId| Identity { process: *process, ..successor.clone() }.member(true);
+        let mut parts = self.parts();
+        let is_member = stopped.iter().any(|process| parts.in_sync.remove(&earlier(process)));
+        if !is_member && !is_broken(Variant::RejoinAfterStop) {
+            return None;
+        }
+        parts.in_sync.insert(successor.member(true));
+        parts.holder.take_if(|holder| holder.name == successor.name);
+        self.changed(parts).ok()
     }
 
     /// The primary raises the cluster's version: every replica has said that it knows `version`. Everything else stays.

@@ -232,6 +232,7 @@ mod tests {
         flaw: None,
         version: ClusterVersion::FIRST,
         log_id: None,
+        stopped: crate::store::Stopped::NONE,
     };
 
     /// As found on a disk that has a checkpoint of `generation`, for a log from segment 3 on, with one kept segment of each

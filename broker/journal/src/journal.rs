@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::version::ClusterVersion;
-use understudy_record::{Epoch, Frame, FrameKind, Index, LogId, Position, StoreId};
+use understudy_record::{Epoch, Frame, FrameKind, Index, LogId, Position, ProcessId, StoreId};
 
 use crate::base::Aside;
 use crate::checkpoint::{CHECKPOINT_DRAFT_NAME, CHECKPOINT_NAME};
@@ -15,7 +15,7 @@ use crate::reader::{LogReader, Segment, Shared, lock};
 use crate::recovery::{self, Progress, Recovery, Visit, create_segment};
 use crate::segment::{Cursor, Item, MARK_BYTES, SegmentId, encode_mark};
 use crate::state::{Base, LogState};
-use crate::store::{Flaw, StoreMeta};
+use crate::store::{Flaw, Stopped, StoreMeta};
 use crate::store_map::StoreMap;
 use crate::{Storage, StorageFile};
 
@@ -334,6 +334,25 @@ impl Journal {
             return Ok(());
         }
         self.replace_meta(StoreMeta { flaw: Some(flaw), ..self.meta })
+    }
+
+    /// The processes that [`Self::mark_stopped`] has recorded since [`Self::clear_stopped`].
+    pub fn stopped(&self) -> Vec<ProcessId> {
+        self.meta.stopped.iter().collect()
+    }
+
+    /// Syncs the log, then records that it holds everything that `process` has acknowledged. That process must append and
+    /// acknowledge nothing more. Durable on return.
+    pub fn mark_stopped(&mut self, process: ProcessId) -> Result<(), JournalError> {
+        self.sync()?;
+        self.usable()?; // the sync's mark may have failed
+        self.replace_meta(StoreMeta { stopped: self.meta.stopped.with(process), ..self.meta })
+    }
+
+    /// Durable on return.
+    pub fn clear_stopped(&mut self) -> Result<(), JournalError> {
+        self.usable()?;
+        self.replace_meta(StoreMeta { stopped: Stopped::NONE, ..self.meta })
     }
 
     fn replace_meta(&mut self, meta: StoreMeta) -> Result<(), JournalError> {

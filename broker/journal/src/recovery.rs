@@ -16,7 +16,7 @@ use crate::scan::{self, Scanned};
 use crate::segment::{SEGMENT_HEADER_BYTES, SegmentHeader, SegmentId, encode_mark};
 use crate::state::LogState;
 use crate::storage::read_full;
-use crate::store::{STORE_NAME, StoreMeta};
+use crate::store::{STORE_NAME, Stopped, StoreMeta};
 use crate::store_map::StoreMap;
 use crate::{Storage, StorageFile};
 
@@ -127,8 +127,15 @@ pub(crate) fn check_version(storage: &dyn Storage, meta: StoreMeta) -> Result<()
 /// Begins a store in a directory that has none.
 fn begin(storage: &dyn Storage, id: StoreId, names: &[String]) -> Result<Opened, OpenError> {
     remove_all(storage, left_by_first_start(storage, names)?.into_iter())?;
-    let meta =
-        StoreMeta { id, epoch: Epoch(0), generation: 0, flaw: None, version: ClusterVersion::FIRST, log_id: None };
+    let meta = StoreMeta {
+        id,
+        epoch: Epoch(0),
+        generation: 0,
+        flaw: None,
+        version: ClusterVersion::FIRST,
+        log_id: None,
+        stopped: Stopped::NONE,
+    };
     let id = SegmentId::log(0, 0);
     let tail = create_segment(storage, meta.id, id, Position::default())?;
     tail.sync_data().map_err(Failure::of(storage, "sync", &id.name()))?;

@@ -1,12 +1,12 @@
 //! The file `store`: whose directory this is, the highest epoch it knows (rule 2), which generation of the log is the
-//! current one, whether that one is not to be counted on, the highest version of the cluster that it knows, and the log's ID. A few
-//! lines of text with a checksum, replaced as a whole and durably. It is written only when the current generation's first segment exists,
+//! current one, whether that one is not to be counted on, the highest version of the cluster that it knows, the log's ID, and
+//! which processes stopped gracefully. A few lines of text with a checksum, replaced as a whole and durably. It is written only when the current generation's first segment exists,
 //! so a store without it has lost something.
 
 use std::io::IoSlice;
 
 use understudy_record::version::ClusterVersion;
-use understudy_record::{Epoch, Index, LogId, StoreId};
+use understudy_record::{Epoch, Index, LogId, ProcessId, StoreId};
 
 use crate::error::{Failure, OpenError};
 use crate::storage::read_full;
@@ -41,11 +41,31 @@ pub(crate) struct StoreMeta {
     pub(crate) version: ClusterVersion,
     /// `None` until a primary assigns one. Builds that predate log IDs ignore this line and drop it when they rewrite the file.
     pub(crate) log_id: Option<LogId>,
+    /// Earlier builds treat this line in the same way.
+    pub(crate) stopped: Stopped,
+}
+
+/// Processes that stopped gracefully, oldest first. There are several if some stopped before they could update the Lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Stopped([Option<ProcessId>; 4]);
+
+impl Stopped {
+    pub(crate) const NONE: Self = Self([None; 4]);
+
+    /// When full, replaces the newest entry: the Lease most likely names the oldest.
+    pub(crate) fn with(mut self, process: ProcessId) -> Self {
+        self.0[self.iter().count().min(self.0.len() - 1)] = Some(process);
+        self
+    }
+
+    pub(crate) fn iter(self) -> impl Iterator<Item = ProcessId> {
+        self.0.into_iter().flatten()
+    }
 }
 
 impl StoreMeta {
     fn encode(&self) -> String {
-        let Self { id, epoch, generation, flaw, version, log_id } = self;
+        let Self { id, epoch, generation, flaw, version, log_id, stopped } = self;
         // The last line is not there without need: a build that does not know it takes the one before for its own.
         let damaged = match flaw {
             None => "no".to_owned(),
@@ -53,8 +73,9 @@ impl StoreMeta {
             Some(Flaw::Inconsistent(at)) => format!("yes\ninconsistent-at {at}"),
         };
         let log_id = log_id.map(|log_id| format!("log {log_id}\n")).unwrap_or_default();
+        let stopped: String = stopped.iter().map(|process| format!("stopped {process}\n")).collect();
         let lines = format!(
-            "{TITLE}\nformat {FORMAT}\nid {id}\nepoch {epoch}\ngeneration {generation}\ndamaged {damaged}\nversion {version}\n{log_id}"
+            "{TITLE}\nformat {FORMAT}\nid {id}\nepoch {epoch}\ngeneration {generation}\ndamaged {damaged}\nversion {version}\n{log_id}{stopped}"
         );
         format!("{lines}checksum {:08x}\n", crc32c::crc32c(lines.as_bytes()))
     }
@@ -138,8 +159,13 @@ fn decode(bytes: &[u8]) -> Result<StoreMeta, DecodeError> {
         None => ClusterVersion::FIRST, // a store of before there were versions
     };
     let Ok(log_id) = optional("log").map(str::parse).transpose() else { return Err(bad) };
+    let mut processes = rest.iter().filter_map(|line| line.strip_prefix("stopped "));
+    let Ok(stopped) = processes.try_fold(Stopped::NONE, |all, text| text.parse().map(|process| all.with(process)))
+    else {
+        return Err(bad);
+    };
     match parsed {
-        (Ok(id), Ok(epoch), Ok(generation)) => Ok(StoreMeta { id, epoch, generation, flaw, version, log_id }),
+        (Ok(id), Ok(epoch), Ok(generation)) => Ok(StoreMeta { id, epoch, generation, flaw, version, log_id, stopped }),
         _ => Err(bad),
     }
 }
@@ -155,6 +181,7 @@ mod tests {
         flaw: None,
         version: ClusterVersion(2),
         log_id: None,
+        stopped: Stopped::NONE,
     };
 
     #[test]
@@ -185,6 +212,14 @@ mod tests {
         let text = identified.encode();
         assert!(text.contains("\nversion 2\nlog 00000000000000000000000000000abc\nchecksum "), "{text}");
         assert_eq!(decode(text.as_bytes()), Ok(identified));
+    }
+
+    #[test]
+    fn the_first_stopped_processes_and_the_last_one_are_kept() {
+        let meta = StoreMeta { stopped: (1..=6).map(ProcessId).fold(Stopped::NONE, Stopped::with), ..META };
+        assert!(meta.stopped.iter().eq([1, 2, 3, 6].map(ProcessId)));
+        assert!(meta.encode().contains("\nversion 2\nstopped 0000000000000001\n"), "{}", meta.encode());
+        assert_eq!(decode(meta.encode().as_bytes()), Ok(meta));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::sync::mpsc;
 
 use understudy_journal::{Finished, Flaw, Journal, JournalError};
 use understudy_record::version::ClusterVersion;
-use understudy_record::{Epoch, Frame, Index, LogId};
+use understudy_record::{Epoch, Frame, Index, LogId, ProcessId};
 use understudy_replication::Session;
 
 use crate::{Installed, JournalEvent, Rebuild};
@@ -39,6 +39,9 @@ pub enum Order {
     Install(Box<Finished>),
     /// The log is not to be counted on; dropping the sender says that this is remembered, or cannot be.
     MarkFlawed(Flaw, mpsc::Sender<()>),
+    /// The last order of a process that stops gracefully. Dropping the sender says that it is carried out, or cannot be.
+    MarkStopped(ProcessId, mpsc::Sender<()>),
+    ClearStopped,
     /// Read the whole log again.
     Rebuild {
         seed: u64,
@@ -130,6 +133,10 @@ impl JournalWorker {
                 report(JournalEvent::Installed(Box::new(Installed { finished, outcome })));
             }),
             Order::MarkFlawed(flaw, _noted) => self.journal.mark_flawed(flaw),
+            Order::MarkStopped(process, _noted) => {
+                self.give_up_base().and_then(|()| self.journal.mark_stopped(process))
+            }
+            Order::ClearStopped => self.journal.clear_stopped(),
             Order::Rebuild { seed, accept_differences } => {
                 *reports = Reports::default(); // of roles that are over
                 return self.rebuild(Rebuild::new(seed, accept_differences), report).map(|()| 0);

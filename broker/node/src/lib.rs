@@ -12,6 +12,7 @@ mod clients;
 mod config;
 mod damage;
 mod event;
+mod graceful_stop;
 mod hand_over;
 mod journal_worker;
 mod lease_order;

@@ -16,6 +16,7 @@ use understudy_record::{Alarms, Body, Epoch, Frame, Identity, Index, Message, Po
 use understudy_replication::{Backup, BackupConfig, LogReadError};
 
 use crate::config::Settings;
+use crate::graceful_stop::Restart;
 use crate::lease_order::LeaseOrder;
 use crate::recorded_sets::RecordedSets;
 use crate::{
@@ -66,6 +67,8 @@ pub struct Node {
     /// The blank Lease that is there instead, as was last seen.
     pub(crate) blank_seen: Option<Incarnation>,
     pub(crate) lease_order: LeaseOrder,
+    /// Set only while the role is [`Role::Recovering`].
+    pub(crate) restart: Option<Box<Restart>>,
     pub(crate) recorded_sets: RecordedSets,
     pub(crate) checkpoints: checkpoint::Checkpoints,
     /// What queues want back and this replica has not written yet; the core bounds it.
@@ -118,6 +121,7 @@ impl Node {
             auto_delete_grace: AutoDeleteGrace::DEFAULT,
             blank_seen: None,
             lease_order: LeaseOrder::default(),
+            restart: None,
             recorded_sets: RecordedSets::default(),
             checkpoints: checkpoint::Checkpoints::new(interval, log_bytes),
             loads: Vec::new(),
@@ -135,7 +139,7 @@ impl Node {
             now,
             time: Time { wall_ms: 0, steady: now },
         };
-        node.become_backup(recovered);
+        node.start(recovered);
         node
     }
 
@@ -173,6 +177,7 @@ impl Node {
             Event::Follower(stream, event) => self.handle_follower(stream, event),
             Event::Upstream(link, event) => self.handle_upstream(link, event),
             Event::Lease(LeaseEvent::Seen(seen)) => self.handle_lease_seen(seen),
+            Event::Lease(LeaseEvent::Answer(_, answer)) if self.restart.is_some() => self.handle_restart_answer(answer),
             Event::Lease(LeaseEvent::Answer(epoch, answer)) => self.handle_lease_answer(epoch, answer),
             Event::Control(ControlEvent::HandOver { epoch, to, goes_away, reply }) => {
                 self.handle_hand_over(epoch, to, goes_away, reply);
@@ -209,6 +214,7 @@ impl Node {
 
     fn handle_journal(&mut self, event: JournalEvent) {
         match event {
+            JournalEvent::Durable(..) if self.restart.is_some() => self.finish_restart(),
             JournalEvent::Durable(Writer::Primary(epoch), index) => {
                 if let Role::Primary(role) = &mut self.role {
                     role.primary.handle_durable(self.now, epoch, index, &mut role.outputs);
@@ -308,7 +314,7 @@ impl Node {
     /// To be called every few milliseconds.
     pub fn tick(&mut self) {
         match &mut self.role {
-            Role::Recovering => {}
+            Role::Recovering => self.tick_restart(),
             Role::Primary(_) => {
                 self.tick_primary();
                 self.drive_scrub();
@@ -478,7 +484,9 @@ impl Node {
         self.out = Outputs::default();
         self.loads.clear();
         let (seed, accept_differences) = (self.config.seed, self.config.accept_differences);
-        self.around.order(Order::Rebuild { seed, accept_differences });
+        if !self.ended {
+            self.around.order(Order::Rebuild { seed, accept_differences });
+        }
         self.publish_status();
     }
 

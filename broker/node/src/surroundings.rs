@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use understudy_core::{Load, PartLoad};
 use understudy_journal::Flaw;
-use understudy_record::{Epoch, Index, ReplicaName};
+use understudy_record::{Epoch, Index, ProcessId, ReplicaName};
 use understudy_replication::{LeaseRequest, StreamId};
 
 use crate::{BacklogReply, BacklogSender, CheckpointId, CheckpointOrder, ChunkToSend, Order};
@@ -29,6 +29,14 @@ pub trait Surroundings: Send {
 
     /// The store is to remember that it is not to be counted on. The process ends after this, and waits a moment for it.
     fn mark_flawed(&mut self, flaw: Flaw);
+
+    /// [`Journal::stopped`](understudy_journal::Journal::stopped) as this process found it.
+    fn stopped(&self) -> Vec<ProcessId> {
+        Vec::new()
+    }
+
+    /// Gives the journal [`Order::MarkStopped`]. The process ends after this, and waits for it.
+    fn mark_stopped(&mut self, _process: ProcessId) {}
 
     /// To the maker of checkpoints.
     fn checkpoint(&mut self, id: CheckpointId, order: CheckpointOrder);

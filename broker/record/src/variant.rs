@@ -40,10 +40,12 @@ pub enum Variant {
     DeliverBeforeMark,
     /// Rule 4: commits stop waiting for a slow backup that the Lease still lists.
     EvictWithoutLease,
+    /// Rule 8: after a graceful stop the next process enters the set, although its predecessor had left it.
+    RejoinAfterStop,
 }
 
 impl Variant {
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::ElectOutsider,
         Self::AcknowledgeAtOnce,
         Self::UnknownIsRefused,
@@ -62,6 +64,7 @@ impl Variant {
         Self::ReportUnsynced,
         Self::DeliverBeforeMark,
         Self::EvictWithoutLease,
+        Self::RejoinAfterStop,
     ];
 }
 

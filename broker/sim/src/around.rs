@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 use understudy_core::{Load, PartLoad};
 use understudy_journal::Flaw;
 use understudy_node::{BacklogReply, CheckpointId, CheckpointOrder, ChunkToSend, Order, Surroundings, Target};
-use understudy_record::{Epoch, Index, ReplicaName};
+use understudy_record::{Epoch, Index, ProcessId, ReplicaName};
 use understudy_replication::{LeaseRequest, StreamId};
 
 /// Pieces of checkpoints that may wait.
@@ -35,6 +35,7 @@ pub(crate) struct Shelf {
     /// Checkpoints up to this one were given up.
     pub(crate) given_up: u64,
     pub(crate) flaw: Option<Flaw>,
+    pub(crate) stopped: Vec<ProcessId>,
     next_link: u64,
 }
 
@@ -58,6 +59,10 @@ impl Surroundings for SimAround {
 
     fn mark_flawed(&mut self, flaw: Flaw) {
         self.shelf().flaw = Some(flaw);
+    }
+
+    fn stopped(&self) -> Vec<ProcessId> {
+        self.shelf().stopped.clone()
     }
 
     fn checkpoint(&mut self, id: CheckpointId, order: CheckpointOrder) {

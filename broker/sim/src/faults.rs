@@ -112,8 +112,8 @@ impl World {
             }
             Fault::OperatorAway => self.operator.away_until = now + self.span(500..8000),
             Fault::HandOver => self.hand_over(machine),
-            // One that leaves waits, and may be the last of them by the time it goes.
-            Fault::ShutDown if !self.plan.replicated_only => self.control(machine, ControlEvent::Shutdown),
+            Fault::ShutDown => self.control(machine, ControlEvent::Shutdown),
+            Fault::ShutDownAll => self.shut_down_all(),
             Fault::BreakLink => {
                 let links: Vec<u64> = self.network.links.keys().copied().collect();
                 if let Some(link) = links.choose(&mut self.rng) {

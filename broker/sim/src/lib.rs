@@ -17,6 +17,7 @@ mod client;
 mod disk;
 mod elector;
 mod faults;
+mod graceful_stop;
 mod hung;
 mod lease;
 mod ledger;

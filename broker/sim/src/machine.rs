@@ -181,6 +181,7 @@ impl Machine {
         let checkpoints = CheckpointWorker::new(journal.checkpointer());
         let shared = Arc::new(Shared::new(identity.clone()));
         let around = SimAround::default();
+        around.shelf().stopped = journal.stopped();
         let node = Node::new(
             self.clock(now),
             config,

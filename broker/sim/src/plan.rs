@@ -38,6 +38,7 @@ pub(crate) enum Fault {
     Retell,
     /// Every sync of one disk takes long, for a while.
     SlowDisk,
+    ShutDownAll,
 }
 
 pub(crate) const FAULTS: [Fault; 21] = [
@@ -116,6 +117,7 @@ impl Plan {
         // Nobody can tell whether a process that is gone was the only one with everything.
         if replicated_only {
             faults.retain(|fault| *fault != Fault::DeleteLease);
+            faults.extend([Fault::ShutDown, Fault::ShutDownAll].into_iter().filter(|_| rng.random_bool(0.4)));
         }
         if faults.contains(&Fault::StallDisk) {
             faults.push(Fault::SlowDisk);

@@ -541,7 +541,7 @@ impl World {
             {
                 return Err(format!("{} is not to be counted on ({flaw:?}): {:?}", status.me, status.failure));
             }
-            self.end_process(place.machine, true);
+            self.finish_process(place)?;
             self.machines[place.machine].disk.set_faults(understudy_journal::sim::Faults::default());
             self.plan_start(place.machine, 50..400);
             return Ok(());

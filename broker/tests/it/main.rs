@@ -20,6 +20,7 @@ mod exclusive_queues;
 mod failover;
 mod fencing;
 mod full_disk;
+mod graceful_stop;
 mod handshake;
 mod harness;
 mod inspect;

@@ -378,6 +378,10 @@ impl Task {
             return;
         };
         let reign = Reign { epoch: lease.epoch(), holder: lease.holder().cloned() };
+        // The Lease has no holder between a restart of the primary and the election. The next primary follows the previous one.
+        if reign.holder.is_none() && self.reign.is_some() {
+            return;
+        }
         let before = self.reign.replace(reign.clone());
         match before {
             Some(before) if before.epoch == reign.epoch && before.holder == reign.holder => {}

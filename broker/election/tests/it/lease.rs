@@ -165,3 +165,21 @@ fn what_is_no_lease_is_refused() {
         assert_eq!(Lease::from_parts(parts), Err(expected));
     }
 }
+
+#[test]
+fn a_successor_takes_the_place_of_a_stopped_process_but_not_its_role() {
+    let (a, b) = (identity("a", 1, 1), identity("b", 2, 1));
+    let lease = Lease::bootstrap(&a, set(&[&a, &b], true), DURATION).unwrap();
+    let (next_a, next_b) = (identity("a", 1, 7), identity("b", 2, 7));
+    let stopped = [ProcessId(5), ProcessId(1)];
+
+    let changed = lease.with_successor(&next_b, &stopped).unwrap();
+    assert_eq!((changed.holder(), changed.in_sync()), (Some(&a), &set(&[&a, &next_b], true)));
+    let changed = lease.with_successor(&next_a, &stopped).unwrap();
+    assert_eq!((changed.holder(), changed.in_sync()), (None, &set(&[&next_a, &b], true)));
+    assert_eq!((changed.epoch(), changed.continuity()), (lease.epoch(), lease.continuity()));
+
+    assert_eq!(lease.with_successor(&next_a, &[ProcessId(5)]), None, "a later process crashed, or an old snapshot");
+    assert_eq!(lease.with_successor(&identity("b", 1, 7), &stopped), None, "a clone of another replica's volume");
+    assert_eq!(lease.with_successor(&identity("a", 9, 7), &stopped), None, "another store");
+}

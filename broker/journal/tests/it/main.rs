@@ -7,4 +7,5 @@ mod given_up;
 mod inspect;
 mod log;
 mod power_loss;
+mod stopped;
 mod story;

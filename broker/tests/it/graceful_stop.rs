@@ -1,0 +1,59 @@
+//! With `durability: Replicated`, a replica that stopped gracefully can be elected again. One that crashed cannot.
+
+use std::collections::BTreeSet;
+
+use crate::harness::{Broker, Client, Cluster, Settings, Single, await_true, drain_numbers};
+
+fn replicated(settings: &mut Settings) {
+    settings.extra.push("--durability=replicated".into());
+}
+
+fn publish(broker: &Broker, numbers: std::ops::Range<u64>) {
+    let mut client = Client::guest(broker.amqp());
+    client.declare("work").unwrap();
+    client.select_confirms();
+    numbers.for_each(|number| client.publish("work", number.to_string()));
+    client.await_confirms().unwrap();
+}
+
+fn stop(broker: &mut Broker) {
+    broker.terminate();
+    assert!(broker.await_end().success());
+}
+
+#[test]
+fn a_single_replica_survives_graceful_stops_and_a_later_crash_is_not_taken_for_one() {
+    let mut broker = Single::start_with(replicated);
+    let store = broker.settings.data.join("store");
+    let mut first_stop = None;
+    for round in 0..2 {
+        publish(&broker, round * 50..(round + 1) * 50);
+        stop(&mut broker);
+        first_stop.get_or_insert(std::fs::read_to_string(&store).unwrap());
+        broker.restart();
+        broker.await_ready();
+        assert!(!std::fs::read_to_string(&store).unwrap().contains("stopped"));
+    }
+    assert_eq!(drain_numbers(&mut Client::guest(broker.amqp()), "work"), (0..100).collect::<BTreeSet<u64>>());
+
+    // After the crash, not even the record of an earlier stop makes it a member.
+    broker.kill();
+    std::fs::write(&store, first_stop.unwrap()).unwrap();
+    broker.restart();
+    await_true("it reports that it is no member", || {
+        broker.status().is_ok_and(|status| status.message.contains("is not in sync"))
+    });
+    assert!(!broker.is_ready());
+}
+
+#[test]
+fn a_cluster_that_was_stopped_gracefully_elects_a_primary_with_every_message() {
+    let mut cluster = Cluster::start_with(replicated);
+    let (primary, backups) = (cluster.primary(), cluster.backups());
+    publish(&cluster.brokers[primary], 0..100);
+    backups.into_iter().for_each(|backup| stop(&mut cluster.brokers[backup]));
+    stop(&mut cluster.brokers[primary]);
+    cluster.brokers.iter_mut().for_each(Broker::restart);
+    cluster.await_all_in_sync();
+    assert_eq!(drain_numbers(&mut cluster.client(), "work"), (0..100).collect::<BTreeSet<u64>>());
+}
