@@ -2,9 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use understudy_protocol::queue;
-
-use crate::harness::{Broker, CHANNEL, Client, Cluster, Load, await_some, await_true, drain_numbers, short};
+use crate::harness::{Broker, Client, Cluster, Load, await_some, await_true, drain_numbers};
 
 #[test]
 fn a_backup_whose_disk_was_lost_catches_up_under_load_and_has_everything() {
@@ -104,10 +102,8 @@ fn many_small_queues_are_caught_up_with_their_messages() {
     });
     let mut client = cluster.client();
     client.select_confirms();
-    // The log must be more than twice as long as the live messages, or the backup replays it.
     (0..COUNT).for_each(|number| {
-        let declare = queue::Declare { queue: short(&format!("q{number}")), no_wait: true, ..Default::default() };
-        client.send(CHANNEL, declare);
+        client.declare_no_wait(&format!("q{number}"));
         client.publish(&format!("q{number}"), number.to_string());
     });
     client.await_confirms().unwrap();

@@ -10,14 +10,14 @@ fn a_backup_that_keeps_pausing_is_named_and_removed() {
         // The pauses are far below the backup timeout. The limits of the rule follow the stall timeout.
         settings.backup_timeout_ms = 20_000;
         settings.lease_duration_ms = 20_000;
-        settings.extra.push("--stall-timeout-ms=3000".into());
+        settings.extra.push("--stall-timeout-ms=4000".into());
     });
     let (primary, [slow, other]) = (cluster.primary(), cluster.backups());
     let load = Load::paced(vec![cluster.brokers[primary].amqp()], "work", 100);
     load.await_more(10);
     let name = cluster.name(slow);
     let metric = format!("follower_slow{{follower=\"{name}\"}}");
-    assert_eq!(cluster.brokers[primary].metric(&metric), Some(0));
+    cluster.brokers[primary].await_metric(&metric, 0);
     await_true("the backup counts as slow", || {
         cluster.brokers[slow].freeze();
         std::thread::sleep(Duration::from_millis(1000));

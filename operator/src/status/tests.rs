@@ -330,6 +330,19 @@ fn not_ready_while_rolling() {
 }
 
 #[test]
+fn a_backup_that_was_removed_for_being_slow_is_named() {
+    let mut case = Case::new();
+    let mut outside = wire::Status { heard: hearing(None), ..status(2, 9, wire::Role::Backup) };
+    outside.identity.as_mut().unwrap().store = "0".repeat(31) + "f";
+    let primary = wire::Status { slow_backups: vec!["orders-2".into()], ..status(0, 1, wire::Role::Primary) };
+    for (ordinal, status) in [(0, primary), (2, outside)] {
+        case.scene.sight.handle_status(&name(ordinal), status, true, case.scene.now).unwrap();
+    }
+    let ready = case.assess(None, 0).conditions.into_iter().find(|condition| condition.kind == "Ready").unwrap();
+    assert_eq!(ready.message, "not in sync: orders-2 (too slow: check its disk, CPU and network)");
+}
+
+#[test]
 fn a_backup_with_a_new_disk_catches_up() {
     let mut case = Case::new();
     let mut fresh = status(2, 9, wire::Role::CatchingUp);

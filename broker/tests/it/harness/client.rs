@@ -178,6 +178,12 @@ impl Client {
         self.declare_as(queue::Declare { queue: short(name), durable: true, arguments, ..Default::default() })
     }
 
+    /// Does not wait for an answer.
+    pub(crate) fn declare_no_wait(&mut self, name: &str) {
+        let declare = queue::Declare { queue: short(name), durable: true, no_wait: true, ..Default::default() };
+        self.connection.send_method(CHANNEL, &declare.into());
+    }
+
     pub(crate) fn select_confirms(&mut self) {
         self.call(confirm::Select::default()).expect("confirm mode");
     }
