@@ -10,10 +10,10 @@ use tokio::sync::oneshot;
 use understudy_core::{Load, PartLoad};
 use understudy_journal::{Flaw, LogReader};
 use understudy_node::{
-    BacklogReply, CheckpointId, CheckpointOrder, ChunkToSend, Event, FollowerEvent, Order, Surroundings, Target,
-    read_log, read_messages, read_part,
+    BacklogReply, BacklogSender, CheckpointId, CheckpointOrder, ChunkToSend, Event, FollowerEvent, Order, Surroundings,
+    Target, read_log, read_messages, read_part,
 };
-use understudy_record::{Epoch, Frame, Index, ReplicaName};
+use understudy_record::{Epoch, Frame, Index, ProcessId, ReplicaName};
 use understudy_replication::{LeaseRequest, StreamId};
 
 use crate::checkpoint_thread::CheckpointHandle;
@@ -29,7 +29,9 @@ pub(crate) struct Around {
     pub(crate) upstream: Upstream,
     pub(crate) log_reads: LogReads,
     pub(crate) lease_requests: LeaseRequests,
-    /// Told when the journal has marked the store as damaged.
+    /// The processes that had stopped gracefully when this one opened the store.
+    pub(crate) stopped: Vec<ProcessId>,
+    /// Told when the journal has marked the store as damaged or stopped.
     pub(crate) damage_noted: std::sync::mpsc::Sender<()>,
 }
 
@@ -48,6 +50,14 @@ impl Surroundings for Around {
 
     fn mark_flawed(&mut self, flaw: Flaw) {
         self.journal.order(Order::MarkFlawed(flaw, self.damage_noted.clone()));
+    }
+
+    fn stopped(&self) -> Vec<ProcessId> {
+        self.stopped.clone()
+    }
+
+    fn mark_stopped(&mut self, process: ProcessId) {
+        self.journal.order(Order::MarkStopped(process, self.damage_noted.clone()));
     }
 
     fn checkpoint(&mut self, id: CheckpointId, order: CheckpointOrder) {
@@ -88,6 +98,10 @@ impl Surroundings for Around {
 
     fn read_backlog(&mut self, chunk: ChunkToSend, reply: oneshot::Sender<Result<BacklogReply, String>>) {
         self.log_reads.backlog(chunk, reply);
+    }
+
+    fn read_backlogs(&mut self, chunks: Vec<(ChunkToSend, BacklogSender)>) {
+        self.log_reads.backlogs(chunks);
     }
 
     fn request_lease(&mut self, epoch: Epoch, request: LeaseRequest) {
@@ -137,6 +151,16 @@ impl LogReads {
         self.runtime.spawn_blocking(move || {
             let body = read_part(&mut reader, load.part.index);
             _ = events.blocking_send(Event::PartLoaded(epoch, load, body));
+        });
+    }
+
+    /// [`Self::backlog`] for several queues in one job.
+    fn backlogs(&self, chunks: Vec<(ChunkToSend, BacklogSender)>) {
+        let (mut reader, events) = (self.reader.clone(), self.events.clone());
+        self.runtime.spawn_blocking(move || {
+            if let Some(event) = ChunkToSend::answer_all(chunks, &mut reader) {
+                _ = events.blocking_send(event);
+            }
         });
     }
 

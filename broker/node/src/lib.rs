@@ -13,6 +13,7 @@ mod clients;
 mod config;
 mod damage;
 mod event;
+mod graceful_stop;
 mod hand_over;
 mod jobs;
 mod journal_worker;
@@ -23,6 +24,7 @@ mod primary;
 mod recorded_sets;
 mod recovery;
 mod scrub;
+mod slow_backups;
 mod status;
 mod surroundings;
 mod versions;
@@ -33,8 +35,8 @@ pub use checkpoint_worker::{Brakes, CheckpointId, CheckpointOrder, CheckpointWor
 pub use clients::cost as effect_cost;
 pub use config::{NodeConfig, Settings};
 pub use event::{
-    BacklogReply, BacklogRequest, ClientEvent, ControlEvent, Event, FollowerEvent, JournalEvent, LeaseEvent, Outbox,
-    Outgoing, ToPrimary, Upload, UpstreamEvent,
+    BacklogReply, BacklogRequest, BacklogSender, ClientEvent, ControlEvent, Event, FollowerEvent, JournalEvent,
+    LeaseEvent, Outbox, Outgoing, ToPrimary, Upload, UpstreamEvent,
 };
 pub use journal_worker::{JournalWorker, Order, Writer};
 pub use log_reads::{ChunkToSend, read_log, read_messages, read_part};

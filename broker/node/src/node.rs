@@ -16,6 +16,7 @@ use understudy_record::{Alarms, Body, Epoch, Frame, Identity, Index, Message, Po
 use understudy_replication::{Backup, BackupConfig, LogReadError};
 
 use crate::config::Settings;
+use crate::graceful_stop::Restart;
 use crate::jobs::Jobs;
 use crate::lease_order::LeaseOrder;
 use crate::recorded_sets::RecordedSets;
@@ -34,6 +35,13 @@ const MESSAGE_OVERHEAD_BYTES: u64 = 512;
 
 /// How long an orderly end may take, after which the process ends all the same.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Makes room for the next frame, so that many frames share one allocation.
+pub(crate) fn reserve_arena(arena: &mut BytesMut) {
+    if arena.capacity() < ARENA_RESERVE_BYTES {
+        arena.reserve(ARENA_BYTES);
+    }
+}
 
 /// How this process stands to the log.
 pub(crate) enum Role {
@@ -61,6 +69,8 @@ pub struct Node {
     /// The blank Lease that is there instead, as was last seen.
     pub(crate) blank_seen: Option<Incarnation>,
     pub(crate) lease_order: LeaseOrder,
+    /// Set only while the role is [`Role::Recovering`].
+    pub(crate) restart: Option<Box<Restart>>,
     pub(crate) recorded_sets: RecordedSets,
     pub(crate) checkpoints: checkpoint::Checkpoints,
     /// What queues want back and this replica has not written yet; the core bounds it.
@@ -114,6 +124,7 @@ impl Node {
             auto_delete_grace: AutoDeleteGrace::DEFAULT,
             blank_seen: None,
             lease_order: LeaseOrder::default(),
+            restart: None,
             recorded_sets: RecordedSets::default(),
             checkpoints: checkpoint::Checkpoints::new(interval, log_bytes),
             loads: Vec::new(),
@@ -131,7 +142,7 @@ impl Node {
             now,
             time: Time { wall_ms: 0, steady: now },
         };
-        node.become_backup(recovered);
+        node.start(recovered);
         node
     }
 
@@ -174,6 +185,7 @@ impl Node {
             Event::Follower(stream, event) => self.handle_follower(stream, event),
             Event::Upstream(link, event) => self.handle_upstream(link, event),
             Event::Lease(LeaseEvent::Seen(seen)) => self.handle_lease_seen(seen),
+            Event::Lease(LeaseEvent::Answer(_, answer)) if self.restart.is_some() => self.handle_restart_answer(answer),
             Event::Lease(LeaseEvent::Answer(epoch, answer)) => self.handle_lease_answer(epoch, answer),
             Event::Control(ControlEvent::HandOver { epoch, to, goes_away, reply }) => {
                 self.handle_hand_over(epoch, to, goes_away, reply);
@@ -210,6 +222,7 @@ impl Node {
 
     fn handle_journal(&mut self, event: JournalEvent) {
         match event {
+            JournalEvent::Durable(..) if self.restart.is_some() => self.finish_restart(),
             JournalEvent::Durable(Writer::Primary(epoch), index) => {
                 if let Role::Primary(role) = &mut self.role {
                     role.primary.handle_durable(self.now, epoch, index, &mut role.outputs);
@@ -309,7 +322,7 @@ impl Node {
     /// To be called every few milliseconds.
     pub fn tick(&mut self) {
         match &mut self.role {
-            Role::Recovering => {}
+            Role::Recovering => self.tick_restart(),
             Role::Primary(_) => {
                 self.tick_primary();
                 self.drive_scrub();
@@ -403,9 +416,7 @@ impl Node {
             .records
             .drain(..)
             .map(|(index, record)| {
-                if arena.capacity() < ARENA_RESERVE_BYTES {
-                    arena.reserve(ARENA_BYTES);
-                }
+                reserve_arena(arena);
                 Frame::record(Position { epoch, index }, committed, &record, arena)
             })
             .collect();
@@ -477,6 +488,7 @@ impl Node {
         self.around.hang_up();
         self.give_up_checkpoint();
         self.scrubber.give_up_pass();
+        self.shared.set_slow_backups(Vec::new());
         self.uploads.clear(); // their connections are closed
         self.jobs.clear();
         self.role = Role::Recovering;
@@ -484,7 +496,9 @@ impl Node {
         self.out = Outputs::default();
         self.loads.clear();
         let (seed, accept_differences) = (self.config.seed, self.config.accept_differences);
-        self.around.order(Order::Rebuild { seed, accept_differences });
+        if !self.ended {
+            self.around.order(Order::Rebuild { seed, accept_differences });
+        }
         self.publish_status();
     }
 

@@ -6,10 +6,10 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use understudy_core::{Load, PartLoad};
 use understudy_journal::Flaw;
-use understudy_record::{Epoch, Index, ReplicaName};
+use understudy_record::{Epoch, Index, ProcessId, ReplicaName};
 use understudy_replication::{LeaseRequest, StreamId};
 
-use crate::{BacklogReply, CheckpointId, CheckpointOrder, ChunkToSend, Order};
+use crate::{BacklogReply, BacklogSender, CheckpointId, CheckpointOrder, ChunkToSend, Order};
 
 /// Whom the Lease names.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,6 +29,14 @@ pub trait Surroundings: Send {
 
     /// The store is to remember that it is not to be counted on. The process ends after this, and waits a moment for it.
     fn mark_flawed(&mut self, flaw: Flaw);
+
+    /// [`Journal::stopped`](understudy_journal::Journal::stopped) as this process found it.
+    fn stopped(&self) -> Vec<ProcessId> {
+        Vec::new()
+    }
+
+    /// Gives the journal [`Order::MarkStopped`]. The process ends after this, and waits for it.
+    fn mark_stopped(&mut self, _process: ProcessId) {}
 
     /// To the maker of checkpoints.
     fn checkpoint(&mut self, id: CheckpointId, order: CheckpointOrder);
@@ -60,6 +68,11 @@ pub trait Surroundings: Send {
 
     /// Makes a backlog's pieces, with what is not in memory read from the log.
     fn read_backlog(&mut self, chunk: ChunkToSend, reply: oneshot::Sender<Result<BacklogReply, String>>);
+
+    /// The same for the chunks of several queues, which can share one job.
+    fn read_backlogs(&mut self, chunks: Vec<(ChunkToSend, BacklogSender)>) {
+        chunks.into_iter().for_each(|(chunk, reply)| self.read_backlog(chunk, reply));
+    }
 
     /// To the Lease's store, for the primary of `epoch`; answered with [`LeaseEvent::Answer`](crate::LeaseEvent).
     fn request_lease(&mut self, epoch: Epoch, request: LeaseRequest);

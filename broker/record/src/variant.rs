@@ -40,10 +40,14 @@ pub enum Variant {
     ReportUnsynced,
     /// A message is delivered before a committed delivery mark covers it.
     DeliverBeforeMark,
+    /// Rule 4: commits stop waiting for a slow backup that the Lease still lists.
+    EvictWithoutLease,
+    /// Rule 8: after a graceful stop the next process enters the set, although its predecessor had left it.
+    RejoinAfterStop,
 }
 
 impl Variant {
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 20] = [
         Self::ElectOutsider,
         Self::AcknowledgeAtOnce,
         Self::UnknownIsRefused,
@@ -62,6 +66,8 @@ impl Variant {
         Self::KeepTail,
         Self::ReportUnsynced,
         Self::DeliverBeforeMark,
+        Self::EvictWithoutLease,
+        Self::RejoinAfterStop,
     ];
 }
 

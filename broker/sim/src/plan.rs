@@ -36,6 +36,9 @@ pub(crate) enum Fault {
     BreakLink,
     /// One replica is told another `minInSync`.
     Retell,
+    /// Every sync of one disk takes long, for a while.
+    SlowDisk,
+    ShutDownAll,
 }
 
 pub(crate) const FAULTS: [Fault; 21] = [
@@ -114,6 +117,10 @@ impl Plan {
         // Nobody can tell whether a process that is gone was the only one with everything.
         if replicated_only {
             faults.retain(|fault| *fault != Fault::DeleteLease);
+            faults.extend([Fault::ShutDown, Fault::ShutDownAll].into_iter().filter(|_| rng.random_bool(0.4)));
+        }
+        if faults.contains(&Fault::StallDisk) {
+            faults.push(Fault::SlowDisk);
         }
         let replicas = *[1, 2, 3, 3, 3, 3, 3, 5].choose(rng).unwrap_or(&3);
         let millis = Duration::from_millis;

@@ -1,6 +1,7 @@
 //! A backup's connection to its primary: dialled here, spoken over by the core thread, frames checked on the way in.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::StreamExt;
 use tokio::runtime::Handle;
@@ -15,8 +16,7 @@ use understudy_record::{BacklogCursor, Epoch, Frame, Index, QueueId};
 use understudy_replication::{Backlog, SyncId};
 
 use super::convert;
-use super::tls::{DIAL_TIMEOUT, DialError};
-use super::{MAX_MESSAGE_BYTES, Tls};
+use super::{Dialer, MAX_MESSAGE_BYTES};
 use crate::journal_thread::Queued;
 use crate::metrics::ReplicationBytes;
 use understudy_node::{Event, Target, ToPrimary, UpstreamEvent};
@@ -24,6 +24,14 @@ use understudy_node::{Event, Target, ToPrimary, UpstreamEvent};
 /// Of what waits for this replica's disk, in bytes, above which no more of a backlog is taken: a catch-up goes as fast as
 /// the disk, and not into memory. Little, so that one sync is short, for who shares the disk and for the live records between.
 const QUEUED_BYTES: usize = 2 << 20;
+
+/// The limit for a lookup, a connection and its handshake together. The kernel accepts connections for a frozen process, and DNS
+/// may be silent. Far above what a busy machine needs, and above the time that electors wait for an answer.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The limit for one request for several queues. The primary may hold the answer back for some seconds to stay within its
+/// catch-up bandwidth.
+const BATCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) struct Upstream {
     shared: Arc<UpstreamShared>,
@@ -35,7 +43,7 @@ pub(crate) struct Upstream {
 struct UpstreamShared {
     cluster: String,
     me: understudy_record::Identity,
-    tls: Tls,
+    dialer: Dialer,
     events: mpsc::Sender<Event>,
     /// What waits for this replica's disk.
     queued: Arc<Queued>,
@@ -46,13 +54,13 @@ impl Upstream {
     pub(crate) fn new(
         cluster: String,
         me: understudy_record::Identity,
-        tls: Tls,
+        dialer: Dialer,
         events: mpsc::Sender<Event>,
         queued: Arc<Queued>,
         received: ReplicationBytes,
         runtime: Handle,
     ) -> Self {
-        let shared = Arc::new(UpstreamShared { cluster, me, tls, events, queued, received });
+        let shared = Arc::new(UpstreamShared { cluster, me, dialer, events, queued, received });
         Self { shared, runtime, next_link: 1, task: None }
     }
 
@@ -84,18 +92,18 @@ impl UpstreamShared {
     /// Until the connection ends; returns how.
     async fn follow(self: &Arc<Self>, link: u64, target: &Target) -> UpstreamEvent {
         let closed = |reset, reason| UpstreamEvent::Closed { reset, reason };
-        let channel = match self.tls.connect(&target.address).await {
+        let failed = |reset, reason| closed(reset, format!("{} at {}: {reason}", target.name, target.address));
+        let connection =
+            match tokio::time::timeout(DIAL_TIMEOUT, self.dialer.connect(&target.name, &target.address)).await {
+                Ok(Ok(connection)) => connection,
+                Ok(Err(reason)) => return failed(true, reason),
+                Err(_) => return failed(false, no_answer(DIAL_TIMEOUT)),
+            };
+        let backlogs = match self.dialer.tls().backlog_channel(&connection.address.to_string()) {
             Ok(channel) => channel,
-            Err(error) => {
-                let reset = !matches!(error, DialError::Silent);
-                return closed(reset, format!("{} at {}: {}", target.name, target.address, describe(&error)));
-            }
+            Err(error) => return failed(true, with_causes(&error)),
         };
-        let backlogs = match self.tls.backlog_channel(&target.address) {
-            Ok(channel) => channel,
-            Err(error) => return closed(true, format!("{} at {}: {}", target.name, target.address, describe(&error))),
-        };
-        let mut client = ReplicaClient::new(channel)
+        let mut client = ReplicaClient::new(connection.channel)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
         let (sender, words) = mpsc::unbounded_channel();
@@ -104,11 +112,14 @@ impl UpstreamShared {
         let words = UnboundedReceiverStream::new(words).filter_map(move |word| {
             let wire = match word {
                 ToPrimary::Fetch { epoch, sync_id, queue, from } => {
-                    let fetch = Fetch { link, epoch, sync_id, queue };
-                    tokio::spawn(me.clone().fetch(fetch, backlogs.clone(), from));
+                    tokio::spawn(me.clone().fetch(Fetch { link, epoch, sync_id }, backlogs.clone(), queue, from));
                     None
                 }
-                word => Some(convert::to_primary_to_wire(word, &cluster)),
+                ToPrimary::FetchBatch { epoch, sync_id, queues } => {
+                    tokio::spawn(me.clone().fetch_batch(Fetch { link, epoch, sync_id }, backlogs.clone(), queues));
+                    None
+                }
+                word => Some(convert::to_primary_to_wire(word, &cluster, me.dialer.own_address())),
             };
             std::future::ready(wire)
         });
@@ -132,15 +143,30 @@ impl UpstreamShared {
     }
 
     /// One queue's backlog. An error ends the connection: the catch-up goes on over the next one.
-    async fn fetch(self: Arc<Self>, fetch: Fetch, channel: Channel, from: BacklogCursor) {
-        if let Err(reason) = self.fetch_all(fetch, channel, from).await {
-            let reason = format!("queue {} cannot be fetched: {reason}", fetch.queue);
+    async fn fetch(self: Arc<Self>, fetch: Fetch, channel: Channel, queue: QueueId, from: BacklogCursor) {
+        if let Err(reason) = self.fetch_all(fetch, channel, queue, from).await {
+            let reason = format!("queue {queue} cannot be fetched: {reason}");
             self.say(fetch.link, UpstreamEvent::Closed { reset: true, reason }).await;
         }
     }
 
-    async fn fetch_all(&self, fetch: Fetch, channel: Channel, mut from: BacklogCursor) -> Result<(), String> {
-        let Fetch { link, epoch, sync_id, queue } = fetch;
+    /// The same for several small queues.
+    async fn fetch_batch(self: Arc<Self>, fetch: Fetch, channel: Channel, queues: Vec<(QueueId, BacklogCursor)>) {
+        let count = queues.len();
+        if let Err(reason) = self.fetch_whole_batch(fetch, channel, queues).await {
+            let reason = format!("{count} queues cannot be fetched: {reason}");
+            self.say(fetch.link, UpstreamEvent::Closed { reset: true, reason }).await;
+        }
+    }
+
+    async fn fetch_all(
+        &self,
+        fetch: Fetch,
+        channel: Channel,
+        queue: QueueId,
+        mut from: BacklogCursor,
+    ) -> Result<(), String> {
+        let Fetch { epoch, sync_id, .. } = fetch;
         let mut client = ReplicaClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
         let request = wire::FetchQueueRequest {
             epoch: epoch.0,
@@ -151,42 +177,82 @@ impl UpstreamShared {
         };
         // The first one dials; the answer to each comes before anything is read for it.
         let opened = tokio::time::timeout(DIAL_TIMEOUT, client.fetch_queue(request)).await;
-        let opened = opened.map_err(|_| DialError::Silent.to_string())?;
+        let opened = opened.map_err(|_| no_answer(DIAL_TIMEOUT))?;
         let mut chunks = opened.map_err(|status| status.message().to_owned())?.into_inner();
         loop {
             let chunk = chunks.message().await.map_err(|status| status.message().to_owned())?;
             let chunk = chunk.ok_or("the primary ended it before its end")?;
-            let frames = convert::frames(chunk.pieces).map_err(|error| error.to_string())?;
-            self.received.backlog.inc_by(frames.iter().map(Frame::len).sum::<usize>() as u64);
-            let (as_of, done, next) = (Index(chunk.as_of), chunk.done, convert::cursor(chunk.next));
-            let (messages, bytes) = (chunk.messages, chunk.bytes);
-            let backlog = Backlog { sync_id, queue, from, next, as_of, frames, messages, bytes, done };
-            from = next;
-            let (taken, is_taken) = oneshot::channel();
-            self.say(link, UpstreamEvent::Backlog(backlog, taken)).await;
+            let (is_taken, next) = self.pass_chunk(fetch, queue, from, chunk).await?;
             // Who is gone takes no more.
-            if is_taken.await.is_err() || done {
-                return Ok(());
-            }
+            let (Ok(()), Some(next)) = (is_taken.await, next) else { return Ok(()) };
+            from = next;
             self.queued.below(QUEUED_BYTES).await;
         }
     }
+
+    async fn fetch_whole_batch(
+        &self,
+        fetch: Fetch,
+        channel: Channel,
+        mut queues: Vec<(QueueId, BacklogCursor)>,
+    ) -> Result<(), String> {
+        let mut client = ReplicaClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
+        while !queues.is_empty() {
+            self.queued.below(QUEUED_BYTES).await;
+            let cursor = |(queue, from): &(QueueId, BacklogCursor)| wire::QueueCursor {
+                queue: queue.0.0,
+                from: Some(convert::cursor_to_wire(*from)),
+            };
+            let request = wire::FetchQueuesRequest {
+                epoch: fetch.epoch.0,
+                sync_id: fetch.sync_id.0,
+                follower: Some(wire::wire_identity(&self.me)),
+                queues: queues.iter().map(cursor).collect(),
+            };
+            let reply = tokio::time::timeout(BATCH_TIMEOUT, client.fetch_queues(request)).await;
+            let reply = reply.map_err(|_| no_answer(BATCH_TIMEOUT))?.map_err(|status| status.message().to_owned())?;
+            let chunks = reply.into_inner().chunks;
+            let unanswered = queues.split_off(chunks.len().min(queues.len()));
+            let mut last = None;
+            for ((queue, from), chunk) in std::mem::replace(&mut queues, unanswered).into_iter().zip(chunks) {
+                let (is_taken, next) = self.pass_chunk(fetch, queue, from, chunk).await?;
+                queues.extend(next.map(|next| (queue, next)));
+                last = Some(is_taken);
+            }
+            if last.ok_or("the primary answered for no queue")?.await.is_err() {
+                break; // the connection was given up
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives a chunk to the core thread. Returns a signal that it was taken, and where the queue continues unless it is done.
+    async fn pass_chunk(
+        &self,
+        fetch: Fetch,
+        queue: QueueId,
+        from: BacklogCursor,
+        chunk: wire::BacklogChunk,
+    ) -> Result<(oneshot::Receiver<()>, Option<BacklogCursor>), String> {
+        let frames = convert::frames(chunk.pieces).map_err(|error| error.to_string())?;
+        self.received.backlog.inc_by(frames.iter().map(Frame::len).sum::<usize>() as u64);
+        let (as_of, done, next) = (Index(chunk.as_of), chunk.done, convert::cursor(chunk.next));
+        let (sync_id, messages, bytes) = (fetch.sync_id, chunk.messages, chunk.bytes);
+        let backlog = Backlog { sync_id, queue, from, next, as_of, frames, messages, bytes, done };
+        let (taken, is_taken) = oneshot::channel();
+        self.say(fetch.link, UpstreamEvent::Backlog(backlog, taken)).await;
+        Ok((is_taken, (!done).then_some(next)))
+    }
 }
 
-/// What is fetched, and for which connection to the primary.
+/// The catch-up and the connection to the primary that a fetch belongs to.
 #[derive(Clone, Copy)]
 struct Fetch {
     link: u64,
     epoch: Epoch,
     sync_id: SyncId,
-    queue: QueueId,
 }
 
-/// A transport error with its causes: the outermost says nothing.
-fn describe(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut text = with_causes(error);
-    if text.contains("certificate") {
-        text.push_str("; every replica's --tls-dir must be of one authority");
-    }
-    text
+fn no_answer(limit: Duration) -> String {
+    format!("no answer within {} s", limit.as_secs())
 }

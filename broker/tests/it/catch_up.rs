@@ -93,6 +93,36 @@ fn a_message_of_20_mb_is_on_every_replica_also_through_a_catch_up() {
     assert!(got.body.to_contiguous() == body, "{} octets came", got.body.len());
 }
 
+#[test]
+fn many_small_queues_are_caught_up_with_their_messages() {
+    const COUNT: usize = 600;
+    // Without a memory budget the messages are read from the log.
+    let mut cluster = Cluster::start_with(|settings| {
+        settings.extra.extend(["--resume-records=0".into(), "--memory-budget=0".into()]);
+    });
+    let mut client = cluster.client();
+    client.select_confirms();
+    (0..COUNT).for_each(|number| {
+        client.declare_no_wait(&format!("q{number}"));
+        client.publish(&format!("q{number}"), number.to_string());
+    });
+    client.await_confirms().unwrap();
+    let ([backup, _], primary) = (cluster.backups(), cluster.primary());
+    cluster.brokers[backup].kill();
+    std::fs::remove_dir_all(&cluster.brokers[backup].settings.data).unwrap();
+    cluster.brokers[backup].restart();
+    cluster.await_all_in_sync();
+    let log = cluster.brokers[primary].log();
+    assert!(log.contains(&format!("queues={COUNT}")), "the backup got no snapshot:\n{log}");
+
+    cluster.brokers[primary].hand_over(cluster.lease().unwrap().epoch, &cluster.name(backup)).unwrap();
+    cluster.brokers[backup].await_metric("messages_ready", COUNT as u64);
+    let mut client = Client::guest(cluster.brokers[backup].amqp());
+    for number in (0..COUNT).step_by(73) {
+        assert_eq!(drain(&mut client, &format!("q{number}")), [number]);
+    }
+}
+
 const QUEUES: [&str; 4] = ["a", "b", "c", "d"];
 
 /// Of each queue in the tests below: four megabytes together, with which a catch-up at a megabyte a second takes a while.

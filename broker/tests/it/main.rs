@@ -3,6 +3,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test's harness fails by panicking")]
 
+mod addresses;
 mod administration;
 mod alarms;
 mod arrows;
@@ -19,6 +20,7 @@ mod exclusive_queues;
 mod failover;
 mod fencing;
 mod full_disk;
+mod graceful_stop;
 mod handshake;
 mod harness;
 mod inspect;
@@ -30,6 +32,7 @@ mod refusals;
 mod relay;
 mod scrub;
 mod selective;
+mod slow_backup;
 mod storage;
 mod successor;
 mod switchover;
