@@ -201,9 +201,12 @@ impl Task {
         let Some(seen) = self.sight.replica(name).filter(|_| self.pods.contains_key(name)) else {
             return Standing::Absent;
         };
-        let serves = self.held().is_some_and(|lease| status::serving(lease, &self.sight, now).is_some());
-        match seen.standing(name, self.held(), serves, now) {
+        let primary = self.held().and_then(|lease| status::serving(lease, &self.sight, now));
+        let is_slow = primary.is_some_and(|primary| primary.slow_backups.iter().any(|slow| slow == name.as_str()));
+        match seen.standing(name, self.held(), primary.is_some(), now) {
             _ if matches!(self.tracker.register(), Register::Unread) => Standing::Busy,
+            // It was removed from the set, and the update may be the remedy.
+            Standing::Busy if is_slow => Standing::Stuck,
             // A person chooses the next one, and may take their time.
             Standing::Leaderless if self.cluster().promotion == Promotion::Manual => Standing::Busy,
             standing => standing,

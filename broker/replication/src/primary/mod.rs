@@ -314,9 +314,8 @@ impl Primary {
         if self.is_below_min_in_sync() {
             return Some(Hold::BelowMinInSync { have: self.in_force().len(), need: self.config.min_in_sync });
         }
-        let slow = self.slow_member().map(|member| Hold::Slow { member });
         if self.commit.committed() == self.last().index {
-            return slow;
+            return None;
         }
         if !self.commit.is_lease_held() && self.commit.held_by_all() >= self.commit.epoch_start() {
             return Some(Hold::LeaseNotWritten);
@@ -334,7 +333,10 @@ impl Primary {
             Some(follower) => follower.still_for(now),
             None => now.saturating_sub(self.own_progress),
         };
-        slow.or_else(|| (still_for >= SLOW_AFTER).then(|| Hold::WaitingFor { member: slowest.clone(), lost: false }))
+        (still_for >= SLOW_AFTER).then(|| match self.slow_member().filter(|slow| slow == slowest) {
+            Some(member) => Hold::Slow { member },
+            None => Hold::WaitingFor { member: slowest.clone(), lost: false },
+        })
     }
 
     /// What the follower is about to read from the log is what it lacked when it came, and nobody's confirm waits for it: the

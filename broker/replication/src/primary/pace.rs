@@ -1,7 +1,8 @@
 //! Slow backups: those that answer in time to stay connected, but keep commits waiting again and again.
 //!
-//! A backup *waits* while it lacks a record that the primary and the fastest other backup in the set both hold. Measured this way,
-//! a slow primary disk, or a fault that all backups share, counts against nobody. Long waits add to the backup's *delay*, and all
+//! A backup *waits* while it makes no progress although the primary and the fastest other backup in the set are ahead. Measured this
+//! way, a slow primary disk, a fault that all backups share and a steady lag under full load count against nobody.
+//! Long waits add to the backup's *delay*, and all
 //! other time reduces it. All limits are fractions of the stall timeout; `docs/failover.md` has them in seconds.
 
 use std::collections::BTreeMap;
@@ -56,7 +57,7 @@ impl Pace {
             self.delay = self.delay.saturating_sub(waited);
         }
         self.slow_until.take_if(|until| now >= *until && self.delay.is_zero());
-        self.wait = expected.filter(|expected| *expected > held).map(|expected| (expected, Duration::ZERO));
+        self.wait = expected.filter(|expected| *expected > held).map(|_| (held.next(), Duration::ZERO));
     }
 
     /// Slow, and not recovering.
@@ -81,6 +82,9 @@ impl Primary {
             }
         }
         backups.retain(|backup, pace| {
+            if self.followers.values().any(|other| other.identity.name == backup.name && other.identity != *backup) {
+                return false; // it has restarted
+            }
             let member = backup.member(self.config.replicated_only);
             let is_connected = self.followers.values().any(|follower| follower.identity == *backup);
             // A newcomer is behind by nature. A backup that was removed must show that it keeps pace.

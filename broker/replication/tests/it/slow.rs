@@ -1,9 +1,9 @@
 //! A backup that keeps delaying commits is named and removed. Slowness that is not its own is not held against it.
 
-use understudy_record::{Epoch, Index};
-use understudy_replication::{Hold, InSyncSet, Primary, PrimaryOutput, StreamId, SwapOutcome};
+use understudy_record::{Epoch, Index, Position};
+use understudy_replication::{History, Hold, InSyncSet, Primary, PrimaryOutput, StreamId, SwapOutcome};
 
-use crate::pair::{ack, at, frame, id, pair, set};
+use crate::pair::{ack, at, frame, hello, id, pair, set};
 
 const TICK_MS: u64 = 20;
 
@@ -79,6 +79,18 @@ fn a_slow_backup_is_removed_and_rejoins_only_after_it_has_recovered() {
 }
 
 #[test]
+fn a_slow_backup_that_restarts_is_not_judged_by_its_earlier_process() {
+    let mut run = Run::new(2);
+    run.until(13_000, [ALWAYS, ALWAYS, STUTTERS]);
+    run.primary.handle_stream_closed(at(run.now), StreamId(3), &mut Vec::new());
+    let log = History::new(vec![Position::new(Epoch(1), Index(1))], Index(run.last)).unwrap();
+    run.primary.handle_hello(at(run.now), StreamId(3), &hello(3, 33, log), 0, &mut Vec::new());
+    run.until(14_000, [ALWAYS; 3]);
+    assert_eq!(run.sets, [set(&[1, 2], false), set(&[1, 2, 3], false)]);
+    assert_eq!(run.primary.slow_backups().count(), 0);
+}
+
+#[test]
 fn a_slow_backup_that_min_in_sync_needs_is_named_and_stays() {
     let mut run = Run::new(3);
     run.until(30_000, [ALWAYS, ALWAYS, STUTTERS]);
@@ -86,6 +98,19 @@ fn a_slow_backup_that_min_in_sync_needs_is_named_and_stays() {
     let hold = run.primary.hold(at(run.now)).unwrap();
     assert_eq!(hold, Hold::Slow { member: id(3, 3).member(false) });
     assert!(hold.to_string().starts_with("r3 is slow"), "{hold}");
+    run.until(30_400, [ALWAYS, ALWAYS, STUTTERS]);
+    assert_eq!(run.primary.hold(at(run.now)), None, "confirms flow at this moment");
+}
+
+#[test]
+fn a_backup_that_lags_but_keeps_acknowledging_is_not_slow() {
+    let mut run = Run::new(2);
+    while run.now < 60_000 {
+        run.tick([true, true, false]);
+        ack(&mut run.primary, run.now, 3, run.last.saturating_sub(50).max(1), &mut Vec::new());
+        run.now += TICK_MS;
+    }
+    assert!(run.is_untouched());
 }
 
 #[test]
