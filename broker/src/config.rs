@@ -137,6 +137,10 @@ pub struct Arguments {
     /// many milliseconds. 0 keeps the queue until a consumer has come and gone.
     #[arg(long, value_name = "MS", default_value_t = AutoDeleteGrace::DEFAULT.server_named.as_millis() as u64)]
     server_named_grace_ms: u64,
+    /// Tell clients that the product is Understudy, with its own version. By default they see RabbitMQ 3.13.7, because some
+    /// clients, such as Celery and NServiceBus, choose features by that name.
+    #[arg(long)]
+    announce_own_product: bool,
     /// Within so many milliseconds the primary writes down what all of its state is, slice by slice, and every backup compares
     /// it with its own; 0: never.
     #[arg(long, value_name = "MS", default_value_t = 600_000)]
@@ -249,6 +253,8 @@ pub struct Config {
     /// Free bytes on the volume below which publishers must wait; 0: never; `None`: by the volume's size.
     pub disk_free_watermark: Option<u64>,
     pub resume_records: u64,
+    /// Clients see the product Understudy instead of RabbitMQ.
+    pub announce_own_product: bool,
     /// What one pass of comparing the replicas' states takes; zero: there is none.
     pub scrub_interval: Duration,
     /// A state that is not what the last primary had counts all the same.
@@ -436,6 +442,7 @@ impl TryFrom<Arguments> for Config {
             resume_records: given.resume_records,
             scrub_interval: Duration::from_millis(given.scrub_interval_ms),
             accept_differences: given.accept_differences,
+            announce_own_product: given.announce_own_product,
             catch_up_bandwidth: bandwidth(given.catch_up_bandwidth, given.max_catch_ups)?,
             max_catch_ups: given.max_catch_ups,
             promotion: given.promotion,

@@ -315,8 +315,10 @@ fn server_config(config: &Config) -> ServerConfig {
     properties.insert(short("cluster_name"), long(&config.cluster));
     properties.insert(short("node"), long(config.name.as_str()));
     properties.insert(short("platform"), long(concat!("Understudy ", env!("CARGO_PKG_VERSION"))));
-    properties.insert(short("product"), long(BEHAVES_AS.0));
-    properties.insert(short("version"), long(BEHAVES_AS.1));
+    let (product, version) =
+        if config.announce_own_product { ("Understudy", env!("CARGO_PKG_VERSION")) } else { BEHAVES_AS };
+    properties.insert(short("product"), long(product));
+    properties.insert(short("version"), long(version));
     properties.insert(short("understudy_version"), long(env!("CARGO_PKG_VERSION")));
     ServerConfig {
         server_properties: properties,

@@ -144,6 +144,8 @@ spec:
     serverNamedGrace: 5s
     # From a client's connection to connection.open.
     handshakeTimeout: 10s
+    # true: clients see the product Understudy instead of RabbitMQ; see docs/compatibility.md.
+    announceOwnProduct: false
     # true: a replica counts although its state is not what its last primary had; see docs/troubleshooting.md.
     acceptDifferences: false
 

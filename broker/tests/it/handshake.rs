@@ -19,3 +19,13 @@ fn the_properties_say_as_what_it_behaves_and_what_it_is() {
     assert_eq!(text("understudy_version"), env!("CARGO_PKG_VERSION"));
     assert_eq!(text("platform"), format!("Understudy {}", env!("CARGO_PKG_VERSION")));
 }
+
+#[test]
+fn a_flag_makes_it_announce_its_own_product() {
+    let broker = Single::start_with(|settings| settings.extra.push("--announce-own-product".into()));
+    let mut raw = Raw::connect(broker.amqp());
+    raw.send(b"AMQP\0\0\x09\x01");
+    let properties = raw.start().server_properties;
+    let announced = ["product", "version"].map(|name| properties.get(name).and_then(FieldValue::as_str));
+    assert_eq!(announced, [Some("Understudy"), Some(env!("CARGO_PKG_VERSION"))]);
+}

@@ -43,6 +43,10 @@ pub struct Broker {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[0-9]+(ms|s|m)$"), length(max = 10))]
     pub handshake_timeout: Option<String>,
+    /// Tell clients that the product is Understudy, with its own version, instead of RabbitMQ 3.13.7. Some clients, such as Celery
+    /// and NServiceBus, choose features by that name. Default: false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub announce_own_product: bool,
     /// A replica counts although its state is not what its last primary had: for a cluster in which no replica's is, once
     /// somebody has decided whose counts. To be taken out again when that is over.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

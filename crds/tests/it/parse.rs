@@ -121,6 +121,7 @@ fn an_empty_spec_is_a_cluster_of_three() {
                 auto_delete_grace: None,
                 server_named_grace: None,
                 handshake_timeout: None,
+                announce_own_product: false,
                 accept_differences: false,
             },
             users_secret: None,

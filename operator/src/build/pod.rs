@@ -203,6 +203,9 @@ fn arguments(cluster: &ValidatedCluster) -> Vec<String> {
             arguments.push(format!("--{option}={}", words.join(",")));
         }
     }
+    if cluster.broker.announce_own_product {
+        arguments.push("--announce-own-product".into());
+    }
     if cluster.broker.accept_differences {
         arguments.push("--accept-differences".into());
     }

@@ -55,7 +55,7 @@ fn everything_set() {
         "resources": {"requests": {"cpu": 2, "memory": "4Gi"}},
         "broker": {"segmentSize": "16Mi", "checkpointSize": "1Gi", "checkpointRate": "128Mi", "resumeRecords": 1000,
             "scrubInterval": "0s", "handshakeTimeout": "5s", "acceptDifferences": true,
-            "autoDeleteGrace": "2m", "serverNamedGrace": "0s"},
+            "autoDeleteGrace": "2m", "serverNamedGrace": "0s", "announceOwnProduct": true},
         "memory": {"budget": "1Gi", "watermarkPercent": 75},
         "scheduling": {"spread": "Required", "nodeSelector": {"disk": "nvme"}, "priorityClassName": "high",
             "tolerations": [{"key": "brokers", "operator": "Exists", "effect": "NoSchedule"}],

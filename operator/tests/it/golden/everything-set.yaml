@@ -483,6 +483,7 @@ spec:
         - --promotion=manual
         - --sasl-mechanisms=PLAIN,EXTERNAL
         - --sasl-tls-only=PLAIN
+        - --announce-own-product
         - --accept-differences
         - --amqps-listen=0.0.0.0:5671
         - --amqps-cert=/etc/understudy/client-tls/tls.crt
