@@ -20,25 +20,23 @@
 use std::sync::Arc;
 
 use hashbrown::{HashMap, HashSet};
-use regex::bytes::{Regex, RegexBuilder};
 use understudy_protocol::{FieldValue, Properties};
 use understudy_record::{ExchangeKind, Permission, ShortStr, TopicPermission, VhostId};
 
+use crate::administration::pattern_error;
 use crate::client::Origin;
 use crate::command::{Account, ChannelId, Command, ConnectionId, ConnectionInfo};
 use crate::copies;
 use crate::core::Core;
 use crate::direct_reply::is_pseudo_queue;
 use crate::error::{self, Failure};
+use crate::pattern::Regex;
 use crate::session::Connection;
 use crate::state::State;
 
 /// Names that one connection remembers as allowed, of each need: more, and it begins anew. A connection that publishes to
 /// more exchanges than that in turn pays for a match now and then.
 const MAX_REMEMBERED: usize = 1024;
-
-/// What one pattern may take in memory, compiled: thousands of alternatives.
-const MAX_COMPILED_BYTES: usize = 1 << 20;
 
 const DEFAULT_EXCHANGE: &str = "amq.default";
 const RESERVED_PREFIX: &[u8] = b"amq.";
@@ -91,9 +89,9 @@ enum Pattern {
 impl Pattern {
     fn new(text: &str) -> Result<Self, String> {
         match text {
-            "" => Ok(Self::Some(compile("^$")?)),
+            "" => Ok(Self::Some(Regex::new("^$")?)),
             ".*" | "^.*" => Ok(Self::All),
-            text => Ok(Self::Some(compile(text)?)),
+            text => Ok(Self::Some(Regex::new(text)?)),
         }
     }
 
@@ -111,16 +109,16 @@ impl Pattern {
     }
 }
 
-/// Octet by octet, as names are; a pattern that only makes sense on characters is one on characters.
-pub(crate) fn compile(text: &str) -> Result<Regex, String> {
-    let build = |unicode| RegexBuilder::new(text).unicode(unicode).size_limit(MAX_COMPILED_BYTES).build();
-    build(false).or_else(|_| build(true)).map_err(|error| error.to_string())
+/// # Errors
+/// If it is invalid, or not all replicas support it.
+pub(crate) fn check_pattern(text: &str, cluster_version: u32) -> Result<(), String> {
+    check_expanded(text, text, cluster_version)
 }
 
-/// # Errors
-/// Why it is no pattern.
-pub(crate) fn check_pattern(text: &str) -> Result<(), String> {
-    Pattern::new(text).map(drop)
+/// Errors quote `text`.
+fn check_expanded(text: &str, expanded: &str, cluster_version: u32) -> Result<(), String> {
+    let regex = Regex::new(expanded).map_err(|why| format!("'{text}' is no pattern: {}", pattern_error(&why)))?;
+    regex.check_version(cluster_version).map_err(|why| format!("pattern '{text}': {why}"))
 }
 
 /// The pattern for this user in this virtual host: `{username}` and `{vhost}` stand for their names, taken literally.
@@ -133,9 +131,9 @@ fn expand(pattern: &str, user: &ShortStr, vhost: &ShortStr) -> String {
 }
 
 /// As it is checked when it is set.
-pub(crate) fn check_topic_pattern(text: &str) -> Result<(), String> {
+pub(crate) fn check_topic_pattern(text: &str, cluster_version: u32) -> Result<(), String> {
     let name = ShortStr::from_static("name");
-    check_pattern(&expand(text, &name, &name))
+    check_expanded(text, &expand(text, &name, &name), cluster_version)
 }
 
 impl Rules {
@@ -451,8 +449,8 @@ mod tests {
 
     #[test]
     fn what_is_no_pattern_is_refused_and_allows_nothing() {
-        for text in ["(", "^(?!amq)", "(a)\\1", "(a{500}){500}"] {
-            assert!(check_pattern(text).is_err(), "{text}");
+        for text in ["(", "^(?!amq", "(a)\\2", "(a{500}){500}"] {
+            assert!(check_pattern(text, 4).is_err(), "{text}");
             assert!(!Pattern::known(text).matches(b"a"), "{text}");
         }
     }
@@ -463,6 +461,6 @@ mod tests {
         assert!(matches(&expanded, "a.b./"));
         assert!(!matches(&expanded, "aXb./"));
         assert_eq!(expand("^a{2}", &ShortStr::EMPTY, &ShortStr::EMPTY), "^a{2}");
-        assert!(check_topic_pattern("^{username}").is_ok());
+        assert!(check_topic_pattern("^{username}", 3).is_ok());
     }
 }

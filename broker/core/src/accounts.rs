@@ -89,6 +89,8 @@ impl Accounts {
             Admin::VhostCreate(_)
             | Admin::VhostDelete { .. }
             | Admin::VhostLimits { .. }
+            | Admin::DefaultQueueType { .. }
+            | Admin::GlobalParameter { .. }
             | Admin::PolicyPut { .. }
             | Admin::PolicyDelete { .. } => {}
         }

@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use understudy_record::{
-    Admin, ExchangeKind, Index, PasswordHash, Permission, PolicySpec, QueueId, Record, ShortStr, TopicPermission,
-    UserLimits, UserSpec, VhostId, VhostLimits, VhostSpec,
+    Admin, ExchangeKind, Index, PasswordHash, Permission, PolicySpec, QueueId, QueueType, Record, ShortStr,
+    TopicPermission, UserLimits, UserSpec, VhostId, VhostLimits, VhostSpec,
 };
 
 use crate::access::{check_pattern, check_topic_pattern};
@@ -103,6 +103,16 @@ pub enum AdminCommand {
         arguments: Bytes,
     },
     Bind(BindingDefinition),
+    /// Applies to queues that are created from then on.
+    SetDefaultQueueType {
+        vhost: ShortStr,
+        queue_type: QueueType,
+    },
+    /// `value` is JSON text. An empty one removes the parameter.
+    SetGlobalParameter {
+        name: ShortStr,
+        value: String,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -209,6 +219,10 @@ impl Core {
                 self.declare_as_defined(command, out)?;
             }
             AdminCommand::Bind(binding) => self.bind_as_defined(binding, out)?,
+            AdminCommand::SetDefaultQueueType { vhost, queue_type } => {
+                self.set_default_queue_type(&vhost, queue_type, out)?
+            }
+            AdminCommand::SetGlobalParameter { name, value } => self.set_global_parameter(name, value, out)?,
         }
         Ok(self.last_index() > before)
     }
@@ -377,7 +391,7 @@ impl Core {
         let vhost = self.vhost_id(vhost)?;
         for text in [&permission.configure, &permission.write, &permission.read] {
             check_size(&[text], &[])?;
-            check_pattern(text).or_else(|why| refused(format!("'{text}' is no pattern: {}", pattern_error(&why))))?;
+            check_pattern(text, self.cluster_version).or_else(refused)?;
         }
         self.recorded_user(&user)?;
         if self.state.accounts.permission(&user, vhost) == Some(&permission) {
@@ -402,8 +416,7 @@ impl Core {
         let vhost = self.vhost_id(vhost)?;
         for text in [&permission.write, &permission.read] {
             check_size(&[text], &[])?;
-            check_topic_pattern(text)
-                .or_else(|why| refused(format!("'{text}' is no pattern: {}", pattern_error(&why))))?;
+            check_topic_pattern(text, self.cluster_version).or_else(refused)?;
         }
         self.recorded_user(&user)?;
         if self.state.accounts.topic_permission(&user, vhost, &exchange) == Some(&permission) {

@@ -1,5 +1,5 @@
 //! Argument tables of declares, binds and consumes: which are valid, and whether two declares mean the same object. Values
-//! are checked as RabbitMQ checks them, also where the broker does not act on them yet (see the crate's documentation).
+//! are checked as RabbitMQ checks them, also where the broker does not act on them yet (see `warnings`).
 
 use bytes::{BufMut, Bytes, BytesMut};
 use understudy_protocol::{FieldTable, FieldValue};
@@ -13,11 +13,12 @@ const HIGHEST_PRIORITY: i64 = 255;
 
 type Check = fn(&FieldValue, &FieldTable) -> Result<(), String>;
 
-const QUEUE_ARGUMENTS: [(&str, Check); 17] = [
+const QUEUE_ARGUMENTS: [(&str, Check); 18] = [
     (EXPIRES, check_expires),
     (MESSAGE_TTL, check_ttl),
     (DEAD_LETTER_EXCHANGE, check_text),
     (DEAD_LETTER_ROUTING_KEY, check_dead_letter_key),
+    (DEAD_LETTER_STRATEGY, check_dead_letter_strategy),
     (MAX_LENGTH, check_not_negative),
     (MAX_LENGTH_BYTES, check_not_negative),
     ("x-max-in-memory-length", check_not_negative),
@@ -33,6 +34,9 @@ const QUEUE_ARGUMENTS: [(&str, Check); 17] = [
     (CONSUMER_TIMEOUT, check_not_negative),
 ];
 
+/// RabbitMQ lets a redeclaration differ in these. The first declaration's value stays.
+const NOT_COMPARED: [&str; 2] = [CONSUMER_TIMEOUT, "x-queue-master-locator"];
+
 const CONSUMER_ARGUMENTS: [(&str, Check); 2] = [(PRIORITY, check_int), ("x-cancel-on-ha-failover", check_bool)];
 
 pub(crate) const QUEUE_TYPE: &str = "x-queue-type";
@@ -45,6 +49,9 @@ pub(crate) const MAX_LENGTH_BYTES: &str = "x-max-length-bytes";
 pub(crate) const OVERFLOW: &str = "x-overflow";
 pub(crate) const DEAD_LETTER_EXCHANGE: &str = "x-dead-letter-exchange";
 pub(crate) const DEAD_LETTER_ROUTING_KEY: &str = "x-dead-letter-routing-key";
+pub(crate) const DEAD_LETTER_STRATEGY: &str = "x-dead-letter-strategy";
+pub(crate) const AT_LEAST_ONCE: &str = "at-least-once";
+pub(crate) const DEAD_LETTER_STRATEGIES: [&str; 2] = ["at-most-once", AT_LEAST_ONCE];
 pub(crate) const CONSUMER_TIMEOUT: &str = "x-consumer-timeout";
 pub(crate) const EXPIRES: &str = "x-expires";
 pub(crate) const MESSAGE_TTL: &str = "x-message-ttl";
@@ -124,7 +131,8 @@ pub(crate) fn assert_queue_equivalent(
     current: &FieldTable,
     object: &str,
 ) -> Result<(), Failure> {
-    QUEUE_ARGUMENTS.iter().try_for_each(|(name, _)| assert_equivalent(name, received, current, object))
+    let mut compared = QUEUE_ARGUMENTS.iter().filter(|(name, _)| !NOT_COMPARED.contains(name));
+    compared.try_for_each(|(name, _)| assert_equivalent(name, received, current, object))
 }
 
 pub(crate) fn assert_equivalent(
@@ -138,8 +146,7 @@ pub(crate) fn assert_equivalent(
         (Some(received), Some(current)) => same_value(received, current),
         // A queue without a type is a classic one.
         (Some(given), None) => name == QUEUE_TYPE && given.as_str() == Some("classic"),
-        // Whoever does not ask for a type takes the one there is. What came from a RabbitMQ whose virtual hosts have a default
-        // type has that as an argument, and its clients never said it.
+        // A declaration without a type matches either type, so a change of the virtual host's default breaks no client.
         (None, Some(_)) => name == QUEUE_TYPE,
         (None, None) => true,
     };
@@ -286,6 +293,13 @@ fn check_dead_letter_key(value: &FieldValue, table: &FieldTable) -> Result<(), S
     match table.contains("x-dead-letter-exchange") {
         true => Ok(()),
         false => Err("routing_key_but_no_dlx_defined".to_owned()),
+    }
+}
+
+fn check_dead_letter_strategy(value: &FieldValue, _: &FieldTable) -> Result<(), String> {
+    match DEAD_LETTER_STRATEGIES.contains(&text(value)?) {
+        true => Ok(()),
+        false => Err("invalid_dlx_strategy".to_owned()),
     }
 }
 

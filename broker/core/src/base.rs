@@ -164,7 +164,14 @@ impl State {
             }
             (BaseState::Topology { sync_point }, BasePiece::Marks { marks }) => self.set_marks(sync_point, &marks),
             (BaseState::Topology { .. }, BasePiece::MarksBegin { unmarked_up_to }) => {
-                self.unmarked_up_to = Some(unmarked_up_to);
+                self.begin_version_4(unmarked_up_to);
+                Ok(())
+            }
+            (BaseState::Topology { sync_point }, BasePiece::Retained { queue, messages }) => {
+                self.retain(sync_point, queue, &messages)
+            }
+            (BaseState::Backlog { .. }, BasePiece::PropertySizes { queue, sizes }) => {
+                self.set_property_sizes(queue, sizes);
                 Ok(())
             }
             (BaseState::Topology { sync_point }, BasePiece::Consumed { queue }) => {
@@ -181,13 +188,16 @@ impl State {
                 Ok(())
             }
             (BaseState::Backlog { .. }, BasePiece::Message { queue, index, delivery_count, expires_ms, message }) => {
-                let (bytes, priority) = (message_bytes(&message), Wishes::of(&message.properties).priority);
+                let bytes = message_bytes(&message);
+                let Wishes { priority, property_bytes, .. } = Wishes::of(&message.properties);
                 if let Some(parts) = &message.parts {
                     self.parts.expect(index, parts);
                 }
                 let keys = self.queues.get(&queue).and_then(|queue| queue.keys.as_deref());
                 let key = keys.and_then(|keys| keys.key_of(&headers_of(&message.properties)));
-                self.arrive(queue, HeldMessage { index, delivery_count, bytes, priority, expires_ms }, key)
+                self.arrive(queue, HeldMessage { index, delivery_count, bytes, priority, expires_ms }, key)?;
+                self.set_property_sizes(queue, [(index, property_bytes)]);
+                Ok(())
             }
             // Its bytes are in the log, and the message that has it is still to come.
             (BaseState::Backlog { .. }, BasePiece::Part { .. }) => Ok(()),
@@ -217,6 +227,12 @@ impl State {
             (BaseState::Topology { .. }, _) => Err(ApplyError::Base { what: "backlog before the end of the topology" }),
             (BaseState::Backlog { .. }, _) => Err(ApplyError::Base { what: "topology after its end" }),
             (BaseState::None | BaseState::Complete, _) => Err(ApplyError::Base { what: "a piece without a start" }),
+        }
+    }
+
+    fn set_property_sizes(&mut self, queue: QueueId, sizes: impl IntoIterator<Item = (Index, u32)>) {
+        if let Some(queue) = self.queues.get_mut(&queue) {
+            sizes.into_iter().for_each(|(index, bytes)| queue.set_property_size(index, bytes));
         }
     }
 
@@ -261,17 +277,18 @@ impl State {
         pieces.extend(self.topology_keys());
         pieces.extend(self.mark_pieces());
         pieces.extend(self.consumed_pieces());
+        pieces.extend(self.retained_pieces());
         let parts: Vec<PartRef> = self.parts.unclaimed().collect();
         pieces.extend((!parts.is_empty()).then_some(BasePiece::Parts { message: Index(0), parts }));
         pieces.extend((self.wall_ms > 0).then_some(BasePiece::Time { wall_ms: self.wall_ms }));
         pieces
     }
 
-    /// Virtual hosts' limits, users and what they may do, as the changes that make them, in an order that can be applied.
+    /// Virtual hosts' limits, users, permissions and stored settings, as the changes that make them, in an order that can be applied.
     pub(crate) fn limits_and_accounts(&self) -> impl Iterator<Item = Admin> {
         let limits = self.vhosts.iter().filter(|vhost| vhost.limits != VhostLimits::default());
         let limits = limits.map(|vhost| Admin::VhostLimits { vhost: vhost.id, limits: vhost.limits });
-        limits.chain(self.accounts.changes())
+        limits.chain(self.accounts.changes()).chain(self.settings())
     }
 
     /// The same of policies.

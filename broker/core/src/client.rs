@@ -223,6 +223,7 @@ impl Core {
         self.forget_gets(origin, gets);
         self.rejections.assign(origin);
         self.write_settled(out);
+        self.end_draining(origin);
         left.into_iter().for_each(|queue| _ = self.delete_if_abandoned(queue, out));
     }
 

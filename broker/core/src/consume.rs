@@ -69,10 +69,8 @@ impl Core {
         if let Some(queue) = self.state.queues.get_mut(&id) {
             queue.session.consumers.insert(consumer, priority);
             queue.session.exclusive_consumer = wish.exclusive;
-            if queue.rules.single_active_consumer {
-                queue.session.single_active.get_or_insert(consumer);
-            }
         }
+        self.offer_single_active(id, consumer, priority);
         self.note_consumed(id, out);
         if wish.no_wait {
             self.start_consumer(consumer);
@@ -124,12 +122,7 @@ impl Core {
             self.state.evictable.note(queue);
         }
         let unused = queue.session.consumers.is_empty();
-        if queue.session.single_active == Some(id) {
-            let next = queue.session.consumers.most_urgent();
-            queue.session.single_active = next;
-            // One whose consume-ok is not out yet begins with that.
-            next.into_iter().for_each(|next| self.resume_consumer(next));
-        }
+        self.withdraw_single_active(id, &consumer);
         if unused {
             self.note_use(consumer.queue);
         }

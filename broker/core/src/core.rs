@@ -21,16 +21,19 @@ use crate::direct_reply::DirectReplies;
 use crate::effect::{AmqpError, Outputs};
 use crate::expiry::Expiries;
 use crate::gates::Gates;
+use crate::letter_retry::Retries;
 use crate::load::Loads;
 use crate::marks::Marks;
 use crate::queue::Queue;
 use crate::rejections::Rejections;
 use crate::session::{Connection, Consumer, ConsumerId};
 use crate::settle::Settled;
+use crate::single_active::Draining;
 use crate::state::{ApplyError, Keep, State};
 use crate::time::Time;
 use crate::transaction::Transactions;
 use crate::unused::Unused;
+use crate::warnings::Warnings;
 
 /// See the crate's documentation.
 #[derive(Debug)]
@@ -60,6 +63,9 @@ pub struct Core {
     pub(crate) transactions: Transactions,
     pub(crate) direct_replies: DirectReplies,
     pub(crate) dead_letters: DeadLetters,
+    pub(crate) retries: Retries,
+    pub(crate) draining: Draining,
+    pub(crate) warnings: Warnings,
     pub(crate) time: Time,
     pub(crate) expiries: Expiries,
     pub(crate) unused: Unused,
@@ -114,6 +120,9 @@ impl Core {
             transactions: Transactions::default(),
             direct_replies: DirectReplies::default(),
             dead_letters: DeadLetters::default(),
+            retries: Retries::default(),
+            draining: Draining::default(),
+            warnings: Warnings::default(),
             time: Time::default(),
             expiries: Expiries::default(),
             unused: Unused::default(),
@@ -254,6 +263,7 @@ impl Core {
         exclusive.into_iter().for_each(|queue| self.delete_queue(queue, out));
         self.clear_unreplicated(out);
         self.keep_excess_messages();
+        self.schedule_all_retries();
         self.watch_all_deadlines();
         self.watch_all_unused();
     }

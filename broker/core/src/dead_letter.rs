@@ -6,22 +6,21 @@
 //! a large one, which is in parts, is written once more, part by part: a part belongs to one message, for replicas that fetch
 //! messages one by one. So a letter can come some time after the death, in the order of the deaths of its queue.
 //!
-//! A queue whose dead-letter exchange is not there drops them, and so does an exchange that routes them nowhere, as in RabbitMQ.
-//! So does one, or a queue, that drops duplicates and knows the letter's key: it is gone.
+//! `letter_routing` decides whether a letter is forwarded, dropped or retained.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
-use understudy_record::{Body, Index, Message, PartRef, QueueId, Record, Settled, VhostId};
+use understudy_record::{Body, Index, Message, PartRef, QueueId, Record, Settled};
 
 use crate::ahead::Batch;
 use crate::core::Core;
 use crate::deduplication::Passing;
 use crate::effect::Outputs;
 use crate::entry::{Entry, message_bytes};
-use crate::exchange::Routed;
 pub(crate) use crate::letter::Reason;
 use crate::letter::{Death, Letter};
+use crate::letter_routing::Routing;
 use crate::load::PartLoad;
 use crate::queue::Queue;
 use crate::settle::dequeue;
@@ -84,8 +83,8 @@ impl DeadLetters {
 
 /// What becomes of the first condemned one.
 enum Next {
-    /// `None`: nobody wants it. It was routed by so many keys beside its own.
-    Letter(Option<Box<Held>>, usize),
+    /// It was routed by so many keys beside its own.
+    Letter(Routing, usize),
     /// It left its queue by itself.
     Left,
     /// It has to be read back.
@@ -191,6 +190,7 @@ impl Core {
 
     /// At the end of a step. `true` if more could be written at once.
     pub(crate) fn write_dead_letters(&mut self, out: &mut Outputs) -> bool {
+        let more_retries = self.retry_letters();
         let mut work = MAX_DEAD_LETTERS_PER_STEP;
         while work > 0 && !self.dead_letters.are_many() {
             let Some(id) = self.dead_letters.queues.pop_front() else { break };
@@ -213,7 +213,7 @@ impl Core {
             }
         }
         self.finish_rejections(out);
-        !self.dead_letters.queues.is_empty() && !self.dead_letters.are_many()
+        more_retries || !self.dead_letters.queues.is_empty() && !self.dead_letters.are_many()
     }
 
     fn ask_for_condemned(&mut self, id: QueueId, out: &mut Outputs) {
@@ -227,7 +227,7 @@ impl Core {
 
     /// How many keys were routed, one at least for each that is done, and whether more could be at once.
     fn write_some(&mut self, id: QueueId, condemned: &mut Condemned, share: usize, out: &mut Outputs) -> (usize, bool) {
-        let (mut letters, mut gone) = (Vec::new(), Vec::new());
+        let (mut letters, mut gone, mut blocked) = (Vec::new(), Vec::new(), Vec::new());
         let (mut done, mut bytes, mut goes_on) = (0, 0, false);
         let passing = Passing::at(self.time.wall_ms);
         while let Some((index, reason)) = condemned.order.front().copied() {
@@ -236,11 +236,15 @@ impl Core {
                 break;
             }
             match self.next_letter(id, index, reason, condemned, &passing) {
-                Next::Letter(letter, more_keys) => {
-                    done += more_keys;
-                    bytes += letter.as_ref().map_or(0, |held| u64::from(message_bytes(&held.message)));
-                    letters.extend(letter.map(|held| *held));
+                Next::Letter(Ok(routed), more_keys) => {
+                    done += more_keys + routed.len().saturating_sub(1);
+                    bytes += routed.iter().map(|held| u64::from(message_bytes(&held.message))).sum::<u64>();
+                    letters.extend(routed);
                     gone.push(index);
+                }
+                Next::Letter(Err(obstacle), more_keys) => {
+                    done += more_keys;
+                    blocked.push((index, reason, obstacle));
                 }
                 Next::Left => {}
                 Next::Stored => break,
@@ -256,12 +260,15 @@ impl Core {
             done += 1;
             condemned.order.pop_front();
             condemned.known.remove(&index);
+            condemned.read.remove(&index);
             // Nobody wants the letter any more of which parts are written.
             let copied = condemned.copying.take().map(|copying| copying.copied).filter(|copied| !copied.is_empty());
             self.discard(copied.map(Arc::from).as_ref(), out);
         }
         self.write_seen_alone(passing.orphans(), out);
         self.replace(id, gone, letters, bytes, out);
+        self.retain_letters(id, blocked, out);
+        self.warn_of_dropped_letters(&passing);
         (done, goes_on)
     }
 
@@ -274,13 +281,9 @@ impl Core {
         passing: &Passing,
     ) -> Next {
         let Some(queue) = self.state.queues.get(&id) else { return Next::Left };
-        let Some(entry) = queue.entry(index) else {
-            condemned.read.remove(&index);
-            return Next::Left;
-        };
-        let Some(to) = &queue.rules.dead_letter else { return Next::Letter(None, 0) };
-        if !to.exchange.is_empty() && !self.state.vhost(queue.vhost).exchanges.contains_key(&to.exchange) {
-            return Next::Letter(None, 0);
+        let Some(entry) = queue.entry(index) else { return Next::Left };
+        if let Some(routing) = self.route_without_exchange(queue) {
+            return Next::Letter(routing, 0);
         }
         if entry.is_large() {
             let there = entry.is_resident() || condemned.read.contains_key(&index);
@@ -293,34 +296,14 @@ impl Core {
         }
         let letter = self.letter(queue, message, reason);
         let more_keys = letter.more_keys.len();
-        Next::Letter(self.address(queue.vhost, letter, passing).map(Box::new), more_keys)
+        Next::Letter(self.route_letter(queue, index, letter, passing), more_keys)
     }
 
     /// `queue` has a rule for its dead letters.
-    fn letter(&self, queue: &Queue, message: &Message, reason: Reason) -> Letter {
+    pub(crate) fn letter(&self, queue: &Queue, message: &Message, reason: Reason) -> Letter {
         let to = queue.rules.dead_letter.as_ref().expect("who writes a letter has looked whether one is wanted");
         let death = Death { queue: &queue.spec.name, reason, time: self.time.wall_ms / 1000 };
         Letter::new(message, death, to)
-    }
-
-    /// `None`: nobody takes it, all who would know it already, or it would go round for ever.
-    fn address(&self, vhost: VhostId, letter: Letter, passing: &Passing) -> Option<Held> {
-        let Message { routing_key, properties, exchange, .. } = &letter.message;
-        let routed = Routed::new(routing_key, &letter.more_keys, properties, passing);
-        let mut targets = self.state.vhost(vhost).route(exchange, &routed);
-        targets.retain(|target| {
-            self.state.queues.get(target).is_some_and(|queue| !letter.goes_in_circles(&queue.spec.name))
-        });
-        let (seen, _) = passing.passed();
-        let mut message = letter.message;
-        self.take_out_duplicates(&mut targets, &message.properties, passing);
-        let persistent = understudy_protocol::Properties::from_raw(message.properties.clone()).is_persistent();
-        message.persistent = persistent && targets.iter().any(|queue| self.is_durable(*queue));
-        if targets.is_empty() {
-            passing.orphan(seen);
-            return None;
-        }
-        Some(Held::new(message, targets, seen))
     }
 
     /// The messages go, and their letters come: all or nothing.
@@ -360,13 +343,13 @@ impl Core {
         let message = queue.entry(index).and_then(Entry::message).map(|message| &**message);
         let Some(message) = message.or(condemned.read.get(&index)) else { return false };
         let Some(parts) = self.state.parts.of(index).cloned() else { return false };
-        let (vhost, mut letter) = (queue.vhost, self.letter(queue, message, reason));
+        let mut letter = self.letter(queue, message, reason);
         let copying = condemned.copying.get_or_insert(Copying { parts, copied: Vec::new(), reading: false });
         letter.message.parts = Some(copying.copied.iter().copied().collect());
         let passing = Passing::at(self.time.wall_ms);
         passing.leave(id, index);
-        let addressed = self.address(vhost, letter, &passing);
-        let wanted = addressed.is_some();
+        let routing = self.route_letter(queue, index, letter, &passing);
+        let wanted = routing.as_ref().is_ok_and(|routed| !routed.is_empty());
         if let Some(next) = copying.parts.get(copying.copied.len()).filter(|_| wanted).copied() {
             if !copying.reading {
                 copying.reading = true;
@@ -374,7 +357,6 @@ impl Core {
             }
             return false;
         }
-        let bytes = addressed.as_ref().map_or(0, |held| held.message.body.len() as u64);
         if !wanted {
             let copied: Arc<[PartRef]> = copying.copied.iter().copied().collect();
             self.discard((!copied.is_empty()).then_some(&copied), out);
@@ -384,7 +366,14 @@ impl Core {
         condemned.order.pop_front();
         condemned.known.remove(&index);
         condemned.read.remove(&index);
-        self.replace(id, vec![index], addressed.into_iter().collect(), bytes, out);
+        match routing {
+            Ok(routed) => {
+                let bytes = routed.iter().map(|held| held.message.body.len() as u64).sum();
+                self.replace(id, vec![index], routed, bytes, out);
+            }
+            Err(obstacle) => self.retain_letters(id, vec![(index, reason, obstacle)], out),
+        }
+        self.warn_of_dropped_letters(&passing);
         true
     }
 
@@ -420,28 +409,24 @@ impl Core {
 
     // ---- those that are refused, and those of transactions
 
-    /// A publish that the queue, which is full, refuses: it dies there without having been in it. `None`: nobody takes its
-    /// letter.
-    pub(crate) fn refused_letter(&self, id: QueueId, message: &Message, passing: &Passing) -> Option<Held> {
-        let queue = self.state.queues.get(&id)?;
-        queue.rules.dead_letter.as_ref()?;
-        self.address(queue.vhost, self.letter(queue, message, Reason::MaxLength), passing)
+    /// A publish that the queue, which is full, refuses: it dies there without having been in it.
+    pub(crate) fn refused_letters(&self, id: QueueId, message: &Message, passing: &Passing) -> Vec<Held> {
+        let queue = self.state.queues.get(&id).filter(|queue| queue.rules.dead_letter.is_some());
+        let Some(queue) = queue else { return Vec::new() };
+        self.route_at_most_once(queue, self.letter(queue, message, Reason::MaxLength), passing)
     }
 
-    /// The letter of a rejected message that is in memory, and whether it is: see [`Self::condemn`] for the others.
+    /// The letters of a rejected message. `None` if it is large, not in memory, or has to be retained: see [`Self::condemn`].
     pub(crate) fn letter_at_hand(
         &self,
         id: QueueId,
         index: Index,
         reason: Reason,
         passing: &Passing,
-    ) -> Option<Option<Held>> {
+    ) -> Option<Vec<Held>> {
         let queue = self.state.queues.get(&id)?;
-        let to = queue.rules.dead_letter.as_ref()?;
         let message = queue.entry(index).filter(|entry| !entry.is_large())?.message()?;
-        if !to.exchange.is_empty() && !self.state.vhost(queue.vhost).exchanges.contains_key(&to.exchange) {
-            return Some(None);
-        }
-        Some(self.address(queue.vhost, self.letter(queue, message, reason), passing))
+        let route = || self.route_letter(queue, index, self.letter(queue, message, reason), passing);
+        self.route_without_exchange(queue).unwrap_or_else(route).ok()
     }
 }

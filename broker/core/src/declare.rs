@@ -19,6 +19,7 @@ use crate::exchange::Exchange;
 use crate::policies::Target;
 use crate::queue::{Queue, QueueSession};
 use crate::settle::dequeue;
+use crate::warnings::{ENFORCED_ON_EXCHANGES, arguments_without_effect};
 
 const RESERVED_PREFIX: &[u8] = b"amq.";
 
@@ -109,6 +110,9 @@ impl Core {
         refuse_reserved_name("exchange", &wanted.name)?;
         arguments::check_exchange_name(ALTERNATE_EXCHANGE, &table, &object)?;
         self.check_argument_access(by, (Kind::Exchange, &wanted.name), table.get(ALTERNATE_EXCHANGE))?;
+        if let Some(warning) = arguments_without_effect(&wanted.arguments, ENFORCED_ON_EXCHANGES) {
+            self.warn(&object, &warning);
+        }
         Ok(self.write(Record::ExchangeDeclare(wanted).within(vhost), out))
     }
 
@@ -219,10 +223,12 @@ impl Core {
         arguments: Bytes,
         out: &mut Outputs,
     ) -> Result<QueueId, Failure> {
-        let table = arguments::decode(&arguments).ok_or_else(error::malformed_table)?;
+        let mut table = arguments::decode(&arguments).ok_or_else(error::malformed_table)?;
         let QueueFlags { exclusive, auto_delete, .. } = flags;
         // An exclusive queue goes with its connection: nothing of it is durable, whatever the client asks.
         let durable = flags.durable && !exclusive;
+        let arguments =
+            self.add_default_queue_type(vhost, &name, durable && !auto_delete, &mut table).unwrap_or(arguments);
         let object = error::queue(self.state.vhost(vhost).name(), &name);
         let settings = self.state.vhost(vhost).policies.of(Target::of_queue(&table), &name);
         let replicate = self.replication(&table, settings, &object)?;
@@ -265,6 +271,7 @@ impl Core {
         self.check_argument_access(by, (Kind::Queue, &spec.name), table.get(DEAD_LETTER_EXCHANGE))?;
         let exclusive = spec.exclusive;
         let id = QueueId(self.write(Record::QueueDeclare(spec).within(vhost), out));
+        self.warn_of_new_queue(id);
         if let Some(origin) = by.filter(|_| exclusive) {
             if let Some(queue) = self.state.queues.get_mut(&id) {
                 queue.session.owner = Some(origin.connection);
@@ -314,7 +321,7 @@ impl Core {
         if let Ok(queue) = self.queue_named(vhost, &name) {
             self.refuse_locked(queue, Some(origin))?;
             let vhost = self.state.vhost(vhost).name();
-            if if_empty && queue.ready() > 0 {
+            if if_empty && (queue.ready() > 0 || !queue.retained.is_empty()) {
                 return Err(error::not_empty(vhost, &name));
             }
             if if_unused && !queue.session.consumers.is_empty() {

@@ -23,7 +23,7 @@
 //! what these bring and take away.
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use understudy_protocol::{FieldTable, FieldValue, Properties};
@@ -63,6 +63,10 @@ struct Said {
     is_duplicate: Cell<bool>,
     /// Of messages that have reached no queue.
     orphans: RefCell<Vec<SeenKey>>,
+    /// Messages and body bytes on their way into queues that reject publishes when full.
+    incoming: RefCell<BTreeMap<QueueId, (u64, u64)>>,
+    /// Full queues that have rejected a dead letter.
+    dropped_by: RefCell<BTreeSet<QueueId>>,
 }
 
 impl Passing {
@@ -111,6 +115,28 @@ impl Passing {
     /// What the message that was routed leaves at exchanges, and whether one of them has dropped it.
     pub(crate) fn passed(&self) -> (Vec<SeenKey>, bool) {
         self.said.get().map_or((Vec::new(), false), |said| (said.seen.take(), said.is_duplicate.take()))
+    }
+
+    /// Whether an exchange has dropped the message that is being routed.
+    pub(crate) fn is_duplicate(&self) -> bool {
+        self.said.get().is_some_and(|said| said.is_duplicate.get())
+    }
+
+    pub(crate) fn add_incoming(&self, queue: QueueId, body_bytes: u64) {
+        let (messages, bytes) = self.incoming(queue);
+        self.said().incoming.borrow_mut().insert(queue, (messages + 1, bytes + body_bytes));
+    }
+
+    pub(crate) fn incoming(&self, queue: QueueId) -> (u64, u64) {
+        self.said.get().and_then(|said| said.incoming.borrow().get(&queue).copied()).unwrap_or_default()
+    }
+
+    pub(crate) fn note_dropped_by(&self, queue: QueueId) {
+        self.said().dropped_by.borrow_mut().insert(queue);
+    }
+
+    pub(crate) fn dropped_by(&self) -> BTreeSet<QueueId> {
+        self.said.get().map_or_else(BTreeSet::new, |said| said.dropped_by.take())
     }
 
     /// A message has reached no queue.

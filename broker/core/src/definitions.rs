@@ -4,8 +4,8 @@
 use bytes::Bytes;
 use understudy_protocol::FieldValue;
 use understudy_record::{
-    BasePiece, Binding, Destination, ExchangeSpec, Permission, PolicySpec, QueueSpec, ShortStr, TopicPermission,
-    UserLimits, UserSpec, VhostId, VhostLimits, VhostSpec,
+    BasePiece, Binding, Destination, ExchangeSpec, Permission, PolicySpec, QueueSpec, QueueType, ShortStr,
+    TopicPermission, UserLimits, UserSpec, VhostId, VhostLimits, VhostSpec,
 };
 
 use crate::administration::{AdminCommand, Refusal, refusal, refused};
@@ -44,6 +44,10 @@ pub struct Definitions {
     pub exchanges: Vec<(ShortStr, ExchangeSpec)>,
     pub queues: Vec<(ShortStr, QueueSpec)>,
     pub bindings: Vec<BindingDefinition>,
+    /// By virtual host, where it is not classic.
+    pub default_queue_types: Vec<(ShortStr, QueueType)>,
+    /// JSON text by name.
+    pub global_parameters: Vec<(ShortStr, String)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -125,7 +129,10 @@ impl Core {
         let policies = state.vhosts.iter().flat_map(|vhost| {
             vhost.policies.iter().map(|(operator, policy)| (vhost.name().clone(), operator, policy.clone()))
         });
+        let typed = state.vhosts.iter().filter(|vhost| vhost.default_queue_type != QueueType::Classic);
         let mut definitions = Definitions {
+            default_queue_types: typed.map(|vhost| (vhost.name().clone(), vhost.default_queue_type)).collect(),
+            global_parameters: state.global_parameters.clone().into_iter().collect(),
             vhosts,
             users: users.collect(),
             has_open_guest: state.accounts.has_open_guest(),

@@ -11,6 +11,7 @@ use crate::core::Core;
 use crate::effect::{EffectKind, Outputs};
 use crate::queue::Queue;
 use crate::session::{ConsumerId, Turn, Unacked};
+use crate::single_active::SingleActive;
 use crate::{MAX_DELIVERED_BYTES_PER_STEP, MAX_DELIVERIES_PER_STEP, MAX_DELIVERIES_PER_TURN};
 
 /// Why a queue's turn ended.
@@ -195,7 +196,7 @@ impl Core {
     fn enter_turn(&mut self, id: ConsumerId, from: Turn) {
         let Some(consumer) = self.consumers.get_mut(&id).filter(|consumer| consumer.turn == from) else { return };
         let Some(queue) = self.state.queues.get_mut(&consumer.queue) else { return };
-        if queue.session.single_active.is_some_and(|active| active != id) {
+        if queue.rules.single_active_consumer && queue.session.single_active != SingleActive::Active(id) {
             consumer.turn = Turn::Parked;
             return;
         }

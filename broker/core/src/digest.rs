@@ -64,8 +64,9 @@ impl Core {
             get.no_ack
         });
         let queues = self.state.queues.values();
+        let is_out = |queue: &Queue, index| !queue.is_ready(index) && queue.retained.entry(index).is_none();
         let condemned: usize =
-            queues.map(|queue| queue.condemned().filter(|index| !queue.is_ready(*index)).count()).sum();
+            queues.map(|queue| queue.condemned().filter(|index| is_out(queue, *index)).count()).sum();
         assert_eq!(
             handed_out,
             outstanding + settled + loading.count() + condemned,
@@ -93,6 +94,7 @@ impl Core {
         }
         if self.role != Role::Replica {
             self.assert_expiries_consistent();
+            self.assert_retries_consistent();
         }
         let on_the_way = self.state.queues.values().filter_map(|queue| queue.session.loading.as_ref());
         assert_eq!(self.loads.bytes(), on_the_way.map(|asked| asked.bytes).sum::<u64>(), "bytes being read back");
@@ -137,6 +139,9 @@ impl State {
                 write!(out, "{} holds {index} x{} of {} bytes", queue.id, entry.delivery_count, entry.bytes())?;
                 let (priority, expires) = (queue.priority_of(index), queue.expires(index));
                 writeln!(out, ", priority {priority}, expires {expires:?}")?;
+                if let Some(reason) = queue.retained.reason(index) {
+                    writeln!(out, "retained as {}", reason.name())?;
+                }
                 if let Some(key) = queue.keys.as_ref().and_then(|keys| keys.of(index)) {
                     writeln!(out, "{key:?}")?;
                 }

@@ -30,20 +30,22 @@ pub(crate) struct Wishes {
     pub(crate) priority: u8,
     /// How long it stays, in milliseconds.
     expiration: Option<u64>,
+    pub(crate) property_bytes: u32,
 }
 
 impl Wishes {
     /// `properties`: checked.
     pub(crate) fn of(properties: &Bytes) -> Self {
+        let property_bytes = u32::try_from(properties.len()).unwrap_or(u32::MAX);
         if !Properties::may_have_priority_or_expiration(properties) {
-            return Self::default();
+            return Self { property_bytes, ..Self::default() };
         }
         let properties = Properties::from_raw(properties.clone());
         let expiration = properties.expiration().and_then(|text| {
             let text = text.to_text();
             text.trim_start_matches(['+', '-']).parse().ok()
         });
-        Self { priority: properties.priority().unwrap_or(0), expiration }
+        Self { priority: properties.priority().unwrap_or(0), expiration, property_bytes }
     }
 
     /// Deadlines are in milliseconds since 1970, as `wall_ms`, which is 0 where nobody has said what time it is.

@@ -16,6 +16,7 @@ use crate::ahead::Window;
 use crate::deadlines::Deadlines;
 use crate::entry::Entry;
 use crate::lane_mark::LaneMark;
+use crate::property_sizes::PropertySizes;
 use crate::runs::Runs;
 use crate::slots::Slots;
 
@@ -45,6 +46,8 @@ pub(crate) struct Lane {
     pub(crate) handed_out_from: u64,
     /// Of those that expire; mostly none does.
     deadlines: Option<Box<Deadlines>>,
+    /// Only in a queue that has, or had, a byte limit.
+    property_sizes: Option<Box<PropertySizes>>,
 }
 
 impl Default for Lane {
@@ -63,6 +66,7 @@ impl Default for Lane {
             ahead: Window::default(),
             handed_out_from: u64::MAX,
             deadlines: None,
+            property_sizes: None,
         }
     }
 }
@@ -80,8 +84,21 @@ impl Lane {
         self.unacked
     }
 
-    pub(crate) fn unacked_bytes(&self) -> u64 {
-        self.unacked_bytes
+    /// Of the ready messages, without the properties whose size is recorded.
+    pub(crate) fn ready_bytes(&self) -> u64 {
+        self.bytes - self.unacked_bytes - self.property_sizes.as_ref().map_or(0, |sizes| sizes.ready_bytes())
+    }
+
+    /// 0 if none is recorded.
+    pub(crate) fn property_size(&self, index: Index) -> u32 {
+        self.property_sizes.as_ref().map_or(0, |sizes| sizes.get(index))
+    }
+
+    /// For a message that has just been added.
+    pub(crate) fn set_property_size(&mut self, index: Index, bytes: u32) {
+        if let Some(entry) = self.entries.get(index.0) {
+            self.property_sizes.get_or_insert_default().insert(index, bytes.min(entry.bytes()));
+        }
     }
 
     /// `expires`: when it leaves by itself, in milliseconds since 1970.
@@ -142,6 +159,7 @@ impl Lane {
             self.unacked_bytes -= u64::from(entry.bytes());
             self.returned_ahead.come_back(index.0, bytes, resident);
             self.deadlines.iter_mut().for_each(|deadlines| deadlines.came_back(index.0));
+            self.property_sizes.iter_mut().for_each(|sizes| sizes.came_back(index));
         }
         true
     }
@@ -162,6 +180,9 @@ impl Lane {
     fn forget(&mut self, index: Index, entry: &Entry) {
         self.bytes -= u64::from(entry.bytes());
         self.resident -= usize::from(entry.is_resident());
+        if let Some(sizes) = &mut self.property_sizes {
+            sizes.remove(index, index.0 > self.cursor || self.returned.contains(&index.0));
+        }
         if index.0 > self.cursor {
             self.ahead.leave(index.0, entry.memory_bytes());
         } else if self.returned.remove(&index.0) {
@@ -187,6 +208,7 @@ impl Lane {
         (self.unacked, self.unacked_bytes) = (0, 0);
         self.forget_ahead();
         self.deadlines.iter_mut().for_each(|deadlines| deadlines.start_over());
+        self.property_sizes.iter_mut().for_each(|sizes| sizes.start_over());
     }
 
     /// The next message to hand out.
@@ -212,6 +234,7 @@ impl Lane {
         self.unacked += 1;
         self.unacked_bytes += u64::from(bytes);
         self.deadlines.iter_mut().for_each(|deadlines| deadlines.handed_out(index.0));
+        self.property_sizes.iter_mut().for_each(|sizes| sizes.handed_out(index));
     }
 
     /// Ready: not handed out, or come back.
@@ -243,6 +266,9 @@ impl Lane {
         assert_eq!(self.bytes, bytes, "bytes");
         let unacked: u64 = handed_out().map(|(_, entry)| u64::from(entry.bytes())).sum();
         assert_eq!(self.unacked_bytes, unacked, "bytes that are handed out");
+        let ready = self.entries.iter().filter(|(key, _)| self.is_ready(Index(*key)));
+        let ready: u64 = ready.map(|(key, entry)| u64::from(entry.bytes() - self.property_size(Index(key)))).sum();
+        assert_eq!(self.ready_bytes(), ready, "bytes that are ready");
         assert!(self.returned.iter().all(|key| *key <= self.cursor && self.entries.contains(*key)));
         if let Some(deadlines) = &self.deadlines {
             let (holds, is_ready) = (|index| self.entries.contains(index), |index| self.is_ready(Index(index)));

@@ -8,6 +8,7 @@
 
 use bytes::Bytes;
 use understudy_protocol::{FieldTable, FieldValue, Properties};
+pub(crate) use understudy_record::DeathReason as Reason;
 use understudy_record::{Message, ShortStr};
 
 use crate::copies;
@@ -15,26 +16,6 @@ use crate::queue_rules::DeadLetterTo;
 
 const DEATHS: &str = "x-death";
 const COUNT: &str = "count";
-
-/// Why a message left its queue without having been consumed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reason {
-    Rejected,
-    Expired,
-    MaxLength,
-    DeliveryLimit,
-}
-
-impl Reason {
-    const fn name(self) -> &'static str {
-        match self {
-            Self::Rejected => "rejected",
-            Self::Expired => "expired",
-            Self::MaxLength => "maxlen",
-            Self::DeliveryLimit => "delivery_limit",
-        }
-    }
-}
 
 /// A death, as it will be told.
 #[derive(Clone, Copy, Debug)]

@@ -42,9 +42,9 @@
 //! marks: those that were unacknowledged and, after a failover, up to [`MAX_LOOK_AHEAD`] more per queue. This does not count
 //! as a return. Below cluster version [`DELIVERY_MARKS_SINCE`] it flags every message that it finds.
 //!
-//! # Not enforced
+//! # Arguments and policies
 //!
-//! `x-queue-mode` is checked, kept and compared as RabbitMQ does, but has no effect: every queue pages by itself.
+//! `docs/compatibility.md` lists the effect of every argument and policy key. [`Core::take_warnings`] reports those that have none.
 //!
 //! [`Record`]: understudy_record::Record
 
@@ -84,22 +84,29 @@ mod keys;
 mod lane;
 mod lane_mark;
 mod letter;
+mod letter_retry;
+mod letter_routing;
 mod limits;
 mod load;
 mod look_ahead;
 mod marks;
 mod parts;
+mod pattern;
 mod policies;
+mod property_sizes;
 mod publish;
 mod queue;
 mod queue_rules;
 mod rejections;
 mod reply;
+mod retained;
 mod runs;
 mod scrub;
 mod selective;
 mod session;
+mod settings;
 mod settle;
+mod single_active;
 mod slots;
 mod staged;
 mod state;
@@ -111,6 +118,7 @@ mod transaction;
 mod turns;
 mod unused;
 mod vhost;
+mod warnings;
 
 pub use abandoned::AutoDeleteGrace;
 pub use accounts::GUEST;
@@ -164,6 +172,12 @@ pub const DEAD_LETTERS_PER_TURN: usize = 128;
 /// Dead letters that are written and not committed, in bytes: as much as keeps the disk busy, and far below what makes
 /// publishers wait.
 pub const MAX_UNCOMMITTED_DEAD_LETTERS_BYTES: u64 = 8 << 20;
+
+/// The cluster version from which at-least-once dead-lettering retains letters that cannot be routed.
+pub const RETAINED_LETTERS_SINCE: u32 = 4;
+
+/// The pause between attempts to forward a queue's retained dead letters.
+pub const DEAD_LETTER_RETRY_INTERVAL: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// Messages listed in one record, so that its meta stays well below the frame's bound (8 bytes each).
 pub const MAX_MESSAGES_PER_RECORD: usize = 1 << 17;
@@ -239,6 +253,18 @@ pub const MAX_POLICIES: usize = 1000;
 
 /// What a policy sets, encoded, in octets.
 pub const MAX_POLICY_BYTES: usize = 1 << 14;
+
+/// The cluster version from which default queue types and global parameters are stored.
+pub const SETTINGS_SINCE: u32 = 4;
+
+/// The cluster version from which patterns may use look-around and back-references.
+pub const LOOK_AROUND_SINCE: u32 = 4;
+
+/// Global parameters. A scrub reads all of them in one step: 4 MiB at most.
+pub const MAX_GLOBAL_PARAMETERS: usize = 256;
+
+/// The JSON text of one global parameter, in bytes.
+pub const MAX_GLOBAL_PARAMETER_BYTES: usize = 1 << 14;
 
 /// Of a password's hash, a description or a pattern, in octets: far more than anybody writes.
 pub const MAX_TEXT_BYTES: usize = 4096;

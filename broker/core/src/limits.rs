@@ -5,7 +5,8 @@
 //! which somebody takes at once makes no other one go, the oldest go at the end of a step, when no consumer would take them,
 //! and only those whose commit is through.
 //!
-//! A limit refuses publishers, who hear of it. Of a dead letter nobody would hear, so one that comes to a full queue is taken.
+//! The byte limit counts bodies only (see `property_sizes`). A queue that rejects publishes also counts its retained dead
+//! letters, and rejects incoming ones (see `letter_routing`).
 //!
 //! A change of primary makes unacknowledged messages ready, which can put a queue over its limit. That alone drops nothing:
 //! until the queue is within its limit again, it drops only as much as is published to it. See [`Excess`].
@@ -28,7 +29,7 @@ use crate::{MAX_DROPPED_PER_STEP, MAX_MESSAGES_PER_RECORD};
 pub(crate) struct Limits {
     /// Messages that are ready.
     messages: u64,
-    /// Their bodies and properties, in bytes.
+    /// Their bodies, in bytes.
     bytes: u64,
     overflow: Overflow,
 }
@@ -109,9 +110,9 @@ impl Queue {
         if self.rules.limits != Some(excess.limits) || !self.is_too_long() {
             return;
         }
-        for (_, entry) in self.entries_from(excess.counted_up_to.next()) {
+        for (index, entry) in self.entries_from(excess.counted_up_to.next()) {
             excess.added_messages += 1;
-            excess.added_bytes += u64::from(entry.bytes());
+            excess.added_bytes += u64::from(entry.bytes() - self.property_size(index));
         }
         excess.counted_up_to = last_index;
         self.session.excess = Some(excess);
@@ -119,10 +120,24 @@ impl Queue {
 
     /// A publish of so many messages more would be refused.
     fn refuses(&self, messages: u64, bytes: u64) -> bool {
-        self.rules
-            .limits
-            .filter(|limits| limits.overflow != Overflow::DropHead)
-            .is_some_and(|limits| limits.are_passed(self.ready() as u64 + messages, self.ready_bytes() + bytes))
+        self.refuses_beyond(0, messages, bytes)
+    }
+
+    /// The same if consumers take `credit` messages, assumed to be of average size.
+    pub(crate) fn refuses_beyond(&self, credit: u64, messages: u64, bytes: u64) -> bool {
+        let Some(limits) = self.rules.limits.filter(|_| self.rejects_publishes()) else { return false };
+        let (messages, bytes) = (self.ready() as u64 + messages, self.ready_bytes() + bytes);
+        let left = messages.saturating_sub(credit);
+        let left_bytes = if credit == 0 { bytes } else { bytes.div_ceil(messages.max(1)) * left };
+        limits.are_passed(left + self.retained.len() as u64, left_bytes + self.retained.body_bytes())
+    }
+
+    pub(crate) fn rejects_publishes(&self) -> bool {
+        self.rules.limits.is_some_and(|limits| limits.overflow != Overflow::DropHead)
+    }
+
+    pub(crate) fn limits_bytes(&self) -> bool {
+        self.rules.limits.is_some_and(|limits| limits.bytes != u64::MAX)
     }
 }
 
@@ -148,7 +163,7 @@ impl Core {
         for Held { message, targets, .. } in published {
             for target in targets {
                 let (messages, bytes) = coming.entry(*target).or_default();
-                (*messages, *bytes) = (*messages + 1, *bytes + message.body_bytes() + message.properties.len() as u64);
+                (*messages, *bytes) = (*messages + 1, *bytes + message.body_bytes());
             }
         }
         let full = |(id, (messages, bytes))| self.state.queues.get(&id).filter(|queue| queue.refuses(messages, bytes));
@@ -196,7 +211,7 @@ impl Core {
         let mut dropped: Vec<Index> = Vec::new();
         while *work > 0 && dropped.len() < MAX_MESSAGES_PER_RECORD && queue.must_drop() {
             let Some((index, entry)) = queue.peek_least().filter(|(index, _)| *index <= self.committed) else { break };
-            let bytes = u64::from(entry.bytes());
+            let bytes = u64::from(entry.bytes() - queue.property_size(index));
             if let Some(excess) = &mut queue.session.excess {
                 excess.added_messages = excess.added_messages.saturating_sub(1);
                 excess.added_bytes = excess.added_bytes.saturating_sub(bytes);

@@ -250,7 +250,7 @@ impl Core {
     }
 
     /// How many messages the consumer could take now, up to [`MAX_LOOK_AHEAD`].
-    fn credit_of(&self, id: ConsumerId) -> usize {
+    pub(crate) fn credit_of(&self, id: ConsumerId) -> usize {
         let Some(consumer) = self.consumers.get(&id) else { return 0 };
         let connection = self.connections.get(&consumer.connection).filter(|connection| connection.writable);
         let Some(channel) = connection.and_then(|connection| connection.channels.get(&consumer.channel)) else {

@@ -4,49 +4,42 @@
 //! Of each kind at most one counts for a queue or exchange: of those that match its name, apply to what it is, and set nothing
 //! that its type does not have, the one of the highest priority; among equals, where RabbitMQ does not say, the one whose name
 //! comes first. Where policy and operator policy set the same number, the smaller counts; where both set `overflow`, the
-//! operator policy's. With an argument:
-//!
-//! | setting | counts |
-//! | --- | --- |
-//! | `max-length`, `max-length-bytes`, `message-ttl`, `consumer-timeout` | the smallest |
-//! | `delivery-limit` | the smallest that is not negative; one that is negative is no limit |
-//! | `expires` | the smallest; for a quorum queue the policy's |
-//! | `overflow` | the argument; for a quorum queue the policy's |
-//! | `dead-letter-exchange`, `dead-letter-routing-key`, `alternate-exchange` | the argument |
-//! | `understudy-replicate` | the argument; later changes of the policy do not reach what is declared |
+//! operator policy's. `docs/compatibility.md` says how each key combines with an argument.
 //!
 //! A change holds from its record on, the same on every replica. Deadlines that messages have stay.
 //!
-//! Patterns are those of permissions: regular expressions that match anywhere unless they are anchored, without what looks
-//! ahead or back, except for one that begins with `^(?!…)`, as `^(?!amq\.)`.
+//! Patterns are those of permissions: regular expressions that match anywhere unless they are anchored (see `pattern`).
+//! A leading `^(?!…)` is split into two plain expressions, so it also works below cluster version 4.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use regex::bytes::Regex;
 use understudy_protocol::{FieldTable, FieldValue};
 use understudy_record::{Admin, ApplyTo, PolicySpec, QueueId, QueueSpec, Replicate, ShortStr, VhostId};
 
-use crate::access::compile;
 use crate::administration::{AdminCommand, Refusal, pattern_error, refused};
-use crate::arguments::{self, QUEUE_TYPE, REPLICATE};
+use crate::arguments::{self, DEAD_LETTER_STRATEGIES, QUEUE_TYPE, REPLICATE};
 use crate::core::Core;
 use crate::effect::Outputs;
 use crate::limits::Overflow;
+use crate::pattern::Regex;
 use crate::selective::replicate_named;
+use crate::warnings::without_effect;
 use crate::{MAX_POLICIES, MAX_POLICY_BYTES, MAX_TEXT_BYTES};
 
 pub(crate) const ALTERNATE_EXCHANGE: &str = "alternate-exchange";
 pub(crate) const CONSUMER_TIMEOUT: &str = "consumer-timeout";
 pub(crate) const DEAD_LETTER_EXCHANGE: &str = "dead-letter-exchange";
 pub(crate) const DEAD_LETTER_ROUTING_KEY: &str = "dead-letter-routing-key";
+pub(crate) const DEAD_LETTER_STRATEGY: &str = "dead-letter-strategy";
 pub(crate) const DELIVERY_LIMIT: &str = "delivery-limit";
 pub(crate) const EXPIRES: &str = "expires";
 pub(crate) const MAX_LENGTH: &str = "max-length";
 pub(crate) const MAX_LENGTH_BYTES: &str = "max-length-bytes";
 pub(crate) const MESSAGE_TTL: &str = "message-ttl";
 pub(crate) const OVERFLOW: &str = "overflow";
+const LEADER_LOCATOR: &str = "queue-leader-locator";
 
 /// With the least value, and what a wrong one is called.
 const NUMBERS: [(&str, i64, &str); 9] = [
@@ -70,7 +63,6 @@ const TEXTS: [(&str, &str); 3] = [
 /// Taken, kept and shown, with whatever value; as the numbers that have no constant of their own they have no effect: every
 /// queue is replicated, pages by itself, and is served by the primary.
 const WITHOUT_EFFECT: [&str; 17] = [
-    "dead-letter-strategy",
     "federation-upstream",
     "federation-upstream-pattern",
     "federation-upstream-set",
@@ -81,10 +73,11 @@ const WITHOUT_EFFECT: [&str; 17] = [
     "ha-sync-batch-size",
     "ha-sync-mode",
     "max-age",
-    "queue-leader-locator",
+    LEADER_LOCATOR,
     "queue-master-locator",
     "queue-mode",
     "queue-version",
+    "stream-filter-size-bytes",
     "stream-max-segment-size-bytes",
     "target-group-size",
 ];
@@ -93,7 +86,7 @@ const WITHOUT_EFFECT: [&str; 17] = [
 const NUMBERS_WITHOUT_EFFECT: [&str; 3] = ["initial-cluster-size", "max-in-memory-bytes", "max-in-memory-length"];
 
 /// The keys that an operator policy may set: those of RabbitMQ 4, and the mirroring keys of RabbitMQ 3.
-const OPERATORS: [&str; 13] = [
+const OPERATORS: [&str; 14] = [
     DELIVERY_LIMIT,
     EXPIRES,
     "ha-mode",
@@ -105,19 +98,14 @@ const OPERATORS: [&str; 13] = [
     MAX_LENGTH_BYTES,
     MESSAGE_TTL,
     OVERFLOW,
+    "queue-master-locator",
     "queue-version",
     "target-group-size",
 ];
 
 /// A policy with one of these does not apply to a classic queue, as in RabbitMQ.
-const NOT_OF_CLASSIC: [&str; 6] = [
-    "dead-letter-strategy",
-    DELIVERY_LIMIT,
-    "initial-cluster-size",
-    "max-age",
-    "queue-leader-locator",
-    "stream-max-segment-size-bytes",
-];
+const NOT_OF_CLASSIC: [&str; 5] =
+    [DEAD_LETTER_STRATEGY, DELIVERY_LIMIT, "initial-cluster-size", "max-age", "stream-max-segment-size-bytes"];
 
 /// The same for a quorum queue.
 const NOT_OF_QUORUM: [&str; 10] = [
@@ -151,9 +139,14 @@ impl Target {
     }
 }
 
-/// Of one virtual host: those of users, and those of operators, each the highest priority first.
+/// Of one virtual host.
 #[derive(Debug, Default)]
-pub(crate) struct Policies([Vec<Policy>; 2]);
+pub(crate) struct Policies {
+    /// Those of users, and those of operators, each the highest priority first.
+    lists: [Vec<Policy>; 2],
+    /// Below cluster version 4, a policy with [`LEADER_LOCATOR`] does not apply to classic queues.
+    is_version_4: bool,
+}
 
 #[derive(Debug)]
 struct Policy {
@@ -177,13 +170,12 @@ struct NamePattern {
 
 impl NamePattern {
     fn new(text: &str) -> Result<Self, String> {
-        let regex = |text: &str| compile(text).map(|regex| Some(Arc::new(regex)));
-        match without_lookahead(text) {
-            Some((except, rest)) => {
-                Ok(Self { matches: regex(&format!("^{rest}"))?, except: regex(&format!("^(?:{except})"))? })
-            }
-            None => Ok(Self { matches: regex(text)?, except: None }),
-        }
+        let linear =
+            |text: String| Regex::new(&text).ok().filter(|regex| matches!(regex, Regex::Linear(_))).map(Arc::new);
+        let split = without_lookahead(text).and_then(|(except, rest)| {
+            Some(Self { matches: Some(linear(format!("^{rest}"))?), except: Some(linear(format!("^(?:{except})"))?) })
+        });
+        split.map_or_else(|| Ok(Self { matches: Some(Arc::new(Regex::new(text)?)), except: None }), Ok)
     }
 
     /// One that was accepted once, by another build perhaps: what this one does not understand matches nothing.
@@ -230,7 +222,7 @@ impl Policy {
         Self { spec, pattern, definition }
     }
 
-    fn applies_to(&self, target: Target) -> bool {
+    fn applies_to(&self, target: Target, is_version_4: bool) -> bool {
         let applies = match self.spec.apply_to {
             ApplyTo::All => true,
             ApplyTo::Queues => target != Target::Exchange,
@@ -243,7 +235,7 @@ impl Policy {
         applies
             && match target {
                 Target::Exchange => true,
-                Target::Classic => none_of(&NOT_OF_CLASSIC),
+                Target::Classic => none_of(&NOT_OF_CLASSIC) && (is_version_4 || none_of(&[LEADER_LOCATOR])),
                 Target::Quorum => none_of(&NOT_OF_QUORUM),
             }
     }
@@ -264,6 +256,16 @@ impl Concerned {
 }
 
 impl Policies {
+    /// Returns the names whose settings may change, if there are any.
+    pub(crate) fn begin_version_4(&mut self) -> Option<Concerned> {
+        if std::mem::replace(&mut self.is_version_4, true) {
+            return None;
+        }
+        let changed = self.lists.iter().flatten().filter(|policy| policy.definition.contains(LEADER_LOCATOR));
+        let patterns: Vec<_> = changed.map(|policy| policy.pattern.clone()).collect();
+        (!patterns.is_empty()).then_some(Concerned(patterns))
+    }
+
     /// It takes the place of the one of its name.
     pub(crate) fn put(&mut self, operator: bool, spec: &PolicySpec) -> Concerned {
         let before = self.take(operator, &spec.name);
@@ -274,7 +276,7 @@ impl Policies {
             ..*spec
         });
         let concerned = before.map(|policy| policy.pattern).into_iter().chain([policy.pattern.clone()]).collect();
-        let all = &mut self.0[usize::from(operator)];
+        let all = &mut self.lists[usize::from(operator)];
         let place = all.partition_point(|other| other.order() < policy.order());
         all.insert(place, policy);
         Concerned(concerned)
@@ -286,18 +288,18 @@ impl Policies {
     }
 
     fn take(&mut self, operator: bool, name: &ShortStr) -> Option<Policy> {
-        let all = &mut self.0[usize::from(operator)];
+        let all = &mut self.lists[usize::from(operator)];
         let place = all.iter().position(|policy| policy.spec.name == *name)?;
         Some(all.remove(place))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.iter().all(Vec::is_empty)
+        self.lists.iter().all(Vec::is_empty)
     }
 
     /// Each with whether it is an operator's, the highest priority of users' first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (bool, &PolicySpec)> {
-        let [users, operators] = &self.0;
+        let [users, operators] = &self.lists;
         let users = users.iter().map(|policy| (false, &policy.spec));
         users.chain(operators.iter().map(|policy| (true, &policy.spec)))
     }
@@ -311,11 +313,9 @@ impl Policies {
         if self.is_empty() {
             return Settings::default();
         }
-        Settings(
-            self.0
-                .each_ref()
-                .map(|all| all.iter().find(|policy| policy.applies_to(target) && policy.pattern.is_match(name))),
-        )
+        Settings(self.lists.each_ref().map(|all| {
+            all.iter().find(|policy| policy.applies_to(target, self.is_version_4) && policy.pattern.is_match(name))
+        }))
     }
 
     pub(crate) fn of_queue(&self, spec: &QueueSpec) -> Settings<'_> {
@@ -359,9 +359,12 @@ impl AdminCommand {
     /// The policy keys in this command that the broker stores but does not act on.
     pub fn keys_without_effect(&self) -> Vec<&'static str> {
         let Self::SetPolicy { policy, .. } = self else { return Vec::new() };
-        let definition = arguments::decode(&policy.definition).unwrap_or_default();
-        WITHOUT_EFFECT.into_iter().chain(NUMBERS_WITHOUT_EFFECT).filter(|key| definition.contains(key)).collect()
+        keys_without_effect(&arguments::decode(&policy.definition).unwrap_or_default())
     }
+}
+
+fn keys_without_effect(definition: &FieldTable) -> Vec<&'static str> {
+    WITHOUT_EFFECT.into_iter().chain(NUMBERS_WITHOUT_EFFECT).filter(|key| definition.contains(key)).collect()
 }
 
 impl Core {
@@ -382,9 +385,10 @@ impl Core {
         if policy.definition.len() > MAX_POLICY_BYTES {
             return refused(format!("a definition of more than {MAX_POLICY_BYTES} octets"));
         }
-        if let Err(why) = NamePattern::new(&policy.pattern) {
-            return refused(format!("pattern should be regular expression but is invalid: {}", pattern_error(&why)));
-        }
+        let pattern = NamePattern::new(&policy.pattern).or_else(|why| {
+            refused(format!("pattern should be regular expression but is invalid: {}", pattern_error(&why)))
+        })?;
+        pattern.matches.iter().try_for_each(|regex| regex.check_version(self.cluster_version)).or_else(refused)?;
         policy.definition = arguments::sorted(&policy.definition).or_else(|failure| refused(failure.text()))?;
         let definition = arguments::decode(&policy.definition).unwrap_or_default();
         check(&definition, operator).or_else(refused)?;
@@ -395,6 +399,10 @@ impl Core {
         let others = policies.iter().filter(|(of, known)| *of == operator && known.name != policy.name);
         if others.count() >= MAX_POLICIES {
             return refused(format!("there are {MAX_POLICIES} policies in this virtual host, the most there may be"));
+        }
+        if let Some(warning) = without_effect("key", &keys_without_effect(&definition)) {
+            let kind = if operator { "operator policy" } else { "policy" };
+            self.warn(&format!("{kind} '{}' in vhost '{}'", policy.name, self.state.vhost(vhost).name()), &warning);
         }
         self.write_policy(vhost, Admin::PolicyPut { vhost, operator, policy }, out)
     }
@@ -450,6 +458,9 @@ fn check(definition: &FieldTable, operator: bool) -> Result<(), String> {
         } else if key == OVERFLOW {
             let known = value.as_str().and_then(Overflow::from_name);
             Ok(if known.is_some() { None } else { invalid("overflow value") })
+        } else if key == DEAD_LETTER_STRATEGY {
+            let known = value.as_str().is_some_and(|strategy| DEAD_LETTER_STRATEGIES.contains(&strategy));
+            Ok(if known { None } else { invalid("dead letter strategy") })
         } else if key == replicate_key() {
             let known = value.as_str().and_then(replicate_named);
             Ok(if known.is_some() { None } else { invalid("understudy-replicate value") })
@@ -504,12 +515,13 @@ mod tests {
             (r"^(?!amq\.)", "amqx", "amq."),
             (r"^(?!(a|b[)(])x).", "ay", "b)x"),
             (r"^(?!a)b+$", "bb", "bc"),
+            (r"^(?!a)b|c", "ac", "ab"),
+            (r"^(?!a).*(?<!z)$", "by", "bz"),
         ] {
             assert!(matches(pattern, one), "{pattern} {one}");
             assert!(!matches(pattern, other), "{pattern} {other}");
         }
-        // Of a part only, or elsewhere.
-        for pattern in ["^(?!a)b|c", "a(?!b)", "^(?=a)", "(", "^(?!a"] {
+        for pattern in ["(", "^(?!a"] {
             assert!(NamePattern::new(pattern).is_err(), "{pattern}");
         }
     }

@@ -57,7 +57,7 @@ impl Core {
             is_duplicate = true;
             message.persistent &= targets.iter().any(|queue| self.is_durable(*queue));
         }
-        let full = self.take_out_full(&mut targets, message.body_bytes() + message.properties.len() as u64);
+        let full = self.take_out_full(&mut targets, message.body_bytes());
         if !full.is_empty() {
             self.publish_refused(origin, message, targets, &full, out);
             return Ok(());
@@ -118,11 +118,13 @@ impl Core {
         }
         for queue in letters {
             let passing = Passing::at(self.time.wall_ms);
-            let letter = self.refused_letter(queue, &message, &passing);
+            let routed = self.refused_letters(queue, &message, &passing);
             self.write_seen_alone(passing.orphans(), out);
-            let Some(Held { message, targets, seen, .. }) = letter else { continue };
-            if message.parts.is_none() || parts.take().is_some() {
-                self.write_publish(targets, message, seen, out);
+            self.warn_of_dropped_letters(&passing);
+            for Held { message, targets, seen, .. } in routed {
+                if message.parts.is_none() || parts.take().is_some() {
+                    self.write_publish(targets, message, seen, out);
+                }
             }
         }
         self.discard(parts.as_ref(), out);

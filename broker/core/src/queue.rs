@@ -13,7 +13,7 @@ use understudy_record::{HeldMessage, Index, Message, MessageKey, QueueId, QueueS
 
 use crate::ahead::Reach;
 use crate::command::ConnectionId;
-use crate::dead_letter::Condemned;
+use crate::dead_letter::{Condemned, Reason};
 use crate::entry::Entry;
 use crate::evict::Listed;
 use crate::keys::{KeyRules, Keys};
@@ -25,7 +25,8 @@ use crate::look_ahead::Pace;
 use crate::marks::QueueMarks;
 use crate::policies::Settings;
 use crate::queue_rules::QueueRules;
-use crate::session::ConsumerId;
+use crate::retained::Retained;
+use crate::single_active::SingleActive;
 use crate::turns::{Consumers, Turns};
 
 #[derive(Debug)]
@@ -42,6 +43,8 @@ pub(crate) struct Queue {
     lane: Lane,
     /// Of the priorities from 1 on, as far as there were messages.
     upper_lanes: Vec<Lane>,
+    /// Dead letters that wait for a target. They are in no lane.
+    pub(crate) retained: Retained,
     /// The backlog of a sync point that is still arriving.
     backlog: Option<Backlog>,
     /// How often each message came back after each sync point that is being sent, so that the backlog can tell its delivery
@@ -59,6 +62,7 @@ struct Backlog {
     gone: HashSet<Index>,
     returned: HashMap<Index, u32>,
     purges: Vec<(Index, HashSet<Index>)>,
+    retained: HashMap<Index, Reason>,
 }
 
 /// The primary's own knowledge of a queue: who owns it, who consumes, which lists it is in. Never replicated.
@@ -72,8 +76,7 @@ pub(crate) struct QueueSession {
     pub(crate) exclusive_consumer: bool,
     /// The end of the log after its last purge.
     pub(crate) purged: Index,
-    /// Of a queue with `x-single-active-consumer`: the one of its consumers that gets messages.
-    pub(crate) single_active: Option<ConsumerId>,
+    pub(crate) single_active: SingleActive,
     /// In the list of queues that have something to deliver.
     pub(crate) dirty: bool,
     /// In the list of queues that wait for a commit.
@@ -93,6 +96,10 @@ pub(crate) struct QueueSession {
     pub(crate) unused_until: Option<Duration>,
     /// Messages on their way to where its dead letters go.
     pub(crate) condemned: Option<Box<Condemned>>,
+    /// This primary has warned that the queue retains dead letters.
+    pub(crate) has_retained_letters: bool,
+    /// This primary has warned that the queue, being full, rejects dead letters.
+    pub(crate) has_dropped_letters: bool,
     pub(crate) marks: QueueMarks,
     pub(crate) pace: Pace,
     /// Set while the queue is over its length limit because of a change of primary.
@@ -128,6 +135,7 @@ impl Queue {
             had_consumer: false,
             lane: Lane::default(),
             upper_lanes: Vec::new(),
+            retained: Retained::default(),
             backlog: None,
             returns_since_sync: HashMap::new(),
             reach: Reach::default(),
@@ -196,11 +204,24 @@ impl Queue {
     }
 
     pub(crate) fn entry(&self, index: Index) -> Option<&Entry> {
-        self.lane_of(index).entries.get(index.0)
+        self.lane_of(index).entries.get(index.0).or_else(|| self.retained.entry(index))
+    }
+
+    /// 0 if none is recorded.
+    pub(crate) fn property_size(&self, index: Index) -> u32 {
+        self.retained.property_size(index).unwrap_or_else(|| self.lane_of(index).property_size(index))
+    }
+
+    /// For a message that has just been added. Only a queue with a byte limit records it.
+    pub(crate) fn set_property_size(&mut self, index: Index, bytes: u32) {
+        if self.limits_bytes() {
+            self.lane_of_mut(index).set_property_size(index, bytes);
+            self.retained.set_property_size(index, bytes);
+        }
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.lanes().map(Lane::len).sum()
+        self.lanes().map(Lane::len).sum::<usize>() + self.retained.len()
     }
 
     pub(crate) fn ready(&self) -> usize {
@@ -208,7 +229,7 @@ impl Queue {
     }
 
     pub(crate) fn ready_bytes(&self) -> u64 {
-        self.lanes().map(|lane| lane.bytes() - lane.unacked_bytes()).sum()
+        self.lanes().map(Lane::ready_bytes).sum()
     }
 
     pub(crate) fn unacked(&self) -> usize {
@@ -225,7 +246,7 @@ impl Queue {
     }
 
     pub(crate) fn bytes(&self) -> u64 {
-        self.lanes().map(Lane::bytes).sum()
+        self.lanes().map(Lane::bytes).sum::<u64>() + self.retained.bytes()
     }
 
     /// Messages that are in memory.
@@ -241,18 +262,21 @@ impl Queue {
     /// With `from` and above, oldest first.
     pub(crate) fn entries_from(&self, from: Index) -> impl Iterator<Item = (Index, &Entry)> {
         let lanes = self.lanes().map(|lane| lane.entries.iter_after(from.0.saturating_sub(1)));
-        merged(lanes.collect(), |key, best| key < best)
+        let before = |key: u64, best: u64| key < best;
+        interleaved(merged(lanes.collect(), before), self.retained.range(from..), before)
     }
 
     /// Below `before`, newest first.
     pub(crate) fn entries_down_from(&self, before: Index) -> impl Iterator<Item = (Index, &Entry)> {
         let lanes = self.lanes().map(|lane| lane.entries.iter_down_from(before.0));
-        merged(lanes.collect(), |key, best| key > best)
+        let is_newer = |key: u64, best: u64| key > best;
+        interleaved(merged(lanes.collect(), is_newer), self.retained.range(..before).rev(), is_newer)
     }
 
     pub(crate) fn into_entries(self) -> impl Iterator<Item = (Index, Entry)> {
         let lanes = self.upper_lanes.into_iter().chain(std::iter::once(self.lane));
-        lanes.flat_map(|lane| lane.entries.into_items()).map(|(key, entry)| (Index(key), entry))
+        let entries = lanes.flat_map(|lane| lane.entries.into_items()).map(|(key, entry)| (Index(key), entry));
+        entries.chain(self.retained.into_entries())
     }
 
     /// `expires`: when it leaves by itself, in milliseconds since 1970.
@@ -262,7 +286,7 @@ impl Queue {
 
     /// What was removed; `None` if it left before.
     pub(crate) fn remove(&mut self, index: Index) -> Option<Entry> {
-        let removed = self.lane_of_mut(index).remove(index);
+        let removed = self.remove_from_lane(index).or_else(|| self.retained.remove(index));
         if let Some(keys) = &mut self.keys {
             keys.left(index);
         }
@@ -275,6 +299,18 @@ impl Queue {
         removed
     }
 
+    /// The first half of retaining a message: it keeps its deduplication key.
+    pub(crate) fn remove_from_lane(&mut self, index: Index) -> Option<Entry> {
+        self.lane_of_mut(index).remove(index)
+    }
+
+    /// Remembers that a message which the backlog has yet to bring is retained.
+    pub(crate) fn retain_on_arrival(&mut self, index: Index, reason: Reason) {
+        if let Some(backlog) = self.backlog.as_mut().filter(|backlog| index <= backlog.sync_point) {
+            backlog.retained.insert(index, reason);
+        }
+    }
+
     /// The message is stored and becomes resident; `message` gives it, told its weight.
     pub(crate) fn load(&mut self, index: Index, message: impl FnOnce(u32) -> Arc<Message>) {
         self.lane_of_mut(index).load(index, message);
@@ -282,7 +318,7 @@ impl Queue {
 
     /// The message was delivered and came back: ready again, at its old place.
     pub(crate) fn give_back(&mut self, index: Index, syncs: &BTreeMap<Index, usize>) {
-        if self.lane_of_mut(index).give_back(index) {
+        if self.lane_of_mut(index).give_back(index) || self.retained.count_return(index) {
             for sync_point in syncs.range(index..).map(|(sync_point, _)| sync_point) {
                 *self.returns_since_sync.entry((*sync_point, index)).or_default() += 1;
             }
@@ -333,7 +369,7 @@ impl Queue {
 
     /// Ready: not handed out, or come back.
     pub(crate) fn is_ready(&self, index: Index) -> bool {
-        self.lane_of(index).is_ready(index)
+        self.lane_of(index).is_ready(index) && self.retained.entry(index).is_none()
     }
 
     /// In index order.
@@ -392,7 +428,8 @@ impl Queue {
             return Arrival::OutOfPlace;
         }
         let purged = backlog.purges.iter().any(|(up_to, except)| index <= *up_to && !except.contains(&index));
-        let gone = backlog.gone.remove(&index) || purged;
+        let retained = backlog.retained.remove(&index);
+        let gone = backlog.gone.remove(&index) || purged && retained.is_none();
         let returned = backlog.returned.remove(&index).unwrap_or(0);
         let entry = Entry::stored(bytes, message.delivery_count.saturating_add(returned), large);
         let bytes = entry.bytes();
@@ -401,7 +438,14 @@ impl Queue {
             let in_place = lane.entries.first_key().is_none_or(|lowest| lowest > index.0);
             return if in_place { Arrival::AlreadyGone } else { Arrival::OutOfPlace };
         }
-        if lane.push_front(index, entry, NonZeroU64::new(expires_ms)) {
+        let added = match retained {
+            Some(reason) => {
+                self.retained.insert(index, entry, reason);
+                true
+            }
+            None => lane.push_front(index, entry, NonZeroU64::new(expires_ms)),
+        };
+        if added {
             if let (Some(keys), Some(key)) = (&mut self.keys, key) {
                 keys.arrive(index, key);
             }
@@ -427,6 +471,19 @@ impl Queue {
         assert_eq!(self.unacked(), self.unacked_indexes().len(), "unacked of queue {}", self.id);
         self.assert_ahead_consistent();
     }
+}
+
+/// Merges two sequences that are each ordered by `before`.
+fn interleaved<'a>(
+    one: impl Iterator<Item = (Index, &'a Entry)>,
+    other: impl Iterator<Item = (Index, &'a Entry)>,
+    before: fn(u64, u64) -> bool,
+) -> impl Iterator<Item = (Index, &'a Entry)> {
+    let (mut one, mut other) = (one.peekable(), other.peekable());
+    std::iter::from_fn(move || match other.peek() {
+        Some((limit, _)) => one.next_if(|(index, _)| before(index.0, limit.0)).or_else(|| other.next()),
+        None => one.next(),
+    })
 }
 
 /// One sequence of several, of each the next that is `before` the others' next.

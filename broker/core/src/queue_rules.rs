@@ -5,8 +5,8 @@ use understudy_protocol::{FieldTable, FieldValue};
 use understudy_record::ShortStr;
 
 use crate::arguments::{
-    self, CONSUMER_TIMEOUT, DEAD_LETTER_EXCHANGE, DEAD_LETTER_ROUTING_KEY, DELIVERY_LIMIT, EXPIRES, MAX_LENGTH,
-    MAX_LENGTH_BYTES, MAX_PRIORITY, MESSAGE_TTL, OVERFLOW, SINGLE_ACTIVE_CONSUMER,
+    self, AT_LEAST_ONCE, CONSUMER_TIMEOUT, DEAD_LETTER_EXCHANGE, DEAD_LETTER_ROUTING_KEY, DEAD_LETTER_STRATEGY,
+    DELIVERY_LIMIT, EXPIRES, MAX_LENGTH, MAX_LENGTH_BYTES, MAX_PRIORITY, MESSAGE_TTL, OVERFLOW, SINGLE_ACTIVE_CONSUMER,
 };
 use crate::limits::{Limits, Overflow};
 use crate::policies::{self, Settings, Target};
@@ -15,6 +15,10 @@ use crate::policies::{self, Settings, Target};
 pub(crate) struct QueueRules {
     pub(crate) limits: Option<Limits>,
     pub(crate) dead_letter: Option<Box<DeadLetterTo>>,
+    /// The dead-letter strategy is `at-least-once`. See [`Self::dead_letters_at_least_once`] for whether it takes effect.
+    pub(crate) asks_at_least_once: bool,
+    /// Also where there is no limit.
+    overflow: Overflow,
     /// A message that came back more often leaves the queue. `None` unless somebody asks for a limit, as before RabbitMQ 4.
     pub(crate) delivery_limit: Option<u32>,
     /// Of its consumers one gets messages, until it goes.
@@ -61,8 +65,12 @@ impl QueueRules {
         let (length, bytes) =
             (least(MAX_LENGTH, policies::MAX_LENGTH), least(MAX_LENGTH_BYTES, policies::MAX_LENGTH_BYTES));
         let timeouts = number(CONSUMER_TIMEOUT).into_iter().chain(settings.number(policies::CONSUMER_TIMEOUT));
+        let strategy = table.get(DEAD_LETTER_STRATEGY).and_then(FieldValue::as_str);
+        let overflow = overflow.unwrap_or_default();
         Self {
-            limits: Limits::new(length, bytes, overflow.unwrap_or_default()),
+            limits: Limits::new(length, bytes, overflow),
+            asks_at_least_once: strategy.or(settings.text(policies::DEAD_LETTER_STRATEGY)) == Some(AT_LEAST_ONCE),
+            overflow,
             dead_letter: exchange.map(|exchange| Box::new(DeadLetterTo { exchange, routing_key })),
             delivery_limit: delivery_limit.map(|limit| u32::try_from(limit).unwrap_or(u32::MAX)),
             single_active_consumer: flag(SINGLE_ACTIVE_CONSUMER),
@@ -70,11 +78,13 @@ impl QueueRules {
             consumer_timeout: timeouts.filter(|timeout| *timeout > 0).min(),
             message_ttl: least(MESSAGE_TTL, policies::MESSAGE_TTL),
             max_priority: number(MAX_PRIORITY).map_or(0, |most| u8::try_from(most).unwrap_or(u8::MAX)),
-            expires: match settings.number(policies::EXPIRES) {
-                Some(expires) if by_policy => Some(expires),
-                _ => least(EXPIRES, policies::EXPIRES),
-            },
+            expires: least(EXPIRES, policies::EXPIRES),
         }
+    }
+
+    /// As in RabbitMQ, not with `drop-head`: retained letters could then grow beyond any length limit.
+    pub(crate) fn dead_letters_at_least_once(&self) -> bool {
+        self.asks_at_least_once && self.dead_letter.is_some() && self.overflow != Overflow::DropHead
     }
 }
 

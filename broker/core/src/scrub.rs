@@ -237,6 +237,9 @@ impl State {
             if let Some(expires) = queue.expires(index) {
                 digest = digest.word(expires.get());
             }
+            if let Some(reason) = queue.retained.reason(index) {
+                digest = digest.bytes(reason.name().as_bytes());
+            }
             if entry.is_large() {
                 let parts = self.parts.of(index).into_iter().flat_map(|parts| parts.iter());
                 digest = parts.fold(digest, |digest, part| digest.word(part.index.0).word(part.bytes.into()));
@@ -333,6 +336,10 @@ impl Digest {
                 let digest = digest.bytes(pattern.as_bytes()).bytes(apply_to.name().as_bytes());
                 digest.word(priority.cast_unsigned()).bytes(definition)
             }
+            Admin::DefaultQueueType { vhost, queue_type } => {
+                self.word(8).word(vhost.0.0).bytes(queue_type.name().as_bytes())
+            }
+            Admin::GlobalParameter { name, value } => self.word(9).bytes(name.as_bytes()).bytes(value.as_bytes()),
             Admin::PolicyDelete { .. }
             | Admin::VhostCreate(_)
             | Admin::VhostDelete { .. }

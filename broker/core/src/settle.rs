@@ -121,6 +121,7 @@ impl Core {
                 self.resume_consumer(id);
             }
         }
+        self.note_drained(origin, id);
     }
 
     /// `basic.recover`: everything unacknowledged on the channel goes back to its queues, but what a transaction settles.

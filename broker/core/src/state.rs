@@ -100,6 +100,8 @@ pub(crate) struct State {
     pub(crate) expected_keys: HashMap<Index, MessageKey>,
     /// Messages up to this index may have been delivered without a delivery mark. `None`: marks are not in use.
     pub(crate) unmarked_up_to: Option<Index>,
+    /// JSON text by name.
+    pub(crate) global_parameters: BTreeMap<ShortStr, String>,
 }
 
 /// A message on its way into its queues.
@@ -149,6 +151,7 @@ impl Default for State {
             remembered: 0,
             expected_keys: HashMap::new(),
             unmarked_up_to: None,
+            global_parameters: BTreeMap::new(),
         }
     }
 }
@@ -195,7 +198,8 @@ impl State {
             Record::Transaction { staged, settled } => self.decide(index, *staged, settled)?,
             Record::Seen { keys, alone } => self.see(index, keys, *alone)?,
             Record::Marks { marks } => self.set_marks(index, marks)?,
-            Record::MarksBegin { unmarked_up_to } => self.unmarked_up_to = Some(*unmarked_up_to),
+            Record::MarksBegin { unmarked_up_to } => self.begin_version_4(*unmarked_up_to),
+            Record::Retain { queue, messages } => self.retain(index, *queue, messages)?,
             Record::Consumed { queue } => self.queue_mut(index, *queue)?.had_consumer = true,
             Record::Part { body } => self.parts.add(index, u32::try_from(body.len()).unwrap_or(u32::MAX)),
             Record::Discard { parts } => self.parts.discard(index, parts)?,
@@ -208,6 +212,9 @@ impl State {
                 messages.iter().for_each(|message| queue.give_back(*message, &self.syncs));
             }
             Record::Purge { queue, up_to, except } | Record::PurgeHere { queue, up_to, except } => {
+                if self.is_unreplicated(*queue) && matches!(record, Record::Purge { .. }) {
+                    self.drop_retained(*queue);
+                }
                 let unknown = ApplyError::UnknownQueue { index, queue: *queue };
                 let queue = self.queues.get_mut(queue).ok_or(unknown)?;
                 let remembered = queue.remembered();
@@ -238,6 +245,21 @@ impl State {
         }
         self.last_index = index;
         Ok(())
+    }
+
+    /// Whether the log has reached cluster version 4, which every primary begins with [`Record::MarksBegin`].
+    pub(crate) fn is_version_4(&self) -> bool {
+        self.unmarked_up_to.is_some()
+    }
+
+    /// Policies affect replicated state, so their rules change at the same record on all replicas.
+    pub(crate) fn begin_version_4(&mut self, unmarked_up_to: Index) {
+        self.unmarked_up_to = Some(unmarked_up_to);
+        for id in self.vhosts.iter().map(|vhost| vhost.id).collect::<Vec<_>>() {
+            if let Some(concerned) = self.vhosts.get_mut(id).and_then(|vhost| vhost.policies.begin_version_4()) {
+                self.renew_rules(id, &concerned);
+            }
+        }
     }
 
     /// In one virtual host.
@@ -320,6 +342,9 @@ impl State {
                     return Err(ApplyError::Exists { index, name: spec.name.clone() });
                 }
                 self.vhosts.add(VhostId(index), spec);
+                if self.is_version_4() {
+                    self.vhost_mut(index, VhostId(index))?.policies.begin_version_4();
+                }
             }
             Admin::VhostDelete { vhost: id } => {
                 let vhost = self.vhosts.remove(*id).ok_or(ApplyError::UnknownVhost { index, vhost: *id })?;
@@ -341,6 +366,11 @@ impl State {
                 self.renew_rules(*vhost, &concerned.ok_or(unknown)?);
             }
             Admin::VhostLimits { vhost, limits } => self.vhost_mut(index, *vhost)?.limits = *limits,
+            Admin::DefaultQueueType { vhost, queue_type } => {
+                self.vhost_mut(index, *vhost)?.default_queue_type = *queue_type;
+            }
+            Admin::GlobalParameter { name, value } if value.is_empty() => _ = self.global_parameters.remove(name),
+            Admin::GlobalParameter { name, value } => _ = self.global_parameters.insert(name.detached(), value.clone()),
             change => {
                 if let Admin::PermissionPut { vhost, .. } | Admin::TopicPermissionPut { vhost, .. } = change {
                     self.vhost_mut(index, *vhost)?;
@@ -428,6 +458,7 @@ impl State {
                 }
                 None => queue.push(index, stored(), wishes.priority, expires),
             }
+            queue.set_property_size(index, wishes.property_bytes);
         }
     }
 

@@ -194,7 +194,9 @@ impl Core {
         let direct_replies: Vec<Message> = messages.filter(|it| self.reply_channel(it).is_some()).cloned().collect();
         let is_empty = published.is_empty() && settled.is_empty();
         let (passing, mut letters) = (Passing::at(self.time.wall_ms), Vec::new());
+        published.iter().for_each(|held| self.count_incoming(held, &passing));
         let settled = self.settle_held(origin, settled, !was_at_limit, &mut letters, &passing);
+        self.warn_of_dropped_letters(&passing);
         self.rejections.assign(origin);
         if was_at_limit {
             self.resume_channel(origin);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use hashbrown::{HashMap, HashSet};
 use understudy_record::{
-    Binding, Destination, ExchangeSpec, Index, QueueId, ShortStr, VhostId, VhostLimits, VhostSpec,
+    Binding, Destination, ExchangeSpec, Index, QueueId, QueueType, ShortStr, VhostId, VhostLimits, VhostSpec,
 };
 
 use crate::exchange::{Exchange, Routed};
@@ -23,6 +23,7 @@ pub(crate) struct Vhost {
     pub(crate) id: VhostId,
     pub(crate) spec: VhostSpec,
     pub(crate) limits: VhostLimits,
+    pub(crate) default_queue_type: QueueType,
     pub(crate) policies: Policies,
     pub(crate) exchanges: HashMap<ShortStr, Exchange>,
     /// Of its queues.
@@ -36,7 +37,7 @@ impl Vhost {
         let exchanges = Exchange::built_in(id.0).map(|exchange| (exchange.spec.name.clone(), exchange)).collect();
         let (names, by_destination) = (HashMap::new(), HashMap::new());
         let (limits, policies) = (VhostLimits::default(), Policies::default());
-        Self { id, spec, limits, policies, exchanges, names, by_destination }
+        Self { id, spec, limits, default_queue_type: QueueType::default(), policies, exchanges, names, by_destination }
     }
 
     pub(crate) fn name(&self) -> &ShortStr {

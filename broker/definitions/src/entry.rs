@@ -27,6 +27,11 @@ impl Entry {
         self.read(field, "a string", |value| value.as_str().map(str::to_owned))
     }
 
+    /// Any JSON value.
+    pub(crate) fn optional_value(&mut self, field: &str) -> Option<Value> {
+        self.0.remove(field)
+    }
+
     /// A boolean, or one in quotes.
     pub(crate) fn flag_or(&mut self, field: &str, default: bool) -> Result<bool, String> {
         let parse = |value: Value| value.as_bool().or_else(|| value.as_str()?.to_ascii_lowercase().parse().ok());

@@ -12,8 +12,19 @@ pub fn export(definitions: Definitions) -> Value {
     let limits = |limits: &[(&str, Option<u64>)]| {
         limits.iter().filter_map(|(name, value)| Some(((*name).to_owned(), json!((*value)?)))).collect::<Map<_, _>>()
     };
-    let Definitions { vhosts, users, permissions, topic_permissions, policies, exchanges, queues, bindings, .. } =
-        definitions;
+    let Definitions {
+        vhosts,
+        users,
+        permissions,
+        topic_permissions,
+        policies,
+        exchanges,
+        queues,
+        bindings,
+        default_queue_types,
+        global_parameters,
+        ..
+    } = definitions;
     let vhost_limits = |vhost: &VhostDefinition| {
         limits(&[("max-connections", vhost.max_connections), ("max-queues", vhost.max_queues)])
     };
@@ -37,7 +48,10 @@ pub fn export(definitions: Definitions) -> Value {
     });
     let vhosts_json = vhosts.iter().map(|vhost| {
         let limits: Vec<Value> = vhost_limits(vhost).into_iter().map(|(name, value)| json!([name, value])).collect();
-        let metadata = json!({"description": vhost.description, "tags": vhost.tags});
+        let mut metadata = json!({"description": vhost.description, "tags": vhost.tags});
+        if let Some(default) = default_queue_types.iter().find(|default| default.vhost == vhost.name) {
+            metadata["default_queue_type"] = default.queue_type.as_str().into();
+        }
         json!({"name": vhost.name, "limits": limits, "metadata": metadata})
     });
     let users = users.iter().map(|user| {
@@ -84,6 +98,11 @@ pub fn export(definitions: Definitions) -> Value {
             "routing_key": text(&it.routing_key), "arguments": from_arguments(&it.arguments),
         })
     });
+    let global_parameters = global_parameters.iter().map(|it| {
+        // The broker does not parse the value, so a gRPC client may have stored text that is not JSON.
+        let value: Value = serde_json::from_str(&it.value).unwrap_or_else(|_| it.value.as_str().into());
+        json!({"name": it.name, "value": value})
+    });
     json!({
         "product_name": "Understudy",
         "product_version": env!("CARGO_PKG_VERSION"),
@@ -92,7 +111,7 @@ pub fn export(definitions: Definitions) -> Value {
         "permissions": permissions.collect::<Vec<_>>(),
         "topic_permissions": topic_permissions.collect::<Vec<_>>(),
         "parameters": parameters.chain(operators).collect::<Vec<_>>(),
-        "global_parameters": [],
+        "global_parameters": global_parameters.collect::<Vec<_>>(),
         "policies": policies.collect::<Vec<_>>(),
         "exchanges": exchanges.collect::<Vec<_>>(),
         "queues": queues.collect::<Vec<_>>(),

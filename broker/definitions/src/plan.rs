@@ -73,7 +73,7 @@ impl Plan {
     pub fn report_of(self, outcomes: Vec<AdminOutcome>, sent: usize) -> Report {
         let mut report = Report { refused: self.refused, not_taken: self.not_taken, ..Report::default() };
         let mut outcomes = outcomes.into_iter();
-        for (at, (what, _)) in self.changes.into_iter().enumerate() {
+        for (at, (what, change)) in self.changes.into_iter().enumerate() {
             let Some(outcome) = outcomes.next() else {
                 let without = if at < sent { &mut report.unanswered } else { &mut report.not_sent };
                 without.push(what);
@@ -86,6 +86,10 @@ impl Plan {
                 Kind::Changed => report.changed += 1,
                 Kind::Unchanged => report.unchanged += 1,
                 Kind::Differs => report.differs.push(format!("{what}: {}", outcome.why)),
+                // Brokers below cluster version 4 cannot store these. A file that they used to import must still succeed.
+                Kind::Refused if matches!(change, Change::SetDefaultQueueType(_) | Change::SetGlobalParameter(_)) => {
+                    report.not_taken.push(format!("{what}: {}", outcome.why));
+                }
                 Kind::Refused | Kind::Unspecified => report.refused.push(format!("{what}: {}", outcome.why)),
             }
         }
@@ -170,7 +174,12 @@ mod tests {
             "bindings": {"a": 1},
             "shovels": [],
         }));
-        let taken = ["max-queues of vhost '/'", "max-connections of vhost 'v'", "queue 'q' in vhost '/'"];
+        let taken = [
+            "max-queues of vhost '/'",
+            "max-connections of vhost 'v'",
+            "global parameter 'cluster_name'",
+            "queue 'q' in vhost '/'",
+        ];
         assert_eq!(changes, taken);
         assert_eq!(
             refused,
@@ -188,7 +197,6 @@ mod tests {
                 "parameter 'up' of component 'federation-upstream' in vhost '/' has no effect: this broker has no such \
                  component",
                 "limit max-foo of vhost '/' has no effect: it is unknown",
-                "global parameter 'cluster_name' has no effect: global parameters are not stored or exported",
                 "queue 'amq.gen-x' in vhost '/' has no effect: clients declare server-named queues again when they \
                  connect",
                 "section 'shovels' has no effect: it is unknown",
@@ -207,13 +215,14 @@ mod tests {
             outcome(Kind::Changed, ""),
             outcome(Kind::Differs, "it is another"),
             outcome(Kind::Refused, "too many"),
+            outcome(Kind::Refused, "too old"),
         ];
         let report = plan(file.to_string().as_bytes(), "/", false).unwrap().report(outcomes);
         assert!(!report.is_clean());
         assert_eq!(
             report.to_string(),
-            "differs: vhost 'b': it is another\nrefused: vhost 'c': too many\nnot taken: global parameter 'p' has \
-             no effect: global parameters are not stored or exported\n1 changed, 0 as they were, 1 differ, 1 refused, 1 not taken\n"
+            "differs: vhost 'b': it is another\nrefused: vhost 'c': too many\nnot taken: global parameter 'p': \
+             too old\n1 changed, 0 as they were, 1 differ, 1 refused, 1 not taken\n"
         );
     }
 
@@ -224,7 +233,7 @@ mod tests {
             plan(file.to_string().as_bytes(), "/", false).unwrap().report(outcomes.collect())
         };
         let harmless = json!({"vhosts": [{"name": "a"}], "global_parameters": [{"name": "p"}], "shovels": []});
-        assert!(report(harmless, &[Kind::Changed]).is_clean());
+        assert!(report(harmless, &[Kind::Changed, Kind::Refused]).is_clean());
         let hash = "rabbit_password_hashing_md5";
         for lost in [
             json!({"users": [{"name": "a", "password_hash": "x", "hashing_algorithm": hash}]}),

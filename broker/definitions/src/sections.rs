@@ -8,8 +8,9 @@ use serde_json::{Map, Value};
 use understudy_proto::admin_change::Change;
 use understudy_proto::limit_change::Of;
 use understudy_proto::{
-    BindingDefinition, ExchangeDefinition, HashAlgorithm, Limit, LimitChange, PermissionDefinition, PolicyDefinition,
-    QueueDefinition, TopicPermissionDefinition, UserDefinition, VhostDefinition,
+    BindingDefinition, DefaultQueueType, ExchangeDefinition, GlobalParameter, HashAlgorithm, Limit, LimitChange,
+    PermissionDefinition, PolicyDefinition, QueueDefinition, TopicPermissionDefinition, UserDefinition,
+    VhostDefinition,
 };
 
 use crate::entry::{Entry, integer};
@@ -30,6 +31,7 @@ const FILE_METADATA: [&str; 9] = [
 ];
 
 const QUEUE_TYPE: &str = "x-queue-type";
+const CLASSIC: &str = "classic";
 const DEFAULT_QUEUE_TYPE: &str = "default_queue_type";
 
 /// The prefix of `amq.rabbitmq.log`, `amq.rabbitmq.trace` and `amq.rabbitmq.event`.
@@ -48,11 +50,12 @@ pub(crate) fn read(sections: Map<String, Value>, default_vhost: &str, has_open_g
     };
     // The export of a single virtual host has that host's metadata at the top level.
     let metadata = reader.sections.get("metadata");
-    if let Some(kind) = metadata.and_then(|metadata| metadata.get(DEFAULT_QUEUE_TYPE)?.as_str()).map(str::to_owned) {
-        reader.default_queue_type(default_vhost, kind);
-    }
+    let kind = metadata.and_then(|metadata| metadata.get(DEFAULT_QUEUE_TYPE)?.as_str()).map(str::to_owned);
     // Each section comes after those that it refers to.
     reader.section("vhosts", Reader::vhost);
+    if let Some(kind) = kind {
+        reader.default_queue_type(default_vhost, kind);
+    }
     reader.section("users", Reader::user);
     if has_open_guest {
         reader.remove_open_guest();
@@ -138,17 +141,17 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// The broker does not store a default queue type, so it can only be applied to the queues of this file.
+    /// The type is also written into this file's queues, because a cluster below version 4 cannot store it.
     fn default_queue_type(&mut self, vhost: &str, kind: String) {
         // RabbitMQ exports "undefined" for a virtual host without one.
-        if matches!(kind.as_str(), "" | "classic" | "undefined") {
+        if matches!(kind.as_str(), "" | "undefined") {
             return;
         }
-        self.plan.skip(format!(
-            "default queue type '{kind}' of vhost '{vhost}' has no effect on queues that clients create: they are \
-             classic, also for policies, unless they set {QUEUE_TYPE}"
-        ));
-        self.default_queue_types.insert(vhost.to_owned(), kind);
+        let change = DefaultQueueType { vhost: vhost.to_owned(), queue_type: kind.clone() };
+        self.plan.push(format!("default queue type '{kind}' of vhost '{vhost}'"), Change::SetDefaultQueueType(change));
+        if kind != CLASSIC {
+            self.default_queue_types.insert(vhost.to_owned(), kind);
+        }
     }
 
     fn user(&mut self, entry: &mut Entry) -> Result<(), String> {
@@ -255,9 +258,12 @@ impl Reader<'_> {
         Ok(())
     }
 
+    /// A parameter without a value is removed.
     fn global_parameter(&mut self, entry: &mut Entry) -> Result<(), String> {
-        self.subject = format!("global parameter '{}'", entry.text_or("name", "")?);
-        self.skip_entry(entry, "global parameters are not stored or exported");
+        let name = entry.text("name")?;
+        self.subject = format!("global parameter '{name}'");
+        let value = entry.optional_value("value").map(|value| value.to_string()).unwrap_or_default();
+        self.push(Change::SetGlobalParameter(GlobalParameter { name, value }));
         Ok(())
     }
 
@@ -309,7 +315,8 @@ impl Reader<'_> {
         let mut arguments = entry.table("arguments")?;
         // As in RabbitMQ, a transient or auto-delete queue is classic whatever the default.
         let default = self.default_queue_types.get(&vhost).filter(|_| durable && !auto_delete).cloned();
-        if let Some(kind) = entry.optional_text("type")?.or(default).filter(|kind| kind != "classic") {
+        let has_default = default.is_some();
+        if let Some(kind) = entry.optional_text("type")?.or(default).filter(|kind| kind != CLASSIC || has_default) {
             arguments.entry(QUEUE_TYPE).or_insert(kind.into());
         }
         let (name, arguments) = (name.into(), to_arguments(&arguments)?);

@@ -208,7 +208,9 @@ impl Node {
                 pieces.push(BasePiece::Keys { of: KeyedBy::Queue(queue), keys: chunk.keys });
             }
             if !chunk.messages.is_empty() {
+                let sizes = self.core.property_sizes(queue, &chunk.messages);
                 pieces.push(BasePiece::Held { queue, messages: chunk.messages });
+                pieces.extend(sizes);
             }
             if chunk.done {
                 pieces.push(BasePiece::QueueDone { queue });

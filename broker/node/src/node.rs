@@ -343,6 +343,7 @@ impl Node {
             self.dispatch_effects(); // who does not read is known before more is handed out
             self.more_to_deliver = self.is_primary() && self.core.deliver(&mut self.out);
         }
+        self.core.take_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
         self.publish_login();
         self.poll_keeper();
         self.dispatch_effects();

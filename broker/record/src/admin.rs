@@ -62,6 +62,38 @@ pub enum Admin {
         operator: bool,
         name: ShortStr,
     },
+    /// The type of queues that are declared without one from here on.
+    DefaultQueueType {
+        vhost: VhostId,
+        queue_type: QueueType,
+    },
+    /// `value` is JSON text. An empty one removes the parameter.
+    GlobalParameter {
+        name: ShortStr,
+        value: String,
+    },
+}
+
+/// Both types are replicated alike. The type decides which policies apply to a queue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum QueueType {
+    #[default]
+    Classic,
+    Quorum,
+}
+
+impl QueueType {
+    /// As in `x-queue-type`.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Classic => "classic",
+            Self::Quorum => "quorum",
+        }
+    }
+
+    pub fn from_name(name: &str) -> Option<Self> {
+        [Self::Classic, Self::Quorum].into_iter().find(|known| known.name() == name)
+    }
 }
 
 /// What queues and exchanges get besides their arguments, by their names.
@@ -199,13 +231,19 @@ impl Admin {
     const USER_LIMITS: u8 = 50;
     const POLICY_PUT: u8 = 60;
     const POLICY_DELETE: u8 = 61;
+    const DEFAULT_QUEUE_TYPE: u8 = 84;
+    const GLOBAL_PARAMETER: u8 = 85;
 
     /// Whether a record with this tag is one.
     pub(crate) const fn is_tag(tag: u8) -> bool {
         matches!(
             tag,
             Self::VHOST_CREATE | Self::VHOST_DELETE | Self::USER_PUT
-                ..=Self::USER_LIMITS | Self::POLICY_PUT | Self::POLICY_DELETE
+                ..=Self::USER_LIMITS
+                    | Self::POLICY_PUT
+                    | Self::POLICY_DELETE
+                    | Self::DEFAULT_QUEUE_TYPE
+                    | Self::GLOBAL_PARAMETER
         )
     }
 
@@ -250,6 +288,16 @@ impl Admin {
             }
             Self::PolicyDelete { vhost, operator, name } => {
                 w.u8(Self::POLICY_DELETE).vhost(*vhost).bool(*operator).short(name.as_bytes());
+            }
+            Self::DefaultQueueType { vhost, queue_type } => {
+                let queue_type = match queue_type {
+                    QueueType::Classic => 1,
+                    QueueType::Quorum => 2,
+                };
+                w.u8(Self::DEFAULT_QUEUE_TYPE).vhost(*vhost).u8(queue_type);
+            }
+            Self::GlobalParameter { name, value } => {
+                w.u8(Self::GLOBAL_PARAMETER).short(name.as_bytes()).text(value);
             }
         }
     }
@@ -303,6 +351,16 @@ impl Admin {
                 let (vhost, operator) = (r.vhost()?, r.bool()?);
                 Self::PolicyDelete { vhost, operator, name: r.short()? }
             }
+            Self::DEFAULT_QUEUE_TYPE => {
+                let vhost = r.vhost()?;
+                let queue_type = match r.u8()? {
+                    1 => QueueType::Classic,
+                    2 => QueueType::Quorum,
+                    other => return Err(RecordError::Malformed { what: "queue type", value: other.into() }),
+                };
+                Self::DefaultQueueType { vhost, queue_type }
+            }
+            Self::GLOBAL_PARAMETER => Self::GlobalParameter { name: r.short()?, value: r.text()? },
             tag => return Err(RecordError::UnknownTag { tag }),
         })
     }

@@ -14,14 +14,15 @@ mod ids;
 mod keys;
 mod marks;
 mod record;
+mod retained;
 mod scrub;
 pub mod variant;
 pub mod version;
 mod wire;
 
 pub use admin::{
-    Admin, ApplyTo, HashAlgorithm, PasswordHash, Permission, PolicySpec, TopicPermission, UserLimits, UserSpec,
-    VhostLimits, VhostSpec,
+    Admin, ApplyTo, HashAlgorithm, PasswordHash, Permission, PolicySpec, QueueType, TopicPermission, UserLimits,
+    UserSpec, VhostLimits, VhostSpec,
 };
 pub use alarms::{Alarms, Shortage};
 pub use body::{Body, Rope};
@@ -36,4 +37,5 @@ pub use record::{
     BasePiece, Binding, Destination, ExchangeKind, ExchangeSpec, HeldKey, HeldMessage, KeyedBy, Message, MessageKey,
     PartRef, QueueSpec, Record, RecordError, Replicate, SeenKey, Settled,
 };
+pub use retained::DeathReason;
 pub use scrub::StateDigest;

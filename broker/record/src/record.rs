@@ -13,6 +13,7 @@ use crate::fields::{
 };
 use crate::keys::{read_keys, read_seen, write_keys, write_seen};
 use crate::marks::{DeliveryMark, read_marks, write_marks};
+use crate::retained::{DeathReason, read_retained, write_retained};
 use crate::scrub::{StateDigest, read_digests, write_digests};
 use crate::wire::{Reader, Writer};
 use crate::{Body, Epoch, Identity, Index, Member, Position, QueueId, ShortStr, StoreId, VhostId, VhostSpec};
@@ -150,6 +151,12 @@ pub enum Record {
     Consumed {
         queue: QueueId,
     },
+    /// These messages are dead letters that no queue can take yet. They stay in `queue` and are never delivered from it again.
+    /// Messages that are not in the queue are ignored.
+    Retain {
+        queue: QueueId,
+        messages: Vec<(Index, DeathReason)>,
+    },
     /// Changes nothing. Of a version that there is not, for tests of upgrades.
     #[cfg(feature = "made-up-version")]
     MadeUp {
@@ -225,6 +232,17 @@ pub enum BasePiece {
     /// See [`Record::Consumed`]. After the queue and before [`Self::TopologyEnd`].
     Consumed {
         queue: QueueId,
+    },
+    /// See [`Record::Retain`]. After the queue and before [`Self::TopologyEnd`].
+    Retained {
+        queue: QueueId,
+        messages: Vec<(Index, DeathReason)>,
+    },
+    /// The size of each message's properties, in bytes, for a queue whose limit counts bodies only. In checkpoints, after the
+    /// [`Self::Held`] with these messages.
+    PropertySizes {
+        queue: QueueId,
+        sizes: Vec<(Index, u32)>,
     },
     /// The topology is whole; from here on live records and backlog may follow in any order.
     TopologyEnd,
@@ -478,6 +496,7 @@ impl Record {
     const MARKS: u8 = 80;
     const MARKS_BEGIN: u8 = 81;
     const CONSUMED: u8 = 82;
+    const RETAIN: u8 = 83;
 
     /// A record of this tag may stand in a [`Self::In`].
     const fn is_of_a_vhost(tag: u8) -> bool {
@@ -578,6 +597,7 @@ impl Record {
             Self::Marks { marks } => write_marks(w.u8(Self::MARKS), marks),
             Self::MarksBegin { unmarked_up_to } => _ = w.u8(Self::MARKS_BEGIN).u64(unmarked_up_to.0),
             Self::Consumed { queue } => _ = w.u8(Self::CONSUMED).u64(queue.0.0),
+            Self::Retain { queue, messages } => write_retained(w.u8(Self::RETAIN).u64(queue.0.0), messages),
             #[cfg(feature = "made-up-version")]
             Self::MadeUp { epoch } => _ = w.u8(Self::MADE_UP).u64(epoch.0),
         }
@@ -655,6 +675,7 @@ impl Record {
             Self::MARKS => Self::Marks { marks: read_marks(&mut r)? },
             Self::MARKS_BEGIN => Self::MarksBegin { unmarked_up_to: r.index()? },
             Self::CONSUMED => Self::Consumed { queue: r.queue()? },
+            Self::RETAIN => Self::Retain { queue: r.queue()?, messages: read_retained(&mut r)? },
             Self::TIME => Self::Time { wall_ms: r.u64()? },
             Self::SEEN => {
                 let alone = r.bool()?;
@@ -692,6 +713,8 @@ impl BasePiece {
     const MARKS: u8 = 30;
     const MARKS_BEGIN: u8 = 31;
     const CONSUMED: u8 = 32;
+    const RETAINED: u8 = 33;
+    const PROPERTY_SIZES: u8 = 34;
 
     /// A piece of this tag may stand in a [`Self::In`].
     const fn is_of_a_vhost(tag: u8) -> bool {
@@ -736,6 +759,12 @@ impl BasePiece {
             Self::Marks { marks } => write_marks(w.u8(Self::MARKS), marks),
             Self::MarksBegin { unmarked_up_to } => _ = w.u8(Self::MARKS_BEGIN).u64(unmarked_up_to.0),
             Self::Consumed { queue } => _ = w.u8(Self::CONSUMED).u64(queue.0.0),
+            Self::Retained { queue, messages } => write_retained(w.u8(Self::RETAINED).u64(queue.0.0), messages),
+            Self::PropertySizes { queue, sizes } => {
+                w.u8(Self::PROPERTY_SIZES)
+                    .u64(queue.0.0)
+                    .list(sizes, |w, (index, bytes)| _ = w.u64(index.0).u32(*bytes));
+            }
             Self::Keys { of, keys } => write_keys(w.u8(Self::KEYS), of, keys),
             Self::Message { queue, index, delivery_count, expires_ms, message } => {
                 w.u8(match (*expires_ms > 0, message.parts.is_some()) {
@@ -817,6 +846,11 @@ impl BasePiece {
             Self::MARKS => Self::Marks { marks: read_marks(&mut r)? },
             Self::MARKS_BEGIN => Self::MarksBegin { unmarked_up_to: r.index()? },
             Self::CONSUMED => Self::Consumed { queue: r.queue()? },
+            Self::RETAINED => Self::Retained { queue: r.queue()?, messages: read_retained(&mut r)? },
+            Self::PROPERTY_SIZES => Self::PropertySizes {
+                queue: r.queue()?,
+                sizes: (0..r.count(12)?).map(|_| Ok((r.index()?, r.u32()?))).collect::<Result<_, RecordError>>()?,
+            },
             tag @ (Self::MESSAGE
             | Self::MESSAGE_IN_PARTS
             | Self::EXPIRING_MESSAGE

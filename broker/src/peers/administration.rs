@@ -9,8 +9,8 @@ use understudy_core::{
 use understudy_node::AdminOutcomes;
 use understudy_proto::{self as wire, admin_change::Change};
 use understudy_record::{
-    ApplyTo, ExchangeKind, ExchangeSpec, HashAlgorithm, PasswordHash, Permission, PolicySpec, QueueSpec, ShortStr,
-    TopicPermission, UserSpec, VhostSpec,
+    ApplyTo, ExchangeKind, ExchangeSpec, HashAlgorithm, PasswordHash, Permission, PolicySpec, QueueSpec, QueueType,
+    ShortStr, TopicPermission, UserSpec, VhostSpec,
 };
 
 use crate::amqp::check_hash;
@@ -113,6 +113,14 @@ fn command(change: wire::AdminChange) -> Result<AdminCommand, String> {
             routing_key: short(binding.routing_key)?,
             arguments: binding.arguments,
         }),
+        Change::SetDefaultQueueType(wire::DefaultQueueType { vhost, queue_type }) => {
+            let unknown = || format!("queue type '{queue_type}' is not supported; use 'classic' or 'quorum'");
+            let queue_type = QueueType::from_name(&queue_type).ok_or_else(unknown)?;
+            AdminCommand::SetDefaultQueueType { vhost: name(&vhost)?, queue_type }
+        }
+        Change::SetGlobalParameter(parameter) => {
+            AdminCommand::SetGlobalParameter { name: name(&parameter.name)?, value: parameter.value }
+        }
     })
 }
 
@@ -156,11 +164,7 @@ fn tags(texts: &[String]) -> Result<Vec<ShortStr>, String> {
 
 /// A warning about the parts of a command that have no effect. Empty if there are none.
 pub(super) fn warning(command: &AdminCommand) -> String {
-    match command.keys_without_effect().as_slice() {
-        [] => String::new(),
-        [key] => format!("key '{key}' is stored but has no effect"),
-        keys => format!("keys '{}' are stored but have no effect", keys.join("', '")),
-    }
+    command.warning().unwrap_or_default()
 }
 
 /// One outcome per change. `checked` has the [`warning`] of each change that went to the core, and the error of each other.
@@ -195,6 +199,8 @@ pub(super) fn definitions(definitions: Definitions) -> Vec<wire::Definitions> {
         exchanges,
         queues,
         bindings,
+        default_queue_types,
+        global_parameters,
     } = definitions;
     let mut messages = vec![wire::Definitions { open_guest: has_open_guest, ..wire::Definitions::default() }];
     let permissions = permissions.into_iter().map(|(user, vhost, Permission { configure, write, read })| {
@@ -212,6 +218,16 @@ pub(super) fn definitions(definitions: Definitions) -> Vec<wire::Definitions> {
     fill(&mut messages, exchanges.into_iter().map(exchange_to_wire), |message| &mut message.exchanges);
     fill(&mut messages, queues.into_iter().map(queue_to_wire), |message| &mut message.queues);
     fill(&mut messages, bindings.into_iter().map(binding_to_wire), |message| &mut message.bindings);
+    let types = default_queue_types.into_iter().map(|(vhost, queue_type)| wire::DefaultQueueType {
+        vhost: text(&vhost),
+        queue_type: queue_type.name().to_owned(),
+    });
+    fill(&mut messages, types, |message| &mut message.default_queue_types);
+    // One per message, because a value can be large.
+    messages.extend(global_parameters.into_iter().map(|(name, value)| wire::Definitions {
+        global_parameters: vec![wire::GlobalParameter { name: text(&name), value }],
+        ..wire::Definitions::default()
+    }));
     messages
 }
 

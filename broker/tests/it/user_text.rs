@@ -142,22 +142,33 @@ fn loosely_written_definitions_import_and_what_has_no_effect_is_reported() {
 }
 
 #[test]
-fn the_default_queue_type_makes_a_delivery_limit_apply_to_an_imported_queue() {
+fn the_default_queue_type_makes_a_delivery_limit_apply_to_a_queue_that_a_client_declares() {
     let cluster = Cluster::start();
     let limit = json!({"delivery-limit": 2, "dead-letter-exchange": "", "dead-letter-routing-key": "dead"});
     let file = json!({
         "vhosts": [{"name": "/", "metadata": {"default_queue_type": "quorum"}}],
         "policies": [{"name": "poison", "pattern": "^work", "definition": limit}],
-        "queues": [{"name": "work", "durable": true}, {"name": "dead", "durable": true}],
+        "queues": [{"name": "dead", "arguments": {"x-quorum-initial-group-size": 3}}],
+        "global_parameters": [{"name": "cluster_tags", "value": {"region": "north"}}],
     });
-    let report = import(&cluster, &file).unwrap();
+    import(&cluster, &file).unwrap();
     let mut client = cluster.client();
+    client.declare("work").unwrap();
     client.select_confirms();
     client.publish_confirmed("work", "poison").unwrap();
     let message = client.get("work", false).unwrap();
     client.nack(message.delivery_tag, false);
     await_true("it is dead-lettered", || client.declare("dead").unwrap().message_count == 1);
-    assert!(report.contains("has no effect on queues that clients create"), "{report}");
+
+    let warning = "queue 'dead' in vhost '/': argument 'x-quorum-initial-group-size' is stored but has no effect";
+    cluster.brokers[cluster.primary()].await_log(warning);
+    let summary = "0 changed, 5 as they were, 0 differ, 0 refused, 1 not taken";
+    assert_eq!(import(&cluster, &file).unwrap(), format!("not taken: {warning}\n{summary}\n"));
+    let export: Value = serde_json::from_str(&cluster.understudy(&["definitions", "export"]).unwrap()).unwrap();
+    assert_eq!(export["global_parameters"], file["global_parameters"]);
+    assert_eq!(export["vhosts"][0]["metadata"]["default_queue_type"], "quorum");
+    cluster.understudy(&["vhost", "default-queue-type", "/", "classic"]).unwrap();
+    assert!(cluster.understudy(&["vhost", "list", "--json"]).unwrap().contains(r#""defaultQueueType": "classic""#));
 }
 
 #[test]

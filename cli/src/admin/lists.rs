@@ -36,8 +36,10 @@ pub(super) fn vhosts(definitions: &Definitions) -> List {
         vec![vhost.name.clone(), vhost.description.clone(), vhost.tags.join(","), connections, queues]
     });
     let json = definitions.vhosts.iter().map(|vhost| {
+        let default = definitions.default_queue_types.iter().find(|default| default.vhost == vhost.name);
         json!({
             "name": vhost.name, "description": vhost.description, "tags": vhost.tags,
+            "defaultQueueType": default.map_or("classic", |default| default.queue_type.as_str()),
             "maxConnections": vhost.max_connections, "maxQueues": vhost.max_queues,
         })
     });

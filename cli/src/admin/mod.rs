@@ -30,6 +30,11 @@ pub(crate) async fn vhost(options: VhostOptions) -> anyhow::Result<ExitCode> {
             let change = changes::add_vhost(name, description.unwrap_or_default(), tags);
             carry_out(place, change, &format!("{what} is added"), &format!("{what} was there already")).await
         }
+        VhostCommand::DefaultQueueType { name, queue_type, place } => {
+            let done = format!("the default queue type of virtual host '{name}' is {queue_type}");
+            let change = understudy_proto::DefaultQueueType { vhost: name, queue_type };
+            carry_out(place, Change::SetDefaultQueueType(change), &done, &done).await
+        }
         VhostCommand::Delete { name, place } => {
             let done = format!("virtual host '{name}' is deleted, with all that was in it");
             carry_out(place, Change::DeleteVhost(name), &done, &done).await

@@ -113,6 +113,8 @@ impl Place {
                 whole.exchanges.extend(part.exchanges);
                 whole.queues.extend(part.queues);
                 whole.bindings.extend(part.bindings);
+                whole.default_queue_types.extend(part.default_queue_types);
+                whole.global_parameters.extend(part.global_parameters);
             }
             Ok(whole)
         });

@@ -39,6 +39,14 @@ pub(crate) enum VhostCommand {
         #[command(flatten)]
         place: PlaceOptions,
     },
+    /// Set the type of durable queues that are declared without x-queue-type; existing queues keep their type
+    DefaultQueueType {
+        name: String,
+        #[arg(value_name = "TYPE", value_parser = ["classic", "quorum"])]
+        queue_type: String,
+        #[command(flatten)]
+        place: PlaceOptions,
+    },
     /// Delete one, with its queues and their messages, its exchanges and bindings; its connections are closed
     Delete {
         name: String,

@@ -433,11 +433,20 @@ pub(crate) fn checkpoint(core: &Core, sync_point: Index) -> Vec<BasePiece> {
             chunk.parts.iter().map(|(message, parts)| BasePiece::Parts { message: *message, parts: parts.to_vec() });
         pieces.extend(parts);
         pieces.push(BasePiece::Keys { of: KeyedBy::Queue(queue), keys: chunk.keys });
+        let sizes = core.property_sizes(queue, &chunk.messages);
         pieces.push(BasePiece::Held { queue, messages: chunk.messages });
+        pieces.extend(sizes);
         pieces.push(BasePiece::QueueDone { queue });
     }
     pieces.push(BasePiece::End { floor: sync_point });
     pieces
+}
+
+/// A replica that is loaded from a checkpoint of `core`.
+pub(crate) fn from_checkpoint(core: &Core) -> Core {
+    let mut loaded = Core::new(4);
+    checkpoint(core, core.last_index()).into_iter().for_each(|piece| loaded.apply_base(piece).unwrap());
+    loaded
 }
 
 pub(crate) fn short(text: &str) -> ShortStr {
@@ -684,6 +693,8 @@ fn describe_admin(change: &Admin) -> String {
         Admin::PolicyDelete { vhost, operator, name } => {
             format!("delete {} {name} in @{vhost}", if *operator { "operator policy" } else { "policy" })
         }
+        Admin::DefaultQueueType { vhost, queue_type } => format!("default type {} in @{vhost}", queue_type.name()),
+        Admin::GlobalParameter { name, value } => format!("global parameter {name} '{value}'"),
         Admin::UserLimits { user, limits } => {
             format!("limit {user} to {:?} connections, {:?} channels", limits.max_connections, limits.max_channels)
         }
@@ -763,6 +774,11 @@ pub(crate) fn describe_record(record: &Record) -> String {
         }
         Record::MarksBegin { unmarked_up_to } => format!("marks begin above {unmarked_up_to}"),
         Record::Consumed { queue } => format!("consumed #{queue}"),
+        Record::Retain { queue, messages } => {
+            let messages: Vec<_> =
+                messages.iter().map(|(index, reason)| format!("{index} {}", reason.name())).collect();
+            format!("retain {} in #{queue}", messages.join(", "))
+        }
         Record::Time { wall_ms } => format!("it is {wall_ms}"),
         Record::Seen { keys, alone } => {
             let keys: Vec<_> = keys.iter().map(|seen| format!("{} until {}", seen.exchange, seen.expires_ms)).collect();

@@ -147,7 +147,7 @@ fn a_transaction_that_a_queue_refuses_is_refused() {
         "#]]);
 }
 
-/// A new primary of queue `a`, whose 100 messages of 5 bytes each were all unacknowledged.
+/// A new primary of queue `a`, whose 100 messages of 3 bytes each were all unacknowledged.
 fn failed_over_with_100_unacknowledged(limits: &[(&str, FieldValue)]) -> Story {
     let mut story = story();
     story.say(1, 1, [limited("a", limits)]);
@@ -163,7 +163,7 @@ fn ready(story: &Story) -> usize {
 
 #[test]
 fn a_failover_drops_nothing_and_then_each_publish_drops_one_until_the_limit_is_reached() {
-    for limits in [limit("x-max-length", 10), limit("x-max-length-bytes", 50)] {
+    for limits in [limit("x-max-length", 10), limit("x-max-length-bytes", 30)] {
         let mut story = failed_over_with_100_unacknowledged(&[limits]);
         assert_eq!(ready(story.wait(1000)), 100);
         assert_eq!(ready(story.say(1, 1, publishes("a", 200..=202))), 100);
@@ -246,4 +246,21 @@ fn a_queue_whose_dead_letter_exchange_is_not_there_drops_its_oldest() {
     story.say(1, 1, [declare_with("a", "passive", Bytes::new())]).expect(expect![[r#"
         1/1 > queue.declare-ok a, 1 messages, 0 consumers
     "#]]);
+}
+
+#[test]
+fn the_byte_limit_counts_bodies_only_on_every_primary() {
+    let headers = Some(understudy_protocol::FieldTable::new().with("long", text_value(&"x".repeat(100))));
+    let properties = understudy_protocol::BasicProperties { headers, ..Default::default() };
+    let five_bytes = || [publish_with("", "a", "12345", "", &properties)];
+    for overflow in ["drop-head", "reject-publish"] {
+        let mut story = marked_story();
+        story.say(1, 1, [limited("a", &[limit("x-max-length-bytes", 15), ("x-overflow", text_value(overflow))])]);
+        assert_eq!(ready(story.say(1, 1, five_bytes()).say(1, 1, five_bytes())), 2, "{overflow}");
+        for successor in [story.replica(), from_checkpoint(&story.core)] {
+            let mut next = story.taken_over_by(successor);
+            assert_eq!(ready(next.say(1, 1, five_bytes())), 3, "{overflow}");
+            assert_eq!(ready(next.say(1, 1, five_bytes())), 3, "{overflow}");
+        }
+    }
 }

@@ -6,7 +6,7 @@ use understudy_protocol::FieldValue;
 
 use crate::harness::*;
 
-fn with_priority(queue: &str, tag: &str, priority: i32) -> Command {
+pub(crate) fn with_priority(queue: &str, tag: &str, priority: i32) -> Command {
     let Command::BasicConsume { queue, consumer_tag, no_local, no_ack, exclusive, no_wait, .. } =
         consume(queue, tag, "")
     else {
@@ -73,17 +73,17 @@ fn one_consumer_is_active_until_it_goes_and_then_the_next() {
             1/1 > deliver 1 to x: '1'
             1/1 > deliver 2 to x: '2'
         "#]])
-        // What it has not acknowledged stays with its channel.
+        // The next one waits until its deliveries are settled.
         .say(1, 1, [cancel("x"), publish("a", "3")])
         .expect(expect![[r#"
             log 4 publish '3' to #1
             1/1 > cancel-ok x
-            2/1 > deliver 1 to z: '3'
         "#]])
-        .say(1, 1, [ack(1)])
+        .say(1, 1, [ack_to(2)])
         .close_connection(2)
         .expect(expect![[r#"
-            log 5 dequeue 2 from #1
+            log 5 dequeue 2 3 from #1
+            2/1 > deliver 1 to z: '3'
             log 6 requeue 4 in #1
             1/1 > deliver 3 to y: '3' redelivered x1
         "#]])

@@ -13,7 +13,9 @@ use understudy_core::{
     ConnectionInfo, Core, DeliveryTag, EffectKind, Limit, LimitOf, Load, Outputs, PartLoad, Publish, ScrubPass, Time,
 };
 use understudy_protocol::{BasicProperties, FieldTable, FieldValue};
-use understudy_record::{BasePiece, Body, Epoch, Index, KeyedBy, Message, PartRef, Position, QueueId, Record};
+use understudy_record::{
+    BasePiece, Body, Epoch, Index, KeyedBy, Message, PartRef, Position, QueueId, QueueType, Record,
+};
 
 use crate::harness::*;
 use crate::scrub::alter;
@@ -142,6 +144,21 @@ fn dying(name: &str, to: &str, full: bool) -> Command {
     )
 }
 
+/// A queue that retains the dead letters which it cannot forward.
+fn retaining(name: &str, to: &str, replicate: &str) -> Command {
+    let rules = [
+        ("x-dead-letter-exchange", text_value(to)),
+        ("x-dead-letter-routing-key", text_value("b")),
+        ("x-dead-letter-strategy", text_value("at-least-once")),
+        ("x-overflow", text_value("reject-publish")),
+        ("x-max-length-bytes", FieldValue::I32(60)),
+        ("x-max-priority", FieldValue::I32(3)),
+        ("x-message-ttl", FieldValue::I32(9)),
+        ("x-understudy-replicate", text_value(replicate)),
+    ];
+    declare_with(name, "durable", arguments(&rules))
+}
+
 fn command() -> impl Strategy<Value = Command> {
     let tag = 0..12_u64;
     prop_oneof![
@@ -153,6 +170,12 @@ fn command() -> impl Strategy<Value = Command> {
         1 => Just(declare_with("a", "", arguments(&[("x-max-length", FieldValue::I32(1)), ("x-overflow", text_value("reject-publish"))]))),
         3 => Just(declare_with("c", "", arguments(&[("x-understudy-replicate", text_value("none"))]))),
         2 => Just(declare_with("b", "durable", arguments(&[("x-understudy-replicate", text_value("configuration"))]))),
+        4 => (name(), exchange_name(), prop_oneof![3 => Just("all"), 1 => Just("configuration")])
+            .prop_map(|(name, to, replicate)| retaining(name, to, replicate)),
+        2 => name().prop_map(|name| {
+            let single = [("x-single-active-consumer", FieldValue::Bool(true))];
+            declare_with(name, "durable", arguments(&single))
+        }),
         1 => name().prop_map(purge),
         4 => (exchange_name(), flags()).prop_map(|(name, flags)| declared(name, flags)),
         4 => (name(), flags(), any::<bool>()).prop_map(|(name, flags, sized)| deduplicating(name, flags, sized, &[])),
@@ -217,6 +240,10 @@ fn admin() -> impl Strategy<Value = AdminCommand> {
     prop_oneof![
         6 => Just(add_vhost("shop")),
         2 => Just(delete_vhost("shop")),
+        1 => prop_oneof![Just(QueueType::Classic), Just(QueueType::Quorum)]
+            .prop_map(|queue_type| AdminCommand::SetDefaultQueueType { vhost: short("shop"), queue_type }),
+        1 => prop_oneof![Just(""), Just("1")]
+            .prop_map(|value| AdminCommand::SetGlobalParameter { name: short("p"), value: value.to_owned() }),
         4 => Just(add_user("anna")),
         1 => Just(AdminCommand::DeleteUser { name: short("anna") }),
         6 => (pattern(), pattern(), pattern()).prop_map(|(c, w, r)| permit("anna", "shop", [c, w, r])),
@@ -252,6 +279,7 @@ fn event() -> impl Strategy<Value = Event> {
         2 => Just(Event::StartCheckpoint),
         8 => (1..5_usize).prop_map(Event::TakeSlice),
         5 => (1..9_u64).prop_map(Event::Wait),
+        2 => prop_oneof![Just(20), Just(1000)].prop_map(Event::Wait),
         3 => (1..4_usize).prop_map(Event::Sent),
         8 => (1..4_usize).prop_map(Event::Scrub),
     ]
@@ -420,7 +448,9 @@ impl Checkpoint {
             self.pieces.push(BasePiece::Keys { of: KeyedBy::Queue(queue), keys: chunk.keys });
         }
         if !chunk.messages.is_empty() {
+            let sizes = core.property_sizes(queue, &chunk.messages);
             self.pieces.push(BasePiece::Held { queue, messages: chunk.messages });
+            self.pieces.extend(sizes);
         }
         match chunk.done {
             true => self.pieces.push(BasePiece::QueueDone { queue }),
@@ -769,14 +799,15 @@ proptest! {
         prop_assert_eq!(world.core.unclaimed_parts().len(), 0);
         world.sending.clear();
         prop_assert_eq!(world.core.pinned_parts(), []);
-        // All that is left is ready for a new primary, in the same order.
+        // All that is left, except retained dead letters, is ready for a new primary, in the same order.
         let mut out = Outputs::default();
         let messages: u64 = world.plain.queues().iter().map(|(_, messages, _)| messages).sum();
         let exclusive = world.plain.replicated_text().matches("exclusive: true").count();
+        let retained = world.plain.own_text().matches("retained as").count();
         world.plain.promote(&mut out);
         world.plain.assert_consistent();
         if exclusive == 0 {
-            prop_assert_eq!(world.plain.stats().messages_ready as u64, messages);
+            prop_assert_eq!((world.plain.stats().messages_ready + retained) as u64, messages);
         }
     }
 

@@ -125,7 +125,7 @@ fn queue_types(file: &Value) -> Vec<Value> {
 }
 
 #[test]
-fn the_default_queue_type_applies_to_queues_in_the_file_and_its_limit_is_reported() {
+fn the_default_queue_type_is_stored_and_applies_to_queues_in_the_file() {
     let file = json!({
         "vhosts": [
             {"name": "v", "metadata": {"default_queue_type": "quorum"}},
@@ -141,14 +141,10 @@ fn the_default_queue_type_applies_to_queues_in_the_file_and_its_limit_is_reporte
             {"vhost": "w", "name": "field", "type": "quorum"},
         ],
     });
-    assert_eq!(Value::from(queue_types(&file)), json!(["quorum", "classic", null, null, null, null, "quorum"]));
-    assert_eq!(
-        report(&file).not_taken,
-        [
-            "default queue type 'quorum' of vhost 'v' has no effect on queues that clients create: they are classic, also \
-          for policies, unless they set x-queue-type"
-        ]
-    );
+    assert_eq!(Value::from(queue_types(&file)), json!(["quorum", "classic", "classic", null, null, null, "quorum"]));
+    let stored = DefaultQueueType { vhost: "v".to_owned(), queue_type: "quorum".to_owned() };
+    assert_eq!(planned(&file).changes()[1].change, Some(Change::SetDefaultQueueType(stored)));
+    assert_eq!(report(&file).not_taken, [""; 0]);
     let single_vhost = json!({"metadata": {"default_queue_type": "quorum"}, "queues": [{"name": "q"}]});
     assert_eq!(queue_types(&single_vhost), ["quorum"]);
 }

@@ -306,6 +306,8 @@ impl CheckpointSeen {
             | BasePiece::Marks { .. }
             | BasePiece::MarksBegin { .. }
             | BasePiece::Consumed { .. }
+            | BasePiece::Retained { .. }
+            | BasePiece::PropertySizes { .. }
             | BasePiece::Message { .. }
             | BasePiece::Part { .. }
             | BasePiece::QueueDone { .. }

@@ -7,7 +7,7 @@ use proptest::option;
 use proptest::prelude::*;
 use understudy_record::{
     Admin, ApplyTo, BasePiece, Binding, Body, Destination, ExchangeKind, ExchangeSpec, HashAlgorithm, Index,
-    PasswordHash, Permission, PolicySpec, QueueId, QueueSpec, Record, RecordError, Replicate, ShortStr,
+    PasswordHash, Permission, PolicySpec, QueueId, QueueSpec, QueueType, Record, RecordError, Replicate, ShortStr,
     TopicPermission, UserLimits, UserSpec, VhostId, VhostLimits, VhostSpec,
 };
 
@@ -402,4 +402,18 @@ proptest! {
             prop_assert_eq!(Record::decode(again, Body::default()), Ok(read));
         }
     }
+}
+
+#[test]
+fn default_queue_types_and_global_parameters() {
+    check(
+        &Record::Admin(Admin::DefaultQueueType { vhost: SHOP, queue_type: QueueType::Classic }),
+        &expect!["54070000000000000001\n"],
+    );
+    let quorum = Admin::DefaultQueueType { vhost: SHOP, queue_type: QueueType::Quorum };
+    check_piece(&BasePiece::Admin(quorum), &expect!["1654070000000000000002\n"]);
+    check(
+        &Record::Admin(Admin::GlobalParameter { name: short("p"), value: "[1]".to_owned() }),
+        &expect!["550170030000005b315d\n"],
+    );
 }

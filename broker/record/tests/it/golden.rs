@@ -4,8 +4,8 @@
 use bytes::{Bytes, BytesMut};
 use expect_test::{Expect, expect};
 use understudy_record::{
-    BasePiece, Binding, Body, DeliveryMark, Destination, Epoch, ExchangeKind, ExchangeSpec, Frame, HeldKey,
-    HeldMessage, Identity, Index, KeyedBy, Member, Message, MessageKey, PartRef, Position, ProcessId, QueueId,
+    BasePiece, Binding, Body, DeathReason, DeliveryMark, Destination, Epoch, ExchangeKind, ExchangeSpec, Frame,
+    HeldKey, HeldMessage, Identity, Index, KeyedBy, Member, Message, MessageKey, PartRef, Position, ProcessId, QueueId,
     QueueSpec, Record, RecordError, ReplicaName, Replicate, Rope, SeenKey, Settled, ShortStr, StateDigest, StoreId,
     VhostId,
 };
@@ -689,6 +689,32 @@ fn delivery_marks() {
     check_piece(&BasePiece::Marks { marks }, &expect!["1e010000000500000000000000032a00\n000000000000\n"]);
     check_record(&Record::MarksBegin { unmarked_up_to: Index(42) }, &expect!["512a00000000000000\n"]);
     check_piece(&BasePiece::MarksBegin { unmarked_up_to: Index(42) }, &expect!["1f2a00000000000000\n"]);
+}
+
+#[test]
+fn retained_dead_letters() {
+    let reasons = [DeathReason::Rejected, DeathReason::Expired, DeathReason::MaxLength, DeathReason::DeliveryLimit];
+    let messages: Vec<_> = (6..).map(Index).zip(reasons).collect();
+    check_record(
+        &Record::Retain { queue: queue(5), messages: messages.clone() },
+        &expect![
+            "53050000000000000004000000060000\n00000000000107000000000000000208\n00000000000000030900000000000000\n04\n"
+        ],
+    );
+    check_piece(
+        &BasePiece::Retained { queue: queue(5), messages },
+        &expect![
+            "21050000000000000004000000060000\n00000000000107000000000000000208\n00000000000000030900000000000000\n04\n"
+        ],
+    );
+}
+
+#[test]
+fn property_sizes() {
+    check_piece(
+        &BasePiece::PropertySizes { queue: queue(5), sizes: vec![(Index(42), 300)] },
+        &expect!["220500000000000000010000002a0000\n00000000002c010000\n"],
+    );
 }
 
 #[test]

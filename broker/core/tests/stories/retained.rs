@@ -1,0 +1,198 @@
+//! Dead letters that have no route or meet a full queue, with both dead-letter strategies.
+
+use expect_test::expect;
+use understudy_core::Command;
+use understudy_protocol::{BasicProperties, FieldValue};
+
+use crate::harness::*;
+
+type Field = (&'static str, FieldValue);
+
+fn at_least_once() -> Vec<Field> {
+    vec![("x-dead-letter-strategy", text_value("at-least-once")), ("x-overflow", text_value("reject-publish"))]
+}
+
+fn number(name: &'static str, value: i32) -> Field {
+    (name, FieldValue::I32(value))
+}
+
+/// A quorum queue whose dead letters go to queue `to`.
+fn source(name: &str, to: &str, more: &[Field]) -> Command {
+    let rules = [
+        ("x-queue-type", text_value("quorum")),
+        ("x-dead-letter-exchange", text_value("")),
+        ("x-dead-letter-routing-key", text_value(to)),
+    ];
+    declare_with(name, "durable", arguments(&[&rules, more].concat()))
+}
+
+fn bounded(name: &str, length: i32) -> Command {
+    declare_with(name, "", arguments(&[number("x-max-length", length), ("x-overflow", text_value("reject-publish"))]))
+}
+
+/// Queue `a` sends its dead letters to `dead`, and its messages expire after 5 ms.
+fn expiring(more: &[Field]) -> Story {
+    let mut story = marked_story();
+    story.say(1, 1, [source("a", "dead", &[&[number("x-message-ttl", 5)], more].concat())]).skip();
+    story
+}
+
+fn publishes(count: usize) -> impl Iterator<Item = Command> {
+    (0..count).map(|number| publish("a", &number.to_string()))
+}
+
+/// Long enough for a pause and a round of retries.
+fn retry(story: &mut Story) -> &mut Story {
+    story.wait(1000);
+    (0..6).for_each(|_| _ = story.wait(20));
+    story
+}
+
+/// Empties the queue and returns the bodies.
+fn drain(story: &mut Story, queue: &str) -> Vec<String> {
+    let mut bodies = Vec::new();
+    loop {
+        let text = story.skip().say(8, 1, [get(queue, "no-ack")]).take_text();
+        let Some(line) = text.lines().find(|line| line.contains("get-ok")) else { return bodies };
+        bodies.push(line.split('\'').nth(1).unwrap().to_owned());
+    }
+}
+
+fn numbers(count: usize) -> Vec<String> {
+    (0..count).map(|number| number.to_string()).collect()
+}
+
+#[test]
+fn letters_wait_for_their_target_and_a_failed_retry_writes_nothing() {
+    let mut story = expiring(&at_least_once());
+    story.say(1, 1, publishes(10)).wait(5);
+    let written = story.core.last_index();
+    assert_eq!(retry(&mut story).core.last_index(), written);
+    assert_eq!(drain(&mut story, "a"), [""; 0]);
+    assert_eq!(story.core.take_warnings().len(), 1);
+    retry(story.say(1, 1, [declare("dead", "")]));
+    assert_eq!(drain(&mut story, "dead"), numbers(10));
+    assert_eq!(story.core.message_bytes(), 0);
+}
+
+#[test]
+fn a_blocked_queue_reads_its_letters_once_a_second() {
+    let mut story = expiring(&at_least_once());
+    story.say(1, 1, publishes(2)).wait(5).hold_loads().skip();
+    story.wait(999).expect(expect![""]).wait(1).expect(expect!["load 4 for #2\n"]);
+    story.answer().wait(20).expect(expect!["load 4 5 for #2\n"]);
+    story.answer().wait(20).wait(999).expect(expect![""]).wait(1).expect(expect!["load 4 for #2\n"]);
+}
+
+#[test]
+fn a_rejected_message_is_not_delivered_again_by_a_new_primary_and_keeps_its_reason() {
+    let mut story = marked_story();
+    story.say(1, 1, [source("a", "dead", &at_least_once())]).say(1, 1, publishes(3));
+    story.say(1, 1, [get("a", ""), get("a", ""), nack(2, false, false)]);
+    for successor in [story.replica(), from_checkpoint(&story.core)] {
+        assert_eq!(successor.replicated_text(), story.core.replicated_text());
+        let mut next = story.taken_over_by(successor);
+        assert_eq!(drain(&mut next, "a"), ["0", "2"]);
+        retry(next.say(1, 1, [declare("dead", "")])).skip().say(1, 1, [get("dead", "")]);
+        assert!(next.take_text().contains("'1' (rejected in a x1), 0 left"));
+    }
+}
+
+#[test]
+fn retained_letters_count_against_the_limits_and_survive_a_purge() {
+    for limit in [number("x-max-length", 2), number("x-max-length-bytes", 2)] {
+        let mut story = expiring(&[at_least_once(), vec![limit]].concat());
+        story.say(1, 1, publishes(2)).wait(5).skip().say(1, 1, [purge("a"), select(), publish("a", "x")]);
+        let text = story.take_text();
+        assert!(text.contains("purge-ok, 0 messages") && text.contains("refuse 1"), "{text}");
+        assert!(story.say(2, 1, [delete("a", "if-empty")]).take_text().contains("not empty"));
+        retry(story.say(1, 1, [declare("dead", "")]));
+        assert_eq!(drain(&mut story, "dead"), numbers(2));
+        assert!(story.say(1, 1, [publish("a", "x")]).take_text().contains("confirm"));
+    }
+}
+
+#[test]
+fn a_policy_sets_the_strategy_and_without_it_retained_letters_are_dropped() {
+    let mut story = expiring(&[]);
+    let keys = [("dead-letter-strategy", text_value("at-least-once")), ("overflow", text_value("reject-publish"))];
+    story.administer([policy("p", "^a$", 0, &keys)]).say(1, 1, publishes(3)).wait(5);
+    assert_eq!(retry(&mut story).core.queues()[0].1, 3);
+    assert_eq!(retry(story.administer([clear_policy("p")])).core.queues()[0].1, 0);
+}
+
+#[test]
+fn the_strategy_needs_reject_publish_and_cluster_version_4() {
+    let mut dropping = expiring(&at_least_once()[..1]);
+    assert!(dropping.core.take_warnings()[0].contains("has no effect without"));
+    assert_eq!(dropping.say(1, 1, publishes(1)).wait(5).core.message_bytes(), 0);
+    let mut old = story();
+    old.say(1, 1, [source("a", "dead", &at_least_once()), publish("a", "x"), get("a", "")]).skip();
+    old.say(1, 1, [nack(1, false, false)]).expect(expect!["log 3 dequeue 2 from #1\n"]);
+}
+
+#[test]
+fn large_messages_and_transactions_are_retained_too() {
+    let mut story = marked_story();
+    story.say(1, 1, [source("a", "dead", &at_least_once()), part("lar"), publish("a", "ge"), publish("a", "small")]);
+    story.say(1, 1, [get("a", ""), get("a", ""), Command::TxSelect, nack(2, true, false), Command::TxCommit]);
+    assert!(story.take_text().contains("tx.commit-ok"));
+    retry(story.say(1, 1, [declare("dead", "")]));
+    assert_eq!(drain(&mut story, "dead"), ["ge", "small"]);
+    assert_eq!(story.replica().replicated_text(), story.core.replicated_text());
+}
+
+#[test]
+fn a_letter_without_a_route_does_not_block_those_with_other_keys() {
+    let mut story = marked_story();
+    let rules = [vec![("x-dead-letter-exchange", text_value("dlx"))], at_least_once()].concat();
+    story.say(1, 1, [declare_with("a", "", arguments(&rules)), bind("a", "amq.fanout", "")]);
+    let expiring = BasicProperties { expiration: Some(short("1")), ..BasicProperties::default() };
+    story.say(1, 1, ["never", "later"].map(|key| publish_with("amq.fanout", key, key, "", &expiring))).wait(1);
+    retry(story.say(1, 1, [exchange("dlx", "direct", ""), declare("dead", ""), bind("dead", "dlx", "later")]));
+    assert_eq!(drain(&mut story, "dead"), ["later"]);
+    assert_eq!(story.core.queues()[0].1, 1);
+}
+
+#[test]
+fn at_least_once_letters_wait_for_room_in_a_full_target() {
+    let mut story = expiring(&at_least_once());
+    story.say(1, 1, [bounded("dead", 2)]).say(1, 1, publishes(5)).wait(5);
+    for expected in numbers(5).chunks(2) {
+        assert_eq!(drain(retry(&mut story), "dead"), expected);
+    }
+}
+
+#[test]
+fn a_full_target_rejects_at_most_once_letters() {
+    let mut story = expiring(&[]);
+    story.say(1, 1, [bounded("dead", 2)]).say(1, 1, publishes(5)).wait(5);
+    assert_eq!(drain(&mut story, "dead"), numbers(2));
+    assert_eq!(story.core.message_bytes(), 0);
+    assert!(story.core.take_warnings()[0].starts_with("queue 'dead' in vhost '/': the queue is full"));
+}
+
+#[test]
+fn a_batch_of_letters_does_not_overflow_a_target_whose_consumer_has_room() {
+    let mut story = expiring(&[]);
+    story.say(2, 1, [bounded("dead", 2), qos(5, false), consume("dead", "c", "")]).say(1, 1, publishes(9));
+    let stats = story.wait(5).core.stats();
+    assert_eq!((stats.messages_unacked, stats.messages_ready), (5, 2));
+}
+
+#[test]
+fn a_full_target_with_reject_publish_dlx_passes_letters_on() {
+    let mut story = expiring(&[]);
+    let full = |length| [number("x-max-length", length), ("x-overflow", text_value("reject-publish-dlx"))];
+    story.say(1, 1, [source("dead", "last", &full(1)), source("last", "dead", &full(1))]);
+    story.say(1, 1, publishes(3)).wait(5);
+    assert_eq!([drain(&mut story, "dead"), drain(&mut story, "last")], [["0"], ["1"]]);
+}
+
+#[test]
+fn a_transaction_and_its_dead_letters_share_the_room_in_a_queue() {
+    let mut story = marked_story();
+    story.say(1, 1, [source("a", "dead", &[]), bounded("dead", 1), publish("a", "letter"), get("a", "")]);
+    story.say(1, 1, [Command::TxSelect, publish("dead", "published"), nack(1, false, false), Command::TxCommit]);
+    assert_eq!(drain(&mut story, "dead"), ["published"]);
+}
