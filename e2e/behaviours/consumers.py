@@ -235,6 +235,7 @@ def a_single_active_consumer(b):
         b.consume(consumer, queue, consumer_tag="mine")
     b.confirmed(channel, "", queue, "a")
     equal(b.bodies(first, 1), ["a"])
+    first.send("basic.ack", delivery_tag=1)
     first.call("basic.cancel", consumer_tag="mine")
     b.confirmed(channel, "", queue, "b")
     equal(b.bodies(second, 1), ["b"])
@@ -259,6 +260,21 @@ def a_cancelled_single_active_consumer_keeps_what_it_holds(b):
     b.silent(second)
     b.confirmed(channel, "", queue, "1")
     equal(b.bodies(second, 1), ["1"])
+
+
+@behaviour(differs="the next single active consumer waits for the messages that a cancelled one holds, so order is kept")
+def a_cancelled_single_active_consumer_returns_what_it_holds(b):
+    """By closing its channel."""
+    channel, queue = filled(b, 6, x_single_active_consumer=True)
+    first, second = b.channel(), b.channel()
+    first.call("basic.qos", prefetch_count=3)
+    for consumer in (first, second):
+        b.consume(consumer, queue, consumer_tag="mine")
+    equal(b.bodies(first, 3), ["0", "1", "2"])
+    first.call("basic.cancel", consumer_tag="mine")
+    early = b.bodies(second, b.either(0, 3))
+    first.close()
+    equal("".join(early + b.bodies(second, 6 - len(early))), b.either("012345", "345012"))
 
 
 @behaviour

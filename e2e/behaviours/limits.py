@@ -45,16 +45,16 @@ def octets_of_bodies_count(b):
     equal(b.drain(channel, queue), [])
 
 
-@behaviour(differs="x-max-length-bytes counts properties too, which take memory and disk as bodies do; RabbitMQ counts bodies alone")
+@behaviour
 def octets_of_properties(b):
     """T5: whether a body of just so many octets fits."""
     channel = b.confirming()
     headers = {"long": "x" * 1000}
     queue = b.queue(channel, x_max_length_bytes=100)
     equal(b.confirmed(channel, "", queue, "a" * 100, headers=headers), "ack")
-    equal(len(b.drain(channel, queue)), b.either(0, 1))
+    equal(len(b.drain(channel, queue)), 1)
     queue = b.queue(channel, x_max_length_bytes=100, x_overflow="reject-publish")
-    equal(b.confirmed(channel, "", queue, "a" * 100, headers=headers), b.either("nack", "ack"))
+    equal(b.confirmed(channel, "", queue, "a" * 100, headers=headers), "ack")
 
 
 @behaviour
