@@ -104,6 +104,19 @@ class Understudy:
         os.kill(self.pids[self.primary], signal.SIGKILL)
         return self.primary
 
+    def switch_over(self):
+        """Moves the primary to a backup, and waits until the supervisor has reported the new one."""
+        old = self.primary
+        self.administer("switchover")
+        while self.primary == old:
+            try:
+                line = self.inbox.get(timeout=ADMINISTRATION_SECONDS)
+            except queue.Empty:
+                line = None
+            if line is None:
+                raise BrokerError("`understudy dev` reported no new primary after the switchover")
+            self.hear(json.loads(line))
+
     def complaints(self):
         """Errors and panics in the brokers' logs."""
         found = []

@@ -51,13 +51,17 @@ def java(name):
 PROGRAMS = {
     "celery-quorum": python("celery_program.py", "quorum"),
     "celery": python("celery_program.py", "classic"),
+    "celery-5.5": python("celery_retries.py"),
     "symfony": python("symfony.py"),
     "spring": java("SpringProgram"),
     "masstransit": python("masstransit.py"),
     "java": java("ClientProgram"),
+    "messenger": python("messenger.py"),
 }
+# Packages that take precedence for one program.
+OWN_PACKAGES = {"celery-5.5": [os.path.join(CACHE, "celery-5.5")]}
 # Those that know one host, as a DSN of Symfony's has it; whoever it is, and killed or not.
-ONE_ADDRESS = {"symfony"}
+ONE_ADDRESS = {"symfony", "messenger"}
 
 
 @dataclass
@@ -107,7 +111,7 @@ class Play:
         environment = {
             **os.environ,
             "UNDERSTUDY_PROGRAM": json.dumps(given),
-            "PYTHONPATH": os.path.join(HERE, "python"),
+            "PYTHONPATH": os.pathsep.join([os.path.join(HERE, "python"), *OWN_PACKAGES.get(self.name, [])]),
         }
         with open(log, "wb") as stderr:
             process = subprocess.Popen(
@@ -155,8 +159,10 @@ class Play:
     def hear(self, report, process):
         if report.get("done"):
             self.done = True
-        elif report.get("kill"):
-            if self.kills:
+        elif report.get("kill") or report.get("switchover"):
+            if self.kills and report.get("switchover"):
+                self.broker.switch_over()
+            elif self.kills:
                 self.killed.append(self.broker.kill_primary())
             try:
                 process.stdin.write("killed\n")

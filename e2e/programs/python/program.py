@@ -1,8 +1,8 @@
 """What a program tells its runner, and what it learns from it: one JSON object a line.
 
 Out: {"scene", "check", "ok", "detail"} for each thing looked at; {"scene", "again"} for effects that came more than once;
-{"scene", "skip"} with the reason; {"kill": true} where the primary shall die; {"done": true} at the very end.
-In, as the answer to `kill`: a line, once the signal was sent. This file knows no AMQP.
+{"scene", "skip"} with the reason; {"kill": true} where the primary shall die; {"switchover": true}; {"done": true} at the very end.
+In, as the answer to `kill` or `switchover`: a line, once the signal was sent or the primary has moved. This file knows no AMQP.
 """
 
 import collections
@@ -55,6 +55,12 @@ def skip(scene, reason):
 
 def kill_primary():
     _tell(kill=True)
+    if not sys.stdin.readline():
+        sys.exit("the runner is gone")
+
+
+def switch_over():
+    _tell(switchover=True)
     if not sys.stdin.readline():
         sys.exit("the runner is gone")
 
