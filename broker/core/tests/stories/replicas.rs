@@ -11,13 +11,13 @@ fn position(index: Index) -> Position {
     Position::new(Epoch(1), index)
 }
 
-fn start(sync_point: Index) -> BasePiece {
+pub(crate) fn start(sync_point: Index) -> BasePiece {
     BasePiece::Start { sync_point: position(sync_point), epochs: vec![], in_sync: vec![] }
 }
 
 /// Of a message that is in memory.
 /// All of them small, so each item is a message.
-fn messages(chunk: BacklogChunk) -> (Vec<BacklogMessage>, bool) {
+pub(crate) fn messages(chunk: BacklogChunk) -> (Vec<BacklogMessage>, bool) {
     let messages = chunk.items.into_iter().map(|item| match item {
         BacklogItem::Message(message) => message,
         BacklogItem::Part(part) => panic!("{part:?}"),
@@ -25,7 +25,7 @@ fn messages(chunk: BacklogChunk) -> (Vec<BacklogMessage>, bool) {
     (messages.collect(), chunk.done)
 }
 
-fn piece(queue: QueueId, message: BacklogMessage) -> BasePiece {
+pub(crate) fn piece(queue: QueueId, message: BacklogMessage) -> BasePiece {
     let BacklogMessage { index, delivery_count, expires_ms, message, .. } = message;
     let message = (*message.expect("nothing was evicted")).clone();
     BasePiece::Message { queue, index, delivery_count, expires_ms, message }

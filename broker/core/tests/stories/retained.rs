@@ -1,10 +1,13 @@
 //! Dead letters that have no route or meet a full queue, with both dead-letter strategies.
 
 use expect_test::expect;
-use understudy_core::Command;
+use understudy_core::{Command, Core};
 use understudy_protocol::{BasicProperties, FieldValue};
 
+use understudy_record::BasePiece;
+
 use crate::harness::*;
+use crate::replicas::{messages, piece, start};
 
 type Field = (&'static str, FieldValue);
 
@@ -95,6 +98,37 @@ fn a_rejected_message_is_not_delivered_again_by_a_new_primary_and_keeps_its_reas
         assert_eq!(drain(&mut next, "a"), ["0", "2"]);
         retry(next.say(1, 1, [declare("dead", "")])).skip().say(1, 1, [get("dead", "")]);
         assert!(next.take_text().contains("'1' (rejected in a x1), 0 left"));
+    }
+}
+
+/// One message is retained before the snapshot position and one after it. Then a purge removes the third.
+#[test]
+fn a_resync_agrees_whenever_its_backlog_is_read_and_applied() {
+    for read_late in [false, true] {
+        let mut story = marked_story();
+        story.say(1, 1, [source("a", "dead", &at_least_once())]).say(1, 1, publishes(3));
+        story.say(1, 1, [get("a", ""), get("a", ""), nack(2, false, false)]);
+        let (sync_point, topology) = (story.core.begin_sync(), story.core.snapshot_topology());
+        let queue = story.core.queues()[0].0;
+        let read = |core: &Core| messages(core.backlog_chunk(queue, sync_point.next(), sync_point, 1 << 20, 10)).0;
+        let early = read(&story.core);
+        story.say(1, 1, [nack(1, false, false)]).say(1, 1, [purge("a")]);
+        let mut backlog = if read_late { read(&story.core) } else { early };
+        backlog.iter_mut().for_each(|it| it.message = Some(story.store().message(it.index).clone().into()));
+        let records = &story.log[sync_point.0 as usize..];
+        for applied_first in 0..=records.len() {
+            let mut replica = Core::new(5);
+            let head = [vec![start(sync_point)], topology.clone(), vec![BasePiece::TopologyEnd]].concat();
+            head.into_iter().for_each(|piece| replica.apply_base(piece).unwrap());
+            let (before, after) = records.split_at(applied_first);
+            before.iter().for_each(|(index, record)| replica.apply(*index, record).unwrap());
+            backlog.iter().for_each(|message| replica.apply_base(piece(queue, message.clone())).unwrap());
+            replica.apply_base(BasePiece::QueueDone { queue }).unwrap();
+            after.iter().for_each(|(index, record)| replica.apply(*index, record).unwrap());
+            replica.assert_consistent();
+            assert_eq!(replica.replicated_text(), story.core.replicated_text(), "{read_late} {applied_first}");
+            assert_eq!(replica.replicated_text().matches("retained as rejected").count(), 2);
+        }
     }
 }
 
