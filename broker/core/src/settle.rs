@@ -125,6 +125,7 @@ impl Core {
                 self.wait_for_channel(id);
             }
         }
+        self.note_drained(origin, id);
     }
 
     /// `basic.recover`: everything unacknowledged on the channel goes back to its queues, but what a transaction settles.
