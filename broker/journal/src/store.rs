@@ -45,12 +45,12 @@ pub(crate) struct StoreMeta {
     pub(crate) stopped: Stopped,
 }
 
-/// Processes that stopped gracefully, oldest first. There are several if some stopped before they could update the Lease.
+/// Processes that stopped gracefully, oldest first. There are several if some stopped before their Lease update was answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Stopped([Option<ProcessId>; 4]);
+pub(crate) struct Stopped([Option<ProcessId>; 16]);
 
 impl Stopped {
-    pub(crate) const NONE: Self = Self([None; 4]);
+    pub(crate) const NONE: Self = Self([None; 16]);
 
     /// When full, replaces the newest entry: the Lease most likely names the oldest.
     pub(crate) fn with(mut self, process: ProcessId) -> Self {
@@ -216,8 +216,8 @@ mod tests {
 
     #[test]
     fn the_first_stopped_processes_and_the_last_one_are_kept() {
-        let meta = StoreMeta { stopped: (1..=6).map(ProcessId).fold(Stopped::NONE, Stopped::with), ..META };
-        assert!(meta.stopped.iter().eq([1, 2, 3, 6].map(ProcessId)));
+        let meta = StoreMeta { stopped: (1..=20).map(ProcessId).fold(Stopped::NONE, Stopped::with), ..META };
+        assert!(meta.stopped.iter().eq((1..=15).chain([20]).map(ProcessId)));
         assert!(meta.encode().contains("\nversion 2\nstopped 0000000000000001\n"), "{}", meta.encode());
         assert_eq!(decode(meta.encode().as_bytes()), Ok(meta));
     }

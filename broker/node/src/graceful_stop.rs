@@ -28,6 +28,8 @@ pub(crate) struct Restart {
     recovered: Recovered,
     stopped: Vec<ProcessId>,
     step: Step,
+    /// A write was sent, so the Lease may list this process.
+    has_written: bool,
     has_warned: bool,
 }
 
@@ -43,7 +45,9 @@ impl Node {
     /// Call once, after the last turn. Returns whether the journal was told to record a graceful stop.
     pub fn finish(&mut self) -> bool {
         let is_graceful = self.ended && self.leaving.is_some() && self.shared.failure().is_none();
-        let is_recorded = is_graceful && self.config.replicated_only;
+        // The store has room for few processes, and a pod may be restarted many times while the API server is down.
+        let may_be_listed = self.restart.as_ref().is_none_or(|restart| restart.has_written);
+        let is_recorded = is_graceful && may_be_listed && self.config.replicated_only;
         if is_recorded {
             self.around.mark_stopped(self.me.process);
         }
@@ -55,7 +59,13 @@ impl Node {
         if stopped.is_empty() {
             return self.become_backup(recovered);
         }
-        self.restart = Some(Box::new(Restart { recovered, stopped, step: Step::ReadAt(self.now), has_warned: false }));
+        self.restart = Some(Box::new(Restart {
+            recovered,
+            stopped,
+            step: Step::ReadAt(self.now),
+            has_written: false,
+            has_warned: false,
+        }));
         self.tick_restart();
     }
 
@@ -76,6 +86,7 @@ impl Node {
                 let (Some(lease), Some(expected)) = (changed, stored.version().cloned()) else {
                     return self.clear_stop(stored);
                 };
+                restart.has_written = true;
                 restart.step = Step::Writing(Box::new(lease.clone()));
                 self.around.request_lease(NO_EPOCH, LeaseRequest::Swap { expected, lease });
             }
