@@ -163,6 +163,9 @@ impl State {
                 Ok(())
             }
             (BaseState::Topology { sync_point }, BasePiece::Marks { marks }) => self.set_marks(sync_point, &marks),
+            (BaseState::Topology { sync_point }, BasePiece::Rejections { rejections }) => {
+                self.restore_rejections(sync_point, &rejections)
+            }
             (BaseState::Topology { .. }, BasePiece::MarksBegin { unmarked_up_to }) => {
                 self.unmarked_up_to = Some(unmarked_up_to);
                 Ok(())
@@ -259,6 +262,7 @@ impl State {
         }
         pieces.extend(self.limits_and_accounts().map(BasePiece::Admin));
         pieces.extend(self.topology_keys());
+        pieces.extend(self.rejection_pieces(Queue::is_replicated));
         pieces.extend(self.mark_pieces());
         pieces.extend(self.consumed_pieces());
         let parts: Vec<PartRef> = self.parts.unclaimed().collect();

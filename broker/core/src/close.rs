@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use understudy_record::Index;
+use understudy_record::variant::{Variant, is_broken};
 
 use crate::CLOSE_TIMEOUT;
 use crate::client::Origin;
@@ -50,7 +51,9 @@ impl Core {
     /// the outcome.
     pub fn await_close(&mut self, connection: ConnectionId, channel: ChannelId) {
         let close = Close { origin: Origin { connection, channel }, deadline: self.time.steady + CLOSE_TIMEOUT };
-        if self.rejections.are_pending(close.origin) {
+        if is_broken(Variant::CloseOkAtOnce) {
+            self.closes.await_commit(Index(0), close);
+        } else if self.rejections.are_pending(close.origin) {
             self.closes.awaiting_dead_letters.push_back(close);
         } else {
             self.closes.await_commit(self.state.last_index, close);

@@ -253,6 +253,7 @@ impl Core {
         exclusive.sort_unstable();
         exclusive.into_iter().for_each(|queue| self.delete_queue(queue, out));
         self.clear_unreplicated(out);
+        self.resume_rejections();
         self.keep_excess_messages();
         self.watch_all_deadlines();
         self.watch_all_unused();

@@ -116,6 +116,7 @@ impl State {
                 BasePiece::Admin(change) => writeln!(out, "{change:?}")?,
                 BasePiece::Keys { of, keys } => writeln!(out, "{of:?} remembers {keys:?}")?,
                 BasePiece::Parts { parts, .. } => writeln!(out, "unclaimed {parts:?}")?,
+                BasePiece::Rejections { rejections } => writeln!(out, "{rejections:?}")?,
                 BasePiece::Marks { .. } | BasePiece::MarksBegin { .. } | BasePiece::Consumed { .. } => {
                     writeln!(out, "{piece:?}")?;
                 }

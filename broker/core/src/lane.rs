@@ -214,6 +214,15 @@ impl Lane {
         self.deadlines.iter_mut().for_each(|deadlines| deadlines.handed_out(index.0));
     }
 
+    /// Hands out a message above the cursor, before anything was read ahead. The messages that it overtakes stay ready.
+    pub(crate) fn hand_out_early(&mut self, index: Index) {
+        for (key, _) in self.entries.iter_after(self.cursor).take_while(|(key, _)| *key < index.0) {
+            self.returned.insert(key);
+            self.deadlines.iter_mut().for_each(|deadlines| deadlines.came_back(key));
+        }
+        self.hand_out(index);
+    }
+
     /// Ready: not handed out, or come back.
     pub(crate) fn is_ready(&self, index: Index) -> bool {
         index.0 > self.cursor || self.returned.contains(&index.0)

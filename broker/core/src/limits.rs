@@ -12,6 +12,7 @@
 
 use std::collections::BTreeMap;
 
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Index, QueueId};
 
 use crate::client::Origin;
@@ -99,6 +100,9 @@ impl Queue {
     /// Whether the oldest message has to go.
     fn must_drop(&self) -> bool {
         let Some(excess) = &self.session.excess else { return self.is_too_long() };
+        if is_broken(Variant::UnboundedExcess) {
+            return false;
+        }
         excess.added_messages > 0 && excess.limits.are_passed(self.ready() as u64, 0)
             || excess.added_bytes > 0 && excess.limits.are_passed(0, self.ready_bytes())
     }
@@ -130,7 +134,7 @@ impl Core {
     /// Takes out, and returns, those of the queues that refuse a message of so many bytes.
     pub(crate) fn take_out_full(&self, targets: &mut Vec<QueueId>, bytes: u64) -> Vec<QueueId> {
         // Mostly no queue has a limit.
-        if self.state.limited == 0 {
+        if self.state.limited == 0 || is_broken(Variant::AcceptWhenFull) {
             return Vec::new();
         }
         let refuses = |id: &mut QueueId| self.state.queues.get(id).is_some_and(|queue| queue.refuses(1, bytes));
@@ -170,6 +174,10 @@ impl Core {
     pub fn keep_excess_messages(&mut self) {
         let counted_up_to = self.state.last_index;
         for queue in self.state.queues.values_mut().filter(|queue| queue.is_too_long()) {
+            if is_broken(Variant::DropAtPromotion) {
+                self.too_long.insert(queue.id);
+                continue;
+            }
             let excess = |limits| Box::new(Excess { limits, counted_up_to, added_messages: 0, added_bytes: 0 });
             queue.session.excess = queue.rules.limits.map(excess);
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use understudy_protocol::{Properties, ReplyCode};
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Body, Index, Message, PartRef, QueueId, Record, SeenKey, ShortStr};
 
 use crate::MAX_UNCLAIMED_BYTES_PER_CONNECTION;
@@ -169,6 +170,10 @@ impl Core {
         // Nearly always nobody uploads anything.
         if self.uploads.is_empty() {
             return None;
+        }
+        if is_broken(Variant::MixUploads) {
+            let first = *self.uploads.range(Origin::all_of(origin.connection)).next()?.0;
+            return self.uploads.remove(&first).map(Arc::from);
         }
         self.uploads.remove(&origin).map(Arc::from)
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use hashbrown::HashMap;
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::{HeldMessage, Index, Message, MessageKey, QueueId, QueueSpec, Replicate, VhostId};
+use understudy_record::{HeldMessage, Index, Message, MessageKey, QueueId, QueueSpec, Rejection, Replicate, VhostId};
 
 use crate::ahead::Reach;
 use crate::command::ConnectionId;
@@ -38,6 +38,8 @@ pub(crate) struct Queue {
     pub(crate) keys: Option<Box<Keys>>,
     /// Logged for auto-delete queues only.
     pub(crate) had_consumer: bool,
+    /// Messages that a transaction has rejected and that are not dead-lettered yet.
+    pub(crate) rejected: BTreeMap<Index, Rejection>,
     /// Of the lowest priority; mostly there is no other.
     lane: Lane,
     /// Of the priorities from 1 on, as far as there were messages.
@@ -126,6 +128,7 @@ impl Queue {
             vhost,
             spec,
             had_consumer: false,
+            rejected: BTreeMap::new(),
             lane: Lane::default(),
             upper_lanes: Vec::new(),
             backlog: None,
@@ -263,6 +266,7 @@ impl Queue {
     /// What was removed; `None` if it left before.
     pub(crate) fn remove(&mut self, index: Index) -> Option<Entry> {
         let removed = self.lane_of_mut(index).remove(index);
+        self.rejected.remove(&index);
         if let Some(keys) = &mut self.keys {
             keys.left(index);
         }
@@ -301,6 +305,7 @@ impl Queue {
             });
         });
         self.keys = keys;
+        self.rejected.retain(|index, _| *index > up_to || except.contains(index));
         if let Some(backlog) = &mut self.backlog {
             backlog.purges.push((up_to, except));
         }

@@ -1,16 +1,28 @@
-//! Tracks, for each channel, the messages it rejected that are not dead-lettered yet.
+//! Rejected messages that are not dead-lettered yet. `dead_letter` takes several steps for a message that is large or not in
+//! memory, and `close-ok` and `tx.commit-ok` wait until it has written the dead letter.
 //!
-//! Such a rejection has no record until `dead_letter` writes the dead letter, which takes several steps for a message that is
-//! large or not in memory. `close-ok` and `tx.commit-ok` wait for that record.
+//! Outside a transaction the rejection has no record of its own, so a failover before the dead letter requeues the message. A
+//! transaction must not be undone in part: its decision logs such rejections, every replica keeps them with the queue, and a new
+//! primary writes the missing dead letters.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use understudy_record::{Index, QueueId};
+use understudy_record::variant::{Variant, is_broken};
+use understudy_record::{BasePiece, Index, QueueId, Rejection};
 
 use crate::client::Origin;
 use crate::command::ChannelId;
 use crate::core::Core;
+use crate::dead_letter::Reason;
 use crate::effect::Outputs;
+use crate::queue::Queue;
+use crate::state::{ApplyError, State};
+
+/// The cluster version from which transactions log their rejections.
+const LOGGED_SINCE: u32 = 4;
+
+/// Rejections in one snapshot piece: 68 KiB, far below a frame's bound.
+const REJECTIONS_PER_PIECE: usize = 4096;
 
 /// At most one entry for each message that is pending dead-letter.
 #[derive(Debug, Default)]
@@ -43,6 +55,35 @@ impl Rejections {
 }
 
 impl Core {
+    /// For a checkpoint, before the topology's end: the logged rejections of queues that are not replicated.
+    pub fn unreplicated_rejections(&self) -> Vec<BasePiece> {
+        self.state.rejection_pieces(|queue| !queue.is_replicated())
+    }
+
+    /// Starts dead-lettering a message for a transaction. Returns what its decision has to log.
+    pub(crate) fn reject_in_transaction(
+        &mut self,
+        queue: QueueId,
+        message: Index,
+        reason: Reason,
+    ) -> Option<Rejection> {
+        self.condemn(queue, message, reason);
+        let is_logged = self.cluster_version >= LOGGED_SINCE && self.holds(queue, message);
+        is_logged.then_some(Rejection { queue, message, at_delivery_limit: reason == Reason::DeliveryLimit })
+    }
+
+    /// A new primary withholds the logged rejections from consumers and dead-letters them. Nothing is handed out yet.
+    pub(crate) fn resume_rejections(&mut self) {
+        if is_broken(Variant::ForgetRejections) {
+            return;
+        }
+        for Rejection { queue: id, message, at_delivery_limit } in self.state.rejections(|_| true) {
+            let Some(queue) = self.state.queues.get_mut(&id).filter(|queue| queue.contains(message)) else { continue };
+            queue.lane_for(queue.priority_of(message)).hand_out_early(message);
+            self.condemn(id, message, if at_delivery_limit { Reason::DeliveryLimit } else { Reason::Rejected });
+        }
+    }
+
     /// Forgets the rejections that have been written, and resumes the answers that waited for them.
     pub(crate) fn finish_rejections(&mut self, out: &mut Outputs) {
         // Messages that died outside a client's command: no answer waits for them.
@@ -63,5 +104,52 @@ impl Core {
             finished.into_iter().for_each(|origin| self.release_replies(origin, out));
             self.resume_closes();
         }
+    }
+}
+
+impl State {
+    /// Applies the rejections of the snapshot at `index`. On an error nothing has changed.
+    pub(crate) fn restore_rejections(&mut self, index: Index, rejections: &[Rejection]) -> Result<(), ApplyError> {
+        self.check_rejections(index, rejections)?;
+        rejections.iter().for_each(|rejection| self.keep_rejection(*rejection));
+        Ok(())
+    }
+
+    pub(crate) fn check_rejections(&self, index: Index, rejections: &[Rejection]) -> Result<(), ApplyError> {
+        match rejections.iter().find(|rejection| !self.queues.contains_key(&rejection.queue)) {
+            Some(unknown) => Err(ApplyError::UnknownQueue { index, queue: unknown.queue }),
+            None => Ok(()),
+        }
+    }
+
+    /// Applies the rejections of a transaction. During a resync the message may arrive later. A backup never gets the message of
+    /// an unreplicated queue, nor the record that removes it.
+    pub(crate) fn add_rejections(&mut self, rejections: &[Rejection]) {
+        for rejection in rejections {
+            let queue = self.queues.get(&rejection.queue);
+            if queue.is_some_and(|queue| queue.is_replicated() || queue.contains(rejection.message)) {
+                self.keep_rejection(*rejection);
+            }
+        }
+    }
+
+    fn keep_rejection(&mut self, rejection: Rejection) {
+        if let Some(queue) = self.queues.get_mut(&rejection.queue) {
+            queue.rejected.insert(rejection.message, rejection);
+        }
+    }
+
+    /// For a snapshot, after its queues.
+    pub(crate) fn rejection_pieces(&self, of: impl Fn(&Queue) -> bool) -> Vec<BasePiece> {
+        let piece = |rejections: &[Rejection]| BasePiece::Rejections { rejections: rejections.to_vec() };
+        self.rejections(of).chunks(REJECTIONS_PER_PIECE).map(piece).collect()
+    }
+
+    /// Ordered by queue, then by message.
+    fn rejections(&self, of: impl Fn(&Queue) -> bool) -> Vec<Rejection> {
+        let queues = self.queues.values().filter(|queue| of(queue));
+        let mut rejections: Vec<Rejection> = queues.flat_map(|queue| queue.rejected.values().copied()).collect();
+        rejections.sort_unstable_by_key(|rejection| (rejection.queue, rejection.message));
+        rejections
     }
 }

@@ -224,6 +224,9 @@ impl State {
             if queue.had_consumer {
                 digest = digest.flags([true]);
             }
+            if queue.is_replicated() {
+                digest = queue.rejected.keys().fold(digest, |digest, message| digest.word(message.0));
+            }
         }
         let (mut messages, mut end) = (0, to);
         // What a queue that is not replicated holds is on one replica alone.

@@ -166,6 +166,7 @@ impl State {
                 | Record::StagedHere { .. }
                 | Record::Seen { alone: false, .. }
                 | Record::Transaction { .. }
+                | Record::TransactionWithRejections { .. }
                 | Record::EpochStart { .. }
         );
         if !self.staged.is_empty() && !goes_on {
@@ -193,6 +194,11 @@ impl State {
             Record::Staged { targets, message } => self.stage(index, targets, &[], message, keep)?,
             Record::StagedHere { targets, here, message } => self.stage(index, targets, here, message, keep)?,
             Record::Transaction { staged, settled } => self.decide(index, *staged, settled)?,
+            Record::TransactionWithRejections { staged, settled, rejections } => {
+                self.check_rejections(index, rejections)?;
+                self.decide(index, *staged, settled)?;
+                self.add_rejections(rejections);
+            }
             Record::Seen { keys, alone } => self.see(index, keys, *alone)?,
             Record::Marks { marks } => self.set_marks(index, marks)?,
             Record::MarksBegin { unmarked_up_to } => self.unmarked_up_to = Some(*unmarked_up_to),

@@ -7,12 +7,13 @@
 //! `basic.get`, `basic.recover` and all declarations take effect at once: they are in no transaction. How the log holds a
 //! transaction together is in `staged`.
 //!
-//! One exception: a rejected message that is large or not in memory is dead-lettered by records after the transaction's.
-//! `commit-ok` waits for those too, but a failover before `commit-ok` can keep the rest and requeue that message.
+//! A rejected message that is large or not in memory is dead-lettered by later records. The transaction logs the rejection
+//! itself: see `rejections`. Below cluster version 4 it cannot, and a failover before `commit-ok` may requeue that message.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use understudy_record::{Index, Message, QueueId, Record, SeenKey, Settled, ShortStr};
+use understudy_record::variant::{Variant, is_broken};
+use understudy_record::{Index, Message, QueueId, Record, Rejection, SeenKey, Settled, ShortStr};
 
 use crate::client::Origin;
 use crate::command::DeliveryTag;
@@ -194,7 +195,7 @@ impl Core {
         let direct_replies: Vec<Message> = messages.filter(|it| self.reply_channel(it).is_some()).cloned().collect();
         let is_empty = published.is_empty() && settled.is_empty();
         let (passing, mut letters) = (Passing::at(self.time.wall_ms), Vec::new());
-        let settled = self.settle_held(origin, settled, !was_at_limit, &mut letters, &passing);
+        let (settled, rejections) = self.settle_held(origin, settled, !was_at_limit, &mut letters, &passing);
         self.rejections.assign(origin);
         if was_at_limit {
             self.resume_channel(origin);
@@ -209,11 +210,14 @@ impl Core {
         }
         let returns: Vec<EffectKind> =
             dropped.into_iter().filter_map(|held| self.drop_unrouted(held.message, held.mandatory, out)).collect();
-        if let Some(decision) = self.write_transaction(routed, settled, passing.orphans(), out) {
+        if let Some(decision) = self.write_with_rejections(routed, settled, rejections, passing.orphans(), out) {
             gate = decision;
         }
         direct_replies.iter().for_each(|message| self.answer(message, gate));
         returns.into_iter().for_each(|returned| self.reply_after(gate, false, origin, returned, out));
+        if is_broken(Variant::CommitOkAtOnce) {
+            gate = Index(0);
+        }
         let answer = match self.rejections.are_pending(origin) {
             true => Answer::CommitAfterDeadLetters,
             false => Answer::Known(EffectKind::TxCommitOk),
@@ -280,7 +284,7 @@ impl Core {
     }
 
     /// The deliveries no longer count for any limit; what is to be written of them, by queue, beside the letters of those that
-    /// die. One whose message is not at hand, or large, dies right after the transaction: until then it is in its queue.
+    /// die. One whose message is not at hand, or large, is dead-lettered after the transaction and returned as a rejection.
     fn settle_held(
         &mut self,
         origin: Origin,
@@ -288,7 +292,8 @@ impl Core {
         resume: bool,
         letters: &mut Vec<Held>,
         passing: &Passing,
-    ) -> BTreeMap<QueueId, Settled> {
+    ) -> (BTreeMap<QueueId, Settled>, Vec<Rejection>) {
+        let mut rejections = Vec::new();
         let mut by_queue: BTreeMap<QueueId, Settled> = BTreeMap::new();
         for HeldSettlement { unacked, settlement, .. } in settled {
             self.free_limits(origin, unacked, resume);
@@ -303,7 +308,7 @@ impl Core {
                     Some(letter) => letters.extend(letter),
                     None => {
                         passing.stay(queue, unacked.index);
-                        self.condemn(queue, unacked.index, reason);
+                        rejections.extend(self.reject_in_transaction(queue, unacked.index, reason));
                         continue;
                     }
                 }
@@ -315,7 +320,7 @@ impl Core {
                 Fate::Dequeued | Fate::Dies(_) => settled.dequeued.push(unacked.index),
             }
         }
-        by_queue
+        (by_queue, rejections)
     }
 
     /// The record by which it all takes effect; `None` if there is nothing to write. `orphans`: what messages leave at exchanges
@@ -327,15 +332,28 @@ impl Core {
         orphans: Vec<SeenKey>,
         out: &mut Outputs,
     ) -> Option<Index> {
+        self.write_with_rejections(routed, settled, Vec::new(), orphans, out)
+    }
+
+    fn write_with_rejections(
+        &mut self,
+        routed: Vec<Held>,
+        settled: BTreeMap<QueueId, Settled>,
+        rejections: Vec<Rejection>,
+        orphans: Vec<SeenKey>,
+        out: &mut Outputs,
+    ) -> Option<Index> {
         self.note_time(routed.iter().map(|held| (&held.message.properties, &held.targets[..])), out);
         let first = self.next_index();
-        let alone = settled.is_empty() && routed.len() == 1;
+        let settles = !settled.is_empty() || !rejections.is_empty();
+        let alone = !settles && routed.len() == 1;
+        let is_split = is_broken(Variant::SplitTransaction);
         let mut expected = Vec::with_capacity(routed.len());
         let mut all_seen = orphans;
         for Held { message, targets, seen, .. } in routed {
             let queues = targets.clone();
             all_seen.extend(seen);
-            let record = match alone {
+            let record = match alone || is_split {
                 true => {
                     self.write_seen(std::mem::take(&mut all_seen), out);
                     self.publish_record(targets, message)
@@ -344,16 +362,22 @@ impl Core {
             };
             expected.push((self.write(record, out), queues));
         }
-        if expected.is_empty() && settled.is_empty() {
+        if expected.is_empty() && !settles {
             return self.write_seen_alone(all_seen, out);
         }
         let mut decision = expected.last().map_or(first, |(last, _)| *last);
         if !alone {
             self.write_seen(all_seen, out);
             let staged = u32::try_from(expected.len()).expect("a transaction's messages are few: they were counted");
+            let staged = if is_split { 0 } else { staged };
             let requeued: Vec<QueueId> =
                 settled.values().filter(|settled| !settled.requeued.is_empty()).map(|settled| settled.queue).collect();
-            decision = self.write(Record::Transaction { staged, settled: settled.into_values().collect() }, out);
+            let settled = settled.into_values().collect();
+            let record = match rejections.is_empty() {
+                true => Record::Transaction { staged, settled },
+                false => Record::TransactionWithRejections { staged, settled, rejections },
+            };
+            decision = self.write(record, out);
             if first < decision {
                 self.transactions.undecided.push_back((first, decision));
             }

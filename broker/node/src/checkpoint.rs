@@ -180,6 +180,7 @@ impl Node {
         self.core.begin_sync();
         let topology = self.core.snapshot_topology();
         let topology = topology.into_iter().chain(self.core.unreplicated_keys()).chain(self.core.writer());
+        let topology = topology.chain(self.core.unreplicated_rejections());
         let pieces = std::iter::once(start).chain(topology).chain([BasePiece::TopologyEnd]).collect();
         let queues = self.core.queues().into_iter().map(|(queue, ..)| queue).collect();
         let checkpoints = &mut self.checkpoints;

@@ -31,6 +31,10 @@ pub(crate) fn read_message(r: &mut Reader, in_parts: bool, body: Body) -> Result
     Ok(Message { exchange, routing_key, properties, persistent, parts: parts.map(Arc::from), body })
 }
 
+pub(crate) fn write_settled(w: &mut Writer<'_>, settled: &[Settled]) {
+    w.list(settled, |w, it| _ = w.u64(it.queue.0.0).indexes(&it.dequeued).indexes(&it.requeued));
+}
+
 pub(crate) fn read_settled(r: &mut Reader) -> Result<Vec<Settled>, RecordError> {
     let count = r.count(16)?;
     let one = |_| Ok(Settled { queue: r.queue()?, dequeued: r.indexes()?, requeued: r.indexes()? });

@@ -14,6 +14,7 @@ mod ids;
 mod keys;
 mod marks;
 mod record;
+mod rejections;
 mod scrub;
 pub mod variant;
 pub mod version;
@@ -36,4 +37,5 @@ pub use record::{
     BasePiece, Binding, Destination, ExchangeKind, ExchangeSpec, HeldKey, HeldMessage, KeyedBy, Message, MessageKey,
     PartRef, QueueSpec, Record, RecordError, Replicate, SeenKey, Settled,
 };
+pub use rejections::Rejection;
 pub use scrub::StateDigest;

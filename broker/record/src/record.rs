@@ -9,10 +9,11 @@ use bytes::{Bytes, BytesMut};
 use crate::admin::{Admin, read_vhost, write_vhost};
 use crate::fields::{
     read_any_replicate, read_binding, read_exchange, read_held, read_message, read_parts, read_queue, read_replicate,
-    read_settled, write_binding, write_exchange, write_held, write_message, write_parts, write_queue,
+    read_settled, write_binding, write_exchange, write_held, write_message, write_parts, write_queue, write_settled,
 };
 use crate::keys::{read_keys, read_seen, write_keys, write_seen};
 use crate::marks::{DeliveryMark, read_marks, write_marks};
+use crate::rejections::{Rejection, read_rejections, write_rejections};
 use crate::scrub::{StateDigest, read_digests, write_digests};
 use crate::wire::{Reader, Writer};
 use crate::{Body, Epoch, Identity, Index, Member, Position, QueueId, ShortStr, StoreId, VhostId, VhostSpec};
@@ -90,6 +91,13 @@ pub enum Record {
     Transaction {
         staged: u32,
         settled: Vec<Settled>,
+    },
+    /// A [`Self::Transaction`] that also rejects messages whose dead letters are written later. They are pending dead-letter
+    /// from this record until they leave their queues.
+    TransactionWithRejections {
+        staged: u32,
+        settled: Vec<Settled>,
+        rejections: Vec<Rejection>,
     },
     /// Part of a large message's body, ahead of the message, as soon as it has come: so that a long body is nowhere held as
     /// a whole, and others' records stand between its parts. An [`Self::EpochStart`] drops those that nobody has claimed.
@@ -217,6 +225,11 @@ pub enum BasePiece {
     /// Delivery marks at the snapshot position. After their queues and before [`Self::TopologyEnd`].
     Marks {
         marks: Vec<DeliveryMark>,
+    },
+    /// Messages that are pending dead-letter at the snapshot position: see [`Record::TransactionWithRejections`]. After their
+    /// queues and before [`Self::TopologyEnd`].
+    Rejections {
+        rejections: Vec<Rejection>,
     },
     /// The last [`Record::MarksBegin`]. Before [`Self::TopologyEnd`].
     MarksBegin {
@@ -451,6 +464,7 @@ impl Record {
     pub(crate) const STAGED: u8 = 16;
     pub(crate) const STAGED_IN_PARTS: u8 = 17;
     const TRANSACTION: u8 = 18;
+    const TRANSACTION_WITH_REJECTIONS: u8 = 95;
     /// From here up to [`Self::LAST_HERE`]: those of which a follower's log has something else.
     const FIRST_HERE: u8 = Self::PUBLISH_HERE;
     pub(crate) const PUBLISH_HERE: u8 = 19;
@@ -560,10 +574,10 @@ impl Record {
                 w.u8(Self::PURGE_HERE).u64(queue.0.0).u64(up_to.0).indexes(except);
             }
             Self::Withheld => _ = w.u8(Self::WITHHELD),
-            Self::Transaction { staged, settled } => {
-                w.u8(Self::TRANSACTION).u32(*staged).list(settled, |w, settled| {
-                    w.u64(settled.queue.0.0).indexes(&settled.dequeued).indexes(&settled.requeued);
-                });
+            Self::Transaction { staged, settled } => write_settled(w.u8(Self::TRANSACTION).u32(*staged), settled),
+            Self::TransactionWithRejections { staged, settled, rejections } => {
+                write_settled(w.u8(Self::TRANSACTION_WITH_REJECTIONS).u32(*staged), settled);
+                write_rejections(w, rejections);
             }
             Self::Part { .. } => _ = w.u8(Self::PART),
             Self::Discard { parts } => _ = w.u8(Self::DISCARD).indexes(parts),
@@ -646,6 +660,11 @@ impl Record {
             Self::PURGE_HERE => Self::PurgeHere { queue: r.queue()?, up_to: r.index()?, except: r.indexes()? },
             Self::WITHHELD => Self::Withheld,
             Self::TRANSACTION => Self::Transaction { staged: r.u32()?, settled: read_settled(&mut r)? },
+            Self::TRANSACTION_WITH_REJECTIONS => Self::TransactionWithRejections {
+                staged: r.u32()?,
+                settled: read_settled(&mut r)?,
+                rejections: read_rejections(&mut r)?,
+            },
             Self::PART => Self::Part { body },
             Self::DISCARD => Self::Discard { parts: r.indexes()? },
             10 => Self::Dequeue { queue: r.queue()?, messages: r.indexes()? },
@@ -689,6 +708,7 @@ impl BasePiece {
     const DEDUPLICATING_EXCHANGE: u8 = 23;
     const DEDUPLICATING_QUEUE: u8 = 24;
     const KEYS: u8 = 25;
+    const REJECTIONS: u8 = 40;
     const MARKS: u8 = 30;
     const MARKS_BEGIN: u8 = 31;
     const CONSUMED: u8 = 32;
@@ -732,6 +752,7 @@ impl BasePiece {
             Self::Admin(change) => change.write(w.u8(Self::ADMIN)),
             Self::Writer { store } => _ = w.u8(15).u128(store.0),
             Self::Binding(binding) => write_binding(w.u8(4), binding),
+            Self::Rejections { rejections } => write_rejections(w.u8(Self::REJECTIONS), rejections),
             Self::TopologyEnd => _ = w.u8(5),
             Self::Marks { marks } => write_marks(w.u8(Self::MARKS), marks),
             Self::MarksBegin { unmarked_up_to } => _ = w.u8(Self::MARKS_BEGIN).u64(unmarked_up_to.0),
@@ -813,6 +834,7 @@ impl BasePiece {
             }
             15 => Self::Writer { store: StoreId(r.u128()?) },
             4 => Self::Binding(read_binding(&mut r)?),
+            Self::REJECTIONS => Self::Rejections { rejections: read_rejections(&mut r)? },
             5 => Self::TopologyEnd,
             Self::MARKS => Self::Marks { marks: read_marks(&mut r)? },
             Self::MARKS_BEGIN => Self::MarksBegin { unmarked_up_to: r.index()? },

@@ -36,12 +36,30 @@ pub enum Variant {
     KeepTail,
     /// What was written is reported as durable without a sync.
     ReportUnsynced,
+    /// A new primary ignores the rejections that transactions have logged.
+    ForgetRejections,
+    /// A transaction's messages are published one by one, ahead of its decision.
+    SplitTransaction,
+    /// `tx.commit-ok` does not wait for the commit.
+    CommitOkAtOnce,
+    /// `channel.close-ok` does not wait for the commit.
+    CloseOkAtOnce,
+    /// The dead letter of a large message gets only the first part.
+    CopyFirstPartOnly,
+    /// A message claims the parts that another channel of its connection has sent.
+    MixUploads,
+    /// A new primary drops messages to bring a queue within its length limit.
+    DropAtPromotion,
+    /// A queue that a change of primary has put over its length limit drops nothing any more.
+    UnboundedExcess,
+    /// A `reject-publish` queue accepts publishes while it is full.
+    AcceptWhenFull,
     /// A message is delivered before a committed delivery mark covers it.
     DeliverBeforeMark,
 }
 
 impl Variant {
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 26] = [
         Self::ElectOutsider,
         Self::AcknowledgeAtOnce,
         Self::UnknownIsRefused,
@@ -58,6 +76,15 @@ impl Variant {
         Self::ForgetEarlyDequeue,
         Self::KeepTail,
         Self::ReportUnsynced,
+        Self::ForgetRejections,
+        Self::SplitTransaction,
+        Self::CommitOkAtOnce,
+        Self::CloseOkAtOnce,
+        Self::CopyFirstPartOnly,
+        Self::MixUploads,
+        Self::DropAtPromotion,
+        Self::UnboundedExcess,
+        Self::AcceptWhenFull,
         Self::DeliverBeforeMark,
     ];
 }

@@ -424,6 +424,7 @@ pub(crate) fn checkpoint(core: &Core, sync_point: Index) -> Vec<BasePiece> {
     let mut pieces = vec![start];
     pieces.extend(core.snapshot_topology());
     pieces.extend(core.unreplicated_keys());
+    pieces.extend(core.unreplicated_rejections());
     pieces.extend(core.writer());
     pieces.push(BasePiece::TopologyEnd);
     for (queue, ..) in core.queues() {
@@ -747,6 +748,11 @@ pub(crate) fn describe_record(record: &Record) -> String {
                     write!(text, ", requeue {} in #{queue}", list(requeued)).unwrap();
                 }
             }
+            text
+        }
+        Record::TransactionWithRejections { staged, settled, rejections } => {
+            let mut text = describe_record(&Record::Transaction { staged: *staged, settled: settled.clone() });
+            rejections.iter().for_each(|it| write!(text, ", reject {} in #{}", it.message, it.queue).unwrap());
             text
         }
         Record::Part { body } => format!("part '{}'", String::from_utf8_lossy(&body.to_contiguous())),

@@ -26,6 +26,7 @@ mod priorities;
 mod random;
 mod ranks;
 mod redelivery;
+mod rejections;
 mod replicas;
 mod scrub;
 mod selective;

@@ -286,6 +286,7 @@ impl Sync {
         let mut pieces: VecDeque<_> = [start].into();
         pieces.extend(core.snapshot_topology());
         pieces.extend(own.then(|| core.unreplicated_keys()).into_iter().flatten());
+        pieces.extend(own.then(|| core.unreplicated_rejections()).into_iter().flatten());
         pieces.push_back(BasePiece::TopologyEnd);
         let queues = core.queues().into_iter().map(|(queue, ..)| queue);
         let to_read = queues.chain([UNCLAIMED]).map(|queue| (queue, BacklogCursor::START)).collect();
@@ -631,7 +632,7 @@ impl World {
             }
             match record {
                 Record::Staged { .. } | Record::StagedHere { .. } => self.staged.push(index),
-                Record::Transaction { .. } => {
+                Record::Transaction { .. } | Record::TransactionWithRejections { .. } => {
                     self.decisions.extend(self.staged.drain(..).map(|staged| (staged, index)))
                 }
                 Record::Seen { alone: false, .. } => {}

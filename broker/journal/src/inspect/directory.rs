@@ -303,6 +303,7 @@ impl CheckpointSeen {
             | BasePiece::TopologyEnd
             | BasePiece::Writer { .. }
             | BasePiece::Time { .. }
+            | BasePiece::Rejections { .. }
             | BasePiece::Marks { .. }
             | BasePiece::MarksBegin { .. }
             | BasePiece::Consumed { .. }

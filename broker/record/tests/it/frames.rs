@@ -6,8 +6,8 @@ use proptest::prelude::*;
 use understudy_record::{
     BasePiece, Binding, Body, DeliveryMark, Destination, Epoch, ExchangeKind, ExchangeSpec, FRAME_HEADER_BYTES, Frame,
     FrameError, HeldKey, HeldMessage, Identity, Index, KeyedBy, Member, Message, MessageKey, PartRef, Position,
-    ProcessId, QueueId, QueueSpec, Record, ReplicaName, Replicate, Rope, SeenKey, Settled, ShortStr, StoreId, VhostId,
-    peek_header,
+    ProcessId, QueueId, QueueSpec, Record, Rejection, ReplicaName, Replicate, Rope, SeenKey, Settled, ShortStr,
+    StoreId, VhostId, peek_header,
 };
 
 fn bytes(most: usize) -> impl Strategy<Value = Bytes> {
@@ -122,6 +122,14 @@ fn replicate() -> impl Strategy<Value = Replicate> {
     prop_oneof![Just(Replicate::All), Just(Replicate::Configuration), Just(Replicate::Nothing)]
 }
 
+fn rejection() -> impl Strategy<Value = Rejection> {
+    (queue(), index(), any::<bool>()).prop_map(|(queue, message, at_delivery_limit)| Rejection {
+        queue,
+        message,
+        at_delivery_limit,
+    })
+}
+
 fn record() -> impl Strategy<Value = Record> {
     let indexes = || vec(index(), 0..20);
     prop_oneof![
@@ -136,6 +144,9 @@ fn record() -> impl Strategy<Value = Record> {
         (vec(queue(), 0..9), message()).prop_map(|(targets, message)| Record::Publish { targets, message }),
         (vec(queue(), 0..9), message()).prop_map(|(targets, message)| Record::Staged { targets, message }),
         (any::<u32>(), vec(settled(), 0..5)).prop_map(|(staged, settled)| Record::Transaction { staged, settled }),
+        (any::<u32>(), vec(settled(), 0..5), vec(rejection(), 0..9)).prop_map(|(staged, settled, rejections)| {
+            Record::TransactionWithRejections { staged, settled, rejections }
+        }),
         (vec(queue(), 0..9), vec(queue(), 0..9), message()).prop_map(|(targets, here, message)| Record::PublishHere {
             targets,
             here,
@@ -222,6 +233,7 @@ fn piece() -> impl Strategy<Value = BasePiece> {
         ),
         any::<u64>().prop_map(|wall_ms| BasePiece::Time { wall_ms }),
         queue().prop_map(|queue| BasePiece::QueueDone { queue }),
+        vec(rejection(), 0..9).prop_map(|rejections| BasePiece::Rejections { rejections }),
         vec(mark(), 0..9).prop_map(|marks| BasePiece::Marks { marks }),
         index().prop_map(|unmarked_up_to| BasePiece::MarksBegin { unmarked_up_to }),
         queue().prop_map(|queue| BasePiece::Consumed { queue }),

@@ -6,8 +6,8 @@ use expect_test::{Expect, expect};
 use understudy_record::{
     BasePiece, Binding, Body, DeliveryMark, Destination, Epoch, ExchangeKind, ExchangeSpec, Frame, HeldKey,
     HeldMessage, Identity, Index, KeyedBy, Member, Message, MessageKey, PartRef, Position, ProcessId, QueueId,
-    QueueSpec, Record, RecordError, ReplicaName, Replicate, Rope, SeenKey, Settled, ShortStr, StateDigest, StoreId,
-    VhostId,
+    QueueSpec, Record, RecordError, Rejection, ReplicaName, Replicate, Rope, SeenKey, Settled, ShortStr, StateDigest,
+    StoreId, VhostId,
 };
 
 fn hex(bytes: &[u8]) -> String {
@@ -680,6 +680,16 @@ fn time() {
         106745230100000000
     "#]],
     );
+}
+
+#[test]
+fn rejections() {
+    let rejections = vec![Rejection { queue: queue(5), message: Index(42), at_delivery_limit: true }];
+    check_record(
+        &Record::TransactionWithRejections { staged: 2, settled: vec![], rejections: rejections.clone() },
+        &expect!["5f020000000000000001000000050000\n00000000002a0000000000000001\n"],
+    );
+    check_piece(&BasePiece::Rejections { rejections }, &expect!["280100000005000000000000002a0000\n000000000001\n"]);
 }
 
 #[test]
