@@ -45,6 +45,8 @@ struct Disk {
     names: Names,
     durable_names: Names,
     unsynced_names: Vec<NameChange>,
+    /// Files that have lost their name. They are emptied once no power loss can restore it and nobody has them open.
+    unnamed: Vec<usize>,
     faults: Faults,
     changes: u64,
     dead: bool,
@@ -59,6 +61,8 @@ struct File {
     unsynced: Vec<Change>,
     /// What a failed sync left in the cache alone, marked as written: later syncs do not write it.
     cached_only: Vec<Range<usize>>,
+    /// Each handle has a clone.
+    handles: Arc<()>,
 }
 
 #[derive(Clone)]
@@ -172,9 +176,24 @@ impl Disk {
 
     fn rename_change(&mut self, change: NameChange) -> io::Result<()> {
         let dies = self.change()?;
+        if let NameChange::Remove(name) | NameChange::Rename(_, name, _) = &change {
+            self.unnamed.extend(self.names.get(name));
+        }
         change.apply(&mut self.names);
         self.unsynced_names.push(change);
         if dies { Err(no_power()) } else { Ok(()) }
+    }
+
+    /// After a sync of the directory. Long simulations would otherwise keep every file that they ever wrote.
+    fn empty_unnamed_files(&mut self) {
+        self.unnamed.retain(|id| {
+            let is_named = self.names.values().any(|named| named == id);
+            let is_open = Arc::strong_count(&self.files[*id].handles) > 1;
+            if !is_named && !is_open {
+                self.files[*id] = File::default();
+            }
+            !is_named && is_open
+        });
     }
 
     fn sync_fails(&mut self) -> io::Result<()> {
@@ -247,12 +266,13 @@ impl Storage for SimStorage {
         disk.files.push(File::default());
         let id = disk.files.len() - 1;
         disk.rename_change(NameChange::Put(name.to_owned(), id))?;
-        Ok(Arc::new(SimFile { storage: self.clone(), id }))
+        Ok(Arc::new(SimFile { storage: self.clone(), id, _handle: disk.files[id].handles.clone() }))
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn StorageFile>> {
-        let id = self.disk().find(name)?;
-        Ok(Arc::new(SimFile { storage: self.clone(), id }))
+        let disk = self.disk();
+        let id = disk.find(name)?;
+        Ok(Arc::new(SimFile { storage: self.clone(), id, _handle: disk.files[id].handles.clone() }))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -278,6 +298,7 @@ impl Storage for SimStorage {
         disk.sync_fails()?;
         disk.unsynced_names.clear();
         disk.durable_names.clone_from(&disk.names);
+        disk.empty_unnamed_files();
         Ok(())
     }
 
@@ -293,6 +314,7 @@ impl Storage for SimStorage {
 struct SimFile {
     storage: SimStorage,
     id: usize,
+    _handle: Arc<()>,
 }
 
 impl StorageFile for SimFile {
