@@ -1,112 +1,214 @@
-//! Clients: publishers with confirms, consumers that acknowledge, return and hold, one that purges, and at the end those who
-//! drain what is left. They reconnect when they are closed, and know only what they were told.
+//! Clients: connections, their channels, and the routing of what they hear. Each channel has one [`Kind`] of work, which is in a
+//! submodule. Clients reconnect when they are closed, and know only what they were told.
 
-use std::collections::BTreeMap;
+mod consumer;
+mod outboxes;
+mod publisher;
+mod topology;
+mod transactor;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
-use bytes::Bytes;
 use rand::Rng;
+use rand::seq::SliceRandom;
 use tokio::sync::{mpsc, oneshot};
-use understudy_core::{ChannelId, Command, ConnectionId, ConnectionInfo, DeliveryTag, Effect, EffectKind, Publish};
-use understudy_node::{ClientEvent, Door, Outbox, Outgoing, Upload, effect_cost};
-use understudy_record::{Body, ShortStr};
+use understudy_core::{ChannelId, Command, ConnectionId, ConnectionInfo, Effect, EffectKind};
+use understudy_node::{ClientEvent, Door, Outbox, Outgoing, Upload};
+use understudy_record::Body;
 
-use crate::ledger::{DEAD, FANOUT, LATE, MARKS, MessageId, ONCE, ONCE_EXCHANGE, PILE, QUEUES, TIMED, WORK};
+use self::consumer::Gets;
+use self::transactor::OpenTransaction;
+use crate::bodies::Label;
+use crate::ledger::{INBOX, MessageId, PILE, REFUSING, RING, TIMED, WORK};
 use crate::machine::ClientEnd;
 use crate::network::Place;
-use crate::witness::message_id;
 use crate::world::{ForProcess, Happening, World};
 
-const CHANNEL: ChannelId = ChannelId(1);
-
-/// What one publisher may have unconfirmed.
-const WINDOW: usize = 40;
-const PREFETCH: u16 = 8;
-
-/// No key is forgotten in a run.
-const CACHE_SIZE: u32 = 1_000_000;
-
-/// Of what expires, in ms: long enough for another primary to come meanwhile.
-const LONGEST_LIFE_MS: u64 = 3_000;
+/// Of every consumer.
+pub(crate) const PREFETCH: u16 = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+enum Kind {
     Publisher,
     Consumer(&'static str),
+    Transactor,
     Purger,
+    /// Takes what is left at the end of a run.
     Drainer(&'static str),
 }
 
 #[derive(Debug)]
 pub(crate) enum ClientStep {
     Connect,
-    Publish(ConnectionId),
-    Settle(ConnectionId, u64, MessageId),
-    Mark(ConnectionId),
-    Purge(ConnectionId),
-    Get(ConnectionId),
+    /// Opens the channel with this position in the client's list again.
+    Reopen(ConnectionId, usize),
+    Act(SessionKey, Action),
     /// What the broker said reaches the client.
     Hears(ConnectionId, Outgoing),
+    /// The parts of a large delivery may be in the log by now.
+    ReadOn(ConnectionId),
     /// The connection broke.
     Lost(ConnectionId),
 }
 
-pub(crate) struct Client {
-    pub(crate) kind: Kind,
-    /// Sent, not confirmed, and to be sent again: whoever drops duplicates makes that safe.
-    to_send_again: Vec<MessageId>,
-    pub(crate) connection: Option<Connection>,
-    pub(crate) stopped: bool,
-    /// A confirm or a delivery has come since the calm began, or, of a drainer, its queue is empty.
-    pub(crate) content: bool,
+/// What a channel does when its timer fires.
+#[derive(Debug)]
+pub(crate) enum Action {
+    Publish,
+    Settle(u64, MessageId),
+    Mark,
+    Purge,
+    Get,
+    BeginTransaction,
+    EndTransaction,
+    Close,
 }
 
-pub(crate) struct Connection {
-    pub(crate) id: ConnectionId,
+/// Names one channel between its opening and its end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct SessionKey {
+    client: usize,
+    channel: usize,
+    number: u64,
+}
+
+pub(crate) struct Client {
+    channels: Vec<Channel>,
+    connection: Option<Connection>,
+    stopped: bool,
+}
+
+struct Connection {
+    id: ConnectionId,
     place: Place,
     up_at: Duration,
-    pub(crate) down_at: Duration,
-    next_tag: u64,
+    down_at: Duration,
+    /// Waits behind a large delivery whose parts are not in the broker's log yet.
+    unread: VecDeque<Outgoing>,
+}
+
+struct Channel {
+    kind: Kind,
+    session: Option<Session>,
+    /// Sent, not confirmed, and to be sent again: deduplication makes that safe.
+    to_send_again: Vec<MessageId>,
+    /// Acknowledged messages that count as settled when `close-ok` comes.
+    closing: Vec<MessageId>,
+    /// A confirm has come since the calm began.
+    is_served: bool,
+}
+
+#[derive(Default)]
+struct Session {
+    number: u64,
+    last_tag: u64,
     unconfirmed: BTreeMap<u64, MessageId>,
+    /// The rest of a large message that is being sent.
+    uploading: VecDeque<Command>,
     /// Acknowledged since the last mark.
     acked: Vec<MessageId>,
     marks: BTreeMap<u64, Vec<MessageId>>,
     purging: Option<Vec<MessageId>>,
     /// Delivered and not acknowledged or returned.
     outstanding: BTreeMap<u64, MessageId>,
-    /// Of those, how many are held for as long as the connection lives.
+    /// Of those, how many are held for as long as the channel lives.
     held: usize,
+    transaction: Option<OpenTransaction>,
+    gets: Gets,
 }
 
-impl Client {
-    pub(crate) fn new(kind: Kind) -> Self {
-        Self { kind, to_send_again: Vec::new(), connection: None, stopped: false, content: false }
-    }
-
-    fn queue(&self) -> &'static str {
-        match self.kind {
-            Kind::Consumer(queue) | Kind::Drainer(queue) => queue,
-            Kind::Publisher | Kind::Purger => PILE,
+impl Kind {
+    /// The queue that it takes messages from.
+    fn queue(self) -> &'static str {
+        match self {
+            Self::Consumer(queue) | Self::Drainer(queue) => queue,
+            Self::Transactor => INBOX,
+            Self::Publisher | Self::Purger => PILE,
         }
     }
 }
 
 impl World {
+    pub(crate) fn start_clients(&mut self) {
+        let workload = self.plan.workload;
+        let bounded = [RING, REFUSING].into_iter().zip(workload.bounded_consumers);
+        let mut kinds: Vec<Kind> = std::iter::repeat_n(Kind::Publisher, self.plan.publishers)
+            .chain((0..self.plan.consumers).map(|n| Kind::Consumer(WORK[n % WORK.len()])))
+            .chain(bounded.filter(|(_, is_consumed)| *is_consumed).map(|(queue, _)| Kind::Consumer(queue)))
+            .chain(workload.transactions.then_some(Kind::Transactor))
+            .chain([Kind::Purger])
+            .collect();
+        kinds.shuffle(&mut self.rng);
+        self.add_clients(&kinds, Duration::from_millis(200));
+    }
+
+    pub(crate) fn start_drainers(&mut self) {
+        let queues = self.plan.workload.queues().into_iter().filter(|queue| *queue != TIMED);
+        self.add_clients(&queues.map(Kind::Drainer).collect::<Vec<_>>(), Duration::ZERO);
+    }
+
+    fn add_clients(&mut self, kinds: &[Kind], after: Duration) {
+        let channel = |kind: &Kind| Channel {
+            kind: *kind,
+            session: None,
+            to_send_again: Vec::new(),
+            closing: Vec::new(),
+            is_served: false,
+        };
+        for kinds in kinds.chunks(self.plan.workload.channels_per_connection) {
+            self.schedule.after(after, Happening::Client(self.clients.len(), ClientStep::Connect));
+            let channels = kinds.iter().map(channel).collect();
+            self.clients.push(Client { channels, connection: None, stopped: false });
+        }
+    }
+
+    /// Closes all connections for good.
+    pub(crate) fn stop_clients(&mut self) {
+        for client in 0..self.clients.len() {
+            self.clients[client].stopped = true;
+            if let Some(connection) = &self.clients[client].connection {
+                self.client_lost(client, connection.id);
+            }
+        }
+    }
+
+    /// Every publisher has had a confirm since the calm began.
+    pub(crate) fn publishers_are_served(&self) -> bool {
+        let mut channels = self.clients.iter().flat_map(|client| &client.channels);
+        channels.all(|channel| channel.is_served || channel.kind != Kind::Publisher)
+    }
+
     pub(crate) fn client_step(&mut self, client: usize, step: ClientStep) -> Result<(), String> {
         match step {
             ClientStep::Connect => self.connect_client(client),
-            ClientStep::Publish(id) => self.publish(client, id),
-            ClientStep::Settle(id, tag, message) => self.settle_delivery(client, id, tag, message),
-            ClientStep::Mark(id) => self.mark(client, id),
-            ClientStep::Purge(id) => self.purge(client, id),
-            ClientStep::Get(id) => self.get(client, id),
+            ClientStep::Reopen(id, channel) if self.connection(client, id).is_some() => self.open(client, channel),
+            ClientStep::Act(key, action) if self.session(key).is_some() => self.act(key, action),
+            ClientStep::Reopen(..) | ClientStep::Act(..) => {}
             ClientStep::Hears(id, outgoing) => return self.client_hears(client, id, outgoing),
+            ClientStep::ReadOn(id) => return self.read_on(client, id),
             ClientStep::Lost(id) => self.client_lost(client, id),
         }
         Ok(())
     }
+
+    fn act(&mut self, key: SessionKey, action: Action) {
+        match action {
+            Action::Publish => self.publish(key),
+            Action::Settle(tag, message) => self.settle_delivery(key, tag, message),
+            Action::Mark => self.mark(key),
+            Action::Purge => self.purge(key),
+            Action::Get => self.get(key, Vec::new()),
+            Action::BeginTransaction => self.begin_transaction(key),
+            Action::EndTransaction => self.end_transaction(key),
+            Action::Close => self.close(key),
+        }
+    }
+
+    // ---- opening and closing
 
     fn connect_client(&mut self, client: usize) {
         if self.clients[client].connection.is_some() || self.clients[client].stopped {
@@ -131,87 +233,137 @@ impl World {
         let outbox = Outbox { sender, pending_bytes: pending_bytes.clone(), congested: congested.clone(), upload };
         process.outboxes.insert(id, ClientEnd { client, outgoing, pending_bytes, congested });
         let place = Place { machine, process: process.key };
-        self.clients[client].connection = Some(Connection {
-            id,
-            place,
-            up_at: now,
-            down_at: now,
-            next_tag: 0,
-            unconfirmed: BTreeMap::new(),
-            acked: Vec::new(),
-            marks: BTreeMap::new(),
-            purging: None,
-            outstanding: BTreeMap::new(),
-            held: 0,
-        });
+        let connection = Connection { id, place, up_at: now, down_at: now, unread: VecDeque::new() };
+        self.clients[client].connection = Some(connection);
         let info = ConnectionInfo { consumer_cancel_notify: true, ..ConnectionInfo::default() };
         let (answer, _) = oneshot::channel(); // it may do everything
         self.client_event(client, ClientEvent::Opened { id, info, outbox, answer });
-        self.say(client, vec![Command::ChannelOpen, Command::ConfirmSelect { no_wait: true }]);
-        let text = ShortStr::from_static;
-        let mut topology: Vec<Command> = QUEUES.into_iter().map(declare).collect();
-        topology.push(Command::ExchangeDeclare {
-            name: text(FANOUT),
-            kind: text("fanout"),
-            passive: false,
-            durable: true,
-            auto_delete: false,
-            internal: false,
-            no_wait: true,
-            arguments: Bytes::new(),
-        });
-        topology.push(Command::ExchangeDeclare {
-            name: text(ONCE_EXCHANGE),
-            kind: text("x-message-deduplication"),
-            passive: false,
-            durable: true,
-            auto_delete: false,
-            internal: false,
-            no_wait: true,
-            arguments: argument("x-cache-size", &[&[b'I'][..], &CACHE_SIZE.to_be_bytes()].concat()),
-        });
-        topology.push(Command::QueueBind {
-            queue: text(ONCE[1]),
-            exchange: text(ONCE_EXCHANGE),
-            routing_key: ShortStr::EMPTY,
-            no_wait: true,
-            arguments: Bytes::new(),
-        });
-        topology.extend(WORK.into_iter().map(|queue| Command::QueueBind {
-            queue: text(queue),
-            exchange: text(FANOUT),
-            routing_key: ShortStr::EMPTY,
-            no_wait: true,
-            arguments: Bytes::new(),
-        }));
-        self.say(client, topology);
-        match self.clients[client].kind {
-            Kind::Publisher => {
-                for message in std::mem::take(&mut self.clients[client].to_send_again) {
-                    self.insist(client, message);
-                }
-                self.later_client(client, ClientStep::Publish(id), 1..20);
-            }
+        let channels = self.clients[client].channels.len();
+        self.counts.clients.shared_connections += u64::from(channels > 1);
+        let declares = std::iter::once(Command::ChannelOpen).chain(topology::declares(self.plan.workload));
+        self.say_on(client, channels, declares.collect());
+        (0..channels).for_each(|channel| self.open(client, channel));
+    }
+
+    fn open(&mut self, client: usize, channel: usize) {
+        let key = SessionKey { client, channel, number: self.network.number() };
+        self.channel(key).session = Some(Session { number: key.number, ..Session::default() });
+        let kind = self.channel(key).kind;
+        let mode = if kind == Kind::Transactor { Command::TxSelect } else { Command::ConfirmSelect { no_wait: true } };
+        self.say(key, vec![Command::ChannelOpen, mode]);
+        match kind {
+            Kind::Publisher => self.start_publishing(key),
             Kind::Consumer(queue) => {
-                let limit = Command::BasicQos { prefetch_size: 0, prefetch_count: PREFETCH, global: false };
-                let consume = Command::BasicConsume {
-                    queue: text(queue),
-                    consumer_tag: text("consumer"),
-                    no_local: false,
-                    no_ack: false,
-                    exclusive: false,
-                    no_wait: true,
-                    arguments: Bytes::new(),
-                };
-                self.say(client, vec![limit, consume]);
-                self.later_client(client, ClientStep::Mark(id), 100..300);
+                self.say(key, topology::consume(queue));
+                self.later(key, Action::Mark, 100..300);
             }
-            Kind::Purger => self.later_client(client, ClientStep::Purge(id), 200..1500),
-            Kind::Drainer(_) => self.get(client, id),
+            Kind::Transactor => {
+                self.say(key, topology::consume(INBOX));
+                self.later(key, Action::BeginTransaction, 1..20);
+            }
+            Kind::Purger => return self.later(key, Action::Purge, 200..1500),
+            Kind::Drainer(_) => return self.get(key, Vec::new()),
+        }
+        if self.plan.workload.closes_channels {
+            self.later(key, Action::Close, 50..1500);
         }
     }
 
-    fn later_client(&mut self, client: usize, step: ClientStep, millis: std::ops::Range<u64>) {
+    /// Closes the channel, whatever it is doing.
+    fn close(&mut self, key: SessionKey) {
+        if self.is_calm {
+            return;
+        }
+        self.say(key, vec![Command::ChannelClose]);
+        self.channel(key).closing = self.end_session(key.client, key.channel);
+    }
+
+    fn hear_close_ok(&mut self, client: usize, id: ConnectionId, number: ChannelId) {
+        let position = position_of(number);
+        let channel = &mut self.clients[client].channels[position];
+        let queue = channel.kind.queue();
+        std::mem::take(&mut channel.closing).into_iter().for_each(|message| self.ledger.settle(message, queue));
+        self.counts.clients.channels_closed += 1;
+        self.later_client(client, ClientStep::Reopen(id, position), 0..200);
+    }
+
+    /// Returns the acknowledged messages that are not known to be settled.
+    fn end_session(&mut self, client: usize, channel: usize) -> Vec<MessageId> {
+        let channel = &mut self.clients[client].channels[channel];
+        let Some(session) = channel.session.take() else { return Vec::new() };
+        let unconfirmed = session.unconfirmed.into_values();
+        channel.to_send_again.extend(unconfirmed.filter(|message| self.ledger.is_insisted_on(*message)));
+        session.outstanding.into_values().for_each(|message| self.ledger.return_it(message, channel.kind.queue()));
+        if session.purging.is_some() {
+            self.ledger.purge_may_take_all();
+        }
+        self.counts.clients.uploads_cut_off += u64::from(!session.uploading.is_empty());
+        session.marks.into_values().flatten().chain(session.acked).collect()
+    }
+
+    fn client_lost(&mut self, client: usize, id: ConnectionId) {
+        let Some(connection) = self.connection(client, id) else { return };
+        let place = connection.place;
+        (0..self.clients[client].channels.len()).for_each(|channel| _ = self.end_session(client, channel));
+        self.client_event(client, ClientEvent::Closed { id });
+        self.clients[client].connection = None;
+        if let Some(process) = self.process_at(place) {
+            process.outboxes.remove(&id);
+        }
+        self.later_client(client, ClientStep::Connect, 5..150);
+    }
+
+    // ---- hearing
+
+    /// `parts`: those of the effect's message.
+    fn hear_effect(&mut self, client: usize, effect: Effect, parts: &[Body]) -> Result<(), String> {
+        if let EffectKind::CloseChannel { error } | EffectKind::CloseConnection { error } = effect.kind {
+            return Err(format!("a client was closed for an error of its own: {error:?}"));
+        }
+        // A channel that is closing ignores what still comes.
+        let Some(key) = self.key_of(client, effect.channel) else { return Ok(()) };
+        match effect.kind {
+            EffectKind::PublisherAck { delivery_tag, multiple } => self.hear_confirm(key, delivery_tag.0, multiple),
+            EffectKind::PublisherNack { delivery_tag, .. } => return self.hear_refusal(key, delivery_tag.0),
+            EffectKind::BasicDeliver { delivery_tag, redelivered, message, .. } => {
+                let message = self.receive(key, parts, &message.body, redelivered)?;
+                self.hear_delivery(key, delivery_tag.0, message);
+            }
+            EffectKind::BasicGetOk { delivery_tag, redelivered, message, .. } => {
+                let message = self.receive(key, parts, &message.body, redelivered)?;
+                self.hear_get(key, Some((delivery_tag, message)));
+            }
+            EffectKind::BasicGetEmpty => self.hear_get(key, None),
+            EffectKind::QueuePurgeOk { .. } => self.hear_purge_ok(key),
+            EffectKind::TxCommitOk => self.hear_commit_ok(key),
+            EffectKind::TxRollbackOk => self.hear_rollback_ok(key),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn receive(
+        &mut self,
+        key: SessionKey,
+        parts: &[Body],
+        last: &Body,
+        redelivered: bool,
+    ) -> Result<MessageId, String> {
+        let Label { id, attempt } = Label::verify(parts, last)?;
+        let queue = self.channel(key).kind.queue();
+        self.ledger.deliver(id, queue, redelivered, self.schedule.now)?;
+        self.ledger.came_of(id, attempt)?;
+        self.counts.clients.large_delivered += u64::from(!parts.is_empty());
+        Ok(id)
+    }
+
+    // ---- timers, sending and look-ups
+
+    fn later(&mut self, key: SessionKey, action: Action, millis: Range<u64>) {
+        self.later_client(key.client, ClientStep::Act(key, action), millis);
+    }
+
+    fn later_client(&mut self, client: usize, step: ClientStep, millis: Range<u64>) {
         let delay = Duration::from_micros(self.rng.random_range(millis.start * 1000..millis.end * 1000));
         self.schedule.after(delay, Happening::Client(client, step));
     }
@@ -226,9 +378,14 @@ impl World {
         self.schedule.at(at, Happening::To(place, ForProcess::Client(event)));
     }
 
-    fn say(&mut self, client: usize, commands: Vec<Command>) {
+    fn say(&mut self, key: SessionKey, commands: Vec<Command>) {
+        self.say_on(key.client, key.channel, commands);
+    }
+
+    fn say_on(&mut self, client: usize, channel: usize, commands: Vec<Command>) {
         let Some(connection) = &self.clients[client].connection else { return };
-        let commands = commands.into_iter().map(|command| (CHANNEL, command)).collect();
+        let channel = ChannelId(channel as u16 + 1);
+        let commands = commands.into_iter().map(|command| (channel, command)).collect();
         self.client_event(client, ClientEvent::Commands { id: connection.id, commands });
     }
 
@@ -237,349 +394,23 @@ impl World {
         self.clients[client].connection.as_mut().filter(|connection| connection.id == id)
     }
 
-    fn publish(&mut self, client: usize, id: ConnectionId) {
-        if self.clients[client].stopped {
-            return;
-        }
-        let Some(connection) = self.connection(client, id) else { return };
-        let full = connection.unconfirmed.len() >= WINDOW;
-        if !full && self.rng.random_bool(0.1) {
-            let lives = Duration::from_millis(self.rng.random_range(0..LONGEST_LIFE_MS));
-            let message = self.ledger.publish_timed(self.schedule.now + lives);
-            self.send(client, "", TIMED, message, 0, expiring(lives));
-        } else if !full && self.rng.random_bool(0.1) {
-            let message = self.ledger.publish_once();
-            self.insist(client, message);
-        } else if !full {
-            let (exchange, key, queues): (&str, &str, &[&'static str]) = match self.rng.random_range(0..10) {
-                0 | 1 => (FANOUT, "", &WORK),
-                2 | 3 => ("", PILE, &[PILE]),
-                n if n % 2 == 0 => ("", WORK[0], &WORK[..1]),
-                _ => ("", WORK[1], &WORK[1..]),
-            };
-            let message = self.ledger.publish(queues);
-            self.send(client, exchange, key, message, 0, persistent());
-        }
-        let every = self.plan.publish_every.as_millis() as u64;
-        self.later_client(client, ClientStep::Publish(id), every / 2..every * 3 / 2 + 1);
+    fn channel(&mut self, key: SessionKey) -> &mut Channel {
+        &mut self.clients[key.client].channels[key.channel]
     }
 
-    /// The first attempt, or one more.
-    fn insist(&mut self, client: usize, message: MessageId) {
-        let Some((queue, attempt)) = self.ledger.attempt(message) else { return };
-        let (exchange, key) = if queue == ONCE[0] { ("", queue) } else { (ONCE_EXCHANGE, "") };
-        self.send(client, exchange, key, message, attempt, keyed(message));
+    /// `None` if the session has ended.
+    fn session(&mut self, key: SessionKey) -> Option<&mut Session> {
+        self.channel(key).session.as_mut().filter(|session| session.number == key.number)
     }
 
-    /// `attempt`: 0, where there is only one. Returns the publish's tag.
-    fn send(
-        &mut self,
-        client: usize,
-        exchange: &'static str,
-        key: &'static str,
-        message: MessageId,
-        attempt: u8,
-        properties: Bytes,
-    ) -> Option<u64> {
-        let mut body = message.to_le_bytes().to_vec();
-        body.push(attempt);
-        body.resize(9 + self.rng.random_range(0..self.plan.largest_body), 0x2e);
-        let connection = self.clients[client].connection.as_mut()?;
-        connection.next_tag += 1;
-        let tag = connection.next_tag;
-        connection.unconfirmed.insert(tag, message);
-        self.say(
-            client,
-            vec![Command::BasicPublish(Publish {
-                exchange: ShortStr::from_static(exchange),
-                routing_key: ShortStr::from_static(key),
-                mandatory: false,
-                immediate: false,
-                properties,
-                body: Body::new(body.into()),
-            })],
-        );
-        Some(tag)
-    }
-
-    fn settle_delivery(&mut self, client: usize, id: ConnectionId, tag: u64, message: MessageId) {
-        let queue = self.clients[client].queue();
-        let consumes = matches!(self.clients[client].kind, Kind::Consumer(_));
-        let returns = self.rng.random_bool(0.1) && consumes;
-        let rejects = consumes && queue == WORK[1] && self.rng.random_bool(0.1);
-        let Some(connection) = self.connection(client, id) else { return };
-        connection.outstanding.remove(&tag);
-        let delivery_tag = DeliveryTag(tag);
-        if returns {
-            self.ledger.return_it(message, queue);
-            self.say(client, vec![Command::BasicReject { delivery_tag, requeue: true }]);
-        } else if rejects {
-            self.ledger.reject(message);
-            self.say(client, vec![Command::BasicReject { delivery_tag, requeue: false }]);
-        } else {
-            connection.acked.push(message);
-            self.say(client, vec![Command::BasicAck { delivery_tag, multiple: false }]);
-        }
-    }
-
-    /// What was acknowledged so far is settled once a later publish of this channel is confirmed.
-    fn mark(&mut self, client: usize, id: ConnectionId) {
-        let Some(connection) = self.connection(client, id) else { return };
-        let acked = std::mem::take(&mut connection.acked);
-        if !acked.is_empty() {
-            let message = self.ledger.publish(&[MARKS]);
-            if let Some(tag) = self.send(client, "", MARKS, message, 0, persistent())
-                && let Some(connection) = self.connection(client, id)
-            {
-                connection.marks.insert(tag, acked);
-            }
-        }
-        self.later_client(client, ClientStep::Mark(id), 50..300);
-    }
-
-    fn purge(&mut self, client: usize, id: ConnectionId) {
-        if self.clients[client].stopped || self.connection(client, id).is_none() {
-            return;
-        }
-        let sure = self.ledger.purge_begins();
-        if let Some(connection) = self.connection(client, id) {
-            connection.purging = Some(sure);
-        }
-        self.say(client, vec![Command::QueuePurge { queue: ShortStr::from_static(PILE), no_wait: false }]);
-    }
-
-    fn get(&mut self, client: usize, id: ConnectionId) {
-        if self.connection(client, id).is_some() {
-            let queue = ShortStr::from_static(self.clients[client].queue());
-            self.say(client, vec![Command::BasicGet { queue, no_ack: false }]);
-        }
-    }
-
-    fn client_hears(&mut self, client: usize, id: ConnectionId, outgoing: Outgoing) -> Result<(), String> {
-        if self.connection(client, id).is_none() {
-            return Ok(());
-        }
-        match outgoing {
-            Outgoing::Effects(effects) => {
-                for effect in effects {
-                    self.client_hears_effect(client, id, effect)?;
-                }
-            }
-            Outgoing::Force(_) => self.client_lost(client, id),
-            Outgoing::ChannelOpenOk(_) | Outgoing::ChannelCloseOk(_) => {}
-        }
-        Ok(())
-    }
-
-    fn client_hears_effect(&mut self, client: usize, id: ConnectionId, effect: Effect) -> Result<(), String> {
-        let now = self.schedule.now;
-        let Some(connection) = self.connection(client, id) else { return Ok(()) };
-        match effect.kind {
-            EffectKind::PublisherAck { delivery_tag, multiple } => {
-                let tag = delivery_tag.0;
-                let tags: Vec<u64> = match multiple {
-                    true => connection.unconfirmed.range(..=tag).map(|(tag, _)| *tag).collect(),
-                    false => vec![tag],
-                };
-                for tag in tags {
-                    let Some(connection) = self.connection(client, id) else { break };
-                    let settled = connection.marks.remove(&tag).unwrap_or_default();
-                    if let Some(message) = connection.unconfirmed.remove(&tag) {
-                        self.ledger.confirm(message);
-                    }
-                    let queue = self.clients[client].queue();
-                    settled.into_iter().for_each(|message| self.ledger.settle(message, queue));
-                }
-                self.clients[client].content |= self.is_calm;
-            }
-            EffectKind::PublisherNack { .. } => return Err("a publish was refused".into()),
-            EffectKind::BasicDeliver { delivery_tag, redelivered, message, .. } => {
-                let queue = self.clients[client].queue();
-                let number = message_id(&message.body).ok_or("a message of nobody")?;
-                self.ledger.deliver(number, queue, redelivered, now)?;
-                let holds = self.rng.random_bool(0.02);
-                let Some(connection) = self.connection(client, id) else { return Ok(()) };
-                connection.outstanding.insert(delivery_tag.0, number);
-                if holds && connection.held + 2 < PREFETCH.into() {
-                    connection.held += 1;
-                } else {
-                    let step = ClientStep::Settle(id, delivery_tag.0, number);
-                    self.later_client(client, step, 0..30);
-                }
-            }
-            EffectKind::BasicGetOk { delivery_tag, redelivered, message, .. } => {
-                let queue = self.clients[client].queue();
-                let number = message_id(&message.body).ok_or("a message of nobody")?;
-                self.ledger.deliver(number, queue, redelivered, now)?;
-                if ONCE.contains(&queue) {
-                    let attempt = message.body.to_contiguous().get(8).copied();
-                    self.ledger.came_of(number, attempt.ok_or("a message of nobody")?)?;
-                }
-                let ack = Command::BasicAck { delivery_tag, multiple: false };
-                let next = Command::BasicGet { queue: ShortStr::from_static(queue), no_ack: false };
-                self.say(client, vec![ack, next]);
-            }
-            EffectKind::BasicGetEmpty => {
-                let waits = self.clients[client].queue() == LATE && self.ledger.awaits_expiry();
-                self.clients[client].content = !waits;
-                if waits {
-                    self.later_client(client, ClientStep::Get(id), 20..100);
-                }
-            }
-            EffectKind::QueuePurgeOk { .. } => {
-                let sure = connection.purging.take().unwrap_or_default();
-                self.ledger.purge_may_take_all();
-                self.ledger.purged(&sure);
-                self.later_client(client, ClientStep::Purge(id), 200..1500);
-            }
-            EffectKind::CloseChannel { error } | EffectKind::CloseConnection { error } => {
-                return Err(format!("a client was closed for an error of its own: {error:?}"));
-            }
-            _ => {}
-        }
-        Ok(())
-    }
-
-    fn client_lost(&mut self, client: usize, id: ConnectionId) {
-        let Some(connection) = self.connection(client, id) else { return };
-        let (place, was_purging) = (connection.place, connection.purging.is_some());
-        let outstanding = std::mem::take(&mut connection.outstanding);
-        let unconfirmed: Vec<MessageId> = std::mem::take(&mut connection.unconfirmed).into_values().collect();
-        let insisted_on = unconfirmed.into_iter().filter(|message| self.ledger.is_insisted_on(*message));
-        self.clients[client].to_send_again.extend(insisted_on);
-        let queue = self.clients[client].queue();
-        outstanding.into_values().for_each(|message| self.ledger.return_it(message, queue));
-        if was_purging {
-            self.ledger.purge_may_take_all();
-        }
-        self.client_event(client, ClientEvent::Closed { id });
-        self.clients[client].connection = None;
-        if let Some(process) = self.process_at(place) {
-            process.outboxes.remove(&id);
-        }
-        self.later_client(client, ClientStep::Connect, 5..150);
-    }
-
-    /// No more of this client: its connection is closed in good order.
-    pub(crate) fn stop_client(&mut self, client: usize) {
-        self.clients[client].stopped = true;
-        if let Some(connection) = &self.clients[client].connection {
-            let id = connection.id;
-            self.client_lost(client, id);
-        }
-    }
-
-    /// What the node said to its clients in this turn goes on its way; what was confirmed is checked as it leaves.
-    pub(crate) fn collect_outboxes(&mut self, machine: usize) -> Result<(), String> {
-        let Some(process) = &mut self.machines[machine].process else { return Ok(()) };
-        let place = Place { machine, process: process.key };
-        let mut said = Vec::new();
-        let mut writable = Vec::new();
-        for (id, end) in &mut process.outboxes {
-            let mut bytes = 0;
-            while let Ok(outgoing) = end.outgoing.try_recv() {
-                if let Outgoing::Effects(effects) = &outgoing {
-                    bytes += effects.iter().map(effect_cost).sum::<usize>();
-                }
-                said.push((end.client, *id, outgoing));
-            }
-            end.pending_bytes.fetch_sub(bytes, Ordering::AcqRel);
-            if bytes > 0 && end.congested.swap(false, Ordering::AcqRel) {
-                writable.push(*id);
-            }
-        }
-        for id in writable {
-            self.schedule.after(Duration::ZERO, Happening::To(place, ForProcess::Client(ClientEvent::Writable { id })));
-        }
-        for (client, id, outgoing) in said {
-            if let Outgoing::Effects(effects) = &outgoing {
-                for effect in effects {
-                    if let EffectKind::PublisherAck { delivery_tag, multiple } = effect.kind {
-                        self.check_confirm(client, id, delivery_tag.0, multiple)?;
-                    }
-                }
-            }
-            let (delay, now) = (self.delay(), self.schedule.now);
-            let Some(connection) = self.connection(client, id) else { continue };
-            connection.down_at = connection.down_at.max(now + delay);
-            let at = connection.down_at;
-            self.schedule.at(at, Happening::Client(client, ClientStep::Hears(id, outgoing)));
-        }
-        Ok(())
-    }
-
-    fn check_confirm(&mut self, client: usize, id: ConnectionId, tag: u64, multiple: bool) -> Result<(), String> {
-        let Some(connection) = self.connection(client, id) else { return Ok(()) };
-        let messages: Vec<MessageId> = match multiple {
-            true => connection.unconfirmed.range(..=tag).map(|(_, message)| *message).collect(),
-            false => connection.unconfirmed.get(&tag).copied().into_iter().collect(),
-        };
-        let standings = self.standings();
-        for message in messages {
-            self.witness.confirmed(message, self.api.lease(), &standings)?;
-        }
-        Ok(())
+    fn key_of(&self, client: usize, number: ChannelId) -> Option<SessionKey> {
+        let channel = position_of(number);
+        let session = self.clients[client].channels.get(channel)?.session.as_ref()?;
+        Some(SessionKey { client, channel, number: session.number })
     }
 }
 
-fn declare(queue: &'static str) -> Command {
-    Command::QueueDeclare {
-        name: ShortStr::from_static(queue),
-        passive: false,
-        durable: true,
-        exclusive: false,
-        auto_delete: false,
-        no_wait: true,
-        arguments: match queue {
-            _ if queue == WORK[1] => dies_into(DEAD),
-            TIMED => dies_into(LATE),
-            _ if queue == ONCE[0] => argument("x-message-deduplication", b"t\x01"),
-            _ => Bytes::new(),
-        },
-    }
-}
-
-/// A queue's arguments, as a table without its length: its dead letters go to that queue.
-fn dies_into(queue: &str) -> Bytes {
-    let [to, by] = [("x-dead-letter-exchange", ""), ("x-dead-letter-routing-key", queue)]
-        .map(|(name, value)| argument(name, &long_string(value)));
-    [to, by].concat().into()
-}
-
-/// One field of a table: its name, and a type's letter with the value.
-fn argument(name: &str, value: &[u8]) -> Bytes {
-    let mut field = vec![name.len() as u8];
-    field.extend_from_slice(name.as_bytes());
-    field.extend_from_slice(value);
-    field.into()
-}
-
-fn long_string(text: &str) -> Vec<u8> {
-    let mut value = vec![b'S'];
-    value.extend_from_slice(&(text.len() as u32).to_be_bytes());
-    value.extend_from_slice(text.as_bytes());
-    value
-}
-
-/// Persistent, with the key by which duplicates are known.
-fn keyed(message: MessageId) -> Bytes {
-    let headers = argument("x-deduplication-header", &long_string(&message.to_string()));
-    let mut properties = vec![0x30, 0x00];
-    properties.extend_from_slice(&(headers.len() as u32).to_be_bytes());
-    properties.extend_from_slice(&headers);
-    properties.push(2);
-    properties.into()
-}
-
-/// Property flags with delivery-mode alone, and its value 2.
-fn persistent() -> Bytes {
-    Bytes::from_static(&[0x10, 0x00, 2])
-}
-
-/// With an expiration, too.
-fn expiring(after: Duration) -> Bytes {
-    let text = after.as_millis().to_string();
-    let mut properties = vec![0x11, 0x00, 2, text.len() as u8];
-    properties.extend_from_slice(text.as_bytes());
-    properties.into()
+/// The channel's position in its client's list.
+fn position_of(number: ChannelId) -> usize {
+    usize::from(number.0) - 1
 }

@@ -27,14 +27,34 @@ pub(crate) const MARKS: &str = "marks";
 /// To both work queues.
 pub(crate) const FANOUT: &str = "both";
 
-pub(crate) const QUEUES: [&str; 9] = [WORK[0], WORK[1], PILE, DEAD, TIMED, LATE, ONCE[0], ONCE[1], MARKS];
+/// The transactional channel consumes from this queue and publishes to it.
+pub(crate) const INBOX: &str = "inbox";
+/// Where the messages go that transactions reject.
+pub(crate) const INBOX_DEAD: &str = "inbox-dead";
+/// Transactions publish to it. Nobody consumes from it.
+pub(crate) const OUTBOX: &str = "outbox";
+
+/// A queue that drops its oldest messages beyond [`LIMIT`].
+pub(crate) const RING: &str = "ring";
+/// Where the dropped messages go.
+pub(crate) const RING_DEAD: &str = "ring-dead";
+/// A queue that refuses publishes beyond [`LIMIT`].
+pub(crate) const REFUSING: &str = "refusing";
+/// In messages. It is below a consumer's prefetch, so that a change of primary puts a queue over it.
+pub(crate) const LIMIT: usize = 4;
+
+pub(crate) const DEAD_LETTER_QUEUES: [&str; 4] = [DEAD, LATE, INBOX_DEAD, RING_DEAD];
 
 #[derive(Debug, Default)]
 struct Sent {
     queues: Vec<&'static str>,
     confirmed: bool,
+    /// Its publisher got a `basic.nack`.
+    refused: bool,
     deliveries: BTreeMap<&'static str, u32>,
-    /// Acknowledged, and a later publish of the same channel was confirmed.
+    /// A client has sent an acknowledgement or a rejection.
+    released: BTreeSet<&'static str>,
+    /// Acknowledged, and a later publish or the close of the same channel was confirmed.
     settled: BTreeSet<&'static str>,
     /// A consumer of the second work queue rejected it, and it has not been seen since.
     rejected: bool,
@@ -62,6 +82,7 @@ pub(crate) struct Ledger {
     pub(crate) died: u64,
     pub(crate) expired: u64,
     pub(crate) sent_again: u64,
+    pub(crate) dropped: u64,
     /// Returned by a consumer: delivered again without any fault.
     returned: BTreeSet<(MessageId, &'static str)>,
 }
@@ -123,6 +144,26 @@ impl Ledger {
     }
 
     /// # Errors
+    /// If its queue refuses nothing, or has delivered it.
+    pub(crate) fn refuse(&mut self, id: MessageId) -> Result<(), String> {
+        let Some(sent) = self.sent.get_mut(&id) else { return Ok(()) };
+        if sent.queues != [REFUSING] || !sent.deliveries.is_empty() {
+            return Err(format!("message {id} to {:?} was refused; deliveries: {:?}", sent.queues, sent.deliveries));
+        }
+        sent.refused = true;
+        Ok(())
+    }
+
+    /// How often the message came from that queue.
+    pub(crate) fn deliveries(&self, id: MessageId, queue: &str) -> u32 {
+        self.sent.get(&id).and_then(|sent| sent.deliveries.get(queue)).copied().unwrap_or(0)
+    }
+
+    pub(crate) fn delivered_from(&self, queue: &str) -> BTreeSet<MessageId> {
+        self.sent.iter().filter(|(_, sent)| sent.deliveries.contains_key(queue)).map(|(id, _)| *id).collect()
+    }
+
+    /// # Errors
     /// If it may not arrive, or not so: in words.
     pub(crate) fn deliver(
         &mut self,
@@ -134,11 +175,15 @@ impl Ledger {
         let Some(sent) = self.sent.get_mut(&id) else {
             return Err(format!("message {id} came from {queue}, and nobody sent it"));
         };
-        if queue == DEAD {
-            return self.deliver_dead(id);
+        match queue {
+            DEAD => return self.deliver_dead(id),
+            LATE => return self.deliver_late(id, now),
+            INBOX_DEAD => return self.deliver_dead_letter(id, INBOX, queue),
+            RING_DEAD => return self.deliver_dead_letter(id, RING, queue),
+            _ => {}
         }
-        if queue == LATE {
-            return self.deliver_late(id, now);
+        if sent.refused {
+            return Err(format!("message {id} was refused and came from {queue}"));
         }
         if !sent.queues.contains(&queue) {
             return Err(format!("message {id} came from {queue}, and was sent to {:?}", sent.queues));
@@ -191,15 +236,31 @@ impl Ledger {
         Ok(())
     }
 
-    /// Whether messages that were confirmed have still to expire, or to be fetched from where they then are.
-    pub(crate) fn awaits_expiry(&self) -> bool {
-        self.sent.values().any(|sent| sent.due.is_some() && sent.confirmed && !sent.deliveries.contains_key(LATE))
+    fn deliver_dead_letter(&mut self, id: MessageId, source: &'static str, queue: &'static str) -> Result<(), String> {
+        let Some(sent) = self.sent.get_mut(&id) else { return Ok(()) };
+        if !sent.queues.contains(&source) || sent.settled.contains(source) {
+            return Err(format!("message {id} came from {queue}, and was settled or never in {source}"));
+        }
+        if sent.deliveries.insert(queue, 1).is_some() {
+            return Err(format!("message {id} came twice from {queue}"));
+        }
+        sent.released.insert(source);
+        self.dropped += u64::from(source == RING);
+        Ok(())
+    }
+
+    /// A client lets the message leave the queue.
+    pub(crate) fn release(&mut self, id: MessageId, queue: &'static str) {
+        if let Some(sent) = self.sent.get_mut(&id) {
+            sent.released.insert(queue);
+        }
     }
 
     /// A consumer of the second work queue does not want it.
     pub(crate) fn reject(&mut self, id: MessageId) {
         if let Some(sent) = self.sent.get_mut(&id) {
             (sent.rejected, sent.once_rejected) = (true, true);
+            sent.released.insert(WORK[1]);
         }
     }
 
@@ -236,7 +297,7 @@ impl Ledger {
     /// After everything that is left was drained.
     ///
     /// # Errors
-    /// If a confirmed message did not come. `fair`: nothing went wrong in this run, so each came once.
+    /// If a confirmed message left its queue without a reason. `fair`: nothing went wrong in this run, so each came once.
     pub(crate) fn check_drained(&self, fair: bool) -> Result<(), String> {
         for (id, sent) in &self.sent {
             if sent.rejected {
@@ -246,10 +307,11 @@ impl Ledger {
                 let queue = if *queue == TIMED { &LATE } else { queue };
                 let came = sent.deliveries.get(queue).copied().unwrap_or(0);
                 let excused = *queue == PILE && sent.maybe_purged;
-                if came == 0 && sent.confirmed && !excused {
+                if !sent.released.contains(queue) && sent.confirmed && !excused {
                     return Err(format!("message {id} of {queue} was confirmed and is lost"));
                 }
-                if fair && came > 1 && !self.returned.contains(&(*id, *queue)) {
+                // Transactions have their own, stricter check.
+                if fair && came > 1 && *queue != INBOX && !self.returned.contains(&(*id, *queue)) {
                     return Err(format!("message {id} of {queue} came {came} times though nothing went wrong"));
                 }
             }

@@ -5,7 +5,8 @@
 //! What is simulated: clocks (drift, processes that stand still), the network (delay, cuts of one direction, breaks, order
 //! across connections), disks (slow, hanging, failing, full, power lost in the middle of a batch, lost for good, restored, cloned, foreign), the API server
 //! (down, slow, answers lost before or after the write took effect, watches that lag), the Lease (deleted, also while those who hold everything are away), clients that
-//! publish, consume, return, purge and delete. What is checked stands in `ledger` (clients) and `witness` (logs).
+//! publish, consume, return, purge and delete, also in transactions, with large messages, on several channels and with bounded
+//! queues (`workload`). The checks are in `ledger`, `transactions` and `bodies` (clients), `bounds` (queues) and `witness` (logs).
 //!
 //! Not simulated: sockets, TLS, the AMQP codec, Kubernetes' objects other than the Lease, threads of one process running at
 //! the same moment.
@@ -13,6 +14,8 @@
 mod absence;
 mod api;
 mod around;
+mod bodies;
+mod bounds;
 mod client;
 mod disk;
 mod elector;
@@ -28,10 +31,13 @@ mod report;
 mod run;
 mod schedule;
 mod streams;
+mod transactions;
+mod turn;
 mod volumes;
 mod witness;
+mod workload;
 mod world;
 
 pub use plan::Plan;
-pub use report::Counts;
+pub use report::{ClientCounts, Counts};
 pub use run::{Failure, Outcome, run_seed};

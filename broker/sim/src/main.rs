@@ -12,6 +12,9 @@ use understudy_sim::{Counts, Failure, run_seed};
 /// Seeds between progress lines: about ten seconds on two cores.
 const PROGRESS_EVERY: u64 = 250;
 
+/// Every situation of the optional workloads occurs dozens of times in so many seeds.
+const COVERED_WITHIN: u64 = 500;
+
 #[derive(Debug, Parser)]
 #[command(about = "Runs simulated clusters, one a seed, and says what was found")]
 struct Arguments {
@@ -104,7 +107,11 @@ fn main() -> ExitCode {
         println!("  replay: make sim SEEDS={seed}");
     }
     println!("sim: {counts}; {} failed", failures.len());
-    if failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    let missing = if counts.seeds >= COVERED_WITHIN { counts.clients.missing() } else { Vec::new() };
+    if !missing.is_empty() {
+        println!("sim: a workload did not run; these never occurred: {}", missing.join(", "));
+    }
+    if failures.is_empty() && missing.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 fn range(text: &str) -> Option<(u64, u64)> {

@@ -10,6 +10,7 @@ use understudy_node::Settings;
 use understudy_record::ReplicaName;
 
 use crate::volumes::Replacement;
+use crate::workload::Workload;
 
 /// What can go wrong. See `faults` for what each does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,6 +78,7 @@ pub struct Plan {
     /// Between two publishes of one publisher, about.
     pub(crate) publish_every: Duration,
     pub(crate) largest_body: usize,
+    pub(crate) workload: Workload,
     pub(crate) operator: bool,
     pub(crate) memory_budget: u64,
     pub(crate) checkpoint_bytes: u64,
@@ -149,6 +151,7 @@ impl Plan {
             consumers: rng.random_range(0..=3),
             publish_every: millis(*[2, 5, 20, 60].choose(rng).unwrap_or(&20)),
             largest_body: *[16, 300, 3000].choose(rng).unwrap_or(&16),
+            workload: Workload::of(rng),
             operator: rng.random_bool(0.7),
             memory_budget: *[0, 20_000, 1 << 30].choose(rng).unwrap_or(&0),
             checkpoint_bytes: *[8_000, 40_000, 1 << 30].choose(rng).unwrap_or(&40_000),

@@ -31,6 +31,69 @@ pub struct Counts {
     pub sent_again: u64,
     /// Runs that ended with no member of the set left: a person's to judge.
     pub given_up: u64,
+    pub clients: ClientCounts,
+}
+
+/// How often the situations of the optional workloads occurred.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClientCounts {
+    /// Transactions that got `commit-ok`.
+    pub committed: u64,
+    pub rolled_back: u64,
+    /// Transactions whose commit was not answered and took effect.
+    pub in_doubt_kept: u64,
+    /// Transactions whose commit was not answered and had no effect.
+    pub in_doubt_undone: u64,
+    /// Rejections that a transaction logged ahead of their dead letters.
+    pub rejections_logged: u64,
+    pub large_delivered: u64,
+    /// Large messages whose channel ended before their last part.
+    pub uploads_cut_off: u64,
+    /// Connections with several working channels.
+    pub shared_connections: u64,
+    pub channels_closed: u64,
+    /// Messages that the `drop-head` queue dropped.
+    pub dropped: u64,
+    /// Publishes that the `reject-publish` queue refused.
+    pub refused: u64,
+    /// Changes of primary that left the `drop-head` queue over its limit.
+    pub inherited_over_limit: u64,
+}
+
+impl ClientCounts {
+    /// The situations that never occurred.
+    pub fn missing(&self) -> Vec<&'static str> {
+        self.clone().named().into_iter().filter(|(count, _)| **count == 0).map(|(_, name)| name).collect()
+    }
+
+    fn named(&mut self) -> [(&mut u64, &'static str); 12] {
+        [
+            (&mut self.committed, "transactions committed"),
+            (&mut self.rolled_back, "rolled back"),
+            (&mut self.in_doubt_kept, "unanswered commits kept"),
+            (&mut self.in_doubt_undone, "unanswered commits undone"),
+            (&mut self.rejections_logged, "rejections logged"),
+            (&mut self.large_delivered, "large messages delivered"),
+            (&mut self.uploads_cut_off, "uploads cut off"),
+            (&mut self.shared_connections, "connections with several channels"),
+            (&mut self.channels_closed, "channels closed"),
+            (&mut self.dropped, "messages dropped at a limit"),
+            (&mut self.refused, "publishes refused at a limit"),
+            (&mut self.inherited_over_limit, "queues inherited over their limit"),
+        ]
+    }
+}
+
+impl AddAssign<&Self> for ClientCounts {
+    fn add_assign(&mut self, other: &Self) {
+        self.named().into_iter().zip(other.clone().named()).for_each(|((sum, _), (count, _))| *sum += *count);
+    }
+}
+
+impl fmt::Display for ClientCounts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.clone().named().map(|(count, name)| format!("{count} {name}")).join(", "))
+    }
 }
 
 impl AddAssign<&Self> for Counts {
@@ -64,6 +127,7 @@ impl AddAssign<&Self> for Counts {
         self.expired += expired;
         self.sent_again += sent_again;
         self.given_up += given_up;
+        self.clients += &other.clients;
     }
 }
 
@@ -81,6 +145,7 @@ impl fmt::Display for Counts {
              {crashes} crashes, {power_losses} power losses, {disks_lost} disks lost, {volumes_replaced} volumes replaced, {leases_deleted} Leases deleted \
              and {leases_recreated} made anew; {published} messages published, {confirmed} confirmed, {delivered} \
              delivered ({redelivered} again), {settled} settled for good, {died} rejected and {expired} expired and dead-lettered, {sent_again} sent again by key; {given_up} left to a person"
-        )
+        )?;
+        write!(f, "; {}", self.clients)
     }
 }

@@ -6,10 +6,8 @@ use std::time::Duration;
 use understudy_node::{Door, NodeStatus, RoleStatus};
 use understudy_record::Member;
 
-use crate::client::{Client, ClientStep, Kind};
-use crate::ledger::{QUEUES, TIMED};
 use crate::report::Counts;
-use crate::world::{Happening, World};
+use crate::world::World;
 
 /// Service must be back, with every replica in the set, so long after the last fault.
 const RETURNS_WITHIN: Duration = Duration::from_secs(60);
@@ -17,6 +15,8 @@ const RETURNS_WITHIN: Duration = Duration::from_secs(60);
 const DRAINS_WITHIN: Duration = Duration::from_secs(60);
 /// Backups have the last records by then.
 const SETTLES_WITHIN: Duration = Duration::from_secs(20);
+/// Longer than the network's longest delay: the primary has seen the end of a connection by then.
+const CLOSES_WITHIN: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug)]
 pub struct Failure {
@@ -58,6 +58,7 @@ pub fn run_seed(seed: u64, tells: bool) -> Outcome {
     counts.died = world.ledger.died;
     counts.expired = world.ledger.expired;
     counts.sent_again = world.ledger.sent_again;
+    counts.clients.dropped = world.ledger.dropped;
     let story = world.story.take().unwrap_or_default();
     Outcome { counts, trace: world.trace, failure: reason.map(|reason| Failure { seed, reason, story }) }
 }
@@ -68,29 +69,30 @@ fn run(world: &mut World) -> Result<(), String> {
     }
     world.calm_down();
     let returned = run_until(world, RETURNS_WITHIN, "service has not returned", |world| {
-        is_whole(world) && world.clients.iter().all(|client| client.content || client.kind != Kind::Publisher)
+        is_whole(world) && world.publishers_are_served()
     });
     if returned.is_err() && no_member_is_left(world) {
         world.counts.given_up += 1;
         return Ok(());
     }
     returned?;
-    for client in 0..world.clients.len() {
-        world.stop_client(client);
-    }
-    run_until(world, SETTLES_WITHIN, "backups do not get what the primary has", are_level)?;
-    compare_states(world)?;
-    let first = world.clients.len();
-    for queue in QUEUES.into_iter().filter(|queue| *queue != TIMED) {
-        world.clients.push(Client::new(Kind::Drainer(queue)));
-    }
-    for client in first..world.clients.len() {
-        world.schedule.after(Duration::ZERO, Happening::Client(client, ClientStep::Connect));
-    }
-    run_until(world, DRAINS_WITHIN, "what is left cannot be drained", |world| {
-        world.clients[first..].iter().all(|client| client.content)
+    world.stop_clients();
+    let closed_at = world.schedule.now + CLOSES_WITHIN;
+    run_until(world, SETTLES_WITHIN, "backups do not get what the primary has", |world| {
+        world.schedule.now > closed_at && are_level(world)
     })?;
+    compare_states(world)?;
+    world.start_drainers();
+    run_until(world, DRAINS_WITHIN, "what is left cannot be drained", is_drained)?;
+    world.transactions.check(&world.ledger, &mut world.counts.clients)?;
     world.ledger.check_drained(world.plan.is_fair())
+}
+
+/// The primary's queues are empty, so clients have acknowledged whatever was in them.
+fn is_drained(world: &World) -> bool {
+    let holder = world.api.lease().and_then(|lease| lease.holder());
+    let mut processes = world.machines.iter().filter_map(|machine| machine.process.as_ref());
+    processes.any(|process| Some(&process.identity) == holder && process.node.core().message_bytes() == 0)
 }
 
 fn run_until(

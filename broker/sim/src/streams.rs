@@ -124,8 +124,8 @@ impl World {
     }
 
     pub(crate) fn collect_words(&mut self, place: Place) {
-        let own: Vec<u64> =
-            self.network.links.iter().filter(|(_, link)| link.follower == place).map(|(id, _)| *id).collect();
+        let has_words = |link: &Link| link.follower == place && link.words.as_ref().is_some_and(|it| !it.is_empty());
+        let own: Vec<u64> = self.network.links.iter().filter(|(_, link)| has_words(link)).map(|(id, _)| *id).collect();
         for id in own {
             loop {
                 let delay = self.delay();
@@ -146,8 +146,10 @@ impl World {
     }
 
     pub(crate) fn collect_messages(&mut self, place: Place) -> Result<(), String> {
-        let own: Vec<u64> =
-            self.network.links.iter().filter(|(_, link)| link.primary == Some(place)).map(|(id, _)| *id).collect();
+        let has_news = |link: &Link| {
+            link.primary == Some(place) && link.messages.as_ref().is_some_and(|it| !it.is_empty() || it.is_closed())
+        };
+        let own: Vec<u64> = self.network.links.iter().filter(|(_, link)| has_news(link)).map(|(id, _)| *id).collect();
         for id in own {
             loop {
                 let delay = self.delay();

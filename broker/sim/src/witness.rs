@@ -6,9 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use understudy_election::Lease;
 use understudy_node::{JournalEvent, Order, Writer};
-use understudy_record::{BasePiece, Epoch, Frame, FrameKind, Identity, Index, Record};
+use understudy_record::{BasePiece, Epoch, FRAME_HEADER_BYTES, Frame, FrameKind, Identity, Index, Record};
 
-use crate::ledger::MessageId;
+use crate::bodies::Label;
+use crate::ledger::{INBOX, MessageId, OUTBOX};
 
 /// One store's log as it is known from outside.
 #[derive(Clone, Debug, Default)]
@@ -27,6 +28,8 @@ struct Store {
     building: Option<Mirror>,
     /// Committed up to here has been compared.
     compared: Index,
+    /// Messages of the transaction that it is writing as primary.
+    staged: Vec<MessageId>,
 }
 
 #[derive(Debug, Default)]
@@ -34,7 +37,7 @@ pub(crate) struct Witness {
     stores: BTreeMap<usize, Store>,
     committed: BTreeMap<Index, (Epoch, u64)>,
     writers: BTreeMap<Epoch, Identity>,
-    /// Where each message's record is, in any log.
+    /// The record by which each message enters its queues, in any log.
     places: BTreeMap<MessageId, BTreeSet<(Index, u64)>>,
     confirmed: BTreeSet<MessageId>,
 }
@@ -56,7 +59,7 @@ impl Witness {
         for frame in records() {
             log.records.insert(frame.position.index, (frame.position.epoch, checksum(frame)));
         }
-        self.stores.insert(place, Store { log, building: None, compared: Index(0) });
+        self.stores.insert(place, Store { log, ..Store::default() });
     }
 
     /// What `who` wrote as primary is on its disk, or on its way to others.
@@ -69,6 +72,24 @@ impl Witness {
             return Err(format!("{who} writes under epoch {epoch}, and so did {writer}"));
         }
         Ok(())
+    }
+
+    /// The primary at `place` has made `record`. The other replicas get the same frame.
+    pub(crate) fn note_record(&mut self, place: usize, frame: &Frame, record: &Record) {
+        let staged = &mut self.stores.entry(place).or_default().staged;
+        let mut enters =
+            |id: MessageId| _ = self.places.entry(id).or_default().insert((frame.position.index, checksum(frame)));
+        match record {
+            Record::Publish { message, .. } => Label::of(&message.body).into_iter().for_each(|label| enters(label.id)),
+            // The other staged messages are dead letters.
+            Record::Staged { message, .. }
+                if [INBOX, OUTBOX].map(str::as_bytes).contains(&message.routing_key.as_bytes()) =>
+            {
+                staged.extend(Label::of(&message.body).map(|label| label.id));
+            }
+            Record::Transaction { .. } | Record::TransactionWithRejections { .. } => staged.drain(..).for_each(enters),
+            _ => {}
+        }
     }
 
     /// # Errors
@@ -87,11 +108,6 @@ impl Witness {
                         continue;
                     }
                     log.records.insert(frame.position.index, (frame.position.epoch, sum));
-                    if let Ok(Record::Publish { message, .. }) = frame.decode_record()
-                        && let Some(id) = message_id(&message.body)
-                    {
-                        self.places.entry(id).or_default().insert((frame.position.index, sum));
-                    }
                 }
             }
             Order::Truncate(after) => {
@@ -211,17 +227,9 @@ impl Witness {
     }
 }
 
-/// Of the frame's position and content: its header carries both.
+/// Of the frame's position and content: its header carries the one and a checksum of the other.
 fn checksum(frame: &Frame) -> u64 {
-    let mut sum = 0xcbf2_9ce4_8422_2325;
-    for byte in frame.pieces().next().into_iter().flat_map(|piece| piece.iter()) {
-        sum = (sum ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
-    }
-    sum
-}
-
-/// Messages of the simulated clients begin with their number.
-pub(crate) fn message_id(body: &understudy_record::Body) -> Option<MessageId> {
-    let bytes = body.to_contiguous();
-    Some(MessageId::from_le_bytes(bytes.get(..8)?.try_into().ok()?))
+    let header = frame.pieces().next().and_then(|head| head.get(..FRAME_HEADER_BYTES)).unwrap_or_default();
+    let words = header.as_chunks().0.iter().map(|word| u64::from_le_bytes(*word));
+    words.fold(0xcbf2_9ce4_8422_2325, |sum, word| (sum ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29))
 }

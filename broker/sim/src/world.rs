@@ -4,28 +4,28 @@ use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use understudy_core::Time;
 use understudy_election::Stored;
 use understudy_node::{
-    BacklogReply, ChunkToSend, ClientEvent, Event, FollowerEvent, LeaseEvent, Order, ToPrimary, UpstreamEvent,
-    read_log, read_messages, read_part,
+    BacklogReply, ChunkToSend, ClientEvent, Event, FollowerEvent, LeaseEvent, ToPrimary, UpstreamEvent, read_log,
+    read_messages, read_part,
 };
 use understudy_record::{Epoch, Index, ReplicaName, StoreId};
 use understudy_replication::{Backlog, LeaseAnswer, LeaseRequest, PrimaryMessage, StreamId};
 
 use crate::absence::Absence;
 use crate::api::Api;
-use crate::around::Act;
-use crate::client::{Client, ClientStep, Kind};
+use crate::bounds::Bounds;
+use crate::client::{Client, ClientStep};
 use crate::elector::Operator;
 use crate::faults::{FaultStep, POWER_IS_BACK};
 use crate::hung::Hung;
-use crate::ledger::{Ledger, WORK};
+use crate::ledger::Ledger;
 use crate::machine::{Machine, Process};
 use crate::network::{Link, Network, Place};
 use crate::plan::Plan;
 use crate::report::Counts;
 use crate::schedule::Schedule;
+use crate::transactions::Transactions;
 use crate::volumes::Volumes;
 use crate::witness::{Standing, Witness};
 
@@ -101,6 +101,8 @@ pub(crate) struct World {
     pub(crate) operator: Operator,
     pub(crate) clients: Vec<Client>,
     pub(crate) ledger: Ledger,
+    pub(crate) transactions: Transactions,
+    pub(crate) bounds: Bounds,
     pub(crate) witness: Witness,
     pub(crate) volumes: Volumes,
     pub(crate) counts: Counts,
@@ -128,6 +130,8 @@ impl World {
             operator: Operator::default(),
             clients: Vec::new(),
             ledger: Ledger::default(),
+            transactions: Transactions::default(),
+            bounds: Bounds::default(),
             witness: Witness::default(),
             volumes: Volumes::default(),
             counts: Counts { seeds: 1, ..Counts::default() },
@@ -151,13 +155,7 @@ impl World {
             machine.clock_rate = self.rng.random_range(0.9..1.1);
             self.plan_start(place, 0..50);
         }
-        let kinds = std::iter::repeat_n(Kind::Publisher, self.plan.publishers)
-            .chain((0..self.plan.consumers).map(|n| Kind::Consumer(WORK[n % WORK.len()])))
-            .chain([Kind::Purger]);
-        self.clients = kinds.map(Client::new).collect();
-        for client in 0..self.clients.len() {
-            self.schedule.after(Duration::from_millis(200), Happening::Client(client, ClientStep::Connect));
-        }
+        self.start_clients();
         if self.plan.operator {
             self.schedule.after(OPERATOR_LOOKS, Happening::OperatorLooks);
         }
@@ -408,9 +406,7 @@ impl World {
             ForProcess::Tick => {
                 self.note_stall(place, now);
                 self.turn(place, |process| process.node.tick())?;
-                if let Some(process) = self.process_at(place) {
-                    process.node.publish_status();
-                }
+                self.check_status(place)?;
                 self.schedule.after(TICK, Happening::To(place, ForProcess::Tick));
                 Ok(())
             }
@@ -508,98 +504,6 @@ impl World {
             let since = process.batch_since;
             process.around.shelf().stalled_for = since.map_or(Duration::ZERO, |since| now.saturating_sub(since));
         }
-    }
-
-    /// The node takes a turn, and what it leads to goes on its way.
-    pub(crate) fn turn(&mut self, place: Place, step: impl FnOnce(&mut Process)) -> Result<(), String> {
-        let machine = &self.machines[place.machine];
-        let time = Time { wall_ms: machine.wall_ms(self.schedule.now), steady: machine.clock(self.schedule.now) };
-        let Some(process) = self.process_at(place) else { return Ok(()) };
-        process.node.begin_turn(time);
-        step(process);
-        process.node.settle();
-        self.after_turn(place)
-    }
-
-    pub(crate) fn after_turn(&mut self, place: Place) -> Result<(), String> {
-        let Some(process) = self.process_at(place) else { return Ok(()) };
-        let acts = std::mem::take(&mut process.around.shelf().acts);
-        for act in acts {
-            self.carry_out(place, act)?;
-        }
-        self.collect_words(place);
-        self.collect_messages(place)?;
-        self.collect_replies(place);
-        self.collect_outboxes(place.machine)?;
-        let process = self.machines[place.machine].process.as_mut().filter(|process| process.key == place.process);
-        let Some(process) = process else { return Ok(()) };
-        if process.node.has_ended() {
-            let (status, flaw) = (process.shared.status.borrow().clone(), process.around.shelf().flaw);
-            self.tell(|_| format!("machine {} ends: {:?}", place.machine, status.failure));
-            if let Some(flaw) = flaw
-                && !self.accept_flaw(place, flaw)?
-            {
-                return Err(format!("{} is not to be counted on ({flaw:?}): {:?}", status.me, status.failure));
-            }
-            self.end_process(place.machine, true);
-            self.machines[place.machine].disk.set_faults(understudy_journal::sim::Faults::default());
-            self.plan_start(place.machine, 50..400);
-            return Ok(());
-        }
-        let starts_work = process.node.has_work() && !std::mem::replace(&mut process.works, true);
-        let committed = process.shared.status.borrow().committed;
-        if !self.volumes.is_replaced(place.machine) {
-            self.witness.committed(place.machine, &process.identity, committed)?;
-        }
-        if starts_work {
-            self.schedule.after(Duration::from_micros(50), Happening::To(place, ForProcess::Work));
-        }
-        Ok(())
-    }
-
-    fn carry_out(&mut self, place: Place, act: Act) -> Result<(), String> {
-        match act {
-            Act::Order(order) => {
-                let Some(process) = self.process_at(place) else { return Ok(()) };
-                let identity = process.identity.clone();
-                if let Order::Truncate(_) = &order {
-                    self.counts.tails_cut += 1;
-                }
-                self.volumes.check_order(place.machine, &order)?;
-                self.witness.ordered(place.machine, &identity, &order)?;
-                let Some(process) = self.process_at(place) else { return Ok(()) };
-                process.orders.push_back(order);
-                if process.batch_since.is_none() {
-                    self.begin_batch(place);
-                }
-            }
-            Act::Checkpoint(id, order) => {
-                let Some(process) = self.process_at(place) else { return Ok(()) };
-                process.checkpoint_orders.push_back((id, order));
-                if !std::mem::replace(&mut process.checkpoint_busy, true) {
-                    self.soon(place, ForProcess::Checkpoint);
-                }
-            }
-            Act::HangUp => {
-                let own = self.network.links.iter().filter(|(_, link)| link.follower == place && link.follower_open);
-                for id in own.map(|(id, _)| *id).collect::<Vec<_>>() {
-                    self.close_link(id, false, true);
-                }
-            }
-            Act::Dial(number, target) => self.dial(place, number, &target),
-            Act::ReadLog(stream, from) => self.soon(place, ForProcess::ReadLog(stream, from)),
-            Act::Load(epoch, load) => self.soon(place, ForProcess::Load(epoch, load)),
-            Act::LoadPart(epoch, load) => self.soon(place, ForProcess::LoadPart(epoch, load)),
-            Act::Backlog(chunk, reply) => self.soon(place, ForProcess::Fill(Box::new((chunk, reply)))),
-            Act::Lease(epoch, request) => self.request(Asker::Keeper(place, epoch), request),
-        }
-        Ok(())
-    }
-
-    /// After what a disk or a thread takes.
-    pub(crate) fn soon(&mut self, place: Place, what: ForProcess) {
-        let delay = Duration::from_micros(self.rng.random_range(20..3_000));
-        self.schedule.after(delay, Happening::To(place, what));
     }
 }
 

@@ -1,0 +1,91 @@
+//! Checks the queues with a length limit on the primary: their bounds hold, and a change of primary drops nothing.
+//!
+//! That every accepted message is consumed or dead-lettered is checked in `ledger`.
+
+use std::collections::BTreeMap;
+
+use understudy_core::{Core, QueueStats};
+use understudy_node::{NodeStatus, RoleStatus};
+use understudy_record::{Epoch, Record};
+
+use crate::client::PREFETCH;
+use crate::ledger::{LIMIT, REFUSING, RING, RING_DEAD};
+use crate::report::ClientCounts;
+
+#[derive(Debug, Default)]
+pub(crate) struct Bounds {
+    terms: BTreeMap<Epoch, Term>,
+}
+
+/// The `drop-head` queue under one primary.
+#[derive(Debug, Default)]
+struct Term {
+    /// Its length when the primary took over, or last closed its clients. The queue may stay that long.
+    inherited: Option<usize>,
+    /// Messages that were published or requeued.
+    added: usize,
+    dropped: usize,
+}
+
+impl Bounds {
+    /// The primary of `epoch`, whose state is `core`, has written `record`.
+    ///
+    /// # Errors
+    /// If it has dropped more messages than were added.
+    pub(crate) fn check_record(&mut self, epoch: Epoch, core: &Core, record: &Record) -> Result<(), String> {
+        let term = self.terms.entry(epoch).or_default();
+        match record {
+            Record::Publish { message, .. } if message.routing_key.as_bytes() == RING.as_bytes() => term.added += 1,
+            Record::Requeue { queue, messages } if stats(core, RING).is_some_and(|ring| ring.id == *queue) => {
+                term.added += messages.len();
+            }
+            Record::Staged { message, .. } if message.routing_key.as_bytes() == RING_DEAD.as_bytes() => {
+                term.dropped += 1;
+            }
+            _ => {}
+        }
+        match *term {
+            Term { added, dropped, .. } if dropped > added => {
+                Err(format!("{RING} dropped {dropped} messages in epoch {epoch}, in which {added} were added"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// After each turn of a replica.
+    pub(crate) fn note_turn(&mut self, status: &NodeStatus, core: &Core, counts: &mut ClientCounts) {
+        let RoleStatus::Primary { isolated, .. } = status.role else { return };
+        let term = self.terms.entry(status.epoch).or_default();
+        if isolated || term.inherited.is_none() {
+            let length = stats(core, RING).map_or(0, |ring| ring.ready + ring.unacked);
+            counts.inherited_over_limit += u64::from(term.inherited.is_none() && length > LIMIT);
+            term.inherited = Some(length);
+        }
+    }
+
+    /// `status` is current. `is_idle`: the replica has no work left.
+    ///
+    /// # Errors
+    /// If a queue is longer than its limit allows.
+    pub(crate) fn check_lengths(&self, status: &NodeStatus, core: &Core, is_idle: bool) -> Result<(), String> {
+        let RoleStatus::Primary { .. } = status.role else { return Ok(()) };
+        // Messages are dropped only when they are committed and no consumer could take them.
+        let has_dropped = is_idle && status.committed == core.last_index();
+        let inherited = self.terms.get(&status.epoch).and_then(|term| term.inherited).unwrap_or(0);
+        for QueueStats { name, ready, unacked, consumers, .. } in core.queue_stats() {
+            let (length, most) = match name.as_bytes() {
+                name if name == RING.as_bytes() && has_dropped && consumers == 0 => (ready, LIMIT.max(inherited)),
+                name if name == REFUSING.as_bytes() => (ready + unacked, LIMIT + usize::from(PREFETCH)),
+                _ => continue,
+            };
+            if length > most {
+                return Err(format!("{name} holds {length} messages, and its limit allows {most}"));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn stats(core: &Core, queue: &str) -> Option<QueueStats> {
+    core.queue_stats().into_iter().find(|stats| stats.name.as_bytes() == queue.as_bytes())
+}
