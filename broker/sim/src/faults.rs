@@ -192,7 +192,7 @@ impl World {
     }
 
     /// With `durability: Replicated` one member's memory has to stay; otherwise any process may end.
-    fn may_end(&self, machine: usize) -> bool {
+    pub(crate) fn may_end(&self, machine: usize) -> bool {
         if !self.plan.replicated_only {
             return true;
         }

@@ -31,6 +31,7 @@ mod report;
 mod run;
 mod schedule;
 mod streams;
+mod torn_send;
 mod transactions;
 mod turn;
 mod volumes;

@@ -46,6 +46,8 @@ pub struct ClientCounts {
     pub in_doubt_undone: u64,
     /// Rejections that a transaction logged ahead of their dead letters.
     pub rejections_logged: u64,
+    /// Primaries that died while sending a transaction.
+    pub torn_sends: u64,
     pub large_delivered: u64,
     /// Large messages whose channel ended before their last part.
     pub uploads_cut_off: u64,
@@ -66,13 +68,14 @@ impl ClientCounts {
         self.clone().named().into_iter().filter(|(count, _)| **count == 0).map(|(_, name)| name).collect()
     }
 
-    fn named(&mut self) -> [(&mut u64, &'static str); 12] {
+    fn named(&mut self) -> [(&mut u64, &'static str); 13] {
         [
             (&mut self.committed, "transactions committed"),
             (&mut self.rolled_back, "rolled back"),
             (&mut self.in_doubt_kept, "unanswered commits kept"),
             (&mut self.in_doubt_undone, "unanswered commits undone"),
             (&mut self.rejections_logged, "rejections logged"),
+            (&mut self.torn_sends, "primaries killed amid a transaction"),
             (&mut self.large_delivered, "large messages delivered"),
             (&mut self.uploads_cut_off, "uploads cut off"),
             (&mut self.shared_connections, "connections with several channels"),

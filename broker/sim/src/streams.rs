@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc::error::TryRecvError;
 use understudy_node::{BacklogReply, BacklogRequest, Event, FollowerEvent, Target, ToPrimary, UpstreamEvent};
+use understudy_record::Index;
 use understudy_replication::{Backlog, PrimaryMessage, Resume, StreamId};
 
 use crate::network::{Fetch, Link, Place};
@@ -145,7 +146,8 @@ impl World {
         }
     }
 
-    pub(crate) fn collect_messages(&mut self, place: Place) -> Result<(), String> {
+    /// `last`: no later record is sent.
+    pub(crate) fn collect_messages(&mut self, place: Place, last: Option<Index>) -> Result<(), String> {
         let has_news = |link: &Link| {
             link.primary == Some(place) && link.messages.as_ref().is_some_and(|it| !it.is_empty() || it.is_closed())
         };
@@ -157,7 +159,10 @@ impl World {
                 let Some(link) = self.network.links.get_mut(&id) else { break };
                 let Some(messages) = link.messages.as_mut() else { break };
                 match messages.try_recv() {
-                    Ok(message) => {
+                    Ok(mut message) => {
+                        if let (PrimaryMessage::Records(records), Some(last)) = (&mut message, last) {
+                            records.frames.retain(|frame| frame.position.index <= last);
+                        }
                         let (follower, before) = (link.follower, link.down_at);
                         if let PrimaryMessage::Records(records) = &message
                             && records.frames.last().is_some_and(|frame| frame.position.epoch == records.epoch)

@@ -30,8 +30,11 @@ impl World {
         for act in acts {
             self.carry_out(place, act)?;
         }
+        if let Some(last) = self.last_to_send.take() {
+            return self.tear_send(place, last);
+        }
         self.collect_words(place);
-        self.collect_messages(place)?;
+        self.collect_messages(place, None)?;
         self.collect_replies(place);
         self.collect_outboxes(place.machine)?;
         let process = self.machines[place.machine].process.as_mut().filter(|process| process.key == place.process);
@@ -110,15 +113,22 @@ impl World {
     /// A primary has made these records.
     fn check_records(&mut self, place: Place, epoch: Epoch, frames: &[Frame]) -> Result<(), String> {
         let Some(process) = &self.machines[place.machine].process else { return Ok(()) };
+        let mut decision = None;
         for frame in frames {
             let record = frame.decode_record().map_err(|error| format!("record {}: {error}", frame.position))?;
             self.witness.note_record(place.machine, frame, &record);
             if self.plan.workload.bounded_queues {
                 self.bounds.check_record(epoch, process.node.core(), &record)?;
             }
-            if let Record::TransactionWithRejections { rejections, .. } = record {
+            if let Record::TransactionWithRejections { rejections, .. } = &record {
                 self.counts.clients.rejections_logged += rejections.len() as u64;
             }
+            if matches!(record, Record::Transaction { .. } | Record::TransactionWithRejections { .. }) {
+                decision = Some(frame.position.index);
+            }
+        }
+        if let Some(decision) = decision {
+            self.plan_torn_send(place, decision);
         }
         Ok(())
     }

@@ -103,6 +103,8 @@ pub(crate) struct World {
     pub(crate) ledger: Ledger,
     pub(crate) transactions: Transactions,
     pub(crate) bounds: Bounds,
+    /// The primary that is taking its turn dies after sending this record: see `torn_send`.
+    pub(crate) last_to_send: Option<Index>,
     pub(crate) witness: Witness,
     pub(crate) volumes: Volumes,
     pub(crate) counts: Counts,
@@ -132,6 +134,7 @@ impl World {
             ledger: Ledger::default(),
             transactions: Transactions::default(),
             bounds: Bounds::default(),
+            last_to_send: None,
             witness: Witness::default(),
             volumes: Volumes::default(),
             counts: Counts { seeds: 1, ..Counts::default() },
