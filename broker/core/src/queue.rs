@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use hashbrown::HashMap;
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::{HeldMessage, Index, Message, MessageKey, QueueId, QueueSpec, Replicate, VhostId};
+use understudy_record::{HeldMessage, Index, Message, MessageKey, QueueId, QueueSpec, Rejection, Replicate, VhostId};
 
 use crate::ahead::Reach;
 use crate::command::ConnectionId;
@@ -40,6 +40,8 @@ pub(crate) struct Queue {
     pub(crate) keys: Option<Box<Keys>>,
     /// Logged for auto-delete queues only.
     pub(crate) had_consumer: bool,
+    /// Messages that a transaction has rejected and that are not dead-lettered yet.
+    pub(crate) rejected: BTreeMap<Index, Rejection>,
     /// Of the lowest priority; mostly there is no other.
     lane: Lane,
     /// Of the priorities from 1 on, as far as there were messages.
@@ -134,6 +136,7 @@ impl Queue {
             vhost,
             spec,
             had_consumer: false,
+            rejected: BTreeMap::new(),
             lane: Lane::default(),
             upper_lanes: Vec::new(),
             retained: Retained::default(),
@@ -290,6 +293,7 @@ impl Queue {
     /// What was removed; `None` if it left before.
     pub(crate) fn remove(&mut self, index: Index) -> Option<Entry> {
         let removed = self.remove_from_lane(index).or_else(|| self.retained.remove(index));
+        self.rejected.remove(&index);
         if let Some(keys) = &mut self.keys {
             keys.left(index);
         }
@@ -340,6 +344,7 @@ impl Queue {
             });
         });
         self.keys = keys;
+        self.rejected.retain(|index, _| *index > up_to || except.contains(index));
         if let Some(backlog) = &mut self.backlog {
             backlog.purges.push((up_to, except));
         }

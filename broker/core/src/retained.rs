@@ -108,6 +108,7 @@ impl State {
     pub(crate) fn retain(&mut self, index: Index, id: QueueId, messages: &[(Index, Reason)]) -> Result<(), ApplyError> {
         let queue = self.queues.get_mut(&id).ok_or(ApplyError::UnknownQueue { index, queue: id })?;
         for (message, reason) in messages.iter().copied() {
+            queue.rejected.remove(&message);
             let property_bytes = queue.property_size(message);
             let Some(mut entry) = queue.remove_from_lane(message) else {
                 queue.retain_on_arrival(message, reason);

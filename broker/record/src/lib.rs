@@ -14,6 +14,7 @@ mod ids;
 mod keys;
 mod marks;
 mod record;
+mod rejections;
 mod retained;
 mod scrub;
 pub mod variant;
@@ -37,5 +38,6 @@ pub use record::{
     BasePiece, Binding, Destination, ExchangeKind, ExchangeSpec, HeldKey, HeldMessage, KeyedBy, Message, MessageKey,
     PartRef, QueueSpec, Record, RecordError, Replicate, SeenKey, Settled,
 };
+pub use rejections::Rejection;
 pub use retained::DeathReason;
 pub use scrub::StateDigest;

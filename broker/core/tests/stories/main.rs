@@ -27,6 +27,7 @@ mod priorities;
 mod random;
 mod ranks;
 mod redelivery;
+mod rejections;
 mod replicas;
 mod retained;
 mod scrub;
