@@ -92,6 +92,7 @@ mod limits;
 mod load;
 mod look_ahead;
 mod marks;
+mod name_prefix;
 mod parked;
 mod parts;
 mod pattern;

@@ -22,6 +22,7 @@ use crate::arguments::{self, DEAD_LETTER_STRATEGIES, QUEUE_TYPE, REPLICATE};
 use crate::core::Core;
 use crate::effect::Outputs;
 use crate::limits::Overflow;
+use crate::name_prefix::literal_prefix;
 use crate::pattern::Regex;
 use crate::selective::replicate_named;
 use crate::warnings::without_effect;
@@ -165,6 +166,8 @@ struct NamePattern {
     matches: Option<Arc<Regex>>,
     /// Of what these match nothing is.
     except: Option<Arc<Regex>>,
+    /// Every match starts with this ASCII text.
+    prefix: String,
 }
 
 impl NamePattern {
@@ -172,19 +175,24 @@ impl NamePattern {
         let linear =
             |text: String| Regex::new(&text).ok().filter(|regex| matches!(regex, Regex::Linear(_))).map(Arc::new);
         let split = without_lookahead(text).and_then(|(except, rest)| {
-            Some(Self { matches: Some(linear(format!("^{rest}"))?), except: Some(linear(format!("^(?:{except})"))?) })
+            let (matches, except) = (linear(format!("^{rest}"))?, linear(format!("^(?:{except})"))?);
+            Some(Self { matches: Some(matches), except: Some(except), prefix: String::new() })
         });
-        split.map_or_else(|| Ok(Self { matches: Some(Arc::new(Regex::new(text)?)), except: None }), Ok)
+        let whole =
+            || Ok(Self { matches: Some(Arc::new(Regex::new(text)?)), except: None, prefix: literal_prefix(text) });
+        split.map_or_else(whole, Ok)
     }
 
     /// One that was accepted once, by another build perhaps: what this one does not understand matches nothing.
     fn known(text: &str) -> Self {
-        Self::new(text).unwrap_or(Self { matches: None, except: None })
+        Self::new(text).unwrap_or(Self { matches: None, except: None, prefix: String::new() })
     }
 
     fn is_match(&self, name: &ShortStr) -> bool {
         let is_match = |regex: &Arc<Regex>| regex.is_match(name.as_bytes());
-        self.matches.as_ref().is_some_and(is_match) && !self.except.as_ref().is_some_and(is_match)
+        name.as_bytes().starts_with(self.prefix.as_bytes())
+            && self.matches.as_ref().is_some_and(is_match)
+            && !self.except.as_ref().is_some_and(is_match)
     }
 }
 
@@ -249,6 +257,14 @@ impl Policy {
 pub(crate) struct Concerned(Vec<NamePattern>);
 
 impl Concerned {
+    /// All the names start with this.
+    pub(crate) fn common_prefix(&self) -> &str {
+        let common = self.0.iter().map(|pattern| pattern.prefix.as_str()).reduce(|one, other| {
+            &one[..one.bytes().zip(other.bytes()).take_while(|(one, other)| one == other).count()]
+        });
+        common.unwrap_or_default()
+    }
+
     pub(crate) fn has(&self, name: &ShortStr) -> bool {
         self.0.iter().any(|pattern| pattern.is_match(name))
     }

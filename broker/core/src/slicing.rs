@@ -76,13 +76,16 @@ impl Core {
         self.write_settled_of(id, out);
         let Some(queue) = self.state.queues.get(&id) else { return false };
         let (mut except, mut purged) = (Vec::new(), 0);
-        let last = queue.entries().map(|(index, _)| index).find(|index| {
+        let mut in_lanes =
+            queue.entries().map(|(index, _)| index).filter(|index| queue.retained.entry(*index).is_none());
+        let last = in_lanes.find(|index| {
             match queue.is_ready(*index) {
                 true => purged += 1,
                 false => except.push(*index),
             }
             purged == MESSAGES_PER_SLICE
         });
+        drop(in_lanes);
         let Some(up_to) = last.filter(|_| except.len() <= MAX_MESSAGES_PER_RECORD) else { return false };
         let record = match queue.is_replicated() {
             true => Record::Purge { queue: id, up_to, except },

@@ -323,6 +323,7 @@ impl State {
         self.deduplicating += usize::from(queue.keys.is_some());
         if let Some(vhost) = self.vhosts.get_mut(queue.vhost) {
             vhost.names.insert(queue.spec.name.clone(), queue.id);
+            vhost.sorted_names.insert(queue.spec.name.clone(), queue.id);
         }
         self.queues.insert(queue);
     }
@@ -331,6 +332,7 @@ impl State {
         let queue = self.take_out_queue(id).ok_or(ApplyError::UnknownQueue { index, queue: id })?;
         if let Some(vhost) = self.vhosts.get_mut(queue.vhost) {
             vhost.names.remove(&queue.spec.name);
+            vhost.sorted_names.remove(&queue.spec.name);
             vhost.unbind_destination(&Destination::Queue(id));
         }
         self.deleted.extend(queue.into_entries());
@@ -424,8 +426,9 @@ impl State {
         let Some(vhost) = self.vhosts.get_mut(vhost) else { return };
         vhost.renew_alternates(concerned);
         self.changed_rules.clear();
-        self.work.add((vhost.names.len() + vhost.exchanges.len()) / 4);
-        for (_, id) in vhost.names.iter().filter(|(name, _)| concerned.has(name)) {
+        self.work.add(vhost.exchanges.len());
+        let candidates = vhost.sorted_names.starting_with(concerned.common_prefix()).inspect(|_| self.work.add(1));
+        for (_, id) in candidates.filter(|(name, _)| concerned.has(name)) {
             let Some(queue) = self.queues.get_mut(id) else { continue };
             self.limited -= usize::from(queue.rules.limits.is_some());
             self.expiring -= usize::from(queue.rules.message_ttl.is_some());

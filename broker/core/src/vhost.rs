@@ -13,6 +13,7 @@ use understudy_record::{
 
 use crate::arc_set::{ArcSet, remove_from};
 use crate::exchange::{Exchange, Routed};
+use crate::name_prefix::SortedNames;
 use crate::policies::{Concerned, Policies, Target};
 use crate::state::{ApplyError, detached};
 use crate::work::Work;
@@ -33,6 +34,8 @@ pub(crate) struct Vhost {
     pub(crate) exchanges: HashMap<ShortStr, Exchange>,
     /// Of its queues.
     pub(crate) names: HashMap<ShortStr, QueueId>,
+    /// The same, for policies.
+    pub(crate) sorted_names: SortedNames,
     by_destination: HashMap<Destination, ArcSet<Binding>>,
 }
 
@@ -42,7 +45,17 @@ impl Vhost {
         let exchanges = Exchange::built_in(id.0).map(|exchange| (exchange.spec.name.clone(), exchange)).collect();
         let (names, by_destination) = (HashMap::new(), HashMap::new());
         let (limits, policies) = (VhostLimits::default(), Policies::default());
-        Self { id, spec, limits, default_queue_type: QueueType::default(), policies, exchanges, names, by_destination }
+        Self {
+            id,
+            spec,
+            limits,
+            default_queue_type: QueueType::default(),
+            policies,
+            exchanges,
+            names,
+            sorted_names: SortedNames::default(),
+            by_destination,
+        }
     }
 
     pub(crate) fn name(&self) -> &ShortStr {

@@ -182,7 +182,7 @@ impl Machine {
         let shared = Arc::new(Shared::new(identity.clone()));
         let around = SimAround::default();
         around.shelf().stopped = journal.stopped();
-        let node = Node::new(
+        let mut node = Node::new(
             self.clock(now),
             config,
             identity.clone(),
@@ -191,6 +191,10 @@ impl Machine {
             recovered,
             log_bytes,
         );
+        // Every other process defers most requests of more than one command.
+        if key.is_multiple_of(2) {
+            node.set_slice_work(3);
+        }
         self.process = Some(Process {
             key,
             identity,
