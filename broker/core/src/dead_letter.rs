@@ -12,7 +12,6 @@
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
-use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Body, Index, Message, PartRef, QueueId, Record, Settled, VhostId};
 
 use crate::ahead::Batch;
@@ -368,8 +367,7 @@ impl Core {
         passing.leave(id, index);
         let addressed = self.address(vhost, letter, &passing);
         let wanted = addressed.is_some();
-        let is_cut = is_broken(Variant::CopyFirstPartOnly) && !copying.copied.is_empty();
-        if let Some(next) = copying.parts.get(copying.copied.len()).filter(|_| wanted && !is_cut).copied() {
+        if let Some(next) = copying.parts.get(copying.copied.len()).filter(|_| wanted).copied() {
             if !copying.reading {
                 copying.reading = true;
                 out.part_loads.push(PartLoad { queue: id, part: next });

@@ -78,8 +78,9 @@ impl Core {
             return;
         }
         for Rejection { queue: id, message, at_delivery_limit } in self.state.rejections(|_| true) {
-            let Some(queue) = self.state.queues.get_mut(&id).filter(|queue| queue.contains(message)) else { continue };
-            queue.lane_for(queue.priority_of(message)).hand_out_early(message);
+            let Some(queue) = self.state.queues.get_mut(&id) else { continue };
+            let Some(lane) = queue.lanes_mut().find(|lane| lane.entries.contains(message.0)) else { continue };
+            lane.hand_out_early(message);
             self.condemn(id, message, if at_delivery_limit { Reason::DeliveryLimit } else { Reason::Rejected });
         }
     }

@@ -44,8 +44,6 @@ pub enum Variant {
     CommitOkAtOnce,
     /// `channel.close-ok` does not wait for the commit.
     CloseOkAtOnce,
-    /// The dead letter of a large message gets only the first part.
-    CopyFirstPartOnly,
     /// A message claims the parts that another channel of its connection has sent.
     MixUploads,
     /// A new primary drops messages to bring a queue within its length limit.
@@ -59,7 +57,7 @@ pub enum Variant {
 }
 
 impl Variant {
-    pub const ALL: [Self; 26] = [
+    pub const ALL: [Self; 25] = [
         Self::ElectOutsider,
         Self::AcknowledgeAtOnce,
         Self::UnknownIsRefused,
@@ -80,7 +78,6 @@ impl Variant {
         Self::SplitTransaction,
         Self::CommitOkAtOnce,
         Self::CloseOkAtOnce,
-        Self::CopyFirstPartOnly,
         Self::MixUploads,
         Self::DropAtPromotion,
         Self::UnboundedExcess,
