@@ -11,7 +11,6 @@
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
-use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Body, Index, Message, PartRef, QueueId, Record, Settled};
 
 use crate::ahead::Batch;
@@ -358,8 +357,7 @@ impl Core {
         passing.leave(id, index);
         let routing = self.route_letter(queue, index, letter, &passing);
         let wanted = routing.as_ref().is_ok_and(|routed| !routed.is_empty());
-        let is_cut = is_broken(Variant::CopyFirstPartOnly) && !copying.copied.is_empty();
-        if let Some(next) = copying.parts.get(copying.copied.len()).filter(|_| wanted && !is_cut).copied() {
+        if let Some(next) = copying.parts.get(copying.copied.len()).filter(|_| wanted).copied() {
             if !copying.reading {
                 copying.reading = true;
                 out.part_loads.push(PartLoad { queue: id, part: next });
