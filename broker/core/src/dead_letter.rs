@@ -352,7 +352,8 @@ impl Core {
         let Some(parts) = self.state.parts.of(index).cloned() else { return false };
         let mut letter = self.letter(queue, message, reason);
         let copying = condemned.copying.get_or_insert(Copying { parts, copied: Vec::new(), reading: false });
-        letter.message.parts = Some(copying.copied.iter().copied().collect());
+        // Routed at its full size, so that nothing is copied for a target that has no room for all of it.
+        letter.message.parts = Some(copying.parts.clone());
         let passing = Passing::at(self.time.wall_ms);
         passing.leave(id, index);
         let routing = self.route_letter(queue, index, letter, &passing);
@@ -364,8 +365,8 @@ impl Core {
             }
             return false;
         }
+        let copied: Arc<[PartRef]> = copying.copied.iter().copied().collect();
         if !wanted {
-            let copied: Arc<[PartRef]> = copying.copied.iter().copied().collect();
             self.discard((!copied.is_empty()).then_some(&copied), out);
         }
         self.write_seen_alone(passing.orphans(), out);
@@ -374,7 +375,8 @@ impl Core {
         condemned.known.remove(&index);
         condemned.read.remove(&index);
         match routing {
-            Ok(routed) => {
+            Ok(mut routed) => {
+                routed.iter_mut().for_each(|held| held.message.parts = Some(copied.clone()));
                 let bytes = routed.iter().map(|held| held.message.body.len() as u64).sum();
                 self.replace(id, vec![index], routed, bytes, out);
             }

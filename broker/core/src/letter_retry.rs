@@ -2,7 +2,7 @@
 //! again, and writes no record unless a letter is forwarded or dropped.
 //!
 //! Once a second a queue tries its oldest letter. While letters are forwarded, larger batches follow at once. If the oldest
-//! has no route, one batch of the others is tried too, in rotation, because they may have other routing keys.
+//! stays, one batch of the others is tried too, in rotation, because they may have other targets or be smaller.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -40,7 +40,6 @@ struct Retry {
     rotating: bool,
     /// Where the rotation continues.
     rotate_from: Index,
-    last_obstacle: Obstacle,
 }
 
 impl Retry {
@@ -52,7 +51,7 @@ impl Retry {
             (self.batch, self.rotating) = (oldest(1), false);
         } else if !self.rotating && forwarded > 0 {
             self.batch = oldest((forwarded * BATCH_GROWTH).min(MAX_DEAD_LETTERS_PER_STEP));
-        } else if forwarded > 0 || !self.rotating && self.last_obstacle == Obstacle::NoRoute {
+        } else if forwarded > 0 || !self.rotating {
             self.rotate(queue);
         } else {
             self.batch = Vec::new();
@@ -89,7 +88,7 @@ impl Core {
         if !self.retries.queues.contains_key(&id) {
             self.retries.due.insert((self.time.steady + DEAD_LETTER_RETRY_INTERVAL, id));
         }
-        self.retries.queues.entry(id).or_default().last_obstacle = obstacle;
+        self.retries.queues.entry(id).or_default();
         let Some(queue) = self.state.queues.get_mut(&id) else { return };
         if !std::mem::replace(&mut queue.session.has_retained_letters, true) {
             let warning = match obstacle {

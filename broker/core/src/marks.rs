@@ -101,6 +101,7 @@ impl Core {
         self.write_marks(&changes, out);
         self.marks.valid_from = self.write(Record::MarksBegin { unmarked_up_to: self.marks.flag_up_to }, out);
         self.marks.in_use = true;
+        self.follow_changed_rules();
     }
 
     // ---- delivering

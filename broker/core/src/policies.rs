@@ -437,16 +437,20 @@ impl Core {
         self.write_policy(Admin::PolicyDelete { vhost: id, operator, name }, out)
     }
 
-    /// What a queue is let have may be less than it has, and it may go sooner or later than was thought.
     fn write_policy(&mut self, change: Admin, out: &mut Outputs) -> Result<(), Refusal> {
         self.write_admin(change, out)?;
+        self.follow_changed_rules();
+        Ok(())
+    }
+
+    /// After a record that changed which policies apply: a queue may now be too long, or expire at another time.
+    pub(crate) fn follow_changed_rules(&mut self) {
         for (id, expires_changed) in std::mem::take(&mut self.state.changed_rules) {
             self.watch_length(id);
             if expires_changed {
                 self.renew_use(id);
             }
         }
-        Ok(())
     }
 }
 

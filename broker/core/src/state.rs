@@ -282,6 +282,7 @@ impl State {
     /// Policies affect replicated state, so their rules change at the same record on all replicas.
     pub(crate) fn begin_version_4(&mut self, unmarked_up_to: Index) {
         self.unmarked_up_to = Some(unmarked_up_to);
+        self.changed_rules.clear();
         for id in self.vhosts.iter().map(|vhost| vhost.id).collect::<Vec<_>>() {
             if let Some(concerned) = self.vhosts.get_mut(id).and_then(|vhost| vhost.policies.begin_version_4()) {
                 self.renew_rules(id, &concerned);
@@ -376,6 +377,7 @@ impl State {
     }
 
     pub(crate) fn administer(&mut self, index: Index, change: &Admin) -> Result<(), ApplyError> {
+        self.changed_rules.clear();
         match change {
             Admin::VhostCreate(spec) => {
                 if self.vhosts.named(&spec.name).is_some() {
@@ -425,7 +427,6 @@ impl State {
     fn renew_rules(&mut self, vhost: VhostId, concerned: &Concerned) {
         let Some(vhost) = self.vhosts.get_mut(vhost) else { return };
         vhost.renew_alternates(concerned);
-        self.changed_rules.clear();
         self.work.add(vhost.exchanges.len());
         let candidates = vhost.sorted_names.starting_with(concerned.common_prefix()).inspect(|_| self.work.add(1));
         for (_, id) in candidates.filter(|(name, _)| concerned.has(name)) {

@@ -7,6 +7,9 @@ use understudy_proto::{AdminChange, AdminOutcome};
 
 use crate::{PlainPasswords, Report, sections};
 
+/// How a broker refuses a change that its cluster version, or its build, does not support. The protocol has no code for that.
+const TOO_OLD: [&str; 2] = ["needs cluster version", "a change that this version does not know"];
+
 /// What a file asks for.
 #[derive(Debug, Default)]
 pub struct Plan {
@@ -87,7 +90,10 @@ impl Plan {
                 Kind::Unchanged => report.unchanged += 1,
                 Kind::Differs => report.differs.push(format!("{what}: {}", outcome.why)),
                 // Brokers below cluster version 4 cannot store these. A file that they used to import must still succeed.
-                Kind::Refused if matches!(change, Change::SetDefaultQueueType(_) | Change::SetGlobalParameter(_)) => {
+                Kind::Refused
+                    if matches!(change, Change::SetDefaultQueueType(_) | Change::SetGlobalParameter(_))
+                        && TOO_OLD.iter().any(|text| outcome.why.contains(text)) =>
+                {
                     report.not_taken.push(format!("{what}: {}", outcome.why));
                 }
                 Kind::Refused | Kind::Unspecified => report.refused.push(format!("{what}: {}", outcome.why)),

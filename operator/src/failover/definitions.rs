@@ -34,6 +34,10 @@ pub(super) struct Import {
     /// Under way.
     sent: Option<Sent>,
     retry_at: Duration,
+    /// The highest cluster version that a serving primary has reported to this task.
+    cluster_version: Option<u32>,
+    /// The cluster version has risen since the last import, so the brokers may store more of the file.
+    is_outdated: bool,
     /// What became of the last one.
     pub(super) done: Option<DefinitionsStatus>,
 }
@@ -72,7 +76,13 @@ impl Task {
             }
             return;
         };
-        let is_done = self.import.done.as_ref().is_some_and(|done| done.hash == given.hash);
+        let serving = self.held().and_then(|lease| status::serving(lease, &self.sight, now));
+        if let Some(version) = serving.map(|primary| primary.cluster_version)
+            && self.import.cluster_version < Some(version)
+        {
+            self.import.is_outdated |= self.import.cluster_version.replace(version).is_some();
+        }
+        let is_done = !self.import.is_outdated && self.import.done.as_ref().is_some_and(|done| done.hash == given.hash);
         let waits = self.import.sent.is_some() || now < self.import.retry_at || self.cluster().orders.paused;
         if is_done || waits {
             return;
@@ -91,6 +101,7 @@ impl Task {
             Err(error) => {
                 let text = format!("not a valid definitions file: {error}");
                 self.announcer.warning("DefinitionsRefused", "Import", text.clone());
+                self.import.is_outdated = false;
                 self.import.done = Some(DefinitionsStatus {
                     hash: given.hash,
                     at: timestamp(),
@@ -112,7 +123,7 @@ impl Task {
                     true => self.announcer.normal("DefinitionsImported", "Import", note),
                     false => self.announcer.warning("DefinitionsDiffer", "Import", note),
                 }
-                self.import.done = Some(told(hash, report));
+                (self.import.done, self.import.is_outdated) = (Some(told(hash, report)), false);
             }
             Err(why) => {
                 tracing::warn!(cluster = %self.cluster().name, why, "definitions not imported");

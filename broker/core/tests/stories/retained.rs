@@ -177,6 +177,18 @@ fn large_messages_and_transactions_are_retained_too() {
 }
 
 #[test]
+fn a_letter_too_large_for_its_target_is_not_copied_and_does_not_block_smaller_ones() {
+    let mut story = marked_story();
+    story.say(1, 1, [source("a", "dead", &at_least_once()), part("one"), part("two"), publish("a", "!")]);
+    story.say(1, 1, [publish("a", "small"), get("a", ""), get("a", ""), nack(2, true, false)]);
+    let limit = arguments(&[number("x-max-length-bytes", 5), ("x-overflow", text_value("reject-publish"))]);
+    retry(story.say(1, 1, [declare_with("dead", "", limit)]));
+    assert_eq!(drain(&mut story, "dead"), ["small"]);
+    let written = retry(&mut story).core.last_index();
+    assert_eq!(retry(&mut story).core.last_index(), written);
+}
+
+#[test]
 fn a_letter_without_a_route_does_not_block_those_with_other_keys() {
     let mut story = marked_story();
     let rules = [vec![("x-dead-letter-exchange", text_value("dlx"))], at_least_once()].concat();

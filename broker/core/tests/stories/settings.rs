@@ -107,6 +107,16 @@ fn a_policy_with_a_leader_locator_applies_to_classic_queues_from_version_4() {
 }
 
 #[test]
+fn a_queue_stops_expiring_when_version_4_gives_it_another_policy() {
+    let expiring = policy("low", "", 0, &[("expires", FieldValue::I32(100))]);
+    let locator = policy("high", "", 1, &[("queue-leader-locator", text_value("balanced"))]);
+    let mut story = story();
+    story.administer([expiring, locator]).say(1, 1, [declare("a", "")]);
+    story.core.set_cluster_version(4);
+    assert_eq!(story.wait(0).wait(200).core.stats().queues, 1);
+}
+
+#[test]
 fn a_quorum_queue_expires_by_the_shorter_of_argument_and_policy() {
     let rules = [("x-queue-type", text_value("quorum")), ("x-expires", FieldValue::I32(10))];
     let mut story = story();
