@@ -136,7 +136,7 @@ impl Core {
     /// Reserves room in the targets of a message that is routed but not written yet.
     pub(crate) fn count_incoming(&self, held: &Held, passing: &Passing) {
         if self.state.limited > 0 {
-            let limited = |id: &&QueueId| self.state.queues.get(*id).is_some_and(Queue::rejects_publishes);
+            let limited = |id: &&QueueId| self.state.queues.get(id).is_some_and(Queue::rejects_publishes);
             held.targets.iter().filter(limited).for_each(|id| passing.add_incoming(*id, held.message.body_bytes()));
         }
     }

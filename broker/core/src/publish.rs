@@ -108,7 +108,7 @@ impl Core {
         out: &mut Outputs,
     ) {
         let dead_letters = |queue: &&QueueId| {
-            let rules = self.state.queues.get(*queue).map(|queue| &queue.rules);
+            let rules = self.state.queues.get(queue).map(|queue| &queue.rules);
             rules.and_then(|rules| rules.limits).is_some_and(|limits| limits.dead_letters_refused())
         };
         let letters: Vec<QueueId> = full.iter().filter(dead_letters).copied().collect();

@@ -214,28 +214,28 @@ mod tests {
 
     #[test]
     fn a_report_counts_and_names() {
-        let file =
-            json!({"vhosts": [{"name": "a"}, {"name": "b"}, {"name": "c"}], "global_parameters": [{"name": "p"}]});
+        let file = json!({"vhosts": [{"name": "a"}, {"name": "b"}, {"name": "c"}], "global_parameters": [{"name": "p"}, {"name": "q"}]});
         let outcome = |kind: Kind, why: &str| AdminOutcome { kind: kind.into(), why: why.into() };
         let outcomes = vec![
             outcome(Kind::Changed, ""),
             outcome(Kind::Differs, "it is another"),
             outcome(Kind::Refused, "too many"),
-            outcome(Kind::Refused, "too old"),
+            outcome(Kind::Refused, "needs cluster version 4"),
+            outcome(Kind::Refused, "too long"),
         ];
         let report = plan(file.to_string().as_bytes(), "/", false).unwrap().report(outcomes);
         assert!(!report.is_clean());
         assert_eq!(
             report.to_string(),
-            "differs: vhost 'b': it is another\nrefused: vhost 'c': too many\nnot taken: global parameter 'p': \
-             too old\n1 changed, 0 as they were, 1 differ, 1 refused, 1 not taken\n"
+            "differs: vhost 'b': it is another\nrefused: vhost 'c': too many\nrefused: global parameter 'q': too long\n\
+             not taken: global parameter 'p': needs cluster version 4\n1 changed, 0 as they were, 1 differ, 2 refused, 1 not taken\n"
         );
     }
 
     #[test]
     fn an_import_that_lost_an_entry_is_not_clean() {
         let report = |file: Value, outcomes: &[Kind]| {
-            let outcomes = outcomes.iter().map(|kind| AdminOutcome { kind: (*kind).into(), ..AdminOutcome::default() });
+            let outcomes = outcomes.iter().map(|kind| AdminOutcome { kind: (*kind).into(), why: TOO_OLD[1].into() });
             plan(file.to_string().as_bytes(), "/", false).unwrap().report(outcomes.collect())
         };
         let harmless = json!({"vhosts": [{"name": "a"}], "global_parameters": [{"name": "p"}], "shovels": []});

@@ -11,7 +11,7 @@ use crate::story::{SMALL, STORE, records};
 const PROCESS: ProcessId = ProcessId(7);
 
 fn open(disk: &SimStorage) -> Journal {
-    Journal::open(Arc::new(disk.clone()), SMALL, STORE, &mut |_| Ok(())).unwrap().0
+    Journal::open(Arc::new(disk.clone()), SMALL, STORE, &mut |_| Ok(())).expect("the journal opens").0
 }
 
 #[test]

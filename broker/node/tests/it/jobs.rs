@@ -118,10 +118,10 @@ fn uncommitted_ordinary_publishes_do_not_hold_deferred_jobs_back() {
     let (mut scene, client) = with_queues(QUEUES, false);
     let other = Client::connect(&mut scene, 2);
     (0..40).for_each(|_| other.send(&mut scene, vec![publish(ShortStr::EMPTY); 1000]));
-    client.send(&mut scene, vec![publish(fanout()); 50]);
+    client.send(&mut scene, vec![publish(fanout()); 100]);
     assert!(client.is_paused());
-    scene.wait(0);
-    assert_eq!(ready(&scene), 40_000 + 50 * QUEUES);
+    (0..3).for_each(|_| scene.wait(0));
+    assert_eq!(ready(&scene), 40_000 + 100 * QUEUES);
 }
 
 #[test]

@@ -124,7 +124,7 @@ fn a_slow_backup_rejoins_at_once_when_the_set_is_below_min_in_sync() {
 
 #[test]
 fn shared_slowness_and_short_or_rare_pauses_count_against_nobody() {
-    let short: Runs = |now| now % 400 == 0;
+    let short: Runs = |now| now.is_multiple_of(400);
     let rare: Runs = |now| now % 4000 >= 1500;
     for (case, replicas) in [
         ("the primary's disk", [STUTTERS, ALWAYS, ALWAYS]),
