@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;
 
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{BasePiece, Index, QueueId};
 
 use crate::dead_letter::Reason;
@@ -133,6 +134,9 @@ impl State {
 
     /// For a snapshot, after its queues. Visits every retained message.
     pub(crate) fn retained_pieces(&self) -> Vec<BasePiece> {
+        if is_broken(Variant::ForgetRetained) {
+            return Vec::new();
+        }
         let mut queues: Vec<&Queue> = self.queues.values().filter(|queue| !queue.retained.is_empty()).collect();
         queues.sort_unstable_by_key(|queue| queue.id);
         let mut pieces = Vec::new();

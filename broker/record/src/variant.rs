@@ -54,6 +54,8 @@ pub enum Variant {
     UnboundedExcess,
     /// A `reject-publish` queue accepts publishes while it is full.
     AcceptWhenFull,
+    /// Snapshots do not say which messages are retained dead letters.
+    ForgetRetained,
     /// A message is delivered before a committed delivery mark covers it.
     DeliverBeforeMark,
     /// Rule 4: commits stop waiting for a slow backup that the Lease still lists.
@@ -63,7 +65,7 @@ pub enum Variant {
 }
 
 impl Variant {
-    pub const ALL: [Self; 28] = [
+    pub const ALL: [Self; 29] = [
         Self::ElectOutsider,
         Self::AcknowledgeAtOnce,
         Self::UnknownIsRefused,
@@ -89,6 +91,7 @@ impl Variant {
         Self::DropAtPromotion,
         Self::UnboundedExcess,
         Self::AcceptWhenFull,
+        Self::ForgetRetained,
         Self::DeliverBeforeMark,
         Self::EvictWithoutLease,
         Self::RejoinAfterStop,

@@ -240,7 +240,8 @@ impl World {
         self.client_event(client, ClientEvent::Opened { id, info, outbox, answer });
         let channels = self.clients[client].channels.len();
         self.counts.clients.shared_connections += u64::from(channels > 1);
-        let declares = std::iter::once(Command::ChannelOpen).chain(topology::declares(self.plan.workload));
+        let is_early = self.schedule.now < self.plan.stormy / 2;
+        let declares = std::iter::once(Command::ChannelOpen).chain(topology::declares(self.plan.workload, is_early));
         self.say_on(client, channels, declares.collect());
         (0..channels).for_each(|channel| self.open(client, channel));
     }

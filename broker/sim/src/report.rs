@@ -60,6 +60,8 @@ pub struct ClientCounts {
     pub refused: u64,
     /// Changes of primary that left the `drop-head` queue over its limit.
     pub inherited_over_limit: u64,
+    /// Dead letters that waited for their target.
+    pub letters_retained: u64,
 }
 
 impl ClientCounts {
@@ -68,7 +70,7 @@ impl ClientCounts {
         self.clone().named().into_iter().filter(|(count, _)| **count == 0).map(|(_, name)| name).collect()
     }
 
-    fn named(&mut self) -> [(&mut u64, &'static str); 13] {
+    fn named(&mut self) -> [(&mut u64, &'static str); 14] {
         [
             (&mut self.committed, "transactions committed"),
             (&mut self.rolled_back, "rolled back"),
@@ -83,6 +85,7 @@ impl ClientCounts {
             (&mut self.dropped, "messages dropped at a limit"),
             (&mut self.refused, "publishes refused at a limit"),
             (&mut self.inherited_over_limit, "queues inherited over their limit"),
+            (&mut self.letters_retained, "dead letters retained"),
         ]
     }
 }

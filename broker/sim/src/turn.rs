@@ -123,6 +123,9 @@ impl World {
             if let Record::TransactionWithRejections { rejections, .. } = &record {
                 self.counts.clients.rejections_logged += rejections.len() as u64;
             }
+            if let Record::Retain { messages, .. } = &record {
+                self.counts.clients.letters_retained += messages.len() as u64;
+            }
             if matches!(record, Record::Transaction { .. } | Record::TransactionWithRejections { .. }) {
                 decision = Some(frame.position.index);
             }

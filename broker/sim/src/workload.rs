@@ -21,6 +21,8 @@ pub(crate) struct Workload {
     pub(crate) bounded_consumers: [bool; 2],
     /// The most `basic.get`s that a drainer has unanswered.
     pub(crate) most_gets: usize,
+    /// Dead-lettering is at least once, and its targets are declared late, so letters are retained until then.
+    pub(crate) retains_letters: bool,
 }
 
 impl Workload {
@@ -34,6 +36,7 @@ impl Workload {
             bounded_queues,
             bounded_consumers: [(); 2].map(|()| rng.random_bool(0.8) && bounded_queues),
             most_gets: if rng.random_bool(0.05) { 1 } else { 64 },
+            retains_letters: rng.random_bool(0.25),
         }
     }
 

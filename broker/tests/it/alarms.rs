@@ -141,6 +141,7 @@ fn a_worker_that_publishes_before_it_acknowledges_drains_its_queue_during_a_disk
     broker.restart();
     broker.await_metric("publishers_blocked", 1);
     let mut worker = Client::guest(broker.amqp());
+    worker.select_confirms();
     worker.consume("work", 2).unwrap();
     for _ in 0..TASKS {
         let task = worker.next_delivery(Instant::now() + PATIENCE).expect("the next task");
@@ -150,7 +151,6 @@ fn a_worker_that_publishes_before_it_acknowledges_drains_its_queue_during_a_disk
     broker.await_metric("messages_unacknowledged", 0);
     assert!(!worker.has_been_blocked());
     // It has earned four publishes with each task, and has used one of them.
-    worker.select_confirms();
     (0..3 * TASKS).for_each(|number| worker.publish_confirmed("results", (TASKS + number).to_string()).unwrap());
     assert!(worker.await_blocked().starts_with("solo-0 is low on disk: "));
     assert_eq!(drain_numbers(&mut Client::guest(broker.amqp()), "results").len() as u32, 4 * TASKS);

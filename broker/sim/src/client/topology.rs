@@ -16,9 +16,12 @@ use crate::workload::Workload;
 /// No key is forgotten in a run.
 const CACHE_SIZE: u32 = 1_000_000;
 
-pub(super) fn declares(workload: Workload) -> Vec<Command> {
+/// `is_early`: in the first half of the faults.
+pub(super) fn declares(workload: Workload, is_early: bool) -> Vec<Command> {
     let text = ShortStr::from_static;
-    let mut topology: Vec<Command> = workload.queues().into_iter().map(declare).collect();
+    let is_withheld = |queue: &&str| workload.retains_letters && is_early && [DEAD, LATE, INBOX_DEAD].contains(queue);
+    let queues = workload.queues().into_iter().filter(|queue| !is_withheld(queue));
+    let mut topology: Vec<Command> = queues.map(|queue| declare(queue, workload)).collect();
     topology.push(Command::ExchangeDeclare {
         name: text(FANOUT),
         kind: text("fanout"),
@@ -70,7 +73,11 @@ pub(super) fn consume(queue: &'static str) -> Vec<Command> {
     vec![limit, consume]
 }
 
-fn declare(queue: &'static str) -> Command {
+fn declare(queue: &'static str, workload: Workload) -> Command {
+    let at_least_once = [("x-dead-letter-strategy", "at-least-once"), ("x-overflow", "reject-publish")];
+    let strategy = at_least_once.iter().filter(|_| workload.retains_letters);
+    let strategy: Vec<u8> = strategy.flat_map(|(name, value)| argument(name, &long_string(value))).collect();
+    let keeps_for = |target| Bytes::from([&dies_into(target)[..], &strategy].concat());
     Command::QueueDeclare {
         name: ShortStr::from_static(queue),
         passive: false,
@@ -79,9 +86,9 @@ fn declare(queue: &'static str) -> Command {
         auto_delete: false,
         no_wait: true,
         arguments: match queue {
-            _ if queue == WORK[1] => dies_into(DEAD),
-            TIMED => dies_into(LATE),
-            INBOX => dies_into(INBOX_DEAD),
+            _ if queue == WORK[1] => keeps_for(DEAD),
+            TIMED => keeps_for(LATE),
+            INBOX => keeps_for(INBOX_DEAD),
             RING => [length_limit(), dies_into(RING_DEAD)].concat().into(),
             REFUSING => [length_limit(), argument("x-overflow", &long_string("reject-publish"))].concat().into(),
             _ if queue == ONCE[0] => argument("x-message-deduplication", b"t\x01"),

@@ -55,6 +55,11 @@ spec:
                       A replica counts although its state is not what its last primary had: for a cluster in which no replica's is, once
                       somebody has decided whose counts. To be taken out again when that is over.
                     type: boolean
+                  announceOwnProduct:
+                    description: |-
+                      Tell clients that the product is Understudy, with its own version, instead of RabbitMQ 3.13.7. Some clients, such as Celery
+                      and NServiceBus, choose features by that name. Default: false.
+                    type: boolean
                   autoDeleteGrace:
                     description: |-
                       After a change of primary, a client-named auto-delete queue is deleted with its messages if no consumer returns within this
