@@ -195,7 +195,8 @@ bench-storage: release ## The log alone: its limit, restart, memory, disk, and w
 	for what in limit restart backlog old steady; do target/release/understudy-bench $$what || exit; done
 
 bench-growth: release ## CPU time and stalls with many queues, bindings, consumers and connections: GROWTH="fanout queues"
-	target/release/understudy-bench growth $(GROWTH)
+	@# Without the broker argument, the smaller catch-up would replay the log while the larger one fetches a snapshot.
+	target/release/understudy-bench growth --broker-arg=--resume-records=1 $(GROWTH)
 
 clean: ## Build results
 	$(CARGO) clean
