@@ -145,7 +145,9 @@ impl Node {
         // for that. So it stays only where it is needed: for `minInSync`, or because the successor's process may end before it
         // has begun, and where memory is what counts nobody would have everything.
         let is_needed = self.config.replicated_only || reachable.len() < self.config.settings.min_in_sync;
-        if self.leaving.is_none() && is_needed {
+        // A process that stops gracefully passes its place on, so it also stays rather than leave the successor as the only member.
+        let is_last_other = self.config.replicated_only && reachable.len() < 2;
+        if self.leaving.is_none() && is_needed || is_last_other {
             reachable.insert(self.me.clone());
         }
         tracing::info!(successor = %hand_over.successor, paused_ms = paused_for.as_millis(), is_drained, "the swap");

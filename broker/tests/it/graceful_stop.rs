@@ -57,3 +57,23 @@ fn a_cluster_that_was_stopped_gracefully_elects_a_primary_with_every_message() {
     cluster.await_all_in_sync();
     assert_eq!(drain_numbers(&mut cluster.client(), "work"), (0..100).collect::<BTreeSet<u64>>());
 }
+
+#[test]
+fn a_primary_that_stops_stays_a_member_in_case_its_only_successor_is_dead() {
+    let mut cluster = Cluster::start_with(|settings| {
+        replicated(settings);
+        settings.backup_timeout_ms = 20_000;
+    });
+    let (primary, [successor, other]) = (cluster.primary(), cluster.backups());
+    publish(&cluster.brokers[primary], 0..100);
+    stop(&mut cluster.brokers[other]);
+    cluster.await_set(&[primary, successor]);
+    cluster.brokers[successor].freeze();
+    stop(&mut cluster.brokers[primary]);
+    assert_eq!(cluster.lease().unwrap().holder, cluster.name(successor));
+    cluster.await_set(&[primary, successor]);
+    cluster.brokers[successor].kill();
+    cluster.brokers.iter_mut().for_each(Broker::restart);
+    cluster.await_all_in_sync();
+    assert_eq!(drain_numbers(&mut cluster.client(), "work"), (0..100).collect::<BTreeSet<u64>>());
+}
