@@ -5,13 +5,12 @@
 
 use std::time::Duration;
 
-use understudy_record::{BasePiece, QueueId, Record};
+use understudy_record::{QueueId, Record};
 
 use crate::DELIVERY_MARKS_SINCE;
 use crate::core::Core;
 use crate::effect::Outputs;
 use crate::queue::Queue;
-use crate::state::State;
 
 /// Clients cannot declare names with this prefix.
 const SERVER_NAMED: &[u8] = b"amq.gen-";
@@ -51,15 +50,5 @@ impl Core {
         if is_first && queue.spec.auto_delete && !queue.spec.exclusive && self.cluster_version >= DELIVERY_MARKS_SINCE {
             self.write(Record::Consumed { queue: id }, out);
         }
-    }
-}
-
-impl State {
-    /// For a snapshot, after its queues.
-    pub(crate) fn consumed_pieces(&self) -> impl Iterator<Item = BasePiece> {
-        let mut queues: Vec<_> =
-            self.queues.values().filter(|queue| queue.had_consumer).map(|queue| queue.id).collect();
-        queues.sort_unstable();
-        queues.into_iter().map(|queue| BasePiece::Consumed { queue })
     }
 }

@@ -43,6 +43,14 @@ impl<T> ArcSet<T> {
         few.iter().chain(many.into_iter().flat_map(HashMap::values))
     }
 
+    /// In no particular order.
+    pub(crate) fn into_vec(self) -> Vec<Arc<T>> {
+        match self.0 {
+            Items::Few(items) => items,
+            Items::Many(items) => items.into_values().collect(),
+        }
+    }
+
     /// `item` is not in the set.
     pub(crate) fn insert(&mut self, item: Arc<T>) {
         match &mut self.0 {

@@ -7,13 +7,11 @@
 //! (see [`crate::queue`]). Parts of large messages that nobody has claimed are part of the topology, as of the sync point;
 //! those of a message come before it. This module does not know how pieces travel or who asked for them.
 
-use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use understudy_record::{
-    Admin, BacklogCursor, BasePiece, Binding, Destination, HeldKey, HeldMessage, Index, Message, MessageKey, PartRef,
-    QueueId, ShortStr, VhostId, VhostLimits,
+    Admin, BacklogCursor, BasePiece, HeldKey, HeldMessage, Index, Message, MessageKey, PartRef, QueueId, VhostLimits,
 };
 
 use crate::deduplication::headers_of;
@@ -21,7 +19,6 @@ use crate::entry::message_bytes;
 use crate::expiry::Wishes;
 use crate::queue::{Arrival, Queue};
 use crate::state::{ApplyError, State, detached_queue};
-use crate::vhost::Vhost;
 
 /// How far the state has been built from a sync point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -260,33 +257,6 @@ impl State {
         Ok(())
     }
 
-    /// Exchanges, queues, bindings, other virtual hosts with theirs, policies, users and what they may do, and the parts that no
-    /// message has claimed, in an order that can be applied.
-    pub(crate) fn topology(&self) -> Vec<BasePiece> {
-        let mut pieces = Vec::new();
-        let mut queues: BTreeMap<VhostId, Vec<&Queue>> = BTreeMap::new();
-        self.queues.oldest_first().for_each(|queue| queues.entry(queue.vhost).or_default().push(queue));
-        for vhost in self.vhosts.iter() {
-            if vhost.id != VhostId::DEFAULT {
-                pieces.push(BasePiece::Vhost { id: vhost.id, spec: vhost.spec.clone() });
-            }
-            // Before what they are for.
-            pieces.extend(vhost.policies.changes(vhost.id).map(BasePiece::Admin));
-            let queues = queues.remove(&vhost.id).unwrap_or_default();
-            pieces.extend(vhost.topology(&queues).map(|piece| piece.within(vhost.id)));
-        }
-        pieces.extend(self.limits_and_accounts().map(BasePiece::Admin));
-        pieces.extend(self.topology_keys());
-        pieces.extend(self.rejection_pieces(Queue::is_replicated));
-        pieces.extend(self.mark_pieces());
-        pieces.extend(self.consumed_pieces());
-        pieces.extend(self.retained_pieces());
-        let parts: Vec<PartRef> = self.parts.unclaimed().collect();
-        pieces.extend((!parts.is_empty()).then_some(BasePiece::Parts { message: Index(0), parts }));
-        pieces.extend((self.wall_ms > 0).then_some(BasePiece::Time { wall_ms: self.wall_ms }));
-        pieces
-    }
-
     /// Virtual hosts' limits, users, permissions and stored settings, as the changes that make them, in an order that can be applied.
     pub(crate) fn limits_and_accounts(&self) -> impl Iterator<Item = Admin> {
         let limits = self.vhosts.iter().filter(|vhost| vhost.limits != VhostLimits::default());
@@ -352,32 +322,4 @@ impl State {
         }));
         HeldChunk { done: entries.next().is_none(), parts, keys, messages }
     }
-}
-
-impl Vhost {
-    /// With its queues, oldest first.
-    fn topology(&self, queues: &[&Queue]) -> impl Iterator<Item = BasePiece> {
-        let mut exchanges: Vec<_> = self.exchanges.values().collect();
-        exchanges.sort_unstable_by_key(|exchange| &exchange.spec.name);
-        let mut bindings: Vec<&Binding> = Vec::new();
-        for exchange in &exchanges {
-            let first = bindings.len();
-            bindings.extend(exchange.bindings().map(|binding| &**binding));
-            bindings[first..].sort_by_cached_key(|binding| binding_order(binding));
-        }
-        let exchanges = exchanges.into_iter().filter(|exchange| !exchange.is_built_in());
-        let exchanges = exchanges.map(|exchange| BasePiece::Exchange(exchange.spec.clone()));
-        let queues = queues.iter().map(|queue| BasePiece::Queue { id: queue.id, spec: queue.spec.clone() });
-        let bindings = bindings.into_iter().map(|binding| BasePiece::Binding(binding.clone()));
-        exchanges.chain(queues).chain(bindings)
-    }
-}
-
-/// Of the bindings of one exchange.
-fn binding_order(binding: &Binding) -> (Option<QueueId>, Option<&ShortStr>, &ShortStr, &bytes::Bytes) {
-    let (queue, exchange) = match &binding.destination {
-        Destination::Queue(queue) => (Some(*queue), None),
-        Destination::Exchange(name) => (None, Some(name)),
-    };
-    (queue, exchange, &binding.routing_key, &binding.arguments)
 }

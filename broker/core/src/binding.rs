@@ -120,7 +120,7 @@ impl Core {
     }
 
     fn is_bound(&self, vhost: VhostId, binding: &Binding) -> bool {
-        self.state.vhost(vhost).exchanges.get(&binding.source).is_some_and(|exchange| exchange.is_bound(binding))
+        self.state.vhost(vhost).is_bound(binding)
     }
 
     fn check_source(&self, vhost: VhostId, source: &ShortStr, arguments: &Bytes) -> Result<(), Failure> {

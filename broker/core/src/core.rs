@@ -200,7 +200,7 @@ impl Core {
     }
 
     /// Exchanges, queues, bindings, virtual hosts, users and what they may do, as of [`Self::last_index`], and the parts that no
-    /// message has claimed, in an order that can be applied.
+    /// message has claimed, in an order that can be applied. [`Self::begin_topology`] reads the same in slices.
     pub fn snapshot_topology(&self) -> Vec<BasePiece> {
         self.state.topology()
     }
@@ -213,6 +213,11 @@ impl Core {
             .filter(|(queue, ..)| self.state.is_unreplicated(*queue))
             .for_each(|queue| (queue.1, queue.2) = (0, 0));
         queues
+    }
+
+    /// The sum of the messages in [`Self::backlogs`], without visiting idle queues.
+    pub fn replicated_messages(&self) -> u64 {
+        self.state.queues.depth().replicated as u64
     }
 
     /// Each queue with its number of messages and their bytes, oldest queue first.

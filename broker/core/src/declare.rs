@@ -131,7 +131,7 @@ impl Core {
             return Err(error::system_exchange(here.name(), &name));
         }
         if let Some(exchange) = here.exchanges.get(&name) {
-            if if_unused && exchange.has_bindings() {
+            if if_unused && here.has_bindings(exchange) {
                 return Err(error::in_use(error::exchange(here.name(), &name)));
             }
             self.remove_exchange(vhost, name, out);
@@ -157,7 +157,7 @@ impl Core {
         while let Some(name) = candidates.pop() {
             let here = self.state.vhost(vhost);
             let exchange = here.exchanges.get(&name);
-            if exchange.is_some_and(|exchange| exchange.spec.auto_delete && !exchange.has_bindings()) {
+            if exchange.is_some_and(|exchange| exchange.spec.auto_delete && !here.has_bindings(exchange)) {
                 candidates.extend(here.sources_of(&Destination::Exchange(name.clone())));
                 self.write(Record::ExchangeDelete { name }.within(vhost), out);
             }

@@ -258,7 +258,7 @@ impl Core {
 
     /// For a checkpoint, before the topology's end: what queues remember that are not replicated.
     pub fn unreplicated_keys(&self) -> Vec<BasePiece> {
-        self.state.queue_keys(|queue| !queue.is_replicated())
+        self.state.queues.oldest_first().filter(|queue| !queue.is_replicated()).flat_map(Queue::key_pieces).collect()
     }
 
     /// Keys that queues and exchanges remember; costs nothing to ask.
@@ -341,24 +341,6 @@ impl State {
         Ok(())
     }
 
-    /// What is remembered whatever becomes of the messages. Queues whose messages are not replicated have nothing to remember
-    /// elsewhere.
-    pub(crate) fn topology_keys(&self) -> Vec<BasePiece> {
-        let exchanges = self.vhosts.iter().flat_map(Vhost::keys);
-        exchanges.chain(self.queue_keys(Queue::is_replicated)).collect()
-    }
-
-    fn queue_keys(&self, wanted: impl Fn(&Queue) -> bool) -> Vec<BasePiece> {
-        if self.deduplicating == 0 {
-            return Vec::new();
-        }
-        let mut queues: Vec<_> = self.queues.values().filter(|queue| wanted(queue)).collect();
-        queues.sort_unstable_by_key(|queue| queue.id);
-        let keys = queues.into_iter().filter_map(|queue| Some((queue.id, queue.keys.as_deref()?)));
-        let keys = keys.filter(|(_, keys)| keys.outlive_messages());
-        keys.flat_map(|(id, keys)| pieces(KeyedBy::Queue(id), keys)).collect()
-    }
-
     /// In number, by looking; for tests.
     pub(crate) fn count_keys(&self) -> usize {
         let queues = self.queues.values().filter_map(|queue| queue.keys.as_deref());
@@ -367,8 +349,17 @@ impl State {
     }
 }
 
+impl Queue {
+    /// For a snapshot: the keys that are remembered whatever becomes of their messages.
+    pub(crate) fn key_pieces(&self) -> impl Iterator<Item = BasePiece> {
+        let keys = self.keys.as_deref().filter(|keys| keys.outlive_messages());
+        keys.into_iter().flat_map(|keys| pieces(KeyedBy::Queue(self.id), keys))
+    }
+}
+
 impl Vhost {
-    fn keys(&self) -> Vec<BasePiece> {
+    /// For a snapshot: the keys that its exchanges remember.
+    pub(crate) fn key_pieces(&self) -> Vec<BasePiece> {
         let mut exchanges: Vec<_> = self.exchanges.values().filter(|exchange| exchange.keys.is_some()).collect();
         exchanges.sort_unstable_by_key(|exchange| &exchange.spec.name);
         let keys = exchanges.into_iter().filter_map(|exchange| Some((&exchange.spec.name, exchange.keys.as_deref()?)));

@@ -14,7 +14,6 @@ use crate::binding::BindWish;
 use crate::core::Core;
 use crate::declare::{ExchangeFlags, QueueFlags};
 use crate::effect::Outputs;
-use crate::exchange::Exchange;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BindingDefinition {
@@ -115,8 +114,8 @@ impl Core {
             other.destination == binding.destination && is_same_binding(other, binding)
         };
         let to_destination = || self.state.bindings_to(vhost, &binding.destination);
-        match self.state.vhost(vhost).exchanges.get(&binding.source).and_then(Exchange::header_index) {
-            Some(index) if to_destination().nth(MAX_SEARCHED).is_some() => index.similar(binding).any(is_same),
+        match self.state.vhost(vhost).similar_bindings(binding) {
+            Some(mut similar) if to_destination().nth(MAX_SEARCHED).is_some() => similar.any(is_same),
             _ => to_destination().any(is_same),
         }
     }

@@ -11,6 +11,7 @@ use understudy_record::{Binding, ExchangeKind, ExchangeSpec, Index, Replicate, S
 
 use crate::arc_set::{ArcSet, remove_from};
 use crate::arguments::{self, ALTERNATE_EXCHANGE};
+use crate::binding_list::{Bound, Like};
 use crate::deduplication::Passing;
 use crate::header_index::HeaderIndex;
 use crate::keys::{KeyRules, Keys};
@@ -32,8 +33,8 @@ pub(crate) struct Exchange {
     pub(crate) spec: ExchangeSpec,
     /// Of the record that declared it, or a later one: whoever saw that commit saw this exchange.
     pub(crate) declared: Index,
-    /// Those of which this is the source.
-    bindings: HashSet<Arc<Binding>>,
+    /// Those of which this is the source, including hidden ones: see `binding_index`.
+    bindings: HashSet<Arc<Bound>>,
     routes: Routes,
     /// Where a message goes that none of the bindings takes.
     alternate: Option<ShortStr>,
@@ -43,7 +44,7 @@ pub(crate) struct Exchange {
 
 #[derive(Debug)]
 enum Routes {
-    Direct(HashMap<ShortStr, ArcSet<Binding>>),
+    Direct(HashMap<ShortStr, ArcSet<Bound>>),
     /// All bindings.
     Fanout,
     Topic(TopicTrie),
@@ -124,7 +125,7 @@ impl Exchange {
         BUILT_IN.iter().any(|(name, _)| name.as_bytes() == self.spec.name.as_bytes())
     }
 
-    pub(crate) fn bindings(&self) -> impl Iterator<Item = &Arc<Binding>> {
+    pub(crate) fn bindings(&self) -> impl Iterator<Item = &Arc<Bound>> {
         self.bindings.iter()
     }
 
@@ -138,17 +139,18 @@ impl Exchange {
         self.alternate.as_ref()
     }
 
-    pub(crate) fn has_bindings(&self) -> bool {
-        !self.bindings.is_empty()
+    pub(crate) fn find(&self, binding: &Binding) -> Option<&Arc<Bound>> {
+        self.bindings.get(&Like(binding))
     }
 
-    pub(crate) fn is_bound(&self, binding: &Binding) -> bool {
-        self.bindings.contains(binding)
+    /// Their routes stay until [`Self::unbind`].
+    pub(crate) fn take_bindings(&mut self) -> Vec<Arc<Bound>> {
+        self.bindings.drain().collect()
     }
 
-    /// `binding` is not bound yet.
-    pub(crate) fn bind(&mut self, binding: &Arc<Binding>) {
-        self.bindings.insert(binding.clone());
+    /// An equal binding, which can only be a hidden one, keeps its route until [`Self::unbind`].
+    pub(crate) fn bind(&mut self, binding: &Arc<Bound>) {
+        self.bindings.replace(binding.clone());
         match &mut self.routes {
             Routes::Direct(by_key) => by_key.entry(binding.routing_key.clone()).or_default().insert(binding.clone()),
             Routes::Fanout => {}
@@ -157,16 +159,17 @@ impl Exchange {
         }
     }
 
-    /// The binding, if it was there.
-    pub(crate) fn unbind(&mut self, binding: &Binding) -> Option<Arc<Binding>> {
-        let binding = self.bindings.take(binding)?;
-        match &mut self.routes {
-            Routes::Direct(by_key) => remove_from(by_key, &binding.routing_key, &binding),
-            Routes::Fanout => {}
-            Routes::Topic(trie) => trie.remove(&binding),
-            Routes::Headers(index) => index.remove(&binding),
+    /// Removes this very binding, not an equal one.
+    pub(crate) fn unbind(&mut self, binding: &Arc<Bound>) {
+        if let Some(other) = self.bindings.take(binding).filter(|found| !Arc::ptr_eq(found, binding)) {
+            self.bindings.insert(other);
         }
-        Some(binding)
+        match &mut self.routes {
+            Routes::Direct(by_key) => remove_from(by_key, &binding.routing_key, binding),
+            Routes::Fanout => {}
+            Routes::Topic(trie) => trie.remove(binding),
+            Routes::Headers(index) => index.remove(binding),
+        }
     }
 
     /// It knows the message already, and drops it.
@@ -183,7 +186,7 @@ impl Exchange {
     }
 
     /// Calls `found` with every binding that `message` takes, once for each. Returns the steps of the search beyond those.
-    pub(crate) fn for_each_match<'a>(&'a self, message: &Routed<'_>, found: impl FnMut(&'a Arc<Binding>)) -> usize {
+    pub(crate) fn for_each_match<'a>(&'a self, message: &Routed<'_>, found: impl FnMut(&'a Arc<Bound>)) -> usize {
         match &self.routes {
             Routes::Direct(by_key) => {
                 message.keys().filter_map(|key| by_key.get(key)).flat_map(ArcSet::iter).for_each(found);
@@ -212,6 +215,7 @@ mod tests {
     use understudy_record::{Destination, QueueId};
 
     use super::*;
+    use crate::binding_list::BindingList;
 
     #[test]
     fn each_binding_is_found_once_whatever_the_keys() {
@@ -222,7 +226,8 @@ mod tests {
         for mut exchange in Exchange::built_in(Index(0)) {
             for routing_key in ["a", "b"].map(ShortStr::from_static) {
                 let (source, destination) = (exchange.spec.name.clone(), Destination::Queue(QueueId(Index(1))));
-                exchange.bind(&Arc::new(Binding { source, destination, routing_key, arguments: Bytes::new() }));
+                let binding = Binding { source, destination, routing_key, arguments: Bytes::new() };
+                exchange.bind(&BindingList::default().push(binding));
             }
             let mut found = Vec::new();
             exchange.for_each_match(&routed, |binding| found.push(binding.routing_key.to_string()));

@@ -12,6 +12,7 @@ use understudy_protocol::{FieldTable, FieldValue};
 use understudy_record::Binding;
 
 use crate::arc_set::{ArcSet, address, remove_from};
+use crate::binding_list::Bound;
 use crate::headers::{HeaderMatch, number};
 
 /// Above this many headers, a hash table is faster than a search for each argument.
@@ -27,7 +28,7 @@ pub(crate) struct HeaderIndex {
 #[derive(Debug)]
 struct Listed {
     matcher: HeaderMatch,
-    binding: Arc<Binding>,
+    binding: Arc<Bound>,
 }
 
 /// Values that match each other have equal terms.
@@ -54,7 +55,7 @@ impl<'a> Term<'a> {
 }
 
 impl HeaderIndex {
-    pub(crate) fn insert(&mut self, binding: Arc<Binding>) {
+    pub(crate) fn insert(&mut self, binding: Arc<Bound>) {
         let listed = Arc::new(Listed { matcher: HeaderMatch::parse(&binding.arguments), binding });
         let mut terms = self.terms_of(&listed.matcher);
         if !listed.matcher.is_any() {
@@ -65,7 +66,7 @@ impl HeaderIndex {
         self.by_address.insert(address(&listed.binding), listed);
     }
 
-    pub(crate) fn remove(&mut self, binding: &Arc<Binding>) {
+    pub(crate) fn remove(&mut self, binding: &Arc<Bound>) {
         let Some(listed) = self.by_address.remove(&address(binding)) else { return };
         self.terms_of(&listed.matcher).iter().for_each(|term| remove_from(&mut self.by_term, term, &listed));
     }
@@ -75,12 +76,12 @@ impl HeaderIndex {
     }
 
     /// Includes every binding whose arguments have the same values as those of `binding`.
-    pub(crate) fn similar(&self, binding: &Binding) -> impl Iterator<Item = &Binding> {
+    pub(crate) fn similar(&self, binding: &Binding) -> impl Iterator<Item = &Bound> {
         self.listed_under(self.terms_of(&HeaderMatch::parse(&binding.arguments))).map(|listed| &*listed.binding)
     }
 
     /// Calls `found` once with each binding that the headers match. Returns the number of comparisons.
-    pub(crate) fn for_each_match<'a>(&'a self, headers: &FieldTable, mut found: impl FnMut(&'a Arc<Binding>)) -> usize {
+    pub(crate) fn for_each_match<'a>(&'a self, headers: &FieldTable, mut found: impl FnMut(&'a Arc<Bound>)) -> usize {
         let terms =
             headers.iter().flat_map(|(name, value)| [Term::Present(name.as_bytes()), Term::of(name.as_bytes(), value)]);
         let mut candidates: Vec<_> = self.listed_under(self.hashed(terms.chain([Term::Unconditional]))).collect();
@@ -130,6 +131,7 @@ mod tests {
 
     use super::*;
     use crate::arguments;
+    use crate::binding_list::BindingList;
 
     fn text(value: &'static str) -> FieldValue {
         FieldValue::Text(Bytes::from_static(value.as_bytes()))
@@ -152,8 +154,8 @@ mod tests {
         proptest::collection::vec((name, value), 0..4).prop_map(FieldTable::from_iter)
     }
 
-    fn binding(number: usize, arguments: &FieldTable) -> Arc<Binding> {
-        Arc::new(Binding {
+    fn binding(number: usize, arguments: &FieldTable) -> Arc<Bound> {
+        BindingList::default().push(Binding {
             source: ShortStr::from_static("h"),
             destination: Destination::Queue(QueueId(Index(number as u64))),
             routing_key: ShortStr::EMPTY,

@@ -58,6 +58,8 @@ mod arc_set;
 mod arguments;
 mod base;
 mod binding;
+mod binding_index;
+mod binding_list;
 mod client;
 mod close;
 mod command;
@@ -100,7 +102,9 @@ mod policies;
 mod property_sizes;
 mod publish;
 mod queue;
+mod queue_image;
 mod queue_rules;
+mod queue_scan;
 mod queues;
 mod rejections;
 mod reply;
@@ -120,6 +124,7 @@ mod stats;
 mod tally;
 mod time;
 mod topic;
+mod topology;
 mod transaction;
 mod turns;
 mod unused;
@@ -137,10 +142,12 @@ pub use core::Core;
 pub use definitions::{BindingDefinition, Definitions, UserDefinition, VhostDefinition};
 pub use effect::{AmqpError, Effect, EffectKind, Outputs};
 pub use load::{Load, PartLoad};
+pub use queue_image::SnapshotScope;
 pub use scrub::{Difference, ScrubPass};
 pub use state::ApplyError;
 pub use stats::{QueueStats, Stats};
 pub use time::Time;
+pub use topology::TopologyReader;
 pub use understudy_record::BacklogCursor;
 pub use vhost::DEFAULT_VHOST;
 
@@ -288,6 +295,9 @@ pub const MAX_TRANSACTION_COPIES: usize = 1 << 20;
 
 /// Messages purged, or freed after their queue's deletion, in one slice: a few milliseconds.
 pub const MESSAGES_PER_SLICE: usize = 1 << 15;
+
+/// Bindings of a deleted queue or exchange that are freed in one slice: a few milliseconds.
+pub const BINDINGS_PER_SLICE: usize = 512;
 
 /// What the messages of one transaction take in memory before the commit, in bytes, of large ones without their parts: a
 /// fraction of what may be on its way to the disk and the backups at any time, since it gets there at once.

@@ -14,7 +14,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::{BasePiece, DeliveryMark, Index, QueueId, Record};
+use understudy_record::{DeliveryMark, Index, QueueId, Record};
 
 use crate::core::{Core, Role};
 use crate::effect::Outputs;
@@ -323,14 +323,6 @@ impl State {
             }
         }
         Ok(())
-    }
-
-    /// For a snapshot, after its queues.
-    pub(crate) fn mark_pieces(&self) -> Vec<BasePiece> {
-        let mut marks: Vec<DeliveryMark> = self.queues.values().flat_map(Queue::marks).collect();
-        marks.sort_unstable_by_key(|mark| (mark.queue, mark.priority));
-        let pieces = marks.chunks(MARKS_PER_RECORD).map(|marks| BasePiece::Marks { marks: marks.to_vec() });
-        pieces.chain(self.unmarked_up_to.map(|unmarked_up_to| BasePiece::MarksBegin { unmarked_up_to })).collect()
     }
 }
 

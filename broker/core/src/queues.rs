@@ -1,12 +1,14 @@
 //! All queues by ID, with the totals of their messages.
 //!
 //! A queue that is borrowed mutably is counted again by the next [`Queues::recount`], so idle queues cost nothing and no code
-//! that changes a queue has to maintain the totals.
+//! that changes a queue has to maintain the totals. In the same way, it is first copied for the scans that have not read it yet.
 
 use hashbrown::HashMap;
 use understudy_record::QueueId;
 
 use crate::queue::Queue;
+use crate::queue_image::{QueueImage, SnapshotScope};
+use crate::queue_scan::{ScanHandle, Scans};
 
 #[derive(Debug, Default)]
 pub(crate) struct Queues {
@@ -16,12 +18,15 @@ pub(crate) struct Queues {
     changed: Vec<QueueId>,
     /// The sum of the slots' counts.
     counted: Depth,
+    scans: Scans,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Depth {
     pub(crate) ready: usize,
     pub(crate) unacked: usize,
+    /// All messages of replicated queues.
+    pub(crate) replicated: usize,
 }
 
 #[derive(Debug)]
@@ -33,16 +38,24 @@ struct Slot {
 
 impl Depth {
     fn of(queue: &Queue) -> Self {
-        Self { ready: queue.ready(), unacked: queue.unacked() }
+        let replicated = if queue.is_replicated() { queue.len() } else { 0 };
+        Self { ready: queue.ready(), unacked: queue.unacked(), replicated }
     }
 
     fn replacing(self, old: Self, new: Self) -> Self {
-        Self { ready: self.ready - old.ready + new.ready, unacked: self.unacked - old.unacked + new.unacked }
+        Self {
+            ready: self.ready - old.ready + new.ready,
+            unacked: self.unacked - old.unacked + new.unacked,
+            replicated: self.replicated - old.replicated + new.replicated,
+        }
     }
 }
 
 impl Slot {
-    fn change(&mut self, changed: &mut Vec<QueueId>) -> &mut Queue {
+    fn change(&mut self, changed: &mut Vec<QueueId>, scans: &mut Scans) -> &mut Queue {
+        if !scans.is_empty() {
+            scans.preserve(&self.queue);
+        }
         if !std::mem::replace(&mut self.is_changed, true) {
             changed.push(self.queue.id);
         }
@@ -64,7 +77,7 @@ impl Queues {
     }
 
     pub(crate) fn get_mut(&mut self, id: &QueueId) -> Option<&mut Queue> {
-        self.by_id.get_mut(id).map(|slot| slot.change(&mut self.changed))
+        self.by_id.get_mut(id).map(|slot| slot.change(&mut self.changed, &mut self.scans))
     }
 
     /// In no particular order.
@@ -73,7 +86,7 @@ impl Queues {
     }
 
     pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut Queue> {
-        self.by_id.values_mut().map(|slot| slot.change(&mut self.changed))
+        self.by_id.values_mut().map(|slot| slot.change(&mut self.changed, &mut self.scans))
     }
 
     pub(crate) fn oldest_first(&self) -> impl Iterator<Item = &Queue> {
@@ -89,6 +102,15 @@ impl Queues {
         ids
     }
 
+    pub(crate) fn begin_scan(&mut self, scope: SnapshotScope) -> ScanHandle {
+        self.scans.begin(self.ids(), scope)
+    }
+
+    /// Returns the scan's next `count` queues at most, as they were when it began, and whether they were the last.
+    pub(crate) fn scan(&mut self, handle: &ScanHandle, count: usize) -> (Vec<QueueImage>, bool) {
+        self.scans.read(handle, count, |id| self.by_id.get(&id).map(|slot| &slot.queue))
+    }
+
     /// The queue's ID is new.
     pub(crate) fn insert(&mut self, queue: Queue) {
         let counted = Depth::of(&queue);
@@ -98,6 +120,7 @@ impl Queues {
 
     pub(crate) fn remove(&mut self, id: &QueueId) -> Option<Queue> {
         let slot = self.by_id.remove(id)?;
+        self.scans.preserve(&slot.queue);
         self.counted = self.counted.replacing(slot.counted, Depth::default());
         if self.changed.len() > 2 * self.by_id.len() {
             self.recount();

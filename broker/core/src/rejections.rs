@@ -57,7 +57,8 @@ impl Rejections {
 impl Core {
     /// For a checkpoint, before the topology's end: the logged rejections of queues that are not replicated.
     pub fn unreplicated_rejections(&self) -> Vec<BasePiece> {
-        self.state.rejection_pieces(|queue| !queue.is_replicated())
+        let queues = self.state.queues.oldest_first().filter(|queue| !queue.is_replicated());
+        queues.flat_map(Queue::rejection_pieces).collect()
     }
 
     /// Starts dead-lettering a message for a transaction. Returns what its decision has to log.
@@ -77,7 +78,7 @@ impl Core {
         if is_broken(Variant::ForgetRejections) {
             return;
         }
-        for Rejection { queue: id, message, at_delivery_limit } in self.state.rejections(|_| true) {
+        for Rejection { queue: id, message, at_delivery_limit } in self.state.rejections() {
             let Some(queue) = self.state.queues.get_mut(&id) else { continue };
             let Some(lane) = queue.lanes_mut().find(|lane| lane.entries.contains(message.0)) else { continue };
             lane.hand_out_early(message);
@@ -140,17 +141,19 @@ impl State {
         }
     }
 
-    /// For a snapshot, after its queues.
-    pub(crate) fn rejection_pieces(&self, of: impl Fn(&Queue) -> bool) -> Vec<BasePiece> {
-        let piece = |rejections: &[Rejection]| BasePiece::Rejections { rejections: rejections.to_vec() };
-        self.rejections(of).chunks(REJECTIONS_PER_PIECE).map(piece).collect()
-    }
-
     /// Ordered by queue, then by message.
-    fn rejections(&self, of: impl Fn(&Queue) -> bool) -> Vec<Rejection> {
-        let queues = self.queues.values().filter(|queue| of(queue));
-        let mut rejections: Vec<Rejection> = queues.flat_map(|queue| queue.rejected.values().copied()).collect();
+    fn rejections(&self) -> Vec<Rejection> {
+        let mut rejections: Vec<_> = self.queues.values().flat_map(|queue| queue.rejected.values().copied()).collect();
         rejections.sort_unstable_by_key(|rejection| (rejection.queue, rejection.message));
         rejections
+    }
+}
+
+impl Queue {
+    /// For a snapshot.
+    pub(crate) fn rejection_pieces(&self) -> Vec<BasePiece> {
+        let all: Vec<Rejection> = self.rejected.values().copied().collect();
+        let piece = |rejections: &[Rejection]| BasePiece::Rejections { rejections: rejections.to_vec() };
+        all.chunks(REJECTIONS_PER_PIECE).map(piece).collect()
     }
 }

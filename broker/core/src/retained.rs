@@ -131,20 +131,16 @@ impl State {
             release(&mut self.tally, &mut self.parts, index, &entry);
         }
     }
+}
 
-    /// For a snapshot, after its queues. Visits every retained message.
+impl Queue {
+    /// For a snapshot. Visits every retained message.
     pub(crate) fn retained_pieces(&self) -> Vec<BasePiece> {
         if is_broken(Variant::ForgetRetained) {
             return Vec::new();
         }
-        let mut queues: Vec<&Queue> = self.queues.values().filter(|queue| !queue.retained.is_empty()).collect();
-        queues.sort_unstable_by_key(|queue| queue.id);
-        let mut pieces = Vec::new();
-        for queue in queues {
-            let all: Vec<_> = queue.retained.letters.iter().map(|(index, letter)| (*index, letter.reason)).collect();
-            let piece = |messages: &[_]| BasePiece::Retained { queue: queue.id, messages: messages.to_vec() };
-            pieces.extend(all.chunks(RETAINED_PER_PIECE).map(piece));
-        }
-        pieces
+        let all: Vec<_> = self.retained.letters.iter().map(|(index, letter)| (*index, letter.reason)).collect();
+        let piece = |messages: &[_]| BasePiece::Retained { queue: self.id, messages: messages.to_vec() };
+        all.chunks(RETAINED_PER_PIECE).map(piece).collect()
     }
 }

@@ -97,9 +97,8 @@ impl ScrubPass {
 impl Core {
     /// A pass over the state as it is from now on, oldest queue first.
     pub fn begin_scrub(&self) -> ScrubPass {
-        let queues: VecDeque<_> = self.queues().into_iter().map(|(queue, ..)| queue).collect();
-        let messages: usize = self.state.queues.values().map(Queue::len).sum();
-        let work = 1 + queues.len() as u64 * QUEUE_WORK + messages as u64;
+        let queues = VecDeque::from(self.state.queues.ids());
+        let work = 1 + queues.len() as u64 * QUEUE_WORK + self.replicated_messages();
         ScrubPass { topology: true, queues, from: Index(0), work, done: 0 }
     }
 
@@ -253,7 +252,7 @@ impl State {
         (StateDigest::Queue { queue, from, to: end, messages: messages as u64, digest }, messages)
     }
 
-    /// The bindings that lead there, which are in no order. As many as there are: deleting the destination visits them too.
+    /// The bindings that lead there, which are in no order. This visits each of them.
     fn bound_to(&self, vhost: VhostId, destination: &Destination) -> u64 {
         let bindings = self.bindings_to(vhost, destination).map(|binding| Digest::default().binding(binding).finish());
         bindings.fold(0, u64::wrapping_add)

@@ -8,7 +8,7 @@ use crate::client::Origin;
 use crate::command::{ChannelId, Command, ConnectionId};
 use crate::core::Core;
 use crate::effect::Outputs;
-use crate::{MAX_EXPIRED_PER_STEP, MAX_MESSAGES_PER_RECORD, MESSAGES_PER_SLICE};
+use crate::{BINDINGS_PER_SLICE, MAX_EXPIRED_PER_STEP, MAX_MESSAGES_PER_RECORD, MESSAGES_PER_SLICE};
 
 impl Core {
     /// The work done since the last call, in units of less than a microsecond. The same calls give about the same number.
@@ -46,14 +46,15 @@ impl Core {
         true
     }
 
-    /// Whether deleted queues still have messages in memory, for [`Self::free_deleted`].
-    pub fn has_deleted_messages(&self) -> bool {
-        !self.state.deleted.is_empty()
+    /// Whether deleted queues and exchanges still have messages or bindings in memory, for [`Self::free_deleted`].
+    pub fn has_deleted(&self) -> bool {
+        !self.state.deleted.is_empty() || !self.state.unbinding.is_empty()
     }
 
-    /// Frees one slice of the messages of deleted queues.
+    /// Frees one slice of those messages and bindings.
     pub fn free_deleted(&mut self) {
         self.state.free_deleted(MESSAGES_PER_SLICE);
+        self.state.free_deleted_bindings(BINDINGS_PER_SLICE);
     }
 
     /// The queue that the command names. `None` if [`Self::handle`] will refuse or ignore the command.

@@ -2,7 +2,7 @@
 //! (which applies what it has just written) and on every backup, so it decides nothing and asks nobody.
 
 use std::cell::OnceCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -73,6 +73,8 @@ pub(crate) struct State {
     pub(crate) queues: Queues,
     /// The messages of deleted queues, until they are freed.
     pub(crate) deleted: VecDeque<Slots<Entry>>,
+    /// Virtual hosts that may have bindings of deleted queues and exchanges left to free.
+    pub(crate) unbinding: BTreeSet<VhostId>,
     /// The queues whose rules the last change of policies changed, each with whether `expires` changed.
     pub(crate) changed_rules: Vec<(QueueId, bool)>,
     pub(crate) work: Work,
@@ -143,6 +145,7 @@ impl Default for State {
             vhosts: Vhosts::default(),
             queues: Queues::default(),
             deleted: VecDeque::new(),
+            unbinding: BTreeSet::new(),
             changed_rules: Vec::new(),
             work: Work::default(),
             accounts: Accounts::default(),
@@ -265,6 +268,8 @@ impl State {
         if is_topology(record) {
             self.topology_index = index;
             self.work.add(TOPOLOGY_WORK);
+            // More than one record can add, so that a long replay does not accumulate them.
+            self.free_deleted_bindings(2);
         }
         if !self.deleted.is_empty() {
             // All of a short queue at once. A caller that never frees deleted messages still gets its memory back.
@@ -296,6 +301,7 @@ impl State {
             Record::ExchangeDeclare(spec) => self.vhost_mut(index, vhost)?.declare_exchange(index, spec),
             Record::ExchangeDelete { name } => {
                 self.remembered -= self.vhost_mut(index, vhost)?.delete_exchange(index, name)?;
+                self.note_unbinding(vhost);
                 Ok(())
             }
             Record::QueueDeclare(spec) => self.declare_queue(index, vhost, spec),
@@ -334,8 +340,9 @@ impl State {
         if let Some(vhost) = self.vhosts.get_mut(queue.vhost) {
             vhost.names.remove(&queue.spec.name);
             vhost.sorted_names.remove(&queue.spec.name);
-            vhost.unbind_destination(&Destination::Queue(id));
+            vhost.unbind_destination(Destination::Queue(id));
         }
+        self.note_unbinding(queue.vhost);
         self.deleted.extend(queue.into_entries());
         Ok(())
     }
@@ -365,6 +372,19 @@ impl State {
             self.deleted.pop_front_if(|entries| entries.len() == 0);
         }
         self.work.add(freed);
+    }
+
+    fn note_unbinding(&mut self, vhost: VhostId) {
+        if self.vhosts.get(vhost).is_some_and(Vhost::has_deleted_bindings) {
+            self.unbinding.insert(vhost);
+        }
+    }
+
+    /// Frees up to `count` bindings of deleted queues and exchanges.
+    pub(crate) fn free_deleted_bindings(&mut self, count: usize) {
+        let Some(id) = self.unbinding.pop_first() else { return };
+        self.vhosts.get_mut(id).into_iter().for_each(|vhost| vhost.free_deleted_bindings(count));
+        self.note_unbinding(id);
     }
 
     pub(crate) fn bind(&mut self, index: Index, vhost: VhostId, binding: &Binding) -> Result<(), ApplyError> {

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hashbrown::{HashMap, HashSet};
-use understudy_record::Binding;
 
 use crate::arc_set::ArcSet;
+use crate::binding_list::Bound;
 
 type NodeId = u32;
 const ROOT: NodeId = 0;
@@ -28,7 +28,7 @@ struct Node {
     hash: Option<NodeId>,
     /// This node is the `#` of its parent: it also stays where it is on any word.
     is_hash: bool,
-    bindings: ArcSet<Binding>,
+    bindings: ArcSet<Bound>,
 }
 
 impl Default for TopicTrie {
@@ -38,7 +38,7 @@ impl Default for TopicTrie {
 }
 
 impl TopicTrie {
-    pub(crate) fn insert(&mut self, binding: Arc<Binding>) {
+    pub(crate) fn insert(&mut self, binding: Arc<Bound>) {
         let mut at = ROOT;
         let words: Vec<Bytes> = words(binding.routing_key.as_bytes()).map(Bytes::copy_from_slice).collect();
         for word in words {
@@ -50,7 +50,7 @@ impl TopicTrie {
         self.node_mut(at).bindings.insert(binding);
     }
 
-    pub(crate) fn remove(&mut self, binding: &Arc<Binding>) {
+    pub(crate) fn remove(&mut self, binding: &Arc<Bound>) {
         let mut path = vec![ROOT];
         let pattern: Vec<&[u8]> = words(binding.routing_key.as_bytes()).collect();
         for word in &pattern {
@@ -69,7 +69,7 @@ impl TopicTrie {
     }
 
     /// Calls `found` with the bindings of each pattern that matches `key`; once for each. Returns the nodes visited.
-    pub(crate) fn for_each_match<'a>(&'a self, key: &[u8], found: impl FnMut(&'a Arc<Binding>)) -> usize {
+    pub(crate) fn for_each_match<'a>(&'a self, key: &[u8], found: impl FnMut(&'a Arc<Bound>)) -> usize {
         let mut visited = 0;
         self.matching(key, &mut visited).iter().flat_map(|at| self.node(*at).bindings.iter()).for_each(found);
         visited
@@ -79,7 +79,7 @@ impl TopicTrie {
     pub(crate) fn for_each_match_of_any<'a, 'k>(
         &'a self,
         keys: impl Iterator<Item = &'k [u8]>,
-        mut found: impl FnMut(&'a Arc<Binding>),
+        mut found: impl FnMut(&'a Arc<Bound>),
     ) -> usize {
         let (mut known, mut visited) = (HashSet::new(), 0);
         for key in keys {
@@ -190,14 +190,15 @@ fn words(key: &[u8]) -> impl Iterator<Item = &[u8]> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use understudy_record::{Destination, Index, QueueId, ShortStr};
+    use understudy_record::{Binding, Destination, Index, QueueId, ShortStr};
 
     use super::*;
+    use crate::binding_list::BindingList;
 
-    fn binding(pattern: &str) -> Arc<Binding> {
+    fn binding(pattern: &str) -> Arc<Bound> {
         let (source, routing_key) = (ShortStr::from_static("t"), ShortStr::try_from(pattern).unwrap());
         let destination = Destination::Queue(QueueId(Index(1)));
-        Arc::new(Binding { source, destination, routing_key, arguments: Bytes::new() })
+        BindingList::default().push(Binding { source, destination, routing_key, arguments: Bytes::new() })
     }
 
     fn matches(trie: &TopicTrie, key: &str) -> Vec<String> {

@@ -11,7 +11,9 @@ use understudy_record::{
     Binding, Destination, ExchangeSpec, Index, QueueId, QueueType, ShortStr, VhostId, VhostLimits, VhostSpec,
 };
 
-use crate::arc_set::{ArcSet, remove_from};
+use crate::BINDINGS_PER_SLICE;
+use crate::binding_index::{BindingIndex, Exchanges};
+use crate::binding_list::Bound;
 use crate::exchange::{Exchange, Routed};
 use crate::name_prefix::SortedNames;
 use crate::policies::{Concerned, Policies, Target};
@@ -31,19 +33,18 @@ pub(crate) struct Vhost {
     pub(crate) limits: VhostLimits,
     pub(crate) default_queue_type: QueueType,
     pub(crate) policies: Policies,
-    pub(crate) exchanges: HashMap<ShortStr, Exchange>,
+    pub(crate) exchanges: Exchanges,
     /// Of its queues.
     pub(crate) names: HashMap<ShortStr, QueueId>,
     /// The same, for policies.
     pub(crate) sorted_names: SortedNames,
-    by_destination: HashMap<Destination, ArcSet<Binding>>,
+    bindings: BindingIndex,
 }
 
 impl Vhost {
     /// With the exchanges that each has.
     pub(crate) fn new(id: VhostId, spec: VhostSpec) -> Self {
         let exchanges = Exchange::built_in(id.0).map(|exchange| (exchange.spec.name.clone(), exchange)).collect();
-        let (names, by_destination) = (HashMap::new(), HashMap::new());
         let (limits, policies) = (VhostLimits::default(), Policies::default());
         Self {
             id,
@@ -52,9 +53,9 @@ impl Vhost {
             default_queue_type: QueueType::default(),
             policies,
             exchanges,
-            names,
+            names: HashMap::new(),
             sorted_names: SortedNames::default(),
-            by_destination,
+            bindings: BindingIndex::default(),
         }
     }
 
@@ -87,9 +88,10 @@ impl Vhost {
             _ => None,
         };
         let exchange = exchange.ok_or_else(|| ApplyError::UnknownExchange { index, name: name.clone() })?;
-        exchange.bindings().for_each(|binding| self.forget_destination(binding));
-        self.unbind_destination(&Destination::Exchange(name.clone()));
-        Ok(exchange.keys.as_ref().map_or(0, |keys| keys.len()))
+        let remembered = exchange.keys.as_ref().map_or(0, |keys| keys.len());
+        self.bindings.delete_source(&mut self.exchanges, exchange, BINDINGS_PER_SLICE);
+        self.unbind_destination(Destination::Exchange(name.detached()));
+        Ok(remembered)
     }
 
     /// A queue that is named as destination is there, and is one of this virtual host's.
@@ -99,44 +101,65 @@ impl Vhost {
         {
             return Err(ApplyError::UnknownExchange { index, name: name.clone() });
         }
-        let Some(exchange) = self.exchanges.get_mut(&binding.source) else {
+        let Some(source) = self.exchanges.get(&binding.source) else {
             return Err(ApplyError::UnknownExchange { index, name: binding.source.clone() });
         };
-        if exchange.is_bound(binding) {
+        if self.is_bound(binding) {
             return Err(ApplyError::Binding { index, source_exchange: binding.source.clone() });
         }
-        let binding = Arc::new(detached_binding(binding));
-        exchange.bind(&binding);
-        self.by_destination.entry(binding.destination.clone()).or_default().insert(binding);
+        let binding = detached_binding(source.spec.name.clone(), binding);
+        self.bindings.insert(&mut self.exchanges, binding);
         Ok(())
     }
 
     pub(crate) fn unbind(&mut self, index: Index, binding: &Binding) -> Result<(), ApplyError> {
-        let exchange = self.exchanges.get_mut(&binding.source);
-        let binding = exchange
-            .and_then(|exchange| exchange.unbind(binding))
-            .ok_or_else(|| ApplyError::Binding { index, source_exchange: binding.source.clone() })?;
-        self.forget_destination(&binding);
+        let unknown = || ApplyError::Binding { index, source_exchange: binding.source.clone() };
+        let bound = self.find(binding).ok_or_else(unknown)?.clone();
+        self.bindings.remove(&mut self.exchanges, &bound);
         Ok(())
     }
 
-    pub(crate) fn unbind_destination(&mut self, destination: &Destination) {
-        for binding in self.by_destination.remove(destination).unwrap_or_default().iter() {
-            if let Some(source) = self.exchanges.get_mut(&binding.source) {
-                source.unbind(binding);
-            }
-        }
+    pub(crate) fn unbind_destination(&mut self, destination: Destination) {
+        self.bindings.delete_destination(&mut self.exchanges, destination, BINDINGS_PER_SLICE);
     }
 
-    fn forget_destination(&mut self, binding: &Arc<Binding>) {
-        remove_from(&mut self.by_destination, &binding.destination, binding);
+    /// Frees up to `count` bindings of deleted queues and exchanges.
+    pub(crate) fn free_deleted_bindings(&mut self, count: usize) {
+        self.bindings.free_deleted(&mut self.exchanges, count);
     }
 
     // ---- reading
 
+    pub(crate) fn has_deleted_bindings(&self) -> bool {
+        self.bindings.has_deleted()
+    }
+
+    pub(crate) fn is_bound(&self, binding: &Binding) -> bool {
+        self.find(binding).is_some()
+    }
+
+    fn find(&self, binding: &Binding) -> Option<&Arc<Bound>> {
+        self.exchanges.get(&binding.source)?.find(binding).filter(|bound| self.bindings.is_live(bound))
+    }
+
+    pub(crate) fn has_bindings(&self, source: &Exchange) -> bool {
+        source.bindings().any(|bound| self.bindings.is_live(bound))
+    }
+
+    /// If the source is a headers exchange: some of its bindings, including all whose arguments have the same values.
+    pub(crate) fn similar_bindings(&self, binding: &Binding) -> Option<impl Iterator<Item = &Binding>> {
+        let similar = self.exchanges.get(&binding.source)?.header_index()?.similar(binding);
+        Some(similar.filter(|bound| self.bindings.is_live(bound)).map(|bound| &**bound))
+    }
+
     /// In no order.
     pub(crate) fn bindings_to(&self, destination: &Destination) -> impl Iterator<Item = &Binding> {
-        self.by_destination.get(destination).into_iter().flat_map(ArcSet::iter).map(|binding| &**binding)
+        self.bindings.to(destination)
+    }
+
+    /// All bindings as of now, oldest first.
+    pub(crate) fn binding_snapshot(&self) -> impl Iterator<Item = Binding> + use<> {
+        self.bindings.snapshot()
     }
 
     /// Exchanges that have a binding to `destination`, in order, each once.
@@ -187,6 +210,9 @@ impl Vhost {
         let (mut taken, mut steps) = (false, 0);
         if !exchange.drops(self.id, message) {
             steps = exchange.for_each_match(message, |binding| {
+                if !self.bindings.is_live(binding) {
+                    return;
+                }
                 taken = true;
                 match &binding.destination {
                     Destination::Queue(queue) => targets.push(*queue),
@@ -274,11 +300,16 @@ impl Vhosts {
     }
 }
 
-fn detached_binding(binding: &Binding) -> Binding {
+/// `source` is the exchange's own name, which all its bindings share.
+fn detached_binding(source: ShortStr, binding: &Binding) -> Binding {
     let destination = match &binding.destination {
         Destination::Queue(queue) => Destination::Queue(*queue),
         Destination::Exchange(name) => Destination::Exchange(name.detached()),
     };
-    let (source, routing_key) = (binding.source.detached(), binding.routing_key.detached());
-    Binding { source, destination, routing_key, arguments: detached(&binding.arguments) }
+    Binding {
+        source,
+        destination,
+        routing_key: binding.routing_key.detached(),
+        arguments: detached(&binding.arguments),
+    }
 }

@@ -5,6 +5,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use understudy_core::{SnapshotScope, TopologyReader};
 use understudy_journal::{CheckpointError, Finished, Obsolete, ReadError};
 use understudy_record::{BasePiece, Index, KeyedBy, Position, QueueId};
 
@@ -39,7 +40,12 @@ pub struct Installed {
 #[derive(Debug)]
 enum Stage {
     Idle,
-    /// The state is being read.
+    Topology {
+        sync_point: Position,
+        committed: Index,
+        reader: TopologyReader,
+    },
+    /// The queues' messages are being read.
     Reading {
         sync_point: Position,
         queues: VecDeque<QueueId>,
@@ -114,7 +120,7 @@ impl Checkpoints {
 
     /// There is more to read.
     pub(crate) fn is_reading(&self) -> bool {
-        matches!(self.stage, Stage::Reading { .. })
+        matches!(self.stage, Stage::Topology { .. } | Stage::Reading { .. })
     }
 }
 
@@ -131,6 +137,7 @@ impl Node {
             self.begin_checkpoint();
         }
         if self.wants_slice() {
+            self.read_topology_slice();
             self.read_slice();
         }
         if let Stage::Ready(finished) = &self.checkpoints.stage
@@ -144,7 +151,7 @@ impl Node {
     /// There is more to read, and somebody to take it.
     pub(crate) fn wants_slice(&self) -> bool {
         // The last slice would free all deleted messages in one go, to find the parts that are still being sent.
-        self.checkpoints.is_reading() && !self.core.has_deleted_messages() && self.around.has_room_for_pieces()
+        self.checkpoints.is_reading() && !self.core.has_deleted() && self.around.has_room_for_pieces()
     }
 
     fn may_checkpoint(&self) -> bool {
@@ -179,19 +186,28 @@ impl Node {
         let epochs = history.starts().iter().filter(|start| start.index <= last).copied().collect();
         let start = BasePiece::Start { sync_point, epochs, in_sync: self.recorded_sets.as_of(last).to_vec() };
         self.core.begin_sync();
-        let topology = self.core.snapshot_topology();
-        let topology = topology.into_iter().chain(self.core.unreplicated_keys()).chain(self.core.writer());
-        let topology = topology.chain(self.core.unreplicated_rejections());
-        let pieces = std::iter::once(start).chain(topology).chain([BasePiece::TopologyEnd]).collect();
-        let queues = self.core.queues().into_iter().map(|(queue, ..)| queue).collect();
+        let reader = self.core.begin_topology(SnapshotScope::Local);
         let checkpoints = &mut self.checkpoints;
         checkpoints.current = CheckpointId(checkpoints.current.0 + 1);
         checkpoints.covered = std::mem::take(&mut checkpoints.written);
         checkpoints.peak_bytes = self.core.message_bytes();
         let (around, id) = (&mut self.around, checkpoints.current);
         around.checkpoint(id, CheckpointOrder::Begin);
-        around.checkpoint(id, CheckpointOrder::Pieces { committed, pieces });
-        checkpoints.stage = Stage::Reading { sync_point, queues, before: Index(u64::MAX) };
+        around.checkpoint(id, CheckpointOrder::Pieces { committed, pieces: vec![start] });
+        checkpoints.stage = Stage::Topology { sync_point, committed, reader };
+    }
+
+    fn read_topology_slice(&mut self) {
+        let Checkpoints { stage, current, .. } = &mut self.checkpoints;
+        let Stage::Topology { sync_point, committed, reader } = stage else { return };
+        let mut pieces = self.core.read_topology(reader, self.jobs.topology_slice());
+        let (sync_point, is_done) = (*sync_point, reader.is_done());
+        pieces.extend(is_done.then_some(BasePiece::TopologyEnd));
+        self.around.checkpoint(*current, CheckpointOrder::Pieces { committed: *committed, pieces });
+        if is_done && let Stage::Topology { reader, .. } = std::mem::replace(stage, Stage::Idle) {
+            let queues = reader.into_backlogs().into_iter().map(|(queue, ..)| queue).collect();
+            *stage = Stage::Reading { sync_point, queues, before: Index(u64::MAX) };
+        }
     }
 
     fn read_slice(&mut self) {
@@ -251,7 +267,7 @@ impl Node {
                 checkpoints.stage = Stage::Installing;
                 return;
             }
-            Stage::Reading { sync_point, .. } => {
+            Stage::Topology { sync_point, .. } | Stage::Reading { sync_point, .. } => {
                 self.around.give_up_checkpoint(checkpoints.current);
                 self.core.end_sync(sync_point.index);
             }

@@ -5,7 +5,7 @@
 //! removed the record, it reports itself as recovering.
 //!
 //! This keeps rule 1. While a process is listed, nothing is committed without its acknowledgement, and the store holds everything
-//! that it acknowledged. A primary that misses the change goes on waiting for the stopped process, and the update that removes that
+//! that it acknowledged. A primary that misses the change keeps waiting for the stopped process, and the update that removes that
 //! process removes its successor too. The record names a process, so it cannot vouch for a later one that crashed, nor make a
 //! restored snapshot a member once a later process has taken the place. Rule 8 holds because the role is never passed on.
 

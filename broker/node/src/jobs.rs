@@ -19,6 +19,9 @@ use crate::{Node, Role};
 /// publishes takes.
 const SLICE_WORK: usize = 8192;
 
+/// The cost of encoding one exchange, queue or binding for a snapshot.
+const TOPOLOGY_ITEM_WORK: usize = 8;
+
 /// Slices that may be uncommitted before deferred jobs wait.
 const UNCOMMITTED_SLICES: usize = 4;
 
@@ -97,6 +100,11 @@ impl Jobs {
         self.deferred.retain(|sender, _| *sender == Sender::Administrators);
         self.rotation.retain(|sender| *sender == Sender::Administrators);
         self.count = self.deferred.values().map(VecDeque::len).sum();
+    }
+
+    /// How many exchanges, queues and bindings a snapshot reads in one slice.
+    pub(crate) fn topology_slice(&self) -> usize {
+        self.slice_work.div_ceil(TOPOLOGY_ITEM_WORK)
     }
 
     pub(crate) fn are_done(&self) -> bool {

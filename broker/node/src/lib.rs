@@ -25,6 +25,7 @@ mod recorded_sets;
 mod recovery;
 mod scrub;
 mod slow_backups;
+mod snapshots;
 mod status;
 mod surroundings;
 mod versions;

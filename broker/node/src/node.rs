@@ -159,6 +159,7 @@ impl Node {
         self.core.set_time(time);
         self.core.free_deleted();
         self.jobs.begin_turn();
+        self.continue_snapshot();
     }
 
     /// The state, for comparison.
@@ -175,7 +176,8 @@ impl Node {
     pub fn has_work(&self) -> bool {
         self.is_primary() && (self.more_to_deliver || self.more_to_evict)
             || self.has_runnable_jobs()
-            || self.core.has_deleted_messages()
+            || self.core.has_deleted()
+            || self.has_pending_snapshots()
             || self.wants_slice()
     }
 

@@ -1,27 +1,24 @@
 //! The core thread as primary: followers, the Lease, clients' confirms; and the ways in and out of the role.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use bytes::BytesMut;
 use tokio::sync::{mpsc, oneshot};
 use understudy_core::{BacklogChunk, BacklogItem};
 use understudy_election::{Incarnation, Lease, Version};
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::version::VersionRange;
-use understudy_record::{Alarms, BasePiece, Epoch, Frame, Identity, Index, PartRef, Position, QueueId, Record};
+use understudy_record::{Alarms, Epoch, Identity, Index, PartRef, Position, QueueId, Record};
 use understudy_replication::{
-    BacklogQueue, KeeperOutput, LeaseAnswer, LeaseKeeper, LogReadError, Primary, PrimaryConfig, PrimaryMessage,
-    PrimaryOutput, StreamId, SyncId,
+    KeeperOutput, LeaseAnswer, LeaseKeeper, LogReadError, Primary, PrimaryConfig, PrimaryMessage, PrimaryOutput,
+    StreamId, SyncId,
 };
 
 use crate::administration::Administered;
 use crate::allowance::Allowance;
 use crate::hand_over::HandOver;
-use crate::node::reserve_arena;
-use crate::{
-    BacklogReply, BacklogRequest, BacklogSender, ChunkToSend, Flow, FollowerEvent, Node, Order, Role, versions,
-};
+use crate::snapshots::PendingSnapshot;
+use crate::{BacklogReply, BacklogRequest, BacklogSender, ChunkToSend, Flow, FollowerEvent, Node, Order, Role};
 
 /// One chunk of a backlog: large enough for the disk and the network, small enough that the core thread, which chooses it, is
 /// free again after some tens of microseconds.
@@ -40,7 +37,8 @@ pub(crate) struct PrimaryRole {
     streams: BTreeMap<StreamId, mpsc::UnboundedSender<PrimaryMessage>>,
     /// What each follower that has a stream runs short of.
     alarms: BTreeMap<StreamId, (Identity, Alarms)>,
-    syncs: BTreeMap<SyncId, Sync>,
+    pub(crate) syncs: BTreeMap<SyncId, Sync>,
+    pub(crate) snapshots: VecDeque<PendingSnapshot>,
     pub(crate) since: std::time::Duration,
     /// No clients: another primary may exist (rule 6).
     pub(crate) isolated: bool,
@@ -57,14 +55,14 @@ pub(crate) struct PrimaryRole {
 }
 
 /// A catch-up under way.
-struct Sync {
-    sync_point: Index,
+pub(crate) struct Sync {
+    pub(crate) sync_point: Index,
     /// Parts of large messages that no message had claimed at the sync point. Whoever holds the list keeps them in the log.
-    unclaimed: Arc<[PartRef]>,
+    pub(crate) unclaimed: Arc<[PartRef]>,
 }
 
 /// Under this name, which no queue has, a follower fetches the parts that no message had claimed at the sync point.
-const UNCLAIMED: QueueId = QueueId(Index(0));
+pub(crate) const UNCLAIMED: QueueId = QueueId(Index(0));
 
 impl PrimaryRole {
     /// Clients can connect and get answers.
@@ -174,6 +172,7 @@ impl Node {
             streams: BTreeMap::new(),
             alarms: BTreeMap::new(),
             syncs: BTreeMap::new(),
+            snapshots: VecDeque::new(),
             since: self.now,
             isolated: false,
             announced_commit: false,
@@ -239,8 +238,7 @@ impl Node {
         let out = &mut role.outputs;
         match event {
             FollowerEvent::Hello(hello, sender) => {
-                let messages: u64 = self.core.backlogs().into_iter().map(|(_, messages, _)| messages).sum();
-                let live_messages = messages + self.core.parts();
+                let live_messages = self.core.replicated_messages() + self.core.parts();
                 tracing::info!(follower = %hello.follower, last = %hello.history.last(), clean = hello.clean, "follower");
                 role.streams.insert(stream, sender);
                 role.alarms.insert(stream, (hello.follower.clone(), Alarms::default()));
@@ -316,7 +314,7 @@ impl Node {
                     let is_backlog = role.primary.reads_backlog(stream);
                     self.around.read_log(stream, from, is_backlog);
                 }
-                PrimaryOutput::TakeBase(stream, sync_id) => self.send_base(stream, sync_id),
+                PrimaryOutput::TakeBase(stream, sync_id) => self.begin_snapshot(stream, sync_id),
                 PrimaryOutput::EndSync(sync_id) => self.end_sync(sync_id),
                 PrimaryOutput::ProposeSet(set) => {
                     tracing::info!(set = ?set.iter().map(|m| m.name.to_string()).collect::<Vec<_>>(), "changing the in-sync set");
@@ -363,40 +361,9 @@ impl Node {
         any
     }
 
-    /// The topology as of the last record, in frames. Called before anything else is appended.
-    fn send_base(&mut self, stream: StreamId, sync_id: SyncId) {
-        self.write_records();
-        let Role::Primary(role) = &mut self.role else { return };
-        let sync_point = role.primary.last();
-        let mut arena = BytesMut::new();
-        let committed = role.primary.committed();
-        let start = BasePiece::Start {
-            sync_point,
-            epochs: role.primary.history().starts().to_vec(),
-            in_sync: role.primary.in_force().iter().cloned().collect(),
-        };
-        let pieces = std::iter::once(start).chain(self.core.snapshot_topology()).chain([BasePiece::TopologyEnd]);
-        let encode = |piece| {
-            reserve_arena(&mut arena);
-            Frame::base(sync_point, committed, &piece, &mut arena)
-        };
-        let frames: Vec<Frame> = pieces.map(encode).collect();
-        versions::check_writable(&frames, role.primary.cluster_version());
-        let queues = self.core.backlogs();
-        let unclaimed = self.core.unclaimed_parts();
-        let queues: Vec<_> = (!unclaimed.is_empty())
-            .then(|| (UNCLAIMED, unclaimed.len() as u64, unclaimed.iter().map(|part| u64::from(part.bytes)).sum()))
-            .into_iter()
-            .chain(queues)
-            .map(|(queue, messages, bytes)| BacklogQueue { queue, messages, bytes })
-            .collect();
-        tracing::info!(?stream, %sync_point, queues = queues.len(), "a follower catches up from a sync point");
-        role.syncs.insert(sync_id, Sync { sync_point: self.core.begin_sync(), unclaimed });
-        role.primary.send_base(self.now, stream, sync_id, frames, queues, &mut role.outputs);
-    }
-
     fn end_sync(&mut self, sync_id: SyncId) {
         let Role::Primary(role) = &mut self.role else { return };
+        role.snapshots.retain(|snapshot| !snapshot.is_for(sync_id));
         if let Some(sync) = role.syncs.remove(&sync_id) {
             self.core.end_sync(sync.sync_point);
         }

@@ -34,6 +34,8 @@ pub enum Variant {
     OvertakeDeferredJob,
     /// A dequeue that comes before its message, during a catch-up, is forgotten.
     ForgetEarlyDequeue,
+    /// A snapshot that is read in slices shows queues as they are by then.
+    SnapshotLateQueues,
     /// A follower's log counts as the primary's own as far as it is as long.
     KeepTail,
     /// What was written is reported as durable without a sync.
@@ -65,7 +67,7 @@ pub enum Variant {
 }
 
 impl Variant {
-    pub const ALL: [Self; 29] = [
+    pub const ALL: [Self; 30] = [
         Self::ElectOutsider,
         Self::AcknowledgeAtOnce,
         Self::UnknownIsRefused,
@@ -81,6 +83,7 @@ impl Variant {
         Self::DiscardCommitted,
         Self::OvertakeDeferredJob,
         Self::ForgetEarlyDequeue,
+        Self::SnapshotLateQueues,
         Self::KeepTail,
         Self::ReportUnsynced,
         Self::ForgetRejections,

@@ -13,7 +13,7 @@ use crate::network::Place;
 use crate::world::{Asker, ForProcess, Happening, World};
 
 impl World {
-    /// The node takes a turn, and what it leads to goes on its way.
+    /// The node takes a turn, and its outputs are scheduled.
     pub(crate) fn turn(&mut self, place: Place, step: impl FnOnce(&mut Process)) -> Result<(), String> {
         let machine = &self.machines[place.machine];
         let time = Time { wall_ms: machine.wall_ms(self.schedule.now), steady: machine.clock(self.schedule.now) };

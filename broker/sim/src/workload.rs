@@ -23,6 +23,8 @@ pub(crate) struct Workload {
     pub(crate) most_gets: usize,
     /// Dead-lettering is at least once, and its targets are declared late, so letters are retained until then.
     pub(crate) retains_letters: bool,
+    /// Publishers keep replacing a bound queue of their own, so the topology changes while snapshots are read.
+    pub(crate) changes_topology: bool,
 }
 
 impl Workload {
@@ -37,6 +39,7 @@ impl Workload {
             bounded_consumers: [(); 2].map(|()| rng.random_bool(0.8) && bounded_queues),
             most_gets: if rng.random_bool(0.05) { 1 } else { 64 },
             retains_letters: rng.random_bool(0.25),
+            changes_topology: rng.random_bool(0.2),
         }
     }
 

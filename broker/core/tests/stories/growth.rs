@@ -1,8 +1,8 @@
 //! Jobs that grow with queues, bindings and consumers are done in slices, or are bounded.
 
 use understudy_core::{
-    ChannelId, Command, ConnectionId, EffectKind, MAX_EXPIRED_PER_STEP, MAX_TRANSACTION_COPIES, MESSAGES_PER_SLICE,
-    Outputs, Time,
+    BINDINGS_PER_SLICE, ChannelId, Command, ConnectionId, EffectKind, MAX_EXPIRED_PER_STEP, MAX_TRANSACTION_COPIES,
+    MESSAGES_PER_SLICE, Outputs, Time,
 };
 use understudy_protocol::FieldValue;
 use understudy_record::Record;
@@ -83,11 +83,80 @@ fn a_long_queue_is_deleted_at_once_and_freed_in_slices() {
     assert_eq!((stats.queues, stats.messages_ready), (0, 0));
     for _ in 0..2 {
         desk.core.assert_consistent();
-        assert!(desk.core.has_deleted_messages());
+        assert!(desk.core.has_deleted());
         desk.core.free_deleted();
     }
-    assert!(!desk.core.has_deleted_messages());
+    assert!(!desk.core.has_deleted());
     assert_eq!((desk.core.message_bytes(), desk.core.resident_messages()), (0, 0));
+}
+
+const MANY_BINDINGS: usize = 3 * BINDINGS_PER_SLICE;
+
+fn keys() -> impl Iterator<Item = String> {
+    (0..MANY_BINDINGS).map(|key| key.to_string())
+}
+
+fn bindings(desk: &Desk) -> usize {
+    desk.core.definitions(true).bindings.len()
+}
+
+/// The check must hold before, between and after the slices that free deleted bindings.
+fn while_freeing(desk: &mut Desk, check: impl Fn(&mut Desk)) {
+    assert!(desk.core.has_deleted());
+    while desk.core.has_deleted() {
+        check(desk);
+        desk.core.free_deleted();
+    }
+    check(desk);
+}
+
+/// The number of queues that a message reaches.
+fn reached(desk: &mut Desk, exchange: &str, key: &str) -> usize {
+    let before = desk.core.stats().messages_ready;
+    desk.say(publish_to(exchange, key, "m"));
+    desk.core.stats().messages_ready - before
+}
+
+#[test]
+fn the_many_bindings_of_a_deleted_queue_end_at_once_and_are_freed_in_slices() {
+    for kind in ["direct", "fanout", "topic", "headers"] {
+        let mut desk = Desk::new();
+        let alternate = arguments(&[("alternate-exchange", text_value("amq.fanout"))]);
+        say_all(&mut desk, [exchange_with("x", kind, "", alternate), exchange("unused", kind, "auto-delete")]);
+        say_all(&mut desk, [declare("q", ""), declare("rest", ""), bind("rest", "amq.fanout", "")]);
+        say_all(&mut desk, keys().map(|key| bind("q", "x", &key)).chain([bind("q", "unused", "")]));
+        say_all(&mut desk, [delete("q", ""), declare("q", "")]);
+        assert_eq!(desk.core.definitions(true).exchanges.len(), 1, "the auto-delete exchange has gone");
+        while_freeing(&mut desk, |desk| {
+            assert_eq!(bindings(desk), 1);
+            assert_eq!(reached(desk, "x", "7"), 1, "{kind}: the alternate exchange takes it");
+        });
+    }
+}
+
+#[test]
+fn an_exchange_that_is_declared_again_has_none_of_its_many_old_bindings() {
+    let mut desk = Desk::new();
+    let declare_x = || [exchange("x", "direct", ""), bind("q", "x", "7"), bind_exchange("x", "amq.direct", "7")];
+    desk.say(declare("q", ""));
+    for _ in 0..2 {
+        say_all(&mut desk, declare_x());
+        say_all(&mut desk, keys().flat_map(|key| [bind("q", "x", &key), bind_exchange("x", "amq.direct", &key)]));
+        desk.say(delete_exchange("x", ""));
+        assert_eq!(bindings(&desk), 0);
+    }
+    say_all(&mut desk, declare_x());
+    while_freeing(&mut desk, |desk| {
+        assert_eq!(bindings(desk), 2);
+        assert_eq!([reached(desk, "amq.direct", "7"), reached(desk, "x", "8")], [1, 0]);
+        let (mut replica, mut out) = (from_checkpoint(&desk.core), Outputs::default());
+        let mut pass = desk.core.begin_scrub();
+        while desk.core.scrub(&mut pass, usize::MAX, &mut out).is_some() {}
+        assert!(!out.records.is_empty());
+        out.records.iter().for_each(|(index, record)| replica.apply(*index, record).unwrap());
+        assert_eq!(replica.take_difference(), None);
+        desk.end_step(out);
+    });
 }
 
 #[test]

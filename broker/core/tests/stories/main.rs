@@ -35,6 +35,7 @@ mod selective;
 mod settings;
 mod settling;
 mod single_active;
+mod snapshots;
 mod topology;
 mod transactions;
 mod unclaimed;

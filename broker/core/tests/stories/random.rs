@@ -10,7 +10,8 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use understudy_core::{
     Account, AdminCommand, BacklogChunk, BacklogCursor, BacklogItem, BacklogMessage, ChannelId, Command, ConnectionId,
-    ConnectionInfo, Core, DeliveryTag, EffectKind, Limit, LimitOf, Load, Outputs, PartLoad, Publish, ScrubPass, Time,
+    ConnectionInfo, Core, DeliveryTag, EffectKind, Limit, LimitOf, Load, Outputs, PartLoad, Publish, ScrubPass,
+    SnapshotScope, Time,
 };
 use understudy_protocol::{BasicProperties, FieldTable, FieldValue};
 use understudy_record::{
@@ -19,6 +20,7 @@ use understudy_record::{
 
 use crate::harness::*;
 use crate::scrub::alter;
+use crate::snapshots::SlicedTopology;
 
 #[derive(Clone, Debug)]
 enum Event {
@@ -507,6 +509,8 @@ struct World {
     staged: Vec<Index>,
     /// Everything written and told, in order.
     story: Vec<String>,
+    /// Each is read one item per event.
+    topologies: Vec<SlicedTopology>,
 }
 
 impl World {
@@ -531,10 +535,12 @@ impl World {
             decisions: HashMap::new(),
             staged: Vec::new(),
             story: Vec::new(),
+            topologies: Vec::new(),
         }
     }
 
     fn happen(&mut self, event: Event) {
+        self.topologies.extract_if(.., |topology| topology.read(&mut self.core, 1)).for_each(SlicedTopology::check);
         let mut out = Outputs::default();
         match event {
             Event::Say(connection, channel, mut command) => {
@@ -585,6 +591,8 @@ impl World {
                 self.drain(std::mem::take(&mut out));
                 self.finish_sync();
                 self.sync = Some(Sync::start(&mut self.core, false));
+                let scopes = [SnapshotScope::Replicated, SnapshotScope::Local];
+                self.topologies.extend(scopes.map(|scope| SlicedTopology::begin(&mut self.core, scope)));
             }
             Event::ReadBacklog(messages) => {
                 if let Some(sync) = &mut self.sync {

@@ -77,7 +77,7 @@ pub enum PrimaryOutput {
     Close(StreamId, String),
     /// Read the journal from this index for the follower; [`Primary::handle_log_read`] takes the answer.
     ReadLog(StreamId, Index),
-    /// Take the topology as it is at this very moment and answer with [`Primary::send_base`].
+    /// Take the topology as it is at this very moment and answer with [`Primary::send_base`], or first with [`Primary::begin_base`].
     TakeBase(StreamId, SyncId),
     /// Nothing more of this catch-up's backlog will be fetched: what was kept for it may go.
     EndSync(SyncId),

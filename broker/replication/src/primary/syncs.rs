@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use understudy_record::{Frame, Identity, Index, QueueId};
+use understudy_record::{Frame, Identity, Index, Position, QueueId};
 
 use super::{Follower, Primary, PrimaryOutput, StreamId};
 use crate::message::{BacklogQueue, Base, HalfBase, Hello, PrimaryMessage, SyncId, Waiting};
@@ -42,8 +42,8 @@ struct Sync {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Link {
-    /// The base is being made for this stream.
-    Taking(StreamId),
+    /// The base is being made for this stream, as of this position if it takes several turns.
+    Taking(StreamId, Option<Position>),
     Running(StreamId),
     /// Without a stream since then.
     Parted(Duration),
@@ -52,7 +52,7 @@ enum Link {
 impl Link {
     fn stream(self) -> Option<StreamId> {
         match self {
-            Self::Taking(stream) | Self::Running(stream) => Some(stream),
+            Self::Taking(stream, _) | Self::Running(stream) => Some(stream),
             Self::Parted(_) => None,
         }
     }
@@ -85,6 +85,14 @@ impl Syncs {
         self.line.iter().position(|waiting| *waiting == stream).map(|place| place as u64 + 1)
     }
 
+    /// The streams whose base is between [`Primary::begin_base`] and [`Primary::send_base`].
+    fn being_prepared(&self) -> impl Iterator<Item = StreamId> {
+        self.syncs.values().filter_map(|sync| match sync.link {
+            Link::Taking(stream, Some(_)) => Some(stream),
+            _ => None,
+        })
+    }
+
     pub(super) fn status(&self, stream: StreamId) -> Option<FollowerCatchUp> {
         if let Some(place) = self.place(stream) {
             return Some(FollowerCatchUp::Waiting { place });
@@ -97,7 +105,7 @@ impl Syncs {
     /// The first record that a catch-up may ask the log for. `parted`: those without a stream, too.
     pub(super) fn missing_from(&self, parted: bool) -> Option<Index> {
         let wanted = self.syncs.values().filter(|sync| match sync.link {
-            Link::Taking(_) => false,
+            Link::Taking(_, position) => position.is_some(),
             Link::Running(_) => true,
             Link::Parted(_) => parted,
         });
@@ -162,15 +170,24 @@ impl Primary {
                 queues: 0,
                 missing_from: Index(0),
                 last_progress: now,
-                link: Link::Taking(stream),
+                link: Link::Taking(stream, None),
             };
             self.syncs.syncs.insert(sync_id, sync);
             out.push(PrimaryOutput::TakeBase(stream, sync_id));
         }
     }
 
-    /// The answer to `TakeBase`, given before anything else is appended: the sync point is the last record, and every
-    /// later one follows live.
+    /// Fixes the sync point at the last record, so that records may be appended before [`Self::send_base`]. The follower gets
+    /// heartbeats until then. `None` if it no longer waits for this base.
+    pub fn begin_base(&mut self, stream: StreamId, sync_id: SyncId) -> Option<Position> {
+        let position = self.last();
+        let sync = self.syncs.syncs.get_mut(&sync_id).filter(|sync| sync.link == Link::Taking(stream, None))?;
+        (sync.link, sync.missing_from) = (Link::Taking(stream, Some(position)), position.index.next());
+        Some(position)
+    }
+
+    /// The answer to `TakeBase`. The sync point is the one that [`Self::begin_base`] returned, or else the last record. Every
+    /// later record follows.
     pub fn send_base(
         &mut self,
         now: Duration,
@@ -180,10 +197,7 @@ impl Primary {
         queues: Vec<BacklogQueue>,
         out: &mut Vec<PrimaryOutput>,
     ) {
-        let sync_point = self.last();
-        if !self.begin_sync(now, stream, sync_id, sync_point.index, &queues) {
-            return;
-        }
+        let Some(sync_point) = self.begin_sync(now, stream, sync_id, &queues) else { return };
         let Some(follower) = self.followers.get_mut(&stream) else { return };
         follower.next = sync_point.index.next();
         follower.backlog_to = sync_point.index;
@@ -193,24 +207,25 @@ impl Primary {
         self.pump(now, stream, out);
     }
 
-    /// The base has been made; `false` if nobody waits for it any more.
+    /// The base has been made. Returns its sync point, or `None` if nobody waits for it any more.
     fn begin_sync(
         &mut self,
         now: Duration,
         stream: StreamId,
         sync_id: SyncId,
-        sync_point: Index,
         queues: &[BacklogQueue],
-    ) -> bool {
-        let Some(sync) = self.syncs.syncs.get_mut(&sync_id) else { return false };
-        if sync.link != Link::Taking(stream) {
-            return false;
-        }
+    ) -> Option<Position> {
+        let last = self.last();
+        let sync = self.syncs.syncs.get_mut(&sync_id)?;
+        let sync_point = match sync.link {
+            Link::Taking(taken_for, position) if taken_for == stream => position.unwrap_or(last),
+            _ => return None,
+        };
         sync.link = Link::Running(stream);
-        (sync.sync_point, sync.missing_from) = (sync_point, sync_point.next());
+        (sync.sync_point, sync.missing_from) = (sync_point.index, sync_point.index.next());
         (sync.queues, sync.left) = (queues.len(), queues.iter().map(|queue| queue.queue).collect());
         sync.last_progress = now;
-        true
+        Some(sync_point)
     }
 
     /// The follower has received everything up to `received`. Once no backlog is left, this is what progress there is.
@@ -231,7 +246,7 @@ impl Primary {
         if let Some((id, sync)) = self.syncs.of_stream(stream) {
             match sync.link {
                 Link::Running(_) => sync.link = Link::Parted(now),
-                Link::Taking(_) | Link::Parted(_) => self.end_syncs(out, |other, _| other == id),
+                Link::Taking(..) | Link::Parted(_) => self.end_syncs(out, |other, _| other == id),
             }
         }
     }
@@ -261,14 +276,15 @@ impl Primary {
         self.take_next_base(now, out);
         let interval = timeout / 5;
         let due = |follower: &Follower| now.saturating_sub(follower.last_sent) >= interval;
-        let line = self.syncs.line.iter().filter(|stream| self.followers.get(stream).is_some_and(due));
-        for stream in line.copied().collect::<Vec<_>>() {
+        let waiting = self.syncs.line.iter().copied().chain(self.syncs.being_prepared());
+        for stream in waiting.filter(|stream| self.followers.get(stream).is_some_and(due)).collect::<Vec<_>>() {
             self.send_place(now, stream, out);
         }
     }
 
     fn send_place(&mut self, now: Duration, stream: StreamId, out: &mut Vec<PrimaryOutput>) {
-        let Some(place) = self.syncs.place(stream) else { return };
+        let is_prepared = || self.syncs.being_prepared().any(|other| other == stream);
+        let Some(place) = self.syncs.place(stream).or_else(|| is_prepared().then_some(1)) else { return };
         let Some(follower) = self.followers.get_mut(&stream) else { return };
         follower.last_sent = now;
         let waiting = Waiting { epoch: self.epoch, place };

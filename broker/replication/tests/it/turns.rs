@@ -168,6 +168,30 @@ fn who_needs_a_base_waits_for_its_turn_and_hears_that_it_does() {
 }
 
 #[test]
+fn a_base_that_takes_long_to_make_keeps_its_sync_point_and_its_follower() {
+    let (mut p, mut out) = (primary(1, History::default()), Vec::new());
+    p.handle_hello(at(1), StreamId(2), &dirty_hello(2, 2), 0, &mut out);
+    let sync_point = p.begin_base(StreamId(2), SyncId(1)).unwrap();
+    assert_eq!(sync_point.index, Index(10));
+    p.handle_appended(at(2), &[frame(1, 11, 10)], &mut out);
+    out.clear();
+    for now in (100..5_000).step_by(100) {
+        ack(&mut p, at(now), 2, 0, &mut out);
+        p.handle_timeout(at(now), &mut out);
+    }
+    assert!(places(&out, 2).len() >= 10, "{out:?}");
+    assert_eq!(p.retain_from(false), Index(11));
+    out.clear();
+    p.send_base(at(5_000), StreamId(2), SyncId(1), vec![], vec![], &mut out);
+    let [PrimaryOutput::Send(_, PrimaryMessage::Base(base)), PrimaryOutput::Send(_, PrimaryMessage::Records(records))] =
+        &out[..]
+    else {
+        panic!("{out:?}")
+    };
+    assert_eq!((base.sync_point, &records.frames[..]), (sync_point, &[frame(1, 11, 10)][..]));
+}
+
+#[test]
 fn a_catch_up_that_stands_still_does_not_block_the_line() {
     let (mut p, mut out) = (primary(1, History::default()), Vec::new());
     for n in [2, 3] {

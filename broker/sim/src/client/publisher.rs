@@ -7,7 +7,7 @@ use rand::Rng;
 use understudy_core::{Command, Publish};
 use understudy_record::{Body, ShortStr};
 
-use super::topology::{expiring, keyed, persistent};
+use super::topology::{expiring, keyed, persistent, replace_queue};
 use super::{Action, SessionKey};
 use crate::bodies::Label;
 use crate::ledger::{FANOUT, MessageId, ONCE, ONCE_EXCHANGE, PILE, REFUSING, RING, TIMED, WORK};
@@ -53,6 +53,8 @@ impl World {
         if session.uploading.is_empty() && session.unconfirmed.len() < WINDOW {
             if self.plan.workload.bounded_queues && self.rng.random_bool(0.05) {
                 self.send_burst(key);
+            } else if self.plan.workload.changes_topology && self.rng.random_bool(0.2) {
+                self.say(key, replace_queue(key.number));
             } else if let Some(draft) = self.next_draft() {
                 self.expect_confirm(key, draft.label.id);
                 let commands = self.commands_of(draft);

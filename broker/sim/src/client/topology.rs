@@ -59,6 +59,25 @@ pub(super) fn declares(workload: Workload, is_early: bool) -> Vec<Command> {
     topology
 }
 
+/// Deletes an exclusive queue that no message reaches, and declares and binds it again.
+pub(super) fn replace_queue(session: u64) -> Vec<Command> {
+    let name = ShortStr::try_from(format!("scratch-{session}").as_str()).expect("a short name");
+    let (exchange, no_wait) = (ShortStr::from_static("amq.direct"), true);
+    vec![
+        Command::QueueDelete { queue: name.clone(), if_unused: false, if_empty: false, no_wait },
+        Command::QueueDeclare {
+            name: name.clone(),
+            passive: false,
+            durable: false,
+            exclusive: true,
+            auto_delete: false,
+            no_wait,
+            arguments: Bytes::new(),
+        },
+        Command::QueueBind { queue: name.clone(), exchange, routing_key: name, no_wait, arguments: Bytes::new() },
+    ]
+}
+
 pub(super) fn consume(queue: &'static str) -> Vec<Command> {
     let limit = Command::BasicQos { prefetch_size: 0, prefetch_count: PREFETCH, global: false };
     let consume = Command::BasicConsume {
