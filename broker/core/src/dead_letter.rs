@@ -152,6 +152,11 @@ impl Queue {
         order.map(|(index, _)| *index).filter(|index| self.contains(*index))
     }
 
+    /// Deleting the queue would lose a pending or retained dead letter.
+    pub(crate) fn has_dead_letters(&self) -> bool {
+        !self.retained.is_empty() || self.condemned().next().is_some()
+    }
+
     /// Parts that were written for a letter to come.
     pub(crate) fn copied_parts(&self) -> &[PartRef] {
         let copying = self.session.condemned.as_ref().and_then(|condemned| condemned.copying.as_ref());
@@ -201,25 +206,41 @@ impl Core {
         while work > 0 && !self.dead_letters.are_many() {
             let Some(id) = self.dead_letters.queues.pop_front() else { break };
             let Some(queue) = self.state.queues.get_mut(&id) else { continue };
-            let Some(mut condemned) = queue.session.condemned.take() else { continue };
+            let Some(condemned) = &mut queue.session.condemned else { continue };
             condemned.listed = false;
-            let share = DEAD_LETTERS_PER_TURN.min(work);
-            let (done, goes_on) = self.write_some(id, &mut condemned, share, out);
+            let done = self.write_turn(id, DEAD_LETTERS_PER_TURN.min(work), out);
             work -= done.max(1).min(work);
-            let Some(queue) = self.state.queues.get_mut(&id) else { continue };
-            if !condemned.order.is_empty() {
-                queue.session.condemned = Some(condemned);
-            } else if queue.session.watched_from.is_some() {
-                self.watch_deadlines(id);
-            }
-            if goes_on {
-                self.go_on_with_condemned(id);
-            } else {
-                self.ask_for_condemned(id, out);
-            }
         }
         self.finish_rejections(out);
         more_retries || !self.dead_letters.queues.is_empty() && !self.dead_letters.are_many()
+    }
+
+    /// Gives a queue that is about to be deleted one turn at once, which writes the letters that are small and in memory.
+    pub(crate) fn write_last_letters(&mut self, id: QueueId, out: &mut Outputs) {
+        let done = self.write_turn(id, DEAD_LETTERS_PER_TURN, out);
+        self.state.work.add(done);
+    }
+
+    /// Returns how much of `share` it used.
+    fn write_turn(&mut self, id: QueueId, share: usize, out: &mut Outputs) -> usize {
+        let queue = self.state.queues.get_mut(&id);
+        let Some(mut condemned) = queue.and_then(|queue| queue.session.condemned.take()) else { return 0 };
+        let (done, goes_on) = self.write_some(id, &mut condemned, share, out);
+        let Some(queue) = self.state.queues.get_mut(&id) else { return done };
+        if condemned.order.is_empty() {
+            if queue.session.watched_from.is_some() {
+                self.watch_deadlines(id);
+            }
+            self.resume_deletion(id);
+        } else {
+            queue.session.condemned = Some(condemned);
+        }
+        if goes_on {
+            self.go_on_with_condemned(id);
+        } else {
+            self.ask_for_condemned(id, out);
+        }
+        done
     }
 
     fn ask_for_condemned(&mut self, id: QueueId, out: &mut Outputs) {

@@ -320,8 +320,10 @@ impl Core {
         let (mut message_count, mut told) = (0, None);
         if let Ok(queue) = self.queue_named(vhost, &name) {
             self.refuse_locked(queue, Some(origin))?;
+            self.write_last_letters(queue.id, out);
+            let queue = self.queue_named(vhost, &name)?;
             let vhost = self.state.vhost(vhost).name();
-            if if_empty && (queue.ready() > 0 || !queue.retained.is_empty()) {
+            if if_empty && (queue.ready() > 0 || queue.has_dead_letters()) {
                 return Err(error::not_empty(vhost, &name));
             }
             if if_unused && !queue.session.consumers.is_empty() {
@@ -339,6 +341,7 @@ impl Core {
 
     /// Its consumers are told, if their clients understand (P9); what they have not acknowledged is gone with it.
     pub(crate) fn delete_queue(&mut self, id: QueueId, out: &mut Outputs) {
+        self.write_last_letters(id, out);
         let told = self.remove_queue(id, out);
         self.tell_consumers(told, out);
     }
@@ -386,11 +389,11 @@ impl Core {
         Some(Cancelled { deleted: gate, consumers })
     }
 
-    /// Deletes an auto-delete queue that has just lost its last consumer. Returns the last record of the deletion.
+    /// Deletes an auto-delete queue that has just lost its last consumer. Returns the last record of the deletion, unless that
+    /// waits for dead letters.
     pub(crate) fn delete_if_abandoned(&mut self, id: QueueId, out: &mut Outputs) -> Option<Index> {
         self.state.queues.get(&id).filter(|queue| queue.spec.auto_delete && queue.session.consumers.is_empty())?;
-        self.delete_queue(id, out);
-        Some(self.state.last_index)
+        self.delete_after_letters(id, out).then_some(self.state.last_index)
     }
 
     /// All ready messages go; what is delivered and unacknowledged stays.

@@ -97,6 +97,8 @@ pub(crate) struct QueueSession {
     pub(crate) fresh_above: Option<Index>,
     /// When it goes, unless it is used.
     pub(crate) unused_until: Option<Duration>,
+    /// It is due for deletion, which waits for its dead letters.
+    pub(crate) deletion_waits: bool,
     /// Messages on their way to where its dead letters go.
     pub(crate) condemned: Option<Box<Condemned>>,
     /// This primary has warned that the queue retains dead letters.

@@ -1,6 +1,9 @@
 //! Queues that go when nobody has used them for some time (`x-expires`): without consumers, and neither declared again nor asked
 //! for a message (`basic.get`) meanwhile. Publishing to them does not count (T6), as in RabbitMQ. The time begins anew with another
 //! primary, and it is measured by a clock that nobody sets: a queue never goes because somebody has put the time right.
+//!
+//! Such a queue, or an auto-delete queue, is not deleted while it has pending or retained dead letters. The deletion follows the
+//! last of them, unless the queue is used in the meantime.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,6 +12,7 @@ use understudy_record::QueueId;
 
 use crate::core::Core;
 use crate::effect::Outputs;
+use crate::queue::Queue;
 
 /// Queues deleted in one step at most. After a change of primary, all abandoned queues are due at the same moment.
 const MAX_DELETIONS_PER_STEP: usize = 256;
@@ -20,6 +24,17 @@ pub(crate) struct Unused {
     paused: bool,
 }
 
+impl Unused {
+    /// Replaces the queue's deadline, and a deletion that waits.
+    fn schedule(&mut self, queue: &mut Queue, until: Option<Duration>) {
+        queue.session.deletion_waits = false;
+        if let Some(earlier) = std::mem::replace(&mut queue.session.unused_until, until) {
+            self.deadlines.remove(&(earlier, queue.id));
+        }
+        self.deadlines.extend(until.map(|until| (until, queue.id)));
+    }
+}
+
 impl Core {
     /// No queue is deleted for being unused while clients cannot use it. The timers restart when they can again.
     pub fn set_serving(&mut self, serving: bool) {
@@ -28,23 +43,32 @@ impl Core {
         }
     }
 
-    /// The queue is used now.
+    /// The queue is used now, or its `expires` has changed.
     pub(crate) fn note_use(&mut self, id: QueueId) {
         let Some(queue) = self.state.queues.get_mut(&id) else { return };
         let expires = queue.rules.expires.map(Duration::from_millis);
-        let Some(lives) = expires.into_iter().chain(self.auto_delete_grace.of(queue)).min() else { return };
-        let until = self.time.steady.saturating_add(lives);
-        if let Some(earlier) = queue.session.unused_until.replace(until) {
-            self.unused.deadlines.remove(&(earlier, id));
-        }
-        self.unused.deadlines.insert((until, id));
+        let lives = expires.into_iter().chain(self.auto_delete_grace.of(queue)).min();
+        self.unused.schedule(queue, lives.map(|lives| self.time.steady.saturating_add(lives)));
     }
 
-    /// How long the queue is there without being used is another from now on.
-    pub(crate) fn renew_use(&mut self, id: QueueId) {
-        let until = self.state.queues.get_mut(&id).and_then(|queue| queue.session.unused_until.take());
-        self.forget_unused(id, until);
-        self.note_use(id);
+    /// Deletes a queue that has no consumers, now or after its dead letters. `true`: it is deleted.
+    pub(crate) fn delete_after_letters(&mut self, id: QueueId, out: &mut Outputs) -> bool {
+        self.write_last_letters(id, out);
+        let Some(queue) = self.state.queues.get_mut(&id) else { return false };
+        if queue.has_dead_letters() {
+            queue.session.deletion_waits = true;
+            return false;
+        }
+        self.delete_queue(id, out);
+        true
+    }
+
+    /// The queue has no pending dead letters left.
+    pub(crate) fn resume_deletion(&mut self, id: QueueId) {
+        let Some(queue) = self.state.queues.get_mut(&id) else { return };
+        if queue.session.deletion_waits && !queue.has_dead_letters() {
+            self.unused.schedule(queue, Some(self.time.steady));
+        }
     }
 
     pub(crate) fn watch_all_unused(&mut self) {
@@ -63,7 +87,7 @@ impl Core {
             queue.session.unused_until = None;
             // With the last consumer the time begins.
             if queue.session.consumers.is_empty() {
-                self.delete_queue(id, out);
+                self.delete_after_letters(id, out);
             }
         }
         true

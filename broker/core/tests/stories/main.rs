@@ -12,6 +12,7 @@ mod confirms;
 mod consumers;
 mod dead_letters;
 mod deduplication;
+mod deleted_sources;
 mod desk;
 mod direct_replies;
 mod errors;
