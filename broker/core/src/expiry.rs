@@ -112,7 +112,8 @@ impl Core {
         if self.expiries.queues.is_empty() || queue.session.is_fresh(index) {
             return false;
         }
-        queue.expires(index).is_some_and(|expires| expires.get() <= self.time.wall_ms)
+        // A message that is pending dead-letter stays expired when the clock steps back.
+        queue.expires(index).is_some_and(|expires| expires.get() <= self.time.wall_ms || queue.is_condemned(index))
     }
 
     /// Takes the next message, which [is due](Self::is_expired), out of its queue.

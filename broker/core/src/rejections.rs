@@ -68,7 +68,9 @@ impl Core {
         reason: Reason,
     ) -> Option<Rejection> {
         self.condemn(queue, message, reason);
-        let is_logged = self.cluster_version >= LOGGED_SINCE && self.holds(queue, message);
+        // A snapshot cannot restore a message that is both rejected and retained.
+        let is_in_lane = |queue: &Queue| queue.contains(message) && queue.retained.entry(message).is_none();
+        let is_logged = self.cluster_version >= LOGGED_SINCE && self.state.queues.get(&queue).is_some_and(is_in_lane);
         is_logged.then_some(Rejection { queue, message, at_delivery_limit: reason == Reason::DeliveryLimit })
     }
 

@@ -1,7 +1,9 @@
 //! Dead letters that have no route or meet a full queue, with both dead-letter strategies.
 
+use std::time::Duration;
+
 use expect_test::expect;
-use understudy_core::{Command, Core};
+use understudy_core::{ChannelId, Command, ConnectionId, Core, EffectKind, Outputs, Time};
 use understudy_protocol::{BasicProperties, FieldValue};
 
 use understudy_record::BasePiece;
@@ -241,4 +243,25 @@ fn a_transaction_and_its_dead_letters_share_the_room_in_a_queue() {
     story.say(1, 1, [source("a", "dead", &[]), bounded("dead", 1), publish("a", "letter"), get("a", "")]);
     story.say(1, 1, [Command::TxSelect, publish("dead", "published"), nack(1, false, false), Command::TxCommit]);
     assert_eq!(drain(&mut story, "dead"), ["published"]);
+}
+
+/// If it were delivered, a transaction could reject it after it is retained, and a snapshot would not restore that state.
+#[test]
+fn a_backward_clock_step_does_not_revive_an_expired_message() {
+    let mut story = expiring(&at_least_once());
+    story.say(1, 1, publishes(1));
+    let (queue, index) = (story.core.queues()[0].0, story.core.last_index());
+    let message = story.store().message(index).clone();
+    let (core, out) = (&mut story.evict().hold_loads().wait(5).core, &mut Outputs::default());
+    core.set_time(Time { wall_ms: 999_000, steady: Duration::from_secs(2) });
+    core.handle(ConnectionId(1), ChannelId(1), get("a", ""), out);
+    core.handle_loaded(queue, vec![(index, message)], out);
+    core.deliver(out);
+    for command in [Command::TxSelect, nack(0, true, false), Command::TxCommit] {
+        core.handle(ConnectionId(1), ChannelId(1), command, out);
+    }
+    assert_eq!(from_checkpoint(core).replicated_text(), core.replicated_text());
+    assert!(matches!(out.effects[0].kind, EffectKind::BasicGetEmpty), "{:?}", out.effects);
+    assert_eq!(core.replicated_text().matches("retained as expired").count(), 1);
+    core.assert_consistent();
 }
