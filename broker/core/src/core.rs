@@ -266,7 +266,7 @@ impl Core {
         exclusive.sort_unstable();
         exclusive.into_iter().for_each(|queue| self.delete_queue(queue, out));
         self.clear_unreplicated(out);
-        self.resume_rejections();
+        self.resume_rejections(out);
         self.keep_excess_messages();
         self.schedule_all_retries();
         self.watch_all_deadlines();

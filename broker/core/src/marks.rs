@@ -216,11 +216,17 @@ impl Core {
         while !self.marks.paused
             && let Some(id) = self.marks.held_gets.pop_first()
         {
-            let mut changes = Vec::new();
-            self.state.queues.get(&id).into_iter().for_each(|queue| queue.plan_marks_to_cursor(&mut changes));
-            self.write_marks(&changes, out);
+            self.raise_marks_to_cursor(id, out);
             self.release_held_gets(id, out);
         }
+    }
+
+    /// Writes marks that cover every message up to the queue's cursors.
+    pub(crate) fn raise_marks_to_cursor(&mut self, id: QueueId, out: &mut Outputs) {
+        let Some(queue) = self.state.queues.get(&id).filter(|queue| self.marks.applies_to(queue)) else { return };
+        let mut changes = Vec::new();
+        queue.plan_marks_to_cursor(&mut changes);
+        self.write_marks(&changes, out);
     }
 
     fn end_periods(&mut self) {

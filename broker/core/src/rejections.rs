@@ -75,15 +75,20 @@ impl Core {
     }
 
     /// A new primary withholds the logged rejections from consumers and dead-letters them. Nothing is handed out yet.
-    pub(crate) fn resume_rejections(&mut self) {
+    pub(crate) fn resume_rejections(&mut self, out: &mut Outputs) {
         if is_broken(Variant::ForgetRejections) {
             return;
         }
-        for Rejection { queue: id, message, at_delivery_limit } in self.state.rejections(|_| true) {
+        let rejections = self.state.rejections(|_| true);
+        for Rejection { queue: id, message, at_delivery_limit } in rejections.iter().copied() {
             let Some(queue) = self.state.queues.get_mut(&id) else { continue };
             let Some(lane) = queue.lanes_mut().find(|lane| lane.entries.contains(message.0)) else { continue };
             lane.hand_out_early(message);
             self.condemn(id, message, if at_delivery_limit { Reason::DeliveryLimit } else { Reason::Rejected });
+        }
+        // The look-ahead covers only messages above the cursor, which has now passed ready ones.
+        for of_queue in rejections.chunk_by(|one, next| one.queue == next.queue) {
+            self.raise_marks_to_cursor(of_queue[0].queue, out);
         }
     }
 

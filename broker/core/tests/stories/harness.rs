@@ -18,6 +18,9 @@ use understudy_record::{
     Replicate, Settled, ShortStr, StoreId, TopicPermission, UserSpec, VhostSpec,
 };
 
+/// A core that needs more turns to finish one step is spinning.
+const MAX_TURNS: usize = 100_000;
+
 pub(crate) struct Story {
     pub(crate) core: Core,
     /// Every record so far.
@@ -309,7 +312,7 @@ impl Story {
 
     fn end_step(&mut self, mut out: Outputs) -> &mut Self {
         let mut committed = Index(self.log.last().map_or(0, |(index, _)| index.0));
-        loop {
+        for _ in 0..MAX_TURNS {
             let more = self.core.deliver(&mut out);
             self.core.assert_consistent();
             self.write_down(std::mem::take(&mut out));
@@ -331,6 +334,7 @@ impl Story {
                 return self;
             }
         }
+        panic!("the core still has work after {MAX_TURNS} turns");
     }
 
     /// What messages say stands in this one's log.

@@ -135,3 +135,15 @@ fn a_cluster_of_version_3_logs_no_rejection() {
     assert!(!story.log.iter().any(|(_, record)| matches!(record, Record::TransactionWithRejections { .. })));
     assert_eq!(lengths(&story.core), [3, 1, 1]);
 }
+
+/// A client can guess the tag of a `get-ok` that waits for a switchover, so no delivery mark covers the rejected message.
+#[test]
+fn a_new_primary_delivers_the_messages_before_an_unmarked_rejection() {
+    let mut story = marked_story();
+    let source = declare_with("q", "", arguments(&[("x-dead-letter-exchange", text_value("amq.fanout"))]));
+    story.say(1, 1, [source, publish("q", "first"), publish("q", "rejected")]).evict().hold_loads().switchover(true);
+    story.say(1, 1, [get("q", ""), get("q", ""), TxSelect, nack(2, false, false), TxCommit]);
+    let text = story.taken_over_by(story.replica()).say(1, 1, [consume("q", "c", "")]).take_text();
+    let delivered: Vec<_> = text.lines().filter(|line| line.contains("> deliver")).collect();
+    assert_eq!(delivered, ["1/1 > deliver 1 to c: 'first'"]);
+}
