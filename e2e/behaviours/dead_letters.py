@@ -322,7 +322,7 @@ def retries_with_a_delay(b):
         equal(step(b, channel, work)[0], [(wait, "expired", count), (work, "rejected", count)])
 
 
-@behaviour(differs="BCC ends with the publish; RabbitMQ keeps its keys out of sight, and dead-letters by them too")
+@behaviour
 def cc_goes_along(b):
     """T4: without a key of the queue's, a dead letter takes all its keys, and x-death tells them, but for BCC's."""
     route = Route(b)
@@ -336,7 +336,7 @@ def cc_goes_along(b):
     headers = letter.message.headers
     equal((headers["CC"], "BCC" in headers, headers["x-death"][0]["routing-keys"]), ([cc], False, ["key", cc]))
     equal(b.await_message(route.channel, second).message.body, b"x")
-    b.await_count(route.channel, third, b.either(0, 1))
+    b.await_count(route.channel, third, 1)
 
 
 @behaviour(differs="x-dead-letter-routing-key removes the CC header; RabbitMQ keeps the header but does not route by it")

@@ -263,7 +263,7 @@ impl Check<'_> {
             Command::PublishBegin(publish) | Command::BasicPublish(publish) => {
                 self.of(Need::Write, Kind::Exchange, &publish.exchange)?;
                 return self.of_topics(Need::Write, &publish.exchange, || {
-                    let (mut keys, _) = copies::of(&Properties::from_raw(publish.properties.clone()))?;
+                    let (mut keys, _) = copies::of(&Properties::from_raw(publish.properties.clone()), false)?;
                     keys.insert(0, publish.routing_key.clone());
                     Ok(keys)
                 });

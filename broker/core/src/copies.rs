@@ -1,58 +1,55 @@
-//! The headers `CC` and `BCC`: further routing keys of a message. The second is taken off before anybody else sees it.
+//! The headers `CC` and `BCC`: further routing keys of a message. `BCC` is removed from the headers; `blind_keys` keeps
+//! its keys.
 
 use bytes::Bytes;
-use understudy_protocol::{FieldTable, FieldValue, Properties};
+use understudy_protocol::{BasicProperties, FieldTable, FieldValue, Properties};
 use understudy_record::ShortStr;
 
-use crate::MAX_COPIES;
 use crate::error::{Failure, precondition_failed};
+use crate::{MAX_COPIES, blind_keys};
 
 pub(crate) const CC: &str = "CC";
 const BCC: &str = "BCC";
 
-/// The further routing keys, in no order, and the properties as they go on if they do not go on as they came.
+/// The further routing keys, in no order, and the properties as they go on if they do not go on as they came. `keep_blind`:
+/// these properties store the `BCC` keys.
 ///
 /// # Errors
 /// If one of the headers is not a list, or they name too many. What is in a list and is no text, or too long for a routing key,
 /// counts for nothing.
-pub(crate) fn of(properties: &Properties) -> Result<(Vec<ShortStr>, Option<Bytes>), Failure> {
+pub(crate) fn of(properties: &Properties, keep_blind: bool) -> Result<(Vec<ShortStr>, Option<Bytes>), Failure> {
     if !properties.has_headers() || !may_be_in(properties.as_bytes()) {
         return Ok((Vec::new(), None));
     }
-    let (keys, strip) = keys(&properties.headers().unwrap_or_default())?;
-    if keys.len() > MAX_COPIES {
-        let count = keys.len();
+    let mut headers = properties.headers().unwrap_or_default();
+    let (mut all, blind) = (keys(&headers, CC)?, keys(&headers, BCC)?);
+    all.extend_from_slice(&blind);
+    if all.len() > MAX_COPIES {
+        let count = all.len();
         return Err(precondition_failed(format!(
             "invalid message: {count} routing keys in the headers CC and BCC, {MAX_COPIES} are the most there may be"
         )));
     }
-    if !strip {
-        return Ok((keys, None));
+    if !headers.contains(BCC) {
+        return Ok((all, None));
     }
-    let mut stripped = properties.decode();
-    if let Some(headers) = &mut stripped.headers {
-        headers.remove(BCC);
-    }
-    Ok((keys, Some(stripped.encode().as_bytes().clone())))
+    headers.remove(BCC);
+    let stripped = BasicProperties { headers: Some(headers), ..properties.decode() }.encode();
+    Ok((all, Some(blind_keys::attach(stripped.as_bytes(), if keep_blind { &blind } else { &[] }))))
 }
 
-/// The further routing keys, and whether a header among them is to be taken off. Of a message that was taken once, however
-/// many there are.
+/// The routing keys in one header, however many there are.
 ///
 /// # Errors
-/// If one of the headers is not a list.
-pub(crate) fn keys(headers: &FieldTable) -> Result<(Vec<ShortStr>, bool), Failure> {
-    let mut keys = Vec::new();
-    for header in [CC, BCC] {
-        let Some(value) = headers.get(header) else { continue };
-        let listed = value.as_array().ok_or_else(|| {
-            let kind = value.type_name();
-            precondition_failed(format!("invalid message: {{unacceptable_type_in_header,\"{header}\",{kind}}}"))
-        })?;
-        let texts = listed.iter().filter(|value| matches!(value, FieldValue::Text(_))).filter_map(FieldValue::as_bytes);
-        keys.extend(texts.filter_map(|text| ShortStr::new(text.clone())));
-    }
-    Ok((keys, headers.contains(BCC)))
+/// If the header is not a list.
+pub(crate) fn keys(headers: &FieldTable, header: &str) -> Result<Vec<ShortStr>, Failure> {
+    let Some(value) = headers.get(header) else { return Ok(Vec::new()) };
+    let listed = value.as_array().ok_or_else(|| {
+        let kind = value.type_name();
+        precondition_failed(format!("invalid message: {{unacceptable_type_in_header,\"{header}\",{kind}}}"))
+    })?;
+    let texts = listed.iter().filter(|value| matches!(value, FieldValue::Text(_))).filter_map(FieldValue::as_bytes);
+    Ok(texts.filter_map(|text| ShortStr::new(text.clone())).collect())
 }
 
 /// Nearly no message has them, and a look at its octets is much less than decoding its headers: a name stands behind its
@@ -63,9 +60,11 @@ fn may_be_in(properties: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use understudy_protocol::BasicProperties;
-
     use super::*;
+
+    fn of(properties: &Properties) -> Result<(Vec<ShortStr>, Option<Bytes>), Failure> {
+        super::of(properties, true)
+    }
 
     fn with(headers: FieldTable) -> Properties {
         BasicProperties { headers: Some(headers), delivery_mode: Some(2), ..BasicProperties::default() }.encode()

@@ -11,8 +11,8 @@ use understudy_protocol::{FieldTable, FieldValue, Properties};
 pub(crate) use understudy_record::DeathReason as Reason;
 use understudy_record::{Message, ShortStr};
 
-use crate::copies;
 use crate::queue_rules::DeadLetterTo;
+use crate::{blind_keys, copies};
 
 const DEATHS: &str = "x-death";
 const COUNT: &str = "count";
@@ -43,14 +43,15 @@ impl Letter {
         let mut properties = Properties::from_raw(message.properties.clone()).decode();
         let mut headers = properties.headers.take().unwrap_or_default();
         // What was taken from a publisher has well-formed ones.
-        let (own_keys, _) = copies::keys(&headers).unwrap_or_default();
-        let more_keys = match to.routing_key {
+        let own_keys = copies::keys(&headers, copies::CC).unwrap_or_default();
+        let (mut more_keys, blind) = match to.routing_key {
             Some(_) => {
                 headers.remove(copies::CC);
-                Vec::new()
+                (Vec::new(), Vec::new())
             }
-            None => own_keys.clone(),
+            None => (own_keys.clone(), blind_keys::read(&message.properties)),
         };
+        more_keys.extend_from_slice(&blind);
         let routing_keys = std::iter::once(&message.routing_key).chain(&own_keys).map(text).collect();
         let first = !headers.contains(DEATHS);
         let deaths = told(&headers, death, message, routing_keys, properties.expiration.take());
@@ -70,7 +71,7 @@ impl Letter {
         let message = Message {
             exchange: to.exchange.clone(),
             routing_key: to.routing_key.as_ref().unwrap_or(&message.routing_key).clone(),
-            properties: properties.encode().as_bytes().clone(),
+            properties: blind_keys::attach(properties.encode().as_bytes(), &blind),
             ..message.clone()
         };
         Self { message, more_keys, deaths, reason: death.reason }

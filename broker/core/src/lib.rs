@@ -58,6 +58,7 @@ mod arc_set;
 mod arguments;
 mod base;
 mod binding;
+mod blind_keys;
 mod client;
 mod close;
 mod command;

@@ -10,6 +10,7 @@ use understudy_record::{Body, Index, Message, PartRef, QueueId, Record, SeenKey,
 
 use crate::MAX_UNCLAIMED_BYTES_PER_CONNECTION;
 use crate::arguments;
+use crate::blind_keys;
 use crate::client::{Caller, Origin};
 use crate::command::Publish;
 use crate::copies;
@@ -197,7 +198,8 @@ impl Core {
         self.check_publish(caller, publish, properties)?;
         let named = self.name_reply_consumer(caller.origin, properties)?;
         let changed = mark_client_deaths(named.as_ref().unwrap_or(properties)).or(named);
-        let (more_keys, stripped) = copies::of(changed.as_ref().unwrap_or(properties))?;
+        let keep_blind = self.cluster_version >= blind_keys::STORED_SINCE;
+        let (more_keys, stripped) = copies::of(changed.as_ref().unwrap_or(properties), keep_blind)?;
         Ok((more_keys, stripped.or(changed.map(|changed| changed.as_bytes().clone()))))
     }
 

@@ -17,6 +17,7 @@
 
 use understudy_record::Index;
 
+use crate::blind_keys;
 use crate::client::Origin;
 use crate::command::{ConnectionId, DeliveryTag};
 use crate::confirms::Ack;
@@ -25,7 +26,13 @@ use crate::effect::{Effect, EffectKind, Outputs};
 use crate::session::{Answer, ConsumerId, Reply};
 
 impl Core {
-    pub(crate) fn emit(&self, origin: Origin, kind: EffectKind, out: &mut Outputs) {
+    pub(crate) fn emit(&self, origin: Origin, mut kind: EffectKind, out: &mut Outputs) {
+        if let EffectKind::BasicDeliver { message, .. }
+        | EffectKind::BasicGetOk { message, .. }
+        | EffectKind::BasicReturn { message, .. } = &mut kind
+        {
+            blind_keys::hide(message);
+        }
         out.effects.push(Effect { connection: origin.connection, channel: origin.channel, kind });
     }
 

@@ -7,6 +7,7 @@
 
 mod abandoned;
 mod answers;
+mod blind_keys;
 mod client_deaths;
 mod confirms;
 mod consumers;
