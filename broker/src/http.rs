@@ -85,7 +85,9 @@ fn recovering(shared: &Shared) -> String {
 async fn metrics(State(health): State<Health>) -> impl IntoResponse {
     let status = health.shared.status.borrow().clone();
     let usage = *health.shared.usage.borrow();
-    match health.metrics.render(&status, &usage, &health.shared.checkpoints, &health.shared.slow_backups()) {
+    let shared = &health.shared;
+    match health.metrics.render(&status, &usage, &shared.checkpoints, &shared.slow_backups(), shared.retained_letters())
+    {
         Ok(text) => (StatusCode::OK, [("content-type", "text/plain; version=0.0.4")], text),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, [("content-type", "text/plain")], error.to_string().into()),
     }

@@ -34,6 +34,7 @@ pub(crate) struct Metrics {
     journal_stalled: Gauge,
     messages_ready: IntGauge,
     messages_unacknowledged: IntGauge,
+    dead_letters_retained: IntGauge,
     remembered_keys: IntGauge,
     queues: IntGauge,
     publishers_blocked: IntGauge,
@@ -126,6 +127,10 @@ impl Metrics {
             journal_stalled,
             messages_ready: gauge("messages_ready", "Messages ready for delivery")?,
             messages_unacknowledged: gauge("messages_unacknowledged", "Messages delivered and not acknowledged")?,
+            dead_letters_retained: gauge(
+                "dead_letters_retained",
+                "Dead letters that wait in their source queue for a target",
+            )?,
             queues: gauge("queues", "Queues")?,
             publishers_blocked: gauge("publishers_blocked", "1 if publishers must wait; the status says why")?,
             memory_alarm: gauge("memory_alarm", "1 while this process uses too much of its memory limit")?,
@@ -217,6 +222,7 @@ impl Metrics {
         usage: &Usage,
         checkpoints: &CheckpointCounts,
         slow_backups: &[ReplicaName],
+        retained_letters: u64,
     ) -> Result<Vec<u8>, prometheus::Error> {
         let number = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
         self.epoch.set(number(status.epoch.0));
@@ -227,6 +233,7 @@ impl Metrics {
         self.journal_stalled.set(Duration::from_millis(status.journal_stalled_ms).as_secs_f64());
         self.cluster_version.set(status.cluster_version.0.into());
         self.needs_upgrade.set(status.needs_upgrade.is_some().into());
+        self.dead_letters_retained.set(number(retained_letters));
         self.memory_alarm.set(usage.alarms.memory.is_some().into());
         self.memory_resident.set(number(usage.resident));
         self.memory_limit.set(number(usage.limit));

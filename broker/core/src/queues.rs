@@ -22,6 +22,7 @@ pub(crate) struct Queues {
 pub(crate) struct Depth {
     pub(crate) ready: usize,
     pub(crate) unacked: usize,
+    pub(crate) retained: usize,
 }
 
 #[derive(Debug)]
@@ -33,11 +34,15 @@ struct Slot {
 
 impl Depth {
     fn of(queue: &Queue) -> Self {
-        Self { ready: queue.ready(), unacked: queue.unacked() }
+        Self { ready: queue.ready(), unacked: queue.unacked(), retained: queue.retained.len() }
     }
 
     fn replacing(self, old: Self, new: Self) -> Self {
-        Self { ready: self.ready - old.ready + new.ready, unacked: self.unacked - old.unacked + new.unacked }
+        Self {
+            ready: self.ready - old.ready + new.ready,
+            unacked: self.unacked - old.unacked + new.unacked,
+            retained: self.retained - old.retained + new.retained,
+        }
     }
 }
 

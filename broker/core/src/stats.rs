@@ -57,6 +57,12 @@ impl Core {
         }
     }
 
+    /// Dead letters that wait in their source queues for a target. Visits the queues that have changed since
+    /// [`Self::update_stats`].
+    pub fn retained_letters(&self) -> u64 {
+        self.state.queues.depth().retained as u64
+    }
+
     /// Oldest queue first.
     pub fn queue_stats(&self) -> Vec<QueueStats> {
         let mut queues: Vec<_> = self

@@ -187,6 +187,7 @@ pub struct Shared {
     /// How far the reading of the log is.
     pub recovery: Progress,
     pub checkpoints: CheckpointCounts,
+    retained_letters: AtomicU64,
     workers_may_publish: AtomicBool,
     failure: Mutex<Option<String>>,
     waits: Mutex<Option<String>>,
@@ -225,6 +226,7 @@ impl Shared {
             login: watch::Sender::new(Arc::default()),
             recovery: Progress::default(),
             checkpoints: CheckpointCounts::default(),
+            retained_letters: AtomicU64::new(0),
             workers_may_publish: AtomicBool::new(false),
             failure: Mutex::new(None),
             waits: Mutex::new(None),
@@ -252,6 +254,11 @@ impl Shared {
 
     fn waits(&self) -> Option<String> {
         self.waits.lock().ok().and_then(|waits| waits.clone())
+    }
+
+    /// Dead letters that wait in their source queues for a target. 0 unless this replica is the primary.
+    pub fn retained_letters(&self) -> u64 {
+        self.retained_letters.load(Ordering::Relaxed)
     }
 
     /// The backups that this primary counts as slow. Empty in any other role.
@@ -302,6 +309,8 @@ impl Shared {
 impl Node {
     pub fn publish_status(&mut self) {
         self.core.update_stats();
+        let retained = if self.is_primary() && !self.ended { self.core.retained_letters() } else { 0 };
+        self.shared.retained_letters.store(retained, Ordering::Relaxed);
         let status = match &self.role {
             Role::Backup(role)
                 if !self.ended

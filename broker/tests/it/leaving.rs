@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use understudy_protocol::{BasicProperties, FieldTable};
 use understudy_record::ShortStr;
+use understudy_record::version::ClusterVersion;
 
 use crate::harness::{Client, Cluster, await_true, short};
 
@@ -176,4 +177,23 @@ fn an_unused_queue_goes_after_a_failover() {
     assert_eq!(messages_in(&mut client, "work"), 0, "it is there, and used by this");
     // Looking for it by a client would use it.
     cluster.brokers[cluster.primary()].await_metric("queues", 0);
+}
+
+#[test]
+fn a_gauge_counts_retained_dead_letters() {
+    let cluster = Cluster::start();
+    let mut client = cluster.client();
+    let primary = &cluster.brokers[cluster.primary()];
+    primary.await_metric("cluster_version", ClusterVersion::NEWEST.0.into());
+    let arguments = dying_into("dead")
+        .with("x-dead-letter-strategy", "at-least-once")
+        .with("x-overflow", "reject-publish")
+        .with("x-message-ttl", 0);
+    client.declare_with("work", arguments).unwrap();
+    client.select_confirms();
+    client.publish("work", "x".to_owned());
+    client.await_confirms().unwrap();
+    primary.await_metric("dead_letters_retained", 1);
+    client.declare("dead").unwrap();
+    primary.await_metric("dead_letters_retained", 0);
 }

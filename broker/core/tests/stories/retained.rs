@@ -265,3 +265,16 @@ fn a_backward_clock_step_does_not_revive_an_expired_message() {
     assert_eq!(core.replicated_text().matches("retained as expired").count(), 1);
     core.assert_consistent();
 }
+
+#[test]
+fn the_total_of_retained_letters_follows_forwarding_and_deletion() {
+    let mut story = expiring(&at_least_once());
+    story.say(1, 1, [bounded("dead", 2)]).say(1, 1, publishes(5)).wait(5);
+    for core in [&story.core, &story.replica(), &from_checkpoint(&story.core)] {
+        assert_eq!(core.retained_letters(), 3);
+    }
+    story.core.update_stats();
+    drain(&mut story, "dead");
+    assert_eq!(retry(&mut story).core.retained_letters(), 1);
+    assert_eq!(story.say(1, 1, [delete("a", "")]).core.retained_letters(), 0);
+}
