@@ -139,6 +139,9 @@ pub enum Refusal {
     Differs(String),
     #[error("{0}")]
     Refused(String),
+    /// The cluster version is too low to store this setting.
+    #[error("{0}")]
+    Unsupported(String),
 }
 
 /// Who may log in, as far as the log says.

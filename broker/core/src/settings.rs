@@ -53,11 +53,11 @@ impl Core {
 
     fn write_setting(&mut self, what: &str, change: Admin, out: &mut Outputs) -> Result<(), Refusal> {
         if self.cluster_version < SETTINGS_SINCE {
-            return refused(format!(
+            return Err(Refusal::Unsupported(format!(
                 "{what} needs cluster version {SETTINGS_SINCE}, and this cluster is at version {}; upgrade all replicas, \
                  then set it again",
                 self.cluster_version
-            ));
+            )));
         }
         self.write_admin(change, out)
     }

@@ -7,8 +7,8 @@ use understudy_proto::{AdminChange, AdminOutcome};
 
 use crate::{PlainPasswords, Report, sections};
 
-/// How a broker refuses a change that its cluster version, or its build, does not support. The protocol has no code for that.
-const TOO_OLD: [&str; 2] = ["needs cluster version", "a change that this version does not know"];
+/// The refusal of a released broker that predates both the change and [`Kind::Unsupported`]. Its text cannot change any more.
+const UNKNOWN_CHANGE: &str = "a change that this version does not know";
 
 /// What a file asks for.
 #[derive(Debug, Default)]
@@ -90,9 +90,10 @@ impl Plan {
                 Kind::Unchanged => report.unchanged += 1,
                 Kind::Differs => report.differs.push(format!("{what}: {}", outcome.why)),
                 // Brokers below cluster version 4 cannot store these. A file that they used to import must still succeed.
+                Kind::Unsupported => report.not_taken.push(format!("{what}: {}", outcome.why)),
                 Kind::Refused
                     if matches!(change, Change::SetDefaultQueueType(_) | Change::SetGlobalParameter(_))
-                        && TOO_OLD.iter().any(|text| outcome.why.contains(text)) =>
+                        && outcome.why == UNKNOWN_CHANGE =>
                 {
                     report.not_taken.push(format!("{what}: {}", outcome.why));
                 }
@@ -220,7 +221,7 @@ mod tests {
             outcome(Kind::Changed, ""),
             outcome(Kind::Differs, "it is another"),
             outcome(Kind::Refused, "too many"),
-            outcome(Kind::Refused, "needs cluster version 4"),
+            outcome(Kind::Unsupported, "needs cluster version 4"),
             outcome(Kind::Refused, "too long"),
         ];
         let report = plan(file.to_string().as_bytes(), "/", false).unwrap().report(outcomes);
@@ -235,7 +236,8 @@ mod tests {
     #[test]
     fn an_import_that_lost_an_entry_is_not_clean() {
         let report = |file: Value, outcomes: &[Kind]| {
-            let outcomes = outcomes.iter().map(|kind| AdminOutcome { kind: (*kind).into(), why: TOO_OLD[1].into() });
+            let outcomes =
+                outcomes.iter().map(|kind| AdminOutcome { kind: (*kind).into(), why: UNKNOWN_CHANGE.into() });
             plan(file.to_string().as_bytes(), "/", false).unwrap().report(outcomes.collect())
         };
         let harmless = json!({"vhosts": [{"name": "a"}], "global_parameters": [{"name": "p"}], "shovels": []});

@@ -253,6 +253,7 @@ impl Story {
                 Ok(false) => self.text += "as it was\n",
                 Err(Refusal::Differs(why)) => writeln!(self.text, "differs: {why}").unwrap(),
                 Err(Refusal::Refused(why)) => writeln!(self.text, "refused: {why}").unwrap(),
+                Err(Refusal::Unsupported(why)) => writeln!(self.text, "unsupported: {why}").unwrap(),
             }
         }
         self.end_step(out)

@@ -76,8 +76,8 @@ fn nothing_that_an_older_replica_would_misread_is_stored_below_version_4() {
         .administer([policy("p", "(?<!a)$", 0, &[one("max-length")])])
         .expect(expect![[r#"
             as it was
-            refused: a default queue type needs cluster version 4, and this cluster is at version 3; upgrade all replicas, then set it again
-            refused: a global parameter needs cluster version 4, and this cluster is at version 3; upgrade all replicas, then set it again
+            unsupported: a default queue type needs cluster version 4, and this cluster is at version 3; upgrade all replicas, then set it again
+            unsupported: a global parameter needs cluster version 4, and this cluster is at version 3; upgrade all replicas, then set it again
             refused: pattern '^(?!a)': look-around and back-references need cluster version 4, and this cluster is at version 3; upgrade all replicas first
             refused: pattern '(?<!a)b': look-around and back-references need cluster version 4, and this cluster is at version 3; upgrade all replicas first
             refused: look-around and back-references need cluster version 4, and this cluster is at version 3; upgrade all replicas first
