@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use crate::record::{
-    Binding, Destination, ExchangeKind, ExchangeSpec, HeldMessage, Message, PartRef, QueueSpec, RecordError, Replicate,
-    Settled,
+    Binding, Destination, ExchangeKind, ExchangeSpec, Message, PartRef, QueueSpec, RecordError, Replicate, Settled,
 };
+use crate::snapshot::HeldMessage;
 use crate::wire::{Reader, Writer};
 use crate::{Body, Index, QueueId};
 

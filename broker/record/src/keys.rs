@@ -1,7 +1,8 @@
 //! The bytes of the keys by which queues and exchanges know a message again.
 
 use crate::Index;
-use crate::record::{HeldKey, KeyedBy, MessageKey, RecordError, SeenKey};
+use crate::record::{MessageKey, RecordError, SeenKey};
+use crate::snapshot::{HeldKey, KeyedBy};
 use crate::wire::{Reader, Writer};
 use crate::{QueueId, VhostId};
 

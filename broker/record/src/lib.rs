@@ -17,6 +17,7 @@ mod record;
 mod rejections;
 mod retained;
 mod scrub;
+mod snapshot;
 pub mod variant;
 pub mod version;
 mod wire;
@@ -35,9 +36,10 @@ pub use ids::{
 };
 pub use marks::DeliveryMark;
 pub use record::{
-    BasePiece, Binding, Destination, ExchangeKind, ExchangeSpec, HeldKey, HeldMessage, KeyedBy, Message, MessageKey,
-    PartRef, QueueSpec, Record, RecordError, Replicate, SeenKey, Settled,
+    Binding, Destination, ExchangeKind, ExchangeSpec, Message, MessageKey, PartRef, QueueSpec, Record, RecordError,
+    Replicate, SeenKey, Settled,
 };
 pub use rejections::Rejection;
 pub use retained::DeathReason;
 pub use scrub::StateDigest;
+pub use snapshot::{BasePiece, HeldKey, HeldMessage, KeyedBy};

@@ -1,0 +1,352 @@
+//! The pieces of a snapshot, and their bytes. Their tags are separate from those of records, and never change meaning either.
+//!
+//! As in a record, a message's body travels beside the encoded part and is not copied.
+
+use bytes::{Bytes, BytesMut};
+
+use crate::admin::{Admin, read_vhost, write_vhost};
+use crate::fields::{
+    read_any_replicate, read_binding, read_exchange, read_held, read_message, read_parts, read_queue, read_replicate,
+    write_binding, write_exchange, write_held, write_message, write_parts, write_queue,
+};
+use crate::keys::{read_keys, write_keys};
+use crate::marks::{DeliveryMark, read_marks, write_marks};
+use crate::record::{Binding, ExchangeSpec, Message, MessageKey, PartRef, QueueSpec, RecordError, Replicate};
+use crate::rejections::{Rejection, read_rejections, write_rejections};
+use crate::retained::{DeathReason, read_retained, write_retained};
+use crate::wire::{Reader, Writer};
+use crate::{Body, Index, Member, Position, QueueId, ShortStr, StoreId, VhostId, VhostSpec};
+
+/// A piece of a sync point: the state as of one position, by which a replica without the log's beginning starts its own.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BasePiece {
+    /// Opens a base. `epochs`: where each epoch known at `sync_point` began, oldest first.
+    Start {
+        sync_point: Position,
+        epochs: Vec<Position>,
+        in_sync: Vec<Member>,
+    },
+    Exchange(ExchangeSpec),
+    Queue {
+        id: QueueId,
+        spec: QueueSpec,
+    },
+    Binding(Binding),
+    /// What the last [`Record::Time`](crate::Record::Time) said at the sync point. Before [`Self::TopologyEnd`].
+    Time {
+        wall_ms: u64,
+    },
+    /// Keys that a queue or an exchange remembers. Before [`Self::TopologyEnd`] those that are kept whatever becomes of their
+    /// messages, oldest first; after it, in checkpoints only, those of the messages in the queue's next [`Self::Held`].
+    Keys {
+        of: KeyedBy,
+        keys: Vec<HeldKey>,
+    },
+    /// Delivery marks at the snapshot position. After their queues and before [`Self::TopologyEnd`].
+    Marks {
+        marks: Vec<DeliveryMark>,
+    },
+    /// Messages that are pending dead-letter at the snapshot position: see [`Record::TransactionWithRejections`](crate::Record::TransactionWithRejections). After their
+    /// queues and before [`Self::TopologyEnd`].
+    Rejections {
+        rejections: Vec<Rejection>,
+    },
+    /// The last [`Record::MarksBegin`](crate::Record::MarksBegin). Before [`Self::TopologyEnd`].
+    MarksBegin {
+        unmarked_up_to: Index,
+    },
+    /// See [`Record::Consumed`](crate::Record::Consumed). After the queue and before [`Self::TopologyEnd`].
+    Consumed {
+        queue: QueueId,
+    },
+    /// See [`Record::Retain`](crate::Record::Retain). After the queue and before [`Self::TopologyEnd`].
+    Retained {
+        queue: QueueId,
+        messages: Vec<(Index, DeathReason)>,
+    },
+    /// The size of each message's properties, in bytes, for a queue whose limit counts bodies only. In checkpoints, after the
+    /// [`Self::Held`] with these messages.
+    PropertySizes {
+        queue: QueueId,
+        sizes: Vec<(Index, u32)>,
+    },
+    /// The topology is whole; from here on live records and backlog may follow in any order.
+    TopologyEnd,
+    /// A virtual host other than the default one.
+    Vhost {
+        id: VhostId,
+        spec: VhostSpec,
+    },
+    /// An exchange, a queue or a binding of such a virtual host, which came before.
+    In {
+        vhost: VhostId,
+        piece: Box<BasePiece>,
+    },
+    /// A user, what one may do, a limit: as the change that makes it.
+    Admin(Admin),
+    /// The store of the primary whose epoch the sync point is in. In checkpoints only.
+    Writer {
+        store: StoreId,
+    },
+    /// One message of a queue's backlog. Those of one queue come newest first.
+    Message {
+        queue: QueueId,
+        index: Index,
+        delivery_count: u32,
+        /// As [`HeldMessage`] has it.
+        expires_ms: u64,
+        message: Message,
+    },
+    QueueDone {
+        queue: QueueId,
+    },
+    /// Messages of a queue's backlog by reference: what they say stands in the same store's segments. In checkpoints only,
+    /// never on a stream. Those of one queue come newest first, over all its pieces.
+    Held {
+        queue: QueueId,
+        messages: Vec<HeldMessage>,
+    },
+    /// Part of a large message's body, under its index. On a stream only, before the message: its bytes are put down and
+    /// say nothing of the state.
+    Part {
+        index: Index,
+        body: Body,
+    },
+    /// The parts of a message of the backlog, before its [`Self::Held`]; or, with `message` 0 and before
+    /// [`Self::TopologyEnd`], those that no message had claimed at the sync point.
+    Parts {
+        message: Index,
+        parts: Vec<PartRef>,
+    },
+    /// The base is whole. `floor`: no earlier index may be the end of this log, since the backlog shows effects up to it.
+    End {
+        floor: Index,
+    },
+}
+
+/// What remembers keys.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum KeyedBy {
+    Queue(QueueId),
+    Exchange(ShortStr),
+}
+
+/// A key that is remembered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HeldKey {
+    /// In a queue the message's index, in an exchange a number that counts up.
+    pub place: u64,
+    pub key: MessageKey,
+    /// As [`SeenKey`](crate::SeenKey) has it.
+    pub expires_ms: u64,
+}
+
+/// A message that a queue holds, without the message.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct HeldMessage {
+    pub index: Index,
+    /// How often it was delivered and came back.
+    pub delivery_count: u32,
+    /// What it weighs: body and properties, in bytes.
+    pub bytes: u32,
+    /// Its place in a queue with priorities; 0 in others.
+    pub priority: u8,
+    /// When it leaves this queue by itself: milliseconds since 1970. 0: never.
+    pub expires_ms: u64,
+}
+
+impl HeldMessage {
+    /// Of a message that stays and has no priority nothing more is written.
+    fn is_plain(&self) -> bool {
+        self.priority == 0 && self.expires_ms == 0
+    }
+}
+
+impl BasePiece {
+    pub(crate) const START: u8 = 1;
+    pub(crate) const MESSAGE: u8 = 6;
+    pub(crate) const PART: u8 = 10;
+    pub(crate) const MESSAGE_IN_PARTS: u8 = 12;
+    const TIME: u8 = 16;
+    const HELD_WITH_MORE: u8 = 17;
+    pub(crate) const EXPIRING_MESSAGE: u8 = 18;
+    pub(crate) const EXPIRING_MESSAGE_IN_PARTS: u8 = 19;
+    const VHOST: u8 = 20;
+    const IN_VHOST: u8 = 21;
+    const ADMIN: u8 = 22;
+    const DEDUPLICATING_EXCHANGE: u8 = 23;
+    const DEDUPLICATING_QUEUE: u8 = 24;
+    const KEYS: u8 = 25;
+    const REJECTIONS: u8 = 40;
+    const MARKS: u8 = 30;
+    const MARKS_BEGIN: u8 = 31;
+    const CONSUMED: u8 = 32;
+    const RETAINED: u8 = 33;
+    const PROPERTY_SIZES: u8 = 34;
+
+    /// A piece of this tag may stand in a [`Self::In`].
+    const fn is_of_a_vhost(tag: u8) -> bool {
+        matches!(tag, 2 | 3 | 4 | 13 | 14 | Self::DEDUPLICATING_EXCHANGE | Self::DEDUPLICATING_QUEUE | Self::KEYS)
+    }
+
+    /// Itself, or what it says of that virtual host.
+    pub fn in_vhost(self) -> (VhostId, Self) {
+        match self {
+            Self::In { vhost, piece } => (vhost, *piece),
+            piece => (VhostId::DEFAULT, piece),
+        }
+    }
+
+    /// The piece of that virtual host, which is one of the kinds that [`Self::In`] names.
+    #[must_use]
+    pub fn within(self, vhost: VhostId) -> Self {
+        match vhost {
+            VhostId::DEFAULT => self,
+            vhost => Self::In { vhost, piece: Box::new(self) },
+        }
+    }
+
+    /// Appends the meta part.
+    pub fn encode_meta(&self, out: &mut BytesMut) {
+        let w = &mut Writer(out);
+        match self {
+            Self::Start { sync_point, epochs, in_sync } => {
+                w.u8(Self::START)
+                    .position(*sync_point)
+                    .list(epochs, |w, start| _ = w.position(*start))
+                    .members(in_sync);
+            }
+            Self::Exchange(spec) => write_exchange(w, [2, 13, Self::DEDUPLICATING_EXCHANGE], spec),
+            Self::Queue { id, spec } => write_queue(w, [3, 14, Self::DEDUPLICATING_QUEUE], Some(*id), spec),
+            Self::Vhost { id, spec } => write_vhost(w.u8(Self::VHOST).vhost(*id), spec),
+            Self::In { vhost, piece } => piece.encode_meta(w.u8(Self::IN_VHOST).vhost(*vhost).0),
+            Self::Admin(change) => change.write(w.u8(Self::ADMIN)),
+            Self::Writer { store } => _ = w.u8(15).u128(store.0),
+            Self::Binding(binding) => write_binding(w.u8(4), binding),
+            Self::Rejections { rejections } => write_rejections(w.u8(Self::REJECTIONS), rejections),
+            Self::TopologyEnd => _ = w.u8(5),
+            Self::Marks { marks } => write_marks(w.u8(Self::MARKS), marks),
+            Self::MarksBegin { unmarked_up_to } => _ = w.u8(Self::MARKS_BEGIN).u64(unmarked_up_to.0),
+            Self::Consumed { queue } => _ = w.u8(Self::CONSUMED).u64(queue.0.0),
+            Self::Retained { queue, messages } => write_retained(w.u8(Self::RETAINED).u64(queue.0.0), messages),
+            Self::PropertySizes { queue, sizes } => {
+                w.u8(Self::PROPERTY_SIZES)
+                    .u64(queue.0.0)
+                    .list(sizes, |w, (index, bytes)| _ = w.u64(index.0).u32(*bytes));
+            }
+            Self::Keys { of, keys } => write_keys(w.u8(Self::KEYS), of, keys),
+            Self::Message { queue, index, delivery_count, expires_ms, message } => {
+                w.u8(match (*expires_ms > 0, message.parts.is_some()) {
+                    (false, false) => Self::MESSAGE,
+                    (false, true) => Self::MESSAGE_IN_PARTS,
+                    (true, false) => Self::EXPIRING_MESSAGE,
+                    (true, true) => Self::EXPIRING_MESSAGE_IN_PARTS,
+                });
+                w.u64(queue.0.0).u64(index.0).u32(*delivery_count);
+                if *expires_ms > 0 {
+                    w.u64(*expires_ms);
+                }
+                write_message(w, message);
+            }
+            Self::Time { wall_ms } => _ = w.u8(Self::TIME).u64(*wall_ms),
+            Self::QueueDone { queue } => _ = w.u8(7).u64(queue.0.0),
+            Self::End { floor } => _ = w.u8(8).u64(floor.0),
+            Self::Held { queue, messages } => {
+                let plain = messages.iter().all(HeldMessage::is_plain);
+                write_held(w.u8(if plain { 9 } else { Self::HELD_WITH_MORE }).u64(queue.0.0), messages, plain);
+            }
+            Self::Part { index, .. } => _ = w.u8(Self::PART).u64(index.0),
+            Self::Parts { message, parts } => write_parts(w.u8(11).u64(message.0), parts),
+        }
+    }
+
+    /// The part that is not copied: a message's body.
+    pub fn body(&self) -> Body {
+        match self {
+            Self::Message { message, .. } => message.body.clone(),
+            Self::Part { body, .. } => body.clone(),
+            _ => Body::default(),
+        }
+    }
+
+    /// `meta` and `body` as they stand in a frame whose checksum was right.
+    pub fn decode(meta: Bytes, body: Body) -> Result<Self, RecordError> {
+        let mut r = Reader(meta);
+        let piece = match r.u8()? {
+            Self::START => {
+                let sync_point = r.position()?;
+                let epochs = (0..r.count(16)?).map(|_| r.position()).collect::<Result<_, _>>()?;
+                Self::Start { sync_point, epochs, in_sync: r.members()? }
+            }
+            2 => Self::Exchange(read_exchange(&mut r, Replicate::All, false)?),
+            13 => {
+                let replicate = read_replicate(&mut r)?;
+                Self::Exchange(read_exchange(&mut r, replicate, false)?)
+            }
+            Self::DEDUPLICATING_EXCHANGE => {
+                let replicate = read_any_replicate(&mut r)?;
+                Self::Exchange(read_exchange(&mut r, replicate, true)?)
+            }
+            3 => Self::Queue { id: r.queue()?, spec: read_queue(&mut r, Replicate::All, false)? },
+            14 => {
+                let replicate = read_replicate(&mut r)?;
+                Self::Queue { id: r.queue()?, spec: read_queue(&mut r, replicate, false)? }
+            }
+            Self::DEDUPLICATING_QUEUE => {
+                let replicate = read_any_replicate(&mut r)?;
+                Self::Queue { id: r.queue()?, spec: read_queue(&mut r, replicate, true)? }
+            }
+            Self::KEYS => {
+                let (of, keys) = read_keys(&mut r)?;
+                Self::Keys { of, keys }
+            }
+            Self::VHOST => Self::Vhost { id: r.vhost()?, spec: read_vhost(&mut r)? },
+            Self::IN_VHOST => {
+                let vhost = r.other_vhost(Self::is_of_a_vhost)?;
+                return Ok(Self::In { vhost, piece: Box::new(Self::decode(r.0, body)?) });
+            }
+            Self::ADMIN => {
+                let tag = r.u8()?;
+                Self::Admin(Admin::read(tag, &mut r)?)
+            }
+            15 => Self::Writer { store: StoreId(r.u128()?) },
+            4 => Self::Binding(read_binding(&mut r)?),
+            Self::REJECTIONS => Self::Rejections { rejections: read_rejections(&mut r)? },
+            5 => Self::TopologyEnd,
+            Self::MARKS => Self::Marks { marks: read_marks(&mut r)? },
+            Self::MARKS_BEGIN => Self::MarksBegin { unmarked_up_to: r.index()? },
+            Self::CONSUMED => Self::Consumed { queue: r.queue()? },
+            Self::RETAINED => Self::Retained { queue: r.queue()?, messages: read_retained(&mut r)? },
+            Self::PROPERTY_SIZES => Self::PropertySizes {
+                queue: r.queue()?,
+                sizes: (0..r.count(12)?).map(|_| Ok((r.index()?, r.u32()?))).collect::<Result<_, RecordError>>()?,
+            },
+            tag @ (Self::MESSAGE
+            | Self::MESSAGE_IN_PARTS
+            | Self::EXPIRING_MESSAGE
+            | Self::EXPIRING_MESSAGE_IN_PARTS) => Self::Message {
+                queue: r.queue()?,
+                index: r.index()?,
+                delivery_count: r.u32()?,
+                expires_ms: match tag {
+                    Self::EXPIRING_MESSAGE | Self::EXPIRING_MESSAGE_IN_PARTS => r.u64()?,
+                    _ => 0,
+                },
+                message: {
+                    let in_parts = matches!(tag, Self::MESSAGE_IN_PARTS | Self::EXPIRING_MESSAGE_IN_PARTS);
+                    read_message(&mut r, in_parts, body)?
+                },
+            },
+            Self::TIME => Self::Time { wall_ms: r.u64()? },
+            7 => Self::QueueDone { queue: r.queue()? },
+            8 => Self::End { floor: r.index()? },
+            9 => Self::Held { queue: r.queue()?, messages: read_held(&mut r, true)? },
+            Self::HELD_WITH_MORE => Self::Held { queue: r.queue()?, messages: read_held(&mut r, false)? },
+            Self::PART => Self::Part { index: r.index()?, body },
+            11 => Self::Parts { message: r.index()?, parts: read_parts(&mut r)? },
+            tag => return Err(RecordError::UnknownTag { tag }),
+        };
+        r.finish()?;
+        Ok(piece)
+    }
+}
