@@ -60,6 +60,7 @@ mod base;
 mod binding;
 mod binding_index;
 mod binding_list;
+mod blind_keys;
 mod client;
 mod close;
 mod command;

@@ -25,6 +25,7 @@ pub(crate) struct Queues {
 pub(crate) struct Depth {
     pub(crate) ready: usize,
     pub(crate) unacked: usize,
+    pub(crate) retained: usize,
     /// All messages of replicated queues.
     pub(crate) replicated: usize,
 }
@@ -39,13 +40,14 @@ struct Slot {
 impl Depth {
     fn of(queue: &Queue) -> Self {
         let replicated = if queue.is_replicated() { queue.len() } else { 0 };
-        Self { ready: queue.ready(), unacked: queue.unacked(), replicated }
+        Self { ready: queue.ready(), unacked: queue.unacked(), retained: queue.retained.len(), replicated }
     }
 
     fn replacing(self, old: Self, new: Self) -> Self {
         Self {
             ready: self.ready - old.ready + new.ready,
             unacked: self.unacked - old.unacked + new.unacked,
+            retained: self.retained - old.retained + new.retained,
             replicated: self.replicated - old.replicated + new.replicated,
         }
     }

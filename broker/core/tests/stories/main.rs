@@ -7,11 +7,13 @@
 
 mod abandoned;
 mod answers;
+mod blind_keys;
 mod client_deaths;
 mod confirms;
 mod consumers;
 mod dead_letters;
 mod deduplication;
+mod deleted_sources;
 mod desk;
 mod direct_replies;
 mod errors;
