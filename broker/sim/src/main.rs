@@ -27,7 +27,7 @@ struct Arguments {
     /// Runs each seed twice and compares what happened.
     #[arg(long)]
     twice: bool,
-    /// Goes on after a failure.
+    /// Continues after a failure.
     #[arg(long)]
     all: bool,
     /// Breaks each rule in turn and counts the seeds until the checkers notice; fails if one does not within the seeds.
@@ -92,6 +92,9 @@ fn main() -> ExitCode {
                         eprintln!("sim: seed {} of {}", seed - from + 1, to - from);
                     }
                     if let Some(failure) = failure {
+                        if arguments.all {
+                            eprintln!("sim: seed {seed} failed; continuing");
+                        }
                         sum.1.push(failure);
                         stop.store(!arguments.all, Ordering::Relaxed);
                     }
