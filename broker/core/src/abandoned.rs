@@ -27,9 +27,9 @@ pub struct AutoDeleteGrace {
 impl AutoDeleteGrace {
     pub const DEFAULT: Self = Self { named: Duration::from_secs(60), server_named: Duration::from_secs(5) };
 
-    /// The grace period of a queue that has lost its consumers; `None` for any other queue.
+    /// The grace period of a queue that has lost its consumers in a change of primary; `None` for any other queue.
     pub(crate) fn of(self, queue: &Queue) -> Option<Duration> {
-        if !queue.had_consumer || !queue.session.consumers.is_empty() {
+        if !queue.had_consumer || queue.session.was_left || !queue.session.consumers.is_empty() {
             return None;
         }
         let grace = if queue.spec.name.as_bytes().starts_with(SERVER_NAMED) { self.server_named } else { self.named };

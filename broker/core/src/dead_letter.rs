@@ -152,9 +152,10 @@ impl Queue {
         order.map(|(index, _)| *index).filter(|index| self.contains(*index))
     }
 
-    /// Deleting the queue would lose a pending or retained dead letter.
-    pub(crate) fn has_dead_letters(&self) -> bool {
-        !self.retained.is_empty() || self.condemned().next().is_some()
+    /// Deleting the queue would lose a pending or retained dead letter, or that of a message that has expired by `wall_ms`.
+    pub(crate) fn has_dead_letters(&self, wall_ms: u64) -> bool {
+        let has_expired = || self.rules.dead_letter.is_some() && self.due(wall_ms).next().is_some();
+        !self.retained.is_empty() || self.condemned().next().is_some() || has_expired()
     }
 
     /// Parts that were written for a letter to come.

@@ -323,7 +323,7 @@ impl Core {
             self.write_last_letters(queue.id, out);
             let queue = self.queue_named(vhost, &name)?;
             let vhost = self.state.vhost(vhost).name();
-            if if_empty && (queue.ready() > 0 || queue.has_dead_letters()) {
+            if if_empty && (queue.ready() > 0 || queue.has_dead_letters(self.time.wall_ms)) {
                 return Err(error::not_empty(vhost, &name));
             }
             if if_unused && !queue.session.consumers.is_empty() {
@@ -392,7 +392,8 @@ impl Core {
     /// Deletes an auto-delete queue that has just lost its last consumer. Returns the last record of the deletion, unless that
     /// waits for dead letters.
     pub(crate) fn delete_if_abandoned(&mut self, id: QueueId, out: &mut Outputs) -> Option<Index> {
-        self.state.queues.get(&id).filter(|queue| queue.spec.auto_delete && queue.session.consumers.is_empty())?;
+        let queue = self.state.queues.get_mut(&id);
+        queue.filter(|queue| queue.spec.auto_delete && queue.session.consumers.is_empty())?.session.was_left = true;
         self.delete_after_letters(id, out).then_some(self.state.last_index)
     }
 

@@ -448,7 +448,7 @@ impl Core {
         for (id, expires_changed) in std::mem::take(&mut self.state.changed_rules) {
             self.watch_length(id);
             if expires_changed {
-                self.note_use(id);
+                self.note_expires_changed(id);
             }
         }
     }

@@ -99,6 +99,8 @@ pub(crate) struct QueueSession {
     pub(crate) unused_until: Option<Duration>,
     /// It is due for deletion, which waits for its dead letters.
     pub(crate) deletion_waits: bool,
+    /// An auto-delete queue whose last consumer left on this primary, not with the previous one.
+    pub(crate) was_left: bool,
     /// Messages on their way to where its dead letters go.
     pub(crate) condemned: Option<Box<Condemned>>,
     /// This primary has warned that the queue retains dead letters.

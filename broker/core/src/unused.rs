@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use understudy_record::QueueId;
 
+use crate::DEAD_LETTER_RETRY_INTERVAL;
 use crate::core::Core;
 use crate::effect::Outputs;
 use crate::queue::Queue;
@@ -43,7 +44,14 @@ impl Core {
         }
     }
 
-    /// The queue is used now, or its `expires` has changed.
+    /// A policy has changed the queue's `expires`. That does not save an auto-delete queue whose deletion waits.
+    pub(crate) fn note_expires_changed(&mut self, id: QueueId) {
+        if !self.state.queues.get(&id).is_some_and(|queue| queue.session.deletion_waits && queue.session.was_left) {
+            self.note_use(id);
+        }
+    }
+
+    /// The queue is used now.
     pub(crate) fn note_use(&mut self, id: QueueId) {
         let Some(queue) = self.state.queues.get_mut(&id) else { return };
         let expires = queue.rules.expires.map(Duration::from_millis);
@@ -55,7 +63,9 @@ impl Core {
     pub(crate) fn delete_after_letters(&mut self, id: QueueId, out: &mut Outputs) -> bool {
         self.write_last_letters(id, out);
         let Some(queue) = self.state.queues.get_mut(&id) else { return false };
-        if queue.has_dead_letters() {
+        if queue.has_dead_letters(self.time.wall_ms) {
+            // Expired messages can also leave without a letter, by a purge, and then nothing would resume the deletion.
+            self.unused.schedule(queue, Some(self.time.steady.saturating_add(DEAD_LETTER_RETRY_INTERVAL)));
             queue.session.deletion_waits = true;
             return false;
         }
@@ -66,14 +76,15 @@ impl Core {
     /// The queue has no pending dead letters left.
     pub(crate) fn resume_deletion(&mut self, id: QueueId) {
         let Some(queue) = self.state.queues.get_mut(&id) else { return };
-        if queue.session.deletion_waits && !queue.has_dead_letters() {
+        if queue.session.deletion_waits && !queue.has_dead_letters(self.time.wall_ms) {
             self.unused.schedule(queue, Some(self.time.steady));
         }
     }
 
     pub(crate) fn watch_all_unused(&mut self) {
         let expiring = self.state.queues.values().filter(|queue| queue.rules.expires.is_some() || queue.had_consumer);
-        let expiring: Vec<QueueId> = expiring.map(|queue| queue.id).collect();
+        let expiring: Vec<QueueId> =
+            expiring.filter(|queue| !queue.session.deletion_waits).map(|queue| queue.id).collect();
         expiring.into_iter().for_each(|queue| self.note_use(queue));
     }
 

@@ -117,3 +117,29 @@ fn an_exclusive_queue_dead_letters_a_message_that_its_last_requeue_puts_over_the
     story.say(1, 1, [source("exclusive", &limited), declare("dead", ""), publish("q", "x"), get("q", "")]);
     assert_eq!(queues(story.close_connection(1)), ["dead 1"]);
 }
+
+#[test]
+fn expiry_of_the_queue_waits_for_all_messages_that_have_expired() {
+    let messages = 2 * understudy_core::EXPIRIES_PER_TURN + 1;
+    let mut story = marked_story();
+    story.say(1, 1, [source("", &[expires(), ("x-message-ttl", FieldValue::I32(50))]), declare("dead", "")]);
+    story.say(1, 1, vec![publish("q", "x"); messages]).wait(100);
+    (0..10).for_each(|_| _ = story.wait(100));
+    assert_eq!(queues(&story), [format!("dead {messages}")]);
+}
+
+#[test]
+fn a_queue_that_is_declared_again_while_its_deletion_waits_stays_until_its_next_consumer_leaves() {
+    let mut story = pending(marked_story(), source("auto-delete", &[]));
+    story.say(1, 1, [cancel("c")]).say(2, 1, [source("auto-delete", &[]), publish("q", "new")]);
+    assert_eq!(queues(story.answer_parts().wait(600_000)), ["q 1", "dead 1"]);
+    assert_eq!(queues(story.say(2, 1, [consume("q", "d", ""), cancel("d")])), ["dead 1"]);
+}
+
+#[test]
+fn a_pause_in_serving_does_not_cancel_a_deletion_that_waits() {
+    let mut story = pending(marked_story(), source("auto-delete", &[]));
+    story.say(1, 1, [cancel("c")]);
+    [false, true].into_iter().for_each(|serving| story.core.set_serving(serving));
+    assert_eq!(queues(story.answer_parts()), ["dead 1"]);
+}
