@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Identity, Member, Position, ReplicaName};
 
-use crate::Lease;
 use crate::decide::Decision;
 use crate::reason::{FailoverReason, LostMember, LostWhy, WaitReason};
 use crate::view::{Contact, Report, Role, StoreState, View};
+use crate::{Lease, Register};
 
 /// The members of one Lease's set, as one view knows them.
 #[derive(Debug)]
@@ -97,12 +97,20 @@ fn is_rolled_back(report: &Report, committed: Position) -> bool {
 }
 
 /// The highest log, then the preferred primary, then the first name; a replica that the spec is about to remove only if
-/// there is no other.
+/// there is no other. If all candidates have just started, the last primary's store comes before the first name: it alone holds
+/// the messages of unreplicated queues.
 pub(crate) fn best<'a>(candidates: &[&'a Report], view: &View) -> Option<&'a Report> {
+    let last_store = match &view.register {
+        Register::Held(observed) if candidates.iter().all(|report| report.role == Role::Idle) => {
+            observed.lease.holder().map(|holder| holder.store)
+        }
+        _ => None,
+    };
     let rank = |report: &&Report| {
         let name = &report.identity.name;
         let preferred = view.spec.preferred.as_ref() == Some(name);
-        (view.spec.replicas.contains(name), report.last, preferred, Reverse(name.clone()))
+        let was_primary = last_store == Some(report.identity.store);
+        (view.spec.replicas.contains(name), report.last, preferred, was_primary, Reverse(name.clone()))
     };
     candidates.iter().copied().max_by_key(rank)
 }

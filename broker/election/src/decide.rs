@@ -6,12 +6,12 @@
 
 use std::time::Duration;
 
-use understudy_record::{Identity, ReplicaName};
+use understudy_record::{Identity, Member, ReplicaName};
 
 use crate::candidate::Muster;
 use crate::force::{force_highest, force_named};
 use crate::reason::{BlockedReason, FailoverReason, WaitReason};
-use crate::recovery::decide_without_lease;
+use crate::recovery::{decide_without_lease, repeat_first_election};
 use crate::tracker::{Observed, Register};
 use crate::view::{Contact, Elector, Force, Loss, Promotion, Report, Role, View};
 use crate::{Lease, NotElectable, Version};
@@ -55,8 +55,11 @@ pub fn decide(now: Duration, view: &View) -> Decision {
     {
         return decision;
     }
+    if let Some(decision) = repeat_first_election(now, view, observed) {
+        return decision;
+    }
     let verdict = match observed.lease.holder() {
-        None => Verdict::Replace(FailoverReason::Vacant),
+        None => judge_vacant(now, view, observed),
         Some(holder) => judge(now, view, observed, holder),
     };
     match verdict {
@@ -97,6 +100,18 @@ fn lease_is_behind(now: Duration, view: &View, observed: &Observed) -> Option<De
         return Some(Decision::Wait { reason: WaitReason::LeaseBehind { lease, known, by }, until: Some(expiry) });
     }
     Some(Decision::Blocked { reason: BlockedReason::LeaseWentBack { lease, known, by } })
+}
+
+/// The primary has restarted and nobody took over meanwhile, so the other members are probably starting too. They get until the
+/// Lease expires to answer, so that the longest log is elected and they stay in the set (rule 9).
+fn judge_vacant(now: Duration, view: &View, observed: &Observed) -> Verdict {
+    let is_awaited = |member: &&Member| view.heard(&member.name).is_none() && !view.spec.fenced.contains(&member.name);
+    let away: Vec<Member> = observed.lease.in_sync().iter().filter(is_awaited).cloned().collect();
+    if away.is_empty() || now >= expiry(observed) {
+        return Verdict::Replace(FailoverReason::Vacant);
+    }
+    let reason = WaitReason::MembersAway { cause: FailoverReason::Vacant, away, lost: Vec::new() };
+    Verdict::Keep { reason, until: Some(expiry(observed)) }
 }
 
 fn judge(now: Duration, view: &View, observed: &Observed, holder: &Identity) -> Verdict {
@@ -223,7 +238,7 @@ fn judge_unheard(now: Duration, view: &View, observed: &Observed, holder: &Ident
     Verdict::Keep { reason, until: Some(wake) }
 }
 
-fn expiry(observed: &Observed) -> Duration {
+pub(crate) fn expiry(observed: &Observed) -> Duration {
     observed.unchanged_since.saturating_add(observed.lease.duration())
 }
 

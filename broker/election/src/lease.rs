@@ -306,7 +306,8 @@ impl Lease {
         Self::held_by(candidate, epoch, in_sync, duration, version)
     }
 
-    /// A person's word in place of rule 1: no member of the set is left, and the person takes the loss.
+    /// A person's word in place of rule 1: no member of the set is left, and the person takes the loss. Also repeats a first
+    /// election under which nothing was committed.
     pub(crate) fn force(&self, candidate: &Identity, in_sync: BTreeSet<Member>) -> Result<Self, NotElectable> {
         let forced = Self::held_by(candidate, self.next_epoch()?, in_sync, self.duration, self.cluster_version)?;
         Ok(forced.with_log(self.continuity.log_id, Position::default()))

@@ -12,17 +12,20 @@ use understudy_record::version::{ClusterVersion, VersionRange};
 use understudy_record::{Epoch, Identity, Member, Position, ReplicaName};
 
 use crate::candidate::{best, not_the_member};
-use crate::decide::{Decision, swap};
+use crate::decide::{Decision, expiry, swap};
 use crate::force::{may_be_lost, set_of};
 use crate::reason::{BlockedReason, FailoverReason, LostMember, LostWhy, WaitReason};
 use crate::view::{Force, Report, Role, StoreState, View};
-use crate::{Lease, NotElectable, Register, Version};
+use crate::{Lease, NotElectable, Observed, Register, Version};
 
 /// A recovered Lease leaves this many epochs unused. An election may have happened in the deleted Lease without any replica
 /// having heard of it; its epoch must not be used twice. Whoever has seen the blank Lease takes no role by it any more; but where
 /// a person forces the recovery, not all have. Nor does a log say that a Lease was written anew, each time with
 /// its own gap ([`RECREATION_EPOCH_GAP`](crate::RECREATION_EPOCH_GAP)): a hundred such gaps are left here.
 pub const RECOVERY_EPOCH_GAP: u64 = 10_000;
+
+/// From this version on, every Lease write of a primary records the log's ID.
+const LOG_ID_SINCE: ClusterVersion = ClusterVersion(4);
 
 /// `last`: the Lease as this elector saw it before it went. `blank`: the version of the one that is there instead.
 pub(crate) fn decide_without_lease(
@@ -94,6 +97,32 @@ fn bootstrap(view: &View, heard: &[&Report], blank: Option<&Version>) -> Decisio
     let in_sync = in_spec.map(|report| report.identity.member(view.spec.processes_in_set)).collect();
     let lease = Lease::bootstrap(&first.identity, in_sync, view.timings.lease_duration);
     write(blank, &first.identity, lease.map(|lease| lease.at_least(version)), FailoverReason::NewCluster)
+}
+
+/// A new cluster's first election can be written after every process that it lists has ended. Such a Lease is as good as a blank
+/// one: it has no log ID, so no primary has written it, and a primary commits nothing before it has (rule 7). The swap fails if
+/// one writes meanwhile. Every replica must be empty, as for any first election.
+pub(crate) fn repeat_first_election(now: Duration, view: &View, observed: &Observed) -> Option<Decision> {
+    let lease = &observed.lease;
+    let version = lease.cluster_version();
+    let primary = lease.holder().filter(|_| version >= LOG_ID_SINCE && lease.continuity().log_id.is_none())?;
+    let has_restarted = |member: &Member| {
+        view.heard(&member.name)
+            .is_some_and(|report| report.identity.store == member.store && !member.is(&report.identity))
+    };
+    let heard: Vec<&Report> = view.spec.replicas.iter().map(|name| view.heard(name)).collect::<Option<_>>()?;
+    let are_empty = view.all_heard().all(|report| is_new(report) && report.knows.contains(version));
+    if !are_empty || !lease.in_sync().iter().all(has_restarted) {
+        return None;
+    }
+    // Until then the reports may be the older information, and the listed processes the current ones.
+    if now < expiry(observed) {
+        let reason = WaitReason::NotHeard { primary: primary.clone() };
+        return Some(Decision::Wait { reason, until: Some(expiry(observed)) });
+    }
+    let first = &best(&heard, view)?.identity;
+    let in_sync = heard.iter().map(|report| report.identity.member(view.spec.processes_in_set)).collect();
+    Some(swap(&observed.version, lease.force(first, in_sync), first, FailoverReason::NewCluster))
 }
 
 fn recover(

@@ -10,6 +10,7 @@ mod lease;
 mod replaced_by_a_backup;
 mod replaced_by_either;
 mod replaced_by_the_operator;
+mod restarts;
 mod rolled_back;
 mod the_lease_itself;
 mod versions;
