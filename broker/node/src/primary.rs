@@ -417,7 +417,10 @@ impl Node {
                 break;
             }
             match self.next_chunk(request) {
-                Ok(next) => {
+                Ok(mut next) => {
+                    if is_broken(Variant::FinishBatchEarly) && next.chunk.done {
+                        next.chunk.items.pop_if(|item| matches!(item, BacklogItem::Message(_)));
+                    }
                     let weigh = |item: &BacklogItem| match item {
                         BacklogItem::Part(part) => part.bytes as usize,
                         BacklogItem::Message(message) => message.bytes as usize,

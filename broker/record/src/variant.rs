@@ -62,10 +62,12 @@ pub enum Variant {
     EvictWithoutLease,
     /// Rule 8: after a graceful stop the next process enters the set, although its predecessor had left it.
     RejoinAfterStop,
+    /// In a catch-up request for several queues, a queue is reported as done without its oldest message.
+    FinishBatchEarly,
 }
 
 impl Variant {
-    pub const ALL: [Self; 29] = [
+    pub const ALL: [Self; 30] = [
         Self::ElectOutsider,
         Self::AcknowledgeAtOnce,
         Self::UnknownIsRefused,
@@ -95,6 +97,7 @@ impl Variant {
         Self::DeliverBeforeMark,
         Self::EvictWithoutLease,
         Self::RejoinAfterStop,
+        Self::FinishBatchEarly,
     ];
 }
 

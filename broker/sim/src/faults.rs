@@ -112,8 +112,6 @@ impl World {
             }
             Fault::OperatorAway => self.operator.away_until = now + self.span(500..8000),
             Fault::HandOver => self.hand_over(machine),
-            // The first Lease may be on its way, and would list processes that are gone. That is a documented limit.
-            Fault::ShutDown | Fault::ShutDownAll if self.plan.replicated_only && self.api.lease().is_none() => {}
             Fault::ShutDown => self.control(machine, ControlEvent::Shutdown),
             Fault::ShutDownAll => self.shut_down_all(),
             Fault::BreakLink => {
