@@ -62,7 +62,7 @@ impl BackupElector {
                 _ = tick.tick() => {
                     let status = self.shared.status.borrow().clone();
                     let misses_primary = matches!(&status.role, RoleStatus::Backup { primary: None, .. });
-                    if !misses_primary {
+                    if !misses_primary || self.shared.is_hibernating() {
                         known.clear();
                         self.shared.set_waits(None);
                         continue;

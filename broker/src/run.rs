@@ -12,6 +12,7 @@ use understudy_journal::OpenError;
 use understudy_lease::{KubernetesLease, LeaseStore, LocalLease};
 use understudy_node::{ControlEvent, Event, Node, Settings, Shared};
 use understudy_proto::control_server::ControlServer;
+use understudy_proto::hibernation_server::HibernationServer;
 use understudy_proto::replica_server::ReplicaServer;
 use understudy_protocol::{FieldTable, FieldValue, ServerConfig};
 use understudy_record::{Identity, ProcessId, ShortStr, StoreId};
@@ -31,7 +32,8 @@ use crate::lease_requests::{self, LeaseRequests};
 use crate::metrics::Metrics;
 use crate::open_log;
 use crate::peers::{
-    AddressBook, Bandwidth, ControlService, Dialer, MAX_MESSAGE_BYTES, ReplicaService, Tls, Upstream, server_builder,
+    AddressBook, Bandwidth, ControlService, Dialer, HibernationService, MAX_MESSAGE_BYTES, ReplicaService, Tls,
+    Upstream, server_builder,
 };
 use crate::resources::Sampler;
 
@@ -356,7 +358,9 @@ fn serve_peers(control: ControlService, tls: &Tls, listener: TcpListener, amqp: 
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let incoming = tls.incoming(listener);
-    let router = server_builder().add_service(replica).add_service(ControlServer::new(control));
+    let hibernation = HibernationServer::new(HibernationService { events: events.clone() });
+    let router =
+        server_builder().add_service(replica).add_service(hibernation).add_service(ControlServer::new(control));
     tokio::spawn(async move {
         if let Err(error) = router.serve_with_incoming(incoming).await {
             tracing::error!("the gRPC server ended: {error}");

@@ -227,10 +227,12 @@ fn pods_for_now(target: &Target, observed: &Observed, failovers: &Failovers) -> 
         // It is being replaced, and the next one would delete what it has no room for.
         None => room_for(observed.pods.iter().filter_map(|pod| pod.metadata.name.as_deref())),
     };
-    if cluster.orders.hibernated {
-        return target.pods;
-    }
     let key = (cluster.namespace.clone(), cluster.name.to_string());
+    if cluster.orders.hibernated {
+        // The brokers are told first (see `failover::hibernation`).
+        let may_stop = observed.pods.is_empty() || failovers.may_stop(&key, &cluster.uid);
+        return if may_stop { target.pods } else { existing };
+    }
     replicas_for_now(target.pods, existing, failovers.pods_to_keep(&key, &cluster.uid))
 }
 

@@ -325,3 +325,15 @@ async fn a_secret_that_is_edited_during_a_reconciliation_keeps_the_edit() {
     assert_eq!(data["password"], password);
     assert_ne!(data["users"], users, "the next reconciliation takes up the new password");
 }
+
+#[tokio::test]
+async fn running_pods_stay_until_the_brokers_know_of_the_hibernation() {
+    let api = api();
+    let operator = operator(&api);
+    steps(&cluster("u-1", json!({}), json!({})), &operator).await.unwrap();
+    let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "orders-0"}});
+    let pods = json!({"kind": "List", "apiVersion": "v1", "metadata": {}, "items": [pod]});
+    api.put("/api/v1/namespaces/shop/pods", pods);
+    steps(&cluster("u-1", json!({"understudy.dev/hibernation": "on"}), json!({})), &operator).await.unwrap();
+    assert_eq!(api.get(SET).unwrap()["spec"]["replicas"], 3);
+}

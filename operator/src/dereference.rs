@@ -36,6 +36,7 @@ pub struct Observed {
     pub given_user_secret: Option<Secret>,
     pub claims: Vec<PersistentVolumeClaim>,
     /// The pods, where some may be older than the StatefulSet's template, or wait for one to adopt them; at rest nobody asks for them.
+    /// They are also listed in hibernation.
     pub pods: Vec<Pod>,
     /// What the spec names and is not there.
     pub missing: Vec<Missing>,
@@ -128,7 +129,7 @@ pub async fn dereference(client: &Client, cluster: &ValidatedCluster) -> Result<
         None => None,
     };
     let pods = match &stateful_set {
-        Some(set) if is_settled(set) => Vec::new(),
+        Some(set) if is_settled(set) && !cluster.orders.hibernated => Vec::new(),
         _ => {
             let pods: Api<Pod> = Api::namespaced(client.clone(), namespace);
             let of_cluster = ListParams::default().labels(&selector_text(name)).limit(MAX_PODS);

@@ -279,4 +279,6 @@ pub enum ControlEvent {
     Follow(Epoch, ReplicaName),
     /// Leave in good order, then end.
     Shutdown,
+    /// Every replica is about to get [`Self::Shutdown`]. They then stop without changing the in-sync set.
+    PrepareHibernation,
 }

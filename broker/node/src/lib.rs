@@ -15,6 +15,7 @@ mod damage;
 mod event;
 mod graceful_stop;
 mod hand_over;
+mod hibernation;
 mod jobs;
 mod journal_worker;
 mod lease_order;

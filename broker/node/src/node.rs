@@ -83,6 +83,8 @@ pub struct Node {
     pub(crate) shared: Arc<Shared>,
     /// Since when this process has been on its way out.
     pub(crate) leaving: Option<Duration>,
+    /// When the notice that the whole cluster is about to stop expires.
+    pub(crate) hibernates_until: Option<Duration>,
     /// The role is handed over and this replica is to be taken away; until then, clients are refused rather than relayed.
     pub(crate) gone_by: Option<Duration>,
     /// Why this replica takes part in nothing before it gets another build.
@@ -134,6 +136,7 @@ impl Node {
             alarms: Alarms::default(),
             shared,
             leaving: None,
+            hibernates_until: None,
             gone_by: None,
             needs_upgrade: None,
             ended: false,
@@ -196,6 +199,7 @@ impl Node {
             }
             Event::Control(ControlEvent::Follow(epoch, primary)) => self.follow_unleased(epoch, primary),
             Event::Control(ControlEvent::Shutdown) => self.leave(),
+            Event::Control(ControlEvent::PrepareHibernation) => self.prepare_hibernation(),
             // As primary it counts at the end of this batch; as backup it goes with the next acknowledgement.
             Event::Alarms(alarms) => self.alarms = alarms,
             Event::Settings(settings) => self.take_settings(settings),
@@ -330,6 +334,7 @@ impl Node {
             Role::Backup(_) => self.tick_backup(),
         }
         self.end_if_left();
+        self.tick_hibernation();
         if let Some(since) = self.leaving {
             let overdue = self.now.saturating_sub(since) >= LEAVE_TIMEOUT;
             if overdue {
@@ -437,6 +442,12 @@ impl Node {
         }
         self.leaving = Some(self.now);
         match &self.role {
+            Role::Primary(role) if self.is_hibernating() && role.hand_over.is_none() => {
+                tracing::info!("stopping for hibernation");
+                self.close_clients("the broker is shutting down");
+                self.ended = true;
+            }
+            Role::Backup(_) if self.is_hibernating() => tracing::info!("stopping for hibernation, after the primary"),
             Role::Primary(role) => {
                 let epoch = role.primary.epoch();
                 let under_way = role.hand_over.is_some();

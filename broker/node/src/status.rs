@@ -188,6 +188,7 @@ pub struct Shared {
     pub recovery: Progress,
     pub checkpoints: CheckpointCounts,
     workers_may_publish: AtomicBool,
+    hibernating: AtomicBool,
     failure: Mutex<Option<String>>,
     waits: Mutex<Option<String>>,
     slow_backups: Mutex<Vec<ReplicaName>>,
@@ -226,6 +227,7 @@ impl Shared {
             recovery: Progress::default(),
             checkpoints: CheckpointCounts::default(),
             workers_may_publish: AtomicBool::new(false),
+            hibernating: AtomicBool::new(false),
             failure: Mutex::new(None),
             waits: Mutex::new(None),
             slow_backups: Mutex::default(),
@@ -263,6 +265,15 @@ impl Shared {
         if let Ok(mut slow) = self.slow_backups.lock() {
             *slow = names;
         }
+    }
+
+    /// The whole cluster is about to stop, so this replica does not stand for election.
+    pub fn is_hibernating(&self) -> bool {
+        self.hibernating.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_hibernating(&self, hibernating: bool) {
+        self.hibernating.store(hibernating, Ordering::Relaxed);
     }
 
     /// The store is of a newer build: no core thread will ever say anything.

@@ -7,8 +7,11 @@ use crate::network::Place;
 use crate::world::World;
 
 impl World {
-    /// As hibernation does.
+    /// Half of the time the replicas are told first, as in a hibernation. The notice may arrive late.
     pub(crate) fn shut_down_all(&mut self) {
+        if self.rng.random_bool(0.5) {
+            (0..self.machines.len()).for_each(|machine| self.control(machine, ControlEvent::PrepareHibernation));
+        }
         (0..self.machines.len()).for_each(|machine| self.control(machine, ControlEvent::Shutdown));
     }
 

@@ -77,3 +77,18 @@ fn a_primary_that_stops_stays_a_member_in_case_its_only_successor_is_dead() {
     cluster.await_all_in_sync();
     assert_eq!(drain_numbers(&mut cluster.client(), "work"), (0..100).collect::<BTreeSet<u64>>());
 }
+
+#[test]
+fn hibernation_keeps_every_member_although_the_backups_are_signalled_first() {
+    let mut cluster = Cluster::start_with(|settings| settings.backup_timeout_ms = 20_000);
+    let (primary, [first, second]) = (cluster.primary(), cluster.backups());
+    publish(&cluster.brokers[primary], 0..100);
+    cluster.brokers.iter().for_each(Broker::prepare_hibernation);
+    for broker in [first, second, primary] {
+        cluster.brokers[broker].terminate();
+    }
+    cluster.brokers.iter_mut().for_each(|broker| assert!(broker.await_end().success()));
+    cluster.await_set(&[primary, first, second]);
+    cluster.brokers.iter_mut().for_each(Broker::restart);
+    assert_eq!(drain_numbers(&mut cluster.client(), "work"), (0..100).collect::<BTreeSet<u64>>());
+}

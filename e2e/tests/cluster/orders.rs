@@ -80,6 +80,8 @@ async fn a_hibernated_cluster_wakes_with_all_its_messages() {
             Ok(())
         })
         .await?;
+        let members = cluster.in_sync().await?;
+        ensure!(members.len() == 3, "hibernation has left only {members:?} in the in-sync set");
         let claims: Api<PersistentVolumeClaim> = cluster.api();
         ensure!(claims.list(&ListParams::default()).await?.items.len() == 3, "volumes are gone");
         cluster.annotate(HIBERNATION_ANNOTATION, None).await?;

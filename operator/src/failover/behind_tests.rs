@@ -36,6 +36,7 @@ fn task(is_behind: bool) -> Task {
         status: None,
     };
     let surroundings = Surroundings {
+        may_stop: watch::channel(false).0,
         client: Client::new(service_fn(|_| pending::<Result<http::Response<Body>, std::io::Error>>()), "default"),
         cordoned: nodes::unwatched(),
         hold: watch::channel(0).0,

@@ -19,7 +19,7 @@ const SWAP_RETRY_AFTER: Duration = Duration::from_millis(200);
 const FORCED: &str = "Forced";
 
 impl Task {
-    fn view(&self, now: Duration) -> View {
+    pub(super) fn view(&self, now: Duration) -> View {
         let cluster = self.cluster();
         let register = self.tracker.register().clone();
         let forced = match self.switchover.forced(&self.picture()) {
@@ -48,7 +48,11 @@ impl Task {
 
     pub(super) async fn elect(&mut self) -> Option<Duration> {
         let now = self.now();
-        let decision = decide(now, &self.view(now));
+        let mut view = self.view(now);
+        if self.hibernation.suspends_elections() {
+            view.spec.fenced.extend(view.replicas.keys().cloned());
+        }
+        let decision = decide(now, &view);
         // Deadlines move with every message; only another reason is news.
         let changed = match (&self.decision, &decision) {
             (Some(Decision::Wait { reason: before, .. }), Decision::Wait { reason, .. }) => before != reason,

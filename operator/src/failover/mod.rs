@@ -14,6 +14,7 @@ mod elect;
 mod endpoint;
 mod fencing;
 mod gauges;
+mod hibernation;
 mod history;
 mod hold;
 mod moves;
@@ -76,6 +77,7 @@ struct Entry {
     uid: String,
     /// How many pods there must be.
     hold: watch::Receiver<u8>,
+    may_stop: watch::Receiver<bool>,
     assignments: watch::Sender<Assignment>,
     task: JoinHandle<()>,
 }
@@ -109,6 +111,12 @@ impl Failovers {
         Some(*entry.hold.borrow()).filter(|pods| *pods != hold::UNKNOWN)
     }
 
+    /// Whether the brokers have been told of the hibernation, so that their pods may be removed.
+    pub(crate) fn may_stop(&self, key: &ClusterKey, uid: &str) -> bool {
+        let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        entries.get(key).is_some_and(|entry| entry.uid == uid && *entry.may_stop.borrow())
+    }
+
     /// Starts the cluster's task, or tells it what has changed. A cluster of another uid under the same name is another one.
     pub fn assign(&self, assignment: Assignment) {
         let cluster = &assignment.target.cluster;
@@ -126,14 +134,16 @@ impl Failovers {
         }
         let (assignments, receiver) = watch::channel(assignment);
         let (held, hold) = watch::channel(hold::UNKNOWN);
+        let (allows_stop, may_stop) = watch::channel(false);
         let surroundings = task::Surroundings {
             client: self.client.clone(),
             cordoned: self.cordoned.clone(),
             hold: held,
+            may_stop: allows_stop,
             released: self.released.clone(),
         };
         let task = tokio::spawn(task::run(surroundings, receiver));
-        if let Some(before) = entries.insert(key, Entry { uid, hold, assignments, task }) {
+        if let Some(before) = entries.insert(key, Entry { uid, hold, may_stop, assignments, task }) {
             before.task.abort();
         }
         crate::metrics::CLUSTERS.set(i64::try_from(entries.len()).unwrap_or(i64::MAX));

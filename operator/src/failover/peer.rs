@@ -15,6 +15,7 @@ use understudy_election::Loss;
 use understudy_lease::with_causes;
 use understudy_proto as wire;
 use understudy_proto::control_client::ControlClient;
+use understudy_proto::hibernation_client::HibernationClient;
 use understudy_record::ReplicaName;
 
 use super::sight::REPORT_INTERVAL;
@@ -57,6 +58,7 @@ pub(crate) enum Command {
     Follow(wire::FollowRequest),
     HandOver(wire::HandOverRequest),
     Fence(wire::FenceRequest),
+    PrepareHibernation,
     /// All of these, in order, in as many requests as it takes.
     Administer(Vec<wire::AdminChange>, PlainPasswords),
 }
@@ -80,6 +82,8 @@ pub(crate) enum PeerEventKind {
         why: String,
     },
     HandedOver(Result<wire::HandOverReply, String>),
+    /// The call has ended, successfully or not.
+    HibernationPrepared,
     Administered(Result<Vec<wire::AdminOutcome>, String>),
 }
 
@@ -159,10 +163,11 @@ impl Peer {
                 return if changed.is_err() { End::Closed } else { End::Moved };
             }
         };
-        let mut client = match connected {
-            Ok(channel) => ControlClient::new(channel),
+        let channel = match connected {
+            Ok(channel) => channel,
             Err(end) => return end,
         };
+        let mut client = ControlClient::new(channel.clone());
         let interval_ms = u32::try_from(REPORT_INTERVAL.as_millis()).unwrap_or(u32::MAX);
         let watch = timeout(GIVE_UP_AFTER, client.watch(wire::WatchRequest { interval_ms })).await;
         let mut stream = match watch {
@@ -185,7 +190,7 @@ impl Peer {
                     }
                 }
                 command = self.commands.recv() => match command {
-                    Some(command) => self.call(client.clone(), command),
+                    Some(command) => self.call(channel.clone(), command),
                     None => return End::Closed,
                 },
                 changed = self.addresses.changed() => {
@@ -196,7 +201,8 @@ impl Peer {
     }
 
     /// Carried out beside the stream, so that a slow answer delays no report.
-    fn call(&self, mut client: ControlClient<Channel>, command: Command) {
+    fn call(&self, channel: Channel, command: Command) {
+        let mut client = ControlClient::new(channel.clone());
         let (name, events) = (self.name.clone(), self.events.clone());
         tokio::spawn(async move {
             match command {
@@ -225,6 +231,16 @@ impl Peer {
                     Ok(Err(status)) => tracing::warn!(%name, %status, "fence"),
                     Err(_) => tracing::warn!(%name, "fence: no answer"),
                 },
+                Command::PrepareHibernation => {
+                    let mut client = HibernationClient::new(channel);
+                    match timeout(CALL_TIMEOUT, client.prepare(wire::PrepareHibernationRequest {})).await {
+                        Ok(Ok(_)) => {}
+                        Ok(Err(status)) => tracing::info!(%name, %status, "the hibernation notice was not accepted"),
+                        Err(_) => tracing::warn!(%name, "the hibernation notice was not answered"),
+                    }
+                    let kind = PeerEventKind::HibernationPrepared;
+                    let _ = events.send(PeerEvent { name, at: Instant::now(), kind }).await; // nobody waits any more
+                }
                 Command::Administer(changes, passwords) => {
                     let kind = PeerEventKind::Administered(administer(client, changes, passwords).await);
                     let _ = events.send(PeerEvent { name, at: Instant::now(), kind }).await; // nobody waits any more

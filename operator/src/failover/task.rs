@@ -29,6 +29,7 @@ use super::definitions::Import;
 use super::endpoint::PrimaryAddress;
 use super::fencing::Fencing;
 use super::gauges::Gauges;
+use super::hibernation::Hibernation;
 use super::history::{Change, History};
 use super::hold::HeldFor;
 use super::moves::{Removal, request};
@@ -71,6 +72,7 @@ pub(super) struct Surroundings {
     pub(super) client: Client,
     pub(super) cordoned: watch::Receiver<BTreeSet<String>>,
     pub(super) hold: watch::Sender<u8>,
+    pub(super) may_stop: watch::Sender<bool>,
     pub(super) released: mpsc::Sender<ClusterKey>,
 }
 
@@ -117,6 +119,9 @@ pub(super) struct Task {
     pub(super) released: mpsc::Sender<ClusterKey>,
     /// What was told: the number, and the one that was gone by.
     pub(super) released_for: Option<(u8, u8)>,
+    pub(super) hibernation: Hibernation,
+    /// Tells the reconciliation that the pods of a hibernating cluster may be removed.
+    pub(super) may_stop: watch::Sender<bool>,
 
     pub(super) tracker: LeaseTracker,
     pub(super) sight: Sight,
@@ -178,7 +183,7 @@ pub(super) struct Task {
 
 impl Task {
     pub(super) fn new(surroundings: Surroundings, mut assignments: watch::Receiver<Assignment>) -> Self {
-        let Surroundings { client, cordoned, hold, released } = surroundings;
+        let Surroundings { client, cordoned, hold, may_stop, released } = surroundings;
         let assignment = assignments.borrow_and_update().clone();
         let cluster = &assignment.target.cluster;
         let names = Names::of(&cluster.name);
@@ -206,6 +211,8 @@ impl Task {
             held_for: None,
             released,
             released_for: None,
+            hibernation: Hibernation::Off,
+            may_stop,
             tracker: LeaseTracker::default(),
             sight,
             pods: BTreeMap::new(),
@@ -348,6 +355,7 @@ impl Task {
                 tracing::debug!(cluster = %self.cluster().name, %name, ?how, why, "stream lost");
                 self.sight.handle_lost(&name, how, at);
             }
+            PeerEventKind::HibernationPrepared => self.hibernation.note_answer(name),
             PeerEventKind::Administered(result) => self.handle_administered(&name, result),
             PeerEventKind::HandedOver(result) => {
                 // Until the Lease shows it, or for a while if it failed.
@@ -518,6 +526,7 @@ impl Task {
     /// Decides and carries out; says when to look again even if nothing comes.
     async fn turn(&mut self) -> Option<Duration> {
         self.note_request();
+        self.follow_hibernation();
         let decided_until = self.elect().await;
         self.note_serving();
         self.publish_endpoint();

@@ -58,7 +58,13 @@ impl Stage {
         let (assigned, assignments) = watch::channel(assignment(&object));
         let (cordons, cordoned) = watch::channel(BTreeSet::new());
         let (released, releases) = mpsc::channel(8);
-        let surroundings = Surroundings { client: api.client(), cordoned, hold: watch::channel(0).0, released };
+        let surroundings = Surroundings {
+            client: api.client(),
+            cordoned,
+            hold: watch::channel(0).0,
+            may_stop: watch::channel(false).0,
+            released,
+        };
         let mut task = Task::new(surroundings, assignments);
         let Scene { sight, tracker, now } = Scene::new();
         (task.sight, task.tracker, task.started) = (sight, tracker, Instant::now() - now);
@@ -275,4 +281,57 @@ async fn a_hand_over_that_failed_is_no_reason_for_the_next_change() {
     stage.turn().await;
     stage.see_election(1);
     assert_eq!(stage.task.history.records()[0].reason, "ElectedByBrokers");
+}
+
+fn hibernating() -> Stage {
+    Stage::new(&json!({"understudy.dev/hibernation": "on"}), &json!({}))
+}
+
+#[tokio::test]
+async fn pods_may_stop_once_every_broker_has_answered_the_hibernation_notice() {
+    let mut stage = hibernating();
+    for ordinal in 0..3 {
+        stage.task.follow_hibernation();
+        assert!(!*stage.task.may_stop.borrow());
+        let kind = PeerEventKind::HibernationPrepared;
+        stage.task.handle_peer(PeerEvent { name: name(ordinal), at: Instant::now(), kind });
+    }
+    stage.task.follow_hibernation();
+    assert!(*stage.task.may_stop.borrow());
+    assert_eq!(stage._ends.2.try_recv(), Ok(("shop".into(), "orders".into())));
+}
+
+#[tokio::test]
+async fn nobody_is_elected_while_pods_stop_or_before_the_members_are_back() {
+    for returns in [true, false] {
+        let mut stage = hibernating();
+        let elects = async |stage: &mut Stage| {
+            stage.task.follow_hibernation();
+            stage.task.elect().await;
+            matches!(stage.task.decision, Some(Decision::Elect { .. }))
+        };
+        let idle = |stage: &mut Stage, ordinal| stage.hear(ordinal, wire::Role::Idle, None);
+        stage.task.follow_hibernation();
+        stage.after(6, &[]);
+        stage.lose_pod(0);
+        stage.lose_pod(2);
+        idle(&mut stage, 1);
+        assert!(!elects(&mut stage).await);
+        assert!(*stage.task.may_stop.borrow(), "brokers that do not answer are not waited for");
+
+        stage.task.assignment.target.cluster.orders.hibernated = false;
+        idle(&mut stage, 1);
+        assert!(!elects(&mut stage).await);
+        if returns {
+            for ordinal in [0, 2] {
+                stage.see_pod(ordinal, pod(&format!("q{ordinal}"), &format!("d{ordinal}")));
+                let status = status(ordinal, 2, wire::Role::Idle);
+                stage.task.sight.handle_status(&name(ordinal), status, true, stage.task.now()).unwrap();
+            }
+        } else {
+            stage.after(6, &[]);
+        }
+        idle(&mut stage, 1);
+        assert!(elects(&mut stage).await, "{:?}", stage.task.decision);
+    }
 }

@@ -4,6 +4,7 @@ mod around;
 mod client;
 mod closing;
 mod giving_way;
+mod hibernation;
 mod jobs;
 mod part_reads;
 mod scene;

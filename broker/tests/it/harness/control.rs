@@ -3,6 +3,7 @@
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 use understudy_proto as wire;
 use understudy_proto::control_client::ControlClient;
+use understudy_proto::hibernation_client::HibernationClient;
 
 use super::{Broker, PATIENCE, await_true, loopback};
 
@@ -50,6 +51,18 @@ impl Broker {
         &self,
         call: impl AsyncFnOnce(ControlClient<Channel>) -> Result<tonic::Response<T>, tonic::Status>,
     ) -> Result<T, tonic::Status> {
+        self.over_grpc(async |channel| call(ControlClient::new(channel)).await)
+    }
+
+    pub(crate) fn prepare_hibernation(&self) {
+        let request = wire::PrepareHibernationRequest {};
+        self.over_grpc(async |channel| HibernationClient::new(channel).prepare(request).await).unwrap();
+    }
+
+    fn over_grpc<T>(
+        &self,
+        call: impl AsyncFnOnce(Channel) -> Result<tonic::Response<T>, tonic::Status>,
+    ) -> Result<T, tonic::Status> {
         let read = |file: &str| std::fs::read(self.settings.tls.join(file)).unwrap();
         let tls = ClientTlsConfig::new()
             .ca_certificate(Certificate::from_pem(read("ca.crt")))
@@ -59,7 +72,7 @@ impl Broker {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let channel = endpoint.tls_config(tls).unwrap().connect_lazy();
-            let answer = tokio::time::timeout(PATIENCE, call(ControlClient::new(channel))).await;
+            let answer = tokio::time::timeout(PATIENCE, call(channel)).await;
             let answer = answer.map_err(|_| tonic::Status::deadline_exceeded("no answer"))??;
             Ok(answer.into_inner())
         })
