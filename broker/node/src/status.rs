@@ -189,6 +189,7 @@ pub struct Shared {
     pub checkpoints: CheckpointCounts,
     retained_letters: AtomicU64,
     workers_may_publish: AtomicBool,
+    hibernating: AtomicBool,
     failure: Mutex<Option<String>>,
     waits: Mutex<Option<String>>,
     slow_backups: Mutex<Vec<ReplicaName>>,
@@ -228,6 +229,7 @@ impl Shared {
             checkpoints: CheckpointCounts::default(),
             retained_letters: AtomicU64::new(0),
             workers_may_publish: AtomicBool::new(false),
+            hibernating: AtomicBool::new(false),
             failure: Mutex::new(None),
             waits: Mutex::new(None),
             slow_backups: Mutex::default(),
@@ -270,6 +272,15 @@ impl Shared {
         if let Ok(mut slow) = self.slow_backups.lock() {
             *slow = names;
         }
+    }
+
+    /// The whole cluster is about to stop, so this replica does not stand for election.
+    pub fn is_hibernating(&self) -> bool {
+        self.hibernating.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_hibernating(&self, hibernating: bool) {
+        self.hibernating.store(hibernating, Ordering::Relaxed);
     }
 
     /// The store is of a newer build: no core thread will ever say anything.

@@ -64,6 +64,8 @@ pub enum Variant {
     EvictWithoutLease,
     /// Rule 8: after a graceful stop the next process enters the set, although its predecessor had left it.
     RejoinAfterStop,
+    /// In a catch-up request for several queues, a queue is reported as done without its oldest message.
+    FinishBatchEarly,
 }
 
 impl Variant {
@@ -98,6 +100,7 @@ impl Variant {
         Self::DeliverBeforeMark,
         Self::EvictWithoutLease,
         Self::RejoinAfterStop,
+        Self::FinishBatchEarly,
     ];
 }
 
