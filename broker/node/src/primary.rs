@@ -159,6 +159,9 @@ impl Node {
         let continuous_from = first_continuous.map_or(log.history.last().index.next(), |start| start.index);
         let mut primary = Primary::new(self.now, config, epoch, log, lease.in_sync().clone());
         primary.set_continuity(lease.continuity());
+        if self.leaving.is_some() {
+            primary.handle_own_leaving();
+        }
         let holder = match lease.holder() {
             Some(holder) if is_broken(Variant::ResumeOldRole) => holder.clone(),
             _ => self.me.clone(),

@@ -52,6 +52,9 @@ impl Task {
         if self.hibernation.suspends_elections() {
             view.spec.fenced.extend(view.replicas.keys().cloned());
         }
+        if self.hibernation.suspends_forced_elections() && view.spec.forced == Force::Highest {
+            view.spec.forced = Force::No;
+        }
         let decision = decide(now, &view);
         // Deadlines move with every message; only another reason is news.
         let changed = match (&self.decision, &decision) {

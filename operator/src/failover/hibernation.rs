@@ -15,6 +15,9 @@ use super::task::Task;
 /// Pods are removed after this time even if a broker has not answered.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
 
+/// A broker that still answers after this time is not being stopped: twice the time that a stop takes at most.
+const STOPS_WITHIN: Duration = Duration::from_secs(20);
+
 #[derive(Debug, Default)]
 pub(super) enum Hibernation {
     #[default]
@@ -25,7 +28,11 @@ pub(super) enum Hibernation {
         answered: BTreeSet<ReplicaName>,
     },
     /// The pods may be removed, or are gone.
-    On,
+    On {
+        since: Duration,
+    },
+    /// The pods may be removed but keep running, for example because the StatefulSet cannot be updated. They need failovers.
+    Overdue,
     Waking {
         /// When the first member of the set had read its log.
         since: Option<Duration>,
@@ -34,7 +41,12 @@ pub(super) enum Hibernation {
 
 impl Hibernation {
     pub(super) fn suspends_elections(&self) -> bool {
-        matches!(self, Self::On | Self::Waking { .. })
+        matches!(self, Self::On { .. } | Self::Waking { .. })
+    }
+
+    /// A forced election would pass over members that are about to answer. It is needed only if none comes back.
+    pub(super) fn suspends_forced_elections(&self) -> bool {
+        matches!(self, Self::On { .. } | Self::Waking { since: Some(_) })
     }
 
     pub(super) fn note_answer(&mut self, name: ReplicaName) {
@@ -48,15 +60,18 @@ impl Task {
     pub(super) fn follow_hibernation(&mut self) {
         let (now, orders) = (self.now(), &self.cluster().orders);
         let is_ordered = orders.hibernated && !orders.paused;
+        let is_running = self.sight.replicas().any(|(_, seen)| seen.heard(now).is_some());
         self.hibernation = match (std::mem::take(&mut self.hibernation), is_ordered) {
             (Hibernation::Off | Hibernation::Waking { .. }, true) => self.notify(now, BTreeSet::new(), BTreeSet::new()),
             (Hibernation::Notifying { since, told, answered }, true) => self.notify(since, told, answered),
-            (Hibernation::On, true) => Hibernation::On,
-            (Hibernation::On, false) => self.wake(None),
+            (Hibernation::On { since }, true) if is_running && now >= since + STOPS_WITHIN => Hibernation::Overdue,
+            (Hibernation::Overdue, true) if !is_running => Hibernation::On { since: now },
+            (unchanged @ (Hibernation::On { .. } | Hibernation::Overdue), true) => unchanged,
+            (Hibernation::On { .. }, false) => self.wake(None),
             (Hibernation::Waking { since }, false) => self.wake(since),
-            (Hibernation::Off | Hibernation::Notifying { .. }, false) => Hibernation::Off,
+            (Hibernation::Off | Hibernation::Notifying { .. } | Hibernation::Overdue, false) => Hibernation::Off,
         };
-        let may_stop = matches!(self.hibernation, Hibernation::On);
+        let may_stop = matches!(self.hibernation, Hibernation::On { .. } | Hibernation::Overdue);
         if self.may_stop.send_replace(may_stop) != may_stop && may_stop {
             // If the queue is full, the reconciliation's own timer comes later.
             _ = self.released.try_send((self.cluster().namespace.clone(), self.cluster().name.to_string()));
@@ -72,7 +87,7 @@ impl Task {
         }
         let have_all_answered = self.pods_listed && self.pods.keys().all(|name| answered.contains(name));
         if have_all_answered || now >= since + ANSWERS_WITHIN {
-            return Hibernation::On;
+            return Hibernation::On { since: now };
         }
         Hibernation::Notifying { since, told, answered }
     }

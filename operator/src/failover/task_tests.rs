@@ -335,3 +335,16 @@ async fn nobody_is_elected_while_pods_stop_or_before_the_members_are_back() {
         assert!(elects(&mut stage).await, "{:?}", stage.task.decision);
     }
 }
+
+#[tokio::test]
+async fn elections_resume_if_the_pods_keep_running_after_the_hibernation_notice() {
+    let mut stage = hibernating();
+    stage.task.follow_hibernation();
+    for (seconds, is_suspended) in [(6, true), (19, true), (2, false)] {
+        stage.after(seconds, &[]);
+        stage.hear(1, wire::Role::Idle, None);
+        stage.task.follow_hibernation();
+        assert_eq!(stage.task.hibernation.suspends_elections(), is_suspended);
+        assert!(*stage.task.may_stop.borrow());
+    }
+}

@@ -3,7 +3,7 @@
 use tokio::sync::mpsc;
 use understudy_node::{ControlEvent, Event, ToPrimary, UpstreamEvent};
 
-use crate::scene::{LOG_END, Scene};
+use crate::scene::{EPOCH, LOG_END, Scene};
 
 fn notified_primary() -> Scene {
     let mut scene = Scene::of_primary(&[1, 2]);
@@ -43,7 +43,7 @@ fn the_notice_expires() {
 
 #[test]
 fn a_backup_stays_in_the_set_and_stops_after_the_primary() {
-    let mut scene = Scene::with_holder(2, &[1, 2]);
+    let mut scene = Scene::with_holder(2, EPOCH, &[1, 2]);
     let (sender, mut sent) = mpsc::unbounded_channel();
     scene.turn(Event::Upstream(0, UpstreamEvent::Connected(sender)));
     scene.turn(Event::Control(ControlEvent::PrepareHibernation));

@@ -65,14 +65,14 @@ fn config() -> NodeConfig {
 impl Scene {
     /// Replica 1 is the primary of a set of these; its epoch is on its disk, and it has written the Lease once.
     pub(crate) fn of_primary(set: &[u64]) -> Self {
-        let mut scene = Self::with_holder(1, set);
+        let mut scene = Self::with_holder(1, EPOCH, set);
         scene.journal_completes();
         scene.answer_lease();
         scene
     }
 
     /// Replica 1 has just seen the Lease.
-    pub(crate) fn with_holder(holder: u64, set: &[u64]) -> Self {
+    pub(crate) fn with_holder(holder: u64, epoch: Epoch, set: &[u64]) -> Self {
         let mut core = Core::new(0);
         (1..=LOG_END).for_each(|index| {
             core.apply(Index(index), &Record::InSyncSet { members: Vec::new() }).expect("it changes nothing");
@@ -92,18 +92,22 @@ impl Scene {
         let shared = Arc::new(Shared::new(id(1)));
         let node = Node::new(Duration::ZERO, config(), id(1), Box::new(around.clone()), shared.clone(), recovered, 0);
         let mut scene = Self { node, around, shared, now: Duration::ZERO, revision: 0, streams: Vec::new() };
+        scene.see_lease(holder, epoch, set);
+        scene
+    }
+
+    pub(crate) fn see_lease(&mut self, holder: u64, epoch: Epoch, set: &[u64]) {
         let lease = Lease::from_parts(LeaseParts {
             holder: Some(id(holder)),
-            epoch: EPOCH,
+            epoch,
             given: None,
             in_sync: set.iter().map(|n| id(*n).member(false)).collect(),
             duration: Duration::from_secs(5),
             cluster_version: ClusterVersion::FIRST,
             renewed: None,
         });
-        let version = scene.next_version();
-        scene.turn(Event::Lease(LeaseEvent::Seen(Stored::Held(lease.expect("a Lease"), version))));
-        scene
+        let version = self.next_version();
+        self.turn(Event::Lease(LeaseEvent::Seen(Stored::Held(lease.expect("a Lease"), version))));
     }
 
     fn next_version(&mut self) -> Version {

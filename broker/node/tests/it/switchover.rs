@@ -4,8 +4,8 @@ use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Wake, Waker};
 
-use tokio::sync::oneshot;
-use understudy_node::{ControlEvent, Door, Event, Shared};
+use tokio::sync::{mpsc, oneshot};
+use understudy_node::{ControlEvent, Door, Event, Shared, UpstreamEvent};
 
 use crate::scene::{EPOCH, LOG_END, Scene, id};
 
@@ -41,4 +41,22 @@ fn a_switchover_is_answered_after_the_old_primary_stops_accepting_clients() {
     assert_eq!(answer.poll(&mut context), Poll::Ready(Ok(Ok(()))));
     let route = caller.route.get().unwrap();
     assert!(matches!(route, Door::Closed | Door::Elsewhere(_)), "{route:?}");
+}
+
+#[test]
+fn a_replica_that_is_elected_while_it_stops_does_not_shrink_the_set() {
+    let mut scene = Scene::with_holder(2, understudy_record::Epoch(1), &[1, 2]);
+    let (sender, _sent) = mpsc::unbounded_channel();
+    scene.turn(Event::Upstream(0, UpstreamEvent::Connected(sender)));
+    scene.turn(Event::Control(ControlEvent::Shutdown));
+    scene.see_lease(1, EPOCH, &[1, 2]);
+    scene.journal_completes();
+    let mut written = scene.answer_lease();
+    assert!(!written.is_empty(), "it has taken the role");
+    while !scene.node.has_ended() {
+        scene.wait(500);
+        scene.journal_completes();
+        written.extend(scene.answer_lease());
+    }
+    assert_eq!(written.iter().map(|lease| lease.in_sync().len()).min(), Some(2));
 }
