@@ -60,7 +60,7 @@ impl Task {
     pub(super) fn follow_hibernation(&mut self) {
         let (now, orders) = (self.now(), &self.cluster().orders);
         let is_ordered = orders.hibernated && !orders.paused;
-        let is_running = self.sight.replicas().any(|(_, seen)| seen.heard(now).is_some());
+        let is_running = self.sight.replicas().values().any(|seen| seen.heard(now).is_some());
         self.hibernation = match (std::mem::take(&mut self.hibernation), is_ordered) {
             (Hibernation::Off | Hibernation::Waking { .. }, true) => self.notify(now, BTreeSet::new(), BTreeSet::new()),
             (Hibernation::Notifying { since, told, answered }, true) => self.notify(since, told, answered),
