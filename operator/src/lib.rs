@@ -1,32 +1,37 @@
-//! The operator: makes a broker cluster of each `BrokerCluster`, and elects a new primary within milliseconds of a death.
+//! The operator: runs a broker cluster for each `BrokerCluster` and elects a new primary when the old one fails.
 //!
-//! Two halves. The reconciliation (`controller`) is five steps, one file each: [`dereference`] reads what no spec says,
-//! [`validate`] makes the target of the spec, [`build`] the objects of the target (one file for each kind), [`apply`] brings
-//! them to the API server and writes nothing that is there already, [`status`] says what has come of it. The fast path
-//! ([`failover`]) is one task for each cluster, fed by the first half.
+//! The code is layered. Each folder imports only those listed before it:
 //!
-//! What the operator does not do: it holds no state of its own, so it may be restarted at any moment; it is not needed for a
-//! failover, which the backups hold without it; it does not decide who may be primary (`understudy-election` does).
+//! - `model`: shared types and pure functions.
+//! - `reconcile`: [`validate`], [`dereference`], [`build`] and [`apply`] the cluster's Kubernetes objects.
+//! - [`status`]: computes and writes the status.
+//! - `supervisor`: one task per cluster for elections, switchovers, rollouts and routing.
+//!
+//! `controller` passes each reconciliation's result to the cluster's supervisor.
+//!
+//! The operator stores no state of its own and can be restarted at any time. Failover does not depend on it: without
+//! it the backups elect a primary themselves. The election rules are in `understudy-election`.
 
-pub mod apply;
-pub mod build;
 pub mod config;
 mod controller;
-mod covers;
-pub mod dereference;
-mod earlier;
-pub mod failover;
-mod failures;
-mod grow;
 mod http;
 mod leader;
 mod metrics;
-pub mod names;
+mod model;
+mod reconcile;
 pub mod status;
 mod stop_after_writes;
-mod triggers;
-pub mod validate;
+mod supervisor;
 mod watch_retry;
+
+pub use model::names;
+pub use reconcile::{apply, build, dereference, validate};
+
+/// The public interface of the per-cluster supervisors.
+pub mod failover {
+    pub use crate::model::assignment::{Assignment, ClusterKey, GivenDefinitions};
+    pub use crate::supervisor::Supervisors as Failovers;
+}
 
 #[cfg(test)]
 #[path = "../tests/it/fake/mod.rs"]

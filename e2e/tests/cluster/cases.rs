@@ -36,7 +36,7 @@ const CASES: [Case; 24] = [
         number: 8,
         what: "a roll: backups first, hand-over",
         tests: &["rolling"],
-        elsewhere: &[("operator/src/failover/roll.rs", "fn never_below_min_in_sync")],
+        elsewhere: &[("operator/src/model/rollout.rs", "fn never_below_min_in_sync")],
     },
     Case { number: 9, what: "a node is drained", tests: &["drained", "single"], elsewhere: &[] },
     Case { number: 10, what: "a namespace goes", tests: &["namespace"], elsewhere: &[] },
@@ -46,7 +46,7 @@ const CASES: [Case; 24] = [
         tests: &["recreated"],
         elsewhere: &[
             ("operator/tests/it/apply.rs", "what_belongs_to_another_cluster_of_the_name_is_left_alone"),
-            ("operator/src/earlier.rs", "pods_are_waited_for_and_then_the_lease_goes"),
+            ("operator/src/reconcile/earlier.rs", "pods_are_waited_for_and_then_the_lease_goes"),
         ],
     },
     Case {
@@ -93,7 +93,10 @@ const CASES: [Case; 24] = [
         tests: &["certificates"],
         elsewhere: &[
             ("broker/src/peers/tls.rs", "a_new_authority_is_taken_up_as_it_comes"),
-            ("operator/src/build/certificates.rs", "a_new_authority_is_trusted_before_it_issues_and_the_old_one_after"),
+            (
+                "operator/src/reconcile/build/certificates.rs",
+                "a_new_authority_is_trusted_before_it_issues_and_the_old_one_after",
+            ),
         ],
     },
     Case { number: 21, what: "primary's pod and volume deleted", tests: &["primary_volume_lost"], elsewhere: &[] },

@@ -1,25 +1,22 @@
-//! What the operator sees of a cluster's replicas: each one's stream, pod and last words, folded into the election's view.
-//! Pure: events and times come as arguments.
+//! The observed state of a cluster's replicas: each one's status stream, pod and last report, combined into the
+//! election's view. Pure: events and times are arguments.
 //!
-//! A replica that answers is reachable, whatever its Pod object says: a pod may be deleted while its process
-//! lives on, and a kubelet reports late. Only for one that does not answer does the pod decide whether it is known to have
-//! ended.
+//! A replica that answers is reachable whatever its Pod object says, because a process can outlive its pod and the
+//! kubelet reports late. The pod is used only to decide whether a replica that does not answer has exited.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use understudy_election::{Contact, Elector, Lease, Loss, Register, ReplicaView, Role, Spec, Timings, View};
-use understudy_proto as wire;
+use understudy_proto::{self as wire, ReadError, Said, read};
 use understudy_record::{Identity, Member, ReplicaName};
 
-use super::pods::PodFacts;
-use super::standing::Standing;
-use understudy_proto::{ReadError, Said, read};
+use super::pod::PodFacts;
 
 /// How often brokers report even if nothing changes.
 pub(crate) const REPORT_INTERVAL: Duration = Duration::from_millis(500);
-/// A stream that is quiet for longer than two reports counts as silent from its last one on. The election adds
-/// `failover.backupTimeout` before it draws conclusions.
+/// A stream with no report for this long (over two intervals) counts as silent since its last report. The election then
+/// waits `failover.backupTimeout` more.
 pub(crate) const QUIET_AFTER: Duration = Duration::from_millis(1_200);
 
 /// The state of the stream to one broker.
@@ -28,7 +25,7 @@ pub(crate) enum Link {
     #[default]
     Untried,
     Up {
-        heard_at: Duration,
+        last_report_at: Duration,
     },
     Down {
         since: Duration,
@@ -36,29 +33,46 @@ pub(crate) enum Link {
     },
 }
 
-/// Everything known of one replica.
+/// A replica's health, which determines whether a rollout may replace its pod.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReplicaHealth {
+    /// An active member of the in-sync set.
+    InSync,
+    /// Recovering, catching up, or not assessable from the operator.
+    Busy,
+    /// There is no primary to follow. This replica may be elected next.
+    Leaderless,
+    /// Unreachable, or not following the serving primary.
+    Disconnected,
+    /// The broker or the kubelet reports that it cannot make progress.
+    Stuck,
+    /// The pod does not exist.
+    Absent,
+}
+
+/// The observed state of one replica.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct ObservedReplica {
     pub(crate) link: Link,
     pub(crate) pod: Option<PodFacts>,
-    /// The pod's list was read, so that a pod that is not in it does not exist.
+    /// The pods have been listed, so a missing pod does not exist.
     pods_known: bool,
-    /// The process that last spoke is known to have ended, by the pod or by its own word.
+    /// The pod shows that the process that last reported has exited.
     ended: bool,
     /// The last status, kept when the stream is lost.
     pub(crate) status: Option<wire::Status>,
     said: Option<Said>,
-    /// Why its status was refused, if it was.
+    /// Why the last status was rejected, if it was.
     pub(crate) refused: Option<String>,
 }
 
-impl Seen {
+impl ObservedReplica {
     pub(crate) fn contact(&self, now: Duration) -> Contact {
         match self.link {
             _ if matches!(self.said, Some(Said::Ended(_))) => Contact::Gone,
-            Link::Up { heard_at } if now < heard_at + QUIET_AFTER => Contact::Reachable,
+            Link::Up { last_report_at } if now < last_report_at + QUIET_AFTER => Contact::Reachable,
             _ if self.ended || (self.pods_known && self.pod.is_none()) => Contact::Gone,
-            Link::Up { heard_at } => Contact::Lost { since: heard_at, how: Loss::Silent },
+            Link::Up { last_report_at } => Contact::Lost { since: last_report_at, how: Loss::Silent },
             Link::Down { since, how } => Contact::Lost { since, how },
             Link::Untried => Contact::Unknown,
         }
@@ -68,59 +82,62 @@ impl Seen {
         self.said.as_ref().map(Said::identity)
     }
 
-    /// Its status, if it is heard.
-    pub(crate) fn heard(&self, now: Duration) -> Option<&wire::Status> {
+    /// The last status, if the replica is reachable.
+    pub(crate) fn live_status(&self, now: Duration) -> Option<&wire::Status> {
         self.status.as_ref().filter(|_| self.contact(now) == Contact::Reachable)
     }
 
-    /// A member of the Lease's set that does its work now: serves, or hears the primary. Being in the set is not enough for a
-    /// roll: a member that was just restarted is in it, and acknowledges nothing until it follows.
-    pub(crate) fn works_in_set(&self, lease: &Lease, now: Duration) -> bool {
+    /// Whether this is a member of the in-sync set that serves or follows the primary. Membership alone is not enough
+    /// for a rollout: a restarted member acknowledges nothing until it follows again.
+    pub(crate) fn is_active_member(&self, lease: &Lease, now: Duration) -> bool {
         let Some(Said::Report(report)) = &self.said else { return false };
         let works = matches!(report.role, Role::Primary { epoch } | Role::Hears { epoch } if epoch == lease.epoch());
         works && !self.ended && self.contact(now) == Contact::Reachable && lease.entry_of(&report.identity).is_some()
     }
 
-    /// What its pod is to a roll. A member of the set that reports is not idle because it follows nobody: it finds the primary, or is
-    /// put out of the set by it, or is elected; and its words may be older than the Lease.
-    pub(crate) fn standing(
+    /// A reachable member of the set that follows no primary is not idle. It will find the primary, be removed from the
+    /// set or be elected, and its report may be older than the Lease.
+    pub(crate) fn health(
         &self,
         name: &ReplicaName,
         lease: Option<&Lease>,
         primary_serves: bool,
         now: Duration,
-    ) -> Standing {
-        if lease.is_some_and(|lease| self.works_in_set(lease, now)) {
-            return Standing::InSync;
+    ) -> ReplicaHealth {
+        if lease.is_some_and(|lease| self.is_active_member(lease, now)) {
+            return ReplicaHealth::InSync;
         }
-        let Some(status) = self.heard(now) else { return self.standing_unheard(name, lease, primary_serves) };
+        let Some(status) = self.live_status(now) else {
+            return self.health_if_unreachable(name, lease, primary_serves);
+        };
         let hears = matches!(&self.said, Some(Said::Report(report)) if matches!(report.role, Role::Hears { .. }));
         match status.role() {
-            // One that waits for a newer build gets nowhere: the roll may be its cure.
-            wire::Role::Recovering if !status.needs_upgrade.is_empty() => Standing::Stuck,
-            wire::Role::Recovering => Standing::Busy,
-            wire::Role::Primary if lease.is_none() => Standing::Busy,
-            _ if hears => Standing::Busy,
-            _ => match standing_of(self.entry(lease), primary_serves) {
-                Standing::Adrift if !primary_serves => Standing::Leaderless,
-                standing => standing,
+            // It needs a newer build, which the rollout may bring.
+            wire::Role::Recovering if !status.needs_upgrade.is_empty() => ReplicaHealth::Stuck,
+            wire::Role::Recovering => ReplicaHealth::Busy,
+            wire::Role::Primary if lease.is_none() => ReplicaHealth::Busy,
+            _ if hears => ReplicaHealth::Busy,
+            _ => match health_without_primary(self.entry(lease), primary_serves) {
+                ReplicaHealth::Disconnected if !primary_serves => ReplicaHealth::Leaderless,
+                health => health,
             },
         }
     }
 
-    /// The kubelet is asked instead. Where it finds a member of the set ready it may be the operator who is cut off.
-    fn standing_unheard(&self, name: &ReplicaName, lease: Option<&Lease>, primary_serves: bool) -> Standing {
-        let Some(pod) = &self.pod else { return Standing::Adrift };
+    /// Relies on the kubelet. If it reports a member of the set as ready, the operator may be the one that is
+    /// partitioned.
+    fn health_if_unreachable(&self, name: &ReplicaName, lease: Option<&Lease>, primary_serves: bool) -> ReplicaHealth {
+        let Some(pod) = &self.pod else { return ReplicaHealth::Disconnected };
         let entry = lease.and_then(|lease| lease.in_sync().iter().find(|member| member.name == *name));
         match pod {
-            PodFacts { stuck: true, .. } => Standing::Stuck,
-            _ if pod.exited || self.ended || matches!(self.said, Some(Said::Ended(_))) => Standing::Adrift,
-            PodFacts { ready: true, .. } if entry.is_some() => Standing::Busy,
-            _ => standing_of(entry, primary_serves),
+            PodFacts { stuck: true, .. } => ReplicaHealth::Stuck,
+            _ if pod.exited || self.ended || matches!(self.said, Some(Said::Ended(_))) => ReplicaHealth::Disconnected,
+            PodFacts { ready: true, .. } if entry.is_some() => ReplicaHealth::Busy,
+            _ => health_without_primary(entry, primary_serves),
         }
     }
 
-    /// Its own in the Lease's set or, if there is no Lease, in the one that its log has last.
+    /// This replica's entry in the Lease's set or, without a Lease, in the last set that its log records.
     fn entry<'a>(&'a self, lease: Option<&'a Lease>) -> Option<&'a Member> {
         let Some(Said::Report(report)) = &self.said else { return None };
         match lease {
@@ -129,7 +146,7 @@ impl Seen {
         }
     }
 
-    fn view(&self, now: Duration) -> ReplicaView {
+    pub(crate) fn view(&self, now: Duration) -> ReplicaView {
         let report = match &self.said {
             Some(Said::Report(report)) => Some(report.clone()),
             _ => None,
@@ -138,17 +155,17 @@ impl Seen {
     }
 }
 
-/// Of one that hears no primary, by its entry in the set. Where processes are the members, memory holds what was confirmed, and a
-/// restart would lose it.
-fn standing_of(entry: Option<&Member>, primary_serves: bool) -> Standing {
+/// The health of a replica that follows no primary. If members are processes, confirmed messages are only in memory and
+/// a restart would lose them.
+fn health_without_primary(entry: Option<&Member>, primary_serves: bool) -> ReplicaHealth {
     match entry {
-        Some(member) if primary_serves || member.process.is_some() => Standing::Busy,
-        Some(_) => Standing::Leaderless,
-        None => Standing::Adrift,
+        Some(member) if primary_serves || member.process.is_some() => ReplicaHealth::Busy,
+        Some(_) => ReplicaHealth::Leaderless,
+        None => ReplicaHealth::Disconnected,
     }
 }
 
-/// A status without what changes all the while.
+/// A status without the fields that change constantly.
 fn settled(status: &wire::Status) -> wire::Status {
     let mut settled = status.clone();
     settled.last.iter_mut().for_each(|last| last.index = 0);
@@ -158,33 +175,42 @@ fn settled(status: &wire::Status) -> wire::Status {
 }
 
 #[derive(Debug)]
-pub(crate) struct Sight {
+pub(crate) struct ObservedState {
     cluster: String,
-    replicas: BTreeMap<ReplicaName, Seen>,
+    replicas: BTreeMap<ReplicaName, ObservedReplica>,
 }
 
-impl Sight {
+impl ObservedState {
     pub(crate) fn new(cluster: &str) -> Self {
         Self { cluster: cluster.to_owned(), replicas: BTreeMap::new() }
     }
 
-    pub(crate) fn replicas(&self) -> &BTreeMap<ReplicaName, Seen> {
+    pub(crate) fn replicas(&self) -> &BTreeMap<ReplicaName, ObservedReplica> {
         &self.replicas
     }
 
-    pub(crate) fn replica(&self, name: &ReplicaName) -> Option<&Seen> {
+    pub(crate) fn replica(&self, name: &ReplicaName) -> Option<&ObservedReplica> {
         self.replicas.get(name)
     }
 
-    /// Whether this one was heard, or does not answer, or has no address to ask at.
+    /// The status of the Lease holder, if it is reachable and serves as primary of the Lease's epoch.
+    pub(crate) fn serving(&self, lease: &Lease, now: Duration) -> Option<&wire::Status> {
+        let holder = lease.holder()?;
+        let replica = self.replica(&holder.name).filter(|replica| replica.identity() == Some(holder))?;
+        replica
+            .live_status(now)
+            .filter(|status| status.role() == wire::Role::Primary && status.epoch == lease.epoch().0)
+    }
+
+    /// Whether the replica has reported, is known to be unreachable, or has no address to try.
     pub(crate) fn knows(&self, name: &ReplicaName, now: Duration) -> bool {
-        self.replica(name).is_some_and(|seen| {
-            let has_address = seen.pod.as_ref().is_some_and(|pod| pod.ip.is_some());
-            !has_address || seen.contact(now) != Contact::Unknown
+        self.replica(name).is_some_and(|replica| {
+            let has_address = replica.pod.as_ref().is_some_and(|pod| pod.ip.is_some());
+            !has_address || replica.contact(now) != Contact::Unknown
         })
     }
 
-    /// The replicas to look at: those of the spec, and those of the in-sync set that a scale-down is about to remove.
+    /// Tracks exactly these replicas.
     pub(crate) fn keep_only(&mut self, names: &[ReplicaName]) {
         self.replicas.retain(|name, _| names.contains(name));
         for name in names {
@@ -192,8 +218,7 @@ impl Sight {
         }
     }
 
-    /// A status has come over the stream. `first`: the first one of a new stream. True: it tells more than that time passes and
-    /// the log grows.
+    /// `first` marks the first status of a new stream. Returns whether anything changed besides time and log positions.
     pub(crate) fn handle_status(
         &mut self,
         name: &ReplicaName,
@@ -201,77 +226,77 @@ impl Sight {
         first: bool,
         at: Duration,
     ) -> Result<bool, ReadError> {
-        let Some(seen) = self.replicas.get_mut(name) else { return Ok(false) };
+        let Some(replica) = self.replicas.get_mut(name) else { return Ok(false) };
         let said = match read(&status, &self.cluster, name, at) {
             Ok(said) => said,
             Err(error) => {
-                seen.refused = Some(error.to_string());
+                replica.refused = Some(error.to_string());
                 return Err(error);
             }
         };
-        let was_heard = seen.contact(at) == Contact::Reachable && seen.refused.is_none();
-        let is_news =
-            first || !was_heard || seen.status.as_ref().is_none_or(|before| settled(before) != settled(&status));
+        let was_reachable = replica.contact(at) == Contact::Reachable && replica.refused.is_none();
+        let changed =
+            first || !was_reachable || replica.status.as_ref().is_none_or(|before| settled(before) != settled(&status));
         if first {
-            seen.ended = false;
+            replica.ended = false;
         }
-        seen.refused = None;
-        seen.link = Link::Up { heard_at: at };
-        seen.said = Some(said);
-        seen.status = Some(status);
-        Ok(is_news)
+        replica.refused = None;
+        replica.link = Link::Up { last_report_at: at };
+        replica.said = Some(said);
+        replica.status = Some(status);
+        Ok(changed)
     }
 
-    /// The stream has broken, or could not be made. A reset outweighs silence: it tells more.
+    /// The stream broke or could not be opened. A reset takes precedence over silence, because it is stronger evidence.
     pub(crate) fn handle_lost(&mut self, name: &ReplicaName, how: Loss, at: Duration) {
-        let Some(seen) = self.replicas.get_mut(name) else { return };
-        seen.link = match (seen.link, how) {
-            (Link::Up { heard_at }, Loss::Silent) => Link::Down { since: heard_at, how },
+        let Some(replica) = self.replicas.get_mut(name) else { return };
+        replica.link = match (replica.link, how) {
+            (Link::Up { last_report_at }, Loss::Silent) => Link::Down { since: last_report_at, how },
             (Link::Down { how: Loss::Reset, .. }, _) | (Link::Down { how: Loss::Silent, .. }, Loss::Silent) => {
-                seen.link
+                replica.link
             }
-            (Link::Untried, Loss::Silent) => Link::Untried, // it was never heard: that is no loss
+            (Link::Untried, Loss::Silent) => Link::Untried, // never reached, so not lost
             (_, Loss::Reset) => Link::Down { since: at, how },
         };
     }
 
     pub(crate) fn handle_pod(&mut self, name: &ReplicaName, facts: PodFacts) {
-        let Some(seen) = self.replicas.get_mut(name) else { return };
-        if let Some(before) = &seen.pod {
+        let Some(replica) = self.replicas.get_mut(name) else { return };
+        if let Some(before) = &replica.pod {
             let other_container = facts.container_id.is_some()
                 && before.container_id.is_some()
                 && facts.container_id != before.container_id;
-            seen.ended |= before.uid != facts.uid || other_container;
+            replica.ended |= before.uid != facts.uid || other_container;
         }
-        seen.ended |= facts.exited;
-        seen.pod = Some(facts);
+        replica.ended |= facts.exited;
+        replica.pod = Some(facts);
     }
 
     pub(crate) fn handle_pod_deleted(&mut self, name: &ReplicaName) {
-        let Some(seen) = self.replicas.get_mut(name) else { return };
-        seen.pod = None;
-        seen.ended = true;
+        let Some(replica) = self.replicas.get_mut(name) else { return };
+        replica.pod = None;
+        replica.ended = true;
     }
 
-    /// The list of pods was read in full: `existing` are all there are.
+    /// The pods were listed in full, and `existing` names them all.
     pub(crate) fn handle_pods_listed(&mut self, existing: &[ReplicaName]) {
-        for (name, seen) in &mut self.replicas {
-            seen.pods_known = true;
+        for (name, replica) in &mut self.replicas {
+            replica.pods_known = true;
             if !existing.contains(name) {
-                seen.pod = None;
+                replica.pod = None;
             }
         }
     }
 
     pub(crate) fn view(&self, now: Duration, register: Register, spec: Spec, timings: Timings) -> View {
-        let replicas = self.replicas.iter().map(|(name, seen)| (name.clone(), seen.view(now))).collect();
+        let replicas = self.replicas.iter().map(|(name, replica)| (name.clone(), replica.view(now))).collect();
         View { elector: Elector::Operator, register, replicas, spec, timings }
     }
 
-    /// When a stream that is up will count as silent, if nothing comes.
+    /// The next time at which an open stream counts as silent, unless a report arrives.
     pub(crate) fn next_quiet(&self, now: Duration) -> Option<Duration> {
-        let quiet = self.replicas.values().filter_map(|seen| match seen.link {
-            Link::Up { heard_at } => Some(heard_at + QUIET_AFTER),
+        let quiet = self.replicas.values().filter_map(|replica| match replica.link {
+            Link::Up { last_report_at } => Some(last_report_at + QUIET_AFTER),
             _ => None,
         });
         quiet.filter(|at| *at > now).min()

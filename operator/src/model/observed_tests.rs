@@ -1,4 +1,4 @@
-//! What brokers, pods and streams say, folded and decided upon: stories of a few lines each.
+//! Tests the observed state and the election decisions that follow from it.
 
 use std::time::Duration;
 
@@ -7,10 +7,9 @@ use understudy_election::{Decision, Lease, Loss, Register};
 use understudy_proto as wire;
 use understudy_record::StoreId;
 
-use super::pods::PodFacts;
+use super::observed::{ObservedState, QUIET_AFTER, ReplicaHealth};
+use super::pod::PodFacts;
 use super::scene::{Scene, hearing, identity, name, pod, status};
-use super::sight::QUIET_AFTER;
-use super::standing::Standing;
 
 fn check(scene: &Scene, expected: Expect) {
     let text = match scene.decision() {
@@ -34,7 +33,7 @@ fn a_healthy_primary_is_left_alone() {
 #[test]
 fn broken_streams_are_enough() {
     let mut scene = Scene::new();
-    scene.sight.handle_lost(&name(0), Loss::Reset, scene.now);
+    scene.observed.handle_lost(&name(0), Loss::Reset, scene.now);
     check(&scene, expect!["wait: orders-1 still hears primary orders-0"]);
     scene.after(3);
     scene.hear_of_loss(1, 1, true);
@@ -49,8 +48,8 @@ fn broken_streams_are_enough() {
 #[test]
 fn the_kubelets_word_ends_a_process_once_no_backup_hears_it() {
     let mut scene = Scene::new();
-    scene.sight.handle_lost(&name(0), Loss::Reset, scene.now);
-    scene.sight.handle_pod(&name(0), PodFacts { exited: true, ..pod("p0", "c0") });
+    scene.observed.handle_lost(&name(0), Loss::Reset, scene.now);
+    scene.observed.handle_pod(&name(0), PodFacts { exited: true, ..pod("p0", "c0") });
     scene.hear(1, 1, wire::Role::Backup, None);
     scene.hear(2, 1, wire::Role::Backup, None);
     check(&scene, expect!["elect orders-2 at 2 with orders-1 orders-2: the process of primary orders-0 has ended"]);
@@ -60,7 +59,7 @@ fn the_kubelets_word_ends_a_process_once_no_backup_hears_it() {
 #[test]
 fn a_process_that_answers_lives_whatever_its_pod_says() {
     let mut scene = Scene::new();
-    scene.sight.handle_pod_deleted(&name(0));
+    scene.observed.handle_pod_deleted(&name(0));
     check(&scene, expect!["wait: primary orders-0 is heard"]);
 }
 
@@ -68,7 +67,7 @@ fn a_process_that_answers_lives_whatever_its_pod_says() {
 #[test]
 fn a_restarted_primary_is_another_one() {
     let mut scene = Scene::new();
-    scene.sight.handle_lost(&name(0), Loss::Reset, scene.now);
+    scene.observed.handle_lost(&name(0), Loss::Reset, scene.now);
     scene.after(200);
     scene.hear(0, 2, wire::Role::Idle, None);
     scene.hear_of_loss(1, 200, true);
@@ -84,7 +83,7 @@ fn a_restarted_primary_is_another_one() {
 #[test]
 fn one_that_reads_its_journal_is_not_counted() {
     let mut scene = Scene::new();
-    scene.sight.handle_lost(&name(0), Loss::Reset, scene.now);
+    scene.observed.handle_lost(&name(0), Loss::Reset, scene.now);
     scene.hear_of_loss(1, 0, true);
     scene.hear(2, 2, wire::Role::Recovering, None);
     check(
@@ -114,15 +113,15 @@ fn silence_counts_from_the_last_word_and_after_the_timeout() {
 #[test]
 fn a_lost_disk_is_another_store() {
     let mut scene = Scene::new();
-    scene.sight.handle_lost(&name(0), Loss::Reset, scene.now);
-    scene.sight.handle_pod_deleted(&name(0));
+    scene.observed.handle_lost(&name(0), Loss::Reset, scene.now);
+    scene.observed.handle_pod_deleted(&name(0));
     scene.hear_of_loss(1, 0, true);
     scene.hear_of_loss(2, 0, true);
-    scene.sight.handle_pod(&name(0), pod("p0-new", "c9"));
+    scene.observed.handle_pod(&name(0), pod("p0-new", "c9"));
     let mut fresh = status(0, 5, wire::Role::Idle);
     fresh.identity.as_mut().unwrap().store = StoreId(77).to_string();
     (fresh.epoch, fresh.last) = (0, None);
-    scene.sight.handle_status(&name(0), fresh, true, scene.now).unwrap();
+    scene.observed.handle_status(&name(0), fresh, true, scene.now).unwrap();
     check(
         &scene,
         expect![
@@ -143,7 +142,7 @@ fn a_broker_that_says_it_is_done_is_done() {
 #[test]
 fn a_quiet_stream_is_looked_at_again_in_time() {
     let scene = Scene::new();
-    assert_eq!(scene.sight.next_quiet(scene.now), Some(scene.now + QUIET_AFTER));
+    assert_eq!(scene.observed.next_quiet(scene.now), Some(scene.now + QUIET_AFTER));
 }
 
 /// A status that makes no sense changes nothing and is shown.
@@ -153,8 +152,8 @@ fn nonsense_is_refused() {
     let refused = |scene: &mut Scene, change: fn(&mut wire::Status)| {
         let mut status = status(1, 1, wire::Role::Backup);
         change(&mut status);
-        let error = scene.sight.handle_status(&name(1), status, false, scene.now).unwrap_err();
-        assert!(scene.sight.replica(&name(1)).unwrap().refused.is_some());
+        let error = scene.observed.handle_status(&name(1), status, false, scene.now).unwrap_err();
+        assert!(scene.observed.replica(&name(1)).unwrap().refused.is_some());
         error.to_string()
     };
     expect!["the status carries no identity"].assert_eq(&refused(&mut scene, |status| status.identity = None));
@@ -175,11 +174,11 @@ fn nonsense_is_refused() {
 #[test]
 fn a_late_kubelet_does_no_harm() {
     let mut scene = Scene::new();
-    scene.sight.handle_lost(&name(0), Loss::Reset, scene.now);
+    scene.observed.handle_lost(&name(0), Loss::Reset, scene.now);
     scene.hear(0, 1, wire::Role::Primary, None);
-    scene.sight.handle_pod(&name(0), pod("p0", "c0-next"));
+    scene.observed.handle_pod(&name(0), pod("p0", "c0-next"));
     check(&scene, expect!["wait: primary orders-0 is heard"]);
-    assert_eq!(scene.sight.replica(&name(0)).unwrap().heard(scene.now).unwrap().epoch, 1);
+    assert_eq!(scene.observed.replica(&name(0)).unwrap().live_status(scene.now).unwrap().epoch, 1);
 }
 
 /// A backup that was restarted keeps its store and its place in the set, and is no help until it follows again.
@@ -188,10 +187,10 @@ fn in_the_set_and_at_work_are_two_things() {
     let mut scene = Scene::new();
     let works = |scene: &Scene, ordinal| {
         let understudy_election::Register::Held(observed) = scene.tracker.register() else { panic!("no Lease") };
-        scene.sight.replica(&name(ordinal)).unwrap().works_in_set(&observed.lease, scene.now)
+        scene.observed.replica(&name(ordinal)).unwrap().is_active_member(&observed.lease, scene.now)
     };
     assert!(works(&scene, 0) && works(&scene, 1));
-    scene.sight.handle_pod(&name(1), pod("p1-new", "c1-new"));
+    scene.observed.handle_pod(&name(1), pod("p1-new", "c1-new"));
     assert!(!works(&scene, 1), "the pod is another one, and its process has not spoken");
     scene.hear(1, 2, wire::Role::Idle, None);
     assert!(!works(&scene, 1), "it follows nobody yet");
@@ -206,7 +205,7 @@ fn a_log_that_grows_is_no_news() {
     let mut said = status(0, 1, wire::Role::Primary);
     let mut told = |status: &wire::Status, first, after_ms| {
         scene.after(after_ms);
-        scene.sight.handle_status(&name(0), status.clone(), first, scene.now).unwrap()
+        scene.observed.handle_status(&name(0), status.clone(), first, scene.now).unwrap()
     };
     told(&said, false, 0);
     assert!(told(&said, true, 500), "another stream");
@@ -226,42 +225,46 @@ fn a_log_that_grows_is_no_news() {
 #[test]
 fn a_replica_is_known_once_it_has_spoken_or_cannot() {
     let now = std::time::Duration::from_secs(1);
-    let mut sight = super::sight::Sight::new("orders");
-    sight.keep_only(&[name(0), name(1), name(2)]);
-    let knows = |sight: &super::sight::Sight| [0, 1, 2].map(|ordinal| sight.knows(&name(ordinal), now));
+    let mut observed = ObservedState::new("orders");
+    observed.keep_only(&[name(0), name(1), name(2)]);
+    let knows = |observed: &ObservedState| [0, 1, 2].map(|ordinal| observed.knows(&name(ordinal), now));
     let address = Some("10.0.0.1".to_owned());
-    sight.handle_pod(&name(0), PodFacts { ip: address.clone(), ..pod("p0", "c0") });
-    sight.handle_pod(&name(1), PodFacts { ip: address.clone(), exited: true, ..pod("p1", "c1") });
-    sight.handle_pod(&name(2), PodFacts { ip: None, ..pod("p2", "c2") });
-    assert_eq!(knows(&sight), [false, true, true]);
-    sight.handle_lost(&name(0), Loss::Silent, now);
-    assert_eq!(knows(&sight), [false, true, true], "what was never heard is not lost");
-    sight.handle_lost(&name(0), Loss::Reset, now);
-    sight.handle_pod(&name(2), PodFacts { ip: address, ..pod("p2", "c2") });
-    assert_eq!(knows(&sight), [true, true, false]);
+    observed.handle_pod(&name(0), PodFacts { ip: address.clone(), ..pod("p0", "c0") });
+    observed.handle_pod(&name(1), PodFacts { ip: address.clone(), exited: true, ..pod("p1", "c1") });
+    observed.handle_pod(&name(2), PodFacts { ip: None, ..pod("p2", "c2") });
+    assert_eq!(knows(&observed), [false, true, true]);
+    observed.handle_lost(&name(0), Loss::Silent, now);
+    assert_eq!(knows(&observed), [false, true, true], "what was never heard is not lost");
+    observed.handle_lost(&name(0), Loss::Reset, now);
+    observed.handle_pod(&name(2), PodFacts { ip: address, ..pod("p2", "c2") });
+    assert_eq!(knows(&observed), [true, true, false]);
 }
 
 /// What a roll leaves alone until it is done, what it gives some time, and what it replaces at once.
 #[test]
 fn who_reads_or_follows_is_busy_and_who_waits_in_vain_is_stuck() {
     let mut scene = Scene::new();
-    assert_eq!(standing(&scene, 1), Standing::InSync);
+    assert_eq!(health(&scene, 1), ReplicaHealth::InSync);
     scene.hear(1, 2, wire::Role::CatchingUp, hearing(None));
-    assert_eq!(standing(&scene, 1), Standing::InSync, "its store is in the set, and it hears the primary");
+    assert_eq!(health(&scene, 1), ReplicaHealth::InSync, "its store is in the set, and it hears the primary");
     let mut newcomer = status(1, 2, wire::Role::Backup);
     newcomer.identity.as_mut().unwrap().store = StoreId(77).to_string();
     newcomer.heard = hearing(None);
-    scene.sight.handle_status(&name(1), newcomer.clone(), true, scene.now).unwrap();
-    assert_eq!(standing(&scene, 1), Standing::Busy, "it has fetched all, and is not in the set yet");
+    scene.observed.handle_status(&name(1), newcomer.clone(), true, scene.now).unwrap();
+    assert_eq!(health(&scene, 1), ReplicaHealth::Busy, "it has fetched all, and is not in the set yet");
     newcomer.heard = None;
-    scene.sight.handle_status(&name(1), newcomer, true, scene.now).unwrap();
-    assert_eq!(standing(&scene, 1), Standing::Adrift);
-    assert_eq!(without_primary(&scene, 1, Some(lease(&scene))), Standing::Leaderless, "it waits for one, as all do");
+    scene.observed.handle_status(&name(1), newcomer, true, scene.now).unwrap();
+    assert_eq!(health(&scene, 1), ReplicaHealth::Disconnected);
+    assert_eq!(
+        without_primary(&scene, 1, Some(lease(&scene))),
+        ReplicaHealth::Leaderless,
+        "it waits for one, as all do"
+    );
     scene.hear(1, 2, wire::Role::Recovering, None);
-    assert_eq!(standing(&scene, 1), Standing::Busy);
+    assert_eq!(health(&scene, 1), ReplicaHealth::Busy);
     let too_old = wire::Status { needs_upgrade: "upgrade it".into(), ..status(1, 2, wire::Role::Recovering) };
-    scene.sight.handle_status(&name(1), too_old, true, scene.now).unwrap();
-    assert_eq!(standing(&scene, 1), Standing::Stuck, "the roll is its cure");
+    scene.observed.handle_status(&name(1), too_old, true, scene.now).unwrap();
+    assert_eq!(health(&scene, 1), ReplicaHealth::Stuck, "the roll is its cure");
 }
 
 /// Its link is reset, or there is another primary that it has not heard of.
@@ -269,14 +272,14 @@ fn who_reads_or_follows_is_busy_and_who_waits_in_vain_is_stuck() {
 fn a_member_that_hears_no_primary_is_not_idle() {
     let mut scene = Scene::new();
     scene.hear(1, 1, wire::Role::Idle, hearing(Some(wire::Lost { since_ms: 0, reset: true })));
-    assert_eq!(standing(&scene, 1), Standing::Busy, "it dials again, or is put out of the set");
-    assert_eq!(without_primary(&scene, 1, Some(lease(&scene))), Standing::Leaderless);
+    assert_eq!(health(&scene, 1), ReplicaHealth::Busy, "it dials again, or is put out of the set");
+    assert_eq!(without_primary(&scene, 1, Some(lease(&scene))), ReplicaHealth::Leaderless);
     scene.hear(1, 2, wire::Role::Idle, None);
-    assert_eq!(without_primary(&scene, 1, Some(lease(&scene))), Standing::Leaderless, "it has just begun");
+    assert_eq!(without_primary(&scene, 1, Some(lease(&scene))), ReplicaHealth::Leaderless, "it has just begun");
     let next = lease(&scene).elect(&identity(2, 1), &[identity(1, 2), identity(2, 1)].into()).unwrap();
-    assert_eq!(without_primary(&scene, 1, Some(&next)), Standing::Leaderless);
+    assert_eq!(without_primary(&scene, 1, Some(&next)), ReplicaHealth::Leaderless);
     scene.hear(1, 2, wire::Role::Backup, hearing(None));
-    assert_eq!(without_primary(&scene, 1, Some(&next)), Standing::Busy, "it still speaks of the primary before");
+    assert_eq!(without_primary(&scene, 1, Some(&next)), ReplicaHealth::Busy, "it still speaks of the primary before");
 }
 
 #[test]
@@ -285,28 +288,32 @@ fn a_member_whose_memory_counts_is_not_restarted() {
     let members = (0..3).map(|ordinal| identity(ordinal, 1).member(true));
     let lease = Lease::bootstrap(&identity(0, 1), members.clone().collect(), Duration::from_secs(5)).unwrap();
     scene.hear(1, 1, wire::Role::Idle, None);
-    assert_eq!(without_primary(&scene, 1, Some(&lease)), Standing::Busy);
+    assert_eq!(without_primary(&scene, 1, Some(&lease)), ReplicaHealth::Busy);
     // The Lease is gone, and its log says who was in the set.
-    assert_eq!(without_primary(&scene, 1, None), Standing::Leaderless);
+    assert_eq!(without_primary(&scene, 1, None), ReplicaHealth::Leaderless);
     let in_sync = members.map(|member| member.to_string()).collect();
     let said = wire::Status { in_sync, ..status(1, 1, wire::Role::Idle) };
-    scene.sight.handle_status(&name(1), said, true, scene.now).unwrap();
-    assert_eq!(without_primary(&scene, 1, None), Standing::Busy);
+    scene.observed.handle_status(&name(1), said, true, scene.now).unwrap();
+    assert_eq!(without_primary(&scene, 1, None), ReplicaHealth::Busy);
 }
 
 #[test]
 fn of_one_that_is_not_heard_the_kubelet_knows() {
     let mut scene = Scene::new();
-    scene.sight.handle_lost(&name(1), Loss::Reset, scene.now);
+    scene.observed.handle_lost(&name(1), Loss::Reset, scene.now);
     let mut with = |facts: PodFacts| {
-        scene.sight.handle_pod(&name(1), facts);
+        scene.observed.handle_pod(&name(1), facts);
         without_primary(&scene, 1, Some(lease(&scene)))
     };
-    assert_eq!(with(pod("p1", "c1")), Standing::Leaderless);
-    assert_eq!(with(PodFacts { ready: true, ..pod("p1", "c1") }), Standing::Busy, "the operator may be cut off");
-    assert_eq!(with(PodFacts { exited: true, ..pod("p1", "c1") }), Standing::Adrift, "it is started again at once");
-    assert_eq!(with(pod("p1", "c2")), Standing::Adrift);
-    assert_eq!(with(PodFacts { exited: true, stuck: true, ..pod("p1", "c2") }), Standing::Stuck);
+    assert_eq!(with(pod("p1", "c1")), ReplicaHealth::Leaderless);
+    assert_eq!(with(PodFacts { ready: true, ..pod("p1", "c1") }), ReplicaHealth::Busy, "the operator may be cut off");
+    assert_eq!(
+        with(PodFacts { exited: true, ..pod("p1", "c1") }),
+        ReplicaHealth::Disconnected,
+        "it is started again at once"
+    );
+    assert_eq!(with(pod("p1", "c2")), ReplicaHealth::Disconnected);
+    assert_eq!(with(PodFacts { exited: true, stuck: true, ..pod("p1", "c2") }), ReplicaHealth::Stuck);
 }
 
 fn lease(scene: &Scene) -> &Lease {
@@ -314,11 +321,11 @@ fn lease(scene: &Scene) -> &Lease {
     &observed.lease
 }
 
-fn standing(scene: &Scene, ordinal: u64) -> Standing {
-    let seen = scene.sight.replica(&name(ordinal)).unwrap();
-    seen.standing(&name(ordinal), Some(lease(scene)), true, scene.now)
+fn health(scene: &Scene, ordinal: u64) -> ReplicaHealth {
+    let seen = scene.observed.replica(&name(ordinal)).unwrap();
+    seen.health(&name(ordinal), Some(lease(scene)), true, scene.now)
 }
 
-fn without_primary(scene: &Scene, ordinal: u64, lease: Option<&Lease>) -> Standing {
-    scene.sight.replica(&name(ordinal)).unwrap().standing(&name(ordinal), lease, false, scene.now)
+fn without_primary(scene: &Scene, ordinal: u64, lease: Option<&Lease>) -> ReplicaHealth {
+    scene.observed.replica(&name(ordinal)).unwrap().health(&name(ordinal), lease, false, scene.now)
 }

@@ -1,26 +1,26 @@
-//! What a Pod object says of the process in it, reduced to what elections, rolls and the status need. Pure.
+//! The facts about a Pod that elections, rollouts and the status need. Pure.
 
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 
-use crate::names::BROKER_CONTAINER;
+use crate::model::names::BROKER_CONTAINER;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PodFacts {
     pub(crate) uid: String,
     pub(crate) ip: Option<String>,
     pub(crate) node: Option<String>,
-    /// The container's life that the kubelet last reported. Another one means that the process before has ended.
+    /// The container that the kubelet last reported. A change means that the previous process has exited.
     pub(crate) container_id: Option<String>,
-    /// The kubelet says that no process runs in it.
+    /// The kubelet reports that no process is running.
     pub(crate) exited: bool,
-    /// It gets nowhere by itself: no node takes it, its image is not there, it ends again and again.
+    /// The pod cannot make progress: it is unschedulable, its image is missing, or it is crash-looping.
     pub(crate) stuck: bool,
-    /// Somebody has asked for its deletion; the process may still be handing over.
+    /// Deletion has been requested. The process may still be performing a switchover.
     pub(crate) deleting: bool,
     pub(crate) ready: bool,
-    /// Of the pod's template, as the StatefulSet controller labels it.
+    /// The template revision, from the StatefulSet controller's label.
     pub(crate) revision: Option<String>,
-    /// Why it does not run, in the words of whoever knows.
+    /// Why the pod is not running, as the kubelet or the scheduler reports it.
     pub(crate) trouble: Option<String>,
 }
 

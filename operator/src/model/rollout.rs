@@ -1,175 +1,175 @@
-//! Replacing outdated pods, one step at a time: backups first, the primary last and after a hand-over. Pure; asked again
-//! whenever something changes.
+//! Plans a rolling update one step at a time: backups first, then the primary after a switchover. Pure.
 //!
-//! Never takes a pod out of the in-sync set that `minInSync` needs. A pod that does no work may go at any time, so that a
-//! corrected image reaches pods that never started; one that catches up or reads its journal is left until it is in sync, since
-//! its successor would begin anew, and one that is only between two things until it is through ([`super::standing`]).
+//! It never deletes an in-sync pod that `minInSync` needs. An inactive pod can be deleted at any time, so that a
+//! corrected image reaches pods that never started. A pod that is recovering or catching up is left until it is in
+//! sync, because its replacement would start over. Pods in a transient state get a grace period.
 
 use std::fmt;
 
 use understudy_crds::Timestamp;
 use understudy_record::ReplicaName;
 
-/// One pod of the spec, as it is.
+/// The state of one pod in the spec.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct RollPod {
+pub(crate) struct RolloutPod {
     pub(crate) name: ReplicaName,
-    /// Absent: the pod does not exist, or is being deleted.
+    /// `None` if the pod does not exist or is being deleted.
     pub(crate) uid: Option<String>,
     pub(crate) outdated: bool,
     pub(crate) in_sync: bool,
-    /// Not in sync, and not to be disturbed: it catches up or reads its journal, or has done nothing for a moment only.
+    /// Not in sync, but must not be deleted: it is recovering, catching up, or within a grace period.
     pub(crate) busy: bool,
-    /// It gets nowhere by itself, for a reason that is known.
+    /// Known to be unable to make progress.
     pub(crate) stuck: bool,
-    /// Absent, since the API server refuses it: it may come once others ask for less.
+    /// The API server refuses to create it. That may change once other pods request fewer resources.
     pub(crate) refused: bool,
-    /// The Lease names it, whether it does its work or not.
+    /// Holds the Lease, whether or not it serves.
     pub(crate) primary: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum RollStep {
-    /// Every pod is there and has the newest template.
+pub(crate) enum RolloutStep {
+    /// All pods exist and have the latest template.
     Done,
-    /// Wait: something is under way.
+    /// An earlier step is still in progress.
     Wait {
         outdated: usize,
-        reason: RollWait,
+        reason: RolloutWait,
     },
     Delete {
         pod: ReplicaName,
         uid: String,
     },
-    HandOver {
+    Switchover {
         from: ReplicaName,
     },
-    /// A person has to decide.
-    Hold(RollHold),
+    /// The rollout needs an administrator or a maintenance window.
+    Hold(RolloutHold),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum RollWait {
+pub(crate) enum RolloutWait {
     PodsAbsent(Vec<ReplicaName>),
     NotInSync(Vec<ReplicaName>),
     NoPrimary,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum RollHold {
+pub(crate) enum RolloutHold {
     /// Each in-sync replica is needed for confirms.
     MinInSync { in_sync: usize, min_in_sync: usize },
-    /// Only the primary is left, and handing over is a person's (`update.strategy: Supervised`).
+    /// Only the primary is outdated, and switchovers are manual (`update.strategy: Supervised`).
     AwaitsSwitchover { primary: ReplicaName },
-    /// The only replica of the spec, which nobody can take over from, and restarting it is a person's.
+    /// The only replica is outdated, and restarts are manual.
     AwaitsRestart { pod: ReplicaName },
-    /// A person has ordered that nothing be rolled out now.
-    Ordered { outdated: usize, order: Order },
+    /// An annotation or the maintenance windows forbid a rollout now.
+    Suspended { outdated: usize, suspension: Suspension },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Order {
+pub(crate) enum Suspension {
     Paused,
     Maintenance,
-    /// No maintenance window of the spec is open; the next one begins then, in seconds since 1970.
+    /// No maintenance window is open. `next` is the start of the next one, in seconds since 1970.
     Window {
         next: i64,
     },
 }
 
-/// What a roll has to keep to.
+/// The constraints on a rollout.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct RollRules {
-    /// The spec's, fenced ones included.
+pub(crate) struct RolloutRules {
+    /// The number of replicas in the spec, including fenced ones.
     pub(crate) replicas: usize,
     pub(crate) min_in_sync: usize,
-    /// The hand-over is a person's, and so is the restart of a single broker.
+    /// Switchovers and the restart of a single broker are manual.
     pub(crate) supervised: bool,
-    pub(crate) order: Option<Order>,
+    pub(crate) suspension: Option<Suspension>,
 }
 
-pub(crate) fn next(pods: &[RollPod], rules: RollRules) -> RollStep {
-    let RollRules { replicas, min_in_sync, supervised, order } = rules;
-    let outdated: Vec<&RollPod> = pods.iter().filter(|pod| pod.outdated && pod.uid.is_some()).collect();
+pub(crate) fn next(pods: &[RolloutPod], rules: RolloutRules) -> RolloutStep {
+    let RolloutRules { replicas, min_in_sync, supervised, suspension } = rules;
+    let outdated: Vec<&RolloutPod> = pods.iter().filter(|pod| pod.outdated && pod.uid.is_some()).collect();
     if outdated.is_empty() && pods.iter().all(|pod| pod.uid.is_some()) {
-        return RollStep::Done;
+        return RolloutStep::Done;
     }
-    // What does no work is no loss, and may be what the change is to mend. The Lease's holder may only be late, unless it is known
-    // to be stuck, or there is nobody else who could do its work.
-    let may_come = |pod: &RollPod| pod.busy || (pod.primary && replicas > 1);
+    // Deleting an inactive pod loses nothing, and the update may repair it. The Lease holder may only be slow, so it is
+    // spared unless it is stuck or is the only replica.
+    let may_come = |pod: &RolloutPod| pod.busy || (pod.primary && replicas > 1);
     let idle = outdated.iter().find(|pod| !pod.in_sync && (pod.stuck || !may_come(pod)));
-    let mends = |order: &Order| matches!(order, Order::Window { .. }) && idle.is_some();
-    if let Some(order) = order.filter(|order| !outdated.is_empty() && !mends(order)) {
-        return RollStep::Hold(RollHold::Ordered { outdated: outdated.len(), order });
+    let mends = |suspension: &Suspension| matches!(suspension, Suspension::Window { .. }) && idle.is_some();
+    if let Some(suspension) = suspension.filter(|suspension| !outdated.is_empty() && !mends(suspension)) {
+        return RolloutStep::Hold(RolloutHold::Suspended { outdated: outdated.len(), suspension });
     }
-    let wait = |reason| RollStep::Wait { outdated: outdated.len(), reason };
-    let names = |pods: &mut dyn Iterator<Item = &RollPod>| pods.map(|pod| pod.name.clone()).collect::<Vec<_>>();
-    let delete = |pod: &RollPod| RollStep::Delete { pod: pod.name.clone(), uid: pod.uid.clone().unwrap_or_default() };
+    let wait = |reason| RolloutStep::Wait { outdated: outdated.len(), reason };
+    let names = |pods: &mut dyn Iterator<Item = &RolloutPod>| pods.map(|pod| pod.name.clone()).collect::<Vec<_>>();
+    let delete =
+        |pod: &RolloutPod| RolloutStep::Delete { pod: pod.name.clone(), uid: pod.uid.clone().unwrap_or_default() };
 
-    // One at a time. What is refused comes when another one makes room for it.
+    // Replace one pod at a time. A refused pod is not waited for, because replacing another may make room for it.
     if outdated.is_empty() || pods.iter().any(|pod| pod.uid.is_none() && !pod.refused) {
-        return wait(RollWait::PodsAbsent(names(&mut pods.iter().filter(|pod| pod.uid.is_none()))));
+        return wait(RolloutWait::PodsAbsent(names(&mut pods.iter().filter(|pod| pod.uid.is_none()))));
     }
     if let Some(pod) = idle {
         return delete(pod);
     }
-    let pods: Vec<&RollPod> = pods.iter().filter(|pod| pod.uid.is_some()).collect();
+    let pods: Vec<&RolloutPod> = pods.iter().filter(|pod| pod.uid.is_some()).collect();
     let not_in_sync = names(&mut pods.iter().copied().filter(|pod| !pod.in_sync));
     if !not_in_sync.is_empty() {
-        return wait(RollWait::NotInSync(not_in_sync));
+        return wait(RolloutWait::NotInSync(not_in_sync));
     }
     if let ([only], 1) = (pods.as_slice(), replicas) {
         // A single broker cannot be replaced without a pause.
         return match supervised {
-            true => RollStep::Hold(RollHold::AwaitsRestart { pod: only.name.clone() }),
+            true => RolloutStep::Hold(RolloutHold::AwaitsRestart { pod: only.name.clone() }),
             false => delete(only),
         };
     }
-    let Some(primary) = pods.iter().find(|pod| pod.primary) else { return wait(RollWait::NoPrimary) };
+    let Some(primary) = pods.iter().find(|pod| pod.primary) else { return wait(RolloutWait::NoPrimary) };
     // All others may be fenced.
     if pods.len() <= min_in_sync.max(1) {
-        return RollStep::Hold(RollHold::MinInSync { in_sync: pods.len(), min_in_sync });
+        return RolloutStep::Hold(RolloutHold::MinInSync { in_sync: pods.len(), min_in_sync });
     }
     match outdated.iter().find(|pod| !pod.primary) {
         Some(backup) => delete(backup),
-        None if supervised => RollStep::Hold(RollHold::AwaitsSwitchover { primary: primary.name.clone() }),
-        None => RollStep::HandOver { from: primary.name.clone() },
+        None if supervised => RolloutStep::Hold(RolloutHold::AwaitsSwitchover { primary: primary.name.clone() }),
+        None => RolloutStep::Switchover { from: primary.name.clone() },
     }
 }
 
-impl RollStep {
-    /// For the `Ready` condition: reason and text, `None` if there is nothing to roll.
+impl RolloutStep {
+    /// Reason and message for the `Ready` condition. `None` if the rollout is complete.
     pub(crate) fn text(&self) -> Option<(&'static str, String)> {
         match self {
             Self::Done => None,
             Self::Wait { outdated: 0, reason } => Some(("PodsAbsent", format!("waiting for {reason}"))),
             Self::Wait { outdated, reason } => Some(("Rolling", format!("{outdated} outdated; waiting for {reason}"))),
             Self::Delete { pod, .. } => Some(("Rolling", format!("{pod} is being replaced"))),
-            Self::HandOver { from } => Some(("Rolling", format!("primary {from} hands over, then it is replaced"))),
-            Self::Hold(RollHold::AwaitsSwitchover { primary }) => Some((
+            Self::Switchover { from } => Some(("Rolling", format!("primary {from} hands over, then it is replaced"))),
+            Self::Hold(RolloutHold::AwaitsSwitchover { primary }) => Some((
                 "AwaitsSwitchover",
                 format!(
                     "all but primary {primary} are replaced; updates are supervised: hand the role over (kubectl understudy switchover)"
                 ),
             )),
-            Self::Hold(RollHold::AwaitsRestart { pod }) => Some((
+            Self::Hold(RolloutHold::AwaitsRestart { pod }) => Some((
                 "AwaitsRestart",
                 format!(
                     "{pod} is outdated; updates are supervised, and it is the only replica, so that clients wait for its \
                      restart: delete the pod when it suits"
                 ),
             )),
-            Self::Hold(RollHold::Ordered { outdated, order: Order::Paused }) => {
+            Self::Hold(RolloutHold::Suspended { outdated, suspension: Suspension::Paused }) => {
                 Some(("Paused", format!("{outdated} outdated; reconciliation is paused")))
             }
-            Self::Hold(RollHold::Ordered { outdated, order: Order::Maintenance }) => {
+            Self::Hold(RolloutHold::Suspended { outdated, suspension: Suspension::Maintenance }) => {
                 Some(("Maintenance", format!("{outdated} outdated; nothing is rolled out during maintenance")))
             }
-            Self::Hold(RollHold::Ordered { outdated, order: Order::Window { next } }) => {
+            Self::Hold(RolloutHold::Suspended { outdated, suspension: Suspension::Window { next } }) => {
                 let next = Timestamp::from_unix_ms(next.saturating_mul(1000));
                 Some(("OutsideWindow", format!("{outdated} outdated; the next maintenance window begins at {next}")))
             }
-            Self::Hold(RollHold::MinInSync { in_sync, min_in_sync }) => Some((
+            Self::Hold(RolloutHold::MinInSync { in_sync, min_in_sync }) => Some((
                 "RollHeld",
                 format!(
                     "no pod can be replaced: minInSync is {min_in_sync} and {in_sync} replicas are in sync, so confirms would \
@@ -180,7 +180,7 @@ impl RollStep {
     }
 }
 
-impl fmt::Display for RollWait {
+impl fmt::Display for RolloutWait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let list = |names: &[ReplicaName]| names.iter().map(ReplicaName::to_string).collect::<Vec<_>>().join(", ");
         match self {
@@ -201,13 +201,13 @@ mod tests {
     /// `c` does nothing, `s` is stuck, `q` is the Lease's holder and stuck, `-` absent, `x` refused; `!` after it: outdated.
     fn check(pods: &str, min_in_sync: usize, expected: Expect) {
         let replicas = pods.split(' ').count();
-        check_by(pods, RollRules { replicas, min_in_sync, supervised: false, order: None }, expected);
+        check_by(pods, RolloutRules { replicas, min_in_sync, supervised: false, suspension: None }, expected);
     }
 
-    fn check_by(pods: &str, rules: RollRules, expected: Expect) {
-        let pods: Vec<RollPod> = (0..)
+    fn check_by(pods: &str, rules: RolloutRules, expected: Expect) {
+        let pods: Vec<RolloutPod> = (0..)
             .zip(pods.split(' '))
-            .map(|(ordinal, word)| RollPod {
+            .map(|(ordinal, word)| RolloutPod {
                 name: ReplicaName::new(&format!("orders-{ordinal}")),
                 uid: (!word.starts_with(['-', 'x'])).then(|| format!("u{ordinal}")),
                 outdated: word.ends_with('!'),
@@ -220,8 +220,8 @@ mod tests {
             .collect();
         let step = next(&pods, rules);
         let text = match &step {
-            RollStep::Delete { pod, uid } => format!("delete {pod} {uid}"),
-            RollStep::HandOver { from } => format!("hand over from {from}"),
+            RolloutStep::Delete { pod, uid } => format!("delete {pod} {uid}"),
+            RolloutStep::Switchover { from } => format!("hand over from {from}"),
             other => other.text().map_or("done".into(), |(reason, text)| format!("{reason}: {text}")),
         };
         expected.assert_eq(&text);
@@ -280,10 +280,10 @@ mod tests {
         check("P! f! B!", 2, expect!["Rolling: 3 outdated; waiting for orders-1 to be in sync"]);
         check("P! f! c!", 2, expect!["delete orders-2 u2"]);
         check("P! B! B!", 2, expect!["delete orders-1 u1"]);
-        let order = Some(Order::Window { next: 1_795_996_800 });
+        let suspension = Some(Suspension::Window { next: 1_795_996_800 });
         check_by(
             "P! f! B!",
-            RollRules { replicas: 3, min_in_sync: 2, supervised: false, order },
+            RolloutRules { replicas: 3, min_in_sync: 2, supervised: false, suspension },
             expect!["OutsideWindow: 3 outdated; the next maintenance window begins at 2026-11-30T00:00:00.000Z"],
         );
     }
@@ -308,7 +308,7 @@ mod tests {
 
     #[test]
     fn what_persons_have_ordered() {
-        let rules = RollRules { replicas: 3, min_in_sync: 2, supervised: true, order: None };
+        let rules = RolloutRules { replicas: 3, min_in_sync: 2, supervised: true, suspension: None };
         check_by("P! B! B", rules, expect!["delete orders-1 u1"]);
         check_by(
             "P! B B",
@@ -318,22 +318,23 @@ mod tests {
             ],
         );
         check_by("B! P B", rules, expect!["delete orders-0 u0"]);
-        let ordered = |order| RollRules { replicas: 3, order: Some(order), min_in_sync: 2, supervised: true };
-        check_by("P! B! B", ordered(Order::Paused), expect!["Paused: 2 outdated; reconciliation is paused"]);
+        let suspended =
+            |suspension| RolloutRules { replicas: 3, suspension: Some(suspension), min_in_sync: 2, supervised: true };
+        check_by("P! B! B", suspended(Suspension::Paused), expect!["Paused: 2 outdated; reconciliation is paused"]);
         check_by(
             "P! B! B",
-            ordered(Order::Maintenance),
+            suspended(Suspension::Maintenance),
             expect!["Maintenance: 2 outdated; nothing is rolled out during maintenance"],
         );
-        check_by("P B B", ordered(Order::Paused), expect!["done"]);
-        let window = ordered(Order::Window { next: 1_795_996_800 });
+        check_by("P B B", suspended(Suspension::Paused), expect!["done"]);
+        let window = suspended(Suspension::Window { next: 1_795_996_800 });
         check_by(
             "P! B! B",
             window,
             expect!["OutsideWindow: 2 outdated; the next maintenance window begins at 2026-11-30T00:00:00.000Z"],
         );
         check_by("P B c!", window, expect!["delete orders-2 u2"]);
-        check_by("c! P B", ordered(Order::Paused), expect!["Paused: 1 outdated; reconciliation is paused"]);
+        check_by("c! P B", suspended(Suspension::Paused), expect!["Paused: 1 outdated; reconciliation is paused"]);
         check_by("P B B", window, expect!["done"]);
     }
 
@@ -343,7 +344,7 @@ mod tests {
         check("P!", 1, expect!["delete orders-0 u0"]);
         check("P", 1, expect!["done"]);
         check("f!", 1, expect!["Rolling: 1 outdated; waiting for orders-0 to be in sync"]);
-        let supervised = RollRules { replicas: 1, min_in_sync: 1, supervised: true, order: None };
+        let supervised = RolloutRules { replicas: 1, min_in_sync: 1, supervised: true, suspension: None };
         check_by(
             "P!",
             supervised,
@@ -352,7 +353,7 @@ mod tests {
             ],
         );
         check_by("p!", supervised, expect!["delete orders-0 u0"]);
-        let closed = RollRules { order: Some(Order::Window { next: 1_795_996_800 }), ..supervised };
+        let closed = RolloutRules { suspension: Some(Suspension::Window { next: 1_795_996_800 }), ..supervised };
         check_by("p!", closed, expect!["delete orders-0 u0"]);
         check_by(
             "P!",
@@ -364,7 +365,7 @@ mod tests {
     /// All but one are fenced, and left out of what is looked at.
     #[test]
     fn the_last_one_that_is_not_fenced_is_no_single_broker() {
-        let rules = RollRules { replicas: 2, min_in_sync: 1, supervised: false, order: None };
+        let rules = RolloutRules { replicas: 2, min_in_sync: 1, supervised: false, suspension: None };
         check_by(
             "P!",
             rules,

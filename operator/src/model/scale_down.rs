@@ -1,43 +1,48 @@
-//! Which pods must not go though the spec has fewer: as long as the primary is among them, or nobody who stays holds every
-//! confirmed message, or too few of those who stay do. Pure, but for the last step.
+//! Decides how many pods to keep during a scale-down. Extra pods stay until the primary is a remaining pod and enough
+//! remaining pods hold every confirmed message. Pure.
 //!
-//! A fenced replica is not waited for: a person keeps it out, and says so by that. `minInSync` counts all the same.
+//! Fenced replicas are not waited for, unless `minInSync` needs them.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use understudy_record::ReplicaName;
 
-use super::task::Task;
-
-/// Nobody knows yet.
-pub(super) const UNKNOWN: u8 = u8::MAX;
-/// No cluster has more replicas, so a name with a higher ordinal, in a Lease that was edited by hand, is none of its pods.
+/// The maximum number of replicas. A higher ordinal can only come from a manually edited Lease, and is ignored.
 const MAX_PODS: u8 = 9;
+
+/// The supervisor's limits on removing pods.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ScaleLimits {
+    /// The minimum number of pods, whatever the spec says. `None` if not known yet.
+    pub(crate) pods_to_keep: Option<u8>,
+    /// The brokers have been notified of a hibernation, so their pods may be removed.
+    pub(crate) may_stop: bool,
+}
 
 /// What is known of a cluster's pods, by name.
 #[derive(Clone, Debug, Default)]
-struct Pods {
-    /// Those of the spec.
-    staying: BTreeSet<ReplicaName>,
-    /// Those of the spec that a person keeps out.
-    fenced: BTreeSet<ReplicaName>,
-    existing: BTreeSet<ReplicaName>,
-    /// All that do their work in the set, whether the spec has them or not.
-    in_sync: BTreeSet<ReplicaName>,
-    /// As the Lease has it: who is not there may be the only one that holds everything.
-    set: BTreeSet<ReplicaName>,
-    /// The Lease's.
-    holder: Option<ReplicaName>,
-    min_in_sync: usize,
+pub(crate) struct Pods {
+    /// The pods in the spec.
+    pub(crate) staying: BTreeSet<ReplicaName>,
+    /// The fenced pods in the spec.
+    pub(crate) fenced: BTreeSet<ReplicaName>,
+    pub(crate) existing: BTreeSet<ReplicaName>,
+    /// The active members of the in-sync set, whether or not they are in the spec.
+    pub(crate) in_sync: BTreeSet<ReplicaName>,
+    /// The Lease's in-sync set. An absent member may be the only one with every confirmed message.
+    pub(crate) set: BTreeSet<ReplicaName>,
+    /// The Lease holder.
+    pub(crate) holder: Option<ReplicaName>,
+    pub(crate) min_in_sync: usize,
 }
 
-/// What has to happen before pods may go that the spec does not have.
+/// What a scale-down is waiting for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum HeldFor {
-    /// One that stays gets the role, or is elected.
+    /// A remaining pod must become primary.
     Role,
-    /// Of those that stay, so many are in sync; these are not.
+    /// `needed` remaining pods must be in sync. Those in `lacking` are not.
     InSync { needed: usize, min_in_sync: usize, lacking: Vec<ReplicaName> },
 }
 
@@ -58,19 +63,19 @@ impl fmt::Display for HeldFor {
 }
 
 impl Pods {
-    /// How many there must be at least, and why, if it is more than the spec has.
-    fn to_keep(&self) -> (u8, Option<HeldFor>) {
+    /// The minimum number of pods, with the reason if that is more than the spec has.
+    pub(crate) fn to_keep(&self) -> (u8, Option<HeldFor>) {
         let wanted = u8::try_from(self.staying.len()).unwrap_or(MAX_PODS);
         let last = room_for(self.existing.iter().chain(&self.set).map(ReplicaName::as_str));
         let role_stays =
             self.holder.as_ref().is_some_and(|holder| self.staying.contains(holder) && self.in_sync.contains(holder));
         if !role_stays {
-            // No primary: whoever is to be one may be among those that would go, or that are not there.
+            // The next primary may be a pod that would be removed, or one that does not exist now.
             return if last > wanted { (last, Some(HeldFor::Role)) } else { (wanted, None) };
         }
         let in_sync = self.staying.intersection(&self.in_sync).count();
-        // As many copies as there are, as far as the spec has room for them, and never fewer than confirms need. A copy whose link is
-        // broken for a moment is one too; the primary puts it out of the set if it stays away.
+        // Keep the current number of copies as far as the spec allows, and at least `minInSync`. A briefly disconnected
+        // member still counts: the primary removes it from the set if it stays away.
         let waited_for = self.staying.difference(&self.fenced).count();
         let needed = waited_for.min(self.set.len()).max(self.min_in_sync);
         if last <= wanted || in_sync >= needed {
@@ -81,48 +86,16 @@ impl Pods {
     }
 }
 
-/// How many a StatefulSet must have to have room for all of these: it takes pods away from the end.
+/// The StatefulSet size that includes all these pods. A StatefulSet removes the highest ordinals first.
 pub(crate) fn room_for<'a>(names: impl Iterator<Item = &'a str>) -> u8 {
     let ordinals = names.filter_map(|name| name.rsplit_once('-')?.1.parse::<u8>().ok());
     ordinals.filter(|ordinal| *ordinal < MAX_PODS).max().map_or(0, |last| last + 1)
 }
 
-/// How many pods the StatefulSet is to have. `existing`: its replicas now; `keep`: what the cluster's task knows, if it does.
-/// More than `existing` on waking from hibernation: who holds everything may have an ordinal that the spec does not have any more.
+/// The StatefulSet size to apply, given its `existing` size and the supervisor's minimum, `keep`. It can exceed both
+/// `wanted` and `existing` after hibernation, if the only complete replica is no longer in the spec.
 pub(crate) fn replicas_for_now(wanted: u8, existing: u8, keep: Option<u8>) -> u8 {
     keep.unwrap_or(existing).max(wanted)
-}
-
-impl Task {
-    /// The primary of the spec's pods in force holds every confirmed message. The set shrinks by swaps of its own when others go.
-    pub(super) fn hold_pods(&mut self) {
-        if !self.pods_listed || self.held().is_none() {
-            return;
-        }
-        let (cluster, lease, now) = (self.cluster(), self.held(), self.now());
-        let works = |name: &ReplicaName| {
-            lease.zip(self.sight.replica(name)).is_some_and(|(lease, seen)| seen.works_in_set(lease, now))
-        };
-        let pods = Pods {
-            staying: cluster.pod_names().map(|name| ReplicaName::new(&name)).collect(),
-            fenced: cluster.orders.fenced.iter().map(|name| ReplicaName::new(name)).collect(),
-            existing: self.pods.keys().cloned().collect(),
-            in_sync: self.sight.replicas().keys().filter(|name| works(name)).cloned().collect(),
-            set: lease.into_iter().flat_map(|lease| lease.in_sync()).map(|member| member.name.clone()).collect(),
-            holder: lease.and_then(|lease| lease.holder()).map(|holder| holder.name.clone()),
-            min_in_sync: cluster.min_in_sync.into(),
-        };
-        let key = (cluster.namespace.clone(), cluster.name.to_string());
-        let is_asleep = cluster.orders.hibernated;
-        let (keep, held_for) = pods.to_keep();
-        self.held_for = held_for;
-        self.hold.send_if_modified(|known| std::mem::replace(known, keep) != keep);
-        // The reconciliation went by another number: it is told once of each difference, and asked again where there is no room.
-        let differs = Some((keep, self.assignment.target.pods)).filter(|(keep, given)| keep != given && !is_asleep);
-        if differs.is_none() || (differs != self.released_for && self.released.try_send(key).is_ok()) {
-            self.released_for = differs;
-        }
-    }
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! A cluster on stage, for tests: brokers speak, streams break, pods go, time passes as the test says.
+//! A test fixture: a cluster whose reports, stream failures, pods and clock the test controls.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,13 +9,13 @@ use understudy_election::{
 use understudy_proto as wire;
 use understudy_record::{Identity, ProcessId, ReplicaName, StoreId};
 
-use super::pods::PodFacts;
-use super::sight::Sight;
+use super::observed::ObservedState;
+use super::pod::PodFacts;
 use understudy_proto::wire_identity;
 
-/// Three replicas, `orders-0` the primary of epoch 1, all in sync, all heard at second 10.
+/// Three replicas, all in sync and last reporting at second 10. `orders-0` is the primary of epoch 1.
 pub(crate) struct Scene {
-    pub(crate) sight: Sight,
+    pub(crate) observed: ObservedState,
     pub(crate) tracker: LeaseTracker,
     pub(crate) now: Duration,
 }
@@ -54,17 +54,17 @@ pub(crate) fn hearing(lost: Option<wire::Lost>) -> Option<wire::HeardPrimary> {
 
 impl Scene {
     pub(crate) fn new() -> Self {
-        let mut sight = Sight::new("orders");
+        let mut observed = ObservedState::new("orders");
         let names: Vec<_> = (0..3).map(name).collect();
-        sight.keep_only(&names);
-        let mut scene = Self { sight, tracker: LeaseTracker::default(), now: Duration::from_secs(10) };
+        observed.keep_only(&names);
+        let mut scene = Self { observed, tracker: LeaseTracker::default(), now: Duration::from_secs(10) };
         let members = (0..3).map(|ordinal| identity(ordinal, 1).member(false)).collect();
         let lease = Lease::bootstrap(&identity(0, 1), members, Duration::from_secs(5)).unwrap();
         scene.tracker.observe(scene.now, Stored::Held(lease, Version::new(Incarnation::new("1"), "1")));
         for ordinal in 0..3 {
-            scene.sight.handle_pod(&name(ordinal), pod(&format!("p{ordinal}"), &format!("c{ordinal}")));
+            scene.observed.handle_pod(&name(ordinal), pod(&format!("p{ordinal}"), &format!("c{ordinal}")));
         }
-        scene.sight.handle_pods_listed(&names);
+        scene.observed.handle_pods_listed(&names);
         scene.hear(0, 1, wire::Role::Primary, None);
         scene.hear(1, 1, wire::Role::Backup, hearing(None));
         scene.hear(2, 1, wire::Role::Backup, hearing(None));
@@ -73,7 +73,7 @@ impl Scene {
 
     pub(crate) fn hear(&mut self, ordinal: u64, process: u64, role: wire::Role, heard: Option<wire::HeardPrimary>) {
         let status = wire::Status { heard, ..status(ordinal, process, role) };
-        self.sight.handle_status(&name(ordinal), status, true, self.now).unwrap();
+        self.observed.handle_status(&name(ordinal), status, true, self.now).unwrap();
     }
 
     /// A backup reports that it has lost the primary.
@@ -93,7 +93,7 @@ impl Scene {
             forced: Force::No,
             ..Spec::default()
         };
-        self.sight.view(self.now, self.tracker.register().clone(), spec, Timings::default())
+        self.observed.view(self.now, self.tracker.register().clone(), spec, Timings::default())
     }
 
     pub(crate) fn decision(&self) -> Decision {

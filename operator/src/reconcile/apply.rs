@@ -4,7 +4,6 @@
 //! An object that cannot be applied keeps back those that depend on it, and no other. Pods alone depend on anything: on the Secrets
 //! and ConfigMaps that they mount, and on their rights.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -12,12 +11,14 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use kube::api::{Api, DeleteParams, DynamicObject, Patch, PatchParams, PostParams, Preconditions};
 use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
-use understudy_crds::{Amount, MAX_NAME_BYTES, ValidatedCluster};
+use understudy_crds::{MAX_NAME_BYTES, ValidatedCluster};
 
-use crate::build::{Built, Mode, Prepared, TlsMaterial, volume_size};
-use crate::covers::{HASH_ANNOTATION, covers, hash};
-use crate::grow::Growth;
-use crate::names::{FIELD_MANAGER, Names};
+use crate::model::names::{FIELD_MANAGER, Names};
+use crate::reconcile::build::{Built, Mode, Prepared, volume_size};
+use crate::reconcile::covers::{HASH_ANNOTATION, covers, hash};
+use crate::reconcile::grow::Growth;
+
+pub use crate::model::assignment::{Applied, Workload};
 
 /// Until an object that was deleted is gone.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -30,38 +31,6 @@ const CERTIFICATE_NAME_ANNOTATION: &str = "cert-manager.io/certificate-name";
 
 /// Kinds without one of which a new pod could not do its work.
 const PODS_NEED: [&str; 5] = ["ServiceAccount", "Role", "RoleBinding", "Secret", "ConfigMap"];
-
-/// What is known of a cluster's objects once they are applied.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Applied {
-    pub tls: TlsMaterial,
-    /// As [`Built`] has it.
-    pub certificates_end: BTreeMap<&'static str, i64>,
-    pub workload: Workload,
-    /// The version of the failover Service's EndpointSlice, as far as it was looked at: another one is a reason to look whether
-    /// it says what it should.
-    pub slice_version: Option<String>,
-}
-
-/// The StatefulSet as the API server returned it.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Workload {
-    /// Pods that exist.
-    pub pods: i32,
-    /// Revision that pods should have, once the controller has seen the newest template.
-    pub update_revision: Option<String>,
-    /// Why a pod could not be made.
-    pub pods_refused: Option<String>,
-    /// The StatefulSet is not, or not known to be, what the spec makes of it: no pod is replaced for its sake, since the next one might
-    /// be as outdated, or wait for something that it mounts.
-    pub is_behind: bool,
-    /// What its claim templates ask for.
-    pub volume_size: Option<Amount>,
-    /// Why volumes stay smaller than the spec says.
-    pub growth_refused: Option<String>,
-    /// Volumes that have grown, and are not there yet.
-    pub resizing: Option<String>,
-}
 
 #[derive(Debug, thiserror::Error)]
 pub enum ApplyError {

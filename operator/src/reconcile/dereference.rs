@@ -4,13 +4,12 @@
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ConfigMap, Event, PersistentVolumeClaim, Pod, Secret};
-use kube::api::{Api, DynamicObject, ListParams};
+use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, ListParams};
 use kube::{Client, ResourceExt};
 use serde_json::Value;
 use understudy_crds::{ConfigMapKeyRef, ValidatedCluster};
 
-use crate::build::certificate_resource;
-use crate::names::{Names, selector_text};
+use crate::model::names::{Names, selector_text};
 
 /// Volumes of one cluster at most: nine replicas, and those left over from before a scale-down.
 const MAX_CLAIMS: u32 = 64;
@@ -235,4 +234,8 @@ async fn why_refused(client: &Client, namespace: &str, set: &StatefulSet) -> Opt
     let of_this =
         read.inspect_err(log).ok()?.items.into_iter().filter(|event| event.involved_object.uid == set.metadata.uid);
     of_this.max_by_key(|event| event.last_timestamp.clone()).and_then(|event| event.message)
+}
+
+pub(crate) fn certificate_resource() -> ApiResource {
+    ApiResource::from_gvk(&GroupVersionKind::gvk("cert-manager.io", "v1", "Certificate"))
 }

@@ -12,8 +12,8 @@ use kube::{Client, Resource, ResourceExt};
 use understudy_crds::{BrokerCluster, ValidatedCluster};
 use understudy_lease::{GIVEN_EPOCH_ANNOTATION, IN_SYNC_ANNOTATION};
 
-use crate::apply::{ApplyError, controller};
-use crate::names::{FIELD_MANAGER, MANAGED_BY_LABEL, Names, selector_text};
+use crate::model::names::{FIELD_MANAGER, MANAGED_BY_LABEL, Names, selector_text};
+use crate::reconcile::apply::{ApplyError, controller};
 
 #[derive(Debug, PartialEq, Eq)]
 enum Remains {
@@ -125,7 +125,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::validate::{Defaults, validate};
+    use crate::reconcile::validate::{Defaults, validate};
 
     fn cluster() -> ValidatedCluster {
         let object = json!({

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use kube::core::error_boundary::InvalidObject;
 use understudy_crds::{InvalidCluster, Mistake};
 
-use crate::apply::{ApplyError, is_refusal};
-use crate::build::BuildError;
-use crate::dereference::{DereferenceError, Missing};
-use crate::status::Problem;
+use crate::model::assignment::Problem;
+use crate::reconcile::apply::{ApplyError, is_refusal};
+use crate::reconcile::build::BuildError;
+use crate::reconcile::dereference::{DereferenceError, Missing};
 
 /// As long as something may pass by itself.
 const RETRY_AFTER: Duration = Duration::from_secs(5);

@@ -7,8 +7,8 @@ use kube::Client;
 use kube::api::{Api, Patch, PatchParams};
 use serde_json::{Value, json};
 
-use crate::apply::{ApplyError, is_refusal};
-use crate::build::Prepared;
+use crate::reconcile::apply::{ApplyError, is_refusal};
+use crate::reconcile::build::Prepared;
 
 pub(crate) struct Growth<'a> {
     /// Name and new size.

@@ -1,5 +1,5 @@
 //! What a reconciliation is made for: a cluster whose spec or orders have changed, one of whose objects has changed, or that the
-//! fast path has something to say about. Not for a status: this operator writes it, and reads none.
+//! supervisor has something to say about. Not for a status: this operator writes it, and reads none.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -22,11 +22,11 @@ use kube::{Client, Resource};
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 
-use crate::failover::ClusterKey;
-use crate::names::{FIELD_MANAGER, MANAGED_BY_LABEL};
+use crate::model::assignment::ClusterKey;
+use crate::model::names::{FIELD_MANAGER, MANAGED_BY_LABEL};
 use crate::watch_retry::retried;
 
-/// `changed`: clusters that the fast path wants to be looked at.
+/// `changed`: clusters that the supervisor wants to be looked at.
 pub(crate) fn controller<K>(
     client: &Client,
     namespace: Option<&str>,

@@ -3,26 +3,13 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use understudy_crds::{BrokerCluster, InvalidCluster, ValidatedCluster};
 
-use crate::failover::GivenDefinitions;
+pub use crate::model::assignment::Target;
 
 /// What a spec leaves to the operator.
 #[derive(Clone, Debug, Default)]
 pub struct Defaults {
     pub broker_image: String,
     /// Where the operator runs, if in a cluster.
-    pub operator_namespace: Option<String>,
-}
-
-/// A cluster to be made, nothing left open.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Target {
-    pub cluster: ValidatedCluster,
-    pub image: String,
-    /// Pods there are to be now: the spec's, none in hibernation, more while one that is to go is needed.
-    pub pods: u8,
-    /// What `spec.definitions` names, once it was read.
-    pub definitions: Option<GivenDefinitions>,
-    /// Where the operator comes from, if it runs in a cluster.
     pub operator_namespace: Option<String>,
 }
 

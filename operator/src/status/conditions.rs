@@ -3,8 +3,8 @@
 use understudy_crds::ConditionStatus;
 use understudy_election::{Decision, Register, WaitReason};
 
-use crate::failover::HeldFor;
-use crate::failover::settings::{difference as settings_difference, wanted as wanted_settings};
+use crate::model::scale_down::HeldFor;
+use crate::model::settings::{difference as settings_difference, wanted as wanted_settings};
 
 use super::{RESOURCES_AVAILABLE, Snapshot, Verdict, blocked_text, role};
 
@@ -194,13 +194,13 @@ fn ready(snapshot: &Snapshot<'_>, available: &Verdict) -> Verdict {
         return verdict(False, "Scaling", format!("{} pods exist, {wanted} wanted", snapshot.workload.pods));
     }
     let outdated = names.iter().find_map(|name| {
-        let status = snapshot.seen(name)?.heard(snapshot.now)?;
+        let status = snapshot.seen(name)?.live_status(snapshot.now)?;
         (!status.needs_upgrade.is_empty()).then(|| format!("{name}: {}", status.needs_upgrade))
     });
     if let Some(outdated) = outdated {
         return verdict(False, "UpgradeNeeded", outdated);
     }
-    if let Some((reason, text)) = snapshot.roll.text() {
+    if let Some((reason, text)) = snapshot.rollout.text() {
         return verdict(False, reason, text);
     }
     if snapshot.workload.update_revision.is_none() {
@@ -209,7 +209,7 @@ fn ready(snapshot: &Snapshot<'_>, available: &Verdict) -> Verdict {
     let is_slow = |name: &String| snapshot.serving().is_some_and(|primary| primary.slow_backups.contains(name));
     let outside: Vec<String> = names
         .iter()
-        .filter(|name| !snapshot.works_in_set(name))
+        .filter(|name| !snapshot.is_active_member(name))
         .map(|name| match is_slow(name) {
             true => format!("{name} (too slow: check its disk, CPU and network)"),
             false => format!("{name} ({})", role(snapshot.seen(name), snapshot.now)),
@@ -228,7 +228,7 @@ fn ready(snapshot: &Snapshot<'_>, available: &Verdict) -> Verdict {
     }
     let wanted_settings = wanted_settings(cluster);
     let behind = names.iter().find_map(|name| {
-        let own = snapshot.seen(name)?.heard(snapshot.now)?.settings.as_ref();
+        let own = snapshot.seen(name)?.live_status(snapshot.now)?.settings.as_ref();
         Some(format!("{name} still has {}", settings_difference(own, &wanted_settings)?))
     });
     if cluster.orders.paused && behind.is_some() {
@@ -254,7 +254,7 @@ fn resources_available(snapshot: &Snapshot<'_>) -> Verdict {
     let (mut memory, mut disk, mut heard) = (false, false, 0);
     let mut texts = Vec::new();
     for name in snapshot.cluster.pod_names() {
-        let Some(status) = snapshot.seen(&name).and_then(|seen| seen.heard(snapshot.now)) else { continue };
+        let Some(status) = snapshot.seen(&name).and_then(|seen| seen.live_status(snapshot.now)) else { continue };
         heard += 1;
         let Some(alarms) = &status.alarms else { continue };
         memory |= alarms.memory.is_some();

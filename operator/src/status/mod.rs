@@ -21,11 +21,13 @@ use understudy_election::{BlockedReason, Contact, Decision, Lease, Register};
 use understudy_proto as wire;
 use understudy_record::ReplicaName;
 
-use crate::apply::Workload;
-use crate::failover::HeldFor;
-use crate::failover::roll::RollStep;
-use crate::failover::sight::{Seen, Sight};
-use crate::names::{FIELD_MANAGER, selector_text};
+use crate::model::assignment::Workload;
+use crate::model::names::{FIELD_MANAGER, selector_text};
+use crate::model::observed::{ObservedReplica, ObservedState};
+use crate::model::rollout::RolloutStep;
+use crate::model::scale_down::HeldFor;
+
+pub use crate::model::assignment::Problem;
 
 /// A catch-up that somebody follows, and what is said while there is no primary.
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
@@ -39,14 +41,6 @@ const MAX_MESSAGE_CHARS: usize = 1_000;
 /// The condition that says whether alarms block publishers.
 pub(crate) const RESOURCES_AVAILABLE: &str = "ResourcesAvailable";
 
-/// Why the operator cannot bring the cluster to its spec.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Problem {
-    /// `InvalidSpec`, `ApplyFailed` and so on; it says whether a person is needed.
-    pub reason: &'static str,
-    pub message: String,
-}
-
 /// Everything that the status is made of.
 pub(crate) struct Snapshot<'a> {
     pub(crate) cluster: &'a ValidatedCluster,
@@ -56,10 +50,10 @@ pub(crate) struct Snapshot<'a> {
     /// Why, as far as it is known.
     pub(crate) held_for: Option<&'a HeldFor>,
     pub(crate) problem: Option<&'a Problem>,
-    pub(crate) sight: &'a Sight,
+    pub(crate) observed: &'a ObservedState,
     pub(crate) register: &'a Register,
     pub(crate) decision: Option<&'a Decision>,
-    pub(crate) roll: &'a RollStep,
+    pub(crate) rollout: &'a RolloutStep,
     /// The newest first.
     pub(crate) failovers: &'a [FailoverRecord],
     pub(crate) last_switchover: Option<&'a LastSwitchover>,
@@ -276,29 +270,22 @@ impl Snapshot<'_> {
 
     /// The primary by the Lease, if it is heard and says that it is.
     pub(crate) fn serving(&self) -> Option<&wire::Status> {
-        serving(self.lease()?, self.sight, self.now)
+        self.observed.serving(self.lease()?, self.now)
     }
 
-    fn in_set(&self, name: &str, seen: Option<&Seen>) -> bool {
+    fn in_set(&self, name: &str, seen: Option<&ObservedReplica>) -> bool {
         let entry = self.lease().and_then(|lease| lease.in_sync().iter().find(|m| m.name.as_str() == name));
-        let identity = seen.and_then(Seen::identity);
+        let identity = seen.and_then(ObservedReplica::identity);
         entry.is_some_and(|member| identity.is_none_or(|identity| member.is(identity)))
     }
 
-    fn works_in_set(&self, name: &str) -> bool {
-        self.lease().zip(self.seen(name)).is_some_and(|(lease, seen)| seen.works_in_set(lease, self.now))
+    fn is_active_member(&self, name: &str) -> bool {
+        self.lease().zip(self.seen(name)).is_some_and(|(lease, seen)| seen.is_active_member(lease, self.now))
     }
 
-    fn seen(&self, name: &str) -> Option<&Seen> {
-        self.sight.replica(&ReplicaName::new(name))
+    fn seen(&self, name: &str) -> Option<&ObservedReplica> {
+        self.observed.replica(&ReplicaName::new(name))
     }
-}
-
-/// What the Lease's holder says, if it is heard and serves.
-pub(crate) fn serving<'a>(lease: &Lease, sight: &'a Sight, now: Duration) -> Option<&'a wire::Status> {
-    let holder = lease.holder()?;
-    let seen = sight.replica(&holder.name).filter(|seen| seen.identity() == Some(holder))?;
-    seen.heard(now).filter(|status| status.role() == wire::Role::Primary && status.epoch == lease.epoch().0)
 }
 
 /// What is wrong, and where a person may force it, the value that does: it counts for this epoch only.
@@ -313,7 +300,7 @@ pub(crate) fn blocked_text(reason: &BlockedReason, epoch: u64) -> String {
 
 fn replica_status(snapshot: &Snapshot<'_>, name: &str) -> ReplicaStatus {
     let seen = snapshot.seen(name);
-    let status = seen.and_then(|seen| seen.heard(snapshot.now));
+    let status = seen.and_then(|seen| seen.live_status(snapshot.now));
     let role = role(seen, snapshot.now);
     let lag = match (snapshot.serving().and_then(|primary| primary.last.as_ref()), status) {
         (Some(primary), Some(status)) if role != ReplicaRole::Primary => {
@@ -347,9 +334,9 @@ fn replica_status(snapshot: &Snapshot<'_>, name: &str) -> ReplicaStatus {
     }
 }
 
-fn role(seen: Option<&Seen>, now: Duration) -> ReplicaRole {
+fn role(seen: Option<&ObservedReplica>, now: Duration) -> ReplicaRole {
     let Some(seen) = seen else { return ReplicaRole::Absent };
-    match (seen.heard(now).map(wire::Status::role), seen.contact(now)) {
+    match (seen.live_status(now).map(wire::Status::role), seen.contact(now)) {
         (Some(wire::Role::Primary), _) => ReplicaRole::Primary,
         (Some(wire::Role::Backup), _) => ReplicaRole::Backup,
         (Some(wire::Role::CatchingUp), _) => ReplicaRole::CatchingUp,

@@ -7,13 +7,13 @@ use understudy_crds::{BrokerClusterStatus, CatchUpProgress, ConditionStatus, Tim
 use understudy_election::Loss;
 use understudy_proto as wire;
 
-use crate::apply::Workload;
-use crate::failover::HeldFor;
-use crate::failover::pods::PodFacts;
-use crate::failover::roll::{RollStep, RollWait};
-use crate::failover::scene::{Scene, hearing, name, pod, status};
+use crate::model::assignment::Workload;
+use crate::model::pod::PodFacts;
+use crate::model::rollout::{RolloutStep, RolloutWait};
+use crate::model::scale_down::HeldFor;
+use crate::model::scene::{Scene, hearing, name, pod, status};
+use crate::reconcile::validate::{Defaults, validate};
 use crate::status::{Problem, Snapshot, Turned, alarms_turned, assess, assess_problem, pause_before};
-use crate::validate::{Defaults, validate};
 
 /// A scene with everything else that a status is made of.
 struct Case {
@@ -21,7 +21,7 @@ struct Case {
     cluster: ValidatedCluster,
     workload: Workload,
     problem: Option<Problem>,
-    roll: RollStep,
+    rollout: RolloutStep,
     pods_held: u8,
     held_for: Option<HeldFor>,
 }
@@ -39,13 +39,13 @@ impl Case {
         let mut scene = Scene::new();
         for ordinal in 0..3 {
             let facts = PodFacts { ready: true, ..pod(&format!("p{ordinal}"), &format!("c{ordinal}")) };
-            scene.sight.handle_pod(&name(ordinal), facts);
+            scene.observed.handle_pod(&name(ordinal), facts);
         }
         let cluster =
             validate(&object(), &Defaults { broker_image: "broker".into(), ..Defaults::default() }).unwrap().cluster;
         let workload = Workload { pods: 3, update_revision: Some("r1".into()), ..Workload::default() };
         let pods_held = cluster.replicas;
-        Self { scene, cluster, workload, problem: None, roll: RollStep::Done, pods_held, held_for: None }
+        Self { scene, cluster, workload, problem: None, rollout: RolloutStep::Done, pods_held, held_for: None }
     }
 
     fn assess(&self, previous: Option<&BrokerClusterStatus>, at_ms: i64) -> BrokerClusterStatus {
@@ -56,10 +56,10 @@ impl Case {
             pods_held: self.pods_held,
             held_for: self.held_for.as_ref(),
             problem: self.problem.as_ref(),
-            sight: &self.scene.sight,
+            observed: &self.scene.observed,
             register: self.scene.tracker.register(),
             decision: Some(&decision),
-            roll: &self.roll,
+            rollout: &self.rollout,
             failovers: &[],
             last_switchover: None,
             definitions: None,
@@ -86,7 +86,7 @@ fn a_replica_of_a_build_that_is_too_old_is_named_with_the_cure() {
         needs_upgrade: "this build knows versions 1 to 2, the cluster is at version 3: upgrade it".into(),
         ..status(2, 1, wire::Role::Recovering)
     };
-    case.scene.sight.handle_status(&name(2), status, true, case.scene.now).unwrap();
+    case.scene.observed.handle_status(&name(2), status, true, case.scene.now).unwrap();
     case.check(expect![[r#"
         Available True PrimaryServing: orders-0 serves as primary of epoch 1
         Ready False UpgradeNeeded: orders-2: this build knows versions 1 to 2, the cluster is at version 3: upgrade it
@@ -106,9 +106,9 @@ fn settings_that_a_broker_has_not_taken_up_are_said() {
     let settings = wire::Settings { replicas: 3, min_in_sync: 1, consumer_timeout_ms: 1_800_000 };
     let status = wire::Status {
         settings: Some(settings),
-        ..case.scene.sight.replica(&name(0)).unwrap().status.clone().unwrap()
+        ..case.scene.observed.replica(&name(0)).unwrap().status.clone().unwrap()
     };
-    case.scene.sight.handle_status(&name(0), status, false, case.scene.now).unwrap();
+    case.scene.observed.handle_status(&name(0), status, false, case.scene.now).unwrap();
     case.check(expect![[r#"
         Available True PrimaryServing: orders-0 serves as primary of epoch 1
         Ready False SettingsPending: orders-0 still has minInSync 1 instead of 2; the kubelet brings a change to the pod within about a minute
@@ -143,7 +143,7 @@ fn all_is_well() {
 #[test]
 fn the_primary_is_lost() {
     let mut case = Case::new();
-    case.scene.sight.handle_lost(&name(0), Loss::Reset, case.scene.now);
+    case.scene.observed.handle_lost(&name(0), Loss::Reset, case.scene.now);
     case.check(expect![[r#"
         Available False PrimaryStillHeard: orders-1 still hears primary orders-0
         Ready False PrimaryStillHeard: orders-1 still hears primary orders-0
@@ -175,7 +175,7 @@ fn confirms_are_held() {
     let mut case = Case::new();
     let mut held = status(0, 1, wire::Role::Primary);
     held.confirms_held = "the API server does not answer, so lost orders-2 cannot leave the set".into();
-    case.scene.sight.handle_status(&name(0), held, false, case.scene.now).unwrap();
+    case.scene.observed.handle_status(&name(0), held, false, case.scene.now).unwrap();
     case.check(expect![[r#"
         Available True PrimaryServing: orders-0 serves as primary of epoch 1
         Ready True AsSpecified: 3 replicas, all in sync
@@ -214,10 +214,10 @@ fn a_backup_is_low_on_disk() {
     let well = case.assess(None, 0);
     let mut low = wire::Status { heard: hearing(None), ..status(1, 1, wire::Role::Backup) };
     low.alarms = Some(wire::Alarms { memory: None, disk: shortage(80_000_000, 107_374_182) });
-    case.scene.sight.handle_status(&name(1), low, false, case.scene.now).unwrap();
+    case.scene.observed.handle_status(&name(1), low, false, case.scene.now).unwrap();
     let mut primary = status(0, 1, wire::Role::Primary);
     primary.publishers_blocked = "orders-1 is low on disk: 80 MB free, watermark 107 MB".into();
-    case.scene.sight.handle_status(&name(0), primary, false, case.scene.now).unwrap();
+    case.scene.observed.handle_status(&name(0), primary, false, case.scene.now).unwrap();
     case.check(expect![[r#"
         Available True PrimaryServing: orders-0 serves as primary of epoch 1
         Ready True AsSpecified: 3 replicas, all in sync
@@ -246,7 +246,7 @@ fn two_replicas_are_low_on_different_things() {
         (2, wire::Role::CatchingUp, None, shortage(0, 107_374_182)),
     ] {
         let low = wire::Status { alarms: Some(wire::Alarms { memory, disk }), ..status(ordinal, 1, role) };
-        case.scene.sight.handle_status(&name(ordinal), low, false, case.scene.now).unwrap();
+        case.scene.observed.handle_status(&name(ordinal), low, false, case.scene.now).unwrap();
     }
     expect!["orders-0 is low on memory: 900 MB in use, watermark 859 MB; orders-2 is low on disk: 0 MB free, watermark 107 MB"].assert_eq(&condition(&case.assess(None, 0), "ResourcesAvailable").message);
     assert_eq!(condition(&case.assess(None, 0), "ResourcesAvailable").reason, "MemoryAndDiskAlarm");
@@ -256,11 +256,11 @@ fn two_replicas_are_low_on_different_things() {
 #[test]
 fn nobody_is_left_to_elect() {
     let mut case = Case::new();
-    case.scene.sight.handle_lost(&name(0), Loss::Reset, case.scene.now);
+    case.scene.observed.handle_lost(&name(0), Loss::Reset, case.scene.now);
     for ordinal in 0..3 {
         let mut wiped = status(ordinal, 9, wire::Role::Idle);
         wiped.identity.as_mut().unwrap().store = "0".repeat(31) + "f";
-        case.scene.sight.handle_status(&name(ordinal), wiped, true, case.scene.now).unwrap();
+        case.scene.observed.handle_status(&name(ordinal), wiped, true, case.scene.now).unwrap();
     }
     let status = case.assess(None, 0);
     let available = &status.conditions[0];
@@ -288,8 +288,8 @@ fn a_quota_shows_with_its_own_words() {
 fn a_bad_image_shows_and_the_primary_serves() {
     let mut case = Case::new();
     let trouble = Some("ErrImagePull: no such image".to_owned());
-    case.scene.sight.handle_pod(&name(2), PodFacts { trouble, ..pod("p2", "c2") });
-    case.roll = RollStep::Wait { outdated: 2, reason: RollWait::NotInSync(vec![name(2)]) };
+    case.scene.observed.handle_pod(&name(2), PodFacts { trouble, ..pod("p2", "c2") });
+    case.rollout = RolloutStep::Wait { outdated: 2, reason: RolloutWait::NotInSync(vec![name(2)]) };
     case.check(expect![[r#"
         Available True PrimaryServing: orders-0 serves as primary of epoch 1
         Ready False PodFailing: orders-2: ErrImagePull: no such image
@@ -306,7 +306,7 @@ fn a_bad_image_shows_and_the_primary_serves() {
 #[test]
 fn not_ready_while_rolling() {
     let mut case = Case::new();
-    case.roll = RollStep::Wait { outdated: 2, reason: RollWait::NotInSync(vec![name(2)]) };
+    case.rollout = RolloutStep::Wait { outdated: 2, reason: RolloutWait::NotInSync(vec![name(2)]) };
     case.check(expect![[r#"
         Available True PrimaryServing: orders-0 serves as primary of epoch 1
         Ready False Rolling: 2 outdated; waiting for orders-2 to be in sync
@@ -316,7 +316,7 @@ fn not_ready_while_rolling() {
         ResourcesAvailable True NoAlarm: no replica is low on memory or disk
         Reconciling True Rolling: 2 outdated; waiting for orders-2 to be in sync
     "#]]);
-    case.roll = RollStep::Done;
+    case.rollout = RolloutStep::Done;
     case.workload.update_revision = None;
     case.check(expect![[r#"
         Available True PrimaryServing: orders-0 serves as primary of epoch 1
@@ -336,7 +336,7 @@ fn a_backup_that_was_removed_for_being_slow_is_named() {
     outside.identity.as_mut().unwrap().store = "0".repeat(31) + "f";
     let primary = wire::Status { slow_backups: vec!["orders-2".into()], ..status(0, 1, wire::Role::Primary) };
     for (ordinal, status) in [(0, primary), (2, outside)] {
-        case.scene.sight.handle_status(&name(ordinal), status, true, case.scene.now).unwrap();
+        case.scene.observed.handle_status(&name(ordinal), status, true, case.scene.now).unwrap();
     }
     let ready = case.assess(None, 0).conditions.into_iter().find(|condition| condition.kind == "Ready").unwrap();
     assert_eq!(ready.message, "not in sync: orders-2 (too slow: check its disk, CPU and network)");
@@ -360,7 +360,7 @@ fn a_backup_with_a_new_disk_catches_up() {
         place: 0,
     });
     fresh.durable = 40;
-    case.scene.sight.handle_status(&name(2), fresh, true, case.scene.now).unwrap();
+    case.scene.observed.handle_status(&name(2), fresh, true, case.scene.now).unwrap();
     case.check(expect![[r#"
         Available True PrimaryServing: orders-0 serves as primary of epoch 1
         Ready False NotInSync: not in sync: orders-2 (CatchingUp)
@@ -483,7 +483,7 @@ fn nothing_changes_by_itself() {
 fn a_condition_keeps_its_time_until_it_turns() {
     let mut case = Case::new();
     let first = case.assess(None, 1_000);
-    case.scene.sight.handle_lost(&name(0), Loss::Reset, case.scene.now);
+    case.scene.observed.handle_lost(&name(0), Loss::Reset, case.scene.now);
     let second = case.assess(Some(&first), 2_000);
     assert_eq!(second.conditions[0].status, ConditionStatus::False);
     for now in &second.conditions {
@@ -513,7 +513,7 @@ fn orders_are_told() {
     case.cluster.orders.paused = false;
     case.workload.pods = 0;
     for ordinal in 0..3 {
-        case.scene.sight.handle_lost(&name(ordinal), Loss::Reset, case.scene.now);
+        case.scene.observed.handle_lost(&name(ordinal), Loss::Reset, case.scene.now);
     }
     case.check(expect![[r#"
         Available False Hibernated: hibernation is on: there are no pods, and all data is kept
@@ -525,7 +525,7 @@ fn orders_are_told() {
     "#]]);
     let mut case = Case::new();
     case.cluster.orders.fenced = ["orders-2".to_owned()].into();
-    case.scene.sight.handle_pod_deleted(&name(2));
+    case.scene.observed.handle_pod_deleted(&name(2));
     case.check(expect![[r#"
         Available True PrimaryServing: orders-0 serves as primary of epoch 1
         Ready True Fenced: fenced: orders-2; all others are in sync
@@ -560,7 +560,7 @@ fn a_position_alone_is_no_change_that_matters() {
     let first = case.assess(None, 1_000);
     let mut further = status(0, 1, wire::Role::Primary);
     further.last = Some(wire::Position { epoch: 1, index: 9_000 });
-    case.scene.sight.handle_status(&name(0), further, false, case.scene.now).unwrap();
+    case.scene.observed.handle_status(&name(0), further, false, case.scene.now).unwrap();
     let second = case.assess(Some(&first), 2_000);
     assert_ne!(second, first);
     assert_eq!(pause_before(&first, &second), Some(Duration::from_secs(30)));
@@ -586,7 +586,7 @@ fn what_matters_is_written_sooner() {
     assert_eq!(pause(&|status| status.primary = Some("orders-1".into())), 0);
     // Who forces an election reads the positions.
     let mut lost = Case::new();
-    lost.scene.sight.handle_lost(&name(0), Loss::Reset, lost.scene.now);
+    lost.scene.observed.handle_lost(&name(0), Loss::Reset, lost.scene.now);
     let written = lost.assess(None, 1_000);
     let mut further = written.clone();
     further.replica_statuses[2].position = Some("1:9000".into());

@@ -1,4 +1,4 @@
-//! What a task leaves until the StatefulSet has its newest template, and does though something else has failed.
+//! Tests which actions wait until the StatefulSet matches the spec, and that other failures do not delay them.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -10,18 +10,17 @@ use tokio::time::Instant;
 use tower::service_fn;
 use understudy_proto as wire;
 
-use super::pods::PodFacts;
-use super::roll::RollStep;
-use super::scene::{Scene, hearing, name, pod, status};
-use super::task::{Surroundings, Task};
-use super::{Assignment, nodes};
-use crate::apply::{Applied, Workload};
-use crate::build::TlsMaterial;
-use crate::status::Problem;
-use crate::validate::{Defaults, validate};
+use super::{Channels, Supervisor};
+use crate::model::assignment::{Applied, Assignment, Problem, TlsMaterial, Workload};
+use crate::model::pod::PodFacts;
+use crate::model::rollout::RolloutStep;
+use crate::model::scene::{Scene, hearing, name, pod, status};
+use crate::reconcile::validate::{Defaults, validate};
+use crate::supervisor::observe::nodes;
+use crate::supervisor::observe::peers::Peers;
 
 /// All are in sync, `orders-2` has an old template and old settings, and a PodMonitor cannot be made.
-fn task(is_behind: bool) -> Task {
+fn task(is_behind: bool) -> Supervisor {
     let object = serde_json::json!({
         "apiVersion": "understudy.dev/v1alpha1", "kind": "BrokerCluster",
         "metadata": {"name": "orders", "namespace": "shop", "uid": "u-1"}, "spec": {},
@@ -35,24 +34,25 @@ fn task(is_behind: bool) -> Task {
         problem: Some(Problem { reason: "ApplyFailed", message: "no such kind".into() }),
         status: None,
     };
-    let surroundings = Surroundings {
-        may_stop: watch::channel(false).0,
-        client: Client::new(service_fn(|_| pending::<Result<http::Response<Body>, std::io::Error>>()), "default"),
+    let client = Client::new(service_fn(|_| pending::<Result<http::Response<Body>, std::io::Error>>()), "default");
+    let channels = Channels {
         cordoned: nodes::unwatched(),
-        hold: watch::channel(0).0,
-        released: mpsc::channel(1).0,
+        pods_to_keep: watch::channel(None).0,
+        may_stop: watch::channel(false).0,
+        reconcile: mpsc::channel(1).0,
     };
-    let mut task = Task::new(surroundings, watch::channel(assignment).1);
+    let mut task = Supervisor::new(client, channels, assignment, Peers::new().0);
     let mut scene = Scene::new();
     let settings = wire::Settings { replicas: 3, min_in_sync: 1, consumer_timeout_ms: 1_800_000 };
     let backup = status(2, 1, wire::Role::Backup);
     let backup = wire::Status { settings: Some(settings), heard: hearing(None), ..backup };
-    scene.sight.handle_status(&name(2), backup, false, scene.now).unwrap();
+    scene.observed.handle_status(&name(2), backup, false, scene.now).unwrap();
+    task.cx.started = Instant::now() - scene.now;
+    task.observer.load(scene);
     for (ordinal, revision) in [(0, "new"), (1, "new"), (2, "old")] {
         let facts = pod(&format!("p{ordinal}"), &format!("c{ordinal}"));
-        task.pods.insert(name(ordinal), PodFacts { revision: Some(revision.into()), ..facts });
+        task.observer.handle_pod(name(ordinal), PodFacts { revision: Some(revision.into()), ..facts });
     }
-    (task.sight, task.tracker, task.started) = (scene.sight, scene.tracker, Instant::now() - scene.now);
     task
 }
 
@@ -60,8 +60,8 @@ fn task(is_behind: bool) -> Task {
 async fn a_pod_is_replaced_once_the_next_one_would_be_another() {
     for is_behind in [false, true] {
         let mut task = task(is_behind);
-        task.roll();
-        assert!(matches!(task.roll, RollStep::Delete { .. }), "{:?}", task.roll);
+        task.roll_out();
+        assert!(matches!(task.rollout.current(), RolloutStep::Delete { .. }), "{:?}", task.rollout.current());
         assert_eq!(task.jobs.len(), usize::from(!is_behind));
     }
 }
@@ -70,7 +70,7 @@ async fn a_pod_is_replaced_once_the_next_one_would_be_another() {
 async fn settings_are_hurried_once_they_are_written() {
     for is_behind in [false, true] {
         let mut task = task(is_behind);
-        task.hurry_settings();
+        task.refresh_settings();
         assert_eq!(task.jobs.len(), usize::from(!is_behind));
     }
 }
@@ -78,6 +78,7 @@ async fn settings_are_hurried_once_they_are_written() {
 #[tokio::test]
 async fn the_role_goes_back_to_the_preferred_pod_once_nothing_is_to_be_replaced() {
     for is_behind in [false, true] {
-        assert_eq!(task(is_behind).picture().is_quiet, !is_behind);
+        let task = task(is_behind);
+        assert_eq!(task.switchover.view(&task.cx, &task.observer, task.rollout.current()).is_quiet, !is_behind);
     }
 }

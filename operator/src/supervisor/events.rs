@@ -1,5 +1,4 @@
-//! Events on the BrokerCluster, for people: each change of primary, each election that cannot be held. Lost if the API server
-//! does not take them: nothing depends on them.
+//! Publishes Kubernetes events on the BrokerCluster. Delivery is best effort, and nothing depends on it.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -11,23 +10,23 @@ use kube::{Client, Resource};
 use tokio::time::timeout;
 use understudy_crds::BrokerCluster;
 
-use crate::names::FIELD_MANAGER;
+use crate::model::names::FIELD_MANAGER;
 
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(5);
-/// The API server refuses longer ones.
+/// The API server rejects longer notes.
 const MAX_NOTE_CHARS: usize = 1_000;
 
-pub(super) struct Announcer {
+pub(crate) struct EventPublisher {
     client: Client,
     reporter: Reporter,
     cluster: ObjectReference,
-    /// A recorder counts events of the same reason together, whatever they say, and keeps the first one's words. So each
-    /// text gets its own, and only repetitions of the last text are counted.
+    /// A recorder aggregates events by reason and keeps the first message. Each new message therefore gets its own
+    /// recorder, and only repeats of the last message are aggregated.
     last: Mutex<Option<(String, Recorder)>>,
 }
 
-/// To the BrokerCluster of this metadata.
-pub(super) fn reference(cluster: &ObjectMeta) -> ObjectReference {
+/// A reference to the BrokerCluster with this metadata.
+pub(crate) fn reference(cluster: &ObjectMeta) -> ObjectReference {
     ObjectReference {
         api_version: Some(BrokerCluster::api_version(&()).into_owned()),
         kind: Some(BrokerCluster::kind(&()).into_owned()),
@@ -38,18 +37,18 @@ pub(super) fn reference(cluster: &ObjectMeta) -> ObjectReference {
     }
 }
 
-impl Announcer {
-    pub(super) fn new(client: Client, cluster: ObjectReference) -> Self {
+impl EventPublisher {
+    pub(crate) fn new(client: Client, cluster: ObjectReference) -> Self {
         let instance = std::env::var("POD_NAME").ok();
         let reporter = Reporter { controller: FIELD_MANAGER.into(), instance };
         Self { client, reporter, cluster, last: Mutex::new(None) }
     }
 
-    pub(super) fn normal(&self, reason: &str, action: &str, note: String) {
+    pub(crate) fn normal(&self, reason: &str, action: &str, note: String) {
         self.publish(EventType::Normal, reason, action, note);
     }
 
-    pub(super) fn warning(&self, reason: &str, action: &str, note: String) {
+    pub(crate) fn warning(&self, reason: &str, action: &str, note: String) {
         self.publish(EventType::Warning, reason, action, note);
     }
 

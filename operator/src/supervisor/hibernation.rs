@@ -6,11 +6,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use tokio::sync::watch;
 use understudy_election::Contact;
 use understudy_record::ReplicaName;
 
-use super::peer::Command;
-use super::task::Task;
+use super::context::Context;
+use super::observe::Observer;
+use super::observe::peer::Command;
+use super::observe::peers::Peers;
 
 /// Pods are removed after this time even if a broker has not answered.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
@@ -18,15 +21,11 @@ const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
 /// A broker that still answers after this time is not being stopped: twice the time that a stop takes at most.
 const STOPS_WITHIN: Duration = Duration::from_secs(20);
 
-#[derive(Debug, Default)]
-pub(super) enum Hibernation {
+#[derive(Default)]
+enum Phase {
     #[default]
     Off,
-    Notifying {
-        since: Duration,
-        told: BTreeSet<ReplicaName>,
-        answered: BTreeSet<ReplicaName>,
-    },
+    Notifying(Notice),
     /// The pods may be removed, or are gone.
     On {
         since: Duration,
@@ -39,70 +38,85 @@ pub(super) enum Hibernation {
     },
 }
 
+#[derive(Default)]
+struct Notice {
+    since: Duration,
+    sent: BTreeSet<ReplicaName>,
+    answered: BTreeSet<ReplicaName>,
+}
+
+pub(crate) struct Hibernation {
+    phase: Phase,
+    /// Tells reconciliation that the pods may be removed.
+    may_stop: watch::Sender<bool>,
+}
+
 impl Hibernation {
-    pub(super) fn suspends_elections(&self) -> bool {
-        matches!(self, Self::On { .. } | Self::Waking { .. })
+    pub(crate) fn new(may_stop: watch::Sender<bool>) -> Self {
+        Self { phase: Phase::Off, may_stop }
+    }
+
+    pub(crate) fn suspends_elections(&self) -> bool {
+        matches!(self.phase, Phase::On { .. } | Phase::Waking { .. })
     }
 
     /// A forced election would pass over members that are about to answer. It is needed only if none comes back.
-    pub(super) fn suspends_forced_elections(&self) -> bool {
-        matches!(self, Self::On { .. } | Self::Waking { since: Some(_) })
+    pub(crate) fn suspends_forced_elections(&self) -> bool {
+        matches!(self.phase, Phase::On { .. } | Phase::Waking { since: Some(_) })
     }
 
-    pub(super) fn note_answer(&mut self, name: ReplicaName) {
-        if let Self::Notifying { answered, .. } = self {
-            answered.insert(name);
+    pub(crate) fn handle_reply(&mut self, name: ReplicaName) {
+        if let Phase::Notifying(notice) = &mut self.phase {
+            notice.answered.insert(name);
+        }
+    }
+
+    pub(crate) fn step(&mut self, cx: &Context, observer: &Observer, peers: &Peers) {
+        let (now, orders) = (cx.now(), &cx.cluster().orders);
+        let is_requested = orders.hibernated && !orders.paused;
+        let is_running = observer.state().replicas().values().any(|replica| replica.live_status(now).is_some());
+        self.phase = match (std::mem::take(&mut self.phase), is_requested) {
+            (Phase::Off | Phase::Waking { .. }, true) => {
+                notify(now, observer, peers, Notice { since: now, ..Notice::default() })
+            }
+            (Phase::Notifying(notice), true) => notify(now, observer, peers, notice),
+            (Phase::On { since }, true) if is_running && now >= since + STOPS_WITHIN => Phase::Overdue,
+            (Phase::Overdue, true) if !is_running => Phase::On { since: now },
+            (unchanged @ (Phase::On { .. } | Phase::Overdue), true) => unchanged,
+            (Phase::On { .. }, false) => wake(now, observer, None),
+            (Phase::Waking { since }, false) => wake(now, observer, since),
+            (Phase::Off | Phase::Notifying(_) | Phase::Overdue, false) => Phase::Off,
+        };
+        let may_stop = matches!(self.phase, Phase::On { .. } | Phase::Overdue);
+        if self.may_stop.send_replace(may_stop) != may_stop && may_stop {
+            // If the queue is full, the periodic reconciliation removes the pods later.
+            cx.request_reconcile();
         }
     }
 }
 
-impl Task {
-    pub(super) fn follow_hibernation(&mut self) {
-        let (now, orders) = (self.now(), &self.cluster().orders);
-        let is_ordered = orders.hibernated && !orders.paused;
-        let is_running = self.sight.replicas().values().any(|seen| seen.heard(now).is_some());
-        self.hibernation = match (std::mem::take(&mut self.hibernation), is_ordered) {
-            (Hibernation::Off | Hibernation::Waking { .. }, true) => self.notify(now, BTreeSet::new(), BTreeSet::new()),
-            (Hibernation::Notifying { since, told, answered }, true) => self.notify(since, told, answered),
-            (Hibernation::On { since }, true) if is_running && now >= since + STOPS_WITHIN => Hibernation::Overdue,
-            (Hibernation::Overdue, true) if !is_running => Hibernation::On { since: now },
-            (unchanged @ (Hibernation::On { .. } | Hibernation::Overdue), true) => unchanged,
-            (Hibernation::On { .. }, false) => self.wake(None),
-            (Hibernation::Waking { since }, false) => self.wake(since),
-            (Hibernation::Off | Hibernation::Notifying { .. } | Hibernation::Overdue, false) => Hibernation::Off,
-        };
-        let may_stop = matches!(self.hibernation, Hibernation::On { .. } | Hibernation::Overdue);
-        if self.may_stop.send_replace(may_stop) != may_stop && may_stop {
-            // If the queue is full, the reconciliation's own timer comes later.
-            _ = self.released.try_send((self.cluster().namespace.clone(), self.cluster().name.to_string()));
+fn notify(now: Duration, observer: &Observer, peers: &Peers, mut notice: Notice) -> Phase {
+    for (name, replica) in observer.state().replicas() {
+        let is_due = replica.live_status(now).is_some() && !notice.sent.contains(name);
+        if is_due && peers.send(name, Command::PrepareHibernation) {
+            notice.sent.insert(name.clone());
         }
     }
+    let have_all_answered = observer.pods_listed() && observer.pods().keys().all(|name| notice.answered.contains(name));
+    if have_all_answered || now >= notice.since + ANSWERS_WITHIN {
+        return Phase::On { since: now };
+    }
+    Phase::Notifying(notice)
+}
 
-    fn notify(&self, since: Duration, mut told: BTreeSet<ReplicaName>, answered: BTreeSet<ReplicaName>) -> Hibernation {
-        let now = self.now();
-        for (name, seen) in self.sight.replicas() {
-            if seen.heard(now).is_some() && !told.contains(name) && self.peers.send(name, Command::PrepareHibernation) {
-                told.insert(name.clone());
-            }
-        }
-        let have_all_answered = self.pods_listed && self.pods.keys().all(|name| answered.contains(name));
-        if have_all_answered || now >= since + ANSWERS_WITHIN {
-            return Hibernation::On { since: now };
-        }
-        Hibernation::Notifying { since, told, answered }
+/// Waits no longer than the Lease's duration: by then the first member stands for election itself.
+fn wake(now: Duration, observer: &Observer, since: Option<Duration>) -> Phase {
+    let Some(lease) = observer.lease() else { return Phase::Off };
+    let members = lease.in_sync().iter().filter_map(|member| Some(observer.state().replica(&member.name)?.view(now)));
+    let back = members.filter(|member| member.contact == Contact::Reachable && member.report.is_some()).count();
+    let since = since.or((back > 0).then_some(now));
+    if back == lease.in_sync().len() || since.is_some_and(|since| now >= since + lease.duration()) {
+        return Phase::Off;
     }
-
-    /// Waits no longer than the Lease's duration: by then the first member stands for election itself.
-    fn wake(&self, since: Option<Duration>) -> Hibernation {
-        let Some(lease) = self.held() else { return Hibernation::Off };
-        let now = self.now();
-        let view = self.view(now);
-        let members = lease.in_sync().iter().filter_map(|member| view.replicas.get(&member.name));
-        let back = members.filter(|seen| seen.contact == Contact::Reachable && seen.report.is_some()).count();
-        let since = since.or((back > 0).then_some(now));
-        if back == lease.in_sync().len() || since.is_some_and(|since| now >= since + lease.duration()) {
-            return Hibernation::Off;
-        }
-        Hibernation::Waking { since }
-    }
+    Phase::Waking { since }
 }

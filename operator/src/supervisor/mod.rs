@@ -1,123 +1,88 @@
-//! The fast path: one task a cluster that watches every broker, the Lease and the pods, elects a new primary the moment the
-//! old one is known to be gone, and leads clients to it. Also rolls outdated pods and writes the status, because it alone
-//! sees the brokers.
+//! One supervisor per cluster watches the brokers, the Lease and the pods. It elects a new primary as soon as the old one
+//! is known to have failed, and routes clients to it. It also runs rollouts and writes the status, because it is the
+//! only part of the operator that talks to brokers.
 //!
-//! Who may be elected is not decided here: `understudy-election` decides, on what `sight` has gathered, and the swap of the
-//! Lease alone makes it so. Two operators at once are safe: one of two swaps is refused.
+//! `task` holds the event loop. The other modules are its components: each owns its state, takes its inputs as
+//! arguments, and returns slow API requests as futures for the loop to spawn.
 
-mod actions;
-mod adopt;
-mod announce;
-mod catch_ups;
+mod context;
 mod definitions;
-mod elect;
-mod endpoint;
+mod election;
+mod events;
 mod fencing;
-mod gauges;
 mod hibernation;
-mod history;
-mod hold;
-mod moves;
-mod news;
-mod nodes;
-mod peer;
-mod peers;
-pub(crate) mod pods;
-mod replace;
-pub(crate) mod roll;
-pub(crate) mod settings;
-pub(crate) mod sight;
-mod standing;
+mod job;
+mod observe;
+mod reporting;
+mod rollout;
+mod routing;
+mod scale_down;
+mod settings;
 mod switchover;
 mod task;
-
-#[cfg(test)]
-mod behind_tests;
-#[cfg(test)]
-pub(crate) mod scene;
-#[cfg(test)]
-mod sight_tests;
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, PoisonError};
 
-use announce::{Announcer, reference};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Client;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
-use understudy_crds::BrokerClusterStatus;
+use understudy_crds::ValidatedCluster;
 
-pub use definitions::GivenDefinitions;
-pub(crate) use hold::{HeldFor, replicas_for_now, room_for};
+use self::events::{EventPublisher, reference};
+use self::observe::nodes;
+use crate::model::assignment::{Assignment, ClusterKey, Problem, Target};
+use crate::model::scale_down::ScaleLimits;
 
-use crate::apply::Applied;
-use crate::status::Problem;
-use crate::validate::Target;
-
-/// What the reconciliation gives to a cluster's task.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Assignment {
-    pub target: Target,
-    pub applied: Applied,
-    /// The newest spec or some of its objects could not be brought about: for the status alone.
-    pub problem: Option<Problem>,
-    /// As last read: where the task starts from.
-    pub status: Option<BrokerClusterStatus>,
-}
-
-/// Namespace and name.
-pub type ClusterKey = (String, String);
-
-/// Clusters whose pods may go, or must come, before the reconciliation has heard of the first: more than change their size at
-/// once. One that finds no room tries again.
-const MAX_RELEASED: usize = 256;
+/// Queued reconciliation requests: more than the clusters that resize at once. A sender retries if the queue is full.
+const MAX_RECONCILE_REQUESTS: usize = 256;
 
 struct Entry {
     uid: String,
-    /// How many pods there must be.
-    hold: watch::Receiver<u8>,
+    pods_to_keep: watch::Receiver<Option<u8>>,
     may_stop: watch::Receiver<bool>,
     assignments: watch::Sender<Assignment>,
     task: JoinHandle<()>,
 }
 
-/// The tasks of all clusters.
-pub struct Failovers {
+/// The supervisors of all clusters.
+pub struct Supervisors {
     client: Client,
-    /// Nodes that take no pods.
     cordoned: watch::Receiver<BTreeSet<String>>,
-    released: mpsc::Sender<ClusterKey>,
+    reconcile: mpsc::Sender<ClusterKey>,
     entries: Mutex<HashMap<ClusterKey, Entry>>,
 }
 
-impl Failovers {
-    /// `namespace`: the only one that this operator looks after, if there is one. Beside the tasks: which clusters must be
-    /// reconciled, since they must keep another number of pods ([`Failovers::pods_to_keep`]).
+impl Supervisors {
+    /// `namespace` is set if the operator manages only one. The returned channel names clusters to reconcile because
+    /// the number of pods they need has changed ([`Self::pods_to_keep`]).
     pub fn new(client: Client, namespace: Option<&str>) -> (Self, mpsc::Receiver<ClusterKey>) {
         let cordoned = match namespace {
             None => nodes::watch_cordoned(client.clone()),
             Some(_) => nodes::unwatched(),
         };
-        let (released, changed) = mpsc::channel(MAX_RELEASED);
-        (Self { client, cordoned, released, entries: Mutex::default() }, changed)
+        let (reconcile, requests) = mpsc::channel(MAX_RECONCILE_REQUESTS);
+        (Self { client, cordoned, reconcile, entries: Mutex::default() }, requests)
     }
 
-    /// How many pods the cluster must keep for now, whatever its spec says: the role and the data move off those that go first.
-    /// `None`: nobody knows yet.
+    /// The number of pods that the cluster must keep until the primary and the data have moved off those being removed.
+    /// `None` if not known yet.
     pub fn pods_to_keep(&self, key: &ClusterKey, uid: &str) -> Option<u8> {
         let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         let entry = entries.get(key).filter(|entry| entry.uid == uid && !entry.task.is_finished())?;
-        Some(*entry.hold.borrow()).filter(|pods| *pods != hold::UNKNOWN)
+        *entry.pods_to_keep.borrow()
     }
 
-    /// Whether the brokers have been told of the hibernation, so that their pods may be removed.
-    pub(crate) fn may_stop(&self, key: &ClusterKey, uid: &str) -> bool {
+    pub(crate) fn scale_limits(&self, cluster: &ValidatedCluster) -> ScaleLimits {
+        let key = (cluster.namespace.clone(), cluster.name.to_string());
+        let pods_to_keep = self.pods_to_keep(&key, &cluster.uid);
         let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
-        entries.get(key).is_some_and(|entry| entry.uid == uid && *entry.may_stop.borrow())
+        let may_stop = entries.get(&key).is_some_and(|entry| entry.uid == cluster.uid && *entry.may_stop.borrow());
+        ScaleLimits { pods_to_keep, may_stop }
     }
 
-    /// Starts the cluster's task, or tells it what has changed. A cluster of another uid under the same name is another one.
+    /// Starts the cluster's supervisor or updates its assignment. A different UID means a different cluster.
     pub fn assign(&self, assignment: Assignment) {
         let cluster = &assignment.target.cluster;
         let (key, uid) = ((cluster.namespace.clone(), cluster.name.to_string()), cluster.uid.clone());
@@ -133,30 +98,29 @@ impl Failovers {
             return;
         }
         let (assignments, receiver) = watch::channel(assignment);
-        let (held, hold) = watch::channel(hold::UNKNOWN);
-        let (allows_stop, may_stop) = watch::channel(false);
-        let surroundings = task::Surroundings {
-            client: self.client.clone(),
+        let (keep_sender, pods_to_keep) = watch::channel(None);
+        let (stop_sender, may_stop) = watch::channel(false);
+        let channels = task::Channels {
             cordoned: self.cordoned.clone(),
-            hold: held,
-            may_stop: allows_stop,
-            released: self.released.clone(),
+            pods_to_keep: keep_sender,
+            may_stop: stop_sender,
+            reconcile: self.reconcile.clone(),
         };
-        let task = tokio::spawn(task::run(surroundings, receiver));
-        if let Some(before) = entries.insert(key, Entry { uid, hold, may_stop, assignments, task }) {
+        let task = tokio::spawn(task::run(self.client.clone(), channels, receiver));
+        if let Some(before) = entries.insert(key, Entry { uid, pods_to_keep, may_stop, assignments, task }) {
             before.task.abort();
         }
         crate::metrics::CLUSTERS.set(i64::try_from(entries.len()).unwrap_or(i64::MAX));
     }
 
-    /// Tells the cluster's task, if there is one, what the spec and its orders say now, though nothing could be made of it: it goes on
-    /// with what was applied before, and replaces no pod for its sake.
+    /// Passes the current spec and annotations to the cluster's supervisor after a failed reconciliation. The
+    /// supervisor continues with the objects applied earlier, and replaces no pods.
     pub fn retarget(&self, target: Target, problem: Problem) {
         let key = (target.cluster.namespace.clone(), target.cluster.name.to_string());
         let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(entry) = entries.get(&key).filter(|entry| entry.uid == target.cluster.uid) else { return };
         entry.assignments.send_if_modified(|current| {
-            // What others keep was not read, nor what pods there are.
+            // The failed reconciliation has determined neither of these.
             let (definitions, pods) = (current.target.definitions.clone(), current.target.pods);
             let target = Target { definitions, pods, ..target };
             let was_behind = std::mem::replace(&mut current.applied.workload.is_behind, true);
@@ -166,19 +130,19 @@ impl Failovers {
         });
     }
 
-    /// An event on a cluster that has no task.
+    /// Publishes a warning event for a cluster that has no supervisor.
     pub fn announce(&self, cluster: &ObjectMeta, problem: &Problem) {
-        let announcer = Announcer::new(self.client.clone(), reference(cluster));
-        announcer.warning(problem.reason, "Reconcile", problem.message.clone());
+        let events = EventPublisher::new(self.client.clone(), reference(cluster));
+        events.warning(problem.reason, "Reconcile", problem.message.clone());
     }
 
-    /// What the task of this name, if there is one, was given last.
+    /// The last assignment of the supervisor with this key.
     pub(crate) fn assigned(&self, key: &ClusterKey) -> Option<Assignment> {
         let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         entries.get(key).map(|entry| entry.assignments.borrow().clone())
     }
 
-    /// Ends the tasks of clusters that are not among `existing` (key and uid) any more.
+    /// Stops the supervisors of clusters whose key and UID are not in `existing`.
     pub fn retain(&self, existing: &[(ClusterKey, String)]) {
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         entries.retain(|key, entry| {

@@ -1,16 +1,24 @@
-//! A task's turns on a stage (see [`crate::failover::scene`]), against an API server of a few lines.
+//! Runs a supervisor's turns on a [`Scene`], against a fake API server.
+
+use std::collections::BTreeMap;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use http::Method;
 use serde_json::{Value, json};
-use understudy_election::{Incarnation, Loss, Version};
+use tokio::time::Instant;
+use understudy_election::{Decision, Incarnation, Loss, Version};
 use understudy_proto as wire;
+use understudy_record::Epoch;
 
 use super::*;
-use crate::apply::{Applied, Workload};
-use crate::build::TlsMaterial;
-use crate::failover::scene::{Scene, hearing, identity, name, pod, status};
 use crate::fake::FakeApi;
-use crate::validate::{Defaults, validate};
+use crate::model::assignment::{Applied, TlsMaterial, Workload};
+use crate::model::pod::PodFacts;
+use crate::model::scene::{Scene, hearing, identity, name, pod, status};
+use crate::reconcile::validate::{Defaults, validate};
+use crate::supervisor::election::changes::ExpectedChange;
+use crate::supervisor::observe::nodes;
+use crate::supervisor::switchover::planner::Reason;
 
 const CLUSTER: &str = "/apis/understudy.dev/v1alpha1/namespaces/shop/brokerclusters/orders";
 const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/shop/leases/orders";
@@ -28,9 +36,9 @@ fn lease(epoch: u64, holder: u64) -> Value {
 
 struct Stage {
     api: FakeApi,
-    task: Task,
-    /// Who else listens to the task.
-    _ends: (watch::Sender<Assignment>, watch::Sender<BTreeSet<String>>, mpsc::Receiver<ClusterKey>),
+    task: Supervisor,
+    may_stop: watch::Receiver<bool>,
+    reconciles: mpsc::Receiver<ClusterKey>,
 }
 
 fn cluster(annotations: &Value, spec: &Value) -> Value {
@@ -55,21 +63,20 @@ impl Stage {
         let (api, object) = (FakeApi::default(), cluster(annotations, spec));
         api.put(CLUSTER, object.clone());
         api.put(LEASE, lease(1, 0));
-        let (assigned, assignments) = watch::channel(assignment(&object));
-        let (cordons, cordoned) = watch::channel(BTreeSet::new());
-        let (released, releases) = mpsc::channel(8);
-        let surroundings = Surroundings {
-            client: api.client(),
-            cordoned,
-            hold: watch::channel(0).0,
-            may_stop: watch::channel(false).0,
-            released,
+        let (reconcile, reconciles) = mpsc::channel(8);
+        let (stop_sender, may_stop) = watch::channel(false);
+        let channels = Channels {
+            cordoned: nodes::unwatched(),
+            pods_to_keep: watch::channel(None).0,
+            may_stop: stop_sender,
+            reconcile,
         };
-        let mut task = Task::new(surroundings, assignments);
-        let Scene { sight, tracker, now } = Scene::new();
-        (task.sight, task.tracker, task.started) = (sight, tracker, Instant::now() - now);
-        (task.pods_listed, task.adopted) = (true, true);
-        let mut stage = Self { api, task, _ends: (assigned, cordons, releases) };
+        let mut task = Supervisor::new(api.client(), channels, assignment(&object), Peers::new().0);
+        let scene = Scene::new();
+        task.cx.started = Instant::now() - scene.now;
+        task.observer.load(scene);
+        task.adoption.handle_result(&task.cx, Ok(()));
+        let mut stage = Self { api, task, may_stop, reconciles };
         for ordinal in 0..3 {
             stage.see_pod(ordinal, PodFacts { ready: true, ..pod(&format!("p{ordinal}"), &format!("c{ordinal}")) });
         }
@@ -77,31 +84,38 @@ impl Stage {
     }
 
     fn see_pod(&mut self, ordinal: u64, facts: PodFacts) {
-        self.task.sight.handle_pod(&name(ordinal), facts.clone());
-        self.task.pods.insert(name(ordinal), facts);
+        self.task.observer.handle_pod(name(ordinal), facts);
     }
 
     fn lose_pod(&mut self, ordinal: u64) {
-        self.task.sight.handle_lost(&name(ordinal), Loss::Reset, self.task.now());
-        self.task.sight.handle_pod_deleted(&name(ordinal));
-        self.task.pods.remove(&name(ordinal));
+        self.task.observer.handle_lost(&name(ordinal), Loss::Reset, self.task.cx.now());
+        self.task.observer.handle_pod_deleted(&name(ordinal));
     }
 
     fn hear(&mut self, ordinal: u64, role: wire::Role, heard: Option<wire::HeardPrimary>) {
         let status = wire::Status { heard, ..status(ordinal, 1, role) };
-        self.task.sight.handle_status(&name(ordinal), status, true, self.task.now()).unwrap();
+        self.task.observer.handle_status(&name(ordinal), status, true, self.task.cx.now()).unwrap();
     }
 
     /// Another primary was elected.
     fn see_election(&mut self, of: u64) {
         let members = (1..3).map(|ordinal| identity(ordinal, 1)).collect();
-        let lease = self.task.held().unwrap().elect(&identity(of, 1), &members).unwrap();
-        self.task.observe(Stored::Held(lease, Version::new(Incarnation::new("1"), "2")));
+        let lease = self.task.observer.lease().unwrap().elect(&identity(of, 1), &members).unwrap();
+        self.task.handle_lease(Ok(Stored::Held(lease, Version::new(Incarnation::new("1"), "2"))));
+    }
+
+    fn expect_switchover(&mut self) {
+        let change = ExpectedChange { epoch: Epoch(2), reason: "Switchover", why: "asked for by a person".into() };
+        self.task.changes.expect_switchover(change);
+    }
+
+    fn step_hibernation(&mut self) {
+        self.task.hibernation.step(&self.task.cx, &self.task.observer, &self.task.peers);
     }
 
     /// Time passes, and those that are well still say so.
     fn after(&mut self, seconds: u64, well: &[u64]) {
-        self.task.started -= Duration::from_secs(seconds);
+        self.task.cx.started -= Duration::from_secs(seconds);
         for ordinal in well {
             let is_primary = *ordinal == 0;
             let role = if is_primary { wire::Role::Primary } else { wire::Role::Backup };
@@ -111,7 +125,6 @@ impl Stage {
 
     /// A turn, and whatever follows from the jobs that it starts. What was written to pods, and for them.
     async fn turn(&mut self) -> Vec<String> {
-        self.task.note_request();
         self.task.turn().await;
         while let Some(done) = self.task.jobs.join_next().await {
             self.task.handle_done(done.unwrap());
@@ -128,7 +141,7 @@ impl Stage {
 async fn a_backup_that_has_lost_the_primary_for_a_moment_is_not_replaced() {
     let mut stage = Stage::new(&json!({}), &json!({"replicas": 2}));
     assert_eq!(stage.turn().await, [""; 0]);
-    assert!(matches!(stage.task.roll, RollStep::Hold(_)), "{:?}", stage.task.roll);
+    assert!(matches!(stage.task.rollout.current(), RolloutStep::Hold(_)), "{:?}", stage.task.rollout.current());
     let lost = |since_ms| hearing(Some(wire::Lost { since_ms, reset: true }));
     stage.hear(1, wire::Role::Idle, lost(0));
     assert_eq!(stage.turn().await, [""; 0]);
@@ -147,18 +160,18 @@ async fn an_election_is_no_opportunity_for_a_roll() {
     let lost = || hearing(Some(wire::Lost { since_ms: 0, reset: true }));
     stage.hear(1, wire::Role::Idle, lost());
     stage.hear(2, wire::Role::Idle, lost());
-    stage.task.sight.handle_lost(&name(0), Loss::Reset, stage.task.now());
+    stage.task.observer.handle_lost(&name(0), Loss::Reset, stage.task.cx.now());
     stage.see_pod(0, PodFacts { exited: true, ..pod("p0", "c0") });
     stage.see_election(2);
     assert_eq!(stage.turn().await, [""; 0]);
-    assert!(matches!(stage.task.roll, RollStep::Hold(_)), "{:?}", stage.task.roll);
+    assert!(matches!(stage.task.rollout.current(), RolloutStep::Hold(_)), "{:?}", stage.task.rollout.current());
 }
 
 /// A bad image stopped the roll at the first backup; the corrected one reaches it.
 #[tokio::test]
 async fn a_pod_that_never_started_is_replaced_at_once() {
     let mut stage = Stage::new(&json!({}), &json!({}));
-    stage.task.sight.handle_lost(&name(2), Loss::Reset, stage.task.now());
+    stage.task.observer.handle_lost(&name(2), Loss::Reset, stage.task.cx.now());
     stage.see_pod(2, PodFacts { stuck: true, ..pod("p2-new", "") });
     assert_eq!(stage.turn().await, ["DELETE orders-2"]);
 }
@@ -167,7 +180,7 @@ async fn a_pod_that_never_started_is_replaced_at_once() {
 #[tokio::test]
 async fn one_pod_makes_room_for_those_that_are_refused() {
     let mut stage = Stage::new(&json!({}), &json!({"minInSync": 1}));
-    stage.task.assignment.applied.workload.pods_refused = Some("exceeded quota".into());
+    stage.task.cx.assignment.applied.workload.pods_refused = Some("exceeded quota".into());
     stage.lose_pod(2);
     assert_eq!(stage.turn().await, [""; 0], "it may be on its way");
     stage.after(20, &[0, 1]);
@@ -182,8 +195,7 @@ async fn one_pod_makes_room_for_those_that_are_refused() {
 #[tokio::test]
 async fn whoever_is_being_handed_the_role_is_not_replaced() {
     let mut stage = Stage::new(&json!({}), &json!({}));
-    stage.task.moving_to = Some(name(1));
-    stage.task.handing_over = Some(stage.task.now() + Duration::from_secs(10));
+    stage.task.switchover.note_started(Reason::Requested, name(1), stage.task.cx.now() + Duration::from_secs(10));
     assert_eq!(stage.turn().await, [""; 0]);
     stage.after(11, &[0, 1, 2]);
     assert_eq!(stage.turn().await, ["DELETE orders-1"]);
@@ -236,7 +248,7 @@ async fn an_order_that_is_repeated_is_heard() {
     let order = json!({"understudy.dev/force-primary": "payments-0"});
     let mut stage = Stage::new(&order, &json!({}));
     stage.api.put(CLUSTER, cluster(&json!({}), &json!({})));
-    let answers = |stage: &Stage| stage.task.last_switchover.clone().map(|last| last.at);
+    let answers = |stage: &Stage| stage.task.switchover.last().map(|last| last.at.clone());
     stage.turn().await;
     let first = answers(&stage).expect("it is refused");
     for _ in 0..2 {
@@ -257,14 +269,14 @@ async fn an_order_that_is_repeated_is_heard() {
 async fn a_change_that_came_first_keeps_its_own_reason() {
     let mut stage = Stage::new(&json!({}), &json!({}));
     stage.turn().await;
-    stage.task.own_reason = Some((Epoch(2), "Switchover", "asked for by a person".into()));
-    stage.task.sight.handle_lost(&name(0), Loss::Reset, stage.task.now());
+    stage.expect_switchover();
+    stage.task.observer.handle_lost(&name(0), Loss::Reset, stage.task.cx.now());
     let lost = || hearing(Some(wire::Lost { since_ms: 0, reset: true }));
     stage.hear(1, wire::Role::Idle, lost());
     stage.hear(2, wire::Role::Idle, lost());
     stage.api.put(LEASE, lease(2, 1));
     stage.turn().await;
-    let record = &stage.task.history.records()[0];
+    let record = &stage.task.changes.records()[0];
     assert_eq!((record.to.as_str(), record.epoch, record.reason.as_str()), ("orders-1", 2, "Switchover"));
     assert_eq!(record.elect_ms, None);
 }
@@ -274,13 +286,14 @@ async fn a_change_that_came_first_keeps_its_own_reason() {
 async fn a_hand_over_that_failed_is_no_reason_for_the_next_change() {
     let mut stage = Stage::new(&json!({}), &json!({}));
     stage.turn().await;
-    stage.task.moving_for = Some(Why::AskedFor);
-    stage.task.own_reason = Some((Epoch(2), "Switchover", "asked for by a person".into()));
-    stage.task.note_handed_over(&Err("the Lease could not be changed".into()));
-    stage.task.sight.handle_lost(&name(0), Loss::Reset, stage.task.now());
+    stage.task.switchover.note_started(Reason::Requested, name(1), stage.task.cx.now() + Duration::from_secs(10));
+    stage.expect_switchover();
+    let kind = PeerEventKind::HandedOver(Err("the Lease could not be changed".into()));
+    stage.task.handle_peer(PeerEvent { name: name(0), at: Instant::now(), kind });
+    stage.task.observer.handle_lost(&name(0), Loss::Reset, stage.task.cx.now());
     stage.turn().await;
     stage.see_election(1);
-    assert_eq!(stage.task.history.records()[0].reason, "ElectedByBrokers");
+    assert_eq!(stage.task.changes.records()[0].reason, "ElectedByBrokers");
 }
 
 fn hibernating() -> Stage {
@@ -291,14 +304,14 @@ fn hibernating() -> Stage {
 async fn pods_may_stop_once_every_broker_has_answered_the_hibernation_notice() {
     let mut stage = hibernating();
     for ordinal in 0..3 {
-        stage.task.follow_hibernation();
-        assert!(!*stage.task.may_stop.borrow());
+        stage.step_hibernation();
+        assert!(!*stage.may_stop.borrow());
         let kind = PeerEventKind::HibernationPrepared;
         stage.task.handle_peer(PeerEvent { name: name(ordinal), at: Instant::now(), kind });
     }
-    stage.task.follow_hibernation();
-    assert!(*stage.task.may_stop.borrow());
-    assert_eq!(stage._ends.2.try_recv(), Ok(("shop".into(), "orders".into())));
+    stage.step_hibernation();
+    assert!(*stage.may_stop.borrow());
+    assert_eq!(stage.reconciles.try_recv(), Ok(("shop".into(), "orders".into())));
 }
 
 #[tokio::test]
@@ -306,45 +319,45 @@ async fn nobody_is_elected_while_pods_stop_or_before_the_members_are_back() {
     for returns in [true, false] {
         let mut stage = hibernating();
         let elects = async |stage: &mut Stage| {
-            stage.task.follow_hibernation();
+            stage.step_hibernation();
             stage.task.elect().await;
-            matches!(stage.task.decision, Some(Decision::Elect { .. }))
+            matches!(stage.task.election.decision(), Some(Decision::Elect { .. }))
         };
         let idle = |stage: &mut Stage, ordinal| stage.hear(ordinal, wire::Role::Idle, None);
-        stage.task.follow_hibernation();
+        stage.step_hibernation();
         stage.after(6, &[]);
         stage.lose_pod(0);
         stage.lose_pod(2);
         idle(&mut stage, 1);
         assert!(!elects(&mut stage).await);
-        assert!(*stage.task.may_stop.borrow(), "brokers that do not answer are not waited for");
+        assert!(*stage.may_stop.borrow(), "brokers that do not answer are not waited for");
 
-        stage.task.assignment.target.cluster.orders.hibernated = false;
+        stage.task.cx.assignment.target.cluster.orders.hibernated = false;
         idle(&mut stage, 1);
         assert!(!elects(&mut stage).await);
         if returns {
             for ordinal in [0, 2] {
                 stage.see_pod(ordinal, pod(&format!("q{ordinal}"), &format!("d{ordinal}")));
                 let status = status(ordinal, 2, wire::Role::Idle);
-                stage.task.sight.handle_status(&name(ordinal), status, true, stage.task.now()).unwrap();
+                stage.task.observer.handle_status(&name(ordinal), status, true, stage.task.cx.now()).unwrap();
             }
         } else {
             stage.after(6, &[]);
         }
         idle(&mut stage, 1);
-        assert!(elects(&mut stage).await, "{:?}", stage.task.decision);
+        assert!(elects(&mut stage).await, "{:?}", stage.task.election.decision());
     }
 }
 
 #[tokio::test]
 async fn elections_resume_if_the_pods_keep_running_after_the_hibernation_notice() {
     let mut stage = hibernating();
-    stage.task.follow_hibernation();
+    stage.step_hibernation();
     for (seconds, is_suspended) in [(6, true), (19, true), (2, false)] {
         stage.after(seconds, &[]);
         stage.hear(1, wire::Role::Idle, None);
-        stage.task.follow_hibernation();
+        stage.step_hibernation();
         assert_eq!(stage.task.hibernation.suspends_elections(), is_suspended);
-        assert!(*stage.task.may_stop.borrow());
+        assert!(*stage.may_stop.borrow());
     }
 }

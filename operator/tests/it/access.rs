@@ -15,7 +15,7 @@ type Grant = (String, String, String);
 /// Group, resource, verbs, and where the code calls them.
 const CALLED: [(&str, &str, &str); 25] = [
     ("understudy.dev", "brokerclusters", "list watch"),   // controller
-    ("understudy.dev", "brokerclusters", "get patch"),    // failover::moves: takes annotations off; status
+    ("understudy.dev", "brokerclusters", "get patch"),    // supervisor::switchover: takes annotations off; status
     ("understudy.dev", "brokerclusters/status", "patch"), // status
     ("understudy.dev", "brokerclusters/finalizers", "update"), // owner references, where that is enforced
     ("apps", "statefulsets", "get list watch create patch delete"), // controller, dereference, apply
@@ -23,11 +23,11 @@ const CALLED: [(&str, &str, &str); 25] = [
     ("", "serviceaccounts", "get list watch create patch"), // controller, apply
     ("", "secrets", "get list watch create patch"),       // controller, dereference, apply
     ("", "configmaps", "get list watch create patch"),    // controller, dereference, apply
-    ("", "nodes", "list watch"),                          // failover::nodes
-    ("", "pods", "list watch delete patch"),              // failover::task, dereference; patch also granted to brokers
+    ("", "nodes", "list watch"),                          // supervisor::observe
+    ("", "pods", "list watch delete patch"),              // supervisor, dereference; patch also granted to brokers
     ("", "persistentvolumeclaims", "list patch"),         // dereference, apply
     ("", "events", "list"),                               // dereference
-    ("events.k8s.io", "events", "create patch"),          // failover::announce
+    ("events.k8s.io", "events", "create patch"),          // supervisor::events
     ("policy", "poddisruptionbudgets", "get list watch create patch delete"), // controller, apply
     ("networking.k8s.io", "networkpolicies", "get list watch create patch delete"), // controller, apply
     ("cert-manager.io", "certificates", "get create patch delete"), // apply
@@ -36,9 +36,9 @@ const CALLED: [(&str, &str, &str); 25] = [
     ("rbac.authorization.k8s.io", "rolebindings", "get list watch create patch"), // controller, apply
     ("coordination.k8s.io", "leases", "get list watch create update"), // understudy-lease
     ("coordination.k8s.io", "leases", "delete"),          // earlier
-    ("discovery.k8s.io", "endpointslices", "get list watch"), // controller, failover::endpoint
-    ("discovery.k8s.io", "endpointslices", "create"),     // apply, failover::endpoint
-    ("discovery.k8s.io", "endpointslices", "update delete"), // failover::endpoint
+    ("discovery.k8s.io", "endpointslices", "get list watch"), // controller, supervisor::routing
+    ("discovery.k8s.io", "endpointslices", "create"),     // apply, supervisor::routing
+    ("discovery.k8s.io", "endpointslices", "update delete"), // supervisor::routing
 ];
 
 fn grants(rules: &[PolicyRule]) -> BTreeSet<Grant> {

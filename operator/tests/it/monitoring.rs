@@ -109,7 +109,8 @@ fn every_link_leads_somewhere() {
 #[test]
 fn every_reason_of_a_condition_is_explained() {
     let troubleshooting = read("docs/troubleshooting.md");
-    let sources = ["operator/src/status/conditions.rs", "operator/src/failures.rs", "operator/src/failover/roll.rs"];
+    let sources =
+        ["operator/src/status/conditions.rs", "operator/src/reconcile/failures.rs", "operator/src/model/rollout.rs"];
     let conditions: BTreeSet<&str> =
         ["Available", "Durable", "Ready", "Progressing", "ControlPlaneReachable", "Stalled", "Reconciling", "Delete"]
             .into();

@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::ServiceAccount;
 use k8s_openapi::api::rbac::v1::{PolicyRule, Role, RoleBinding, RoleRef, Subject};
 use understudy_crds::ValidatedCluster;
 
-use crate::names::{Names, metadata};
+use crate::model::names::{Names, metadata};
 
 pub(super) fn service_account(cluster: &ValidatedCluster) -> ServiceAccount {
     ServiceAccount {

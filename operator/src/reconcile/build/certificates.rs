@@ -8,7 +8,6 @@
 //! When a certificate ends and who issued it is kept in annotations: nothing here parses X.509.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
@@ -21,8 +20,9 @@ use time::format_description::well_known::Rfc3339;
 use time::{Duration, OffsetDateTime};
 use understudy_crds::ValidatedCluster;
 
-use crate::dereference::Observed;
-use crate::names::{Names, metadata};
+use crate::model::assignment::TlsMaterial;
+use crate::model::names::{Names, metadata};
+use crate::reconcile::dereference::Observed;
 
 const AUTHORITY_LIFE: Duration = Duration::days(10 * 365);
 const CERTIFICATE_LIFE: Duration = Duration::days(365);
@@ -46,21 +46,6 @@ const NEXT_CERTIFICATE: &str = "next.crt";
 const NEXT_KEY: &str = "next.key";
 pub(super) const CERTIFICATE: &str = "tls.crt";
 const KEY: &str = "tls.key";
-
-/// What a gRPC connection to a broker needs, as PEM.
-#[derive(Clone, PartialEq, Eq)]
-pub struct TlsMaterial {
-    /// One authority, or the new and the old one.
-    pub authorities: String,
-    pub certificate: String,
-    pub key: String,
-}
-
-impl fmt::Debug for TlsMaterial {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("TlsMaterial(..)") // it holds a private key
-    }
-}
 
 #[derive(Debug, thiserror::Error)]
 pub enum CertificateError {
@@ -343,7 +328,7 @@ fn secret(cluster: &ValidatedCluster, name: String, data: &[(&str, &str)], annot
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::validate::{Defaults, validate};
+    use crate::reconcile::validate::{Defaults, validate};
 
     fn cluster() -> ValidatedCluster {
         let json = serde_json::json!({

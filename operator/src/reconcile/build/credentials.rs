@@ -12,8 +12,8 @@ use understudy_crds::ValidatedCluster;
 
 use super::password;
 use super::service::ClientPort;
-use crate::dereference::Observed;
-use crate::names::{AMQP_PORT, AMQPS_PORT, Names, metadata};
+use crate::model::names::{AMQP_PORT, AMQPS_PORT, Names, metadata};
+use crate::reconcile::dereference::Observed;
 
 const USERNAME: &str = "app";
 /// 190 bits: nobody guesses it, however cheap a guess is.
@@ -166,8 +166,8 @@ fn percent_encoded(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::build::service::client_ports;
-    use crate::validate::{Defaults, validate};
+    use crate::reconcile::build::service::client_ports;
+    use crate::reconcile::validate::{Defaults, validate};
 
     fn cluster() -> ValidatedCluster {
         let json = serde_json::json!({

@@ -4,7 +4,7 @@ use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec}
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use understudy_crds::ValidatedCluster;
 
-use crate::names::{Names, metadata, selector};
+use crate::model::names::{Names, metadata, selector};
 
 pub(super) fn build(cluster: &ValidatedCluster) -> Option<PodDisruptionBudget> {
     (cluster.replicas > 1).then(|| PodDisruptionBudget {

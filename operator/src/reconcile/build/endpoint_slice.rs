@@ -1,5 +1,5 @@
 //! The failover Service's EndpointSlice, before there is a primary. Made once; afterwards each primary and the operator's
-//! election write the address into it (see `failover::endpoint`), so it is never applied over.
+//! election write the address into it (see `supervisor::routing`), so it is never applied over.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use k8s_openapi::api::discovery::v1::{EndpointPort, EndpointSlice};
 use understudy_crds::ValidatedCluster;
 
 use super::service::{CLIENT_PORTS, app_protocol};
-use crate::names::{EPOCH_ANNOTATION, Names, metadata};
+use crate::model::names::{EPOCH_ANNOTATION, Names, metadata};
 
 pub(super) fn empty(cluster: &ValidatedCluster) -> EndpointSlice {
     let names = Names::of(&cluster.name);

@@ -7,11 +7,8 @@ use understudy_crds::{IssuerRef, PodMonitor, ValidatedCluster};
 
 use super::certificates::client_hosts;
 use super::{Mode, Prepared};
-use crate::names::{Names, metadata, selector_labels};
-
-pub(crate) fn certificate_resource() -> ApiResource {
-    ApiResource::from_gvk(&GroupVersionKind::gvk("cert-manager.io", "v1", "Certificate"))
-}
+use crate::model::names::{Names, metadata, selector_labels};
+use crate::reconcile::dereference::certificate_resource;
 
 pub(super) fn certificate(cluster: &ValidatedCluster) -> Prepared {
     let names = Names::of(&cluster.name);

@@ -29,16 +29,16 @@ use serde::Serialize;
 use serde_json::Value;
 use time::OffsetDateTime;
 
-pub use certificates::{CertificateError, TlsMaterial};
+pub use crate::model::assignment::TlsMaterial;
+pub use certificates::CertificateError;
 pub use credentials::{CredentialError, VerifiedCredentials};
 
 pub(crate) use endpoint_slice::{slice_labels, slice_ports};
-pub(crate) use foreign::certificate_resource;
 pub(crate) use volumes::volume_size;
 
-use crate::dereference::Observed;
-use crate::names::Names;
-use crate::validate::Target;
+use crate::model::names::Names;
+use crate::reconcile::dereference::Observed;
+use crate::reconcile::validate::Target;
 
 /// How an object reaches the API server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use understudy_crds::ValidatedCluster;
 
 use super::service::ClientPort;
-use crate::names::{GRPC_PORT, HTTP_PORT, Names, metadata, selector};
+use crate::model::names::{GRPC_PORT, HTTP_PORT, Names, metadata, selector};
 
 const NAMESPACE_NAME_LABEL: &str = "kubernetes.io/metadata.name";
 

@@ -19,8 +19,10 @@ use understudy_crds::{
 
 use super::service::client_ports;
 use super::settings;
-use crate::names::{AMQP_PORT, AMQPS_PORT, BROKER_CONTAINER, DATA_VOLUME, GRPC_PORT, HTTP_PORT, Names, selector};
-use crate::validate::Target;
+use crate::model::names::{
+    AMQP_PORT, AMQPS_PORT, BROKER_CONTAINER, DATA_VOLUME, GRPC_PORT, HTTP_PORT, Names, selector,
+};
+use crate::reconcile::validate::Target;
 
 /// Also the image's user.
 const BROKER_USER: i64 = 65532;

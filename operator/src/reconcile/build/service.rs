@@ -5,8 +5,10 @@ use k8s_openapi::api::core::v1::{PodSpec, Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use understudy_crds::{ServiceType, ValidatedCluster};
 
-use crate::dereference::Observed;
-use crate::names::{AMQP_PORT, AMQPS_PORT, BROKER_CONTAINER, GRPC_PORT, HTTP_PORT, Names, metadata, selector_labels};
+use crate::model::names::{
+    AMQP_PORT, AMQPS_PORT, BROKER_CONTAINER, GRPC_PORT, HTTP_PORT, Names, metadata, selector_labels,
+};
+use crate::reconcile::dereference::Observed;
 
 /// Name and number of a port that clients use on a pod.
 pub(super) type ClientPort = (&'static str, i32);

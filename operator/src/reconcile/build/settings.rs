@@ -3,8 +3,8 @@
 use k8s_openapi::api::core::v1::ConfigMap;
 use understudy_crds::ValidatedCluster;
 
-use crate::failover::settings::wanted;
-use crate::names::{Names, metadata};
+use crate::model::names::{Names, metadata};
+use crate::model::settings::wanted;
 
 /// The file in the volume.
 pub(super) const KEY: &str = "settings";

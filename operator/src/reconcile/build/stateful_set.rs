@@ -1,7 +1,7 @@
 //! The StatefulSet: pods with stable names and disks, all started at once.
 //!
 //! `OnDelete`: a rolling update by ordinal would take the primary in its turn, whoever it is. The operator deletes outdated
-//! pods itself, backups first (see `failover::roll`). Probes ask the broker alone, so that no outage of the API server
+//! pods itself, backups first (see `model::rollout`). Probes ask the broker alone, so that no outage of the API server
 //! restarts a pod.
 
 use k8s_openapi::api::apps::v1::{
@@ -12,9 +12,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use understudy_crds::WhatToDo;
 
 use super::{BuildError, overlay, pod, volumes};
-use crate::dereference::Observed;
-use crate::names::{Names, labels, metadata, selector};
-use crate::validate::Target;
+use crate::model::names::{Names, labels, metadata, selector};
+use crate::reconcile::dereference::Observed;
+use crate::reconcile::validate::Target;
 
 /// # Errors
 /// If what the spec lays over the pod template makes no pod of it.

@@ -6,8 +6,8 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use understudy_crds::{Amount, ValidatedCluster};
 
-use crate::dereference::Observed;
-use crate::names::{DATA_VOLUME, Names, selector_labels};
+use crate::model::names::{DATA_VOLUME, Names, selector_labels};
+use crate::reconcile::dereference::Observed;
 
 /// Volume claims of the spec's pods that ask for less than the spec says.
 pub(super) fn claims_to_grow(cluster: &ValidatedCluster, observed: &Observed) -> Vec<(String, String)> {

@@ -1,19 +1,60 @@
-//! Makes the BrokerCluster the owner of a Lease that brokers have created themselves, so that it goes with the cluster: a
-//! Lease that outlives it would name the members of a set that no longer exists to the next cluster of that name.
+//! Makes the BrokerCluster the owner of a Lease that the brokers created, so that it is deleted with the cluster. A
+//! leftover Lease would give the next cluster of that name an in-sync set whose members no longer exist.
 //!
-//! Changes nothing but the owner, and only at the version that was read; to the primary it is one more conflict to read
-//! again after (rule 5).
+//! The update changes only metadata and is conditional on the version that was read. The primary sees a conflict and
+//! reads the Lease again (rule 5).
+
+use std::time::Duration;
 
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Client;
 use kube::api::{Api, PostParams};
 use understudy_crds::ValidatedCluster;
 
-use crate::names::{Names, labels, owner};
+use crate::model::names::{Names, labels, owner};
+use crate::supervisor::context::Context;
+use crate::supervisor::job::{API_TIMEOUT, RETRY_AFTER, RetryingJob, with_timeout};
+use crate::supervisor::observe::Observer;
 
-/// # Errors
-/// If the API server refuses or does not answer, or somebody else wrote the Lease meanwhile.
-pub(super) async fn adopt(client: &Client, cluster: &ValidatedCluster) -> Result<(), kube::Error> {
+#[derive(Default)]
+pub(crate) struct LeaseAdoption {
+    has_owner: bool,
+    job: RetryingJob,
+}
+
+impl LeaseAdoption {
+    pub(crate) fn step(
+        &mut self,
+        cx: &Context,
+        observer: &Observer,
+    ) -> Option<impl Future<Output = Result<(), String>> + use<>> {
+        if self.has_owner || observer.lease().is_none() || !self.job.try_start(cx.now()) {
+            return None;
+        }
+        let (client, cluster) = (cx.client.clone(), cx.cluster().clone());
+        Some(async move { with_timeout(API_TIMEOUT, adopt(&client, &cluster)).await })
+    }
+
+    pub(crate) fn handle_result(&mut self, cx: &Context, result: Result<(), String>) {
+        self.job.finish();
+        self.has_owner = result.is_ok();
+        if let Err(error) = result {
+            tracing::debug!(cluster = %cx.cluster().name, error, "Lease not adopted");
+            self.job.set_retry_at(cx.now() + RETRY_AFTER);
+        }
+    }
+
+    /// The Lease is absent or blank, so the next one may have no owner.
+    pub(crate) fn reset(&mut self) {
+        self.has_owner = false;
+    }
+
+    pub(crate) fn wakes_at(&self) -> Duration {
+        self.job.retry_at()
+    }
+}
+
+async fn adopt(client: &Client, cluster: &ValidatedCluster) -> Result<(), kube::Error> {
     let api: Api<Lease> = Api::namespaced(client.clone(), &cluster.namespace);
     let name = Names::of(&cluster.name).lease();
     let Some(lease) = api.get_opt(&name).await? else { return Ok(()) };
@@ -21,7 +62,7 @@ pub(super) async fn adopt(client: &Client, cluster: &ValidatedCluster) -> Result
     api.replace(&name, &PostParams::default(), &owned).await.map(drop)
 }
 
-/// `None`: it has an owner, this cluster or an earlier one that takes it along.
+/// Adds the owner. Returns `None` if the Lease already has a controlling owner, even an earlier cluster.
 fn owned(mut lease: Lease, cluster: &ValidatedCluster) -> Option<Lease> {
     let owners = lease.metadata.owner_references.get_or_insert_default();
     if owners.iter().any(|owner| owner.controller == Some(true)) {
@@ -35,7 +76,7 @@ fn owned(mut lease: Lease, cluster: &ValidatedCluster) -> Option<Lease> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::validate::{Defaults, validate};
+    use crate::reconcile::validate::{Defaults, validate};
 
     #[test]
     fn an_orphan_gets_an_owner_and_keeps_everything_else() {

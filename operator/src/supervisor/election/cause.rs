@@ -1,17 +1,17 @@
-//! What people are told of a change of primary: the Events that the operator writes, and the reason that the history keeps. Pure.
+//! The cause of a change of primary, as events and the failover history report it. Pure.
 
 use understudy_record::Epoch;
 
-/// Why there is another primary.
+/// Why the primary changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Cause {
-    /// The operator's own election, or its order.
+    /// This operator held the election or requested the switchover.
     Own { reason: &'static str, why: String },
-    /// Nobody looked.
+    /// It happened while no operator was running.
     Meanwhile,
-    /// The one before handed over without the operator's order, as a process does that is asked to end.
+    /// The previous primary started a switchover itself, as it does on a graceful shutdown.
     HandedOver { pod_goes: bool },
-    /// The one before was missed, or there was none.
+    /// The brokers held an election, because the previous primary was unreachable or there was none.
     Brokers,
 }
 
@@ -36,7 +36,7 @@ impl Cause {
     }
 }
 
-/// Reasons and texts, in the order of what happened.
+/// Event reasons and messages, in chronological order.
 pub(super) fn events(from: Option<&str>, to: &str, epoch: Epoch, cause: &Cause) -> Vec<(&'static str, String)> {
     let mut events = Vec::new();
     if let (Some(from), Cause::HandedOver { pod_goes: true }) = (from, cause) {

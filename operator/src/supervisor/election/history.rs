@@ -1,21 +1,21 @@
-//! The changes of primary that were seen, with what each took. Pure: times come as arguments.
+//! The recent changes of primary, with the duration of each phase. Pure: times are arguments.
 
 use std::time::Duration;
 
 use understudy_crds::{FailoverRecord, Timestamp};
 use understudy_record::Epoch;
 
-/// So many are kept.
+/// The number of records kept.
 const KEPT: usize = 10;
 
 #[derive(Debug, Default)]
 pub(super) struct History {
     /// The newest first.
     records: Vec<FailoverRecord>,
-    /// When the primary was first missed, by the calendar, and when it was last heard before that.
+    /// The wall-clock time at which the primary was first found unreachable, and the time of the last contact.
     missed: Option<(Timestamp, Duration)>,
     decided_at: Option<Duration>,
-    /// Of the newest record, if it was seen to happen.
+    /// When the newest record's election was observed, if it was.
     elected_at: Option<Duration>,
 }
 
@@ -25,14 +25,14 @@ pub(super) struct Change {
     pub(super) to: String,
     pub(super) epoch: Epoch,
     pub(super) reason: String,
-    /// It happened while the operator looked.
+    /// This operator was running when it happened.
     pub(super) watched: bool,
-    /// It was the operator's own election.
+    /// This operator initiated it.
     pub(super) own: bool,
 }
 
 impl History {
-    /// From what an earlier operator has written.
+    /// Resumes from the records in the status.
     pub(super) fn of(records: &[FailoverRecord]) -> Self {
         Self { records: records.iter().take(KEPT).cloned().collect(), ..Self::default() }
     }
@@ -45,11 +45,11 @@ impl History {
         self.missed.is_some()
     }
 
-    pub(super) fn note_missed(&mut self, at: Timestamp, last_heard: Duration) {
-        self.missed.get_or_insert((at, last_heard));
+    pub(super) fn note_missed(&mut self, at: Timestamp, last_contact: Duration) {
+        self.missed.get_or_insert((at, last_contact));
     }
 
-    pub(super) fn note_there(&mut self) {
+    pub(super) fn note_reachable(&mut self) {
         (self.missed, self.decided_at) = (None, None);
     }
 
@@ -58,14 +58,14 @@ impl History {
         self.decided_at.get_or_insert(now);
     }
 
-    /// It was not held: another change came first.
+    /// The election was not held, because another Lease update came first.
     pub(super) fn note_overtaken(&mut self) {
         self.decided_at = None;
     }
 
     pub(super) fn begin(&mut self, now: Duration, at: Timestamp, change: Change) {
         let decided_at = self.decided_at.take().filter(|_| change.own);
-        let last_heard = self.missed.as_ref().map(|(_, last_heard)| *last_heard);
+        let last_contact = self.missed.as_ref().map(|(_, last_contact)| *last_contact);
         let missed_at = self.missed.as_ref().map(|(at, _)| at.clone());
         self.elected_at = change.watched.then_some(now);
         let record = FailoverRecord {
@@ -76,7 +76,7 @@ impl History {
             noticed_at: missed_at.filter(|_| change.watched),
             elected_at: change.watched.then_some(at),
             serving_at: None,
-            detect_ms: decided_at.zip(last_heard).map(|(decided, heard)| millis(decided, heard)),
+            detect_ms: decided_at.zip(last_contact).map(|(decided, contact)| millis(decided, contact)),
             elect_ms: decided_at.map(|decided| millis(now, decided)),
             promote_ms: None,
             route_ms: None,
@@ -93,7 +93,7 @@ impl History {
         }
     }
 
-    /// The Service leads to the primary of this epoch.
+    /// The Service now routes to the primary of this epoch.
     pub(super) fn note_routed(&mut self, now: Duration, epoch: Epoch) {
         let Some(elected_at) = self.elected_at else { return };
         if let Some(record) = self.newest(epoch) {

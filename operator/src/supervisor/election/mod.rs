@@ -1,128 +1,153 @@
-//! The election: what this task sees becomes the view that [`decide`] judges, and what it decides is written, and said to whom it
-//! concerns.
+//! Elections: asks [`decide`] what to do with the observed state, and writes the result to the Lease.
+//!
+//! Only the compare-and-swap on the Lease makes a replica primary. Two operators can therefore run at once: the API
+//! server rejects one of their updates.
+
+pub(crate) mod adoption;
+mod cause;
+pub(crate) mod changes;
+mod history;
 
 use std::time::Duration;
 
+use futures::stream::BoxStream;
 use understudy_crds::{Durability, Promotion};
-use understudy_election::{Contact, Decision, FailoverReason, Force, Spec, Stored, Timings, View, decide};
-use understudy_lease::{LeaseStore, SwapError};
+use understudy_election::{Decision, FailoverReason, Force, Spec, Stored, Timings, View, decide};
+use understudy_lease::{KubernetesLease, LeaseError, LeaseStore, SwapError};
 use understudy_proto::{self as wire, wire_identity};
 use understudy_record::ReplicaName;
 
-use super::peer::Command;
-use super::task::{Task, timestamp};
+use self::changes::{ExpectedChange, PrimaryChanges};
+use super::context::Context;
+use super::job::API_TIMEOUT;
+use super::observe::Observer;
+use super::observe::peer::Command;
+use super::observe::peers::Peers;
+use crate::model::names::{Names, labels, owner};
 use crate::status;
 
-/// After a swap that failed, so that an API server in trouble is not asked in a loop.
-const SWAP_RETRY_AFTER: Duration = Duration::from_millis(200);
-/// The word for a forced election (`FailoverReason::kind`).
+/// Delay after a failed Lease write, to spare an overloaded API server.
+const WRITE_RETRY_AFTER: Duration = Duration::from_millis(200);
+/// The `FailoverReason::kind` of a forced election.
 const FORCED: &str = "Forced";
 
-impl Task {
-    pub(super) fn view(&self, now: Duration) -> View {
-        let cluster = self.cluster();
-        let register = self.tracker.register().clone();
-        let forced = match self.switchover.forced(&self.picture()) {
-            Some(name) => Force::Named(name.clone()),
-            None if cluster.forced_recovery == Some(self.known_epoch()) => Force::Highest,
-            None => Force::No,
-        };
-        let spec = Spec {
-            replicas: cluster.pod_names().map(|name| ReplicaName::new(&name)).collect(),
-            processes_in_set: cluster.durability == Durability::Replicated,
-            preferred: cluster.preferred_primary.as_deref().map(ReplicaName::new),
-            forced,
-            promotion: match cluster.promotion {
-                Promotion::Automatic => understudy_election::Promotion::Automatic,
-                Promotion::Manual => understudy_election::Promotion::Manual { to: self.switchover.named().cloned() },
-            },
-            fenced: cluster.orders.fenced.iter().map(|name| ReplicaName::new(name)).collect(),
-        };
-        let timings = Timings {
-            lease_duration: cluster.failover.lease_duration,
-            backup_timeout: cluster.failover.backup_timeout,
-            stall_timeout: cluster.failover.stall_timeout,
-        };
-        self.sight.view(now, register, spec, timings)
+/// How annotations and hibernation affect an election.
+pub(crate) struct Overrides {
+    /// The replica to elect even if it is not in sync.
+    pub(crate) forced: Option<ReplicaName>,
+    /// The replica that an administrator has chosen, for manual promotion.
+    pub(crate) named: Option<ReplicaName>,
+    /// Treat all replicas as fenced.
+    pub(crate) suspended: bool,
+    /// Ignore the force-recovery annotation.
+    pub(crate) recovery_suspended: bool,
+}
+
+pub(crate) struct Outcome {
+    /// When to decide again if nothing changes.
+    pub(crate) wakes_at: Option<Duration>,
+    /// The Lease as just written or re-read. The caller must observe it before running other components.
+    pub(crate) lease: Option<Result<Stored, LeaseError>>,
+}
+
+pub(crate) struct Election {
+    store: KubernetesLease,
+    decision: Option<Decision>,
+    retry_at: Duration,
+    /// The message of the last event about a blocked election, to publish it only once.
+    blocked: Option<String>,
+}
+
+impl Election {
+    pub(crate) fn new(cx: &Context) -> Self {
+        let cluster = cx.cluster();
+        let name = Names::of(&cluster.name).lease();
+        let store = KubernetesLease::new(cx.client.clone(), &cluster.namespace, &name, API_TIMEOUT)
+            .with_create_metadata(labels(&cluster.name), Some(owner(cluster)));
+        Self { store, decision: None, retry_at: Duration::ZERO, blocked: None }
     }
 
-    pub(super) async fn elect(&mut self) -> Option<Duration> {
-        let now = self.now();
-        let mut view = self.view(now);
-        if self.hibernation.suspends_elections() {
-            view.spec.fenced.extend(view.replicas.keys().cloned());
-        }
-        if self.hibernation.suspends_forced_elections() && view.spec.forced == Force::Highest {
-            view.spec.forced = Force::No;
-        }
-        let decision = decide(now, &view);
-        // Deadlines move with every message; only another reason is news.
+    pub(crate) fn watch_lease(&self) -> BoxStream<'static, Result<Stored, LeaseError>> {
+        self.store.watch()
+    }
+
+    pub(crate) fn decision(&self) -> Option<&Decision> {
+        self.decision.as_ref()
+    }
+
+    pub(crate) async fn step(
+        &mut self,
+        cx: &Context,
+        observer: &Observer,
+        peers: &Peers,
+        changes: &mut PrimaryChanges,
+        overrides: Overrides,
+        known_epoch: u64,
+    ) -> Outcome {
+        let now = cx.now();
+        let decision = decide(now, &view(cx, observer, overrides, known_epoch, now));
+        // Deadlines move with every message, so only a different reason is worth logging.
         let changed = match (&self.decision, &decision) {
             (Some(Decision::Wait { reason: before, .. }), Decision::Wait { reason, .. }) => before != reason,
             _ => true,
         };
         self.decision = Some(decision.clone());
-        self.note_missed(now);
+        changes.note_contact(now, observer);
+        let wait = |wakes_at| Outcome { wakes_at, lease: None };
+        let written = |stored| Outcome { wakes_at: Some(cx.now()), lease: Some(Ok(stored)) };
         match decision {
             Decision::Wait { reason, until } => {
                 if changed {
-                    tracing::info!(cluster = %self.cluster().name, %reason, "waits");
+                    tracing::info!(cluster = %cx.cluster().name, %reason, "waits");
                 }
                 self.blocked = None;
-                until
+                wait(until)
             }
             Decision::Blocked { reason } => {
-                let text = status::blocked_text(&reason, self.known_epoch());
+                let text = status::blocked_text(&reason, known_epoch);
                 if self.blocked.as_ref() != Some(&text) {
-                    self.announcer.warning(reason.kind(), "Elect", text.clone());
+                    cx.events.warning(reason.kind(), "Elect", text.clone());
                     self.blocked = Some(text);
                 }
-                None
+                wait(None)
             }
-            _ if now < self.act_after => Some(self.act_after),
+            _ if now < self.retry_at => wait(Some(self.retry_at)),
             Decision::Elect { expected, lease, candidate, reason } => {
-                let own = (lease.epoch(), reason.kind(), reason.to_string());
-                let ordered = self.own_reason.replace(own);
-                self.history.note_decided(now);
-                let version = match self.lease.swap(&expected, &lease).await {
+                let (kind, why) = (reason.kind(), reason.to_string());
+                let change = ExpectedChange { epoch: lease.epoch(), reason: kind, why: why.clone() };
+                let displaced = changes.begin_election(now, change);
+                let version = match self.store.swap(&expected, &lease).await {
                     Ok(version) => version,
                     Err(error) => {
                         if error == SwapError::Conflict {
-                            // Somebody was faster, perhaps by our order: what the Lease says now is not this election's doing.
-                            self.own_reason = ordered;
-                            self.history.note_overtaken();
+                            changes.abandon_election(displaced);
                         }
-                        return Some(self.not_written(&error, &reason).await);
+                        return self.handle_write_error(cx, &error, &reason).await;
                     }
                 };
-                let took = self.now() - now;
-                let (kind, why) = (reason.kind(), reason.to_string());
+                let took = cx.now() - now;
                 crate::metrics::ELECTIONS.with_label_values(&["applied"]).inc();
                 crate::metrics::ELECTION_SECONDS.observe(took.as_secs_f64());
                 let request = wire::PromoteRequest { epoch: lease.epoch().0, primary: Some(wire_identity(&candidate)) };
-                self.peers.send(&candidate.name, Command::Promote(request));
-                tracing::info!(cluster = %self.cluster().name, primary = %candidate, epoch = %lease.epoch(), kind, why,
+                peers.send(&candidate.name, Command::Promote(request));
+                tracing::info!(cluster = %cx.cluster().name, primary = %candidate, epoch = %lease.epoch(), kind, why,
                     took_ms = took.as_millis(), "elected");
                 if kind == FORCED {
-                    self.announce_forced(&why);
+                    cx.events.warning("PrimaryForced", "Elect", why);
                 }
-                self.observe(Stored::Held(lease, version));
-                // The answer to what is known now is another one: look again at once.
-                Some(self.now())
+                written(Stored::Held(lease, version))
             }
-            Decision::Create { candidate, reason } => match self.lease.create().await {
+            Decision::Create { candidate, reason } => match self.store.create().await {
                 Ok(version) => {
-                    tracing::info!(cluster = %self.cluster().name, %candidate, why = %reason, "a blank Lease created");
-                    self.observe(Stored::Blank(version));
-                    Some(self.now())
+                    tracing::info!(cluster = %cx.cluster().name, %candidate, why = %reason, "a blank Lease created");
+                    written(Stored::Blank(version))
                 }
-                Err(error) => Some(self.not_written(&error, &reason).await),
+                Err(error) => self.handle_write_error(cx, &error, &reason).await,
             },
         }
     }
 
-    /// Returns when to try again.
-    async fn not_written(&mut self, error: &SwapError, reason: &FailoverReason) -> Duration {
+    async fn handle_write_error(&mut self, cx: &Context, error: &SwapError, reason: &FailoverReason) -> Outcome {
         let outcome = match error {
             SwapError::Conflict => "conflict",
             SwapError::Unknown { .. } => "unknown",
@@ -130,37 +155,38 @@ impl Task {
         };
         crate::metrics::ELECTIONS.with_label_values(&[outcome]).inc();
         let kind = reason.kind();
-        tracing::warn!(cluster = %self.cluster().name, %error, kind, why = %reason, "election not held");
-        self.act_after = self.now() + SWAP_RETRY_AFTER;
-        if *error == SwapError::Conflict {
-            let seen = self.lease.read().await;
-            self.handle_lease(seen);
-        }
-        self.act_after
+        tracing::warn!(cluster = %cx.cluster().name, %error, kind, why = %reason, "election not held");
+        self.retry_at = cx.now() + WRITE_RETRY_AFTER;
+        let lease = if *error == SwapError::Conflict { Some(self.store.read().await) } else { None };
+        Outcome { wakes_at: Some(self.retry_at), lease }
     }
+}
 
-    /// Remembers when the primary was first missed: the failover's beginning, as far as the operator knows.
-    fn note_missed(&mut self, now: Duration) {
-        let Some(holder) = self.held().and_then(|lease| lease.holder().cloned()) else { return };
-        let seen = self.sight.replica(&holder.name);
-        let there =
-            seen.is_some_and(|seen| seen.contact(now) == Contact::Reachable && seen.identity() == Some(&holder));
-        let last_heard = match seen.map(|seen| seen.contact(now)) {
-            Some(Contact::Lost { since, .. }) => since,
-            _ => now,
-        };
-        match there {
-            true => self.history.note_there(),
-            false => self.history.note_missed(timestamp(), last_heard),
-        }
+fn view(cx: &Context, observer: &Observer, overrides: Overrides, known_epoch: u64, now: Duration) -> View {
+    let cluster = cx.cluster();
+    let spec = Spec {
+        replicas: cx.replicas().collect(),
+        processes_in_set: cluster.durability == Durability::Replicated,
+        preferred: cluster.preferred_primary.as_deref().map(ReplicaName::new),
+        forced: match overrides.forced {
+            Some(name) => Force::Named(name),
+            None if cluster.forced_recovery == Some(known_epoch) && !overrides.recovery_suspended => Force::Highest,
+            None => Force::No,
+        },
+        promotion: match cluster.promotion {
+            Promotion::Automatic => understudy_election::Promotion::Automatic,
+            Promotion::Manual => understudy_election::Promotion::Manual { to: overrides.named },
+        },
+        fenced: cx.fenced().collect(),
+    };
+    let timings = Timings {
+        lease_duration: cluster.failover.lease_duration,
+        backup_timeout: cluster.failover.backup_timeout,
+        stall_timeout: cluster.failover.stall_timeout,
+    };
+    let mut view = observer.state().view(now, observer.register().clone(), spec, timings);
+    if overrides.suspended {
+        view.spec.fenced.extend(view.replicas.keys().cloned());
     }
-
-    pub(super) fn note_serving(&mut self) {
-        let now = self.now();
-        let Some(lease) = self.held() else { return };
-        if status::serving(lease, &self.sight, now).is_some() {
-            let epoch = lease.epoch();
-            self.history.note_serving(now, timestamp(), epoch);
-        }
-    }
+    view
 }

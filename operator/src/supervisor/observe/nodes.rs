@@ -1,5 +1,5 @@
-//! Which nodes are about to be drained: cordoned, or marked by an autoscaler. One watch for all clusters; an operator of one
-//! namespace may not look at nodes and does not, so that an eviction alone makes the primary hand over.
+//! Watches for nodes that are about to be drained: cordoned, or tainted by an autoscaler. All clusters share one watch.
+//! A single-namespace operator may not read nodes, so its primaries switch over only when they are evicted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,9 +10,8 @@ use kube::runtime::watcher;
 use kube::{Client, ResourceExt};
 use tokio::sync::watch;
 
-/// Set on a node before its pods are evicted. `ToBeDeletedByClusterAutoscaler` is the Cluster Autoscaler's; the others are
-/// Karpenter's, now and before its v1, and what Kubernetes sets itself beside `spec.unschedulable`. One that is only a
-/// candidate (`DeletionCandidateOfClusterAutoscaler`) may stay.
+/// Taints set before a node's pods are evicted, by the Cluster Autoscaler, Karpenter (v1 and earlier) and Kubernetes
+/// itself. `DeletionCandidateOfClusterAutoscaler` is omitted because such a node may stay.
 const DRAIN_TAINTS: [&str; 4] = [
     "ToBeDeletedByClusterAutoscaler",
     "karpenter.sh/disrupted",
@@ -20,12 +19,12 @@ const DRAIN_TAINTS: [&str; 4] = [
     "node.kubernetes.io/unschedulable",
 ];
 
-/// None is cordoned, as far as anybody looks.
-pub(super) fn unwatched() -> watch::Receiver<BTreeSet<String>> {
+/// Reports no node as cordoned.
+pub(crate) fn unwatched() -> watch::Receiver<BTreeSet<String>> {
     watch::channel(BTreeSet::new()).1
 }
 
-pub(super) fn watch_cordoned(client: Client) -> watch::Receiver<BTreeSet<String>> {
+pub(crate) fn watch_cordoned(client: Client) -> watch::Receiver<BTreeSet<String>> {
     let (sender, receiver) = watch::channel(BTreeSet::new());
     tokio::spawn(async move {
         let api: Api<Node> = Api::all(client);
@@ -35,7 +34,7 @@ pub(super) fn watch_cordoned(client: Client) -> watch::Receiver<BTreeSet<String>
         while let Some(event) = events.next().await {
             match event {
                 Ok(event) => {
-                    // A list that begins is none that was given.
+                    // `Init` precedes the list request, so it does not show that access was granted.
                     is_refused &= matches!(event, watcher::Event::Init);
                     cordons.handle(event);
                     sender.send_if_modified(|known| {
@@ -61,7 +60,7 @@ pub(super) fn watch_cordoned(client: Client) -> watch::Receiver<BTreeSet<String>
 
 #[derive(Debug, Default)]
 struct Cordons {
-    /// By name, whether it takes no pods.
+    /// Whether each node is cordoned, by name.
     nodes: BTreeMap<String, bool>,
     listing: Option<BTreeMap<String, bool>>,
 }
@@ -110,8 +109,8 @@ mod tests {
             });
             Client::new(service, "shop")
         };
-        let _one = crate::failover::Failovers::new(client("one"), Some("shop"));
-        let _all = crate::failover::Failovers::new(client("all"), None);
+        let _one = crate::supervisor::Supervisors::new(client("one"), Some("shop"));
+        let _all = crate::supervisor::Supervisors::new(client("all"), None);
         let first = tokio::time::timeout(std::time::Duration::from_secs(10), requests.recv()).await.unwrap();
         assert_eq!(first, Some(("all", "/api/v1/nodes".to_owned())));
     }

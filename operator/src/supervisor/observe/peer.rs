@@ -1,7 +1,7 @@
-//! The stream to one broker: dialled, read, dialled again, for as long as the replica exists. Reports what came and how it
-//! was lost; judges nothing.
+//! The gRPC connection to one broker. It streams status reports, sends commands, and reconnects for as long as the
+//! replica exists. It reports how a stream was lost and draws no conclusions.
 //!
-//! A broker is dialled at its pod's address, under the name its certificate carries: no name service has to answer first.
+//! It connects to the pod's IP address and verifies the name in the certificate, so it does not depend on DNS.
 
 use std::io;
 use std::net::IpAddr;
@@ -18,34 +18,34 @@ use understudy_proto::control_client::ControlClient;
 use understudy_proto::hibernation_client::HibernationClient;
 use understudy_record::ReplicaName;
 
-use super::sight::REPORT_INTERVAL;
-use crate::build::TlsMaterial;
-use crate::names::GRPC_PORT;
+use crate::model::assignment::TlsMaterial;
+use crate::model::names::GRPC_PORT;
+use crate::model::observed::REPORT_INTERVAL;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Between two attempts. Short: a failover waits for the stream of the replica that comes back.
+/// The initial reconnect delay. It is short because a failover waits for a returning replica's stream.
 const REDIAL_AFTER: Duration = Duration::from_millis(100);
-/// The pause doubles up to this with each attempt in vain, and is short again when the pod's container is another one: what is
-/// down for long, in many clusters at once, must not keep the operator busy.
+/// The delay doubles up to this limit, so that long outages in many clusters do not keep the operator busy. A new
+/// container resets it.
 const REDIAL_AT_MOST: Duration = Duration::from_millis(1_600);
-/// A stream that brings nothing for this long is given up, and a new one tried: six reports have not come.
+/// A stream is reopened after this long without a message (six missed reports).
 const GIVE_UP_AFTER: Duration = Duration::from_secs(3);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// A hand-over waits for the backup to have the whole log.
+/// A switchover waits until the backup has the whole log.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(30);
-/// In one request: the broker takes no more than five times as many.
+/// A fifth of the broker's limit.
 const CHANGES_PER_REQUEST: usize = 200;
-/// Until what was changed is on every replica in sync.
+/// Includes replicating the changes to the in-sync set.
 const ADMINISTER_TIMEOUT: Duration = Duration::from_secs(15);
-/// Commands waiting for one peer: at most an election, whom to follow and a hand-over, each once.
+/// Queued commands per broker. A failover or switchover needs only one of each kind.
 pub(crate) const MAX_COMMANDS: usize = 8;
 
-/// Where a broker is, and how to speak to it.
+/// A broker's address and the credentials to connect to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Address {
     pub(crate) ip: IpAddr,
-    /// Pod and container. Another one is dialled anew, so that the first status of a stream is that of a process which
-    /// started after its predecessor was known to have ended.
+    /// Pod UID and container ID. A change forces a reconnect, so that a stream's first status comes from a process that
+    /// started after its predecessor was known to have exited.
     pub(crate) life: (String, Option<String>),
     /// The name in its certificate.
     pub(crate) host: String,
@@ -59,7 +59,7 @@ pub(crate) enum Command {
     HandOver(wire::HandOverRequest),
     Fence(wire::FenceRequest),
     PrepareHibernation,
-    /// All of these, in order, in as many requests as it takes.
+    /// Applies the changes in order, in as many requests as needed.
     Administer(Vec<wire::AdminChange>, PlainPasswords),
 }
 
@@ -72,7 +72,7 @@ pub(crate) struct PeerEvent {
 
 #[derive(Debug)]
 pub(crate) enum PeerEventKind {
-    /// `first`: the first of a new stream.
+    /// `first` marks the first status of a new stream.
     Status {
         status: Box<wire::Status>,
         first: bool,
@@ -87,7 +87,7 @@ pub(crate) enum PeerEventKind {
     Administered(Result<Vec<wire::AdminOutcome>, String>),
 }
 
-/// One broker's stream, until the task is aborted or everything it speaks to is gone.
+/// The connection task. It runs until it is aborted or its channels close.
 pub(crate) struct Peer {
     pub(crate) name: ReplicaName,
     pub(crate) addresses: watch::Receiver<Option<Address>>,
@@ -97,9 +97,9 @@ pub(crate) struct Peer {
 
 /// Why a stream ended.
 enum End {
-    /// The replica, or the task that wanted it, is gone.
+    /// The replica is no longer tracked, or the supervisor has stopped.
     Closed,
-    /// It is somewhere else now.
+    /// The address has changed.
     Moved,
     Lost {
         how: Loss,
@@ -116,9 +116,9 @@ impl Peer {
         }
     }
 
-    /// Until the broker is somewhere else. False: nobody wants to hear of it any more.
+    /// Reconnects until the address changes. Returns false if the channels have closed.
     async fn stay_with(&mut self, address: &Address) -> bool {
-        // Made once: it reads keys and certificates.
+        // Built once, because it parses keys and certificates.
         let endpoint = endpoint(address);
         let mut pause = REDIAL_AFTER;
         loop {
@@ -155,7 +155,7 @@ impl Peer {
         address
     }
 
-    /// `heard`: whether anything came.
+    /// Sets `heard` when the first status arrives.
     async fn follow(&mut self, endpoint: &Endpoint, heard: &mut bool) -> End {
         let connected = tokio::select! {
             connected = connect(endpoint) => connected,
@@ -200,13 +200,13 @@ impl Peer {
         }
     }
 
-    /// Carried out beside the stream, so that a slow answer delays no report.
+    /// Runs the call in its own task, so that a slow reply delays no status report.
     fn call(&self, channel: Channel, command: Command) {
         let mut client = ControlClient::new(channel.clone());
         let (name, events) = (self.name.clone(), self.events.clone());
         tokio::spawn(async move {
             match command {
-                // Both only hasten what the broker learns from the Lease anyway.
+                // These two calls only speed up what the broker learns from the Lease anyway.
                 Command::Promote(request) => match timeout(CALL_TIMEOUT, client.promote(request)).await {
                     Ok(Ok(_)) => {}
                     Ok(Err(status)) => tracing::debug!(%name, %status, "promote"),
@@ -224,11 +224,11 @@ impl Peer {
                         Err(_) => Err("no answer".to_owned()),
                     };
                     let kind = PeerEventKind::HandedOver(result);
-                    let _ = events.send(PeerEvent { name, at: Instant::now(), kind }).await; // nobody waits any more
+                    let _ = events.send(PeerEvent { name, at: Instant::now(), kind }).await; // the supervisor has stopped
                 }
                 Command::Fence(request) => match timeout(CALL_TIMEOUT, client.fence(request)).await {
                     Ok(Ok(_)) => {}
-                    Ok(Err(status)) => tracing::warn!(%name, %status, "fence"),
+                    Ok(Err(status)) => tracing::warn!(%name, %status, "failed to change the broker's fencing"),
                     Err(_) => tracing::warn!(%name, "fence: no answer"),
                 },
                 Command::PrepareHibernation => {
@@ -239,11 +239,11 @@ impl Peer {
                         Err(_) => tracing::warn!(%name, "the hibernation notice was not answered"),
                     }
                     let kind = PeerEventKind::HibernationPrepared;
-                    let _ = events.send(PeerEvent { name, at: Instant::now(), kind }).await; // nobody waits any more
+                    let _ = events.send(PeerEvent { name, at: Instant::now(), kind }).await; // the supervisor has stopped
                 }
                 Command::Administer(changes, passwords) => {
                     let kind = PeerEventKind::Administered(administer(client, changes, passwords).await);
-                    let _ = events.send(PeerEvent { name, at: Instant::now(), kind }).await; // nobody waits any more
+                    let _ = events.send(PeerEvent { name, at: Instant::now(), kind }).await; // the supervisor has stopped
                 }
             }
         });
@@ -254,7 +254,7 @@ impl Peer {
     }
 }
 
-/// One outcome for each change. What was made before a request failed stays: to make it again changes nothing.
+/// Returns one outcome per change. Changes applied before a failure remain, and are safe to repeat.
 async fn administer(
     mut client: ControlClient<Channel>,
     mut changes: Vec<wire::AdminChange>,
@@ -291,7 +291,7 @@ async fn stored_users(client: &mut ControlClient<Channel>) -> Result<Vec<wire::U
 }
 
 /// The `host:port` of a broker's gRPC server.
-pub(super) fn grpc_address(ip: IpAddr) -> String {
+pub(crate) fn grpc_address(ip: IpAddr) -> String {
     match ip {
         IpAddr::V4(ip) => format!("{ip}:{GRPC_PORT}"),
         IpAddr::V6(ip) => format!("[{ip}]:{GRPC_PORT}"),
@@ -310,7 +310,7 @@ fn endpoint(address: &Address) -> Result<Endpoint, tonic::transport::Error> {
 async fn connect(endpoint: &Endpoint) -> Result<Channel, End> {
     match timeout(CONNECT_TIMEOUT * 2, endpoint.connect()).await {
         Ok(Ok(channel)) => Ok(channel),
-        // Somebody has to say that there is no process: anything else is silence.
+        // Only an explicit refusal shows that no process is there. Any other failure counts as silence.
         Ok(Err(error)) => {
             let how = if refused(&error) { Loss::Reset } else { Loss::Silent };
             Err(End::Lost { how, why: with_causes(&error) })
@@ -319,8 +319,7 @@ async fn connect(endpoint: &Endpoint) -> Result<Channel, End> {
     }
 }
 
-/// A stream that was there and broke. An answer of the broker's is no loss of the process; nor is a machine that cannot be
-/// reached.
+/// Classifies a broken stream. Neither an error reply nor an unreachable host shows that the process has exited.
 fn lost(status: &tonic::Status) -> End {
     use tonic::Code;
     let answered = matches!(

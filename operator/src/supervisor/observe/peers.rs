@@ -1,4 +1,4 @@
-//! The streams of one cluster, one a replica: started, told where the pod is now, ended.
+//! Starts, updates and stops the connections to a cluster's brokers, one per replica.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +8,7 @@ use understudy_record::ReplicaName;
 
 use super::peer::{Address, Command, MAX_COMMANDS, Peer, PeerEvent};
 
-/// Events of all peers that wait for the task: more than it takes in one turn even if every replica speaks at once; when it
-/// is full the peers wait, and their streams with them.
+/// Events queued for the supervisor: enough for all replicas reporting at once. If the queue is full, the streams wait.
 const MAX_EVENTS: usize = 64;
 
 struct Handle {
@@ -24,24 +23,24 @@ impl Drop for Handle {
     }
 }
 
-pub(super) struct Peers {
+pub(crate) struct Peers {
     handles: BTreeMap<ReplicaName, Handle>,
     events: mpsc::Sender<PeerEvent>,
 }
 
 impl Peers {
-    pub(super) fn new() -> (Self, mpsc::Receiver<PeerEvent>) {
+    pub(crate) fn new() -> (Self, mpsc::Receiver<PeerEvent>) {
         let (events, receiver) = mpsc::channel(MAX_EVENTS);
         (Self { handles: BTreeMap::new(), events }, receiver)
     }
 
-    /// A stream to each of these, at its address if it has one, and to no other.
-    pub(super) fn update(&mut self, replicas: &[(ReplicaName, Option<Address>)]) {
+    /// Keeps a connection to exactly these replicas.
+    pub(crate) fn update(&mut self, replicas: &[(ReplicaName, Option<Address>)]) {
         self.handles.retain(|name, _| replicas.iter().any(|(wanted, _)| wanted == name));
         for (name, address) in replicas {
             let handle = self.handles.entry(name.clone()).or_insert_with(|| start(name, self.events.clone()));
             handle.addresses.send_if_modified(|current| {
-                // A pod that is gone for now keeps its stream: only another address ends it.
+                // A missing pod keeps its stream. Only a new address ends it.
                 let changed = address.is_some() && current != address;
                 if changed {
                     current.clone_from(address);
@@ -51,8 +50,8 @@ impl Peers {
         }
     }
 
-    /// Sent if the stream is there and takes it; brokers learn all of it from the Lease as well.
-    pub(super) fn send(&self, name: &ReplicaName, command: Command) -> bool {
+    /// Queues a command, and returns false if that fails. Brokers also learn of elections from the Lease.
+    pub(crate) fn send(&self, name: &ReplicaName, command: Command) -> bool {
         self.handles.get(name).is_some_and(|handle| handle.commands.try_send(command).is_ok())
     }
 }

@@ -1,5 +1,4 @@
-//! Catch-ups as people follow them: when one begins and when it is over, and how far each is, for events and metrics. Folds
-//! the statuses that are written anyway; drives nothing.
+//! Derives events and progress metrics for catch-ups from the cluster's status.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,12 +11,12 @@ use crate::metrics::{CATCH_UP_BYTES_REMAINING, CATCH_UP_MESSAGES_REMAINING, CATC
 pub(super) struct CatchUps {
     namespace: String,
     cluster: String,
-    /// Since when.
+    /// The start time of each replica's catch-up.
     under_way: BTreeMap<String, Duration>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum News {
+pub(super) enum CatchUpEvent {
     Started { message: String },
     Done { message: String },
 }
@@ -27,8 +26,8 @@ impl CatchUps {
         Self { namespace: namespace.into(), cluster: cluster.into(), under_way: BTreeMap::new() }
     }
 
-    pub(super) fn observe(&mut self, now: Duration, replicas: &[ReplicaStatus]) -> Vec<News> {
-        let mut news = Vec::new();
+    pub(super) fn observe(&mut self, now: Duration, replicas: &[ReplicaStatus]) -> Vec<CatchUpEvent> {
+        let mut events = Vec::new();
         let gone: Vec<String> =
             self.under_way.keys().filter(|name| !replicas.iter().any(|r| r.name == **name)).cloned().collect();
         gone.iter().for_each(|name| self.forget(name));
@@ -41,16 +40,18 @@ impl CatchUps {
                     CATCH_UPS.inc();
                     let CatchUpProgress { queues, messages, bytes, .. } = progress;
                     let message = format!("{name} catches up: {queues} queues, {messages} messages, {bytes} bytes");
-                    news.push(News::Started { message });
+                    events.push(CatchUpEvent::Started { message });
                 }
             } else if *in_sync && let Some(since) = self.under_way.get(name) {
-                // Between the last byte and the set it is neither: that is not the end yet.
+                // A catch-up ends when the replica joins the set, not when the transfer ends.
                 let took = now.saturating_sub(*since).as_secs_f64();
-                news.push(News::Done { message: format!("{name} has caught up after {took:.1} s, and is in sync") });
+                events.push(CatchUpEvent::Done {
+                    message: format!("{name} has caught up after {took:.1} s, and is in sync"),
+                });
                 self.forget(name);
             }
         }
-        news
+        events
     }
 
     fn show(&self, replica: &str, progress: &CatchUpProgress) {
@@ -65,7 +66,7 @@ impl CatchUps {
         self.under_way.remove(replica);
         let labels = [self.namespace.as_str(), &self.cluster, replica];
         for gauge in [&CATCH_UP_BYTES_REMAINING, &CATCH_UP_MESSAGES_REMAINING, &CATCH_UP_RATE] {
-            _ = gauge.remove_label_values(&labels); // it may never have been shown
+            _ = gauge.remove_label_values(&labels); // the series may not exist
         }
     }
 }
@@ -114,14 +115,14 @@ mod tests {
         };
         assert_eq!(observe(1, false, None), []);
         let message = "once-2 catches up: 4 queues, 1000 messages, 100 bytes".to_owned();
-        assert_eq!(observe(2, false, Some(0)), [News::Started { message }]);
+        assert_eq!(observe(2, false, Some(0)), [CatchUpEvent::Started { message }]);
         assert_eq!(observe(3, false, Some(60)), []);
         assert_eq!(CATCH_UP_BYTES_REMAINING.with_label_values(&labels).get(), 40);
         assert_eq!(CATCH_UP_RATE.with_label_values(&labels).get(), 20);
         assert_eq!(observe(4, false, None), [], "whole, and not in the set yet");
         let message = "once-2 has caught up after 3.5 s, and is in sync".to_owned();
         let done = catch_ups.observe(Duration::from_millis(5_500), &[replica("once-2", true, None)]);
-        assert_eq!(done, [News::Done { message }]);
+        assert_eq!(done, [CatchUpEvent::Done { message }]);
         assert!(!crate::metrics::render().contains("replica=\"once-2\""), "a gauge of what is over");
     }
 

@@ -1,5 +1,4 @@
-//! One cluster's state as metrics. Folds the statuses that are written anyway; drives nothing. What is shown of a cluster goes
-//! with its task.
+//! Exports a cluster's status as metrics. Its series are removed when the supervisor stops.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,11 +16,11 @@ pub(super) struct Gauges {
     replicas: BTreeSet<String>,
     conditions: BTreeSet<String>,
     certificates: BTreeSet<&'static str>,
-    /// Of changes of primary: reasons and parts that were counted.
+    /// The label values used in the failover metrics.
     reasons: BTreeSet<String>,
     parts: BTreeSet<&'static str>,
-    /// The newest change of primary that was counted, and the newest whose parts were; `None`: nothing has been looked at yet,
-    /// and what stands there was counted by another operator.
+    /// The epochs of the last failover counted and the last one timed. `None` before the first status, whose failovers
+    /// an earlier operator has counted.
     told: Option<(i64, i64)>,
 }
 
@@ -79,7 +78,7 @@ impl Gauges {
         self.count(&status.failovers);
     }
 
-    /// The newest first.
+    /// `failovers` is ordered newest first.
     fn count(&mut self, failovers: &[FailoverRecord]) {
         let newest = failovers.first().map_or(0, |record| record.epoch);
         let (counted, timed) = *self.told.get_or_insert((newest, newest));
@@ -108,7 +107,7 @@ impl Gauges {
 
     fn forget_replica(&self, name: &str) {
         for gauge in [&REPLICA_IN_SYNC, &REPLICA_LAG, &REPLICA_PRIMARY] {
-            _ = gauge.remove_label_values(&[self.namespace.as_str(), &self.cluster, name]); // it may never have been shown
+            _ = gauge.remove_label_values(&[self.namespace.as_str(), &self.cluster, name]); // the series may not exist
         }
     }
 

@@ -1,69 +1,55 @@
-//! What each pod is to a roll, and how long it has been that. Pure: times come as arguments.
+//! Grace periods before a rollout treats a pod as inactive. Pure: times are arguments.
 //!
-//! At any moment a healthy replica may be between two things: its stream has broken and is dialled anew, its process has just begun,
-//! its next primary is being elected. So unless somebody says that one gets nowhere, only time tells.
+//! A healthy replica may be reconnecting, starting, or waiting for an election. Unless the broker or the kubelet
+//! reports it as stuck, only time distinguishes these states from a lasting failure.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use understudy_record::ReplicaName;
 
-/// A process that answers nobody, or follows nobody, is given this time: for a start, or for a node that is cut off for a moment.
-const ADRIFT_FOR: Duration = Duration::from_secs(30);
-/// Somebody is elected long before this time is over, unless journals are very long or the API server is away. If not it may be the
-/// template that keeps them all from it.
+use crate::model::observed::ReplicaHealth;
+
+/// Covers a process start or a brief network partition.
+const DISCONNECTED_FOR: Duration = Duration::from_secs(30);
+/// An election takes much less, unless journals are very long or the API server is down. After this time the pod
+/// template may be what prevents it.
 const LEADERLESS_FOR: Duration = Duration::from_secs(300);
-/// After an election: until the new primary serves and the others have found it, however long there was none before.
+/// The time after an election for the new primary to serve and the backups to find it.
 const FOUND_WITHIN: Duration = Duration::from_secs(5);
-/// The StatefulSet's controller makes a pod within this time, if it may.
+/// The time for the StatefulSet controller to create a pod.
 const MADE_WITHIN: Duration = Duration::from_secs(10);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Standing {
-    /// It does its work in the set.
-    InSync,
-    /// It reads its journal or hears a primary, or cannot be judged from here.
-    Busy,
-    /// There is no primary that it could follow. It may be the next one.
-    Leaderless,
-    /// There is one, and it does not follow; or nobody hears it.
-    Adrift,
-    /// It gets nowhere by itself: it says so, or the kubelet does.
-    Stuck,
-    /// There is no such pod.
-    Absent,
-}
-
 #[derive(Debug, Default)]
-pub(super) struct Patience {
-    /// Since when each pod, by its uid, has been what it is.
-    since: BTreeMap<ReplicaName, (String, Standing, Duration)>,
+pub(super) struct GracePeriods {
+    /// Each pod's UID and health, and since when it has had both.
+    since: BTreeMap<ReplicaName, (String, ReplicaHealth, Duration)>,
     moved_at: Option<Duration>,
 }
 
-impl Patience {
+impl GracePeriods {
     /// Another primary was elected.
     pub(super) fn note_moved(&mut self, now: Duration) {
         self.moved_at = Some(now);
     }
 
-    /// Whether this will not pass by itself. Asked at every turn, so that it is known since when it has been so.
-    pub(super) fn is_over(&mut self, now: Duration, name: &ReplicaName, uid: &str, standing: Standing) -> bool {
+    /// Whether the grace period for this health has expired. Call on every turn, so that changes are timed correctly.
+    pub(super) fn is_over(&mut self, now: Duration, name: &ReplicaName, uid: &str, health: ReplicaHealth) -> bool {
         let since = match self.since.get(name) {
-            Some((pod, before, since)) if pod == uid && *before == standing => *since,
+            Some((pod, before, since)) if pod == uid && *before == health => *since,
             _ => {
-                self.since.insert(name.clone(), (uid.to_owned(), standing, now));
+                self.since.insert(name.clone(), (uid.to_owned(), health, now));
                 now
             }
         };
         let lasted = |time: Duration| now.saturating_sub(since) >= time;
         let is_found = self.moved_at.is_none_or(|moved_at| now.saturating_sub(moved_at) >= FOUND_WITHIN);
-        match standing {
-            Standing::InSync | Standing::Busy => false,
-            Standing::Leaderless => is_found && lasted(LEADERLESS_FOR),
-            Standing::Adrift => is_found && lasted(ADRIFT_FOR),
-            Standing::Stuck => true,
-            Standing::Absent => lasted(MADE_WITHIN),
+        match health {
+            ReplicaHealth::InSync | ReplicaHealth::Busy => false,
+            ReplicaHealth::Leaderless => is_found && lasted(LEADERLESS_FOR),
+            ReplicaHealth::Disconnected => is_found && lasted(DISCONNECTED_FOR),
+            ReplicaHealth::Stuck => true,
+            ReplicaHealth::Absent => lasted(MADE_WITHIN),
         }
     }
 }
@@ -76,32 +62,32 @@ mod tests {
         Duration::from_secs(seconds)
     }
 
-    fn is_over(patience: &mut Patience, seconds: u64, uid: &str, standing: Standing) -> bool {
-        patience.is_over(secs(seconds), &ReplicaName::new("orders-1"), uid, standing)
+    fn is_over(grace: &mut GracePeriods, seconds: u64, uid: &str, health: ReplicaHealth) -> bool {
+        grace.is_over(secs(seconds), &ReplicaName::new("orders-1"), uid, health)
     }
 
     #[test]
     fn only_what_lasts_is_taken_for_what_it_seems() {
-        let mut patience = Patience::default();
-        assert!(is_over(&mut patience, 100, "a", Standing::Stuck), "somebody says so");
-        assert!(!is_over(&mut patience, 100, "a", Standing::Adrift));
-        assert!(!is_over(&mut patience, 129, "a", Standing::Adrift));
-        assert!(is_over(&mut patience, 130, "a", Standing::Adrift));
-        assert!(!is_over(&mut patience, 131, "b", Standing::Adrift), "another pod");
-        assert!(!is_over(&mut patience, 160, "b", Standing::Busy));
-        assert!(!is_over(&mut patience, 161, "b", Standing::Adrift), "it was getting there meanwhile");
-        assert!(!is_over(&mut patience, 190, "", Standing::Absent));
-        assert!(is_over(&mut patience, 200, "", Standing::Absent));
+        let mut grace = GracePeriods::default();
+        assert!(is_over(&mut grace, 100, "a", ReplicaHealth::Stuck), "somebody says so");
+        assert!(!is_over(&mut grace, 100, "a", ReplicaHealth::Disconnected));
+        assert!(!is_over(&mut grace, 129, "a", ReplicaHealth::Disconnected));
+        assert!(is_over(&mut grace, 130, "a", ReplicaHealth::Disconnected));
+        assert!(!is_over(&mut grace, 131, "b", ReplicaHealth::Disconnected), "another pod");
+        assert!(!is_over(&mut grace, 160, "b", ReplicaHealth::Busy));
+        assert!(!is_over(&mut grace, 161, "b", ReplicaHealth::Disconnected), "it was getting there meanwhile");
+        assert!(!is_over(&mut grace, 190, "", ReplicaHealth::Absent));
+        assert!(is_over(&mut grace, 200, "", ReplicaHealth::Absent));
     }
 
     /// The API server was away for long, and with it any election.
     #[test]
     fn who_has_waited_for_an_election_finds_the_primary_first() {
-        let mut patience = Patience::default();
-        assert!(!is_over(&mut patience, 100, "a", Standing::Leaderless));
-        assert!(!is_over(&mut patience, 399, "a", Standing::Leaderless));
-        patience.note_moved(secs(400));
-        assert!(!is_over(&mut patience, 400, "a", Standing::Leaderless));
-        assert!(is_over(&mut patience, 405, "a", Standing::Leaderless), "who was elected does not serve either");
+        let mut grace = GracePeriods::default();
+        assert!(!is_over(&mut grace, 100, "a", ReplicaHealth::Leaderless));
+        assert!(!is_over(&mut grace, 399, "a", ReplicaHealth::Leaderless));
+        grace.note_moved(secs(400));
+        assert!(!is_over(&mut grace, 400, "a", ReplicaHealth::Leaderless));
+        assert!(is_over(&mut grace, 405, "a", ReplicaHealth::Leaderless), "who was elected does not serve either");
     }
 }

@@ -1,5 +1,5 @@
-//! The failover Service's EndpointSlice: the primary's address and epoch, written in one update and never backwards. The new
-//! primary writes it too; whoever is second finds it done.
+//! Writes the primary's address and epoch to the failover Service's EndpointSlice in one update. The epoch never
+//! decreases. The new primary writes the slice too, and whichever is second finds nothing to do.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -11,10 +11,10 @@ use kube::api::{Api, DeleteParams, PostParams, Preconditions};
 use understudy_crds::ValidatedCluster;
 use understudy_record::Epoch;
 
-use crate::build::slice_ports;
-use crate::names::{EPOCH_ANNOTATION, Names, metadata};
+use crate::model::names::{EPOCH_ANNOTATION, Names, metadata};
+use crate::reconcile::build::slice_ports;
 
-/// Somebody else writes the slice at the same moment at most a few times: the new primary, another operator.
+/// Conflicts are few: only the new primary and another operator write the slice.
 const MAX_ATTEMPTS: u32 = 5;
 
 /// Where the primary is.
@@ -26,7 +26,7 @@ pub(crate) struct PrimaryAddress {
     pub(crate) node: Option<String>,
 }
 
-/// What is to be done with the slice that is there.
+/// The change that the live slice needs.
 #[derive(Debug, PartialEq)]
 enum Step {
     Nothing,
@@ -37,7 +37,7 @@ enum Step {
 }
 
 /// # Errors
-/// If the API server refuses, does not answer, or others write the slice each time we try.
+/// If the API server fails the request, or every attempt conflicts with another writer.
 pub(crate) async fn publish(
     client: &Client,
     cluster: &ValidatedCluster,
@@ -63,7 +63,7 @@ pub(crate) async fn publish(
         };
         match result {
             Err(kube::Error::Api(status)) if status.code == 409 || status.code == 404 => {
-                last = Some(kube::Error::Api(status)); // somebody was faster: read again
+                last = Some(kube::Error::Api(status)); // a concurrent write: read again
             }
             other => return other,
         }
@@ -100,7 +100,7 @@ fn next(live: Option<&EndpointSlice>, cluster: &ValidatedCluster, address: &Prim
     Step::Replace(Box::new(wanted))
 }
 
-/// Keeps what others wrote, except where we say something.
+/// Adds the entries of `theirs` whose keys are not in `ours`.
 fn merge_under(ours: &mut Option<BTreeMap<String, String>>, theirs: Option<&BTreeMap<String, String>>) {
     let ours = ours.get_or_insert_default();
     for (key, value) in theirs.into_iter().flatten() {
@@ -116,14 +116,14 @@ fn slice(cluster: &ValidatedCluster, address: &PrimaryAddress) -> EndpointSlice 
     let names = Names::of(&cluster.name);
     let mut metadata = metadata(cluster, names.primary_slice());
     metadata.annotations = Some([(EPOCH_ANNOTATION.to_owned(), address.epoch.to_string())].into());
-    metadata.labels.get_or_insert_default().extend(crate::build::slice_labels(&names));
+    metadata.labels.get_or_insert_default().extend(crate::reconcile::build::slice_labels(&names));
     EndpointSlice {
         metadata,
         address_type: if address.ip.is_ipv6() { "IPv6" } else { "IPv4" }.into(),
         ports: Some(slice_ports()),
         endpoints: vec![Endpoint {
             addresses: vec![address.ip.to_string()],
-            // Ready by election: clients wait for no probe.
+            // An elected primary is ready, so clients do not wait for a probe.
             conditions: Some(EndpointConditions { ready: Some(true), serving: Some(true), terminating: Some(false) }),
             node_name: address.node.clone(),
             target_ref: Some(ObjectReference {
@@ -140,7 +140,7 @@ fn slice(cluster: &ValidatedCluster, address: &PrimaryAddress) -> EndpointSlice 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::validate::{Defaults, validate};
+    use crate::reconcile::validate::{Defaults, validate};
 
     fn cluster() -> ValidatedCluster {
         let json = serde_json::json!({

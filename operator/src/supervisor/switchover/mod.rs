@@ -1,244 +1,244 @@
-//! What a task does about a role that is to be moved on purpose (see [`super::switchover`]): asks the primary, answers the
-//! person in the status and by an event, and takes the annotation off.
+//! Switchovers: asks the primary to hand its role to another replica, and reports the result in the status and as an
+//! event. [`planner`] decides when. Switchovers for a rollout also go through here, so that only one runs at a time.
+
+pub(crate) mod annotation;
+pub(crate) mod planner;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use kube::api::{Api, Patch, PatchParams};
-use serde_json::json;
-use tokio::time::timeout;
-use understudy_crds::{
-    BrokerCluster, FORCE_PRIMARY_ANNOTATION, LastSwitchover, SWITCHOVER_ANNOTATION, SwitchoverOutcome, ValidatedCluster,
-};
+use understudy_crds::{BrokerClusterStatus, LastSwitchover, SwitchoverOutcome};
 use understudy_proto as wire;
-use understudy_record::ReplicaName;
+use understudy_record::{Epoch, ReplicaName};
 
-use super::peer::Command;
-use super::roll::{RollHold, RollStep};
-use super::switchover::{Answer, Leaving, Picture, Request, RequestKind, Step, Why};
-use super::task::{Done, HAND_OVER_RETRY_AFTER, JOB_RETRY_AFTER, SWAP_TIMEOUT, Task, timestamp};
-use crate::status;
+use self::annotation::{Cleanup, Removed, request};
+use self::planner::{Answer, ClusterView, Leaving, Planner, Reason, Request, RequestKind, Step};
+use super::context::{Context, timestamp};
+use super::election::changes::{ExpectedChange, PrimaryChanges};
+use super::observe::Observer;
+use super::observe::peer::Command;
+use super::observe::peers::Peers;
+use crate::model::rollout::{RolloutHold, RolloutStep};
 
-/// A person waits: the next attempt comes sooner than the operator's own.
-const REQUEST_RETRY_AFTER: Duration = Duration::from_secs(1);
+/// How long an unanswered `HandOver` call blocks the next one. Longer than the call's own timeout.
+const REPLY_WITHIN: Duration = Duration::from_secs(40);
+/// How long a reply blocks the next switchover, unless the Lease shows a new primary first.
+const COOLDOWN: Duration = Duration::from_secs(10);
+/// The shorter cooldown after a failed switchover that an administrator is waiting for.
+const REQUEST_COOLDOWN: Duration = Duration::from_secs(1);
 
-/// An annotation that was taken off, and that the task is still shown, is looked for this often: the reconciliation may be late, or
-/// the same order was given again before it has begun.
-const REPEATED_AFTER: Duration = Duration::from_secs(2);
-
-/// An annotation that is to go, if it still says what was answered.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Removal {
-    request: Request,
-    /// It was taken off: one that says the same is a new order.
-    is_gone: bool,
+#[derive(Default)]
+pub(crate) struct Switchover {
+    planner: Planner,
+    /// No other switchover starts before this time.
+    busy_until: Option<Duration>,
+    /// Reason and target of the switchover in progress. A rollout sets neither.
+    reason: Option<Reason>,
+    target: Option<ReplicaName>,
+    last: Option<LastSwitchover>,
+    /// The request found at startup, which an earlier operator may have answered. Cleared when the request or the
+    /// primary changes.
+    inherited: Option<Request>,
+    cleanup: Cleanup,
 }
 
-impl Task {
-    /// What the annotations ask for.
-    pub(super) fn note_request(&mut self) {
-        let request = request(self.cluster());
+impl Switchover {
+    pub(crate) fn new(cx: &Context) -> Self {
+        let last = cx.assignment.status.as_ref().and_then(|status| status.last_switchover.clone());
+        Self { last, inherited: request(cx.cluster()), ..Self::default() }
+    }
+
+    pub(crate) fn last(&self) -> Option<&LastSwitchover> {
+        self.last.as_ref()
+    }
+
+    /// The replica that the election must choose even if it is not in sync.
+    pub(crate) fn forced(&self, cx: &Context, observer: &Observer, rollout: &RolloutStep) -> Option<ReplicaName> {
+        self.planner.forced(&self.view(cx, observer, rollout)).cloned()
+    }
+
+    /// The replica that an unanswered request names.
+    pub(crate) fn named(&self) -> Option<ReplicaName> {
+        self.planner.named().cloned()
+    }
+
+    /// Whether a switchover to `pod` is in progress.
+    pub(crate) fn is_target(&self, now: Duration, pod: &ReplicaName) -> bool {
+        self.target.as_ref() == Some(pod) && self.is_busy(now)
+    }
+
+    pub(crate) fn deadlines(&self) -> impl Iterator<Item = Duration> {
+        [self.busy_until, self.planner.wakes_at(), Some(self.cleanup.wakes_at())].into_iter().flatten()
+    }
+
+    pub(crate) fn view(&self, cx: &Context, observer: &Observer, rollout: &RolloutStep) -> ClusterView {
+        let (cluster, now) = (cx.cluster(), cx.now());
+        ClusterView {
+            pods: cx.replicas().collect(),
+            holder: observer.holder().cloned(),
+            serves: observer.serving(now).is_some(),
+            in_sync: cx.replicas().filter(|name| observer.is_active_member(name, now)).collect(),
+            preferred: cluster.preferred_primary.as_deref().map(ReplicaName::new),
+            leaving: leaving(cx, observer),
+            is_quiet: *rollout == RolloutStep::Done
+                && !cx.workload().is_behind
+                && !cluster.orders.maintenance
+                && !cluster.orders.paused,
+            is_handing_over: self.is_busy(now),
+        }
+    }
+
+    /// Reads the current request from the annotations.
+    pub(crate) fn note_request(&mut self, cx: &Context) {
+        let request = request(cx.cluster());
         if self.inherited != request {
             self.inherited = None;
         }
-        self.switchover.note_request(self.now(), request);
+        self.planner.note_request(cx.now(), request);
     }
 
-    pub(super) fn picture(&self) -> Picture {
-        let (cluster, lease, now) = (self.cluster(), self.held(), self.now());
-        let pods: BTreeSet<ReplicaName> = cluster.pod_names().map(|name| ReplicaName::new(&name)).collect();
-        let works = |name: &ReplicaName| {
-            lease.zip(self.sight.replica(name)).is_some_and(|(lease, seen)| seen.works_in_set(lease, now))
-        };
-        Picture {
-            holder: lease.and_then(|lease| lease.holder()).map(|holder| holder.name.clone()),
-            serves: lease.is_some_and(|lease| status::serving(lease, &self.sight, now).is_some()),
-            in_sync: pods.iter().filter(|name| works(name)).cloned().collect(),
-            preferred: cluster.preferred_primary.as_deref().map(ReplicaName::new),
-            leaving: self.leaving(),
-            is_quiet: self.roll == RollStep::Done
-                && !self.assignment.applied.workload.is_behind
-                && !cluster.orders.maintenance
-                && !cluster.orders.paused,
-            is_handing_over: self.handing_over.is_some_and(|until| now < until),
-            pods,
-        }
-    }
-
-    /// The replicas that should not have the role.
-    pub(super) fn leaving(&self) -> BTreeMap<ReplicaName, Leaving> {
-        let cluster = self.cluster();
-        let own: BTreeSet<ReplicaName> = cluster.pod_names().map(|name| ReplicaName::new(&name)).collect();
-        let cordoned = self.cordoned.borrow();
-        let of_pods = self.pods.iter().filter_map(|(name, pod)| {
-            let cordoned = pod.node.as_ref().is_some_and(|node| cordoned.contains(node));
-            let away = !own.contains(name);
-            away.then_some(Leaving::ScaledAway)
-                .or(cordoned.then_some(Leaving::NodeCordoned))
-                .map(|why| (name.clone(), why))
-        });
-        let fenced = cluster.orders.fenced.iter().map(|name| (ReplicaName::new(name), Leaving::Fenced));
-        of_pods.chain(fenced).collect()
-    }
-
-    /// Carries out what a request, or the preferred primary, calls for.
-    pub(super) fn switch(&mut self) {
-        let (now, picture) = (self.now(), self.picture());
-        match self.switchover.step(now, &picture) {
+    pub(crate) fn step(
+        &mut self,
+        cx: &Context,
+        observer: &Observer,
+        peers: &Peers,
+        changes: &mut PrimaryChanges,
+        rollout: &RolloutStep,
+        epoch: u64,
+    ) {
+        let (now, view) = (cx.now(), self.view(cx, observer, rollout));
+        match self.planner.step(now, &view) {
             Step::Nothing => {}
             Step::HandOver { from, to, why } => {
-                let epoch = self.known_epoch();
-                let request = wire::HandOverRequest { epoch, to: to.to_string(), goes_away: self.goes_next(&from) };
-                if self.peers.send(&from, Command::HandOver(request)) {
-                    // Longer than the call may take; its answer comes earlier.
-                    self.handing_over = Some(now + HAND_OVER_RETRY_AFTER * 4);
-                    self.switchover.note_asked(now);
-                    (self.moving_for, self.moving_to) = (Some(why), Some(to.clone()));
-                    self.own_reason = Some((self.held_epoch_after(), why.reason(), why.to_string()));
-                    self.announcer.normal("HandOver", "Switchover", format!("{from} hands over to {to}: {why}"));
+                let goes_away = is_replaced_next(rollout, &from) || view.leaving.contains_key(&from);
+                let request = wire::HandOverRequest { epoch, to: to.to_string(), goes_away };
+                if peers.send(&from, Command::HandOver(request)) {
+                    self.note_started(why, to.clone(), now + REPLY_WITHIN);
+                    self.planner.note_asked(now);
+                    let epoch = Epoch(epoch.saturating_add(1));
+                    changes.expect_switchover(ExpectedChange { epoch, reason: why.reason(), why: why.to_string() });
+                    cx.events.normal("HandOver", "Switchover", format!("{from} hands over to {to}: {why}"));
                 }
             }
-            Step::Answer(answer) => self.answer(answer),
+            Step::Answer(answer) => self.answer(cx, answer),
         }
-        self.remove_annotation();
     }
 
-    /// Whether a hand-over to it is under way.
-    pub(super) fn is_given_role(&self, pod: &ReplicaName) -> bool {
-        self.moving_to.as_ref() == Some(pod) && self.handing_over.is_some_and(|until| self.now() < until)
+    /// Asks an outdated primary to hand over to a backup of its choice.
+    pub(crate) fn start_for_rollout(&mut self, cx: &Context, observer: &Observer, peers: &Peers, from: &ReplicaName) {
+        if self.is_busy(cx.now()) {
+            return;
+        }
+        let epoch = observer.lease().map_or(0, |lease| lease.epoch().0);
+        let request = wire::HandOverRequest { epoch, to: String::new(), goes_away: true };
+        if peers.send(from, Command::HandOver(request)) {
+            self.busy_until = Some(cx.now() + REPLY_WITHIN);
+            cx.events.normal("HandOver", "Roll", format!("primary {from} is outdated and hands over"));
+        }
     }
 
-    /// Whether the pod is taken away as soon as it has no role.
-    fn goes_next(&self, pod: &ReplicaName) -> bool {
-        let outdated = match &self.roll {
-            RollStep::HandOver { from: primary } | RollStep::Hold(RollHold::AwaitsSwitchover { primary }) => {
-                primary == pod
+    pub(crate) fn note_started(&mut self, reason: Reason, target: ReplicaName, busy_until: Duration) {
+        (self.reason, self.target, self.busy_until) = (Some(reason), Some(target), Some(busy_until));
+    }
+
+    pub(crate) fn handle_reply(
+        &mut self,
+        cx: &Context,
+        changes: &mut PrimaryChanges,
+        name: &ReplicaName,
+        result: Result<wire::HandOverReply, String>,
+    ) {
+        self.busy_until = Some(cx.now() + COOLDOWN);
+        let reason = self.reason.take();
+        if let Some(reason) = reason {
+            let outcome = if result.is_ok() { "done" } else { "failed" };
+            crate::metrics::SWITCHOVERS.with_label_values(&[reason.label(), outcome]).inc();
+            if let Err(error) = &result {
+                self.target = None;
+                changes.abandon_switchover(reason.reason());
+                self.planner.note_failed(error.clone());
             }
-            _ => false,
-        };
-        outdated || self.leaving().contains_key(pod)
-    }
-
-    /// A hand-over was answered. True: it was one of these, so that its failure is for a person to see once, at the end.
-    pub(super) fn note_handed_over(&mut self, result: &Result<wire::HandOverReply, String>) -> bool {
-        let Some(why) = self.moving_for.take() else { return false };
-        let outcome = if result.is_ok() { "done" } else { "failed" };
-        crate::metrics::SWITCHOVERS.with_label_values(&[why.label(), outcome]).inc();
-        let Err(error) = result else { return false };
-        self.moving_to = None;
-        // A failover that comes now has another reason.
-        self.own_reason.take_if(|(_, reason, _)| *reason == why.reason());
-        self.switchover.note_failed(error.clone());
-        if why == Why::AskedFor {
-            self.handing_over = Some(self.now() + REQUEST_RETRY_AFTER);
-            return true;
         }
-        false
+        match result {
+            Ok(reply) => tracing::info!(primary = reply.primary, epoch = reply.epoch, "handed over"),
+            // A request is retried, and its failure is reported once, in the answer.
+            Err(why) if reason == Some(Reason::Requested) => {
+                self.busy_until = Some(cx.now() + REQUEST_COOLDOWN);
+                tracing::info!(%name, why, "not handed over");
+            }
+            Err(why) => cx.events.warning("HandOverFailed", "HandOver", format!("{name}: {why}")),
+        }
     }
 
-    fn answer(&mut self, answer: Answer) {
+    /// Returns whether a switchover was in progress. `is_in_status`: an earlier operator has recorded this term.
+    pub(crate) fn handle_new_term(&mut self, now: Duration, is_in_status: bool) -> bool {
+        self.target = None;
+        self.planner.note_moved(now);
+        if !is_in_status {
+            self.inherited = None;
+        }
+        self.busy_until.take().is_some_and(|until| now < until)
+    }
+
+    /// Returns a job that removes an answered annotation, once the `written` status contains the answer.
+    pub(crate) fn remove_annotation(
+        &mut self,
+        cx: &Context,
+        written: Option<&BrokerClusterStatus>,
+    ) -> Option<impl Future<Output = Removed> + use<>> {
+        let is_in_status = written.and_then(|status| status.last_switchover.as_ref()) == self.last.as_ref();
+        self.cleanup.step(cx, is_in_status)
+    }
+
+    pub(crate) fn handle_annotation_removed(&mut self, cx: &Context, removed: Removed) {
+        if self.cleanup.handle_removed(cx, removed) {
+            // The next turn then treats the repeated request as new.
+            self.inherited = None;
+            self.planner.note_request(cx.now(), None);
+        }
+    }
+
+    fn is_busy(&self, now: Duration) -> bool {
+        self.busy_until.is_some_and(|until| now < until)
+    }
+
+    fn answer(&mut self, cx: &Context, answer: Answer) {
         let Answer { request, done, message, gap } = answer;
         let to = request.to.to_string();
         let outcome = if done { SwitchoverOutcome::Done } else { SwitchoverOutcome::Refused };
-        self.removal = Some(Removal { request: request.clone(), is_gone: false });
-        // An earlier operator has said so, and ended before the annotation was off.
-        let is_told = |last: &LastSwitchover| last.to == to && last.outcome == outcome;
-        if self.inherited.as_ref() == Some(&request) && self.last_switchover.as_ref().is_some_and(is_told) {
+        self.cleanup.schedule(request.clone());
+        // An earlier operator gave this answer and stopped before it removed the annotation.
+        let is_same = |last: &LastSwitchover| last.to == to && last.outcome == outcome;
+        if self.inherited.as_ref() == Some(&request) && self.last.as_ref().is_some_and(is_same) {
             return;
         }
         match (done, request.kind) {
-            (true, _) => self.announcer.normal("SwitchoverDone", "Switchover", message.clone()),
-            (false, RequestKind::Switchover) => {
-                self.announcer.warning("SwitchoverRefused", "Switchover", message.clone());
-            }
-            (false, RequestKind::Force) => self.announcer.warning("ForceRefused", "Elect", message.clone()),
+            (true, _) => cx.events.normal("SwitchoverDone", "Switchover", message.clone()),
+            (false, RequestKind::Switchover) => cx.events.warning("SwitchoverRefused", "Switchover", message.clone()),
+            (false, RequestKind::Force) => cx.events.warning("ForceRefused", "Elect", message.clone()),
         }
-        self.last_switchover = Some(LastSwitchover {
-            to,
-            outcome,
-            message,
-            gap_ms: gap.and_then(|gap| i64::try_from(gap.as_millis()).ok()),
-            at: timestamp(),
-        });
-    }
-
-    /// Not before the status says what became of it: whoever waits for the annotation to go reads it then.
-    fn remove_annotation(&mut self) {
-        let Some(Removal { request: answered, is_gone }) = self.removal.clone() else { return };
-        if is_gone && request(self.cluster()).as_ref() != Some(&answered) {
-            self.removal = None;
-            return;
-        }
-        let is_told =
-            self.written.as_ref().and_then(|status| status.last_switchover.as_ref()) == self.last_switchover.as_ref();
-        if self.removing || !is_told || self.now() < self.remove_after {
-            return;
-        }
-        self.removing = true;
-        let cluster = self.cluster();
-        let api: Api<BrokerCluster> = Api::namespaced(self.client.clone(), &cluster.namespace);
-        let name = cluster.name.to_string();
-        self.jobs.spawn(async move {
-            let result = match timeout(SWAP_TIMEOUT, remove(&api, &name, &answered, is_gone)).await {
-                Ok(removed) => removed,
-                Err(_) => Err("the API server did not answer in time".into()),
-            };
-            Done::AnnotationRemoved(answered, result)
-        });
-    }
-
-    pub(super) fn handle_annotation_removed(&mut self, answered: &Request, result: Result<bool, String>) {
-        self.removing = false;
-        let now = self.now();
-        // Another request may have been answered meanwhile, whose annotation is to go next.
-        let Some(removal) = self.removal.as_mut().filter(|removal| removal.request == *answered) else { return };
-        match result {
-            Ok(false) => (removal.is_gone, self.remove_after) = (true, now + REPEATED_AFTER),
-            Ok(true) => {
-                (self.removal, self.inherited) = (None, None);
-                self.switchover.note_request(now, None); // the next turn finds it as if it had just come
-            }
-            Err(error) => {
-                tracing::warn!(cluster = %self.cluster().name, error, "annotation not removed");
-                self.remove_after = self.now() + JOB_RETRY_AFTER;
-            }
-        }
-    }
-
-    pub(super) fn announce_forced(&self, why: &str) {
-        self.announcer.warning("PrimaryForced", "Elect", why.to_owned());
+        let gap_ms = gap.and_then(|gap| i64::try_from(gap.as_millis()).ok());
+        self.last = Some(LastSwitchover { to, outcome, message, gap_ms, at: timestamp() });
     }
 }
 
-/// What the annotations of a cluster ask for.
-pub(super) fn request(cluster: &ValidatedCluster) -> Option<Request> {
-    let request = |kind, to: &Option<String>| to.as_ref().map(|to| Request { kind, to: ReplicaName::new(to) });
-    request(RequestKind::Force, &cluster.forced_primary)
-        .or_else(|| request(RequestKind::Switchover, &cluster.switchover_to))
+/// The replicas that should not be primary, and why.
+pub(crate) fn leaving(cx: &Context, observer: &Observer) -> BTreeMap<ReplicaName, Leaving> {
+    let in_spec: BTreeSet<ReplicaName> = cx.replicas().collect();
+    let pods = observer.pods().iter().filter_map(|(name, pod)| {
+        let scaled_away = (!in_spec.contains(name)).then_some(Leaving::ScaledAway);
+        let why = scaled_away.or(observer.is_on_cordoned_node(pod).then_some(Leaving::NodeCordoned))?;
+        Some((name.clone(), why))
+    });
+    pods.chain(cx.fenced().map(|name| (name, Leaving::Fenced))).collect()
 }
 
-/// Gone already, or changed to something else meanwhile: as good. `is_gone`: one that is there was not answered yet, and stays. True:
-/// there is such a one.
-async fn remove(api: &Api<BrokerCluster>, name: &str, answered: &Request, is_gone: bool) -> Result<bool, String> {
-    let annotation = match answered.kind {
-        RequestKind::Switchover => SWITCHOVER_ANNOTATION,
-        RequestKind::Force => FORCE_PRIMARY_ANNOTATION,
-    };
-    let path = format!("/metadata/annotations/{}", annotation.replace('~', "~0").replace('/', "~1"));
-    let object = api.get_metadata_opt(name).await.map_err(|error| error.to_string())?;
-    let Some(object) = object else { return Ok(false) };
-    let annotations = object.metadata.annotations.unwrap_or_default();
-    let Some(text) = annotations.get(annotation).filter(|text| text.trim() == answered.to.as_str()) else {
-        return Ok(false);
-    };
-    if is_gone {
-        return Ok(true);
-    }
-    let operations = json!([{ "op": "test", "path": path, "value": text }, { "op": "remove", "path": path }]);
-    let patch = serde_json::from_value(operations).map_err(|error| error.to_string())?;
-    match api.patch(name, &PatchParams::default(), &Patch::<()>::Json(patch)).await {
-        Ok(_) => Ok(false),
-        Err(kube::Error::Api(status)) if status.is_not_found() => Ok(false),
-        Err(error) => Err(error.to_string()),
+/// Whether the rollout deletes `pod` as soon as it is no longer primary.
+fn is_replaced_next(rollout: &RolloutStep, pod: &ReplicaName) -> bool {
+    match rollout {
+        RolloutStep::Switchover { from: primary } | RolloutStep::Hold(RolloutHold::AwaitsSwitchover { primary }) => {
+            primary == pod
+        }
+        _ => false,
     }
 }

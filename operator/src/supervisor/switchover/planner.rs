@@ -1,8 +1,8 @@
-//! Moving the role on purpose: to the pod that a person names, or back to the preferred one. Pure; asked again whenever
-//! something changes, and at the times it names.
+//! Decides when to switch over: on request, away from a primary that is leaving, or back to the preferred primary.
+//! Pure.
 //!
-//! A person is answered once: the pod is the primary, or why it is not. The preferred one is patient: it is given the role only
-//! after it has been in sync for a while, and never soon after another change, so that a flapping pod costs nobody anything.
+//! Each request gets one answer: the pod is primary, or why it is not. The preferred pod becomes primary only after it
+//! has been in sync for a while and not soon after another change, so that a flapping pod causes no switchovers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,19 +10,19 @@ use std::time::Duration;
 
 use understudy_record::ReplicaName;
 
-/// How long the preferred pod must have been in sync before it is handed the role.
+/// How long the preferred pod must be in sync before it becomes primary.
 const SETTLES_AFTER: Duration = Duration::from_secs(30);
-/// Between any change of primary and a move to the preferred pod. Also from the operator's start, which knows of no change.
+/// The minimum time from a change of primary, or the operator's start, to a switchover to the preferred pod.
 const BETWEEN_MOVES: Duration = Duration::from_secs(60);
-/// A request is not answered before a failover that is under way has had its time, or the named pod its start.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// A hand-over that came to nothing is tried again after a moment, at most so many times.
+/// How long a request waits for a failover in progress, or for the named pod to start.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// The number of switchover attempts for one request.
 const MAX_ATTEMPTS: u32 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RequestKind {
     Switchover,
-    /// The pod may lack confirmed messages: a person takes that.
+    /// The administrator accepts that the pod may lack confirmed messages.
     Force,
 }
 
@@ -33,50 +33,50 @@ pub(crate) struct Request {
     pub(crate) to: ReplicaName,
 }
 
-/// The cluster, as far as it matters here.
+/// The planner's input.
 #[derive(Clone, Debug)]
-pub(crate) struct Picture {
+pub(crate) struct ClusterView {
     /// The spec's pods.
     pub(crate) pods: BTreeSet<ReplicaName>,
     /// The Lease's holder, whether it serves or not.
     pub(crate) holder: Option<ReplicaName>,
-    /// The holder is heard and serves.
+    /// The holder is reachable and serves.
     pub(crate) serves: bool,
-    /// Those that do their work in the set, the holder included.
+    /// The active members of the in-sync set, including the holder.
     pub(crate) in_sync: BTreeSet<ReplicaName>,
     pub(crate) preferred: Option<ReplicaName>,
-    /// Those that should not have the role, as long as another one can.
+    /// Replicas that should not be primary if another one can be.
     pub(crate) leaving: BTreeMap<ReplicaName, Leaving>,
-    /// Nothing else is under way: no roll, no problem, no hand-over.
+    /// No rollout is needed, and the cluster is neither paused nor in maintenance.
     pub(crate) is_quiet: bool,
-    /// A hand-over has been asked for, or has just failed.
+    /// A switchover is in progress or in its cooldown.
     pub(crate) is_handing_over: bool,
 }
 
-/// Why a replica should not have the role.
+/// Why a replica should not be primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Leaving {
-    /// Its node takes no pods any more: it is about to be drained.
+    /// Its node is about to be drained.
     NodeCordoned,
-    /// A person keeps it out.
+    /// An administrator has fenced it.
     Fenced,
-    /// The spec does not have it any more.
+    /// It is no longer in the spec.
     ScaledAway,
 }
 
-/// Why the role is handed over.
+/// The reason for a switchover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Why {
-    AskedFor,
+pub(crate) enum Reason {
+    Requested,
     Preferred,
     Leaving(Leaving),
 }
 
-impl Why {
+impl Reason {
     /// For the metric.
     pub(crate) fn label(self) -> &'static str {
         match self {
-            Self::AskedFor => "requested",
+            Self::Requested => "requested",
             Self::Preferred => "preferred",
             Self::Leaving(Leaving::NodeCordoned) => "cordoned",
             Self::Leaving(Leaving::Fenced) => "fenced",
@@ -87,7 +87,7 @@ impl Why {
     /// For the status.
     pub(crate) fn reason(self) -> &'static str {
         match self {
-            Self::AskedFor => "Switchover",
+            Self::Requested => "Switchover",
             Self::Preferred => "PreferredPrimary",
             Self::Leaving(Leaving::NodeCordoned) => "NodeCordoned",
             Self::Leaving(Leaving::Fenced) => "Fenced",
@@ -96,10 +96,10 @@ impl Why {
     }
 }
 
-impl fmt::Display for Why {
+impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::AskedFor => "asked for by a person",
+            Self::Requested => "asked for by a person",
             Self::Preferred => "it is the preferred primary",
             Self::Leaving(Leaving::NodeCordoned) => "the old primary's node is cordoned",
             Self::Leaving(Leaving::Fenced) => "the old primary is fenced",
@@ -114,7 +114,7 @@ pub(crate) enum Step {
     HandOver {
         from: ReplicaName,
         to: ReplicaName,
-        why: Why,
+        why: Reason,
     },
     /// The request is answered.
     Answer(Answer),
@@ -125,12 +125,12 @@ pub(crate) struct Answer {
     pub(crate) request: Request,
     pub(crate) done: bool,
     pub(crate) message: String,
-    /// From the first hand-over asked for until the new primary served.
+    /// The time from the first attempt until the new primary served.
     pub(crate) gap: Option<Duration>,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Switchover {
+pub(crate) struct Planner {
     request: Option<Request>,
     seen_at: Duration,
     /// The request was answered, and its annotation may still be there.
@@ -144,11 +144,11 @@ pub(crate) struct Switchover {
     settled_since: Option<Duration>,
 }
 
-impl Picture {
-    /// From a holder that is to leave to one that is not, as soon as there is one.
+impl ClusterView {
+    /// A switchover from a leaving primary to an in-sync replica that stays, if there is one.
     fn move_away(&self) -> Option<Step> {
         let from = self.holder.clone().filter(|_| self.serves && !self.is_handing_over)?;
-        let why = Why::Leaving(*self.leaving.get(&from)?);
+        let why = Reason::Leaving(*self.leaving.get(&from)?);
         let mut others = self.in_sync.iter().filter(|name| **name != from && !self.leaving.contains_key(*name));
         let preferred = self.preferred.as_ref().filter(|preferred| others.clone().any(|other| other == *preferred));
         let to = preferred.or_else(|| others.next())?.clone();
@@ -156,8 +156,8 @@ impl Picture {
     }
 }
 
-impl Switchover {
-    /// What the object's annotations say now. Force is the stronger word.
+impl Planner {
+    /// Sets the current request. A different request resets the attempts.
     pub(crate) fn note_request(&mut self, now: Duration, request: Option<Request>) {
         if self.request != request {
             let moved_at = self.moved_at;
@@ -173,50 +173,50 @@ impl Switchover {
     pub(crate) fn note_asked(&mut self, now: Duration) {
         self.asked_at.get_or_insert(now);
         self.attempts += 1;
-        self.moved_at = now; // tried is as good as moved: the next try waits
+        self.moved_at = now; // an attempt also delays the next move to the preferred pod
     }
 
     pub(crate) fn note_failed(&mut self, error: String) {
         self.error = Some(error);
     }
 
-    /// Whom the election must take, whatever the Lease's set says.
-    pub(crate) fn forced(&self, picture: &Picture) -> Option<&ReplicaName> {
+    /// The replica that the election must choose even if it is not in sync.
+    pub(crate) fn forced(&self, view: &ClusterView) -> Option<&ReplicaName> {
         let Some(Request { kind: RequestKind::Force, to }) = self.request.as_ref().filter(|_| !self.is_answered) else {
             return None;
         };
-        let hands_over = picture.serves && picture.in_sync.contains(to);
-        (picture.pods.contains(to) && !hands_over).then_some(to)
+        let hands_over = view.serves && view.in_sync.contains(to);
+        (view.pods.contains(to) && !hands_over).then_some(to)
     }
 
-    /// Whom a person has named, for an election that waits for that.
+    /// The replica that an unanswered request names, for manual promotion.
     pub(crate) fn named(&self) -> Option<&ReplicaName> {
         self.request.as_ref().filter(|_| !self.is_answered).map(|request| &request.to)
     }
 
-    pub(crate) fn step(&mut self, now: Duration, picture: &Picture) -> Step {
-        let settled = picture.preferred.as_ref().is_some_and(|preferred| picture.in_sync.contains(preferred));
+    pub(crate) fn step(&mut self, now: Duration, view: &ClusterView) -> Step {
+        let settled = view.preferred.as_ref().is_some_and(|preferred| view.in_sync.contains(preferred));
         self.settled_since = settled.then(|| self.settled_since.unwrap_or(now));
         match self.request.clone().filter(|_| !self.is_answered) {
-            Some(request) => self.serve(now, picture, request),
-            None => picture.move_away().unwrap_or_else(|| self.move_to_preferred(now, picture)),
+            Some(request) => self.serve(now, view, request),
+            None => view.move_away().unwrap_or_else(|| self.move_to_preferred(now, view)),
         }
     }
 
     /// When to ask again even if nothing changes.
     pub(crate) fn wakes_at(&self) -> Option<Duration> {
         let preferred = self.settled_since.map(|since| (since + SETTLES_AFTER).max(self.moved_at + BETWEEN_MOVES));
-        let request = self.request.as_ref().filter(|_| !self.is_answered).map(|_| self.seen_at + PATIENCE);
+        let request = self.request.as_ref().filter(|_| !self.is_answered).map(|_| self.seen_at + REQUEST_TIMEOUT);
         preferred.into_iter().chain(request).min()
     }
 
-    fn serve(&mut self, now: Duration, picture: &Picture, request: Request) -> Step {
+    fn serve(&mut self, now: Duration, view: &ClusterView, request: Request) -> Step {
         let to = request.to.clone();
-        if !picture.pods.contains(&to) {
+        if !view.pods.contains(&to) {
             return self.answer(request, false, format!("{to} is none of the cluster's pods"), None);
         }
-        let holds = picture.holder.as_ref() == Some(&to);
-        if holds && picture.serves {
+        let holds = view.holder.as_ref() == Some(&to);
+        if holds && view.serves {
             let gap = self.asked_at.map(|asked_at| now.saturating_sub(asked_at));
             let message = match gap {
                 Some(gap) => format!("{to} is the primary; publishers waited for {} ms at most", gap.as_millis()),
@@ -225,16 +225,16 @@ impl Switchover {
             };
             return self.answer(request, true, message, gap);
         }
-        let is_late = now >= self.seen_at + PATIENCE;
-        if (holds && !is_late) || picture.is_handing_over {
+        let is_late = now >= self.seen_at + REQUEST_TIMEOUT;
+        if (holds && !is_late) || view.is_handing_over {
             return Step::Nothing;
         }
         if let Some(error) = self.error.clone().filter(|_| self.attempts >= MAX_ATTEMPTS || is_late) {
             return self.answer(request, false, error, None);
         }
-        let from = picture.holder.clone().filter(|_| picture.serves);
-        match (from, picture.in_sync.contains(&to), request.kind) {
-            (Some(from), true, _) => Step::HandOver { from, to, why: Why::AskedFor },
+        let from = view.holder.clone().filter(|_| view.serves);
+        match (from, view.in_sync.contains(&to), request.kind) {
+            (Some(from), true, _) => Step::HandOver { from, to, why: Reason::Requested },
             (Some(_), false, RequestKind::Switchover) => {
                 let message = format!(
                     "{to} is not in sync: it may lack confirmed messages. Wait until it is, or take the loss with {}",
@@ -248,7 +248,7 @@ impl Switchover {
             (_, _, RequestKind::Force) if is_late => {
                 self.answer(request, false, format!("{to} does not serve: see the Available condition"), None)
             }
-            _ => Step::Nothing, // an election is under way, or will be
+            _ => Step::Nothing, // wait for the election
         }
     }
 
@@ -257,17 +257,17 @@ impl Switchover {
         Step::Answer(Answer { request, done, message, gap })
     }
 
-    fn move_to_preferred(&self, now: Duration, picture: &Picture) -> Step {
-        let (Some(since), Some(to)) = (self.settled_since, picture.preferred.clone()) else { return Step::Nothing };
-        if picture.leaving.contains_key(&to) {
+    fn move_to_preferred(&self, now: Duration, view: &ClusterView) -> Step {
+        let (Some(since), Some(to)) = (self.settled_since, view.preferred.clone()) else { return Step::Nothing };
+        if view.leaving.contains_key(&to) {
             return Step::Nothing;
         }
-        let Some(from) = picture.holder.clone().filter(|holder| picture.serves && *holder != to) else {
+        let Some(from) = view.holder.clone().filter(|holder| view.serves && *holder != to) else {
             return Step::Nothing;
         };
         let is_due = now >= since + SETTLES_AFTER && now >= self.moved_at + BETWEEN_MOVES;
-        if is_due && picture.is_quiet && !picture.is_handing_over {
-            return Step::HandOver { from, to, why: Why::Preferred };
+        if is_due && view.is_quiet && !view.is_handing_over {
+            return Step::HandOver { from, to, why: Reason::Preferred };
         }
         Step::Nothing
     }
@@ -288,8 +288,8 @@ mod tests {
     }
 
     /// orders-0 serves, all are in sync.
-    fn picture() -> Picture {
-        Picture {
+    fn view() -> ClusterView {
+        ClusterView {
             pods: (0..3).map(name).collect(),
             holder: Some(name(0)),
             serves: true,
@@ -301,8 +301,8 @@ mod tests {
         }
     }
 
-    fn asked(kind: RequestKind, to: &str) -> Switchover {
-        let mut switchover = Switchover::default();
+    fn asked(kind: RequestKind, to: &str) -> Planner {
+        let mut switchover = Planner::default();
         switchover.note_request(secs(100), Some(Request { kind, to: ReplicaName::new(to) }));
         switchover
     }
@@ -316,38 +316,38 @@ mod tests {
         }
     }
 
-    fn check(switchover: &mut Switchover, seconds: u64, picture: &Picture, expected: Expect) {
-        expected.assert_eq(&tell(&switchover.step(secs(seconds), picture)));
+    fn check(switchover: &mut Planner, seconds: u64, view: &ClusterView, expected: Expect) {
+        expected.assert_eq(&tell(&switchover.step(secs(seconds), view)));
     }
 
     #[test]
     fn a_request_is_served_and_answered_once() {
         let mut switchover = asked(RequestKind::Switchover, "orders-1");
-        let mut picture = picture();
-        check(&mut switchover, 100, &picture, expect!["orders-0 hands over to orders-1: asked for by a person"]);
+        let mut view = view();
+        check(&mut switchover, 100, &view, expect!["orders-0 hands over to orders-1: asked for by a person"]);
         switchover.note_asked(secs(100));
-        picture.is_handing_over = true;
-        check(&mut switchover, 101, &picture, expect!["nothing"]);
-        (picture.holder, picture.serves, picture.is_handing_over) = (Some(name(1)), false, false);
-        check(&mut switchover, 101, &picture, expect!["nothing"]);
-        picture.serves = true;
+        view.is_handing_over = true;
+        check(&mut switchover, 101, &view, expect!["nothing"]);
+        (view.holder, view.serves, view.is_handing_over) = (Some(name(1)), false, false);
+        check(&mut switchover, 101, &view, expect!["nothing"]);
+        view.serves = true;
         check(
             &mut switchover,
             102,
-            &picture,
+            &view,
             expect!["done: orders-1 is the primary; publishers waited for 2000 ms at most"],
         );
-        check(&mut switchover, 103, &picture, expect!["nothing"]);
+        check(&mut switchover, 103, &view, expect!["nothing"]);
         // The annotation has gone, and comes again.
         switchover.note_request(secs(104), None);
         switchover
             .note_request(secs(105), Some(Request { kind: RequestKind::Switchover, to: ReplicaName::new("orders-1") }));
-        check(&mut switchover, 105, &picture, expect!["done: orders-1 is the primary already"]);
+        check(&mut switchover, 105, &view, expect!["done: orders-1 is the primary already"]);
     }
 
     #[test]
     fn what_cannot_be_is_refused_with_the_reason() {
-        let mut without_2 = picture();
+        let mut without_2 = view();
         without_2.in_sync.remove(&name(2));
         check(
             &mut asked(RequestKind::Switchover, "orders-2"),
@@ -360,11 +360,11 @@ mod tests {
         check(
             &mut asked(RequestKind::Switchover, "payments-0"),
             100,
-            &picture(),
+            &view(),
             expect!["refused: payments-0 is none of the cluster's pods"],
         );
         let mut nobody = asked(RequestKind::Switchover, "orders-1");
-        let failed_over = Picture { serves: false, ..picture() };
+        let failed_over = ClusterView { serves: false, ..view() };
         check(&mut nobody, 100, &failed_over, expect!["nothing"]);
         check(&mut nobody, 130, &failed_over, expect!["refused: no primary serves that could hand over"]);
     }
@@ -373,27 +373,27 @@ mod tests {
     fn a_hand_over_that_fails_is_tried_again_and_then_the_reason_is_told() {
         let mut switchover = asked(RequestKind::Switchover, "orders-1");
         for second in 0..3 {
-            assert!(matches!(switchover.step(secs(100 + second), &picture()), Step::HandOver { .. }), "{second}");
+            assert!(matches!(switchover.step(secs(100 + second), &view()), Step::HandOver { .. }), "{second}");
             switchover.note_asked(secs(100 + second));
             switchover.note_failed("the Lease could not be changed: forbidden".into());
         }
-        check(&mut switchover, 103, &picture(), expect!["refused: the Lease could not be changed: forbidden"]);
+        check(&mut switchover, 103, &view(), expect!["refused: the Lease could not be changed: forbidden"]);
     }
 
     /// Force is an election's business, unless a hand-over does it without a loss.
     #[test]
     fn one_that_is_forced_is_handed_the_role_if_that_costs_nothing() {
         let mut switchover = asked(RequestKind::Force, "orders-2");
-        check(&mut switchover, 100, &picture(), expect!["orders-0 hands over to orders-2: asked for by a person"]);
-        assert_eq!(switchover.forced(&picture()), None);
-        let mut stale = picture();
+        check(&mut switchover, 100, &view(), expect!["orders-0 hands over to orders-2: asked for by a person"]);
+        assert_eq!(switchover.forced(&view()), None);
+        let mut stale = view();
         stale.in_sync.remove(&name(2));
         assert_eq!(switchover.forced(&stale), Some(&name(2)));
         check(&mut switchover, 101, &stale, expect!["nothing"]);
         stale.holder = Some(name(2));
         check(&mut switchover, 102, &stale, expect!["done: orders-2 is the primary"]);
-        assert_eq!(switchover.forced(&picture()), None, "answered");
-        let gone = Picture { holder: Some(name(2)), serves: false, ..picture() };
+        assert_eq!(switchover.forced(&view()), None, "answered");
+        let gone = ClusterView { holder: Some(name(2)), serves: false, ..view() };
         let mut switchover = asked(RequestKind::Force, "orders-2");
         check(&mut switchover, 100, &gone, expect!["nothing"]);
         check(&mut switchover, 130, &gone, expect!["refused: orders-2 does not serve: see the Available condition"]);
@@ -401,28 +401,28 @@ mod tests {
 
     #[test]
     fn the_preferred_one_gets_the_role_once_it_has_settled_and_never_twice_within_a_minute() {
-        let mut switchover = Switchover::default();
-        let mut picture = Picture { preferred: Some(name(1)), ..picture() };
-        picture.in_sync.remove(&name(1));
-        check(&mut switchover, 70, &picture, expect!["nothing"]);
-        picture.in_sync.insert(name(1));
-        check(&mut switchover, 80, &picture, expect!["nothing"]);
+        let mut switchover = Planner::default();
+        let mut view = ClusterView { preferred: Some(name(1)), ..view() };
+        view.in_sync.remove(&name(1));
+        check(&mut switchover, 70, &view, expect!["nothing"]);
+        view.in_sync.insert(name(1));
+        check(&mut switchover, 80, &view, expect!["nothing"]);
         assert_eq!(switchover.wakes_at(), Some(secs(110)));
-        check(&mut switchover, 109, &picture, expect!["nothing"]);
-        let rolling = Picture { is_quiet: false, ..picture.clone() };
+        check(&mut switchover, 109, &view, expect!["nothing"]);
+        let rolling = ClusterView { is_quiet: false, ..view.clone() };
         check(&mut switchover, 110, &rolling, expect!["nothing"]);
-        check(&mut switchover, 110, &picture, expect!["orders-0 hands over to orders-1: it is the preferred primary"]);
+        check(&mut switchover, 110, &view, expect!["orders-0 hands over to orders-1: it is the preferred primary"]);
         switchover.note_asked(secs(110));
         // It dies at once, and comes back at once: the others keep the role for a minute.
         switchover.note_moved(secs(112));
-        check(&mut switchover, 171, &picture, expect!["nothing"]);
-        check(&mut switchover, 172, &picture, expect!["orders-0 hands over to orders-1: it is the preferred primary"]);
+        check(&mut switchover, 171, &view, expect!["nothing"]);
+        check(&mut switchover, 172, &view, expect!["orders-0 hands over to orders-1: it is the preferred primary"]);
     }
 
     #[test]
     fn one_that_flaps_never_settles() {
-        let mut switchover = Switchover::default();
-        let there = Picture { preferred: Some(name(1)), ..picture() };
+        let mut switchover = Planner::default();
+        let there = ClusterView { preferred: Some(name(1)), ..view() };
         let mut away = there.clone();
         away.in_sync.remove(&name(1));
         for round in 0..10 {
@@ -434,19 +434,19 @@ mod tests {
 
     #[test]
     fn it_stays_where_it_is_preferred() {
-        let mut switchover = Switchover::default();
-        let picture = Picture { preferred: Some(name(0)), ..picture() };
-        check(&mut switchover, 100, &picture, expect!["nothing"]);
-        check(&mut switchover, 1_000, &picture, expect!["nothing"]);
+        let mut switchover = Planner::default();
+        let view = ClusterView { preferred: Some(name(0)), ..view() };
+        check(&mut switchover, 100, &view, expect!["nothing"]);
+        check(&mut switchover, 1_000, &view, expect!["nothing"]);
     }
 
     /// A cordoned node, a fenced pod and one that is scaled away lose the role at once, to one that may keep it.
     #[test]
     fn who_is_to_leave_hands_over_first() {
-        let mut switchover = Switchover::default();
-        let leaving = |names: &[(u32, Leaving)]| Picture {
+        let mut switchover = Planner::default();
+        let leaving = |names: &[(u32, Leaving)]| ClusterView {
             leaving: names.iter().map(|(ordinal, why)| (name(*ordinal), *why)).collect(),
-            ..picture()
+            ..view()
         };
         let cordoned = leaving(&[(0, Leaving::NodeCordoned), (1, Leaving::NodeCordoned)]);
         check(
@@ -455,15 +455,15 @@ mod tests {
             &cordoned,
             expect!["orders-0 hands over to orders-2: the old primary's node is cordoned"],
         );
-        check(&mut switchover, 1, &Picture { is_handing_over: true, ..cordoned.clone() }, expect!["nothing"]);
-        check(&mut switchover, 1, &Picture { serves: false, ..cordoned }, expect!["nothing"]);
+        check(&mut switchover, 1, &ClusterView { is_handing_over: true, ..cordoned.clone() }, expect!["nothing"]);
+        check(&mut switchover, 1, &ClusterView { serves: false, ..cordoned }, expect!["nothing"]);
         let backup = leaving(&[(1, Leaving::Fenced)]);
         check(&mut switchover, 1, &backup, expect!["nothing"]);
         let fenced = leaving(&[(0, Leaving::Fenced)]);
         check(
             &mut switchover,
             1,
-            &Picture { preferred: Some(name(2)), ..fenced },
+            &ClusterView { preferred: Some(name(2)), ..fenced },
             expect!["orders-0 hands over to orders-2: the old primary is fenced"],
         );
         let all = leaving(&[(0, Leaving::NodeCordoned), (1, Leaving::Fenced), (2, Leaving::NodeCordoned)]);
@@ -472,10 +472,10 @@ mod tests {
 
     #[test]
     fn the_preferred_one_gets_nothing_while_it_is_to_leave() {
-        let mut switchover = Switchover::default();
-        let picture =
-            Picture { preferred: Some(name(1)), leaving: [(name(1), Leaving::NodeCordoned)].into(), ..picture() };
-        check(&mut switchover, 100, &picture, expect!["nothing"]);
-        check(&mut switchover, 1_000, &picture, expect!["nothing"]);
+        let mut switchover = Planner::default();
+        let view =
+            ClusterView { preferred: Some(name(1)), leaving: [(name(1), Leaving::NodeCordoned)].into(), ..view() };
+        check(&mut switchover, 100, &view, expect!["nothing"]);
+        check(&mut switchover, 1_000, &view, expect!["nothing"]);
     }
 }

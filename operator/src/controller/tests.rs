@@ -2,9 +2,13 @@
 
 use kube::core::ObjectList;
 use serde_json::{Value, json};
+use time::OffsetDateTime;
 
 use super::*;
 use crate::fake::FakeApi;
+use crate::reconcile::apply::{Applied, apply};
+use crate::reconcile::build::build;
+use crate::reconcile::dereference::dereference;
 use http::Method;
 
 const CLUSTER: &str = "/apis/understudy.dev/v1alpha1/namespaces/shop/brokerclusters/orders";
@@ -38,13 +42,13 @@ fn operator(api: &FakeApi) -> Arc<Context> {
         client: client.clone(),
         defaults: Defaults { broker_image: "broker".into(), ..Defaults::default() },
         verified: VerifiedCredentials::default(),
-        failovers: Failovers::new(client, None).0,
+        supervisors: Supervisors::new(client, None).0,
         complaints: Complaints::default(),
     })
 }
 
 fn assigned(operator: &Context) -> Option<Assignment> {
-    operator.failovers.assigned(&("shop".into(), "orders".into()))
+    operator.supervisors.assigned(&("shop".into(), "orders".into()))
 }
 
 fn reason(result: Result<Action, Failures>) -> Option<&'static str> {
@@ -160,7 +164,7 @@ async fn an_api_server_that_does_not_answer_takes_nothing_from_a_task() {
     let after = assigned(&operator).unwrap();
     assert!(after.target.cluster.orders.fenced.contains("orders-1"));
     assert!(!before.applied.workload.is_behind);
-    let workload = crate::apply::Workload { is_behind: true, ..before.applied.workload };
+    let workload = crate::reconcile::apply::Workload { is_behind: true, ..before.applied.workload };
     assert_eq!(after.applied, Applied { workload, ..before.applied });
     assert_eq!(after.target.pods, before.target.pods);
     assert_eq!(after.problem.unwrap().reason, "ReadFailed");
@@ -194,8 +198,10 @@ async fn one_that_cannot_be_decoded_hides_no_other() {
         let items = json!({"kind": "BrokerClusterList", "apiVersion": "understudy.dev/v1alpha1",
             "metadata": {"resourceVersion": "1"}, "items": [object("u-0", json!({}), bad), good.clone()]});
         api.put("/apis/understudy.dev/v1alpha1/namespaces/shop/brokerclusters", items);
-        let list: ObjectList<Stored> =
-            crate::triggers::api(&api.client(), Some("shop")).list(&kube::api::ListParams::default()).await.unwrap();
+        let list: ObjectList<Stored> = crate::reconcile::triggers::api(&api.client(), Some("shop"))
+            .list(&kube::api::ListParams::default())
+            .await
+            .unwrap();
         let [unreadable, read] = list.items.as_slice() else { panic!("{list:?}") };
         assert_eq!((unreadable.meta().uid.as_deref(), unreadable.0.is_err()), (Some("u-0"), true));
         assert_eq!(read.0.as_ref().unwrap(), &serde_json::from_value::<BrokerCluster>(good.clone()).unwrap());

@@ -1,0 +1,95 @@
+//! The result of a reconciliation, which is the input of the cluster's supervisor.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use understudy_crds::{Amount, BrokerClusterStatus, ValidatedCluster};
+
+/// Namespace and name of a BrokerCluster.
+pub type ClusterKey = (String, String);
+
+/// The desired and applied state of one cluster.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Assignment {
+    pub target: Target,
+    pub applied: Applied,
+    /// Set if the latest spec could not be applied in full. Used only for the status.
+    pub problem: Option<Problem>,
+    /// The status as last read. A new supervisor resumes from it.
+    pub status: Option<BrokerClusterStatus>,
+}
+
+/// A validated spec with all defaults resolved.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Target {
+    pub cluster: ValidatedCluster,
+    pub image: String,
+    /// Pods to run now: the spec's replicas, zero in hibernation, or more while a scale-down waits.
+    pub pods: u8,
+    /// The file that `spec.definitions` refers to, once it has been read.
+    pub definitions: Option<GivenDefinitions>,
+    /// The operator's namespace, if it runs in a cluster.
+    pub operator_namespace: Option<String>,
+}
+
+/// A definitions file and the hash that identifies its version.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GivenDefinitions {
+    pub text: Arc<str>,
+    pub hash: String,
+}
+
+/// The state of a cluster's objects after they were applied.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Applied {
+    pub tls: TlsMaterial,
+    /// Expiry of each certificate that the operator issued, in seconds since 1970.
+    pub certificates_end: BTreeMap<&'static str, i64>,
+    pub workload: Workload,
+    /// Resource version of the primary's EndpointSlice, if it was read. A change makes the supervisor check the slice.
+    pub slice_version: Option<String>,
+}
+
+/// The StatefulSet as the API server returned it.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Workload {
+    /// Number of existing pods.
+    pub pods: i32,
+    /// The revision that pods should have, once the StatefulSet controller has seen the latest template.
+    pub update_revision: Option<String>,
+    /// Why a pod could not be created.
+    pub pods_refused: Option<String>,
+    /// The StatefulSet may not match the spec. No pod is replaced meanwhile: its replacement could be outdated too, or
+    /// wait for a volume source that does not exist.
+    pub is_behind: bool,
+    /// The size that the volume claim templates request.
+    pub volume_size: Option<Amount>,
+    /// Why volume expansion was refused.
+    pub growth_refused: Option<String>,
+    /// Volumes whose expansion is still in progress.
+    pub resizing: Option<String>,
+}
+
+/// PEM credentials for gRPC connections to the brokers.
+#[derive(Clone, PartialEq, Eq)]
+pub struct TlsMaterial {
+    /// One CA certificate, or the new and the old one during a rotation.
+    pub authorities: String,
+    pub certificate: String,
+    pub key: String,
+}
+
+impl fmt::Debug for TlsMaterial {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("TlsMaterial(..)") // it holds a private key
+    }
+}
+
+/// Why the operator cannot bring the cluster to its spec.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Problem {
+    /// A condition reason such as `InvalidSpec` or `ApplyFailed`. It determines whether the cluster is `Stalled`.
+    pub reason: &'static str,
+    pub message: String,
+}

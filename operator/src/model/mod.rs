@@ -1,0 +1,14 @@
+//! Types and pure functions shared by reconciliation, status and supervision. Nothing here performs I/O.
+
+pub(crate) mod assignment;
+pub mod names;
+pub(crate) mod observed;
+pub(crate) mod pod;
+pub(crate) mod rollout;
+pub(crate) mod scale_down;
+pub(crate) mod settings;
+
+#[cfg(test)]
+mod observed_tests;
+#[cfg(test)]
+pub(crate) mod scene;

@@ -1,0 +1,106 @@
+//! Creates and updates a cluster's Kubernetes objects: [`validate`] the spec, [`dereference`] what it refers to,
+//! [`build`] the objects and [`apply`] them. Reconciliation never contacts a broker.
+
+pub mod apply;
+pub mod build;
+mod covers;
+pub mod dereference;
+mod earlier;
+pub(crate) mod failures;
+mod grow;
+pub(crate) mod triggers;
+pub mod validate;
+
+use std::time::Duration;
+
+use kube::Client;
+use sha2::{Digest, Sha256};
+use time::OffsetDateTime;
+
+use self::apply::{ApplyError, apply, check_stateful_set, leave_alone};
+use self::build::{VerifiedCredentials, build};
+use self::dereference::{Observed, dereference};
+use self::earlier::leave_behind;
+use self::failures::{GIVEN_AFTER, RESYNC_AFTER, ReconcileError};
+use crate::model::assignment::{Applied, GivenDefinitions, Target};
+use crate::model::scale_down::{ScaleLimits, replicas_for_now, room_for};
+
+/// Requeue interval while pods are missing, to refresh the reason.
+const PODS_MISSING_AFTER: Duration = Duration::from_secs(10);
+/// Requeue interval while a scale-down waits, in case the supervisor's notification is lost.
+const HELD_AFTER: Duration = Duration::from_secs(30);
+
+/// The result of a complete or partial reconciliation.
+pub(crate) struct Reconciled {
+    pub(crate) target: Target,
+    pub(crate) applied: Applied,
+    pub(crate) failed: Vec<ReconcileError>,
+    pub(crate) again_after: Duration,
+}
+
+/// Brings the cluster's objects to `target`. Calls `limits` after reading the live objects, so that its answer is fresh.
+///
+/// # Errors
+/// If too little is known to supervise the cluster, or the pods of this name may belong to another cluster.
+pub(crate) async fn reconcile_objects(
+    client: &Client,
+    mut target: Target,
+    verified: &VerifiedCredentials,
+    limits: impl FnOnce() -> ScaleLimits,
+) -> Result<Reconciled, ReconcileError> {
+    let mut observed = dereference(client, &target.cluster).await?;
+    let is_new = observed.stateful_set.is_none();
+    match &observed.stateful_set {
+        Some(set) => check_stateful_set(&target.cluster, set)?,
+        None if target.cluster.orders.paused => {}
+        None => leave_behind(client, &target.cluster).await?,
+    }
+    target.definitions = observed.definitions.as_deref().map(given_definitions);
+    let wanted = target.pods;
+    target.pods = pods_for_now(&target, &observed, limits());
+    let mut built = build(&target, &observed, verified, OffsetDateTime::now_utc())?;
+    let mut errors: Vec<ReconcileError> = observed.missing.drain(..).map(ReconcileError::from).collect();
+    errors.extend(built.failures.drain(..).map(ReconcileError::from));
+    let (mut applied, mut failed) = match target.cluster.orders.paused {
+        true => (leave_alone(built, observed.stateful_set), Vec::new()),
+        false => apply(client, &target.cluster, built, observed.stateful_set).await,
+    };
+    // The object may belong to another cluster of this name, if this one was read from a stale cache.
+    if let Some(taken) = failed.iter().position(|error| is_new && matches!(error, ApplyError::Taken { .. })) {
+        return Err(failed.swap_remove(taken).into());
+    }
+    errors.extend(failed.into_iter().map(ReconcileError::from));
+    let is_held = target.pods > wanted;
+    let volumes_wait = applied.workload.growth_refused.is_some() || applied.workload.resizing.is_some();
+    let uses_given = target.cluster.users_secret.is_some() || target.cluster.definitions.is_some() || volumes_wait;
+    let missing = applied.workload.pods < i32::from(target.pods);
+    applied.workload.pods_refused = observed.pods_refused.filter(|_| missing);
+    let again_after = match (missing, uses_given) {
+        _ if is_held => HELD_AFTER,
+        (true, _) => PODS_MISSING_AFTER,
+        (false, true) => GIVEN_AFTER,
+        (false, false) => RESYNC_AFTER,
+    };
+    Ok(Reconciled { target, applied, failed: errors, again_after })
+}
+
+/// The spec's number of pods, or more while a scale-down or a hibernation has to wait.
+fn pods_for_now(target: &Target, observed: &Observed, limits: ScaleLimits) -> u8 {
+    let cluster = &target.cluster;
+    let existing = match &observed.stateful_set {
+        Some(set) => set.spec.as_ref().and_then(|spec| u8::try_from(spec.replicas?).ok()).unwrap_or(0),
+        // The StatefulSet is being recreated. A smaller one would delete the remaining pods.
+        None => room_for(observed.pods.iter().filter_map(|pod| pod.metadata.name.as_deref())),
+    };
+    if cluster.orders.hibernated {
+        // The supervisor notifies the brokers first.
+        let may_stop = observed.pods.is_empty() || limits.may_stop;
+        return if may_stop { target.pods } else { existing };
+    }
+    replicas_for_now(target.pods, existing, limits.pods_to_keep)
+}
+
+fn given_definitions(text: &str) -> GivenDefinitions {
+    let hash = Sha256::digest(text.as_bytes()).iter().take(16).map(|byte| format!("{byte:02x}")).collect();
+    GivenDefinitions { text: text.into(), hash }
+}

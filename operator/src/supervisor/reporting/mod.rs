@@ -1,0 +1,117 @@
+//! Reporting: writes the cluster's status at a limited rate, and derives metrics and events from it.
+
+mod catch_ups;
+mod gauges;
+
+use std::time::Duration;
+
+use understudy_crds::BrokerClusterStatus;
+use understudy_election::Register;
+
+use self::catch_ups::{CatchUpEvent, CatchUps};
+use self::gauges::Gauges;
+use super::context::{Context, timestamp};
+use super::election::changes::PrimaryChanges;
+use super::job::{API_TIMEOUT, RetryingJob, with_timeout};
+use super::observe::Observer;
+use crate::status::{self, CHANGES_EVERY, Snapshot, Turned};
+
+/// A new supervisor waits this long for the brokers before it reports them as unreachable.
+pub(crate) const STARTUP_GRACE: Duration = Duration::from_secs(2);
+
+pub(crate) struct Written(Box<BrokerClusterStatus>, Result<(), String>);
+
+pub(crate) struct StatusWriter {
+    written: Option<BrokerClusterStatus>,
+    /// When the last write ended, successfully or not.
+    attempted_at: Duration,
+    /// When the pending change is due to be written.
+    due_at: Duration,
+    job: RetryingJob,
+    gauges: Gauges,
+    catch_ups: CatchUps,
+}
+
+impl StatusWriter {
+    pub(crate) fn new(cx: &Context) -> Self {
+        let cluster = cx.cluster();
+        Self {
+            written: cx.assignment.status.clone(),
+            attempted_at: Duration::ZERO,
+            due_at: Duration::ZERO,
+            job: RetryingJob::default(),
+            gauges: Gauges::new(&cluster.namespace, cluster.name.as_str()),
+            catch_ups: CatchUps::new(&cluster.namespace, cluster.name.as_str()),
+        }
+    }
+
+    /// The status that the API server has.
+    pub(crate) fn written(&self) -> Option<&BrokerClusterStatus> {
+        self.written.as_ref()
+    }
+
+    pub(crate) fn wakes_at(&self) -> Duration {
+        self.due_at
+    }
+
+    /// False just after startup, when a write would briefly replace an earlier operator's status with an incomplete one.
+    pub(crate) fn has_observed_enough(&self, cx: &Context, observer: &Observer) -> bool {
+        let now = cx.now();
+        let is_read = !matches!(observer.register(), Register::Unread) && observer.pods_listed();
+        self.written.is_none()
+            || now >= STARTUP_GRACE
+            || (is_read && cx.replicas().all(|name| observer.state().knows(&name, now)))
+    }
+
+    /// Updates the metrics. Returns a job that writes the status, if it has changed and a write is due.
+    pub(crate) fn step(
+        &mut self,
+        cx: &Context,
+        snapshot: &Snapshot<'_>,
+    ) -> Option<impl Future<Output = Written> + use<>> {
+        let (now, cluster) = (snapshot.now, cx.cluster());
+        let status = status::assess(snapshot, self.written.as_ref(), &timestamp());
+        self.gauges.observe(&status, cluster.min_in_sync, &cx.assignment.applied.certificates_end);
+        for event in self.catch_ups.observe(now, &status.replica_statuses) {
+            match event {
+                CatchUpEvent::Started { message } => cx.events.normal("CatchUpStarted", "CatchUp", message),
+                CatchUpEvent::Done { message } => cx.events.normal("CatchUpDone", "CatchUp", message),
+            }
+        }
+        let pause = match &self.written {
+            Some(written) => status::pause_before(written, &status)?,
+            None => Duration::ZERO,
+        };
+        self.due_at = self.job.retry_at().max(self.attempted_at + pause);
+        if now < self.due_at || !self.job.try_start(now) {
+            return None;
+        }
+        let (client, namespace, name) = (cx.client.clone(), cluster.namespace.clone(), cluster.name.to_string());
+        Some(async move {
+            let result = with_timeout(API_TIMEOUT * 2, status::write(&client, &namespace, &name, &status)).await;
+            Written(Box::new(status), result)
+        })
+    }
+
+    pub(crate) fn handle_written(
+        &mut self,
+        cx: &Context,
+        changes: &mut PrimaryChanges,
+        Written(status, result): Written,
+    ) {
+        self.job.finish();
+        self.attempted_at = cx.now();
+        if let Err(error) = result {
+            tracing::warn!(cluster = %cx.cluster().name, error, "status");
+            self.job.set_retry_at(self.attempted_at + CHANGES_EVERY);
+            return;
+        }
+        changes.publish_events(cx);
+        match status::alarms_turned(self.written.as_ref(), &status) {
+            None => {}
+            Some(Turned::On { reason, message }) => cx.events.warning(reason, "Block", message.to_owned()),
+            Some(Turned::Off { message }) => cx.events.normal("AlarmOver", "Unblock", message.to_owned()),
+        }
+        self.written = Some(*status);
+    }
+}
