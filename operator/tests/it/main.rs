@@ -5,6 +5,8 @@
 mod access;
 mod apply;
 mod fake;
+mod imports;
+mod layers;
 mod manifests;
 mod monitoring;
 mod objects;
