@@ -1,6 +1,8 @@
 //! The command line, and the [`Config`] it must make sense as. Nothing else reads an argument or the environment.
 
 mod clients;
+#[cfg(test)]
+mod reference;
 mod settings;
 
 use std::collections::BTreeMap;
@@ -14,6 +16,7 @@ use understudy_core::AutoDeleteGrace;
 use understudy_node::{NodeConfig, Settings};
 use understudy_record::{ReplicaName, Replicate};
 
+use crate::logging::LogFormat;
 use clients::ClientArguments;
 pub(crate) use clients::{ClientCertificates, ClientTls, Clients, LoginFrom, Mechanism, TlsVersion};
 pub(crate) use settings::{SettingsError, SettingsFile};
@@ -30,103 +33,117 @@ const MOST_CATCH_UPS: usize = 8;
 /// For each catch-up that may run, in bytes a second: the parts of it that wait for their turn are through within seconds.
 const LEAST_BANDWIDTH: u64 = 1 << 20;
 
-/// One replica of a hot-standby AMQP broker.
+/// Run one replica of a hot-standby AMQP 0-9-1 broker cluster.
 #[derive(Debug, Parser)]
 #[command(name = "understudy-broker", version)]
-#[command(after_help = "understudy-broker inspect DIR says what is in a data directory, and what of it is damaged.")]
+#[command(after_help = "To check a data directory for damage, run: understudy-broker inspect DIR")]
 pub struct Arguments {
-    /// This replica's name: the pod's name in Kubernetes.
+    /// Name of this replica. In Kubernetes, this is the pod name.
     #[arg(long, env = "UNDERSTUDY_NAME")]
     name: String,
-    /// The cluster's name, which every replica must share.
+    /// Name of the cluster. It must be the same on every replica.
     #[arg(long, env = "UNDERSTUDY_CLUSTER")]
     cluster: String,
-    /// The log's directory; made if it is not there.
+    /// Directory for the log and checkpoints. It is created if it does not exist.
     #[arg(long, default_value = "/var/lib/understudy")]
     data_dir: PathBuf,
+    /// Address to listen on for gRPC from other replicas, the operator and the command line, with mutual TLS.
     #[arg(long, default_value = "0.0.0.0:7672")]
     grpc_listen: SocketAddr,
-    /// Health (/livez, /readyz, /startupz) and /metrics.
+    /// Address to listen on for HTTP health checks (/livez, /readyz, /startupz) and /metrics.
     #[arg(long, default_value = "0.0.0.0:15692")]
     http_listen: SocketAddr,
-    /// Every replica's gRPC address: name=host:port, separated by commas.
+    /// gRPC addresses of all replicas, including this one, as comma-separated NAME=HOST:PORT entries. Either this flag
+    /// or --peer-pattern is required.
     #[arg(long, conflicts_with = "peer_pattern")]
     peers: Option<String>,
-    /// A replica's gRPC address, with {name} for its name: {name}.orders-nodes.shop.svc:7672
+    /// Template for a replica's gRPC address, such as {name}.orders-nodes.shop.svc:7672. Replicas must be named
+    /// CLUSTER-0, CLUSTER-1 and so on.
     #[arg(long)]
     peer_pattern: Option<String>,
-    /// How many replicas the cluster has.
+    /// Number of replicas in the cluster, including the primary.
     #[arg(long, default_value_t = 3)]
     replicas: usize,
-    /// Publishers get no confirms while fewer replicas than this are in sync.
+    /// Minimum number of in-sync replicas, including the primary, needed to confirm a message.
     #[arg(long, default_value_t = 2)]
     min_in_sync: usize,
-    /// What a confirm promises: fsynced on every in-sync replica, or received by each.
+    /// When a persistent message is confirmed.
     #[arg(long, value_enum, default_value_t = Durability::Fsync)]
     durability: Durability,
-    /// What may change without a restart, looked at every few seconds: lines of replicas=N, min-in-sync=N and
-    /// consumer-timeout-ms=N, which count instead of the options of those names.
+    /// File of settings that are reloaded without a restart. Its lines replicas=N, min-in-sync=N and
+    /// consumer-timeout-ms=N override the flags of the same names.
     #[arg(long, value_name = "FILE")]
     settings_file: Option<PathBuf>,
-    /// kubernetes:NAMESPACE/NAME or local:DIRECTORY
+    /// Location of the Lease that records the primary and the in-sync set: kubernetes:NAMESPACE/NAME or
+    /// local:DIRECTORY.
     #[arg(long)]
     lease: String,
+    /// Milliseconds without a Lease renewal after which the backups elect a new primary without the operator.
     #[arg(long, default_value_t = 10_000)]
     lease_duration_ms: u64,
+    /// Milliseconds without a response after which a primary or backup is considered lost. This is also the longest
+    /// that confirms wait for an unresponsive backup.
     #[arg(long, default_value_t = 2000)]
     backup_timeout_ms: u64,
+    /// Milliseconds without progress in writing its log after which the primary is replaced. This is also the
+    /// accumulated delay at which a backup counts as slow.
     #[arg(long, default_value_t = 10_000)]
     stall_timeout_ms: u64,
-    /// Directory of ca.crt, tls.crt and tls.key, by which peers, the operator and this broker know each other.
+    /// Directory with ca.crt, tls.crt and tls.key for mutual TLS between the replicas and the operator.
     #[arg(long, default_value = "/etc/understudy/tls")]
     tls_dir: PathBuf,
-    /// One user a line, name:hash, the hash in PHC form (argon2id). They may do everything in every virtual host; other users
-    /// are made with `understudy user`.
+    /// File of users with full access to every virtual host, one NAME:HASH per line, with Argon2id hashes in PHC
+    /// format. Required unless --open-guest is set. Create other users with `understudy user`.
     #[arg(long, required_unless_present = "open_guest")]
     users_file: Option<PathBuf>,
-    /// guest/guest may log in, from the loopback only, and do everything, until `understudy user` or an import says otherwise.
+    /// Allow the user guest, with the password guest and full access, until `understudy user` or an import changes it.
+    /// Requires AMQP listeners on loopback addresses. Ignored with --users-file.
     #[arg(long)]
     open_guest: bool,
-    /// What a client that reaches a backup meets.
+    /// How this broker handles client connections while it is a backup.
     #[arg(long, value_enum, default_value_t = BackupConnections::Relay)]
     backup_connections: BackupConnections,
-    /// What the backups have of queues and exchanges whose declares do not say (x-understudy-replicate).
+    /// Replication mode of queues and exchanges declared without x-understudy-replicate.
     #[arg(long, value_enum, default_value_t = ReplicateDefault::All)]
     replicate: ReplicateDefault,
-    /// Largest message, in bytes.
+    /// Maximum size of a message body in bytes.
     #[arg(long, default_value_t = 128 << 20)]
     max_message_size: u64,
-    /// Bytes of message bodies that are kept in memory; the rest waits on disk. Four tenths of the memory limit if absent.
+    /// Bytes of message bodies to keep in memory. Other bodies stay on disk. Default: 40% of the memory limit, or half
+    /// of --memory-watermark if that is lower.
     #[arg(long, value_name = "BYTES")]
     memory_budget: Option<u64>,
-    /// Bytes of memory that this process may use. The container's limit if absent, or the machine's memory.
+    /// Memory limit in bytes, from which the budget and the watermark are calculated. Default: the container's limit,
+    /// or else the machine's memory.
     #[arg(long, value_name = "BYTES")]
     memory_limit: Option<u64>,
-    /// Brokers that share the memory that is found, one part each.
+    /// Number of brokers that share the detected memory limit equally. Ignored with --memory-limit.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     memory_sharers: u64,
-    /// Hundredths of the memory limit above which publishers must wait, until the process is 5 below.
+    /// Block publishers above this percentage of the memory limit, from 10 to 100. Unblock them 5 percentage points
+    /// lower.
     #[arg(long, value_name = "PERCENT", default_value_t = 80)]
     memory_watermark: u8,
-    /// Free bytes on the data directory's volume below which publishers must wait, until a fifth more is free; 0: never. A
-    /// tenth of the volume if absent, at least 64 MiB and at most 2 GiB.
+    /// Block publishers while the data volume has fewer free bytes than this. Unblock them at 20% above this value. 0
+    /// disables the disk alarm. Default: 10% of the volume, at least 64 MiB and at most 2 GiB.
     #[arg(long, value_name = "BYTES")]
     disk_free_watermark: Option<u64>,
-    /// Bytes of one file of the log: space comes back in steps of this size.
+    /// Size of one log segment file in bytes. Disk space is reclaimed in whole segments.
     #[arg(long, value_name = "BYTES", default_value_t = 64 << 20)]
     segment_bytes: u64,
-    /// Bytes of log between two checkpoints: less means a shorter restart and less disk, more means less work beside.
+    /// Bytes of log written between checkpoints. A smaller value shortens restarts and uses less disk space, but causes
+    /// more background I/O.
     #[arg(long, value_name = "BYTES", default_value_t = 64 << 20)]
     checkpoint_bytes: u64,
-    /// Bytes a second that checkpoints may write, messages that they move included.
+    /// Maximum write rate of checkpoints and compaction in bytes per second.
     #[arg(long, value_name = "BYTES", default_value_t = 64 << 20)]
     checkpoint_rate: u64,
-    /// A backup that lacks more records than this, and more than twice the live messages, gets the live messages instead of
-    /// the log.
+    /// Lag, in log records, above which a backup resyncs from a snapshot instead of replaying the log. The lag must
+    /// also exceed twice the number of queued messages.
     #[arg(long, default_value_t = 50_000)]
     resume_records: u64,
-    /// A channel that holds a delivery for so many milliseconds without acknowledging it is closed (406), unless the queue has
-    /// another consumer timeout; 0: never.
+    /// Milliseconds that a delivery may stay unacknowledged before its channel is closed with reply code 406. A queue's
+    /// own consumer timeout takes precedence. 0 disables the timeout.
     #[arg(long, value_name = "MS", default_value_t = 30 * 60 * 1000)]
     consumer_timeout_ms: u64,
     /// After a change of primary, delete an auto-delete queue with its messages if no consumer returns within this many
@@ -141,31 +158,34 @@ pub struct Arguments {
     /// clients, such as Celery and NServiceBus, choose features by that name.
     #[arg(long)]
     announce_own_product: bool,
-    /// Within so many milliseconds the primary writes down what all of its state is, slice by slice, and every backup compares
-    /// it with its own; 0: never.
+    /// Milliseconds for one scrub pass, in which each backup compares its whole state with the primary's. 0 disables
+    /// scrubbing.
     #[arg(long, value_name = "MS", default_value_t = 600_000)]
     scrub_interval_ms: u64,
-    /// Serve although this replica's state is not what its last primary had: for a cluster in which no replica's is, once
-    /// somebody has decided whose counts.
+    /// Serve even if this replica has diverged from its last primary. Use only when all replicas have diverged and you
+    /// have chosen which to trust.
     #[arg(long)]
     accept_differences: bool,
-    /// Bytes a second that replicas which catch up may take from this one, all together, while it is the primary; 0: no limit.
-    /// What is published meanwhile comes on top.
+    /// Maximum total rate at which the primary sends catch-up data to backups, in bytes per second. Newly published
+    /// messages do not count. Must be at least 1 MiB times --max-catch-ups, or 0 for no limit.
     #[arg(long, value_name = "BYTES_PER_SECOND", default_value_t = 0)]
     catch_up_bandwidth: u64,
-    /// Replicas that may fill a new log from the primary at the same time; others wait for their turn.
+    /// Maximum number of backups that resync from a snapshot at the same time, from 1 to 8. Others wait.
     #[arg(long, value_name = "N", default_value_t = 1)]
     max_catch_ups: usize,
-    /// Whether the backups replace a lost primary by themselves where no operator does, or leave that to a person.
+    /// How a lost primary is replaced when no operator does it.
     #[arg(long, value_enum, default_value_t = Promotion::Automatic)]
     promotion: Promotion,
-    /// End when the process that started this one ends.
+    /// Exit when the parent process exits.
     #[arg(long)]
     exit_with_parent: bool,
+    /// Format of the log on standard error. The environment variable RUST_LOG sets the log level.
+    #[arg(long, value_enum, value_name = "FORMAT", default_value_t = LogFormat::Text)]
+    log_format: LogFormat,
     /// The IP address at which clients and the other replicas reach this replica.
     #[arg(long, env = "POD_IP", hide = true)]
     pod_ip: Option<String>,
-    /// In Kubernetes: the node that this replica runs on.
+    /// Name of the Kubernetes node that runs this replica.
     #[arg(long, env = "NODE_NAME", hide = true)]
     node_name: Option<String>,
     /// Mixed into generated names, which also have a secret random part. Default: random.
@@ -175,33 +195,44 @@ pub struct Arguments {
     clients: ClientArguments,
 }
 
+impl Arguments {
+    /// Available before validation, so that configuration errors are logged in this format too.
+    pub fn log_format(&self) -> LogFormat {
+        self.log_format
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Durability {
+    /// Once it is on the disk of every in-sync replica.
     Fsync,
+    /// Once it is in the memory of every in-sync replica. Confirmed messages can be lost if all of them crash together.
     Replicated,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Promotion {
+    /// The in-sync backups elect a new primary.
     Automatic,
+    /// The cluster is unavailable until an administrator chooses a primary.
     Manual,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum BackupConnections {
-    /// Relayed to the primary.
+    /// Proxy them to the primary.
     Relay,
-    /// Closed.
+    /// Close them with a message that names the primary.
     Refuse,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum ReplicateDefault {
-    /// All of them.
+    /// Replicate definitions and messages.
     All,
-    /// That they are there; messages are the primary's alone.
+    /// Replicate only definitions. A change of primary loses the messages, even if confirmed.
     Configuration,
-    /// Nothing: another primary does not have them.
+    /// Replicate nothing. A change of primary loses the definitions and the messages, even if confirmed.
     None,
 }
 
@@ -573,6 +604,17 @@ mod tests {
         let config = parse(&GOOD).unwrap();
         assert_eq!(config.address_of(&ReplicaName::new("a-1")), Some("127.0.0.1:2".into()));
         assert_eq!(config.address_of(&ReplicaName::new("a-2")), None);
+    }
+
+    #[test]
+    fn the_log_format_defaults_to_text() {
+        let format = |extra: &[&str]| {
+            let base = ["understudy-broker", "--name=a-0", "--cluster=a", "--lease=local:lease", "--open-guest"];
+            Arguments::try_parse_from(base.iter().chain(extra)).ok().map(|arguments| arguments.log_format())
+        };
+        assert_eq!(format(&[]), Some(LogFormat::Text));
+        assert_eq!(format(&["--log-format=json"]), Some(LogFormat::Json));
+        assert_eq!(format(&["--log-format=xml"]), None);
     }
 
     #[test]

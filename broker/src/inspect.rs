@@ -26,19 +26,19 @@ const DAMAGED: u8 = 1;
 /// As for a command line that makes no sense.
 const NO_VERDICT: u8 = 2;
 
-/// Says what is in a broker's data directory, and what is damaged. Changes nothing, and works beside a running broker.
+/// Report the contents of a broker's data directory and any damage. It is read-only and works while the broker runs.
 ///
-/// Ends with 0 if a broker would open the directory without damage, with 1 if something is damaged, with 2 if it is not a
-/// broker's data directory or cannot be read at all.
+/// The exit status is 0 if no damage is found, 1 if there is damage, and 2 if the directory is unreadable or is not a
+/// data directory.
 #[derive(Debug, Parser)]
 #[command(name = "understudy-broker inspect", bin_name = "understudy-broker inspect", version)]
-struct InspectArguments {
-    /// The data directory.
+pub(crate) struct InspectArguments {
+    /// Data directory to inspect.
     dir: PathBuf,
-    /// Read and check every frame of every file, not only what a broker reads to open it.
+    /// Verify every frame of every file, not only those that a broker reads at startup.
     #[arg(long)]
     verify: bool,
-    /// Print one JSON object.
+    /// Print the report as one JSON object.
     #[arg(long)]
     json: bool,
 }

@@ -28,5 +28,5 @@ mod run;
 
 pub use config::{Arguments, Config, ConfigError};
 pub use inspect::{INSPECT, run_inspect};
-pub use logging::init_logging;
+pub use logging::{LogFormat, init_logging, init_logging_as};
 pub use run::run;

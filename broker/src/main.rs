@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use understudy_allocator as _;
-use understudy_broker::{Arguments, Config, INSPECT, init_logging, run, run_inspect};
+use understudy_broker::{Arguments, Config, INSPECT, init_logging_as, run, run_inspect};
 
 // A broker keeps its rules.
 const _: () = assert!(!understudy_record::variant::IS_COMPILED_IN, "the feature `variants` is for simulations alone");
@@ -16,8 +16,9 @@ fn main() -> ExitCode {
     if std::env::args_os().nth(1).is_some_and(|word| word == INSPECT) {
         return run_inspect(arguments);
     }
-    init_logging();
-    let outcome = Config::try_from(Arguments::parse()).map_err(anyhow::Error::from).and_then(run);
+    let arguments = Arguments::parse();
+    init_logging_as(arguments.log_format());
+    let outcome = Config::try_from(arguments).map_err(anyhow::Error::from).and_then(run);
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

@@ -18,51 +18,55 @@ const LONGEST_LOGIN_DELAY: Duration = Duration::from_secs(30);
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Clients")]
 pub(super) struct ClientArguments {
-    /// AMQP without encryption. The word none: there is only AMQP over TLS.
+    /// Address to listen on for unencrypted AMQP, or `none` to serve only TLS.
     #[arg(long, value_name = "ADDRESS", default_value = "0.0.0.0:5672")]
     amqp_listen: Listen,
-    /// AMQP over TLS, as at 0.0.0.0:5671; none if absent.
+    /// Address to listen on for AMQP over TLS, such as 0.0.0.0:5671. Requires --amqps-cert and --amqps-key. Default: no
+    /// TLS listener.
     #[arg(long, value_name = "ADDRESS", requires_all = ["amqps_cert", "amqps_key"])]
     amqps_listen: Option<SocketAddr>,
-    /// Certificate for --amqps-listen with the chain behind it, in PEM. Read again when it changes, like the two below.
+    /// PEM file with the server certificate followed by its chain. Reloaded when it changes.
     #[arg(long, value_name = "FILE", requires = "amqps_listen")]
     amqps_cert: Option<PathBuf>,
-    /// Its private key, in PEM.
+    /// PEM file with the private key of the server certificate. Reloaded when it changes.
     #[arg(long, value_name = "FILE", requires = "amqps_listen")]
     amqps_key: Option<PathBuf>,
-    /// Authorities whose certificates clients may show, in PEM. Without it none is asked for.
+    /// PEM file with the CA certificates that verify client certificates. Reloaded when it changes. Default: clients
+    /// are not asked for a certificate.
     #[arg(long, value_name = "FILE", requires = "amqps_listen")]
     amqps_client_ca: Option<PathBuf>,
-    /// Whether a client without a certificate is served. One that shows a wrong one never is.
+    /// Whether TLS clients must present a certificate. An invalid certificate is always rejected. Requires
+    /// --amqps-client-ca.
     #[arg(long, value_enum, default_value_t = ClientCertificates::Optional, requires = "amqps_client_ca")]
     amqps_client_certificates: ClientCertificates,
-    /// Lowest version of TLS.
+    /// Minimum TLS version accepted from clients.
     #[arg(long, value_enum, default_value_t = TlsVersion::Tls12)]
     amqps_min_version: TlsVersion,
-    /// What of a client's certificate is its user's name, for the mechanism EXTERNAL. Of several names of the subject's
-    /// alternative names the first counts.
+    /// Field of the client certificate that SASL EXTERNAL uses as the user name.
     #[arg(long, value_enum, default_value_t = LoginFrom::CommonName)]
     amqps_login_from: LoginFrom,
-    /// Ways to log in. EXTERNAL, by a client's certificate, is offered only to clients that have shown one.
+    /// Comma-separated SASL mechanisms to offer to clients.
     #[arg(long, value_enum, value_delimiter = ',', ignore_case = true, default_value = "PLAIN,AMQPLAIN,EXTERNAL")]
     sasl_mechanisms: Vec<Mechanism>,
-    /// Those of them that are offered over TLS alone.
+    /// Comma-separated SASL mechanisms to offer only on TLS connections.
     #[arg(long, value_enum, value_delimiter = ',', ignore_case = true)]
     sasl_tls_only: Vec<Mechanism>,
-    /// A refused login is answered after so many milliseconds.
+    /// Milliseconds to wait before answering a failed login, at most 30000.
     #[arg(long, value_name = "MS", default_value_t = 1000)]
     login_failure_delay_ms: u64,
-    /// From the connection's beginning to connection.open; another 5 seconds for TLS before it.
+    /// Milliseconds allowed for a client to complete the AMQP handshake, up to connection.open. The TLS handshake has a
+    /// separate limit of 5 seconds.
     #[arg(long, value_name = "MS", default_value_t = 10_000)]
     handshake_timeout_ms: u64,
-    /// A client that takes nothing of what waits for it for so long is dropped, and what it had not acknowledged goes back to
-    /// its queues.
+    /// Milliseconds after which a client that reads none of its pending data is disconnected. Its unacknowledged
+    /// messages are requeued.
     #[arg(long, value_name = "MS", default_value_t = 60_000)]
     send_timeout_ms: u64,
-    /// Open connections on this broker; one more is refused (530). Relayed ones count at the primary.
+    /// Maximum number of client connections. Further connections are refused with reply code 530. Proxied connections
+    /// count on the primary.
     #[arg(long, value_name = "N", default_value_t = 16_384)]
     max_connections: usize,
-    /// Channels on a connection.
+    /// Maximum number of channels per connection.
     #[arg(long, value_name = "N", default_value_t = 2047, value_parser = clap::value_parser!(u16).range(1..))]
     channel_max: u16,
 }
@@ -85,35 +89,45 @@ impl FromStr for Listen {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum ClientCertificates {
+    /// Also accept clients without a certificate.
     Optional,
+    /// Reject clients without a certificate.
     Required,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum TlsVersion {
+    /// Accept TLS 1.2 and 1.3.
     #[value(name = "1.2")]
     Tls12,
+    /// Accept only TLS 1.3.
     #[value(name = "1.3")]
     Tls13,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum LoginFrom {
+    /// The subject's common name (CN).
     CommonName,
-    /// The whole subject, its last part first: CN=orders,O=Shop
+    /// The whole subject, last component first, such as CN=orders,O=Shop.
     DistinguishedName,
-    /// Of the alternative names.
+    /// The first DNS subject alternative name.
     SanDns,
+    /// The first email subject alternative name.
     SanEmail,
+    /// The first URI subject alternative name.
     SanUri,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Mechanism {
+    /// User name and password.
     #[value(name = "PLAIN")]
     Plain,
+    /// User name and password in an AMQP field table.
     #[value(name = "AMQPLAIN")]
     Amqplain,
+    /// Client certificate. Offered only to clients that present one.
     #[value(name = "EXTERNAL")]
     External,
 }
