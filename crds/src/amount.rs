@@ -90,7 +90,7 @@ impl Quantity {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a quantity (write a number and an optional unit, like 500m, 2 or 8Gi)")]
+#[error("{0:?} is not a quantity (use a number with an optional suffix, such as 500m, 2 or 8Gi)")]
 pub struct AmountError(String);
 
 impl FromStr for Quantity {

@@ -16,10 +16,11 @@ mod validated;
 pub use amount::{Amount, AmountError, Quantity};
 pub use spec::{
     BackupConnections, Broker, BrokerCluster, BrokerClusterSpec, ClientCertificates, ClientTls, Clients,
-    ConfigMapKeyRef, Day, Durability, Failover, IssuerRef, LocalRef, LoginFrom, MaintenanceWindow, Memory, Metadata,
-    Monitoring, NetworkPolicies, Plaintext, PodMonitor, PodTemplate, Primary, Promotion, PullPolicy, Replicate,
-    Replication, Resources, Retention, SaslMechanism, Scheduling, SecretKeyRef, Service, ServiceType, Spread, Storage,
-    TlsVersion, Toleration, TopologySpread, TrafficPolicy, Update, UpdateStrategy, Users, WhatToDo, WhenUnsatisfiable,
+    ConfigMapKeyRef, Day, Durability, Failover, IssuerRef, LocalRef, LogFormat, LoginFrom, MaintenanceWindow, Memory,
+    Metadata, Monitoring, NetworkPolicies, Plaintext, PodMonitor, PodTemplate, Primary, Promotion, PullPolicy,
+    Replicate, Replication, Resources, Retention, SaslMechanism, Scheduling, SecretKeyRef, Service, ServiceType,
+    Spread, Storage, TlsVersion, Toleration, TopologySpread, TrafficPolicy, Update, UpdateStrategy, Users, WhatToDo,
+    WhenUnsatisfiable,
 };
 pub use status::{
     BrokerClusterStatus, CatchUpProgress, Condition, ConditionStatus, DefinitionsStatus, FailoverRecord,

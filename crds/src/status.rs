@@ -9,59 +9,64 @@ use serde::{Deserialize, Serialize};
 
 use crate::amount::Amount;
 
-/// What the operator sees. Nothing acts on it.
+/// State of the cluster as observed by the operator. It is informational: elections use the Lease.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BrokerClusterStatus {
-    /// The generation of the spec that the rest of the status speaks of.
+    /// The `metadata.generation` that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// The uid of the object that it speaks of: where it is another one's, that was of the same name, and the status is its last.
+    /// UID of the BrokerCluster this status describes. If it differs from `metadata.uid`, the status comes from an
+    /// earlier cluster of the same name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uid: Option<String>,
-    /// Pods that exist, for the scale subresource.
+    /// Number of broker pods that exist. Used by the scale subresource.
     #[serde(default)]
     pub replicas: i32,
-    /// Selects the pods, for the scale subresource.
+    /// Label selector of the broker pods. Used by the scale subresource.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub selector: Option<String>,
-    /// What every replica's volume has at least, or is on its way to: `spec.storage.size` can be taken back to it.
+    /// Size that every replica's volume has reached or is being expanded to. `spec.storage.size` can be lowered to this
+    /// value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume_size: Option<Amount>,
-    /// The pod that holds the Lease.
+    /// Name of the primary's pod, which holds the Lease.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub primary: Option<String>,
-    /// Counts the primaries the cluster has had.
+    /// Current epoch. It increases with every change of primary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub epoch: Option<i64>,
-    /// What every replica's build knows, and what may therefore be written; raised once all of them know the next one.
+    /// Version of the log format and replication protocol in use. It is raised once every replica supports the next
+    /// version; brokers that do not support it can then no longer join.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_version: Option<i64>,
-    /// Pods in the in-sync set: each holds every confirmed message and may be elected.
+    /// Names of the pods in the in-sync set. Each holds every confirmed message and can be elected primary.
     #[serde(default)]
     pub in_sync: Vec<String>,
-    /// How many those are.
+    /// Number of replicas in the in-sync set, including the primary.
     #[serde(default)]
     pub in_sync_replicas: i32,
-    /// One entry for each replica, by name.
+    /// Status of each replica.
     #[serde(default)]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub replica_statuses: Vec<ReplicaStatus>,
-    /// `Available`, `Ready`, `Durable`, `Progressing`, `ControlPlaneReachable`, `ResourcesAvailable`, and, while there is reason
-    /// to, `Reconciling` or `Stalled`, and `VolumesGrown` while they have not.
+    /// Conditions of the cluster. `Available`, `Ready`, `Durable`, `Progressing`, `ControlPlaneReachable` and
+    /// `ResourcesAvailable` are always present. `Reconciling` and `Stalled` are present only while true, and
+    /// `VolumesGrown` only while a volume expansion is in progress or refused.
     #[serde(default)]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
-    /// The last change of primary.
+    /// The most recent change of primary, by failover or switchover.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_failover: Option<FailoverRecord>,
-    /// The last ten changes of primary, the newest first.
+    /// The last ten changes of primary, newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failovers: Vec<FailoverRecord>,
-    /// What became of `spec.definitions`.
+    /// Result of the last import of `spec.definitions`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub definitions: Option<DefinitionsStatus>,
-    /// What became of the last request to move the role.
+    /// Result of the last request made with the annotation `understudy.dev/switchover` or
+    /// `understudy.dev/force-primary`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_switchover: Option<LastSwitchover>,
 }
@@ -69,22 +74,23 @@ pub struct BrokerClusterStatus {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReplicaStatus {
-    /// The pod's name.
+    /// Name of the replica's pod.
     pub name: String,
-    /// What it does.
+    /// Role of the replica: `Primary`, `Backup`, `CatchingUp`, `Recovering` (reading its log), `Idle` (following no
+    /// primary), `Ended` (shutting down or failed), `Unreachable` (from the operator) or `Absent` (no pod).
     pub role: ReplicaRole,
-    /// Whether it is in the in-sync set.
+    /// Whether the replica is in the in-sync set.
     pub in_sync: bool,
-    /// Epoch and index of the last record in its log, as `epoch:index`.
+    /// Position of the last record in the replica's log, as `epoch:index`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub position: Option<String>,
-    /// Records of the primary's log that it has not made durable.
+    /// Number of records in the primary's log that the replica has not made durable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag: Option<i64>,
-    /// How far it is with fetching what it lacks.
+    /// Progress of the replica's catch-up, while one is running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub catch_up: Option<CatchUpProgress>,
-    /// What keeps it from its work, if anything.
+    /// Explanation of any problem with the replica.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
 }
@@ -95,17 +101,17 @@ pub enum ReplicaRole {
     Primary,
     Backup,
     CatchingUp,
-    /// Reads its journal.
+    /// Reading its log after a start.
     Recovering,
-    /// Runs, and follows nobody.
+    /// Running, but not following a primary.
     Idle,
-    /// Its journal failed, or it is on its way out.
+    /// Shutting down, or its log has failed.
     Ended,
-    /// The operator does not hear it.
+    /// The operator cannot reach it.
     Unreachable,
-    /// There is no such pod.
+    /// The pod does not exist.
     Absent,
-    /// Another build's word.
+    /// A role that this version does not know.
     #[serde(other)]
     Unknown,
 }
@@ -119,24 +125,24 @@ impl fmt::Display for ReplicaRole {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CatchUpProgress {
-    /// Queues whose messages it has.
+    /// Number of queues copied so far.
     pub queues_done: i64,
-    /// Queues there are.
+    /// Total number of queues to copy.
     pub queues: i64,
-    /// Messages it has fetched.
+    /// Number of messages copied so far.
     #[serde(default)]
     pub messages_done: i64,
-    /// Messages to fetch, those included.
+    /// Total number of messages to copy.
     #[serde(default)]
     pub messages: i64,
-    /// Bytes it has fetched.
+    /// Bytes copied so far.
     pub bytes_done: i64,
-    /// Bytes to fetch, those included.
+    /// Total bytes to copy.
     pub bytes: i64,
-    /// The present rate.
+    /// Current transfer rate in bytes per second.
     #[serde(default)]
     pub bytes_per_second: i64,
-    /// Until it is done, at the present rate.
+    /// Estimated seconds until the catch-up completes at the current rate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remaining_seconds: Option<i64>,
 }
@@ -144,19 +150,19 @@ pub struct CatchUpProgress {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Condition {
-    /// What it is about.
+    /// Type of the condition, such as `Ready`.
     #[serde(rename = "type")]
     pub kind: String,
-    /// Whether it is so.
+    /// Whether the condition holds.
     pub status: ConditionStatus,
-    /// One word, for machines.
+    /// Machine-readable reason for the status, in CamelCase.
     pub reason: String,
-    /// For people.
+    /// Human-readable explanation of the status.
     #[serde(default)]
     pub message: String,
-    /// Since when the status is what it is.
+    /// Time at which the status last changed.
     pub last_transition_time: Timestamp,
-    /// The generation of the spec that it speaks of.
+    /// The `metadata.generation` that this condition describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
 }
@@ -166,95 +172,100 @@ pub struct Condition {
 pub enum ConditionStatus {
     True,
     False,
-    /// Another build's word, too.
+    /// Also stands for a value that this version does not know.
     #[serde(other)]
     Unknown,
 }
 
-/// A change of primary that the operator has seen.
+/// A change of primary that the operator observed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct FailoverRecord {
-    /// The pod that was the primary before, if there was one.
+    /// Pod name of the previous primary, if there was one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
-    /// The pod that is the primary since.
+    /// Pod name of the new primary.
     pub to: String,
-    /// Its epoch.
+    /// Epoch of the new primary.
     pub epoch: i64,
-    /// One word, for machines.
+    /// Machine-readable reason for the change, such as `PrimaryGone`.
     pub reason: String,
-    /// When the operator first knew that the old primary had to be replaced; absent if it was not the operator's doing.
+    /// Time at which the operator noticed that the previous primary was lost. Omitted if the operator did not notice
+    /// it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub noticed_at: Option<Timestamp>,
-    /// When the operator saw the Lease name the new one; absent if it happened while no operator ran.
+    /// Time at which the operator saw the new primary in the Lease. Omitted if no operator was running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub elected_at: Option<Timestamp>,
-    /// When the new one said that it serves.
+    /// Time at which the new primary reported that it serves clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serving_at: Option<Timestamp>,
-    /// From the last that was heard of the old one until the operator decided, in milliseconds; absent, here and below, if it was
-    /// not the operator's doing or not seen.
+    /// Milliseconds from the last contact with the previous primary to the operator's decision to replace it. Omitted
+    /// if the operator did not run the election.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detect_ms: Option<i64>,
-    /// From the decision until the Lease named the new one.
+    /// Milliseconds from the operator's decision until the Lease named the new primary. Omitted if the operator did not
+    /// run the election.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub elect_ms: Option<i64>,
-    /// From then until it served.
+    /// Milliseconds from the Lease update until the new primary served clients. Omitted if the operator did not observe
+    /// both.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub promote_ms: Option<i64>,
-    /// From then, too, until the Service led to it.
+    /// Milliseconds from the Lease update until the Service routed to the new primary. Omitted if the operator did not
+    /// observe both.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub route_ms: Option<i64>,
 }
 
-/// An import of definitions.
+/// Result of a definitions import.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DefinitionsStatus {
-    /// Of the text that was imported.
+    /// Hash of the imported definitions.
     pub hash: String,
-    /// When.
+    /// Time of the import.
     pub at: Timestamp,
-    /// Entries that were made or changed.
+    /// Number of entries that were created or updated.
     pub changed: i64,
-    /// Entries that were there already.
+    /// Number of entries that already existed as defined.
     pub unchanged: i64,
-    /// Entries that were not taken, or that exist and are something else; the first twenty.
+    /// The first 20 entries that were rejected or that conflict with an existing object.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<String>,
 }
 
-/// A request by annotation (`understudy.dev/switchover`, `understudy.dev/force-primary`) that the operator has answered.
+/// Result of a request made with the annotation `understudy.dev/switchover` or `understudy.dev/force-primary`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LastSwitchover {
-    /// The pod that was asked for.
+    /// Name of the pod that was requested as primary.
     pub to: String,
-    /// What became of it.
+    /// Result of the request: `Done` if the pod is now the primary, `Refused` if the primary did not change.
     pub outcome: SwitchoverOutcome,
-    /// For people.
+    /// Human-readable explanation of the outcome.
     pub message: String,
-    /// From the request to the old primary until the new one served, in milliseconds; absent if nothing was handed over.
+    /// Milliseconds from the request to the previous primary until the new primary served clients. Omitted if no
+    /// switchover took place.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gap_ms: Option<i64>,
-    /// When it was answered.
+    /// Time at which the operator answered the request.
     pub at: Timestamp,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub enum SwitchoverOutcome {
-    /// The pod is the primary.
+    /// The requested pod is the primary.
     Done,
-    /// Nothing has changed.
+    /// The primary did not change.
     Refused,
-    /// Another build's word.
+    /// An outcome that this version does not know.
     #[serde(other)]
     Unknown,
 }
 
-/// A moment, RFC 3339 with milliseconds, UTC. For people: nothing is computed from it.
+/// An RFC 3339 time in UTC with milliseconds. Informational only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 #[schemars(inline)]

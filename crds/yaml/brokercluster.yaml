@@ -16,15 +16,15 @@ spec:
   scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - description: The replica that serves clients
+    - description: Pod that serves clients
       jsonPath: .status.primary
       name: Primary
       type: string
-    - description: Counts the primaries the cluster has had
+    - description: Increases with every change of primary
       jsonPath: .status.epoch
       name: Epoch
       type: integer
-    - description: Replicas that hold every confirmed message, the primary included
+    - description: Number of in-sync replicas, including the primary
       jsonPath: .status.inSyncReplicas
       name: In-Sync
       type: integer
@@ -41,57 +41,67 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: 'A hot-standby AMQP broker: one primary, and backups that hold every confirmed message and take over when it dies.'
+        description: A hot-standby AMQP 0-9-1 broker cluster. In-sync backups hold every confirmed message and take over if the primary fails.
         properties:
           spec:
-            description: 'A hot-standby message broker: one primary, the other replicas backups that hold every confirmed message.'
+            description: 'Desired state of a broker cluster: one primary that serves clients, and backups that replicate its log.'
             properties:
               broker:
                 default: {}
-                description: How each broker keeps its log, and what it does beside. Nothing here is needed for an ordinary cluster.
+                description: Advanced broker settings. A change starts a rolling update.
                 properties:
                   acceptDifferences:
                     description: |-
-                      A replica counts although its state is not what its last primary had: for a cluster in which no replica's is, once
-                      somebody has decided whose counts. To be taken out again when that is over.
+                      Let a replica serve even if it has diverged from its last primary. Use only when all replicas have diverged and
+                      you have chosen which to trust, and unset it after recovery. Default: `false`.
                     type: boolean
                   announceOwnProduct:
                     description: |-
-                      Tell clients that the product is Understudy, with its own version, instead of RabbitMQ 3.13.7. Some clients, such as Celery
-                      and NServiceBus, choose features by that name. Default: false.
+                      Tell clients that the product is Understudy, with its own version, instead of RabbitMQ 3.13.7. Some clients,
+                      such as Celery and NServiceBus, choose features by that name. Default: `false`.
                     type: boolean
                   autoDeleteGrace:
                     description: |-
-                      After a change of primary, a client-named auto-delete queue is deleted with its messages if no consumer returns within this
-                      time. At most `1440m`; `0s` keeps the queue. Default: 60s.
+                      Time that a client-named auto-delete queue waits for a consumer to return after a change of primary. If none
+                      does, the queue and its messages are deleted. At most `1440m`; `0s` keeps the queue. Default: `60s`.
                     maxLength: 10
                     nullable: true
                     pattern: ^[0-9]+(ms|s|m)$
                     type: string
                   checkpointRate:
-                    description: 'What checkpoints may write in a second, 1Mi to 64Gi. If absent: 64Mi.'
+                    description: 'Maximum write rate of checkpoints and compaction in bytes per second, from `1Mi` to `64Gi`. Default: `64Mi`.'
                     maxLength: 32
                     nullable: false
                     pattern: ^[0-9]+(\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                     x-kubernetes-int-or-string: true
                   checkpointSize:
                     description: |-
-                      Log between two checkpoints, 1Mi to 64Gi: less means a shorter restart and less disk, more means less work beside. If
-                      absent: 64Mi.
+                      Bytes of log written between checkpoints, from `1Mi` to `64Gi`. A smaller value shortens restarts and uses less
+                      disk space, but causes more background I/O. Default: `64Mi`.
                     maxLength: 32
                     nullable: false
                     pattern: ^[0-9]+(\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                     x-kubernetes-int-or-string: true
                   handshakeTimeout:
-                    description: 'A client has this time from its connection''s beginning to `connection.open`, `1s` to `2m`. If absent: 10s.'
+                    description: |-
+                      Time allowed for a client to complete the AMQP handshake, up to `connection.open`. From `1s` to `2m`. Default:
+                      `10s`.
                     maxLength: 10
                     nullable: true
                     pattern: ^[0-9]+(ms|s|m)$
                     type: string
+                  logFormat:
+                    description: |-
+                      Format of the brokers' logs: `Text`, or `Json` for one JSON object per line. `Json` requires a broker image that
+                      supports `--log-format`; older brokers fail to start. Default: `Text`.
+                    enum:
+                    - Text
+                    - Json
+                    type: string
                   resumeRecords:
                     description: |-
-                      A backup that lacks more records than this, and more than twice the live messages, gets the live messages instead of the
-                      log. If absent: 50000.
+                      Lag, in log records, above which a backup resyncs from a snapshot instead of replaying the log. The lag must
+                      also exceed twice the number of queued messages. Default: `50000`.
                     format: int32
                     maximum: 2147483647.0
                     minimum: 0.0
@@ -99,22 +109,24 @@ spec:
                     type: integer
                   scrubInterval:
                     description: |-
-                      Within this time the primary has the backups compare all of their state with its own, like `10m`, at most `1440m`; `0s`:
-                      never. If absent: 10m.
+                      Duration of one scrub pass, in which each backup compares its whole state with the primary's. At most `1440m`;
+                      `0s` disables scrubbing. Default: `10m`.
                     maxLength: 10
                     nullable: true
                     pattern: ^[0-9]+(ms|s|m)$
                     type: string
                   segmentSize:
-                    description: 'Size of one file of the log, 1Mi to 1Gi: disk space comes back in steps of it. If absent: 64Mi.'
+                    description: |-
+                      Size of one log segment file in bytes, from `1Mi` to `1Gi`. Disk space is reclaimed in whole segments. Default:
+                      `64Mi`.
                     maxLength: 32
                     nullable: false
                     pattern: ^[0-9]+(\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                     x-kubernetes-int-or-string: true
                   serverNamedGrace:
                     description: |-
-                      After a change of primary, a server-named auto-delete queue is deleted with its messages if no consumer returns within this
-                      time. At most `1440m`; `0s` keeps the queue. Default: 5s.
+                      Time that a server-named auto-delete queue waits for a consumer to return after a change of primary. If none
+                      does, the queue and its messages are deleted. At most `1440m`; `0s` keeps the queue. Default: `5s`.
                     maxLength: 10
                     nullable: true
                     pattern: ^[0-9]+(ms|s|m)$
@@ -124,60 +136,64 @@ spec:
                 default:
                   backupConnections: Relay
                   plaintext: Serve
-                description: How clients come in, and what they may cost.
+                description: Listeners, authentication and limits for AMQP clients.
                 properties:
                   backupConnections:
                     default: Relay
                     description: |-
-                      What happens to a client that reaches a backup: `Relay`, its bytes go to the primary; `Refuse`, it is closed with a
-                      text that names the primary.
+                      How a backup handles client connections. `Relay` proxies them to the primary. `Refuse` closes them with a
+                      message that names the primary. Default: `Relay`.
                     enum:
                     - Relay
                     - Refuse
                     type: string
                   consumerTimeout:
                     description: |-
-                      A channel that holds a delivery for longer than this without acknowledging it is closed (406), like `30m`; `0s`: never.
-                      Changes without a restart. If absent: 30m.
+                      Time that a delivery may stay unacknowledged before its channel is closed with reply code 406. At most `1440m`;
+                      `0s` disables the timeout. Changes apply without a restart. Default: `30m`.
                     maxLength: 10
                     nullable: true
                     pattern: ^[0-9]+(ms|s|m)$
                     type: string
                   loginFailureDelay:
-                    description: 'A refused login is answered after this time, like `1s`, at most `30s`. If absent: 1s.'
+                    description: 'Delay before the broker answers a failed login, at most `30s`. Default: `1s`.'
                     maxLength: 10
                     nullable: true
                     pattern: ^[0-9]+(ms|s|m)$
                     type: string
                   maxChannelsPerConnection:
-                    description: 'Channels on one connection. If absent: 2047.'
+                    description: 'Maximum number of channels per connection. Default: `2047`.'
                     format: int32
                     maximum: 65535.0
                     minimum: 1.0
                     nullable: true
                     type: integer
                   maxConnections:
-                    description: 'Connections that one broker takes; one more is refused (530). If absent: 16384.'
+                    description: |-
+                      Maximum number of client connections per broker. Further connections are refused with reply code 530. Default:
+                      `16384`.
                     format: int32
                     maximum: 1048576.0
                     minimum: 1.0
                     nullable: true
                     type: integer
                   maxMessageSize:
-                    description: 'Largest message. If absent: 128Mi.'
+                    description: 'Maximum size of a message body in bytes, at most `512Mi`. Default: `128Mi`.'
                     maxLength: 32
                     nullable: false
                     pattern: ^[0-9]+(\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                     x-kubernetes-int-or-string: true
                   plaintext:
                     default: Serve
-                    description: 'AMQP without encryption, at port 5672: `Serve` or `Refuse`.'
+                    description: 'Whether to serve unencrypted AMQP on port 5672. `Refuse` requires `tls`. Default: `Serve`.'
                     enum:
                     - Serve
                     - Refuse
                     type: string
                   saslMechanisms:
-                    description: 'Ways to log in. `EXTERNAL`, by a client''s certificate, is offered only to clients that have shown one. If absent: all.'
+                    description: |-
+                      SASL mechanisms offered to clients. `EXTERNAL` is offered only to clients that present a certificate. Default:
+                      all three.
                     items:
                       enum:
                       - PLAIN
@@ -187,7 +203,7 @@ spec:
                     maxItems: 3
                     type: array
                   saslTlsOnly:
-                    description: Those of them that are offered over TLS alone.
+                    description: SASL mechanisms that are offered only on TLS connections. Requires `tls`.
                     items:
                       enum:
                       - PLAIN
@@ -197,21 +213,26 @@ spec:
                     maxItems: 3
                     type: array
                   tls:
-                    description: AMQP over TLS, at port 5671. If absent there is none.
+                    description: |-
+                      Enables AMQP over TLS on port 5671. With neither `secretName` nor `issuer`, the operator issues the certificate
+                      and publishes its CA as `ca.crt` in the Secret `NAME-client-tls`. Brokers reload a renewed certificate without a
+                      restart. Default: no TLS.
                     nullable: true
                     properties:
                       clientAuthority:
-                        description: 'Authorities whose certificates clients may show, in PEM: a key, `ca.crt` if none is given, of a Secret.'
+                        description: |-
+                          Secret key with the PEM-encoded CA certificates that verify client certificates. Default: clients are not asked
+                          for a certificate.
                         nullable: true
                         properties:
                           key:
                             default: ca.crt
-                            description: The key in it.
+                            description: 'Key in the Secret that holds the CA certificates. Default: `ca.crt`.'
                             maxLength: 253
                             minLength: 1
                             type: string
                           secretName:
-                            description: The Secret's name, in the cluster's namespace.
+                            description: Name of the Secret, in the cluster's namespace.
                             maxLength: 253
                             minLength: 1
                             type: string
@@ -220,37 +241,41 @@ spec:
                         type: object
                       clientCertificates:
                         default: Optional
-                        description: Whether a client without a certificate is served. One that shows a wrong one never is.
+                        description: |-
+                          Whether TLS clients must present a certificate. An invalid certificate is always rejected. `Required` needs
+                          `clientAuthority`. Default: `Optional`.
                         enum:
                         - Optional
                         - Required
                         type: string
                       dnsNames:
-                        description: Names, beside those of the Services, that clients reach the brokers by, such as a load balancer's.
+                        description: |-
+                          DNS names to add to the server certificate besides those of the Services, such as a load balancer's. Has no
+                          effect with `secretName`.
                         items:
                           type: string
                         maxItems: 32
                         type: array
                       issuer:
                         description: |-
-                          cert-manager's: the operator makes a Certificate of the Services' names. Without it and without `secretName` the
-                          operator issues one of its own; the authority is in the Secret `NAME-client-tls` as `ca.crt`.
+                          The cert-manager issuer that signs the server certificate. The operator creates a Certificate for the Services'
+                          DNS names and `dnsNames`. Cannot be combined with `secretName`.
                         nullable: true
                         properties:
                           group:
                             default: cert-manager.io
-                            description: The API group of that kind.
+                            description: 'API group of the issuer. Default: `cert-manager.io`.'
                             maxLength: 253
                             minLength: 1
                             type: string
                           kind:
                             default: Issuer
-                            description: '`Issuer` or `ClusterIssuer`, or another one''s kind.'
+                            description: 'Kind of the issuer: `Issuer`, `ClusterIssuer`, or the kind of an external issuer. Default: `Issuer`.'
                             maxLength: 63
                             minLength: 1
                             type: string
                           name:
-                            description: The issuer's name.
+                            description: Name of the issuer.
                             maxLength: 253
                             minLength: 1
                             type: string
@@ -259,7 +284,9 @@ spec:
                         type: object
                       loginFrom:
                         default: CommonName
-                        description: What of a client's certificate is its user's name, for the mechanism EXTERNAL.
+                        description: |-
+                          Field of the client certificate that SASL `EXTERNAL` uses as the user name. The `San` values use the first
+                          subject alternative name of that type. Default: `CommonName`.
                         enum:
                         - CommonName
                         - DistinguishedName
@@ -269,43 +296,46 @@ spec:
                         type: string
                       minVersion:
                         default: '1.2'
-                        description: Lowest version of TLS.
+                        description: 'Minimum TLS version accepted from clients. Default: `1.2`.'
                         enum:
                         - '1.2'
                         - '1.3'
                         type: string
                       secretName:
-                        description: A Secret with `tls.crt` and `tls.key`, in the cluster's namespace, that somebody else keeps.
+                        description: |-
+                          Name of an existing Secret in the cluster's namespace with the server certificate (`tls.crt`) and key
+                          (`tls.key`). Cannot be combined with `issuer`.
                         maxLength: 253
                         minLength: 1
                         nullable: true
                         type: string
                     type: object
                     x-kubernetes-validations:
-                    - message: clients.tls takes secretName or issuer, or neither for a certificate of the operator's own authority
+                    - message: 'clients.tls cannot have both secretName and issuer: remove one, or remove both to let the operator issue the certificate'
                       rule: '!(has(self.secretName) && has(self.issuer))'
-                    - message: clients.tls.clientCertificates is Required and there is no clients.tls.clientAuthority to judge them by
+                    - message: 'clients.tls.clientCertificates is Required, which needs a CA: set clientAuthority, or set clientCertificates to Optional'
                       rule: '!(has(self.clientCertificates) && self.clientCertificates == ''Required'') || has(self.clientAuthority)'
                 type: object
                 x-kubernetes-validations:
-                - message: 'clients.saslTlsOnly without clients.tls: nobody could log in so'
+                - message: 'clients.saslTlsOnly requires clients.tls: configure TLS or remove saslTlsOnly'
                   rule: '!has(self.saslTlsOnly) || has(self.tls)'
-                - message: 'clients.plaintext is Refuse and there is no clients.tls: no client could come in'
+                - message: 'clients.plaintext is Refuse, which requires clients.tls: configure TLS or set plaintext to Serve'
                   rule: '!(has(self.plaintext) && self.plaintext == ''Refuse'') || has(self.tls)'
               definitions:
                 description: |-
-                  Queues, exchanges, users, permissions, policies and so on that the cluster is to have, as JSON in the format of RabbitMQ's
-                  definitions file. Imported once a primary serves, and again whenever the ConfigMap changes; what it does not name is left alone.
+                  ConfigMap with virtual hosts, users, permissions, policies, exchanges, queues and bindings in RabbitMQ's JSON
+                  definitions format. It is imported when a primary first serves and whenever it changes. Objects that it does not
+                  list are left unchanged.
                 nullable: true
                 properties:
                   configMapName:
-                    description: The ConfigMap's name, in the cluster's namespace.
+                    description: Name of the ConfigMap, in the cluster's namespace.
                     maxLength: 253
                     minLength: 1
                     type: string
                   key:
                     default: definitions.json
-                    description: The key in it.
+                    description: 'Key in the ConfigMap that holds the definitions. Default: `definitions.json`.'
                     maxLength: 253
                     minLength: 1
                     type: string
@@ -314,13 +344,16 @@ spec:
                 type: object
               durability:
                 default: Fsync
-                description: 'What a confirm of a persistent message means: `Fsync`, on the disk of every in-sync replica; `Replicated`, in their memory.'
+                description: |-
+                  When a persistent message is confirmed. `Fsync`: once it is on the disk of every in-sync replica. `Replicated`:
+                  once it is in the memory of every in-sync replica; confirmed messages can be lost if all of them crash together.
+                  Default: `Fsync`.
                 enum:
                 - Fsync
                 - Replicated
                 type: string
                 x-kubernetes-validations:
-                - message: 'durability cannot be changed on a running cluster: make a new one and move the messages'
+                - message: 'durability cannot be changed: create a new cluster and move the messages to it'
                   rule: self == oldSelf
               failover:
                 default:
@@ -328,72 +361,78 @@ spec:
                   leaseDuration: 10s
                   promotion: Automatic
                   stallTimeout: 10s
-                description: When the role of the primary passes on.
+                description: Failure detection timeouts and promotion mode.
                 properties:
                   backupTimeout:
                     default: 2s
-                    description: Silence after which a peer counts as lost; also the longest that confirms wait for a backup that hangs.
+                    description: |-
+                      Time without a response after which a primary or backup is considered lost. It is also the longest that confirms
+                      wait for an unresponsive backup. From `200ms` to `5m`, and at most `leaseDuration`. Default: `2s`.
                     maxLength: 10
                     pattern: ^[0-9]+(ms|s|m)$
                     type: string
                     x-kubernetes-validations:
-                    - message: failover.backupTimeout must lie between 200ms and 5m
+                    - message: failover.backupTimeout must be between 200ms and 5m
                       rule: duration(self) >= duration('200ms') && duration(self) <= duration('5m')
                   leaseDuration:
                     default: 10s
                     description: |-
-                      Without the operator, a backup stands once the Lease has not been renewed for this long. The primary renews it twice as
-                      often: an idle cluster writes nothing else to the API server.
+                      Time without a Lease renewal after which the backups elect a new primary without the operator. The primary
+                      renews the Lease twice in this time, so a lower value causes more API server writes. From `1s` to `10m`.
+                      Default: `10s`.
                     maxLength: 10
                     pattern: ^[0-9]+(ms|s|m)$
                     type: string
                     x-kubernetes-validations:
-                    - message: failover.leaseDuration must lie between 1s and 10m
+                    - message: failover.leaseDuration must be between 1s and 10m
                       rule: duration(self) >= duration('1s') && duration(self) <= duration('10m')
                   promotion:
                     default: Automatic
                     description: |-
-                      `Automatic`: a backup is elected as soon as the primary is lost. `Manual`: nothing is served until a person names one
-                      that is in sync, by the annotation `understudy.dev/switchover` or `kubectl understudy switchover --to POD`. A cluster that
-                      was stopped waits for that, too. Hand-overs are made either way.
+                      How a lost primary is replaced. `Automatic` elects an in-sync backup immediately. With `Manual`, the cluster is
+                      unavailable, also after a restart of all replicas, until you choose an in-sync replica with `kubectl understudy
+                      switchover --to POD` or the annotation `understudy.dev/switchover`. Switchovers work in both modes. Default:
+                      `Automatic`.
                     enum:
                     - Automatic
                     - Manual
                     type: string
                   stallTimeout:
                     default: 10s
-                    description: A primary whose journal has made no progress for this long is replaced.
+                    description: |-
+                      Time without progress in writing its log after which the primary is replaced. It is also the accumulated delay
+                      at which a backup counts as slow. From `1s` to `10m`. Default: `10s`.
                     maxLength: 10
                     pattern: ^[0-9]+(ms|s|m)$
                     type: string
                     x-kubernetes-validations:
-                    - message: failover.stallTimeout must lie between 1s and 10m
+                    - message: failover.stallTimeout must be between 1s and 10m
                       rule: duration(self) >= duration('1s') && duration(self) <= duration('10m')
                 type: object
                 x-kubernetes-validations:
-                - message: failover.backupTimeout must not be longer than failover.leaseDuration
+                - message: 'failover.backupTimeout must not be longer than failover.leaseDuration: lower backupTimeout or raise leaseDuration'
                   rule: duration(self.backupTimeout) <= duration(self.leaseDuration)
               image:
-                description: Image of the broker; the operator's own default if absent.
+                description: 'Container image of the brokers. Default: the operator''s `UNDERSTUDY_BROKER_IMAGE`.'
                 maxLength: 512
                 minLength: 1
                 nullable: true
                 type: string
               imagePullPolicy:
                 default: IfNotPresent
-                description: When the kubelet fetches the image.
+                description: 'Pull policy for the broker image. Default: `IfNotPresent`.'
                 enum:
                 - Always
                 - IfNotPresent
                 - Never
                 type: string
               imagePullSecrets:
-                description: Secrets by which the kubelet may fetch the image, in the cluster's namespace.
+                description: Secrets in the cluster's namespace that hold credentials for pulling the broker image.
                 items:
-                  description: An object of the cluster's namespace, by name.
+                  description: Reference to an object in the cluster's namespace.
                   properties:
                     name:
-                      description: Its name.
+                      description: Name of the Secret.
                       maxLength: 253
                       minLength: 1
                       type: string
@@ -405,12 +444,13 @@ spec:
               memory:
                 default:
                   watermarkPercent: 80
-                description: How each broker uses its memory.
+                description: Message cache size and memory alarm threshold of each broker.
                 properties:
                   budget:
                     description: |-
-                      Message bodies that are kept in memory; of the others only the index is, and they are read from disk ahead of their
-                      consumers. If absent: 40 % of the container's memory limit.
+                      Bytes of message bodies to keep in memory. Other bodies stay on disk and are read ahead of their consumers. Must
+                      be below `watermarkPercent` of the memory limit. Default: 40% of the memory limit, or half of `watermarkPercent`
+                      if that is lower.
                     maxLength: 32
                     nullable: false
                     pattern: ^[0-9]+(\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
@@ -418,8 +458,8 @@ spec:
                   watermarkPercent:
                     default: 80
                     description: |-
-                      While the primary or an in-sync backup uses more of its memory limit than this, publishers wait; consumers and
-                      acknowledgements do not. They go on once it uses 5 % of the limit less.
+                      Block publishers while the primary or an in-sync backup uses more than this percentage of its memory limit. They
+                      are unblocked 5 percentage points lower. Deliveries and acknowledgements continue. Default: `80`.
                     format: int32
                     maximum: 100.0
                     minimum: 10.0
@@ -427,8 +467,9 @@ spec:
                 type: object
               minInSync:
                 description: |-
-                  How many replicas, the primary included, must hold a message before its publisher gets a confirm. With fewer in
-                  sync nothing is confirmed. Changes without a restart. If absent: 2, or 1 with one replica.
+                  Minimum number of in-sync replicas, including the primary, needed to confirm a message. With fewer, publishers
+                  receive no confirms. Must not exceed `replicas`. Changes apply without a restart. Default: `2`, or `1` with one
+                  replica.
                 format: int32
                 maximum: 9.0
                 minimum: 1.0
@@ -436,14 +477,14 @@ spec:
                 type: integer
               monitoring:
                 default: {}
-                description: Objects for the Prometheus operator.
+                description: Integration with the Prometheus Operator.
                 properties:
                   podMonitor:
-                    description: A PodMonitor for this cluster's pods. Needs the Prometheus operator.
+                    description: 'Creates a PodMonitor for this cluster''s brokers. Requires the Prometheus Operator. Default: no PodMonitor.'
                     nullable: true
                     properties:
                       interval:
-                        description: 'Between two scrapes, like `15s`. If absent: what that Prometheus has as its default.'
+                        description: 'Scrape interval, such as `15s`. Default: the global interval of Prometheus.'
                         maxLength: 10
                         nullable: true
                         pattern: ^[0-9]+(ms|s|m)$
@@ -451,56 +492,63 @@ spec:
                       labels:
                         additionalProperties:
                           type: string
-                        description: Labels by which a Prometheus finds it.
+                        description: Labels of the PodMonitor, to match the `podMonitorSelector` of your Prometheus.
                         type: object
                     type: object
                 type: object
               networkPolicies:
                 default:
                   enabled: true
-                description: Who may reach the pods.
+                description: NetworkPolicy for the broker pods.
                 properties:
                   enabled:
                     default: true
-                    description: Whether there is one.
+                    description: |-
+                      Create a NetworkPolicy that restricts the replication port to this cluster's brokers and the operator. The AMQP
+                      and metrics ports stay open. Default: `true`.
                     type: boolean
                 type: object
               podTemplate:
                 default:
                   metadata: {}
-                description: What else the pods are to have.
+                description: |-
+                  Overrides merged into the pod template that the operator generates. Objects merge field by field. Containers,
+                  volumes, environment variables and image pull Secrets merge by name, ports by number, volume mounts by path and
+                  host aliases by IP address. Other lists are replaced.
                 properties:
                   metadata:
                     default: {}
-                    description: Labels and annotations of the pods, beside the operator's own.
+                    description: |-
+                      Additional labels and annotations of the broker pods. Keys that start with `app.kubernetes.io/` or
+                      `understudy.dev/` are reserved.
                     properties:
                       annotations:
                         additionalProperties:
                           type: string
-                        description: Annotations.
+                        description: Annotations to add to the broker pods.
                         type: object
                       labels:
                         additionalProperties:
                           type: string
-                        description: Labels.
+                        description: Labels to add to the broker pods.
                         type: object
                     type: object
                   spec:
                     description: |-
-                      Parts of a pod's spec, for example another container. Image, command and arguments of the container `broker` are not to
-                      be had here.
+                      Partial Pod spec to merge, for example to add a sidecar container. It cannot set `image`, `command` or `args` of
+                      the container `broker`.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                 type: object
               primary:
                 default: {}
-                description: Which pod should be the primary.
+                description: Preferred placement of the primary.
                 properties:
                   preferred:
                     description: |-
-                      Pod that should be the primary, like `orders-0`. An election prefers it among those equally far; while another one
-                      serves the role is handed over to it once it has been in sync for half a minute, and no sooner than a minute after the
-                      last change of primary.
+                      Name of the pod that should be the primary, such as `orders-0`. It wins an election among equally up-to-date
+                      replicas. If another pod is the primary, the operator switches over once this pod has been in sync for 30
+                      seconds and the primary has not changed for one minute. Default: no preference.
                     maxLength: 63
                     minLength: 1
                     nullable: true
@@ -508,7 +556,9 @@ spec:
                 type: object
               replicas:
                 default: 3
-                description: 'Brokers in the cluster, the primary included. Odd or even makes no difference: there is no majority vote.'
+                description: |-
+                  Number of brokers, including the primary. An even number is fine, because elections need no majority. Default:
+                  `3`.
                 format: int32
                 maximum: 9.0
                 minimum: 1.0
@@ -517,10 +567,12 @@ spec:
                 default:
                   default: all
                   maxCatchUps: 1
-                description: What backups get, and how fast.
+                description: Default replication mode, and limits for backups that are catching up.
                 properties:
                   catchUpBandwidth:
-                    description: 'Bytes a second that the primary gives to backups which catch up, all together, like `50Mi`. If absent: no limit.'
+                    description: |-
+                      Maximum total rate at which the primary sends catch-up data to backups, in bytes per second, such as `50Mi`.
+                      Must be at least `1Mi` times `maxCatchUps`. Default: unlimited.
                     maxLength: 32
                     nullable: false
                     pattern: ^[0-9]+(\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
@@ -528,8 +580,9 @@ spec:
                   default:
                     default: all
                     description: |-
-                      What becomes of queues and exchanges that do not say so themselves (`x-understudy-replicate`): `all`, they and their
-                      messages are on every replica; `configuration`, they are, empty; `none`, they are on the primary alone.
+                      Replication mode of queues and exchanges declared without `x-understudy-replicate`. `all` replicates definitions
+                      and messages, `configuration` only definitions, and `none` nothing. A failover or switchover loses whatever is
+                      not replicated, including confirmed messages. Default: `all`.
                     enum:
                     - all
                     - configuration
@@ -537,7 +590,7 @@ spec:
                     type: string
                   maxCatchUps:
                     default: 1
-                    description: Backups that catch up at the same time; the others wait for their turn.
+                    description: 'Maximum number of backups that resync from a snapshot at the same time. Others wait. Default: `1`.'
                     format: int32
                     maximum: 8.0
                     minimum: 1.0
@@ -545,7 +598,9 @@ spec:
                 type: object
               resources:
                 default: {}
-                description: What each broker is granted.
+                description: |-
+                  Resource requests and limits of the broker container. CPU and memory always get both a request and a limit, so
+                  that a ResourceQuota admits the pod.
                 properties:
                   limits:
                     additionalProperties:
@@ -553,7 +608,9 @@ spec:
                       nullable: false
                       pattern: ^[0-9]+(\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                       x-kubernetes-int-or-string: true
-                    description: What the container may use at most, by resource.
+                    description: |-
+                      Maximum resources that the broker container may use, by resource name. Default: `cpu: 2` and `memory: 1Gi`, or
+                      the request if that is higher.
                     type: object
                   requests:
                     additionalProperties:
@@ -561,89 +618,95 @@ spec:
                       nullable: false
                       pattern: ^[0-9]+(\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                       x-kubernetes-int-or-string: true
-                    description: What a node must have free for the pod, by resource.
+                    description: |-
+                      Resources reserved for the broker container, by resource name. Default: `cpu: 200m` and `memory: 512Mi`, or the
+                      limit if that is lower.
                     type: object
                 type: object
               scheduling:
                 default:
                   spread: Preferred
-                description: Which nodes the pods run on.
+                description: Placement of the broker pods on nodes.
                 properties:
                   affinity:
                     description: |-
-                      As in a pod's spec. What it says of `nodeAffinity`, `podAffinity` and `podAntiAffinity` replaces what follows from
-                      `spread`.
+                      Affinity of the broker pods, in the format of a Pod's `spec.affinity`. A `podAntiAffinity` here replaces the
+                      rule generated from `spread`.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   nodeSelector:
                     additionalProperties:
                       type: string
-                    description: Labels that a node must have.
+                    description: Labels that a node must have to run a broker pod.
                     type: object
                   priorityClassName:
-                    description: The pods' PriorityClass.
+                    description: Name of the PriorityClass of the broker pods.
                     maxLength: 253
                     minLength: 1
                     nullable: true
                     type: string
                   spread:
                     default: Preferred
-                    description: 'Whether two of the cluster''s pods may share a node: `Preferred`, if there is no other way; `Required`, never.'
+                    description: |-
+                      Pod anti-affinity between this cluster's brokers. `Preferred` puts them on different nodes where possible.
+                      `Required` never puts two on one node. Default: `Preferred`.
                     enum:
                     - Preferred
                     - Required
                     type: string
                   tolerations:
-                    description: Taints that the pods put up with.
+                    description: Tolerations of the broker pods.
                     items:
-                      description: As in a pod's spec.
+                      description: A toleration, as in a Pod's `spec.tolerations`.
                       properties:
                         effect:
-                          description: '`NoSchedule`, `PreferNoSchedule` or `NoExecute`; all if absent.'
+                          description: 'Taint effect to match: `NoSchedule`, `PreferNoSchedule` or `NoExecute`. Default: all effects.'
                           nullable: true
                           type: string
                         key:
-                          description: The taint's key; all if absent.
+                          description: Taint key to tolerate. Omit it, with the operator `Exists`, to match every key.
                           nullable: true
                           type: string
                         operator:
-                          description: '`Equal`, the default, or `Exists`.'
+                          description: '`Equal` matches taints with the given key and value. `Exists` matches any value. Default: `Equal`.'
                           nullable: true
                           type: string
                         tolerationSeconds:
-                          description: How long a pod stays on a node with the taint `NoExecute`, in seconds; for ever if absent.
+                          description: 'Seconds that a pod stays on a node after a matching `NoExecute` taint is added. Default: unlimited.'
                           format: int64
                           maximum: 2147483647.0
                           minimum: 0.0
                           nullable: true
                           type: integer
                         value:
-                          description: The taint's value.
+                          description: Taint value to match with the operator `Equal`.
                           nullable: true
                           type: string
                       type: object
                     maxItems: 32
                     type: array
                   topologySpreadConstraints:
-                    description: 'How evenly the pods lie over zones, racks and so on. If absent: over nodes, as far as it goes.'
+                    description: |-
+                      Constraints that spread this cluster's pods across zones, racks or other topology domains. Default: spread
+                      across nodes where possible.
                     items:
-                      description: As in a pod's spec; it is about the cluster's own pods.
+                      description: A topology spread constraint. The operator adds the label selector for this cluster's pods.
                       properties:
                         maxSkew:
                           default: 1
-                          description: By how many pods two domains may differ.
+                          description: 'Maximum difference in the number of broker pods between two topology domains. Default: `1`.'
                           format: int32
                           maximum: 9.0
                           minimum: 1.0
                           type: integer
                         topologyKey:
-                          description: The node label whose values are the domains, like `topology.kubernetes.io/zone`.
+                          description: Node label whose values identify the topology domains, such as `topology.kubernetes.io/zone`.
                           maxLength: 317
                           minLength: 1
                           type: string
                         whenUnsatisfiable:
                           default: ScheduleAnyway
-                          description: Whether a pod that would break it is made all the same.
+                          description: 'Whether a pod that would exceed `maxSkew` is scheduled anyway or stays pending. Default: `ScheduleAnyway`.'
                           enum:
                           - ScheduleAnyway
                           - DoNotSchedule
@@ -657,17 +720,19 @@ spec:
               service:
                 default:
                   type: ClusterIP
-                description: The Service that follows the primary.
+                description: |-
+                  Settings of the Service that routes to the primary and has the cluster's name. The Service `NAME-any`, which
+                  covers all brokers, is always internal.
                 properties:
                   amqpPort:
-                    description: The Service's port for AMQP without encryption.
+                    description: 'Service port for unencrypted AMQP. Default: `5672`.'
                     format: int32
                     maximum: 65535.0
                     minimum: 1.0
                     nullable: true
                     type: integer
                   amqpsPort:
-                    description: The Service's port for AMQP over TLS.
+                    description: 'Service port for AMQP over TLS. Must differ from `amqpPort`. Default: `5671`.'
                     format: int32
                     maximum: 65535.0
                     minimum: 1.0
@@ -676,10 +741,12 @@ spec:
                   annotations:
                     additionalProperties:
                       type: string
-                    description: Annotations of the Service, for example what a cloud's load balancer is told by.
+                    description: Annotations to add to the Service, for example to configure a cloud load balancer.
                     type: object
                   externalTrafficPolicy:
-                    description: '`Cluster`, or `Local`: traffic enters at the primary''s node alone and keeps the client''s address.'
+                    description: |-
+                      Routing of external traffic, for the types `NodePort` and `LoadBalancer`. `Local` accepts traffic only on the
+                      primary's node and preserves the client's IP address. Default: `Cluster`.
                     enum:
                     - Cluster
                     - Local
@@ -689,23 +756,25 @@ spec:
                   labels:
                     additionalProperties:
                       type: string
-                    description: Labels of the Service, beside the operator's own.
+                    description: Labels to add to the Service.
                     type: object
                   loadBalancerClass:
-                    description: The load balancer's class, if there are several.
+                    description: |-
+                      Load balancer implementation to use, for the type `LoadBalancer`. Default: the Kubernetes cluster's default
+                      implementation.
                     maxLength: 253
                     minLength: 1
                     nullable: true
                     type: string
                   loadBalancerSourceRanges:
-                    description: Who may reach the load balancer, as CIDRs.
+                    description: 'CIDR ranges that may connect to the load balancer, for the type `LoadBalancer`. Default: no restriction.'
                     items:
                       type: string
                     maxItems: 64
                     type: array
                   type:
                     default: ClusterIP
-                    description: '`ClusterIP`, `NodePort` or `LoadBalancer`.'
+                    description: 'Type of the Service. Default: `ClusterIP`.'
                     enum:
                     - ClusterIP
                     - NodePort
@@ -713,9 +782,9 @@ spec:
                     type: string
                 type: object
                 x-kubernetes-validations:
-                - message: service.externalTrafficPolicy is for the types NodePort and LoadBalancer
+                - message: 'service.externalTrafficPolicy applies only to NodePort and LoadBalancer Services: change service.type or remove the field'
                   rule: '!has(self.externalTrafficPolicy) || (has(self.type) && self.type != ''ClusterIP'')'
-                - message: service.loadBalancerClass and service.loadBalancerSourceRanges are for the type LoadBalancer
+                - message: 'service.loadBalancerClass and service.loadBalancerSourceRanges apply only to LoadBalancer Services: change service.type or remove the fields'
                   rule: '!(has(self.loadBalancerClass) || has(self.loadBalancerSourceRanges)) || (has(self.type) && self.type == ''LoadBalancer'')'
               storage:
                 default:
@@ -723,13 +792,13 @@ spec:
                     whenDeleted: Retain
                     whenScaled: Retain
                   size: 8Gi
-                description: Volumes.
+                description: Persistent volume of each replica.
                 properties:
                   freeWatermark:
                     description: |-
-                      While less than this is free on the volume of the primary or of an in-sync backup, publishers wait; consumers and
-                      acknowledgements do not. They go on once a fifth more is free. 0 turns it off. If absent: a tenth of the volume, at
-                      least 64Mi and at most 2Gi.
+                      Block publishers while the primary or an in-sync backup has fewer free bytes than this on its volume. They are
+                      unblocked at 20% above this value. Deliveries and acknowledgements continue. At most half of `size`; `0`
+                      disables the disk alarm. Default: 10% of the volume, at least `64Mi` and at most `2Gi`.
                     maxLength: 32
                     nullable: false
                     pattern: ^[0-9]+(\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
@@ -738,18 +807,22 @@ spec:
                     default:
                       whenDeleted: Retain
                       whenScaled: Retain
-                    description: What becomes of the volumes with the messages on them.
+                    description: Whether PersistentVolumeClaims are kept when the cluster is deleted or scaled down.
                     properties:
                       whenDeleted:
                         default: Retain
-                        description: 'When the BrokerCluster is deleted. `Retain`: a cluster of the same name finds its messages again.'
+                        description: |-
+                          What happens to the PersistentVolumeClaims when the BrokerCluster is deleted. `Retain` keeps them, and a new
+                          cluster of the same name recovers their messages. `Delete` deletes them with all messages. Default: `Retain`.
                         enum:
                         - Retain
                         - Delete
                         type: string
                       whenScaled:
                         default: Retain
-                        description: When `replicas` becomes smaller.
+                        description: |-
+                          Whether the PersistentVolumeClaims of removed replicas are kept or deleted when `replicas` is reduced. Default:
+                          `Retain`.
                         enum:
                         - Retain
                         - Delete
@@ -758,47 +831,51 @@ spec:
                   size:
                     default: 8Gi
                     description: |-
-                      Of each replica's volume. It can grow, if the storage class allows that, and never shrink; a growth that does not come about can
-                      be taken back, as far as `status.volumeSize`.
+                      Size of each replica's volume in bytes. It can be increased if the StorageClass allows volume expansion. Volumes
+                      cannot shrink, but after a failed expansion you can lower the value to `status.volumeSize`. Default: `8Gi`.
                     maxLength: 32
                     nullable: false
                     pattern: ^[0-9]+(\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                     x-kubernetes-int-or-string: true
                   storageClassName:
-                    description: The namespace's default class if absent.
+                    description: 'StorageClass of the volumes. Default: the Kubernetes cluster''s default StorageClass.'
                     maxLength: 253
                     minLength: 1
                     nullable: true
                     type: string
                 type: object
                 x-kubernetes-validations:
-                - message: 'storage.storageClassName cannot be changed: the volumes exist already'
+                - message: 'storage.storageClassName cannot be changed, because the volumes already exist: create a new cluster to use another StorageClass'
                   rule: has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)
-                - message: 'storage.freeWatermark must be at most half of storage.size: publishers would hardly ever go on'
+                - message: 'storage.freeWatermark must be at most half of storage.size, or publishers would be blocked too early: lower freeWatermark or raise size'
                   rule: '!has(self.freeWatermark) || quantity(string(self.freeWatermark)).add(quantity(string(self.freeWatermark))).compareTo(quantity(string(self.size))) <= 0'
               update:
                 default:
                   strategy: Automatic
-                description: How changes reach the pods.
+                description: |-
+                  Rolling update settings. When the pod template changes, the operator replaces the backups one at a time, waits
+                  for each to be in sync, performs a switchover, and replaces the old primary last.
                 properties:
                   strategy:
                     default: Automatic
                     description: |-
-                      `Automatic`: all of it. `Supervised`: the hand-over is a person's, by `kubectl understudy switchover`; until then the
-                      old primary goes on. With one replica, whose restart clients wait for, until somebody deletes its pod.
+                      How a rolling update replaces the primary. `Automatic` performs the switchover. `Supervised` updates the backups
+                      and then waits for you to run `kubectl understudy switchover` or, with one replica, to delete the pod. Default:
+                      `Automatic`.
                     enum:
                     - Automatic
                     - Supervised
                     type: string
                   windows:
                     description: |-
-                      When pods that work may be replaced. Outside these times a changed template waits; a pod that does no work and is not
-                      getting there is replaced all the same, and what changes without a restart does not wait. If absent: at any time.
+                      Weekly maintenance windows in which a rolling update may replace working pods. An unfinished update resumes in
+                      the next window. Failing pods are replaced at any time, and changes that need no restart apply at once. Default:
+                      no restriction.
                     items:
-                      description: A time of the week, in UTC. An update that has begun in it is not begun anew by the next one, but goes on there.
+                      description: A weekly maintenance window, in UTC.
                       properties:
                         days:
-                          description: 'Days on which it begins. If absent: each.'
+                          description: 'Days of the week on which the window opens, in UTC. Default: every day.'
                           items:
                             enum:
                             - Monday
@@ -812,12 +889,12 @@ spec:
                           maxItems: 7
                           type: array
                         duration:
-                          description: How long it lasts, 10m to 1440m, like `120m`.
+                          description: Length of the window in minutes, from `10m` to `1440m`.
                           maxLength: 5
                           pattern: ^[0-9]+m$
                           type: string
                         start:
-                          description: When it begins, in UTC, like `02:30`.
+                          description: Time of day at which the window opens, as `HH:MM` in UTC, such as `02:30`.
                           pattern: ^([01][0-9]|2[0-3]):[0-5][0-9]$
                           type: string
                       required:
@@ -829,12 +906,14 @@ spec:
                 type: object
               users:
                 default: {}
-                description: Who may log in from the beginning.
+                description: |-
+                  The initial user, which has full access to every virtual host. The operator publishes its `username`,
+                  `password`, `host`, `port` and `uri` in the Secret `NAME-user`.
                 properties:
                   secretName:
                     description: |-
-                      A Secret with `username` and `password`, in the cluster's namespace, that somebody else keeps. A change counts within
-                      two minutes, for connections that begin then.
+                      Name of an existing Secret in the cluster's namespace with the keys `username` and `password`. Changes apply to
+                      new connections within two minutes. Default: the operator generates the credentials.
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -842,49 +921,52 @@ spec:
                 type: object
             type: object
             x-kubernetes-validations:
-            - message: 'minInSync must not be greater than replicas: no message could ever be confirmed'
+            - message: 'minInSync must not be greater than replicas, or no message could be confirmed: lower minInSync or add replicas'
               rule: '!has(self.minInSync) || self.minInSync <= self.replicas'
           status:
-            description: What the operator sees. Nothing acts on it.
+            description: 'State of the cluster as observed by the operator. It is informational: elections use the Lease.'
             nullable: true
             properties:
               clusterVersion:
-                description: What every replica's build knows, and what may therefore be written; raised once all of them know the next one.
+                description: |-
+                  Version of the log format and replication protocol in use. It is raised once every replica supports the next
+                  version; brokers that do not support it can then no longer join.
                 format: int64
                 nullable: true
                 type: integer
               conditions:
                 default: []
                 description: |-
-                  `Available`, `Ready`, `Durable`, `Progressing`, `ControlPlaneReachable`, `ResourcesAvailable`, and, while there is reason
-                  to, `Reconciling` or `Stalled`, and `VolumesGrown` while they have not.
+                  Conditions of the cluster. `Available`, `Ready`, `Durable`, `Progressing`, `ControlPlaneReachable` and
+                  `ResourcesAvailable` are always present. `Reconciling` and `Stalled` are present only while true, and
+                  `VolumesGrown` only while a volume expansion is in progress or refused.
                 items:
                   properties:
                     lastTransitionTime:
-                      description: Since when the status is what it is.
+                      description: Time at which the status last changed.
                       format: date-time
                       type: string
                     message:
                       default: ''
-                      description: For people.
+                      description: Human-readable explanation of the status.
                       type: string
                     observedGeneration:
-                      description: The generation of the spec that it speaks of.
+                      description: The `metadata.generation` that this condition describes.
                       format: int64
                       nullable: true
                       type: integer
                     reason:
-                      description: One word, for machines.
+                      description: Machine-readable reason for the status, in CamelCase.
                       type: string
                     status:
-                      description: Whether it is so.
+                      description: Whether the condition holds.
                       enum:
                       - 'True'
                       - 'False'
                       - Unknown
                       type: string
                     type:
-                      description: What it is about.
+                      description: Type of the condition, such as `Ready`.
                       type: string
                   required:
                   - lastTransitionTime
@@ -897,27 +979,27 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               definitions:
-                description: What became of `spec.definitions`.
+                description: Result of the last import of `spec.definitions`.
                 nullable: true
                 properties:
                   at:
-                    description: When.
+                    description: Time of the import.
                     format: date-time
                     type: string
                   changed:
-                    description: Entries that were made or changed.
+                    description: Number of entries that were created or updated.
                     format: int64
                     type: integer
                   hash:
-                    description: Of the text that was imported.
+                    description: Hash of the imported definitions.
                     type: string
                   problems:
-                    description: Entries that were not taken, or that exist and are something else; the first twenty.
+                    description: The first 20 entries that were rejected or that conflict with an existing object.
                     items:
                       type: string
                     type: array
                   unchanged:
-                    description: Entries that were there already.
+                    description: Number of entries that already existed as defined.
                     format: int64
                     type: integer
                 required:
@@ -927,65 +1009,73 @@ spec:
                 - unchanged
                 type: object
               epoch:
-                description: Counts the primaries the cluster has had.
+                description: Current epoch. It increases with every change of primary.
                 format: int64
                 nullable: true
                 type: integer
               failovers:
-                description: The last ten changes of primary, the newest first.
+                description: The last ten changes of primary, newest first.
                 items:
-                  description: A change of primary that the operator has seen.
+                  description: A change of primary that the operator observed.
                   properties:
                     detectMs:
                       description: |-
-                        From the last that was heard of the old one until the operator decided, in milliseconds; absent, here and below, if it was
-                        not the operator's doing or not seen.
+                        Milliseconds from the last contact with the previous primary to the operator's decision to replace it. Omitted
+                        if the operator did not run the election.
                       format: int64
                       nullable: true
                       type: integer
                     electMs:
-                      description: From the decision until the Lease named the new one.
+                      description: |-
+                        Milliseconds from the operator's decision until the Lease named the new primary. Omitted if the operator did not
+                        run the election.
                       format: int64
                       nullable: true
                       type: integer
                     electedAt:
-                      description: When the operator saw the Lease name the new one; absent if it happened while no operator ran.
+                      description: Time at which the operator saw the new primary in the Lease. Omitted if no operator was running.
                       format: date-time
                       nullable: true
                       type: string
                     epoch:
-                      description: Its epoch.
+                      description: Epoch of the new primary.
                       format: int64
                       type: integer
                     from:
-                      description: The pod that was the primary before, if there was one.
+                      description: Pod name of the previous primary, if there was one.
                       nullable: true
                       type: string
                     noticedAt:
-                      description: When the operator first knew that the old primary had to be replaced; absent if it was not the operator's doing.
+                      description: |-
+                        Time at which the operator noticed that the previous primary was lost. Omitted if the operator did not notice
+                        it.
                       format: date-time
                       nullable: true
                       type: string
                     promoteMs:
-                      description: From then until it served.
+                      description: |-
+                        Milliseconds from the Lease update until the new primary served clients. Omitted if the operator did not observe
+                        both.
                       format: int64
                       nullable: true
                       type: integer
                     reason:
-                      description: One word, for machines.
+                      description: Machine-readable reason for the change, such as `PrimaryGone`.
                       type: string
                     routeMs:
-                      description: From then, too, until the Service led to it.
+                      description: |-
+                        Milliseconds from the Lease update until the Service routed to the new primary. Omitted if the operator did not
+                        observe both.
                       format: int64
                       nullable: true
                       type: integer
                     servingAt:
-                      description: When the new one said that it serves.
+                      description: Time at which the new primary reported that it serves clients.
                       format: date-time
                       nullable: true
                       type: string
                     to:
-                      description: The pod that is the primary since.
+                      description: Pod name of the new primary.
                       type: string
                   required:
                   - epoch
@@ -995,69 +1085,77 @@ spec:
                 type: array
               inSync:
                 default: []
-                description: 'Pods in the in-sync set: each holds every confirmed message and may be elected.'
+                description: Names of the pods in the in-sync set. Each holds every confirmed message and can be elected primary.
                 items:
                   type: string
                 type: array
               inSyncReplicas:
                 default: 0
-                description: How many those are.
+                description: Number of replicas in the in-sync set, including the primary.
                 format: int32
                 type: integer
               lastFailover:
-                description: The last change of primary.
+                description: The most recent change of primary, by failover or switchover.
                 nullable: true
                 properties:
                   detectMs:
                     description: |-
-                      From the last that was heard of the old one until the operator decided, in milliseconds; absent, here and below, if it was
-                      not the operator's doing or not seen.
+                      Milliseconds from the last contact with the previous primary to the operator's decision to replace it. Omitted
+                      if the operator did not run the election.
                     format: int64
                     nullable: true
                     type: integer
                   electMs:
-                    description: From the decision until the Lease named the new one.
+                    description: |-
+                      Milliseconds from the operator's decision until the Lease named the new primary. Omitted if the operator did not
+                      run the election.
                     format: int64
                     nullable: true
                     type: integer
                   electedAt:
-                    description: When the operator saw the Lease name the new one; absent if it happened while no operator ran.
+                    description: Time at which the operator saw the new primary in the Lease. Omitted if no operator was running.
                     format: date-time
                     nullable: true
                     type: string
                   epoch:
-                    description: Its epoch.
+                    description: Epoch of the new primary.
                     format: int64
                     type: integer
                   from:
-                    description: The pod that was the primary before, if there was one.
+                    description: Pod name of the previous primary, if there was one.
                     nullable: true
                     type: string
                   noticedAt:
-                    description: When the operator first knew that the old primary had to be replaced; absent if it was not the operator's doing.
+                    description: |-
+                      Time at which the operator noticed that the previous primary was lost. Omitted if the operator did not notice
+                      it.
                     format: date-time
                     nullable: true
                     type: string
                   promoteMs:
-                    description: From then until it served.
+                    description: |-
+                      Milliseconds from the Lease update until the new primary served clients. Omitted if the operator did not observe
+                      both.
                     format: int64
                     nullable: true
                     type: integer
                   reason:
-                    description: One word, for machines.
+                    description: Machine-readable reason for the change, such as `PrimaryGone`.
                     type: string
                   routeMs:
-                    description: From then, too, until the Service led to it.
+                    description: |-
+                      Milliseconds from the Lease update until the Service routed to the new primary. Omitted if the operator did not
+                      observe both.
                     format: int64
                     nullable: true
                     type: integer
                   servingAt:
-                    description: When the new one said that it serves.
+                    description: Time at which the new primary reported that it serves clients.
                     format: date-time
                     nullable: true
                     type: string
                   to:
-                    description: The pod that is the primary since.
+                    description: Pod name of the new primary.
                     type: string
                 required:
                 - epoch
@@ -1065,30 +1163,34 @@ spec:
                 - to
                 type: object
               lastSwitchover:
-                description: What became of the last request to move the role.
+                description: |-
+                  Result of the last request made with the annotation `understudy.dev/switchover` or
+                  `understudy.dev/force-primary`.
                 nullable: true
                 properties:
                   at:
-                    description: When it was answered.
+                    description: Time at which the operator answered the request.
                     format: date-time
                     type: string
                   gapMs:
-                    description: From the request to the old primary until the new one served, in milliseconds; absent if nothing was handed over.
+                    description: |-
+                      Milliseconds from the request to the previous primary until the new primary served clients. Omitted if no
+                      switchover took place.
                     format: int64
                     nullable: true
                     type: integer
                   message:
-                    description: For people.
+                    description: Human-readable explanation of the outcome.
                     type: string
                   outcome:
-                    description: What became of it.
+                    description: 'Result of the request: `Done` if the pod is now the primary, `Refused` if the primary did not change.'
                     enum:
                     - Done
                     - Refused
                     - Unknown
                     type: string
                   to:
-                    description: The pod that was asked for.
+                    description: Name of the pod that was requested as primary.
                     type: string
                 required:
                 - at
@@ -1097,56 +1199,56 @@ spec:
                 - to
                 type: object
               observedGeneration:
-                description: The generation of the spec that the rest of the status speaks of.
+                description: The `metadata.generation` that this status describes.
                 format: int64
                 nullable: true
                 type: integer
               primary:
-                description: The pod that holds the Lease.
+                description: Name of the primary's pod, which holds the Lease.
                 nullable: true
                 type: string
               replicaStatuses:
                 default: []
-                description: One entry for each replica, by name.
+                description: Status of each replica.
                 items:
                   properties:
                     catchUp:
-                      description: How far it is with fetching what it lacks.
+                      description: Progress of the replica's catch-up, while one is running.
                       nullable: true
                       properties:
                         bytes:
-                          description: Bytes to fetch, those included.
+                          description: Total bytes to copy.
                           format: int64
                           type: integer
                         bytesDone:
-                          description: Bytes it has fetched.
+                          description: Bytes copied so far.
                           format: int64
                           type: integer
                         bytesPerSecond:
                           default: 0
-                          description: The present rate.
+                          description: Current transfer rate in bytes per second.
                           format: int64
                           type: integer
                         messages:
                           default: 0
-                          description: Messages to fetch, those included.
+                          description: Total number of messages to copy.
                           format: int64
                           type: integer
                         messagesDone:
                           default: 0
-                          description: Messages it has fetched.
+                          description: Number of messages copied so far.
                           format: int64
                           type: integer
                         queues:
-                          description: Queues there are.
+                          description: Total number of queues to copy.
                           format: int64
                           type: integer
                         queuesDone:
-                          description: Queues whose messages it has.
+                          description: Number of queues copied so far.
                           format: int64
                           type: integer
                         remainingSeconds:
-                          description: Until it is done, at the present rate.
+                          description: Estimated seconds until the catch-up completes at the current rate.
                           format: int64
                           nullable: true
                           type: integer
@@ -1157,26 +1259,28 @@ spec:
                       - queuesDone
                       type: object
                     inSync:
-                      description: Whether it is in the in-sync set.
+                      description: Whether the replica is in the in-sync set.
                       type: boolean
                     lag:
-                      description: Records of the primary's log that it has not made durable.
+                      description: Number of records in the primary's log that the replica has not made durable.
                       format: int64
                       nullable: true
                       type: integer
                     message:
-                      description: What keeps it from its work, if anything.
+                      description: Explanation of any problem with the replica.
                       nullable: true
                       type: string
                     name:
-                      description: The pod's name.
+                      description: Name of the replica's pod.
                       type: string
                     position:
-                      description: Epoch and index of the last record in its log, as `epoch:index`.
+                      description: Position of the last record in the replica's log, as `epoch:index`.
                       nullable: true
                       type: string
                     role:
-                      description: What it does.
+                      description: |-
+                        Role of the replica: `Primary`, `Backup`, `CatchingUp`, `Recovering` (reading its log), `Idle` (following no
+                        primary), `Ended` (shutting down or failed), `Unreachable` (from the operator) or `Absent` (no pod).
                       enum:
                       - Primary
                       - Backup
@@ -1199,19 +1303,23 @@ spec:
                 x-kubernetes-list-type: map
               replicas:
                 default: 0
-                description: Pods that exist, for the scale subresource.
+                description: Number of broker pods that exist. Used by the scale subresource.
                 format: int32
                 type: integer
               selector:
-                description: Selects the pods, for the scale subresource.
+                description: Label selector of the broker pods. Used by the scale subresource.
                 nullable: true
                 type: string
               uid:
-                description: 'The uid of the object that it speaks of: where it is another one''s, that was of the same name, and the status is its last.'
+                description: |-
+                  UID of the BrokerCluster this status describes. If it differs from `metadata.uid`, the status comes from an
+                  earlier cluster of the same name.
                 nullable: true
                 type: string
               volumeSize:
-                description: 'What every replica''s volume has at least, or is on its way to: `spec.storage.size` can be taken back to it.'
+                description: |-
+                  Size that every replica's volume has reached or is being expanded to. `spec.storage.size` can be lowered to this
+                  value.
                 maxLength: 32
                 nullable: false
                 pattern: ^[0-9]+(\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
@@ -1222,10 +1330,10 @@ spec:
         title: BrokerCluster
         type: object
         x-kubernetes-validations:
-        - message: 'a BrokerCluster''s name becomes part of Service and pod names: at most 40 characters, lower case letters, digits and ''-'', starting with a letter'
+        - message: 'metadata.name is used in Service and pod names: use at most 40 lowercase letters, digits and ''-'', starting with a letter and not ending with ''-'''
           rule: self.metadata.name.size() <= 40 && self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
         - fieldPath: .spec.storage.size
-          message: 'storage.size can only grow: a volume cannot be made smaller'
+          message: 'storage.size can only grow, because volumes cannot shrink: use at least the previous size, or status.volumeSize after a failed expansion'
           rule: quantity(string(self.spec.storage.size)).compareTo(quantity(string(oldSelf.spec.storage.size))) >= 0 || (has(oldSelf.status) && has(oldSelf.status.volumeSize) && quantity(string(self.spec.storage.size)).compareTo(quantity(string(oldSelf.status.volumeSize))) >= 0)
     served: true
     storage: true

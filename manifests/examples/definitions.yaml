@@ -1,5 +1,5 @@
-# What is in the cluster from the beginning, in the format that RabbitMQ exports. Imported once a primary serves, and again when
-# the ConfigMap changes; what it does not name is left alone.
+# A cluster with a virtual host, an exchange, queues and a policy, in RabbitMQ's definitions format. The operator
+# imports them when a primary first serves and whenever the ConfigMap changes. Other objects are left unchanged.
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -1,4 +1,4 @@
-# Three brokers; a confirm means: on the disks of all in-sync ones, at least two.
+# Three brokers. A persistent message is confirmed once it is on the disk of every in-sync replica (at least two).
 apiVersion: understudy.dev/v1alpha1
 kind: BrokerCluster
 metadata:

@@ -1,28 +1,29 @@
-# Everything there is to set. Most of it has a default: leave out what you have no reason to change.
+# An example of every field. Most have defaults (see docs/reference.md), so omit those that you do not need to change.
 apiVersion: understudy.dev/v1alpha1
 kind: BrokerCluster
 metadata:
   name: payments
 spec:
   replicas: 3
-  # Of three replicas one may be away without holding confirms.
+  # Minimum number of in-sync replicas needed to confirm a message. With 2 of 3, one replica can be down.
   minInSync: 2
-  # Fsync: on disk everywhere, survives power loss of all. Replicated: in memory everywhere, survives all but one.
+  # Fsync confirms once a message is on the disk of every in-sync replica. Replicated confirms once it is in their
+  # memory, and can lose confirmed messages if all of them crash together. Cannot be changed later.
   durability: Fsync
 
-  # The operator's own default if absent.
+  # Default: the operator's UNDERSTUDY_BROKER_IMAGE.
   image: understudy/broker:dev
   imagePullPolicy: IfNotPresent
   imagePullSecrets:
     - name: registry
 
   storage:
-    # May grow later, never shrink.
+    # Size of each replica's volume. It can be increased later, but not reduced.
     size: 50Gi
     storageClassName: standard
-    # With less than this free on one of the in-sync volumes, publishers wait (connection.blocked); consumers do not.
+    # Block publishers while the primary or an in-sync backup has less free space than this. Consumers continue.
     freeWatermark: 2Gi
-    # What becomes of the volumes: Retain or Delete.
+    # Retain or Delete the volumes when the cluster is deleted or scaled down.
     retention:
       whenDeleted: Retain
       whenScaled: Retain
@@ -34,13 +35,13 @@ spec:
       cpu: "4"
       memory: 4Gi
   memory:
-    # Message bodies beyond this wait on disk and are read back ahead of their consumers.
+    # Bytes of message bodies to keep in memory. Other bodies stay on disk.
     budget: 1536Mi
-    # Above this share of the memory limit publishers wait.
+    # Block publishers above this percentage of the memory limit.
     watermarkPercent: 80
 
   scheduling:
-    # Never two of them on one node.
+    # Required never puts two brokers on one node. Preferred avoids it where possible.
     spread: Required
     nodeSelector:
       kubernetes.io/os: linux
@@ -49,7 +50,7 @@ spec:
         operator: Equal
         value: messaging
         effect: NoSchedule
-      # Gone from a lost node after ten seconds; the failover does not wait for it.
+      # Evict the pod from an unreachable node after 10 seconds. Failover does not wait for the eviction.
       - key: node.kubernetes.io/unreachable
         operator: Exists
         effect: NoExecute
@@ -58,7 +59,7 @@ spec:
       - topologyKey: topology.kubernetes.io/zone
         maxSkew: 1
         whenUnsatisfiable: ScheduleAnyway
-    # As in a pod's spec. Replaces what follows from `spread` where it says something of its own.
+    # Pod affinity rules. A podAntiAffinity here replaces the rule generated from `spread`.
     affinity:
       nodeAffinity:
         preferredDuringSchedulingIgnoredDuringExecution:
@@ -69,7 +70,7 @@ spec:
                   operator: In
                   values: [ssd]
     priorityClassName: system-cluster-critical
-  # Laid over the pod template that the operator makes.
+  # Merged into the pod template that the operator generates.
   podTemplate:
     metadata:
       labels:
@@ -79,32 +80,33 @@ spec:
     spec:
       dnsPolicy: ClusterFirst
 
-  # The Service `payments`, behind which the primary stands.
+  # The Service `payments`, which routes to the primary.
   service:
     type: LoadBalancer
     annotations:
       example.com/load-balancer: internal
     labels:
       team: payments
-    # Keeps the client's address; traffic enters at the primary's node alone.
+    # Local accepts traffic only on the primary's node and preserves the client's IP address.
     externalTrafficPolicy: Local
     loadBalancerClass: example.com/internal
     loadBalancerSourceRanges: [10.0.0.0/8]
     amqpPort: 5672
     amqpsPort: 5671
   clients:
-    # A client that reaches a backup is relayed to the primary; or Refuse.
+    # Relay: backups proxy client connections to the primary. Refuse: they close them.
     backupConnections: Relay
-    # AMQP without encryption: Serve or Refuse.
+    # Serve or Refuse unencrypted AMQP.
     plaintext: Refuse
     tls:
-      # cert-manager's. Or `secretName`, of a Secret that somebody else keeps; or neither: the operator issues one.
+      # A cert-manager issuer. Use `secretName` instead for your own certificate, or neither to let the operator issue
+      # one.
       issuer:
         name: internal
         kind: ClusterIssuer
         group: cert-manager.io
       dnsNames: [amqp.example.com]
-      # Whose certificates clients may show, and what of them is the user's name (mechanism EXTERNAL).
+      # The CA that verifies client certificates. With SASL EXTERNAL, `loginFrom` selects the user name.
       clientAuthority:
         secretName: clients-ca
         key: ca.crt
@@ -114,70 +116,73 @@ spec:
     maxConnections: 16384
     maxChannelsPerConnection: 2047
     maxMessageSize: 128Mi
-    # A delivery that stays unacknowledged for longer closes its channel; 0s: never.
+    # Close a channel that leaves a delivery unacknowledged for this long. 0s disables the timeout.
     consumerTimeout: 30m
     loginFailureDelay: 1s
-    # Ways to log in, and those of them that are offered over TLS alone.
+    # SASL mechanisms to offer, and those to offer only on TLS connections.
     saslMechanisms: [PLAIN, EXTERNAL]
     saslTlsOnly: [PLAIN]
   users:
-    # A Secret with username and password that you keep. If absent the operator makes one.
+    # An existing Secret with the keys username and password. Default: the operator generates the credentials.
     secretName: payments-login
   definitions:
     configMapName: payments-definitions
     key: definitions.json
 
-  # Few clusters need any of it.
+  # Advanced settings, shown with their defaults.
   broker:
-    # Of one file of the log: disk space comes back in steps of it.
+    # Size of one log segment file. Disk space is reclaimed in whole segments.
     segmentSize: 64Mi
-    # Log between two checkpoints, and what checkpoints may write in a second.
+    # Bytes of log between checkpoints, and their maximum write rate in bytes per second.
     checkpointSize: 64Mi
     checkpointRate: 64Mi
-    # A backup that lacks more records gets the live messages instead of the log.
+    # A backup that lags by more records than this may resync from a snapshot instead of replaying the log.
     resumeRecords: 50000
-    # Within this time all of the state is compared on all replicas.
+    # Duration of one scrub pass, in which each backup compares its whole state with the primary's.
     scrubInterval: 10m
     # After a change of primary, an auto-delete queue is deleted if no consumer returns within this time.
     autoDeleteGrace: 60s
-    # The same for queues that the server named.
+    # The grace period for server-named auto-delete queues.
     serverNamedGrace: 5s
-    # From a client's connection to connection.open.
+    # Time allowed for a client to complete the AMQP handshake.
     handshakeTimeout: 10s
-    # true: clients see the product Understudy instead of RabbitMQ; see docs/compatibility.md.
+    # Tell clients that the product is Understudy instead of RabbitMQ. See docs/compatibility.md.
     announceOwnProduct: false
-    # true: a replica counts although its state is not what its last primary had; see docs/troubleshooting.md.
+    # Let a replica serve even if it has diverged from its last primary. Only for recovery; see docs/troubleshooting.md.
     acceptDifferences: false
+    # Log format of the brokers: Text or Json.
+    logFormat: Text
 
   failover:
-    # Without the operator a backup stands once the Lease has not been renewed for this long.
+    # Without the operator, the backups elect a new primary once the Lease has not been renewed for this long.
     leaseDuration: 10s
-    # Silence after which a peer counts as lost; also the longest that confirms wait for a backup that hangs.
+    # A replica that does not respond for this long is considered lost. Confirms wait at most this long for it.
     backupTimeout: 2s
-    # A primary whose disk makes no progress for this long is replaced.
+    # Replace a primary that makes no progress in writing its log for this long.
     stallTimeout: 10s
-    # Manual: a person names who goes on.
+    # With Manual, the cluster is unavailable after losing its primary until an administrator chooses a new one.
     promotion: Automatic
   primary:
-    # Handed the role once it has been in sync for half a minute, no sooner than a minute after the last change of primary.
+    # The operator switches over to this pod once it has been in sync for 30 seconds and the primary has not changed for
+    # one minute.
     preferred: payments-0
   replication:
-    # What backups that catch up may take of the primary's network, all together, in bytes a second.
+    # Maximum total rate at which the primary sends catch-up data to backups, in bytes per second.
     catchUpBandwidth: 50Mi
-    # Others wait for their turn.
+    # Maximum number of backups that resync at the same time.
     maxCatchUps: 1
-    # Of queues and exchanges that do not say so themselves (x-understudy-replicate): all, configuration or none.
+    # Replication mode of queues and exchanges without x-understudy-replicate: all, configuration or none.
     default: all
   update:
-    # Supervised: the hand-over at the end of an update is a person's.
+    # With Supervised, a rolling update waits for an administrator to perform the final switchover.
     strategy: Automatic
-    # Times at which pods that work may be replaced, in UTC.
+    # Maintenance windows for rolling updates, in UTC.
     windows:
       - days: [Saturday, Sunday]
         start: "02:00"
         duration: 180m
   monitoring:
-    # Needs the Prometheus operator.
+    # Requires the Prometheus Operator.
     podMonitor:
       labels:
         release: prometheus

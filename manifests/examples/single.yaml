@@ -1,4 +1,4 @@
-# One broker, no standby: for development. Confirmed messages survive restarts, not the loss of the volume.
+# One broker without backups, for development. If its volume is lost, all messages are lost.
 apiVersion: understudy.dev/v1alpha1
 kind: BrokerCluster
 metadata:

@@ -11,46 +11,50 @@ use crate::amount::Amount;
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("!has(self.saslTlsOnly) || has(self.tls)").message(
-    "clients.saslTlsOnly without clients.tls: nobody could log in so"
+    "clients.saslTlsOnly requires clients.tls: configure TLS or remove saslTlsOnly"
 ), validation = Rule::new("!(has(self.plaintext) && self.plaintext == 'Refuse') || has(self.tls)").message(
-    "clients.plaintext is Refuse and there is no clients.tls: no client could come in"
+    "clients.plaintext is Refuse, which requires clients.tls: configure TLS or set plaintext to Serve"
 ))]
 pub struct Clients {
-    /// What happens to a client that reaches a backup: `Relay`, its bytes go to the primary; `Refuse`, it is closed with a
-    /// text that names the primary.
+    /// How a backup handles client connections. `Relay` proxies them to the primary. `Refuse` closes them with a
+    /// message that names the primary. Default: `Relay`.
     #[serde(default)]
     pub backup_connections: BackupConnections,
-    /// AMQP over TLS, at port 5671. If absent there is none.
+    /// Enables AMQP over TLS on port 5671. With neither `secretName` nor `issuer`, the operator issues the certificate
+    /// and publishes its CA as `ca.crt` in the Secret `NAME-client-tls`. Brokers reload a renewed certificate without a
+    /// restart. Default: no TLS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<ClientTls>,
-    /// AMQP without encryption, at port 5672: `Serve` or `Refuse`.
+    /// Whether to serve unencrypted AMQP on port 5672. `Refuse` requires `tls`. Default: `Serve`.
     #[serde(default)]
     pub plaintext: Plaintext,
-    /// Connections that one broker takes; one more is refused (530). If absent: 16384.
+    /// Maximum number of client connections per broker. Further connections are refused with reply code 530. Default:
+    /// `16384`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_048_576))]
     pub max_connections: Option<i32>,
-    /// Channels on one connection. If absent: 2047.
+    /// Maximum number of channels per connection. Default: `2047`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65_535))]
     pub max_channels_per_connection: Option<i32>,
-    /// Largest message. If absent: 128Mi.
+    /// Maximum size of a message body in bytes, at most `512Mi`. Default: `128Mi`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_message_size: Option<Amount>,
-    /// A channel that holds a delivery for longer than this without acknowledging it is closed (406), like `30m`; `0s`: never.
-    /// Changes without a restart. If absent: 30m.
+    /// Time that a delivery may stay unacknowledged before its channel is closed with reply code 406. At most `1440m`;
+    /// `0s` disables the timeout. Changes apply without a restart. Default: `30m`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[0-9]+(ms|s|m)$"), length(max = 10))]
     pub consumer_timeout: Option<String>,
-    /// A refused login is answered after this time, like `1s`, at most `30s`. If absent: 1s.
+    /// Delay before the broker answers a failed login, at most `30s`. Default: `1s`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[0-9]+(ms|s|m)$"), length(max = 10))]
     pub login_failure_delay: Option<String>,
-    /// Ways to log in. `EXTERNAL`, by a client's certificate, is offered only to clients that have shown one. If absent: all.
+    /// SASL mechanisms offered to clients. `EXTERNAL` is offered only to clients that present a certificate. Default:
+    /// all three.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 3))]
     pub sasl_mechanisms: Vec<SaslMechanism>,
-    /// Those of them that are offered over TLS alone.
+    /// SASL mechanisms that are offered only on TLS connections. Requires `tls`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 3))]
     pub sasl_tls_only: Vec<SaslMechanism>,
@@ -91,56 +95,61 @@ pub enum Plaintext {
     Refuse,
 }
 
-/// The certificate that clients see. Brokers read it again when it changes, without a restart.
+/// TLS settings of the client listener.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new("!(has(self.secretName) && has(self.issuer))").message(
-        "clients.tls takes secretName or issuer, or neither for a certificate of the operator's own authority"
+        "clients.tls cannot have both secretName and issuer: remove one, or remove both to let the operator issue the certificate"
     ),
     validation = Rule::new("!(has(self.clientCertificates) && self.clientCertificates == 'Required') || has(self.clientAuthority)").message(
-        "clients.tls.clientCertificates is Required and there is no clients.tls.clientAuthority to judge them by"
+        "clients.tls.clientCertificates is Required, which needs a CA: set clientAuthority, or set clientCertificates to Optional"
     )
 )]
 pub struct ClientTls {
-    /// A Secret with `tls.crt` and `tls.key`, in the cluster's namespace, that somebody else keeps.
+    /// Name of an existing Secret in the cluster's namespace with the server certificate (`tls.crt`) and key
+    /// (`tls.key`). Cannot be combined with `issuer`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub secret_name: Option<String>,
-    /// cert-manager's: the operator makes a Certificate of the Services' names. Without it and without `secretName` the
-    /// operator issues one of its own; the authority is in the Secret `NAME-client-tls` as `ca.crt`.
+    /// The cert-manager issuer that signs the server certificate. The operator creates a Certificate for the Services'
+    /// DNS names and `dnsNames`. Cannot be combined with `secretName`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub issuer: Option<IssuerRef>,
-    /// Names, beside those of the Services, that clients reach the brokers by, such as a load balancer's.
+    /// DNS names to add to the server certificate besides those of the Services, such as a load balancer's. Has no
+    /// effect with `secretName`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     pub dns_names: Vec<String>,
-    /// Authorities whose certificates clients may show, in PEM: a key, `ca.crt` if none is given, of a Secret.
+    /// Secret key with the PEM-encoded CA certificates that verify client certificates. Default: clients are not asked
+    /// for a certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_authority: Option<SecretKeyRef>,
-    /// Whether a client without a certificate is served. One that shows a wrong one never is.
+    /// Whether TLS clients must present a certificate. An invalid certificate is always rejected. `Required` needs
+    /// `clientAuthority`. Default: `Optional`.
     #[serde(default)]
     pub client_certificates: ClientCertificates,
-    /// What of a client's certificate is its user's name, for the mechanism EXTERNAL.
+    /// Field of the client certificate that SASL `EXTERNAL` uses as the user name. The `San` values use the first
+    /// subject alternative name of that type. Default: `CommonName`.
     #[serde(default)]
     pub login_from: LoginFrom,
-    /// Lowest version of TLS.
+    /// Minimum TLS version accepted from clients. Default: `1.2`.
     #[serde(default)]
     pub min_version: TlsVersion,
 }
 
-/// Who signs, as cert-manager names it.
+/// Reference to a cert-manager issuer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct IssuerRef {
-    /// The issuer's name.
+    /// Name of the issuer.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
-    /// `Issuer` or `ClusterIssuer`, or another one's kind.
+    /// Kind of the issuer: `Issuer`, `ClusterIssuer`, or the kind of an external issuer. Default: `Issuer`.
     #[serde(default = "default_issuer_kind")]
     #[schemars(length(min = 1, max = 63))]
     pub kind: String,
-    /// The API group of that kind.
+    /// API group of the issuer. Default: `cert-manager.io`.
     #[serde(default = "default_issuer_group")]
     #[schemars(length(min = 1, max = 253))]
     pub group: String,
@@ -157,10 +166,10 @@ fn default_issuer_group() -> String {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SecretKeyRef {
-    /// The Secret's name, in the cluster's namespace.
+    /// Name of the Secret, in the cluster's namespace.
     #[schemars(length(min = 1, max = 253))]
     pub secret_name: String,
-    /// The key in it.
+    /// Key in the Secret that holds the CA certificates. Default: `ca.crt`.
     #[serde(default = "default_authority_key")]
     #[schemars(length(min = 1, max = 253))]
     pub key: String,

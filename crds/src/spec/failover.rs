@@ -8,38 +8,42 @@ use serde::{Deserialize, Serialize};
 
 use crate::amount::Amount;
 
-/// Times of failover: a number and `ms`, `s` or `m`.
+/// Failure detection timeouts and promotion mode. A duration is an integer followed by `ms`, `s` or `m`.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("duration(self.backupTimeout) <= duration(self.leaseDuration)").message(
-    "failover.backupTimeout must not be longer than failover.leaseDuration"
+    "failover.backupTimeout must not be longer than failover.leaseDuration: lower backupTimeout or raise leaseDuration"
 ))]
 pub struct Failover {
-    /// Without the operator, a backup stands once the Lease has not been renewed for this long. The primary renews it twice as
-    /// often: an idle cluster writes nothing else to the API server.
+    /// Time without a Lease renewal after which the backups elect a new primary without the operator. The primary
+    /// renews the Lease twice in this time, so a lower value causes more API server writes. From `1s` to `10m`.
+    /// Default: `10s`.
     #[serde(default = "default_lease_duration")]
     #[schemars(regex(pattern = "^[0-9]+(ms|s|m)$"), length(max = 10))]
     #[x_kube(validation = Rule::new("duration(self) >= duration('1s') && duration(self) <= duration('10m')").message(
-        "failover.leaseDuration must lie between 1s and 10m"
+        "failover.leaseDuration must be between 1s and 10m"
     ))]
     pub lease_duration: String,
-    /// Silence after which a peer counts as lost; also the longest that confirms wait for a backup that hangs.
+    /// Time without a response after which a primary or backup is considered lost. It is also the longest that confirms
+    /// wait for an unresponsive backup. From `200ms` to `5m`, and at most `leaseDuration`. Default: `2s`.
     #[serde(default = "default_backup_timeout")]
     #[schemars(regex(pattern = "^[0-9]+(ms|s|m)$"), length(max = 10))]
     #[x_kube(validation = Rule::new("duration(self) >= duration('200ms') && duration(self) <= duration('5m')").message(
-        "failover.backupTimeout must lie between 200ms and 5m"
+        "failover.backupTimeout must be between 200ms and 5m"
     ))]
     pub backup_timeout: String,
-    /// A primary whose journal has made no progress for this long is replaced.
+    /// Time without progress in writing its log after which the primary is replaced. It is also the accumulated delay
+    /// at which a backup counts as slow. From `1s` to `10m`. Default: `10s`.
     #[serde(default = "default_stall_timeout")]
     #[schemars(regex(pattern = "^[0-9]+(ms|s|m)$"), length(max = 10))]
     #[x_kube(validation = Rule::new("duration(self) >= duration('1s') && duration(self) <= duration('10m')").message(
-        "failover.stallTimeout must lie between 1s and 10m"
+        "failover.stallTimeout must be between 1s and 10m"
     ))]
     pub stall_timeout: String,
-    /// `Automatic`: a backup is elected as soon as the primary is lost. `Manual`: nothing is served until a person names one
-    /// that is in sync, by the annotation `understudy.dev/switchover` or `kubectl understudy switchover --to POD`. A cluster that
-    /// was stopped waits for that, too. Hand-overs are made either way.
+    /// How a lost primary is replaced. `Automatic` elects an in-sync backup immediately. With `Manual`, the cluster is
+    /// unavailable, also after a restart of all replicas, until you choose an in-sync replica with `kubectl understudy
+    /// switchover --to POD` or the annotation `understudy.dev/switchover`. Switchovers work in both modes. Default:
+    /// `Automatic`.
     #[serde(default)]
     pub promotion: Promotion,
 }
@@ -78,27 +82,29 @@ impl Default for Failover {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Primary {
-    /// Pod that should be the primary, like `orders-0`. An election prefers it among those equally far; while another one
-    /// serves the role is handed over to it once it has been in sync for half a minute, and no sooner than a minute after the
-    /// last change of primary.
+    /// Name of the pod that should be the primary, such as `orders-0`. It wins an election among equally up-to-date
+    /// replicas. If another pod is the primary, the operator switches over once this pod has been in sync for 30
+    /// seconds and the primary has not changed for one minute. Default: no preference.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub preferred: Option<String>,
 }
 
-/// How backups get what they lack, and what they get at all.
+/// Default replication mode, and limits for backups that are catching up.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Replication {
-    /// Bytes a second that the primary gives to backups which catch up, all together, like `50Mi`. If absent: no limit.
+    /// Maximum total rate at which the primary sends catch-up data to backups, in bytes per second, such as `50Mi`.
+    /// Must be at least `1Mi` times `maxCatchUps`. Default: unlimited.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub catch_up_bandwidth: Option<Amount>,
-    /// Backups that catch up at the same time; the others wait for their turn.
+    /// Maximum number of backups that resync from a snapshot at the same time. Others wait. Default: `1`.
     #[serde(default = "default_max_catch_ups")]
     #[schemars(range(min = 1, max = 8))]
     pub max_catch_ups: i32,
-    /// What becomes of queues and exchanges that do not say so themselves (`x-understudy-replicate`): `all`, they and their
-    /// messages are on every replica; `configuration`, they are, empty; `none`, they are on the primary alone.
+    /// Replication mode of queues and exchanges declared without `x-understudy-replicate`. `all` replicates definitions
+    /// and messages, `configuration` only definitions, and `none` nothing. A failover or switchover loses whatever is
+    /// not replicated, including confirmed messages. Default: `all`.
     #[serde(default)]
     pub default: Replicate,
 }

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::status::BrokerClusterStatus;
 
-pub use broker::Broker;
+pub use broker::{Broker, LogFormat};
 pub use clients::{
     BackupConnections, ClientCertificates, ClientTls, Clients, IssuerRef, LoginFrom, Plaintext, SaslMechanism,
     SecretKeyRef, TlsVersion,
@@ -36,7 +36,7 @@ pub use resources::{Memory, Resources};
 pub use service::{Service, ServiceType, TrafficPolicy};
 pub use storage::{Retention, Storage, WhatToDo};
 
-/// A hot-standby message broker: one primary, the other replicas backups that hold every confirmed message.
+/// Desired state of a broker cluster: one primary that serves clients, and backups that replicate its log.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "understudy.dev",
@@ -48,7 +48,7 @@ pub use storage::{Retention, Storage, WhatToDo};
     namespaced,
     derive = "PartialEq",
     status = "BrokerClusterStatus",
-    doc = "A hot-standby AMQP broker: one primary, and backups that hold every confirmed message and take over when it dies.",
+    doc = "A hot-standby AMQP 0-9-1 broker cluster. In-sync backups hold every confirmed message and take over if the primary fails.",
     scale(
         spec_replicas_path = ".spec.replicas",
         status_replicas_path = ".status.replicas",
@@ -58,19 +58,19 @@ pub use storage::{Retention, Storage, WhatToDo};
         name = "Primary",
         type_ = "string",
         json_path = ".status.primary",
-        description = "The replica that serves clients"
+        description = "Pod that serves clients"
     ),
     printcolumn(
         name = "Epoch",
         type_ = "integer",
         json_path = ".status.epoch",
-        description = "Counts the primaries the cluster has had"
+        description = "Increases with every change of primary"
     ),
     printcolumn(
         name = "In-Sync",
         type_ = "integer",
         json_path = ".status.inSyncReplicas",
-        description = "Replicas that hold every confirmed message, the primary included"
+        description = "Number of in-sync replicas, including the primary"
     ),
     printcolumn(name = "Ready", type_ = "string", json_path = r#".status.conditions[?(@.type=="Ready")].status"#),
     printcolumn(
@@ -81,91 +81,102 @@ pub use storage::{Retention, Storage, WhatToDo};
     ),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     validation = Rule::new("self.metadata.name.size() <= 40 && self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')").message(
-        "a BrokerCluster's name becomes part of Service and pod names: at most 40 characters, lower case letters, digits and '-', starting with a letter"
+        "metadata.name is used in Service and pod names: use at most 40 lowercase letters, digits and '-', starting with a letter and not ending with '-'"
     ),
     // Here, where the status is seen: a size that no volume has got can be taken back.
     validation = Rule::new(
         "quantity(string(self.spec.storage.size)).compareTo(quantity(string(oldSelf.spec.storage.size))) >= 0 || (has(oldSelf.status) && has(oldSelf.status.volumeSize) && quantity(string(self.spec.storage.size)).compareTo(quantity(string(oldSelf.status.volumeSize))) >= 0)"
-    ).message("storage.size can only grow: a volume cannot be made smaller").field_path(".spec.storage.size"),
+    ).message("storage.size can only grow, because volumes cannot shrink: use at least the previous size, or status.volumeSize after a failed expansion").field_path(".spec.storage.size"),
 )]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("!has(self.minInSync) || self.minInSync <= self.replicas").message(
-    "minInSync must not be greater than replicas: no message could ever be confirmed"
+    "minInSync must not be greater than replicas, or no message could be confirmed: lower minInSync or add replicas"
 ))]
 pub struct BrokerClusterSpec {
-    /// Brokers in the cluster, the primary included. Odd or even makes no difference: there is no majority vote.
+    /// Number of brokers, including the primary. An even number is fine, because elections need no majority. Default:
+    /// `3`.
     #[serde(default = "default_replicas")]
     #[schemars(range(min = 1, max = 9))]
     pub replicas: i32,
-    /// Image of the broker; the operator's own default if absent.
+    /// Container image of the brokers. Default: the operator's `UNDERSTUDY_BROKER_IMAGE`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     pub image: Option<String>,
-    /// When the kubelet fetches the image.
+    /// Pull policy for the broker image. Default: `IfNotPresent`.
     #[serde(default)]
     pub image_pull_policy: PullPolicy,
-    /// Secrets by which the kubelet may fetch the image, in the cluster's namespace.
+    /// Secrets in the cluster's namespace that hold credentials for pulling the broker image.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     pub image_pull_secrets: Vec<LocalRef>,
-    /// How many replicas, the primary included, must hold a message before its publisher gets a confirm. With fewer in
-    /// sync nothing is confirmed. Changes without a restart. If absent: 2, or 1 with one replica.
+    /// Minimum number of in-sync replicas, including the primary, needed to confirm a message. With fewer, publishers
+    /// receive no confirms. Must not exceed `replicas`. Changes apply without a restart. Default: `2`, or `1` with one
+    /// replica.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 9))]
     pub min_in_sync: Option<i32>,
-    /// What a confirm of a persistent message means: `Fsync`, on the disk of every in-sync replica; `Replicated`, in their memory.
+    /// When a persistent message is confirmed. `Fsync`: once it is on the disk of every in-sync replica. `Replicated`:
+    /// once it is in the memory of every in-sync replica; confirmed messages can be lost if all of them crash together.
+    /// Default: `Fsync`.
     #[serde(default)]
     #[x_kube(validation = Rule::new("self == oldSelf").message(
-        "durability cannot be changed on a running cluster: make a new one and move the messages"
+        "durability cannot be changed: create a new cluster and move the messages to it"
     ))]
     pub durability: Durability,
-    /// Volumes.
+    /// Persistent volume of each replica.
     #[serde(default)]
     pub storage: Storage,
-    /// What each broker is granted.
+    /// Resource requests and limits of the broker container. CPU and memory always get both a request and a limit, so
+    /// that a ResourceQuota admits the pod.
     #[serde(default)]
     pub resources: Resources,
-    /// How each broker uses its memory.
+    /// Message cache size and memory alarm threshold of each broker.
     #[serde(default)]
     pub memory: Memory,
-    /// How each broker keeps its log, and what it does beside. Nothing here is needed for an ordinary cluster.
+    /// Advanced broker settings. A change starts a rolling update.
     #[serde(default)]
     pub broker: Broker,
-    /// Which nodes the pods run on.
+    /// Placement of the broker pods on nodes.
     #[serde(default)]
     pub scheduling: Scheduling,
-    /// What else the pods are to have.
+    /// Overrides merged into the pod template that the operator generates. Objects merge field by field. Containers,
+    /// volumes, environment variables and image pull Secrets merge by name, ports by number, volume mounts by path and
+    /// host aliases by IP address. Other lists are replaced.
     #[serde(default)]
     pub pod_template: PodTemplate,
-    /// The Service that follows the primary.
+    /// Settings of the Service that routes to the primary and has the cluster's name. The Service `NAME-any`, which
+    /// covers all brokers, is always internal.
     #[serde(default)]
     pub service: Service,
-    /// How clients come in, and what they may cost.
+    /// Listeners, authentication and limits for AMQP clients.
     #[serde(default)]
     pub clients: Clients,
-    /// Who may log in from the beginning.
+    /// The initial user, which has full access to every virtual host. The operator publishes its `username`,
+    /// `password`, `host`, `port` and `uri` in the Secret `NAME-user`.
     #[serde(default)]
     pub users: Users,
-    /// Queues, exchanges, users, permissions, policies and so on that the cluster is to have, as JSON in the format of RabbitMQ's
-    /// definitions file. Imported once a primary serves, and again whenever the ConfigMap changes; what it does not name is left alone.
+    /// ConfigMap with virtual hosts, users, permissions, policies, exchanges, queues and bindings in RabbitMQ's JSON
+    /// definitions format. It is imported when a primary first serves and whenever it changes. Objects that it does not
+    /// list are left unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub definitions: Option<ConfigMapKeyRef>,
-    /// When the role of the primary passes on.
+    /// Failure detection timeouts and promotion mode.
     #[serde(default)]
     pub failover: Failover,
-    /// Which pod should be the primary.
+    /// Preferred placement of the primary.
     #[serde(default)]
     pub primary: Primary,
-    /// What backups get, and how fast.
+    /// Default replication mode, and limits for backups that are catching up.
     #[serde(default)]
     pub replication: Replication,
-    /// How changes reach the pods.
+    /// Rolling update settings. When the pod template changes, the operator replaces the backups one at a time, waits
+    /// for each to be in sync, performs a switchover, and replaces the old primary last.
     #[serde(default)]
     pub update: Update,
-    /// Objects for the Prometheus operator.
+    /// Integration with the Prometheus Operator.
     #[serde(default)]
     pub monitoring: Monitoring,
-    /// Who may reach the pods.
+    /// NetworkPolicy for the broker pods.
     #[serde(default)]
     pub network_policies: NetworkPolicies,
 }

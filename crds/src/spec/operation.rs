@@ -5,34 +5,35 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A pod is replaced when its template changes: backups one by one, each awaited in sync, then a hand-over, the old primary
-/// last.
+/// Rolling update settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Update {
-    /// `Automatic`: all of it. `Supervised`: the hand-over is a person's, by `kubectl understudy switchover`; until then the
-    /// old primary goes on. With one replica, whose restart clients wait for, until somebody deletes its pod.
+    /// How a rolling update replaces the primary. `Automatic` performs the switchover. `Supervised` updates the backups
+    /// and then waits for you to run `kubectl understudy switchover` or, with one replica, to delete the pod. Default:
+    /// `Automatic`.
     #[serde(default)]
     pub strategy: UpdateStrategy,
-    /// When pods that work may be replaced. Outside these times a changed template waits; a pod that does no work and is not
-    /// getting there is replaced all the same, and what changes without a restart does not wait. If absent: at any time.
+    /// Weekly maintenance windows in which a rolling update may replace working pods. An unfinished update resumes in
+    /// the next window. Failing pods are replaced at any time, and changes that need no restart apply at once. Default:
+    /// no restriction.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 14))]
     pub windows: Vec<MaintenanceWindow>,
 }
 
-/// A time of the week, in UTC. An update that has begun in it is not begun anew by the next one, but goes on there.
+/// A weekly maintenance window, in UTC.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MaintenanceWindow {
-    /// Days on which it begins. If absent: each.
+    /// Days of the week on which the window opens, in UTC. Default: every day.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 7))]
     pub days: Vec<Day>,
-    /// When it begins, in UTC, like `02:30`.
+    /// Time of day at which the window opens, as `HH:MM` in UTC, such as `02:30`.
     #[schemars(regex(pattern = "^([01][0-9]|2[0-3]):[0-5][0-9]$"))]
     pub start: String,
-    /// How long it lasts, 10m to 1440m, like `120m`.
+    /// Length of the window in minutes, from `10m` to `1440m`.
     #[schemars(regex(pattern = "^[0-9]+m$"), length(max = 5))]
     pub duration: String,
 }
@@ -60,7 +61,7 @@ pub enum UpdateStrategy {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Monitoring {
-    /// A PodMonitor for this cluster's pods. Needs the Prometheus operator.
+    /// Creates a PodMonitor for this cluster's brokers. Requires the Prometheus Operator. Default: no PodMonitor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod_monitor: Option<PodMonitor>,
 }
@@ -68,20 +69,21 @@ pub struct Monitoring {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PodMonitor {
-    /// Labels by which a Prometheus finds it.
+    /// Labels of the PodMonitor, to match the `podMonitorSelector` of your Prometheus.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// Between two scrapes, like `15s`. If absent: what that Prometheus has as its default.
+    /// Scrape interval, such as `15s`. Default: the global interval of Prometheus.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[0-9]+(ms|s|m)$"), length(max = 10))]
     pub interval: Option<String>,
 }
 
-/// A NetworkPolicy for the pods: AMQP and metrics are open to all, what replicas and the operator say to each other is not.
+/// NetworkPolicy for the broker pods.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NetworkPolicies {
-    /// Whether there is one.
+    /// Create a NetworkPolicy that restricts the replication port to this cluster's brokers and the operator. The AMQP
+    /// and metrics ports stay open. Default: `true`.
     #[serde(default = "enabled")]
     pub enabled: bool,
 }

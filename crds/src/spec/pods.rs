@@ -25,11 +25,11 @@ impl PullPolicy {
     }
 }
 
-/// An object of the cluster's namespace, by name.
+/// Reference to an object in the cluster's namespace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct LocalRef {
-    /// Its name.
+    /// Name of the Secret.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
 }
@@ -37,26 +37,28 @@ pub struct LocalRef {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Scheduling {
-    /// Whether two of the cluster's pods may share a node: `Preferred`, if there is no other way; `Required`, never.
+    /// Pod anti-affinity between this cluster's brokers. `Preferred` puts them on different nodes where possible.
+    /// `Required` never puts two on one node. Default: `Preferred`.
     #[serde(default)]
     pub spread: Spread,
-    /// Labels that a node must have.
+    /// Labels that a node must have to run a broker pod.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub node_selector: BTreeMap<String, String>,
-    /// Taints that the pods put up with.
+    /// Tolerations of the broker pods.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     pub tolerations: Vec<Toleration>,
-    /// How evenly the pods lie over zones, racks and so on. If absent: over nodes, as far as it goes.
+    /// Constraints that spread this cluster's pods across zones, racks or other topology domains. Default: spread
+    /// across nodes where possible.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     pub topology_spread_constraints: Vec<TopologySpread>,
-    /// As in a pod's spec. What it says of `nodeAffinity`, `podAffinity` and `podAntiAffinity` replaces what follows from
-    /// `spread`.
+    /// Affinity of the broker pods, in the format of a Pod's `spec.affinity`. A `podAntiAffinity` here replaces the
+    /// rule generated from `spread`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "any_object")]
     pub affinity: Option<Value>,
-    /// The pods' PriorityClass.
+    /// Name of the PriorityClass of the broker pods.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub priority_class_name: Option<String>,
@@ -70,40 +72,40 @@ pub enum Spread {
     Required,
 }
 
-/// As in a pod's spec.
+/// A toleration, as in a Pod's `spec.tolerations`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Toleration {
-    /// The taint's key; all if absent.
+    /// Taint key to tolerate. Omit it, with the operator `Exists`, to match every key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
-    /// `Equal`, the default, or `Exists`.
+    /// `Equal` matches taints with the given key and value. `Exists` matches any value. Default: `Equal`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operator: Option<String>,
-    /// The taint's value.
+    /// Taint value to match with the operator `Equal`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<String>,
-    /// `NoSchedule`, `PreferNoSchedule` or `NoExecute`; all if absent.
+    /// Taint effect to match: `NoSchedule`, `PreferNoSchedule` or `NoExecute`. Default: all effects.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub effect: Option<String>,
-    /// How long a pod stays on a node with the taint `NoExecute`, in seconds; for ever if absent.
+    /// Seconds that a pod stays on a node after a matching `NoExecute` taint is added. Default: unlimited.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 2_147_483_647))]
     pub toleration_seconds: Option<i64>,
 }
 
-/// As in a pod's spec; it is about the cluster's own pods.
+/// A topology spread constraint. The operator adds the label selector for this cluster's pods.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TopologySpread {
-    /// By how many pods two domains may differ.
+    /// Maximum difference in the number of broker pods between two topology domains. Default: `1`.
     #[serde(default = "one")]
     #[schemars(range(min = 1, max = 9))]
     pub max_skew: i32,
-    /// The node label whose values are the domains, like `topology.kubernetes.io/zone`.
+    /// Node label whose values identify the topology domains, such as `topology.kubernetes.io/zone`.
     #[schemars(length(min = 1, max = 317))]
     pub topology_key: String,
-    /// Whether a pod that would break it is made all the same.
+    /// Whether a pod that would exceed `maxSkew` is scheduled anyway or stays pending. Default: `ScheduleAnyway`.
     #[serde(default)]
     pub when_unsatisfiable: WhenUnsatisfiable,
 }
@@ -129,16 +131,16 @@ impl WhenUnsatisfiable {
     }
 }
 
-/// Laid over the pod template that the operator makes. Objects are merged field by field; in lists of containers, volumes, mounts,
-/// variables and ports what has the same name (mounts: path) is merged and the rest added; other lists are replaced.
+/// Overrides merged into the pod template that the operator generates.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PodTemplate {
-    /// Labels and annotations of the pods, beside the operator's own.
+    /// Additional labels and annotations of the broker pods. Keys that start with `app.kubernetes.io/` or
+    /// `understudy.dev/` are reserved.
     #[serde(default)]
     pub metadata: Metadata,
-    /// Parts of a pod's spec, for example another container. Image, command and arguments of the container `broker` are not to
-    /// be had here.
+    /// Partial Pod spec to merge, for example to add a sidecar container. It cannot set `image`, `command` or `args` of
+    /// the container `broker`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "any_object")]
     pub spec: Option<Value>,
@@ -147,10 +149,10 @@ pub struct PodTemplate {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct Metadata {
-    /// Labels.
+    /// Labels to add to the broker pods.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// Annotations.
+    /// Annotations to add to the broker pods.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
 }

@@ -7,29 +7,31 @@ use serde::{Deserialize, Serialize};
 
 use crate::amount::Amount;
 
-/// Requests and limits of the broker's container. Both are always set, so that a quota never refuses the pod; what is
-/// absent here gets a default (requests 200m and 512Mi, limits 2 and 1Gi, a limit never below its request).
+/// Resource requests and limits of the broker container.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Resources {
-    /// What a node must have free for the pod, by resource.
+    /// Resources reserved for the broker container, by resource name. Default: `cpu: 200m` and `memory: 512Mi`, or the
+    /// limit if that is lower.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub requests: BTreeMap<String, Amount>,
-    /// What the container may use at most, by resource.
+    /// Maximum resources that the broker container may use, by resource name. Default: `cpu: 2` and `memory: 1Gi`, or
+    /// the request if that is higher.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub limits: BTreeMap<String, Amount>,
 }
 
-/// How each broker uses the memory that its container's limit grants it.
+/// Message cache size and memory alarm threshold of each broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Memory {
-    /// Message bodies that are kept in memory; of the others only the index is, and they are read from disk ahead of their
-    /// consumers. If absent: 40 % of the container's memory limit.
+    /// Bytes of message bodies to keep in memory. Other bodies stay on disk and are read ahead of their consumers. Must
+    /// be below `watermarkPercent` of the memory limit. Default: 40% of the memory limit, or half of `watermarkPercent`
+    /// if that is lower.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub budget: Option<Amount>,
-    /// While the primary or an in-sync backup uses more of its memory limit than this, publishers wait; consumers and
-    /// acknowledgements do not. They go on once it uses 5 % of the limit less.
+    /// Block publishers while the primary or an in-sync backup uses more than this percentage of its memory limit. They
+    /// are unblocked 5 percentage points lower. Deliveries and acknowledgements continue. Default: `80`.
     #[serde(default = "default_watermark_percent")]
     #[schemars(range(min = 10, max = 100))]
     pub watermark_percent: i32,

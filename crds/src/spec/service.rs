@@ -8,43 +8,45 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The Service `NAME`, behind which the primary stands. `NAME-any`, over all pods, stays inside the cluster.
+/// Settings of the Service that routes to the primary.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new("!has(self.externalTrafficPolicy) || (has(self.type) && self.type != 'ClusterIP')").message(
-        "service.externalTrafficPolicy is for the types NodePort and LoadBalancer"
+        "service.externalTrafficPolicy applies only to NodePort and LoadBalancer Services: change service.type or remove the field"
     ),
     validation = Rule::new(
         "!(has(self.loadBalancerClass) || has(self.loadBalancerSourceRanges)) || (has(self.type) && self.type == 'LoadBalancer')"
-    ).message("service.loadBalancerClass and service.loadBalancerSourceRanges are for the type LoadBalancer")
+    ).message("service.loadBalancerClass and service.loadBalancerSourceRanges apply only to LoadBalancer Services: change service.type or remove the fields")
 )]
 pub struct Service {
-    /// `ClusterIP`, `NodePort` or `LoadBalancer`.
+    /// Type of the Service. Default: `ClusterIP`.
     #[serde(default, rename = "type")]
     pub kind: ServiceType,
-    /// Annotations of the Service, for example what a cloud's load balancer is told by.
+    /// Annotations to add to the Service, for example to configure a cloud load balancer.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
-    /// Labels of the Service, beside the operator's own.
+    /// Labels to add to the Service.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// `Cluster`, or `Local`: traffic enters at the primary's node alone and keeps the client's address.
+    /// Routing of external traffic, for the types `NodePort` and `LoadBalancer`. `Local` accepts traffic only on the
+    /// primary's node and preserves the client's IP address. Default: `Cluster`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub external_traffic_policy: Option<TrafficPolicy>,
-    /// The load balancer's class, if there are several.
+    /// Load balancer implementation to use, for the type `LoadBalancer`. Default: the Kubernetes cluster's default
+    /// implementation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub load_balancer_class: Option<String>,
-    /// Who may reach the load balancer, as CIDRs.
+    /// CIDR ranges that may connect to the load balancer, for the type `LoadBalancer`. Default: no restriction.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub load_balancer_source_ranges: Vec<String>,
-    /// The Service's port for AMQP without encryption.
+    /// Service port for unencrypted AMQP. Default: `5672`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65_535))]
     pub amqp_port: Option<i32>,
-    /// The Service's port for AMQP over TLS.
+    /// Service port for AMQP over TLS. Must differ from `amqpPort`. Default: `5671`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65_535))]
     pub amqps_port: Option<i32>,

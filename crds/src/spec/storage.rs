@@ -8,44 +8,46 @@ use serde::{Deserialize, Serialize};
 
 use crate::amount::Amount;
 
-/// The volume of each replica.
+/// Persistent volume of each replica.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new(
         "has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)"
-    ).message("storage.storageClassName cannot be changed: the volumes exist already"),
+    ).message("storage.storageClassName cannot be changed, because the volumes already exist: create a new cluster to use another StorageClass"),
     validation = Rule::new(
         "!has(self.freeWatermark) || quantity(string(self.freeWatermark)).add(quantity(string(self.freeWatermark))).compareTo(quantity(string(self.size))) <= 0"
-    ).message("storage.freeWatermark must be at most half of storage.size: publishers would hardly ever go on")
+    ).message("storage.freeWatermark must be at most half of storage.size, or publishers would be blocked too early: lower freeWatermark or raise size")
 )]
 pub struct Storage {
-    /// Of each replica's volume. It can grow, if the storage class allows that, and never shrink; a growth that does not come about can
-    /// be taken back, as far as `status.volumeSize`.
+    /// Size of each replica's volume in bytes. It can be increased if the StorageClass allows volume expansion. Volumes
+    /// cannot shrink, but after a failed expansion you can lower the value to `status.volumeSize`. Default: `8Gi`.
     #[serde(default = "default_size")]
     pub size: Amount,
-    /// The namespace's default class if absent.
+    /// StorageClass of the volumes. Default: the Kubernetes cluster's default StorageClass.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub storage_class_name: Option<String>,
-    /// While less than this is free on the volume of the primary or of an in-sync backup, publishers wait; consumers and
-    /// acknowledgements do not. They go on once a fifth more is free. 0 turns it off. If absent: a tenth of the volume, at
-    /// least 64Mi and at most 2Gi.
+    /// Block publishers while the primary or an in-sync backup has fewer free bytes than this on its volume. They are
+    /// unblocked at 20% above this value. Deliveries and acknowledgements continue. At most half of `size`; `0`
+    /// disables the disk alarm. Default: 10% of the volume, at least `64Mi` and at most `2Gi`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub free_watermark: Option<Amount>,
-    /// What becomes of the volumes with the messages on them.
+    /// Whether PersistentVolumeClaims are kept when the cluster is deleted or scaled down.
     #[serde(default)]
     pub retention: Retention,
 }
 
-/// What becomes of volumes that no pod has any more.
+/// Retention policy for PersistentVolumeClaims.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Retention {
-    /// When the BrokerCluster is deleted. `Retain`: a cluster of the same name finds its messages again.
+    /// What happens to the PersistentVolumeClaims when the BrokerCluster is deleted. `Retain` keeps them, and a new
+    /// cluster of the same name recovers their messages. `Delete` deletes them with all messages. Default: `Retain`.
     #[serde(default)]
     pub when_deleted: WhatToDo,
-    /// When `replicas` becomes smaller.
+    /// Whether the PersistentVolumeClaims of removed replicas are kept or deleted when `replicas` is reduced. Default:
+    /// `Retain`.
     #[serde(default)]
     pub when_scaled: WhatToDo,
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::clients::in_range;
 use super::{InvalidCluster, amounts, times};
 use crate::amount::Amount;
-use crate::spec::Broker;
+use crate::spec::{Broker, LogFormat};
 
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
@@ -28,6 +28,7 @@ pub struct BrokerOptions {
     pub handshake_timeout: Option<Duration>,
     pub announce_own_product: bool,
     pub accept_differences: bool,
+    pub log_format: LogFormat,
 }
 
 pub(super) fn parse(broker: &Broker) -> Result<BrokerOptions, InvalidCluster> {
@@ -67,5 +68,6 @@ pub(super) fn parse(broker: &Broker) -> Result<BrokerOptions, InvalidCluster> {
         handshake_timeout: time("spec.broker.handshakeTimeout", &broker.handshake_timeout, MINUTE / 60, MINUTE * 2)?,
         announce_own_product: broker.announce_own_product,
         accept_differences: broker.accept_differences,
+        log_format: broker.log_format,
     })
 }

@@ -8,45 +8,46 @@ use crate::amount::{Amount, AmountError};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidCluster {
     #[error(
-        "metadata.name {name:?} cannot be part of Service and pod names: use at most {MAX_NAME_BYTES} lower case letters, digits and '-', \
-         starting with a letter and not ending with '-'"
+        "metadata.name {name:?} cannot be used in Service and pod names: use at most {MAX_NAME_BYTES} lowercase letters, \
+         digits and '-', starting with a letter and not ending with '-'"
     )]
     Name { name: String },
-    #[error("the object has no {0}: it was not read from an API server")]
+    #[error("the object has no {0}: read it from the API server")]
     NotStored(&'static str),
     #[error("spec.replicas is {0}: choose {MIN_REPLICAS} to {MAX_REPLICAS}")]
     Replicas(i32),
-    #[error(
-        "spec.minInSync is {min_in_sync} with spec.replicas {replicas}: choose 1 to {replicas}, or no message could ever be confirmed"
-    )]
+    #[error("spec.minInSync is {min_in_sync}, but spec.replicas is {replicas}: choose 1 to {replicas}")]
     MinInSync { min_in_sync: i32, replicas: u8 },
     #[error("{field}: {source}")]
     Amount { field: String, source: AmountError },
-    #[error("{0} is zero: give it a size")]
+    #[error("{0} is zero: set a positive quantity")]
     Zero(String),
     #[error(
-        "spec.storage.freeWatermark is {watermark} with spec.storage.size {size}: choose at most half of it, or publishers would hardly \
-         ever go on"
+        "spec.storage.freeWatermark is {watermark}, more than half of spec.storage.size ({size}): lower the watermark \
+         or raise the size"
     )]
     FreeWatermark { watermark: Amount, size: Amount },
     #[error("spec.memory.watermarkPercent is {0}: choose {MIN_MEMORY_WATERMARK} to 100")]
     MemoryWatermark(i32),
     #[error(
-        "spec.memory.budget is {budget}: choose less than {percent} % (spec.memory.watermarkPercent) of the memory limit, {limit}, or \
-         publishers would wait for ever"
+        "spec.memory.budget is {budget}, which would keep publishers blocked: choose less than {percent}% \
+         (spec.memory.watermarkPercent) of the memory limit ({limit})"
     )]
     MemoryBudget { budget: Amount, percent: u8, limit: Amount },
-    #[error("spec.resources: the request for {resource}, {request}, is greater than its limit, {limit}")]
+    #[error(
+        "spec.resources: the {resource} request ({request}) exceeds its limit ({limit}): lower the request or raise \
+         the limit"
+    )]
     RequestAboveLimit { resource: String, request: Amount, limit: Amount },
-    #[error("{field} {text:?} is not a time: write a whole number and ms, s or m, like 500ms")]
+    #[error("{field} {text:?} is not a duration: use an integer followed by ms, s or m, such as 500ms")]
     Time { field: &'static str, text: String },
-    #[error("{field} {text:?} is not a time of the day: write hours and minutes of UTC, like 02:30")]
+    #[error("{field} {text:?} is not a time of day: use HH:MM in UTC, such as 02:30")]
     TimeOfDay { field: &'static str, text: String },
     #[error("{field} is {text}: choose between {least:?} and {most:?}")]
     TimeRange { field: &'static str, text: String, least: Duration, most: Duration },
     #[error(
-        "spec.failover.backupTimeout is longer than spec.failover.leaseDuration: a lost backup would hold confirms for longer than a lost \
-         primary would"
+        "spec.failover.backupTimeout is longer than spec.failover.leaseDuration: lower backupTimeout or raise \
+         leaseDuration"
     )]
     BackupTimeoutAboveLease,
     #[error("spec.replication.maxCatchUps is {0}: choose 1 to {MAX_CATCH_UPS}")]
@@ -54,23 +55,24 @@ pub enum InvalidCluster {
     #[error("{field} is {value}: choose {least} to {most}")]
     Range { field: &'static str, value: String, least: u64, most: u64 },
     #[error(
-        "spec.clients.plaintext is Refuse and there is no spec.clients.tls: no client could come in; add tls, or serve plaintext"
+        "spec.clients.plaintext is Refuse, which requires spec.clients.tls: configure TLS or set plaintext to Serve"
     )]
     NoListener,
-    #[error("spec.clients.tls has secretName and issuer: leave one of them out")]
+    #[error("spec.clients.tls has both secretName and issuer: remove one")]
     TwoCertificates,
     #[error(
-        "spec.clients.tls.clientCertificates is Required and there is no clientAuthority to judge them by: name its Secret"
+        "spec.clients.tls.clientCertificates is Required, which needs a CA: set clientAuthority, or set \
+         clientCertificates to Optional"
     )]
     NoClientAuthority,
-    #[error("spec.clients.tls.dnsNames: {0:?} is no host name")]
+    #[error("spec.clients.tls.dnsNames: {0:?} is not a valid DNS name: use letters, digits, '-' and '.'")]
     HostName(String),
-    #[error("spec.service.{field} is for the types {types}: change spec.service.type, or leave it out")]
+    #[error("spec.service.{field} applies only to {types} Services: change spec.service.type or remove the field")]
     ServiceField { field: &'static str, types: &'static str },
-    #[error("spec.service.amqpPort and amqpsPort are both {0}: choose two")]
+    #[error("spec.service.amqpPort and amqpsPort are both {0}: choose different ports")]
     SamePort(u16),
-    #[error("{field} is not what a pod's spec has there: {why}")]
+    #[error("{field} does not match the Kubernetes Pod schema: {why}")]
     Shape { field: &'static str, why: String },
-    #[error("spec.podTemplate.{0} is the operator's own: leave it out")]
+    #[error("spec.podTemplate.{0} is reserved for the operator: remove it")]
     Reserved(String),
 }

@@ -32,18 +32,22 @@ pub struct Orders {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Mistake {
     #[error(
-        "spec.primary.preferred {preferred:?} is none of the cluster's pods, {name}-0 to {name}-{last}: none is preferred"
+        "spec.primary.preferred {preferred:?} is not a pod of this cluster and is ignored: choose {name}-0 to \
+         {name}-{last}"
     )]
     Preferred { preferred: String, name: String, last: u8 },
-    #[error("annotation {FENCED_ANNOTATION} names {0:?}, which is none of the cluster's pods: take it out")]
+    #[error("annotation {FENCED_ANNOTATION} names {0:?}, which is not a pod of this cluster: remove that name")]
     Fenced(String),
-    #[error("annotation {FORCE_RECOVERY_ANNOTATION} is {0:?}: give the epoch that the status shows, a number")]
+    #[error("annotation {FORCE_RECOVERY_ANNOTATION} is {0:?}, which is not a number: set it to status.epoch")]
     ForcedRecovery(String),
     #[error(
-        "annotation {annotation} is {text:?}: it knows {known}, and is taken for that; take it off for the opposite"
+        "annotation {annotation} has the unknown value {text:?}, which is treated as {known:?}: set it to {known:?} or \
+         remove it"
     )]
     TakenFor { annotation: &'static str, text: String, known: &'static str },
-    #[error("annotation {annotation} is {text:?}: it knows {known}, and orders nothing as it is")]
+    #[error(
+        "annotation {annotation} has the unknown value {text:?}, which is ignored: set it to {known:?} or remove it"
+    )]
     Ignored { annotation: &'static str, text: String, known: &'static str },
 }
 

@@ -108,13 +108,13 @@ mod tests {
     #[test]
     fn what_makes_no_sense_is_refused() {
         for (start, duration, expected) in [
-            ("2:30", "60m", "spec.update.windows.start \"2:30\" is not a time of the day"),
-            ("24:00", "60m", "is not a time of the day"),
-            ("02:60", "60m", "is not a time of the day"),
-            ("02:+1", "60m", "is not a time of the day"),
+            ("2:30", "60m", "spec.update.windows.start \"2:30\" is not a time of day"),
+            ("24:00", "60m", "is not a time of day"),
+            ("02:60", "60m", "is not a time of day"),
+            ("02:+1", "60m", "is not a time of day"),
             ("02:30", "9m", "spec.update.windows.duration is 9m: choose between"),
             ("02:30", "1441m", "spec.update.windows.duration is 1441m"),
-            ("02:30", "x", "is not a time"),
+            ("02:30", "x", "is not a duration"),
         ] {
             let error = UpdateWindows::parse(&[window(&[], start, duration)]).unwrap_err().to_string();
             assert!(error.contains(expected), "{start} {duration}: {error}");

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use expect_test::{Expect, expect};
-use understudy_crds::{Amount, BrokerCluster, Replicate, ValidatedCluster};
+use understudy_crds::{Amount, BrokerCluster, LogFormat, Replicate, ValidatedCluster};
 
 fn cluster(spec: &str) -> BrokerCluster {
     let spec = spec.lines().map(|line| format!("  {line}\n")).collect::<String>();
@@ -123,6 +123,7 @@ fn an_empty_spec_is_a_cluster_of_three() {
                 handshake_timeout: None,
                 announce_own_product: false,
                 accept_differences: false,
+                log_format: Text,
             },
             users_secret: None,
             definitions: None,
@@ -206,61 +207,59 @@ fn watermarks_and_the_budget_become_bytes() {
 fn impossible_values_are_refused_with_cause_and_cure() {
     refused("replicas: 0", expect!["spec.replicas is 0: choose 1 to 9"]);
     refused("replicas: 300", expect!["spec.replicas is 300: choose 1 to 9"]);
-    refused(
-        "{replicas: 2, minInSync: 3}",
-        expect!["spec.minInSync is 3 with spec.replicas 2: choose 1 to 2, or no message could ever be confirmed"],
-    );
-    refused(
-        "minInSync: 0",
-        expect!["spec.minInSync is 0 with spec.replicas 3: choose 1 to 3, or no message could ever be confirmed"],
-    );
+    refused("{replicas: 2, minInSync: 3}", expect!["spec.minInSync is 3, but spec.replicas is 2: choose 1 to 2"]);
+    refused("minInSync: 0", expect!["spec.minInSync is 0, but spec.replicas is 3: choose 1 to 3"]);
     refused(
         "storage: {size: 8gigs}",
         expect![[
-            r#"spec.storage.size: "8gigs" is not a quantity (write a number and an optional unit, like 500m, 2 or 8Gi)"#
+            r#"spec.storage.size: "8gigs" is not a quantity (use a number with an optional suffix, such as 500m, 2 or 8Gi)"#
         ]],
     );
-    refused("storage: {size: 0}", expect!["spec.storage.size is zero: give it a size"]);
+    refused("storage: {size: 0}", expect!["spec.storage.size is zero: set a positive quantity"]);
     refused(
         "resources: {requests: {memory: 2Gi}, limits: {memory: 1Gi}}",
-        expect!["spec.resources: the request for memory, 2Gi, is greater than its limit, 1Gi"],
+        expect![
+            "spec.resources: the memory request (2Gi) exceeds its limit (1Gi): lower the request or raise the limit"
+        ],
     );
-    refused("resources: {limits: {cpu: 0}}", expect!["spec.resources.limits.cpu is zero: give it a size"]);
+    refused("resources: {limits: {cpu: 0}}", expect!["spec.resources.limits.cpu is zero: set a positive quantity"]);
     refused(
         "resources: {limits: {cpu: many}}",
         expect![[
-            r#"spec.resources.limits.cpu: "many" is not a quantity (write a number and an optional unit, like 500m, 2 or 8Gi)"#
+            r#"spec.resources.limits.cpu: "many" is not a quantity (use a number with an optional suffix, such as 500m, 2 or 8Gi)"#
         ]],
     );
     refused(
         "storage: {size: 1Gi, freeWatermark: 513Mi}",
         expect![
-            "spec.storage.freeWatermark is 513Mi with spec.storage.size 1Gi: choose at most half of it, or publishers would hardly ever go on"
+            "spec.storage.freeWatermark is 513Mi, more than half of spec.storage.size (1Gi): lower the watermark or raise the size"
         ],
     );
     refused(
         "storage: {freeWatermark: some}",
         expect![[
-            r#"spec.storage.freeWatermark: "some" is not a quantity (write a number and an optional unit, like 500m, 2 or 8Gi)"#
+            r#"spec.storage.freeWatermark: "some" is not a quantity (use a number with an optional suffix, such as 500m, 2 or 8Gi)"#
         ]],
     );
     refused("memory: {watermarkPercent: 101}", expect!["spec.memory.watermarkPercent is 101: choose 10 to 100"]);
     refused("memory: {watermarkPercent: 0}", expect!["spec.memory.watermarkPercent is 0: choose 10 to 100"]);
-    refused("memory: {budget: 0}", expect!["spec.memory.budget is zero: give it a size"]);
+    refused("memory: {budget: 0}", expect!["spec.memory.budget is zero: set a positive quantity"]);
     refused(
         "memory: {budget: 820Mi}",
         expect![
-            "spec.memory.budget is 820Mi: choose less than 80 % (spec.memory.watermarkPercent) of the memory limit, 1Gi, or publishers would wait for ever"
+            "spec.memory.budget is 820Mi, which would keep publishers blocked: choose less than 80% (spec.memory.watermarkPercent) of the memory limit (1Gi)"
         ],
     );
     refused(
         "failover: {leaseDuration: '5'}",
-        expect![[r#"spec.failover.leaseDuration "5" is not a time: write a whole number and ms, s or m, like 500ms"#]],
+        expect![[
+            r#"spec.failover.leaseDuration "5" is not a duration: use an integer followed by ms, s or m, such as 500ms"#
+        ]],
     );
     refused(
         "failover: {leaseDuration: 99999999999999999999m}",
         expect![[
-            r#"spec.failover.leaseDuration "99999999999999999999m" is not a time: write a whole number and ms, s or m, like 500ms"#
+            r#"spec.failover.leaseDuration "99999999999999999999m" is not a duration: use an integer followed by ms, s or m, such as 500ms"#
         ]],
     );
     refused(
@@ -270,7 +269,7 @@ fn impossible_values_are_refused_with_cause_and_cure() {
     refused(
         "failover: {leaseDuration: 1s}",
         expect![
-            "spec.failover.backupTimeout is longer than spec.failover.leaseDuration: a lost backup would hold confirms for longer than a lost primary would"
+            "spec.failover.backupTimeout is longer than spec.failover.leaseDuration: lower backupTimeout or raise leaseDuration"
         ],
     );
 }
@@ -281,7 +280,7 @@ fn a_preferred_pod_that_is_gone_is_told_and_not_followed() {
     let parsed = parse("{replicas: 2, primary: {preferred: orders-2}}");
     assert_eq!(parsed.preferred_primary, None);
     expect![[
-        r#"spec.primary.preferred "orders-2" is none of the cluster's pods, orders-0 to orders-1: none is preferred"#
+        r#"spec.primary.preferred "orders-2" is not a pod of this cluster and is ignored: choose orders-0 to orders-1"#
     ]]
     .assert_eq(&mistakes(&parsed));
     assert_eq!(
@@ -316,7 +315,7 @@ fn a_forced_recovery_names_its_epoch() {
     };
     assert_eq!(with("7").forced_recovery, Some(7));
     assert_eq!(with("true").forced_recovery, None);
-    expect![[r#"annotation understudy.dev/force-recovery is "true": give the epoch that the status shows, a number"#]]
+    expect![[r#"annotation understudy.dev/force-recovery is "true", which is not a number: set it to status.epoch"#]]
         .assert_eq(&mistakes(&with("true")));
 }
 
@@ -337,7 +336,7 @@ fn replication_has_its_limits() {
     assert_eq!(parsed.replicate, Replicate::Configuration);
     refused(
         "replication: {catchUpBandwidth: 0}",
-        expect![["spec.replication.catchUpBandwidth is zero: give it a size"]],
+        expect!["spec.replication.catchUpBandwidth is zero: set a positive quantity"],
     );
     refused("replication: {maxCatchUps: 0}", expect![["spec.replication.maxCatchUps is 0: choose 1 to 8"]]);
 }
@@ -357,20 +356,23 @@ fn what_clients_meet() {
     refused(
         "clients: {plaintext: Refuse}",
         expect![
-            "spec.clients.plaintext is Refuse and there is no spec.clients.tls: no client could come in; add tls, or serve plaintext"
+            "spec.clients.plaintext is Refuse, which requires spec.clients.tls: configure TLS or set plaintext to Serve"
         ],
     );
     refused(
         "clients: {tls: {secretName: a, issuer: {name: b}}}",
-        expect!["spec.clients.tls has secretName and issuer: leave one of them out"],
+        expect!["spec.clients.tls has both secretName and issuer: remove one"],
     );
     refused(
         "clients: {tls: {clientCertificates: Required}}",
         expect![
-            "spec.clients.tls.clientCertificates is Required and there is no clientAuthority to judge them by: name its Secret"
+            "spec.clients.tls.clientCertificates is Required, which needs a CA: set clientAuthority, or set clientCertificates to Optional"
         ],
     );
-    refused("clients: {tls: {dnsNames: [\"a b\"]}}", expect![[r#"spec.clients.tls.dnsNames: "a b" is no host name"#]]);
+    refused(
+        "clients: {tls: {dnsNames: [\"a b\"]}}",
+        expect![[r#"spec.clients.tls.dnsNames: "a b" is not a valid DNS name: use letters, digits, '-' and '.'"#]],
+    );
     refused("clients: {maxConnections: 0}", expect!["spec.clients.maxConnections is 0: choose 1 to 1048576"]);
     refused(
         "clients: {maxMessageSize: 2Gi}",
@@ -383,16 +385,19 @@ fn what_clients_meet() {
     refused(
         "service: {externalTrafficPolicy: Local}",
         expect![
-            "spec.service.externalTrafficPolicy is for the types NodePort and LoadBalancer: change spec.service.type, or leave it out"
+            "spec.service.externalTrafficPolicy applies only to NodePort and LoadBalancer Services: change spec.service.type or remove the field"
         ],
     );
     refused(
         "service: {loadBalancerClass: fast}",
         expect![
-            "spec.service.loadBalancerClass is for the types LoadBalancer: change spec.service.type, or leave it out"
+            "spec.service.loadBalancerClass applies only to LoadBalancer Services: change spec.service.type or remove the field"
         ],
     );
-    refused("service: {amqpPort: 5671}", expect!["spec.service.amqpPort and amqpsPort are both 5671: choose two"]);
+    refused(
+        "service: {amqpPort: 5671}",
+        expect!["spec.service.amqpPort and amqpsPort are both 5671: choose different ports"],
+    );
 }
 
 #[test]
@@ -406,25 +411,25 @@ fn what_pods_are_to_be() {
     refused(
         "scheduling: {affinity: {nodeAffinity: 7}}",
         expect![
-            "spec.scheduling.affinity is not what a pod's spec has there: invalid type: integer `7`, expected NodeAffinity"
+            "spec.scheduling.affinity does not match the Kubernetes Pod schema: invalid type: integer `7`, expected NodeAffinity"
         ],
     );
     refused(
         "podTemplate: {metadata: {labels: {app.kubernetes.io/name: x}}}",
-        expect!["spec.podTemplate.metadata.labels[app.kubernetes.io/name] is the operator's own: leave it out"],
+        expect!["spec.podTemplate.metadata.labels[app.kubernetes.io/name] is reserved for the operator: remove it"],
     );
     refused(
         "podTemplate: {metadata: {annotations: {understudy.dev/role: x}}}",
-        expect!["spec.podTemplate.metadata.annotations[understudy.dev/role] is the operator's own: leave it out"],
+        expect!["spec.podTemplate.metadata.annotations[understudy.dev/role] is reserved for the operator: remove it"],
     );
     refused(
         "podTemplate: {spec: {containers: [{name: broker, args: []}]}}",
-        expect!["spec.podTemplate.spec.containers[broker].args is the operator's own: leave it out"],
+        expect!["spec.podTemplate.spec.containers[broker].args is reserved for the operator: remove it"],
     );
     refused(
         "podTemplate: {spec: {hostNetwork: maybe}}",
         expect![[
-            r#"spec.podTemplate.spec is not what a pod's spec has there: invalid type: string "maybe", expected a boolean"#
+            r#"spec.podTemplate.spec does not match the Kubernetes Pod schema: invalid type: string "maybe", expected a boolean"#
         ]],
     );
 }
@@ -463,11 +468,18 @@ fn an_order_that_makes_no_sense_takes_nothing_from_the_others() {
     assert_eq!(orders.fenced.iter().collect::<Vec<_>>(), ["orders-1"]);
     assert_eq!((cluster.forced_recovery, cluster.switchover_to.as_deref()), (None, Some("orders-0")));
     expect![[r#"
-        annotation understudy.dev/reconcile is "off": it knows paused, and is taken for that; take it off for the opposite
-        annotation understudy.dev/hibernation is "yes": it knows on, and orders nothing as it is
-        annotation understudy.dev/maintenance is "true": it knows on, and is taken for that; take it off for the opposite
-        annotation understudy.dev/fenced names "orders-2", which is none of the cluster's pods: take it out
-        annotation understudy.dev/force-recovery is "now": give the epoch that the status shows, a number"#]].assert_eq(&mistakes(&cluster));
+        annotation understudy.dev/reconcile has the unknown value "off", which is treated as "paused": set it to "paused" or remove it
+        annotation understudy.dev/hibernation has the unknown value "yes", which is ignored: set it to "on" or remove it
+        annotation understudy.dev/maintenance has the unknown value "true", which is treated as "on": set it to "on" or remove it
+        annotation understudy.dev/fenced names "orders-2", which is not a pod of this cluster: remove that name
+        annotation understudy.dev/force-recovery is "now", which is not a number: set it to status.epoch"#]].assert_eq(&mistakes(&cluster));
+}
+
+#[test]
+fn the_log_format_is_text_unless_json_is_set() {
+    assert_eq!(parse("{}").broker.log_format, LogFormat::Text);
+    assert_eq!(parse("broker: {logFormat: Text}").broker, parse("{}").broker);
+    assert_eq!(parse("broker: {logFormat: Json}").broker.log_format, LogFormat::Json);
 }
 
 #[test]
@@ -489,7 +501,7 @@ fn the_brokers_options_in_its_own_units() {
     refused(
         "broker: {checkpointSize: many}",
         expect![[
-            r#"spec.broker.checkpointSize: "many" is not a quantity (write a number and an optional unit, like 500m, 2 or 8Gi)"#
+            r#"spec.broker.checkpointSize: "many" is not a quantity (use a number with an optional suffix, such as 500m, 2 or 8Gi)"#
         ]],
     );
     refused("broker: {resumeRecords: -1}", expect!["spec.broker.resumeRecords is -1: choose 0 to 2147483647"]);
@@ -499,8 +511,6 @@ fn the_brokers_options_in_its_own_units() {
     );
     refused(
         "update: {windows: [{start: '2:00', duration: 60m}]}",
-        expect![[
-            r#"spec.update.windows.start "2:00" is not a time of the day: write hours and minutes of UTC, like 02:30"#
-        ]],
+        expect![[r#"spec.update.windows.start "2:00" is not a time of day: use HH:MM in UTC, such as 02:30"#]],
     );
 }

@@ -1,4 +1,4 @@
-//! `docs/reference.md` says of every field what the schema says. `UPDATE_EXPECT=1 cargo test -p understudy-crds` writes it anew.
+//! Generates `docs/reference.md` from the CRD schema. Run `make generate` to update it.
 
 use std::fmt::Write as _;
 
@@ -7,9 +7,18 @@ use kube::CustomResourceExt;
 use serde_json::Value;
 use understudy_crds::BrokerCluster;
 
-const HEAD: &str = "<!-- Generated from crds/src by `make generate`; do not edit. -->\n\n# BrokerCluster, field by field\n\n\
-`understudy.dev/v1alpha1`, short name `bc`. `kubectl explain brokercluster.spec --recursive` shows the same. Every field may be left \
-out unless it says *required*. Times are a number and `ms`, `s` or `m`; sizes are Kubernetes quantities like `500m`, `2` or `8Gi`.\n";
+const HEAD: &str = "<!-- Generated from crds/src by `make generate`; do not edit. -->
+
+# BrokerCluster reference
+
+API version `understudy.dev/v1alpha1`, short name `bc`. `kubectl explain brokercluster.spec` shows the same
+descriptions.
+
+- Fields are optional unless marked *Required*.
+- A duration is an integer followed by `ms`, `s` or `m`, such as `500ms`.
+- A quantity is a Kubernetes quantity, such as `500m`, `2` or `8Gi`.
+- `NAME` stands for the name of the BrokerCluster.
+";
 
 #[test]
 fn the_reference_is_current() {
@@ -21,31 +30,37 @@ fn the_reference_is_current() {
         write!(text, "\n## {part}\n\n{}\n", one_line(fields["description"].as_str().unwrap_or_default())).unwrap();
         tables(&mut text, part, fields);
     }
-    text.push_str("\n## Rules\n\nWhat the API server refuses, beyond types and ranges:\n\n");
-    rules(&mut text, "", schema);
+    text.push_str("\n## Validation rules\n\nBesides checking types and ranges, the API server rejects a BrokerCluster with these messages:\n\n");
+    rules(&mut text, schema);
     expect_file!["../../../docs/reference.md"].assert_eq(&text);
 }
 
 /// One table for the fields of an object, then those of the objects in it.
 fn tables(text: &mut String, path: &str, schema: &Value) {
     let Some(properties) = schema["properties"].as_object() else { return };
-    text.push_str("\n| field | type | default | |\n| --- | --- | --- | --- |\n");
+    let is_spec = path.starts_with("spec");
+    text.push_str(match is_spec {
+        true => "\n| Field | Type | Default | Description |\n| --- | --- | --- | --- |\n",
+        false => "\n| Field | Type | Description |\n| --- | --- | --- |\n",
+    });
     let required: Vec<&str> = schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
     for (name, field) in properties {
-        let mut description = one_line(field["description"].as_str().unwrap_or_default());
-        if required.contains(&name.as_str()) {
+        let (mut description, default) = description_and_default(field);
+        if is_spec && required.contains(&name.as_str()) {
             description.push_str(" *Required.*");
         }
         if is_fixed(schema, name, field) {
             description.push_str(" **Cannot be changed.**");
         }
-        let default = match &field["default"] {
-            Value::Null => String::new(),
-            Value::Object(_) => "see there".into(),
-            value => format!("`{}`", value.as_str().map_or_else(|| value.to_string(), str::to_owned)),
-        };
-        let name = if inner(field).is_some() { link(path, name) } else { format!("`{name}`") };
-        writeln!(text, "| {name} | {} | {default} | {description} |", type_of(field)).unwrap();
+        let label = if inner(field).is_some() { link(path, name) } else { format!("`{name}`") };
+        write!(text, "| {label} | {} |", type_of(field)).unwrap();
+        if is_spec {
+            if let Some(actual) = schema_default(field) {
+                assert_eq!(default, actual, "the description of {path}.{name} must end with its default");
+            }
+            write!(text, " {default} |").unwrap();
+        }
+        writeln!(text, " {description} |").unwrap();
     }
     for (name, field) in properties {
         if let Some(inner) = inner(field) {
@@ -55,6 +70,22 @@ fn tables(text: &mut String, path: &str, schema: &Value) {
             write!(text, "\n{description}\n").unwrap();
             tables(text, &path, inner);
         }
+    }
+}
+
+/// Splits off the closing "Default: ..." sentence, which descriptions carry for `kubectl explain`.
+fn description_and_default(field: &Value) -> (String, String) {
+    let text = one_line(field["description"].as_str().unwrap_or_default());
+    let (description, default) = text.rsplit_once(" Default: ").unwrap_or((&text, ""));
+    (description.to_owned(), default.trim_end_matches('.').to_owned())
+}
+
+/// The scalar default that the API server applies, as Markdown.
+fn schema_default(field: &Value) -> Option<String> {
+    match &field["default"] {
+        Value::Null | Value::Object(_) => None,
+        Value::String(text) => Some(format!("`{text}`")),
+        value => Some(format!("`{value}`")),
     }
 }
 
@@ -83,9 +114,9 @@ fn type_of(field: &Value) -> String {
     match field["type"].as_str().unwrap_or_default() {
         "array" => format!("list of {}{}", type_of(&field["items"]), range("minItems", "maxItems", "")),
         "object" if field["additionalProperties"].is_object() => {
-            format!("map to {}", type_of(&field["additionalProperties"]))
+            format!("map of {}", type_of(&field["additionalProperties"]))
         }
-        "string" if field["pattern"] == "^[0-9]+(ms|s|m)$" => "time".into(),
+        "string" if field["pattern"] == "^[0-9]+(ms|s|m)$" => "duration".into(),
         "string" => format!("string{}", range("minLength", "maxLength", " characters")),
         "integer" => format!("integer{}", range("minimum", "maximum", "")),
         other => other.into(),
@@ -102,15 +133,13 @@ fn is_fixed(object: &Value, name: &str, field: &Value) -> bool {
         || has_rule(object, &|rule| rule.contains(&format!("oldSelf.{name}")))
 }
 
-fn rules(text: &mut String, path: &str, schema: &Value) {
+fn rules(text: &mut String, schema: &Value) {
     for rule in schema["x-kubernetes-validations"].as_array().into_iter().flatten() {
-        let place = if path.is_empty() { "the object" } else { path };
-        writeln!(text, "- `{place}`: {}", one_line(rule["message"].as_str().unwrap())).unwrap();
+        writeln!(text, "- {}", one_line(rule["message"].as_str().unwrap())).unwrap();
     }
-    for (name, field) in schema["properties"].as_object().into_iter().flatten() {
-        let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
-        rules(text, &path, field);
-        rules(text, &format!("{path}[]"), &field["items"]);
+    for (_, field) in schema["properties"].as_object().into_iter().flatten() {
+        rules(text, field);
+        rules(text, &field["items"]);
     }
 }
 

@@ -12,6 +12,13 @@ fn the_committed_schema_is_current() {
     expect_file!["../../yaml/brokercluster.yaml"].assert_eq(&text);
 }
 
+/// Client-side `kubectl apply` copies the object into an annotation, and annotations are limited to 256 KiB.
+#[test]
+fn the_crd_fits_in_an_annotation() {
+    let bytes = serde_json::to_vec(&BrokerCluster::crd()).unwrap().len();
+    assert!(bytes < 256 << 10, "{bytes} bytes");
+}
+
 /// What the API server stores can be decoded: no number is larger than the type that it is decoded to.
 #[test]
 fn every_integer_of_the_spec_has_its_bounds() {

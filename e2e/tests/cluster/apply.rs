@@ -239,7 +239,7 @@ async fn impossible_values_are_refused_with_a_reason() {
             ("a", json!({ "replicas": "three" }), "spec.replicas"),
             ("a", json!({ "durability": "Sometimes" }), "\"Fsync\", \"Replicated\""),
             ("a", json!({ "failover": { "leaseDuration": "soon" } }), "spec.failover.leaseDuration"),
-            ("a", json!({ "failover": { "leaseDuration": "0s" } }), "must lie between 1s and 10m"),
+            ("a", json!({ "failover": { "leaseDuration": "0s" } }), "must be between 1s and 10m"),
             ("a", json!({ "failover": { "leaseDuration": "2s", "backupTimeout": "3s" } }), "must not be longer than"),
             (&long, json!({}), "at most 40 characters"),
         ];
@@ -258,7 +258,7 @@ async fn impossible_values_are_refused_with_a_reason() {
         let dry = PatchParams { dry_run: true, ..PatchParams::default() };
         let changes = [
             (json!({ "storage": { "size": "512Mi" } }), "can only grow"),
-            (json!({ "durability": "Replicated" }), "cannot be changed on a running cluster"),
+            (json!({ "durability": "Replicated" }), "durability cannot be changed"),
         ];
         for (spec, expected) in changes {
             match api.patch("small", &dry, &Patch::Merge(json!({ "spec": spec }))).await {

@@ -1,26 +1,27 @@
-# What the operator looks after: every namespace, or (true) its own alone. Then it has a Role instead of a ClusterRole and does
-# not look at nodes, so a primary hands over when its pod is evicted rather than when its node is cordoned.
+# If true, the operator manages only its own namespace and uses a Role instead of a ClusterRole. It then cannot watch
+# nodes, so a primary switches over when its pod is evicted, not when its node is cordoned.
 namespaced: false
 
 crd:
-  # The CRD is upgraded with the chart, and stays when the chart goes: with it every BrokerCluster would go.
+  # Install and upgrade the CRD with the chart. Uninstalling keeps it, because deleting it deletes every BrokerCluster.
   install: true
 
-# One works, the others stand by.
+# Number of operator pods. One is the leader and the others stand by.
 replicas: 2
 
 image:
   repository: understudy/operator
-  # Absent: the tag is `dev`.
+  # Tag of the operator image. Empty means `dev`.
   tag: ""
   pullPolicy: IfNotPresent
 
-# Image of brokers whose BrokerCluster names none.
+# Default broker image. Changing it starts a rolling update of every BrokerCluster that does not set spec.image.
 brokerImage: understudy/broker:dev
 
-# Like [{name: registry}]. Brokers have their own: spec.imagePullSecrets.
+# Pull Secrets for the operator image, such as [{name: registry}]. For brokers, set spec.imagePullSecrets.
 imagePullSecrets: []
 
+# Resource requests and limits of the operator container.
 resources:
   requests:
     cpu: 100m
@@ -29,28 +30,30 @@ resources:
     cpu: "1"
     memory: 256Mi
 
+# PriorityClass and node selector of the operator pods.
 priorityClassName: ""
 nodeSelector: {}
 
-# Beside those by which the operator leaves a lost node after 10 seconds.
+# Additional tolerations of the operator pods. The built-in ones evict a pod from a lost node after 10 seconds.
 tolerations: []
 
-# Instead of the preference for different nodes.
+# Affinity of the operator pods. It replaces the default, which prefers different nodes.
 affinity: {}
 
+# Additional labels and annotations of the operator pods and their ServiceAccount.
 podLabels: {}
 podAnnotations: {}
 serviceAccount:
   annotations: {}
 
-# More variables for the operator, for example RUST_LOG.
+# Additional environment variables for the operator, such as RUST_LOG.
 env: []
 
 metrics:
-  # Both need the Prometheus operator. The alerts are in manifests/monitoring.
+  # Create a ServiceMonitor for the operator. Requires the Prometheus Operator. Alerts are in manifests/monitoring.
   serviceMonitor:
     enabled: false
-    # Absent: what that Prometheus has as its default.
+    # Scrape interval, such as 15s. Empty uses the global interval of Prometheus.
     interval: ""
-    # By which a Prometheus finds it.
+    # Labels of the ServiceMonitor, to match the serviceMonitorSelector of your Prometheus.
     labels: {}

@@ -13,8 +13,8 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use understudy_crds::{
-    Amount, BackupConnections, ClientTls, DEFAULT_MAX_CATCH_UPS, DEFAULT_MEMORY_WATERMARK, Durability, Promotion,
-    Replicate, Spread, TlsVersion, ValidatedCluster, WhenUnsatisfiable,
+    Amount, BackupConnections, ClientTls, DEFAULT_MAX_CATCH_UPS, DEFAULT_MEMORY_WATERMARK, Durability, LogFormat,
+    Promotion, Replicate, Spread, TlsVersion, ValidatedCluster, WhenUnsatisfiable,
 };
 
 use super::service::client_ports;
@@ -208,6 +208,9 @@ fn arguments(cluster: &ValidatedCluster) -> Vec<String> {
     }
     if cluster.broker.accept_differences {
         arguments.push("--accept-differences".into());
+    }
+    if cluster.broker.log_format == LogFormat::Json {
+        arguments.push("--log-format=json".into());
     }
     if let Some(tls) = &cluster.clients.tls {
         arguments.extend(tls_arguments(tls));

@@ -82,6 +82,20 @@ fn everything_set() {
     expect_file!["golden/everything-set.yaml"].assert_eq(&yaml(&built(spec, &Observed::default())));
 }
 
+/// Any other change of the arguments would restart existing clusters, and older brokers reject the flag.
+#[test]
+fn only_the_json_log_format_changes_the_broker_arguments() {
+    let arguments = |broker: Value| {
+        let built = built(serde_json::json!({"broker": broker}), &Observed::default());
+        let set = built.objects.iter().find(|object| object.resource.kind == "StatefulSet").unwrap();
+        set.value["spec"]["template"]["spec"]["containers"][0]["args"].as_array().unwrap().clone()
+    };
+    let mut expected = arguments(serde_json::json!({}));
+    assert_eq!(arguments(serde_json::json!({"logFormat": "Text"})), expected);
+    expected.push("--log-format=json".into());
+    assert_eq!(arguments(serde_json::json!({"logFormat": "Json"})), expected);
+}
+
 /// Its authority is none that brokers let each other in by.
 #[test]
 fn the_operator_issues_what_clients_see_where_nobody_else_does() {
