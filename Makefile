@@ -12,18 +12,18 @@ TARGET := $(or $(CARGO_TARGET_DIR),target)
 .PHONY: help demo chaos test unit sim sim-broken clients conformance behaviours programs fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-storage bench-growth need clean made-up
 .PHONY: check check-all install dist dist-check cargo-install-check interface-check upgrade-check e2e-main lint-rust lint-scripts doc deny
 
-help: ## This list
+help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-20s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 need:
 	@tools/need-rust
 
-demo: release ## Three brokers here, a publisher and a consumer at work, the primary killed several times, and the ledger
+demo: release ## Run three local brokers under load, kill the primary repeatedly and count lost messages
 	target/release/understudy demo $(DEMO)
 
 CHAOS ?= --minutes 10
 
-chaos: release ## The same with any broker killed or stopped at random times, for minutes, by a seed: CHAOS="--minutes 1 --seed 7"
+chaos: release ## Run the demo with random brokers killed or frozen at random times: CHAOS="--minutes 1 --seed 7"
 	target/release/understudy demo --chaos $(CHAOS)
 
 PREFIX ?= $(or $(CARGO_INSTALL_ROOT),$(CARGO_HOME),$(HOME)/.cargo)
@@ -40,10 +40,10 @@ dist: release ## Write a versioned archive and its checksum to target/dist
 # Steps of both tiers. They have no seed, or choose and print a fresh one.
 CHECKS = fmt-check demo test lint manifests-check interface-check dist-check
 
-check: need ## The checks for every change, which .ci/run runs
+check: need ## Run the checks required for every change
 	@tools/run-steps $(CHECKS) sim 'behaviours BEHAVIOURS="--only ours"' e2e-main
 
-check-all: need ## Every check, with a fresh seed that is printed; CHECK_SEED=N repeats it
+check-all: need ## Run every check with a fresh, printed seed; CHECK_SEED=N repeats a run
 	@seed=$(or $(CHECK_SEED),$$((RANDOM * 32768 + RANDOM + 1))); echo "CHECK_SEED=$$seed"; \
 	tools/run-steps --keep-going $(CHECKS) \
 		"sim SEEDS=$$seed..$$((seed + 2000))" sim-broken "fuzz FUZZ=100000 SEED=$$seed" \
@@ -53,15 +53,15 @@ check-all: need ## Every check, with a fresh seed that is printed; CHECK_SEED=N 
 		"programs PROGRAMS='--seed $$seed'" \
 		e2e upgrade-check cargo-install-check
 
-test: unit clients ## All tests that need no cluster
+test: unit clients ## Run the Rust tests and the client library tests; needs no Kubernetes
 
 # Always the whole workspace: selecting a package changes the features of dependencies, which are then compiled again.
 TEST = $(CARGO) test --workspace --locked
 
-unit: need made-up ## The Rust tests
+unit: need made-up ## Run the Rust tests
 	$(TEST) --no-fail-fast -- --quiet
 
-made-up: need ## The broker as a build of a made-up next version, for the tests of upgrades
+made-up: need ## Build a broker with a simulated next cluster version, for the upgrade tests
 	@# Naming an example enables the features of dev-dependencies, so that this build shares its dependencies with the tests.
 	$(CARGO) build --locked --workspace --bin understudy-broker --example codec_speed --features understudy-broker/made-up-version
 	mkdir -p $(TARGET)/made-up && cp $(TARGET)/debug/understudy-broker $(TARGET)/made-up/
@@ -83,43 +83,43 @@ cargo-install-check: need ## Install the last commit with `cargo install --git` 
 SEEDS ?= 0..2000
 SIM = $(CARGO) run --profile sim --locked -p understudy-sim --features variants --
 
-sim: need ## The cluster in simulated time: SEEDS=FROM..TO; exits with 1 if a rule is broken, and says how to replay it
+sim: need ## Run the deterministic cluster simulation and print how to replay any failure: SEEDS=FROM..TO
 	$(SIM) $(SEEDS) $(SIM_ARGS)
 
-sim-broken: need ## Each rule broken on purpose: the simulator has to notice
+sim-broken: need ## Check that the simulator detects each deliberately broken safety rule
 	$(SIM) 0..1000 --broken
 
-clients: release ## pika, aio-pika, kombu, amqplib and amqp091-go, before and after a failover
+clients: release ## Test pika, aio-pika, kombu, amqplib and amqp091-go before and after a failover
 	e2e/clients/run
 
-conformance: release ## Suites that others wrote, against ours and RabbitMQ: CONFORMANCE="--suite kombu --only ours --seed 7"
+conformance: release ## Run third-party test suites against Understudy and RabbitMQ: CONFORMANCE="--suite kombu --only ours --seed 7"
 	e2e/conformance/run $(CONFORMANCE)
 
-programs: release ## Celery, Spring and others while their primary is killed: PROGRAMS="--verbose celery", or --oracle for RabbitMQ
+programs: release ## Test Celery, Spring and other frameworks through a failover: PROGRAMS="--verbose celery", or --oracle for RabbitMQ
 	e2e/programs/run $(PROGRAMS)
 
 FUZZ ?= 1000000
 
-fuzz: need ## So many inputs for whatever reads from a wire or a disk, guided by coverage: FUZZ=100000
+fuzz: need ## Fuzz the network and disk decoders with coverage guidance; FUZZ=100000 sets the number of inputs
 	@tools/need g++
 	broker/fuzz/run $(FUZZ)
 
-behaviours: release ## Our own tests of what an AMQP broker does, on ours and on RabbitMQ: BEHAVIOURS="--only ours x_death"
+behaviours: release ## Run the AMQP behaviour tests against Understudy and RabbitMQ: BEHAVIOURS="--only ours x_death"
 	e2e/behaviours/run $(BEHAVIOURS)
 
-fmt: need ## Format
+fmt: need ## Format the Rust code
 	$(CARGO) fmt --all
 	$(CARGO) fmt --manifest-path broker/fuzz/Cargo.toml
 
-fmt-check: need ## Fails where the format is not the house's
+fmt-check: need ## Check the formatting of the Rust code
 	$(CARGO) fmt --all --check
 	$(CARGO) fmt --manifest-path broker/fuzz/Cargo.toml --check
 
-lint: lint-scripts deny lint-rust doc ## All linters
+lint: lint-scripts deny lint-rust doc ## Run all linters
 
 WARNINGS = $(if $(CI),-D warnings)
 
-lint-rust: need ## Clippy; warnings are errors in CI
+lint-rust: need ## Run Clippy; warnings are errors in CI
 	$(CARGO) clippy --workspace --all-targets --locked -- $(WARNINGS)
 	@# Clippy links nothing, so libFuzzer need not be compiled.
 	CUSTOM_LIBFUZZER_PATH=/libunused.a $(CARGO) clippy --manifest-path broker/fuzz/Cargo.toml --target-dir $(TARGET) --locked -- $(WARNINGS)
@@ -134,39 +134,46 @@ doc: need ## Build the documentation of the crates; warnings are errors in CI
 deny: need ## Check the licences, versions and sources of dependencies
 	deny=$$(tools/need-cargo-deny) && "$$deny" --locked --log-level error check --show-stats bans licenses sources
 
-generate: need ## The CRD's YAML, docs/reference.md and what the Helm chart has of both, from the Rust types
+# Unit tests write a scrape of every metric to these files, from which docs/metrics.md is generated.
+METRIC_SCRAPES = UNDERSTUDY_BROKER_METRICS="$(abspath $(TARGET))/broker.prom" \
+	UNDERSTUDY_OPERATOR_METRICS="$(abspath $(TARGET))/operator.prom"
+
+generate: need ## Regenerate the CRD, the Helm chart's copies, and reference.md, flags.md and metrics.md in docs/
 	UPDATE_EXPECT=1 tools/test-module schema::
 	UPDATE_EXPECT=1 tools/test-module reference::
 	UPDATE_EXPECT=1 $(TEST) --test it -- --quiet manifests::the_chart
+	UPDATE_EXPECT=1 $(TEST) --lib -- --quiet config::reference::
+	$(METRIC_SCRAPES) $(TEST) --lib -- --quiet metrics::tests
+	$(METRIC_SCRAPES) UPDATE_EXPECT=1 tools/test-module monitoring::the_metric_reference
 
 # Assigned first, so that a tool that is not to be had ends it.
 MANIFESTS = export KUSTOMIZE HELM; KUSTOMIZE=$$(tools/need-go-tool kustomize) && HELM=$$(tools/need-go-tool helm) && \
 	tools/test-module
 
-manifests: generate ## manifests/install.yaml, from the kustomize base
+manifests: generate ## Run generate, then regenerate manifests/install.yaml from the kustomize base
 	@export UPDATE_EXPECT=1; $(MANIFESTS) manifests::the_one_file
 
-manifests-check: need ## kustomize, the one file and the Helm chart render the same objects, and Kubernetes knows each field
+manifests-check: need ## Check that kustomize, install.yaml and the Helm chart render the same valid objects
 	@$(MANIFESTS) manifests::
 
 SCRAPE = target/metrics.prom
 
-monitoring-check: release ## Metrics, alerts and dashboard, by promtool, against brokers that run here
+monitoring-check: release ## Check the metrics, alerts and dashboard with promtool against local brokers
 	manifests/monitoring/check target/release/understudy $(SCRAPE)
 
-build: need ## A debug build
+build: need ## Build the workspace in debug mode
 	$(CARGO) build --workspace --locked
 
-release: need ## A release build of the commands: understudy, understudy-broker, understudy-bench
+release: need ## Build understudy, understudy-broker and understudy-bench in release mode
 	tools/release understudy understudy-broker understudy-bench
 
-up: need ## A Kubernetes with Understudy on it: kind where a Docker engine runs, else a cluster of network namespaces
+up: need ## Start a local Kubernetes cluster with Understudy: kind if Docker is running, otherwise network namespaces
 	e2e/up
 
-down: ## Takes that away again
+down: ## Delete the local Kubernetes cluster
 	e2e/down
 
-e2e: need ## The cluster tests, on such a Kubernetes of their own
+e2e: need ## Run all end-to-end tests on a temporary Kubernetes cluster
 	e2e/run
 
 MAIN_SCENARIOS = \
@@ -179,24 +186,24 @@ MAIN_SCENARIOS = \
 	switchover::a_switchover_by_the_command_line \
 	rolling::a_changed_spec_is_rolled_out
 
-e2e-main: need ## The eight cluster tests that cover creation, failover, catch-up and rolling updates
+e2e-main: need ## Run the eight end-to-end tests that cover creation, failover, catch-up and rolling updates
 	e2e/run --exact $(MAIN_SCENARIOS)
 
-failovers: need ## Twenty failovers of each kind on such a Kubernetes, about twenty minutes: FAILOVERS="twenty::nodes_freeze"
+failovers: need ## Time twenty failovers of each kind on Kubernetes (about 20 minutes): FAILOVERS="twenty::nodes_freeze"
 	UNDERSTUDY_E2E_LIMIT=5400 e2e/run $(or $(FAILOVERS),twenty::)
 
-scale: need ## What one operator costs that looks after 200 clusters, on faked nodes: SCALE="--clusters 50 --silent"
+scale: need ## Measure the operator's resource use with 200 clusters on simulated nodes: SCALE="--clusters 50 --silent"
 	e2e/scale/run $(SCALE)
 
-bench: release ## Ours beside RabbitMQ's quorum queues on this machine, in one run, as ratios
+bench: release ## Compare Understudy with RabbitMQ quorum queues on this machine
 	target/release/understudy-bench compare $(BENCH)
 
-bench-storage: release ## The log alone: its limit, restart, memory, disk, and what checkpoints cost
+bench-storage: release ## Measure log throughput, restart time, memory and disk use, and checkpoint overhead
 	for what in limit restart backlog old steady; do target/release/understudy-bench $$what || exit; done
 
-bench-growth: release ## CPU time and stalls with many queues, bindings, consumers and connections: GROWTH="fanout queues"
+bench-growth: release ## Measure CPU time and stalls with many queues, bindings, consumers and connections: GROWTH="fanout queues"
 	@# Without the broker argument, the smaller catch-up would replay the log while the larger one fetches a snapshot.
 	target/release/understudy-bench growth --broker-arg=--resume-records=1 $(GROWTH)
 
-clean: ## Build results
+clean: ## Delete the build output
 	$(CARGO) clean

@@ -78,13 +78,13 @@ impl Metrics {
         let follower_inconsistencies = IntCounterVec::new(
             Opts::new(
                 "follower_inconsistencies_total",
-                "How often a backup's state differed from this primary's, so that it fetched everything anew",
+                "Times that a backup diverged from this primary and had to resync",
             ),
             &["follower"],
         )?;
         registry.register(Box::new(follower_inconsistencies.clone()))?;
         let follower_slow = IntGaugeVec::new(
-            Opts::new("follower_slow", "1 while this primary counts the backup as slow"),
+            Opts::new("follower_slow", "1 while this primary considers the backup slow, otherwise 0"),
             &["follower"],
         )?;
         registry.register(Box::new(follower_slow.clone()))?;
@@ -94,86 +94,114 @@ impl Metrics {
             Ok(vector)
         };
         let journal_stalled =
-            Gauge::new("journal_stalled_seconds", "How long the present batch has been on its way to disk")?;
+            Gauge::new("journal_stalled_seconds", "Seconds that the current log write has been waiting for the disk")?;
         registry.register(Box::new(journal_stalled.clone()))?;
         // From a quarter of a millisecond to 16 s.
         let confirm_seconds = Histogram::with_opts(
             HistogramOpts::new(
                 "confirm_seconds",
-                "From a publish to its confirm; of each channel one at a time is timed",
+                "Seconds from publish to confirm, sampled one message at a time per channel",
             )
             .buckets(prometheus::exponential_buckets(0.00025, 2.0, 17)?),
         )?;
         registry.register(Box::new(confirm_seconds.clone()))?;
         Ok(Self {
-            connections: gauge("connections", "AMQP connections served by this broker")?,
-            relayed_connections: counter("relayed_connections_total", "AMQP connections relayed to the primary")?,
-            refused_logins: counter("refused_logins_total", "Logins with a wrong user or password")?,
+            connections: gauge("connections", "Open AMQP connections served by this broker")?,
+            relayed_connections: counter(
+                "relayed_connections_total",
+                "AMQP connections that this broker proxied to the primary",
+            )?,
+            refused_logins: counter("refused_logins_total", "Logins refused because authentication failed")?,
             unread_connections: counter(
                 "unread_connections_total",
-                "AMQP connections dropped because the client took nothing of what waited for it",
+                "AMQP connections closed because the client stopped reading for the send timeout",
             )?,
-            published: counter("messages_published_total", "Messages that clients of this broker have published")?,
-            confirmed: counter("messages_confirmed_total", "Messages whose publishers have been sent a confirm")?,
-            delivered: counter("messages_delivered_total", "Messages sent to clients, each time counted")?,
+            published: counter("messages_published_total", "Messages published by clients of this broker")?,
+            confirmed: counter("messages_confirmed_total", "Messages confirmed to publishers")?,
+            delivered: counter("messages_delivered_total", "Messages delivered to clients, including redeliveries")?,
             confirm_seconds,
-            primary: gauge("primary", "1 if this replica is the primary")?,
-            epoch: gauge("epoch", "The highest epoch this replica has made durable")?,
+            primary: gauge("primary", "1 if this replica is the primary, otherwise 0")?,
+            epoch: gauge("epoch", "Highest epoch that this replica has stored on disk")?,
             last_index: gauge("last_index", "Index of the last record in this replica's log")?,
-            durable_index: gauge("durable_index", "Index up to which this replica's log is on its disk")?,
-            committed_index: gauge("committed_index", "Index up to which this replica knows the log to be committed")?,
-            in_sync: gauge("in_sync_replicas", "Members of the in-sync set as this replica knows it")?,
-            confirms_held: gauge("confirms_held", "1 if publishers get no confirms; the log and the status say why")?,
+            durable_index: gauge("durable_index", "Index of the last log record that this replica has synced to disk")?,
+            committed_index: gauge(
+                "committed_index",
+                "Index of the last log record that this replica knows to be committed",
+            )?,
+            in_sync: gauge("in_sync_replicas", "Size of the in-sync set as known to this replica")?,
+            confirms_held: gauge("confirms_held", "1 while the primary withholds publisher confirms; 0 on backups")?,
             journal_stalled,
-            messages_ready: gauge("messages_ready", "Messages ready for delivery")?,
-            messages_unacknowledged: gauge("messages_unacknowledged", "Messages delivered and not acknowledged")?,
+            messages_ready: gauge("messages_ready", "Messages ready for delivery in all queues; 0 on backups")?,
+            messages_unacknowledged: gauge(
+                "messages_unacknowledged",
+                "Messages delivered but not yet acknowledged; 0 on backups",
+            )?,
             dead_letters_retained: gauge(
                 "dead_letters_retained",
-                "Dead letters that wait in their source queue for a target",
+                "Dead letters waiting in their source queue for a target to accept them; 0 on backups",
             )?,
-            queues: gauge("queues", "Queues")?,
-            publishers_blocked: gauge("publishers_blocked", "1 if publishers must wait; the status says why")?,
-            memory_alarm: gauge("memory_alarm", "1 while this process uses too much of its memory limit")?,
-            remembered_keys: gauge("deduplication_keys", "Keys by which queues and exchanges know duplicates")?,
-            memory_resident: gauge("memory_resident_bytes", "Memory that this process uses")?,
-            memory_limit: gauge("memory_limit_bytes", "Memory that this process may use")?,
-            memory_budget: gauge("memory_budget_bytes", "Memory for message bodies; the rest waits on disk")?,
-            disk_alarm: gauge("disk_alarm", "1 while too little is free on the data directory's volume")?,
-            disk_free: gauge("disk_free_bytes", "Free space on the data directory's volume")?,
-            disk_free_watermark: gauge("disk_free_watermark_bytes", "Free space below which publishers must wait")?,
-            message_resident: gauge("message_resident_bytes", "Bytes of messages in queues that are in memory")?,
-            cluster_version: gauge("cluster_version", "The cluster's version as this replica knows it")?,
-            needs_upgrade: gauge("needs_upgrade", "1 while this replica waits for another build; the status says why")?,
-            checkpoints: counter("checkpoints_total", "Checkpoints that came into force")?,
-            checkpoint_bytes: counter("checkpoint_bytes_total", "Bytes of the checkpoints that came into force")?,
-            moved_bytes: counter("moved_bytes_total", "Bytes of messages moved out of mostly dead segments")?,
+            queues: gauge("queues", "Queues in all virtual hosts; 0 on backups")?,
+            publishers_blocked: gauge("publishers_blocked", "1 while the primary blocks publishers; 0 on backups")?,
+            memory_alarm: gauge("memory_alarm", "1 while this broker's memory alarm is raised, otherwise 0")?,
+            remembered_keys: gauge(
+                "deduplication_keys",
+                "Deduplication keys stored by queues and exchanges; 0 on backups",
+            )?,
+            memory_resident: gauge("memory_resident_bytes", "Resident memory of this broker in bytes")?,
+            memory_limit: gauge("memory_limit_bytes", "Memory limit of this broker in bytes")?,
+            memory_budget: gauge("memory_budget_bytes", "Bytes of message bodies that this broker may keep in memory")?,
+            disk_alarm: gauge("disk_alarm", "1 while this broker's disk alarm is raised, otherwise 0")?,
+            disk_free: gauge("disk_free_bytes", "Free bytes on the data volume")?,
+            disk_free_watermark: gauge("disk_free_watermark_bytes", "Free bytes below which the disk alarm is raised")?,
+            message_resident: gauge("message_resident_bytes", "Bytes of queued messages held in memory; 0 on backups")?,
+            cluster_version: gauge("cluster_version", "Cluster version as known to this replica")?,
+            needs_upgrade: gauge(
+                "needs_upgrade",
+                "1 while this broker's version is incompatible with the cluster, otherwise 0",
+            )?,
+            checkpoints: counter("checkpoints_total", "Checkpoints completed")?,
+            checkpoint_bytes: counter("checkpoint_bytes_total", "Bytes written for completed checkpoints")?,
+            moved_bytes: counter("moved_bytes_total", "Bytes of messages copied by log compaction")?,
             inconsistencies: counter(
                 "inconsistencies_total",
-                "How often this replica's state differed from its primary's, the last one before this start included",
+                "Times that this replica diverged from its primary, including a divergence recorded before this start",
             )?,
             unreadable_reads: counter(
                 "unreadable_reads_total",
-                "How often this replica, as primary, could not read back from its own disk what a follower lacks",
+                "Times that this replica, as primary, failed to read data for a backup from its own disk",
             )?,
             follower_inconsistencies,
             follower_slow,
             sent_bytes: vector(
                 "replication_sent_bytes_total",
-                "Bytes of frames sent to followers: of the log, of queues' backlogs, of topologies as of a sync point",
+                "Bytes sent to each backup, by kind: log (records), backlog (snapshot messages) or base (snapshot metadata)",
                 &["follower", "kind"],
             )?,
-            received_bytes: vector("replication_received_bytes_total", "Bytes of frames received", &["kind"])?,
+            received_bytes: vector(
+                "replication_received_bytes_total",
+                "Bytes received from the primary, by kind: log (records), backlog (snapshot messages) or base (snapshot metadata)",
+                &["kind"],
+            )?,
             catch_up: CatchUpGauges {
-                queues: gauge("catch_up_queues", "Queues that this replica fetches to catch up; 0 once it has")?,
-                queues_done: gauge("catch_up_queues_done", "Those of them that are here")?,
-                messages: gauge("catch_up_messages", "Messages in those queues at the sync point")?,
-                messages_done: gauge("catch_up_messages_done", "Those of them that are here, or have left meanwhile")?,
-                bytes: gauge("catch_up_bytes", "Bytes of those messages")?,
-                bytes_done: gauge("catch_up_bytes_done", "Bytes of those that are here, or have left meanwhile")?,
-                bytes_per_second: gauge("catch_up_bytes_per_second", "Rate of the last seconds")?,
+                queues: gauge("catch_up_queues", "Total queues to copy in the current catch-up; 0 if none is running")?,
+                queues_done: gauge("catch_up_queues_done", "Queues copied in the current catch-up")?,
+                messages: gauge("catch_up_messages", "Total messages to copy in the current catch-up")?,
+                messages_done: gauge(
+                    "catch_up_messages_done",
+                    "Messages copied, or no longer needed, in the current catch-up",
+                )?,
+                bytes: gauge("catch_up_bytes", "Total message bytes to copy in the current catch-up")?,
+                bytes_done: gauge(
+                    "catch_up_bytes_done",
+                    "Message bytes copied, or no longer needed, in the current catch-up",
+                )?,
+                bytes_per_second: gauge(
+                    "catch_up_bytes_per_second",
+                    "Recent transfer rate of the current catch-up in bytes per second",
+                )?,
                 place: gauge(
                     "catch_up_place",
-                    "Place in the line of replicas that wait to catch up; 0: it does not wait",
+                    "Position of this replica among those waiting to catch up; 0 if it is not waiting",
                 )?,
             },
             following: Mutex::new(()),
@@ -186,16 +214,13 @@ impl Metrics {
         let metrics = AmqpsMetrics {
             not_after: IntGauge::new(
                 "amqps_certificate_not_after_seconds",
-                "When the certificate shown to clients ends, or one of its chain before it, in seconds since 1970",
+                "Earliest expiry in the certificate chain presented to clients, as Unix time in seconds",
             )?,
             unusable: IntGauge::new(
                 "amqps_certificate_unusable",
-                "1 while the certificate's files hold something that cannot be used, and the one before goes on",
+                "1 while the TLS files for clients are invalid and the previous certificate stays in use, otherwise 0",
             )?,
-            failed_handshakes: IntCounter::new(
-                "amqps_failed_handshakes_total",
-                "Clients' connections that did not become TLS",
-            )?,
+            failed_handshakes: IntCounter::new("amqps_failed_handshakes_total", "Client TLS handshakes that failed")?,
         };
         self.registry.register(Box::new(metrics.not_after.clone()))?;
         self.registry.register(Box::new(metrics.unusable.clone()))?;
@@ -368,4 +393,26 @@ impl CatchUpGauges {
 
 fn follow(counter: &IntCounter, count: &AtomicU64) {
     counter.inc_by(count.load(Ordering::Relaxed).saturating_sub(counter.get()));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Writes the scrape to the file in `UNDERSTUDY_BROKER_METRICS`, from which `docs/metrics.md` is generated.
+    #[test]
+    fn every_metric_can_be_scraped() {
+        let metrics = Metrics::new().unwrap();
+        metrics.amqps().unwrap();
+        // A metric with labels is exported only once it has a series.
+        metrics.sent_to(&ReplicaName::new("orders-1"));
+        metrics.received_bytes();
+        metrics.follower_inconsistencies.with_label_values(&["orders-1"]).inc();
+        metrics.follower_slow.with_label_values(&["orders-1"]).set(0);
+        let families = metrics.registry.gather();
+        assert_eq!(families.len(), 52);
+        if let Ok(file) = std::env::var("UNDERSTUDY_BROKER_METRICS") {
+            std::fs::write(file, TextEncoder::new().encode_to_string(&families).unwrap()).unwrap();
+        }
+    }
 }

@@ -20,7 +20,7 @@ tests:
           - exp_labels: { namespace: a, cluster: lost, severity: critical }
             exp_annotations:
               summary: a/lost has no primary
-              description: Nobody serves clients. The condition Available says what is waited for.
+              description: The cluster is not serving clients. The Available condition of the BrokerCluster gives the reason.
               runbook_url: https://understudy.dev/docs/troubleshooting.md#no-primary
   - name: the set
     interval: 1m
@@ -39,8 +39,8 @@ tests:
         exp_alerts:
           - exp_labels: { namespace: a, cluster: b, severity: critical }
             exp_annotations:
-              summary: "a/b: 1 replicas in sync, fewer than minInSync"
-              description: Messages are taken and not confirmed until enough replicas hold them.
+              summary: a/b has fewer in-sync replicas (1) than minInSync
+              description: Publishers receive no confirms until enough replicas are in sync. Run `understudy status` to see which replicas are missing.
               runbook_url: https://understudy.dev/docs/troubleshooting.md#below-mininsync
       - { eval_time: 12m, alertname: UnderstudyReplicaNotInSync, exp_alerts: [] }
       - eval_time: 15m
@@ -48,8 +48,8 @@ tests:
         exp_alerts:
           - exp_labels: { namespace: a, cluster: b, replica: b-1, severity: warning }
             exp_annotations:
-              summary: a/b-1 has not been in sync for ten minutes
-              description: It could not take over. `understudy status` says what it does and what keeps it.
+              summary: a/b-1 has been out of sync for 10 minutes
+              description: The replica cannot take over if the primary fails. Run `understudy status` to see its state and the cause.
               runbook_url: https://understudy.dev/docs/troubleshooting.md#replica-not-in-sync
       - { eval_time: 9m, alertname: UnderstudyCatchUpStuck, exp_alerts: [] }
       - eval_time: 18m
@@ -57,16 +57,16 @@ tests:
         exp_alerts:
           - exp_labels: { namespace: a, cluster: b, replica: b-1, severity: warning }
             exp_annotations:
-              summary: a/b-1 catches up and comes no further
-              description: 700B are left, as many as ten minutes ago.
+              summary: The catch-up of a/b-1 is not progressing
+              description: The replica still has 700B to copy, unchanged for 10 minutes. Check its log and the primary's.
               runbook_url: https://understudy.dev/docs/troubleshooting.md#catch-up-stuck
       - eval_time: 10m
         alertname: UnderstudyStalled
         exp_alerts:
           - exp_labels: { namespace: a, cluster: b, severity: warning }
             exp_annotations:
-              summary: a/b waits for a person
-              description: The condition Stalled says for what.
+              summary: a/b needs manual intervention
+              description: The operator cannot make progress by itself. The Stalled condition of the BrokerCluster gives the reason.
               runbook_url: https://understudy.dev/docs/troubleshooting.md#stalled
   - name: the Lease, with and without a primary
     interval: 30s
@@ -81,8 +81,8 @@ tests:
         exp_alerts:
           - exp_labels: { namespace: a, cluster: b, severity: warning }
             exp_annotations:
-              summary: The primary of a/b does not renew its Lease
-              description: It goes on serving. If a replica is lost meanwhile, confirms are held, since the set cannot be changed.
+              summary: The primary of a/b is not renewing its Lease
+              description: The primary still serves clients, but the in-sync set cannot change, so confirms stop if a replica fails. Check its access to the API server.
               runbook_url: https://understudy.dev/docs/troubleshooting.md#lease-not-renewed
   - name: many failovers, and a few
     interval: 5m
@@ -95,8 +95,8 @@ tests:
         exp_alerts:
           - exp_labels: { namespace: a, cluster: b, severity: warning }
             exp_annotations:
-              summary: a/b has changed its primary 12 times in an hour
-              description: status.failovers has the last ten, each with its reason.
+              summary: a/b changed its primary 12 times in the last hour
+              description: Each change disconnects all clients. The BrokerCluster lists the last ten with their reasons in status.failovers.
               runbook_url: https://understudy.dev/docs/troubleshooting.md#many-failovers
   - name: brokers
     interval: 1m
@@ -118,40 +118,40 @@ tests:
         exp_alerts:
           - exp_labels: { namespace: a, cluster: b, severity: critical }
             exp_annotations:
-              summary: Publishers to a/b get no confirms
-              description: The condition Durable and the primary's log say why.
+              summary: Publishers to a/b are not receiving confirms
+              description: The primary is withholding confirms. The Durable condition of the BrokerCluster and the primary's log give the reason.
               runbook_url: https://understudy.dev/docs/troubleshooting.md#confirms-held
       - eval_time: 6m
         alertname: UnderstudyMemoryAlarm
         exp_alerts:
           - exp_labels: { namespace: a, cluster: b, pod: b-0, severity: warning }
             exp_annotations:
-              summary: a/b-0 runs short of memory
-              description: Publishers wait; consumers go on.
+              summary: a/b-0 is above its memory watermark
+              description: Publishers are blocked while this broker is the primary or in sync. Consumers continue. Drain the queues or raise the memory limit.
               runbook_url: https://understudy.dev/docs/troubleshooting.md#memory-alarm
       - eval_time: 6m
         alertname: UnderstudyDiskAlarm
         exp_alerts:
           - exp_labels: { namespace: a, cluster: b, pod: b-0, severity: critical }
             exp_annotations:
-              summary: a/b-0 runs short of disk
-              description: Publishers wait; consumers go on.
+              summary: a/b-0 is below its free disk space watermark
+              description: Publishers are blocked while this broker is the primary or in sync. Consumers continue. Drain the queues or increase spec.storage.size.
               runbook_url: https://understudy.dev/docs/troubleshooting.md#disk-alarm
       - eval_time: 70m
         alertname: UnderstudyDiskFilling
         exp_alerts:
           - exp_labels: { namespace: a, cluster: b, pod: b-1, severity: warning }
             exp_annotations:
-              summary: The volume of a/b-1 will be full within four hours
-              description: As it has gone for the last hour.
+              summary: The volume of a/b-1 is predicted to be full within 4 hours
+              description: The prediction uses the last hour's trend. Drain the queues or increase spec.storage.size before publishers are blocked.
               runbook_url: https://understudy.dev/docs/troubleshooting.md#disk-filling
       - eval_time: 6m
         alertname: UnderstudyInconsistency
         exp_alerts:
           - exp_labels: { namespace: a, cluster: b, pod: b-1, severity: critical }
             exp_annotations:
-              summary: a/b-1 did not hold what its primary holds
-              description: It has left the set and fetches everything anew. Nothing is lost by it; why it happened has to be found.
+              summary: a/b-1 diverged from its primary
+              description: The replica leaves the in-sync set and resyncs. This indicates a disk fault or a bug, so save its log and the primary's.
               runbook_url: https://understudy.dev/docs/troubleshooting.md#inconsistency
       - { eval_time: 14m, alertname: UnderstudyUpgradeNeeded, exp_alerts: [] }
       - eval_time: 16m
@@ -159,16 +159,16 @@ tests:
         exp_alerts:
           - exp_labels: { namespace: a, cluster: b, pod: b-1, severity: warning }
             exp_annotations:
-              summary: a/b-1 is too old or too new for its cluster
-              description: It does not take part until it runs another build.
+              summary: a/b-1 runs a broker version that is incompatible with its cluster
+              description: The replica cannot join the cluster until it runs a compatible image. Its log names the version that it needs.
               runbook_url: https://understudy.dev/docs/troubleshooting.md#upgrade-needed
       - eval_time: 6m
         alertname: UnderstudyCertificateUnusable
         exp_alerts:
           - exp_labels: { namespace: a, cluster: b, pod: b-1, severity: warning }
             exp_annotations:
-              summary: a/b-1 was given a certificate for clients that cannot be used
-              description: The one before goes on. The broker's log says what is wrong with the new one.
+              summary: a/b-1 cannot load its new TLS certificate for clients
+              description: The broker keeps using the previous certificate. Its log says what is wrong with the new one.
               runbook_url: https://understudy.dev/docs/troubleshooting.md#certificate
   - name: an issuer of short lives
     interval: 1m
@@ -183,8 +183,8 @@ tests:
         exp_alerts:
           - exp_labels: { namespace: a, cluster: b, pod: b-1, severity: warning }
             exp_annotations:
-              summary: A certificate of a/b ends in 5m 0s
-              description: It should have been renewed before.
+              summary: A certificate of a/b expires in 5m 0s
+              description: Renewal is overdue. Check the operator or the certificate's issuer, because TLS connections fail once it expires.
               runbook_url: https://understudy.dev/docs/troubleshooting.md#certificate
   - name: certificates, the operator
     interval: 1m
@@ -208,16 +208,16 @@ tests:
         exp_alerts:
           - exp_labels: { namespace: a, cluster: b, severity: warning }
             exp_annotations:
-              summary: No operator looks after a/b
-              description: Failovers go on, slower; nothing else is changed or repaired.
+              summary: No operator is managing a/b
+              description: Brokers still fail over by themselves, but only after the Lease expires. Spec changes, rolling updates and certificate renewals are not applied.
               runbook_url: https://understudy.dev/docs/troubleshooting.md#operator-down
       - eval_time: 20m
         alertname: UnderstudyCertificateExpires
         exp_alerts:
           - exp_labels: { namespace: a, cluster: b, which: tls, severity: warning }
             exp_annotations:
-              summary: A certificate of a/b ends in 10d 0h 50m 0s
-              description: It should have been renewed before.
+              summary: A certificate of a/b expires in 10d 0h 50m 0s
+              description: Renewal is overdue. Check the operator or the certificate's issuer, because TLS connections fail once it expires.
               runbook_url: https://understudy.dev/docs/troubleshooting.md#certificate
       - { eval_time: 9m, alertname: UnderstudyOperatorDown, exp_alerts: [] }
       # None leads.
@@ -226,8 +226,8 @@ tests:
         exp_alerts:
           - exp_labels: { namespace: sys, severity: critical }
             exp_annotations:
-              summary: No operator of Understudy works
-              description: Failovers go on, slower; nothing else is changed or repaired.
+              summary: No Understudy operator is active
+              description: Brokers still fail over by themselves, but only after the Lease expires. Spec changes, rolling updates and certificate renewals are not applied.
               runbook_url: https://understudy.dev/docs/troubleshooting.md#operator-down
       # There is none.
       - eval_time: 26m
@@ -235,14 +235,14 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical }
             exp_annotations:
-              summary: No operator of Understudy works
-              description: Failovers go on, slower; nothing else is changed or repaired.
+              summary: No Understudy operator is active
+              description: Brokers still fail over by themselves, but only after the Lease expires. Spec changes, rolling updates and certificate renewals are not applied.
               runbook_url: https://understudy.dev/docs/troubleshooting.md#operator-down
       - eval_time: 25m
         alertname: UnderstudyReconciliationFails
         exp_alerts:
           - exp_labels: { outcome: failed, severity: warning }
             exp_annotations:
-              summary: The operator cannot make clusters what their specs say
-              description: Its log, and the condition Ready of the clusters concerned, say why.
+              summary: The Understudy operator repeatedly fails to reconcile
+              description: Spec changes may not be applied. The operator's log and the Ready condition of the affected clusters give the reason.
               runbook_url: https://understudy.dev/docs/troubleshooting.md#reconciliation-fails

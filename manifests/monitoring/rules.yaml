@@ -19,7 +19,7 @@ spec:
           labels: { severity: critical }
           annotations:
             summary: "{{ $labels.namespace }}/{{ $labels.cluster }} has no primary"
-            description: Nobody serves clients. The condition Available says what is waited for.
+            description: The cluster is not serving clients. The Available condition of the BrokerCluster gives the reason.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#no-primary
         - alert: UnderstudyBelowMinInSync
           expr: |
@@ -29,8 +29,8 @@ spec:
           for: 1m
           labels: { severity: critical }
           annotations:
-            summary: "{{ $labels.namespace }}/{{ $labels.cluster }}: {{ $value }} replicas in sync, fewer than minInSync"
-            description: Messages are taken and not confirmed until enough replicas hold them.
+            summary: "{{ $labels.namespace }}/{{ $labels.cluster }} has fewer in-sync replicas ({{ $value }}) than minInSync"
+            description: Publishers receive no confirms until enough replicas are in sync. Run `understudy status` to see which replicas are missing.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#below-mininsync
         - alert: UnderstudyReplicaNotInSync
           expr: |
@@ -39,8 +39,8 @@ spec:
           for: 10m
           labels: { severity: warning }
           annotations:
-            summary: "{{ $labels.namespace }}/{{ $labels.replica }} has not been in sync for ten minutes"
-            description: It could not take over. `understudy status` says what it does and what keeps it.
+            summary: "{{ $labels.namespace }}/{{ $labels.replica }} has been out of sync for 10 minutes"
+            description: The replica cannot take over if the primary fails. Run `understudy status` to see its state and the cause.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#replica-not-in-sync
         - alert: UnderstudyCatchUpStuck
           expr: |
@@ -49,8 +49,8 @@ spec:
           for: 5m
           labels: { severity: warning }
           annotations:
-            summary: "{{ $labels.namespace }}/{{ $labels.replica }} catches up and comes no further"
-            description: "{{ $value | humanize1024 }}B are left, as many as ten minutes ago."
+            summary: "The catch-up of {{ $labels.namespace }}/{{ $labels.replica }} is not progressing"
+            description: "The replica still has {{ $value | humanize1024 }}B to copy, unchanged for 10 minutes. Check its log and the primary's."
             runbook_url: https://understudy.dev/docs/troubleshooting.md#catch-up-stuck
         - alert: UnderstudyLeaseNotRenewed
           expr: |
@@ -59,23 +59,23 @@ spec:
           for: 1m
           labels: { severity: warning }
           annotations:
-            summary: "The primary of {{ $labels.namespace }}/{{ $labels.cluster }} does not renew its Lease"
-            description: It goes on serving. If a replica is lost meanwhile, confirms are held, since the set cannot be changed.
+            summary: "The primary of {{ $labels.namespace }}/{{ $labels.cluster }} is not renewing its Lease"
+            description: The primary still serves clients, but the in-sync set cannot change, so confirms stop if a replica fails. Check its access to the API server.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#lease-not-renewed
         - alert: UnderstudyManyFailovers
           expr: max by (namespace, cluster) (delta(understudy_operator_cluster_epoch[1h])) > 3
           labels: { severity: warning }
           annotations:
-            summary: "{{ $labels.namespace }}/{{ $labels.cluster }} has changed its primary {{ $value | humanize }} times in an hour"
-            description: status.failovers has the last ten, each with its reason.
+            summary: "{{ $labels.namespace }}/{{ $labels.cluster }} changed its primary {{ $value | humanize }} times in the last hour"
+            description: Each change disconnects all clients. The BrokerCluster lists the last ten with their reasons in status.failovers.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#many-failovers
         - alert: UnderstudyStalled
           expr: max by (namespace, cluster) (understudy_operator_cluster_condition{condition="Stalled"}) == 1
           for: 5m
           labels: { severity: warning }
           annotations:
-            summary: "{{ $labels.namespace }}/{{ $labels.cluster }} waits for a person"
-            description: The condition Stalled says for what.
+            summary: "{{ $labels.namespace }}/{{ $labels.cluster }} needs manual intervention"
+            description: The operator cannot make progress by itself. The Stalled condition of the BrokerCluster gives the reason.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#stalled
     - name: understudy-brokers
       rules:
@@ -84,47 +84,47 @@ spec:
           for: 1m
           labels: { severity: critical }
           annotations:
-            summary: "Publishers to {{ $labels.namespace }}/{{ $labels.cluster }} get no confirms"
-            description: The condition Durable and the primary's log say why.
+            summary: "Publishers to {{ $labels.namespace }}/{{ $labels.cluster }} are not receiving confirms"
+            description: The primary is withholding confirms. The Durable condition of the BrokerCluster and the primary's log give the reason.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#confirms-held
         - alert: UnderstudyMemoryAlarm
           expr: understudy_memory_alarm == 1
           for: 1m
           labels: { severity: warning }
           annotations:
-            summary: "{{ $labels.namespace }}/{{ $labels.pod }} runs short of memory"
-            description: Publishers wait; consumers go on.
+            summary: "{{ $labels.namespace }}/{{ $labels.pod }} is above its memory watermark"
+            description: Publishers are blocked while this broker is the primary or in sync. Consumers continue. Drain the queues or raise the memory limit.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#memory-alarm
         - alert: UnderstudyDiskAlarm
           expr: understudy_disk_alarm == 1
           for: 1m
           labels: { severity: critical }
           annotations:
-            summary: "{{ $labels.namespace }}/{{ $labels.pod }} runs short of disk"
-            description: Publishers wait; consumers go on.
+            summary: "{{ $labels.namespace }}/{{ $labels.pod }} is below its free disk space watermark"
+            description: Publishers are blocked while this broker is the primary or in sync. Consumers continue. Drain the queues or increase spec.storage.size.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#disk-alarm
         - alert: UnderstudyDiskFilling
           expr: predict_linear(understudy_disk_free_bytes[1h], 4 * 3600) < 0 and understudy_disk_alarm == 0
           for: 15m
           labels: { severity: warning }
           annotations:
-            summary: "The volume of {{ $labels.namespace }}/{{ $labels.pod }} will be full within four hours"
-            description: As it has gone for the last hour.
+            summary: "The volume of {{ $labels.namespace }}/{{ $labels.pod }} is predicted to be full within 4 hours"
+            description: The prediction uses the last hour's trend. Drain the queues or increase spec.storage.size before publishers are blocked.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#disk-filling
         - alert: UnderstudyInconsistency
           expr: increase(understudy_inconsistencies_total[1h]) > 0
           labels: { severity: critical }
           annotations:
-            summary: "{{ $labels.namespace }}/{{ $labels.pod }} did not hold what its primary holds"
-            description: It has left the set and fetches everything anew. Nothing is lost by it; why it happened has to be found.
+            summary: "{{ $labels.namespace }}/{{ $labels.pod }} diverged from its primary"
+            description: The replica leaves the in-sync set and resyncs. This indicates a disk fault or a bug, so save its log and the primary's.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#inconsistency
         - alert: UnderstudyUpgradeNeeded
           expr: understudy_needs_upgrade == 1
           for: 15m
           labels: { severity: warning }
           annotations:
-            summary: "{{ $labels.namespace }}/{{ $labels.pod }} is too old or too new for its cluster"
-            description: It does not take part until it runs another build.
+            summary: "{{ $labels.namespace }}/{{ $labels.pod }} runs a broker version that is incompatible with its cluster"
+            description: The replica cannot join the cluster until it runs a compatible image. Its log names the version that it needs.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#upgrade-needed
     - name: understudy-certificates
       rules:
@@ -141,16 +141,16 @@ spec:
           for: 10m
           labels: { severity: warning }
           annotations:
-            summary: "A certificate of {{ $labels.namespace }}/{{ $labels.cluster }} ends in {{ $value | humanizeDuration }}"
-            description: It should have been renewed before.
+            summary: "A certificate of {{ $labels.namespace }}/{{ $labels.cluster }} expires in {{ $value | humanizeDuration }}"
+            description: Renewal is overdue. Check the operator or the certificate's issuer, because TLS connections fail once it expires.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#certificate
         - alert: UnderstudyCertificateUnusable
           expr: understudy_amqps_certificate_unusable == 1
           for: 5m
           labels: { severity: warning }
           annotations:
-            summary: "{{ $labels.namespace }}/{{ $labels.pod }} was given a certificate for clients that cannot be used"
-            description: The one before goes on. The broker's log says what is wrong with the new one.
+            summary: "{{ $labels.namespace }}/{{ $labels.pod }} cannot load its new TLS certificate for clients"
+            description: The broker keeps using the previous certificate. Its log says what is wrong with the new one.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#certificate
     - name: understudy-operator
       rules:
@@ -159,8 +159,8 @@ spec:
           for: 1m
           labels: { severity: critical }
           annotations:
-            summary: No operator of Understudy works
-            description: Failovers go on, slower; nothing else is changed or repaired.
+            summary: No Understudy operator is active
+            description: Brokers still fail over by themselves, but only after the Lease expires. Spec changes, rolling updates and certificate renewals are not applied.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#operator-down
         - alert: UnderstudyClusterUnattended
           # Brokers are scraped, and no operator speaks of their cluster: that of their namespace is gone, where each has its own.
@@ -170,14 +170,14 @@ spec:
           for: 5m
           labels: { severity: warning }
           annotations:
-            summary: "No operator looks after {{ $labels.namespace }}/{{ $labels.cluster }}"
-            description: Failovers go on, slower; nothing else is changed or repaired.
+            summary: "No operator is managing {{ $labels.namespace }}/{{ $labels.cluster }}"
+            description: Brokers still fail over by themselves, but only after the Lease expires. Spec changes, rolling updates and certificate renewals are not applied.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#operator-down
         - alert: UnderstudyReconciliationFails
           expr: sum without (instance, pod) (increase(understudy_operator_reconciles_total{outcome="failed"}[15m])) > 5
           for: 5m
           labels: { severity: warning }
           annotations:
-            summary: The operator cannot make clusters what their specs say
-            description: Its log, and the condition Ready of the clusters concerned, say why.
+            summary: The Understudy operator repeatedly fails to reconcile
+            description: Spec changes may not be applied. The operator's log and the Ready condition of the affected clusters give the reason.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#reconciliation-fails

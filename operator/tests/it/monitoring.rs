@@ -7,6 +7,7 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use expect_test::expect_file;
 use serde_json::Value;
 
 fn root() -> PathBuf {
@@ -156,6 +157,42 @@ fn every_metric_that_is_asked_for_is_there() {
             "{metric} of the documentation is in no scrape"
         );
     }
+}
+
+const METRICS_HEAD: &str = "<!-- Generated from the metric definitions by `make generate`; do not edit. -->
+
+# Metrics
+
+Brokers serve Prometheus metrics at `/metrics` on port 15692, and the operator on port 8080. See
+[Monitoring](monitoring.md) for scraping, alerts and the dashboard.
+
+- A metric with labels appears once it has a value. The `understudy_amqps_` metrics appear only with TLS for clients.
+- The label `follower` is the name of a backup.
+- A histogram is exported as `_bucket`, `_sum` and `_count` series.
+";
+
+/// The unit tests `metrics::tests` of the broker and the operator write the scrapes, which contain every metric.
+#[test]
+#[ignore = "needs the scrapes of `make generate` or `make monitoring-check`"]
+fn the_metric_reference_is_current() {
+    let mut text = METRICS_HEAD.to_owned();
+    for (title, variable) in [("Broker", "UNDERSTUDY_BROKER_METRICS"), ("Operator", "UNDERSTUDY_OPERATOR_METRICS")] {
+        let scrape = std::fs::read_to_string(std::env::var(variable).expect("use `make generate`")).unwrap();
+        write!(text, "\n## {title}\n\n| Metric | Type | Labels | Description |\n| --- | --- | --- | --- |\n").unwrap();
+        text.extend(scrape.split("# HELP ").skip(1).map(metric_row));
+    }
+    expect_file![root().join("docs/metrics.md")].assert_eq(&text);
+}
+
+/// Formats one metric family of a scrape: its help line, its type line and its samples.
+fn metric_row(family: &str) -> String {
+    let mut lines = family.lines();
+    let (name, help) = lines.next().unwrap().split_once(' ').unwrap();
+    let (_, kind) = lines.next().unwrap().rsplit_once(' ').unwrap();
+    let (_, pairs) = lines.next().unwrap().split_once('{').unwrap_or_default();
+    let labels = pairs.split(',').filter_map(|pair| Some(pair.split_once('=')?.0)).filter(|label| *label != "le");
+    let labels: Vec<String> = labels.map(|label| format!("`{label}`")).collect();
+    format!("| `{name}` | {kind} | {} | {}. |\n", labels.join(", "), help.trim_end_matches('.'))
 }
 
 #[test]
