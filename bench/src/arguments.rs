@@ -23,30 +23,31 @@ pub(crate) struct Cli {
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// One load against brokers that run: rates, latencies, and what became of every message
+    /// Run a load against existing brokers and report rates, latencies and lost or duplicated messages
     Run(RunArgs),
-    /// Ours against RabbitMQ, in turns, as ratios; starts and stops both clusters
+    /// Start an Understudy and a RabbitMQ cluster, load them in turn and report the ratios
     Compare(CompareArgs),
-    /// The journal alone against a bare loop of write + fdatasync on this disk, by size of batch; no broker runs
+    /// Compare log throughput with a plain write and fdatasync loop, by batch size; no broker is started
     Limit(LimitArgs),
-    /// From kill -9 with many messages in many queues until ready, against RabbitMQ's classic queues
+    /// Measure restart time after SIGKILL with a large backlog, compared with RabbitMQ classic queues
     Restart(RestartArgs),
-    /// The memory of the brokers while a backlog larger than their budget is published and drained
+    /// Measure broker memory while a backlog larger than the memory budget is published and consumed
     Backlog(BacklogArgs),
-    /// The disk that one old unacknowledged message costs while gigabytes pass it by
+    /// Measure the disk space that one old unacknowledged message retains under heavy traffic
     Old(OldArgs),
-    /// Full speed with checkpoints and without
+    /// Compare maximum throughput with and without checkpoints
     Steady(SteadyArgs),
-    /// Half of full speed while a backup with an empty disk fills itself from a backlog
+    /// Measure the effect on clients, at half of maximum throughput, while an empty backup resyncs
     #[command(name = "catchup")]
     CatchUp(CatchUpArgs),
-    /// CPU time and stalls of the primary with many queues, bindings, consumers or connections; exits with 1 if a goal is missed
+    /// Measure the primary's CPU time and stalls with many queues, bindings, consumers or connections; exit with 1 if a
+    /// goal is missed
     Growth(GrowthArgs),
 }
 
 #[derive(Args)]
 pub(crate) struct GrowthArgs {
-    /// The workloads to run (default: all)
+    /// Workloads to run (default: all)
     #[arg(value_enum)]
     workloads: Vec<Workload>,
     #[command(flatten)]
@@ -60,46 +61,50 @@ impl GrowthArgs {
     }
 }
 
-/// Our own cluster, as several measures start it.
+/// Options for the Understudy cluster that a benchmark starts.
 #[derive(Args)]
 pub(crate) struct OursArgs {
-    /// The binary that `dev` is run with
+    /// Path of the `understudy` executable that starts the cluster
     #[arg(long, default_value = "target/release/understudy")]
     pub(crate) understudy: PathBuf,
-    /// Where the files of what is started go while it runs: a real disk
+    /// Directory for temporary data; use a real disk, because fsync affects the results
     #[arg(long, default_value_os_t = std::env::temp_dir())]
     pub(crate) dir: PathBuf,
-    /// First AMQP port of ours; the other brokers follow
+    /// AMQP port of the first Understudy broker; the others use the following ports
     #[arg(long, default_value_t = 35672)]
     pub(crate) understudy_port: u16,
-    /// An argument for each broker, such as --broker-arg=--resume-records=1000; may be given several times
+    /// Extra argument for every broker, such as --broker-arg=--resume-records=1000; can be repeated
     #[arg(long = "broker-arg", value_name = "ARG", allow_hyphen_values = true)]
     pub(crate) broker_arguments: Vec<String>,
-    /// All figures as JSON, instead of the table
+    /// Print all results as JSON instead of a table
     #[arg(long)]
     pub(crate) json: bool,
 }
 
 #[derive(Args)]
 pub(crate) struct RestartArgs {
+    /// Total number of messages in the backlog
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..=30_000_000))]
     pub(crate) messages: u64,
+    /// Number of queues that hold the backlog
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) queues: u32,
     /// Message size in bytes
     #[arg(long, default_value_t = 100, value_parser = parse_size)]
     pub(crate) size: usize,
-    /// Unconfirmed messages while they are published; many, since each queue of RabbitMQ syncs by itself
+    /// Maximum number of unconfirmed messages while publishing; high because each RabbitMQ queue syncs separately
     #[arg(long, default_value_t = 5000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) window: u32,
+    /// Number of times to repeat the measurement
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=100))]
     pub(crate) rounds: u16,
-    /// Measure one of them alone
+    /// Measure only this broker (default: both)
     #[arg(long, value_enum)]
     pub(crate) only: Option<Only>,
+    /// Path of the script that starts and stops RabbitMQ
     #[arg(long, default_value = "bench/rabbitmq-cluster")]
     pub(crate) rabbitmq_script: PathBuf,
-    /// AMQP port of RabbitMQ; its other ports follow, up to 20 above
+    /// AMQP port of RabbitMQ, which also uses up to 20 following ports
     #[arg(long, default_value_t = 25672)]
     pub(crate) rabbitmq_port: u16,
     #[command(flatten)]
@@ -108,19 +113,22 @@ pub(crate) struct RestartArgs {
 
 #[derive(Args)]
 pub(crate) struct BacklogArgs {
+    /// Number of brokers
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
     pub(crate) replicas: u16,
-    /// Of all messages together, such as 2GiB
+    /// Total size of the backlog, in B, KiB, MiB or GiB
     #[arg(long, default_value = "2GiB", value_parser = parse_bytes)]
     pub(crate) bytes: u64,
-    /// What every broker is given, such as 256MiB
+    /// Memory budget of each broker, in B, KiB, MiB or GiB
     #[arg(long, default_value = "256MiB", value_parser = parse_bytes)]
     pub(crate) memory_budget: u64,
     /// Message size in bytes
     #[arg(long, default_value_t = 1024, value_parser = parse_size)]
     pub(crate) size: usize,
+    /// Maximum number of unconfirmed messages
     #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) window: u32,
+    /// Maximum number of unacknowledged deliveries
     #[arg(long, default_value_t = 1000)]
     pub(crate) prefetch: u16,
     #[command(flatten)]
@@ -129,12 +137,13 @@ pub(crate) struct BacklogArgs {
 
 #[derive(Args)]
 pub(crate) struct CatchUpArgs {
+    /// Number of brokers
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(2..=9))]
     pub(crate) replicas: u16,
-    /// Of the whole backlog, such as 5GiB
+    /// Total size of the backlog, in B, KiB, MiB or GiB
     #[arg(long, default_value = "5GiB", value_parser = parse_bytes)]
     pub(crate) bytes: u64,
-    /// Queues that it is in
+    /// Number of queues that hold the backlog
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) queues: u32,
     /// Message size of the backlog in bytes
@@ -143,9 +152,10 @@ pub(crate) struct CatchUpArgs {
     /// Message size of the load in bytes
     #[arg(long, default_value_t = 1024, value_parser = parse_size)]
     pub(crate) size: usize,
+    /// Maximum number of unconfirmed messages
     #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) window: u32,
-    /// Seconds for which full speed is measured, and the load before and after
+    /// Seconds for each measurement: maximum throughput, and the load before and after the resync
     #[arg(long, default_value_t = 15, value_parser = clap::value_parser!(u64).range(2..=600))]
     pub(crate) duration: u64,
     #[command(flatten)]
@@ -154,14 +164,16 @@ pub(crate) struct CatchUpArgs {
 
 #[derive(Args)]
 pub(crate) struct OldArgs {
+    /// Number of brokers
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
     pub(crate) replicas: u16,
-    /// Of the later traffic, such as 10GiB
+    /// Total size of the traffic after the old message, in B, KiB, MiB or GiB
     #[arg(long, default_value = "10GiB", value_parser = parse_bytes)]
     pub(crate) bytes: u64,
     /// Message size in bytes
     #[arg(long, default_value_t = 1024, value_parser = parse_size)]
     pub(crate) size: usize,
+    /// Maximum number of unconfirmed messages
     #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) window: u32,
     #[command(flatten)]
@@ -170,20 +182,22 @@ pub(crate) struct OldArgs {
 
 #[derive(Args)]
 pub(crate) struct SteadyArgs {
+    /// Number of brokers in each cluster
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
     pub(crate) replicas: u16,
+    /// Number of times to repeat the measurement
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=100))]
     pub(crate) rounds: u16,
-    /// Seconds of each load, with a second of warm-up
+    /// Duration of each load in seconds, including one second of warm-up
     #[arg(long, default_value_t = 15, value_parser = clap::value_parser!(u64).range(2..=600))]
     pub(crate) duration: u64,
-    /// Log bytes between two checkpoints, such as 64MiB; without it the broker's default
+    /// Amount of log between checkpoints, in B, KiB, MiB or GiB (default: the broker's default)
     #[arg(long, value_parser = parse_bytes)]
     pub(crate) checkpoint_bytes: Option<u64>,
-    /// Messages that stand all the time, so that a checkpoint has something to write
+    /// Number of messages that stay queued, so that checkpoints have data to write
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(0..=30_000_000))]
     pub(crate) backlog: u64,
-    /// Queues that these are in
+    /// Number of queues that hold the backlog
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) backlog_queues: u32,
     /// Message size of the backlog in bytes
@@ -192,6 +206,7 @@ pub(crate) struct SteadyArgs {
     /// Message size of the load in bytes
     #[arg(long, default_value_t = 1024, value_parser = parse_size)]
     pub(crate) size: usize,
+    /// Maximum number of unconfirmed messages
     #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) window: u32,
     #[command(flatten)]
@@ -200,106 +215,115 @@ pub(crate) struct SteadyArgs {
 
 #[derive(Args)]
 pub(crate) struct CompareArgs {
+    /// Number of times to repeat the comparison
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=100))]
     pub(crate) rounds: u16,
-    /// Seconds of each load, with a second of warm-up
+    /// Duration of each load in seconds, including one second of warm-up
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u64).range(2..=600))]
     pub(crate) duration: u64,
-    /// Do not kill leaders
+    /// Skip the failover measurement
     #[arg(long)]
     pub(crate) no_failover: bool,
-    /// Measure one of them alone
+    /// Measure only this broker (default: both)
     #[arg(long, value_enum)]
     pub(crate) only: Option<Only>,
-    /// The binary that `dev` is run with
+    /// Path of the `understudy` executable that starts the cluster
     #[arg(long, default_value = "target/release/understudy")]
     pub(crate) understudy: PathBuf,
+    /// Path of the script that starts and stops RabbitMQ
     #[arg(long, default_value = "bench/rabbitmq-cluster")]
     pub(crate) rabbitmq_script: PathBuf,
-    /// Where both clusters keep their files while they run: a real disk, since fsync is part of what is measured
+    /// Directory for both clusters' temporary data; use a real disk, because fsync affects the results
     #[arg(long, default_value_os_t = std::env::temp_dir())]
     pub(crate) dir: PathBuf,
-    /// First AMQP port of ours; the other brokers follow
+    /// AMQP port of the first Understudy broker; the others use the following ports
     #[arg(long, default_value_t = 35672)]
     pub(crate) understudy_port: u16,
-    /// First AMQP port of RabbitMQ; its other ports follow, up to 20 above
+    /// AMQP port of the first RabbitMQ node; RabbitMQ also uses up to 20 following ports
     #[arg(long, default_value_t = 25672)]
     pub(crate) rabbitmq_port: u16,
-    /// All figures of all rounds as JSON, instead of the table
+    /// Print the results of all rounds as JSON instead of a table
     #[arg(long)]
     pub(crate) json: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Only {
+    /// Skip RabbitMQ
     Understudy,
+    /// Skip Understudy
     Rabbitmq,
 }
 
 #[derive(Args)]
 pub(crate) struct RunArgs {
-    /// Addresses, tried in order, the next one when a connection is lost
+    /// Comma-separated broker addresses (HOST:PORT), tried in order; a lost connection moves to the next
     #[arg(long, value_delimiter = ',', default_value = "127.0.0.1:5672")]
     pub(crate) addresses: Vec<String>,
+    /// User name for the AMQP login
     #[arg(long, default_value = "guest")]
     pub(crate) user: String,
+    /// Password for the AMQP login
     #[arg(long, default_value = "guest", env = "UNDERSTUDY_BENCH_PASSWORD", hide_env_values = true)]
     pub(crate) password: String,
-    /// Over TLS; certificates of the authorities that the brokers' are by, in PEM form
+    /// Connect over TLS and trust these CA certificates, given as PEM text rather than a path (default: no TLS)
     #[arg(long, value_name = "PEM", env = "UNDERSTUDY_BENCH_TLS_CA", hide_env_values = true)]
     pub(crate) tls_ca: Option<String>,
-    /// Seconds, at least 1; 0 turns heartbeats off
+    /// Heartbeat interval in seconds; 0 disables heartbeats
     #[arg(long, default_value_t = 10)]
     pub(crate) heartbeat: u16,
-    /// The queue; by default a new one, deleted at the end
+    /// Name of the queue to use (default: a new queue that is deleted afterwards)
     #[arg(long)]
     pub(crate) queue: Option<String>,
-    /// x-queue-type, such as quorum
+    /// Value of x-queue-type for the queue, such as quorum (default: not set)
     #[arg(long)]
     pub(crate) queue_type: Option<String>,
-    /// A queue that does not survive a restart
+    /// Declare the queue as non-durable
     #[arg(long)]
     pub(crate) transient_queue: bool,
-    /// Messages that do not survive a restart
+    /// Publish transient instead of persistent messages
     #[arg(long)]
     pub(crate) transient: bool,
+    /// Number of publishers
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(0..=1000))]
     pub(crate) publishers: u16,
+    /// Number of consumers
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(0..=1000))]
     pub(crate) consumers: u16,
-    /// Seconds, with the warm-up
+    /// Duration in seconds, including the warm-up
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=3600))]
     pub(crate) duration: u64,
-    /// Seconds at the beginning that are not in the figures
+    /// Seconds at the start that are excluded from the results
     #[arg(long, default_value_t = 1)]
     pub(crate) warm_up: u64,
     /// Message size in bytes
     #[arg(long, default_value_t = 1024, value_parser = parse_size)]
     pub(crate) size: usize,
-    /// Messages of a publisher that wait for their confirm, at most
+    /// Maximum number of unconfirmed messages per publisher
     #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) window: u32,
-    /// Messages a second of each publisher; by default as many as the window allows
+    /// Messages per second per publisher (default: as fast as --window allows)
     #[arg(long)]
     pub(crate) rate: Option<u64>,
-    /// Unacknowledged deliveries of a consumer, at most
+    /// Maximum number of unacknowledged deliveries per consumer
     #[arg(long, default_value_t = 1000)]
     pub(crate) prefetch: u16,
+    /// How consumers acknowledge deliveries
     #[arg(long, value_enum, default_value_t = Ack::Each)]
     pub(crate) ack: Ack,
-    /// Threads of the generator
+    /// Number of load generator threads
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=64))]
     pub(crate) threads: u16,
-    /// One JSON object instead of text
+    /// Print the results as one JSON object
     #[arg(long)]
     pub(crate) json: bool,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
 pub(crate) enum Ack {
-    /// One acknowledgement a message
+    /// Acknowledge each message separately
     Each,
-    /// One for all that a read of the socket brought
+    /// Acknowledge all messages from one socket read together
     PerRead,
 }
 
@@ -308,21 +332,22 @@ pub(crate) struct LimitArgs {
     /// Message size in bytes
     #[arg(long, default_value_t = 1024, value_parser = clap::value_parser!(u32).range(1..=16 << 20))]
     pub(crate) size: u32,
-    /// Messages of a batch; each is tried, in ascending order
+    /// Comma-separated batch sizes to measure, in messages
     #[arg(long, value_delimiter = ',', default_values_t = BATCHES, value_parser = clap::value_parser!(u32).range(1..=65_536))]
     pub(crate) batches: Vec<u32>,
+    /// Number of times to repeat the measurement
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=100))]
     pub(crate) rounds: u16,
-    /// Milliseconds of one turn of one of the two
+    /// Duration of each measurement of the log or the plain loop, in milliseconds
     #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u64).range(10..=60_000))]
     pub(crate) turn_ms: u64,
-    /// A directory on the disk to measure
+    /// Directory on the disk to measure
     #[arg(long, default_value_os_t = std::env::temp_dir())]
     pub(crate) dir: PathBuf,
-    /// Draw the plot into this file too
+    /// Also write the plot to this SVG file
     #[arg(long)]
     pub(crate) svg: Option<PathBuf>,
-    /// All figures of all rounds as JSON, instead of the table and the plot
+    /// Print the results of all rounds as JSON instead of a table and a plot
     #[arg(long)]
     pub(crate) json: bool,
 }
@@ -507,6 +532,15 @@ mod tests {
     #[test]
     fn the_options_do_not_contradict_each_other() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn every_argument_has_help() {
+        for command in Cli::command().get_subcommands() {
+            for argument in command.get_arguments() {
+                assert!(argument.get_help().is_some(), "{command}: {} has no help", argument.get_id());
+            }
+        }
     }
 
     #[test]

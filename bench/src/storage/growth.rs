@@ -13,19 +13,19 @@ use crate::peers::{DevCluster, DevPlan};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Workload {
-    /// A burst to a fanout exchange with 5,000 queues
+    /// Publish a burst to a fanout exchange with 5,000 queues
     Fanout,
-    /// 100,000 bindings of a headers exchange: a burst, then the queue's deletion
+    /// Publish a burst to a headers exchange with 100,000 bindings, then delete the queue
     Headers,
-    /// The deletion of an exchange with 100,000 bindings
+    /// Delete an exchange with 100,000 bindings
     Exchange,
-    /// The close of a connection with 100,000 exclusive queues
+    /// Close a connection with 100,000 exclusive queues
     Exclusive,
-    /// 100,000 queues: import, idling, 200 policies, a backup's catch-up
+    /// Import 100,000 queues, stay idle, apply 200 policies and resync a backup
     Queues,
-    /// 10,000 consumers with a shared prefetch limit
+    /// Run 10,000 consumers with a shared prefetch limit
     Prefetch,
-    /// The memory of 5,000 connections that have each published once
+    /// Measure the memory of 5,000 connections that have each published once
     Connections,
 }
 

@@ -6,13 +6,13 @@ use clap::{Args, Subcommand, ValueEnum};
 
 use super::ReachOptions;
 
-/// Which cluster.
+/// Selects the cluster to administer.
 #[derive(Debug, Args)]
 pub(crate) struct PlaceOptions {
-    /// A BrokerCluster's name
+    /// Name of the BrokerCluster; required unless --dir is set
     #[arg(long, short, value_name = "NAME", required_unless_present = "dir", conflicts_with = "dir")]
     pub(crate) cluster: Option<String>,
-    /// A directory of `understudy dev` instead of a cluster in Kubernetes
+    /// Use the local cluster in this `understudy dev` directory instead of Kubernetes
     #[arg(long, value_name = "DIR", conflicts_with = "ReachOptions")]
     pub(crate) dir: Option<PathBuf>,
     #[command(flatten)]
@@ -27,13 +27,14 @@ pub(crate) struct VhostOptions {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum VhostCommand {
-    /// Make one, with the exchanges that each has; nothing happens if it is there
+    /// Create a virtual host with the default exchanges, unless it exists
     Add {
+        /// Name of the virtual host
         name: String,
-        /// For people
+        /// Free-text description of the virtual host
         #[arg(long, value_name = "TEXT")]
         description: Option<String>,
-        /// May be given several times
+        /// Tag for the virtual host; can be repeated
         #[arg(long = "tag", value_name = "TAG")]
         tags: Vec<String>,
         #[command(flatten)]
@@ -41,21 +42,24 @@ pub(crate) enum VhostCommand {
     },
     /// Set the type of durable queues that are declared without x-queue-type; existing queues keep their type
     DefaultQueueType {
+        /// Name of the virtual host
         name: String,
+        /// Default queue type
         #[arg(value_name = "TYPE", value_parser = ["classic", "quorum"])]
         queue_type: String,
         #[command(flatten)]
         place: PlaceOptions,
     },
-    /// Delete one, with its queues and their messages, its exchanges and bindings; its connections are closed
+    /// Delete a virtual host with its queues, messages, exchanges and bindings, and close its connections
     Delete {
+        /// Name of the virtual host
         name: String,
         #[command(flatten)]
         place: PlaceOptions,
     },
-    /// Show them
+    /// List virtual hosts
     List {
-        /// JSON instead of a table
+        /// Print JSON instead of a table
         #[arg(long)]
         json: bool,
         #[command(flatten)]
@@ -71,41 +75,46 @@ pub(crate) struct UserOptions {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum UserCommand {
-    /// Make one; it may do nothing before a permission says what
+    /// Create a user; it has no access until you set a permission
     Add {
+        /// Name of the user
         name: String,
-        /// Without it: a line of standard input
+        /// Password of the user (default: read one line from standard input)
         password: Option<String>,
-        /// Such as administrator; may be given several times
+        /// Tag for the user, such as administrator; can be repeated
         #[arg(long = "tag", value_name = "TAG")]
         tags: Vec<String>,
         #[command(flatten)]
         place: PlaceOptions,
     },
-    /// Delete one; its connections are closed
+    /// Delete a user and close its connections
     Delete {
+        /// Name of the user
         name: String,
         #[command(flatten)]
         place: PlaceOptions,
     },
-    /// Give one another password; who is logged in stays
+    /// Change a user's password; existing connections stay open
     Password {
+        /// Name of the user
         name: String,
-        /// Without it: a line of standard input
+        /// New password (default: read one line from standard input)
         password: Option<String>,
         #[command(flatten)]
         place: PlaceOptions,
     },
-    /// Give one these tags, and no other
+    /// Replace a user's tags
     Tags {
+        /// Name of the user
         name: String,
+        /// New tags; omit them to remove all tags
         tags: Vec<String>,
         #[command(flatten)]
         place: PlaceOptions,
     },
-    /// Show them; those of the brokers' file of users are not among them
+    /// List users, except those in the brokers' users file
     List {
-        /// JSON instead of a table
+        /// Print JSON instead of a table
         #[arg(long)]
         json: bool,
         #[command(flatten)]
@@ -121,45 +130,51 @@ pub(crate) struct PermissionOptions {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PermissionCommand {
-    /// Let a user do in a virtual host what these patterns match, and nothing else; it holds at once
+    /// Replace a user's permissions in a virtual host, with immediate effect
     Set {
+        /// Name of the user
         user: String,
-        /// Of names that it may configure, write to and read from; with --topic of routing keys that it may write and read
+        /// Three regular expressions for resource names: configure, write and read. With --topic, two for routing keys:
+        /// write and read
         #[arg(value_name = "PATTERN", required = true)]
         patterns: Vec<String>,
+        /// Virtual host in which the permissions apply
         #[arg(long, value_name = "VHOST", default_value = "/")]
         vhost: String,
-        /// Of an exchange of type topic; {username} and {vhost} stand for the names
+        /// Set topic permissions on this topic exchange; patterns can contain {username} and {vhost}
         #[arg(long, value_name = "EXCHANGE")]
         topic: Option<String>,
         #[command(flatten)]
         place: PlaceOptions,
     },
-    /// Take a user out of a virtual host; with --topic or --all-topics free its routing keys
+    /// Revoke a user's access to a virtual host, or remove its topic permissions
     Clear {
+        /// Name of the user
         user: String,
+        /// Virtual host in which to clear the permissions
         #[arg(long, value_name = "VHOST", default_value = "/")]
         vhost: String,
+        /// Remove only the topic permissions on this exchange, which allows all routing keys
         #[arg(long, value_name = "EXCHANGE")]
         topic: Option<String>,
-        /// Of all exchanges
+        /// Remove only the topic permissions, on all exchanges
         #[arg(long, conflicts_with = "topic")]
         all_topics: bool,
         #[command(flatten)]
         place: PlaceOptions,
     },
-    /// Show them
+    /// List permissions
     List {
-        /// Of this user only
+        /// List only this user's permissions
         #[arg(long, value_name = "USER")]
         user: Option<String>,
-        /// In this virtual host only
+        /// List only permissions in this virtual host
         #[arg(long, value_name = "VHOST")]
         vhost: Option<String>,
-        /// Those on routing keys instead
+        /// List topic permissions instead
         #[arg(long)]
         topics: bool,
-        /// JSON instead of a table
+        /// Print JSON instead of a table
         #[arg(long)]
         json: bool,
         #[command(flatten)]
@@ -175,26 +190,29 @@ pub(crate) struct LimitOptions {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum LimitCommand {
-    /// Set one; what is beyond it already stays
+    /// Set a limit; existing connections, queues and channels above it are kept
     Set {
+        /// Limit to set
         name: LimitName,
+        /// Maximum number allowed
         value: u64,
         #[command(flatten)]
         of: LimitOf,
         #[command(flatten)]
         place: PlaceOptions,
     },
-    /// Lift one
+    /// Remove a limit
     Clear {
+        /// Limit to remove
         name: LimitName,
         #[command(flatten)]
         of: LimitOf,
         #[command(flatten)]
         place: PlaceOptions,
     },
-    /// Show them
+    /// List the limits of virtual hosts and users
     List {
-        /// JSON instead of a table
+        /// Print JSON instead of a table
         #[arg(long)]
         json: bool,
         #[command(flatten)]
@@ -204,13 +222,13 @@ pub(crate) enum LimitCommand {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum LimitName {
-    /// Of a virtual host or a user
+    /// Maximum connections of a virtual host or a user
     #[value(name = "max-connections")]
     Connections,
-    /// Of a virtual host
+    /// Maximum queues in a virtual host
     #[value(name = "max-queues")]
     Queues,
-    /// Of a user
+    /// Maximum channels of a user
     #[value(name = "max-channels")]
     Channels,
 }
@@ -228,8 +246,10 @@ impl std::fmt::Display for LimitName {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 pub(crate) struct LimitOf {
+    /// Virtual host that the limit applies to
     #[arg(long, value_name = "VHOST")]
     pub(crate) vhost: Option<String>,
+    /// User that the limit applies to
     #[arg(long, value_name = "USER")]
     pub(crate) user: Option<String>,
 }
@@ -251,17 +271,18 @@ pub(crate) struct PolicyOptions {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PolicyCommand {
-    /// Make one, or another one of its name; it holds at once, for what is there too
+    /// Create or replace a policy; it also applies to existing queues and exchanges
     Set {
+        /// Name of the policy
         name: String,
-        /// A regular expression on names
+        /// Regular expression that selects queues and exchanges by name
         pattern: String,
-        /// JSON, such as {"max-length": 1000, "dead-letter-exchange": "dead"}
+        /// Settings as a JSON object, such as {"max-length": 1000, "dead-letter-exchange": "dead"}
         definition: String,
-        /// Of those that match a name only that with the highest counts
+        /// Priority of the policy; if several policies match, only the one with the highest priority applies
         #[arg(long, value_name = "N", default_value_t = 0, allow_negative_numbers = true)]
         priority: i64,
-        /// queues, classic_queues, quorum_queues, exchanges or all
+        /// Objects that the policy applies to: queues, classic_queues, quorum_queues, exchanges or all
         #[arg(long, value_name = "WHAT", default_value = "all")]
         apply_to: String,
         #[command(flatten)]
@@ -269,23 +290,24 @@ pub(crate) enum PolicyCommand {
         #[command(flatten)]
         place: PlaceOptions,
     },
-    /// Take one away; what it set holds no more
+    /// Delete a policy; its settings stop applying
     Clear {
+        /// Name of the policy
         name: String,
         #[command(flatten)]
         of: PolicyOf,
         #[command(flatten)]
         place: PlaceOptions,
     },
-    /// Show them, the first to count first
+    /// List policies in order of precedence
     List {
-        /// In this virtual host only
+        /// List only policies in this virtual host
         #[arg(long, value_name = "VHOST")]
         vhost: Option<String>,
-        /// Those of operators instead
+        /// List operator policies instead
         #[arg(long)]
         operator: bool,
-        /// JSON instead of a table
+        /// Print JSON instead of a table
         #[arg(long)]
         json: bool,
         #[command(flatten)]
@@ -295,9 +317,10 @@ pub(crate) enum PolicyCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct PolicyOf {
+    /// Virtual host of the policy
     #[arg(long, value_name = "VHOST", default_value = "/")]
     pub(crate) vhost: String,
-    /// One of operators, which bounds what the others may set
+    /// Act on an operator policy, which caps the values that regular policies set
     #[arg(long)]
     pub(crate) operator: bool,
 }
@@ -317,20 +340,21 @@ pub(crate) struct DefinitionsOptions {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DefinitionsCommand {
-    /// Write them down
+    /// Export the cluster's definitions as JSON; messages are not included
     Export {
-        /// Without it: standard output
+        /// File to write (default: standard output)
         file: Option<PathBuf>,
         #[command(flatten)]
         place: PlaceOptions,
     },
-    /// Make what stands there, and say what differs and what is not taken; a second time changes nothing
+    /// Import definitions and report conflicting or rejected entries; repeating an import changes nothing
     Import {
+        /// JSON file to import
         file: PathBuf,
-        /// Of entries that do not say, in a file of one virtual host
+        /// Virtual host for entries that name none, as in an export of a single virtual host
         #[arg(long, value_name = "VHOST", default_value = "/")]
         vhost: String,
-        /// The report as JSON
+        /// Print the import report as JSON
         #[arg(long)]
         json: bool,
         #[command(flatten)]

@@ -5,46 +5,48 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand, ValueEnum};
 use clap_complete::Shell;
 
-/// As kubectl has them.
+/// The connection flags of kubectl.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 pub(crate) struct ReachOptions {
-    /// The namespace; default: the context's
+    /// Kubernetes namespace (default: the namespace of the kubeconfig context)
     #[arg(long, short, value_name = "NS")]
     pub(crate) namespace: Option<String>,
-    /// The kubeconfig's context; default: its current one
+    /// Kubeconfig context to use (default: the current context)
     #[arg(long, value_name = "NAME")]
     pub(crate) context: Option<String>,
-    /// The kubeconfig; default: as kubectl finds it
+    /// Path of the kubeconfig file (default: KUBECONFIG, or else ~/.kube/config)
     #[arg(long, value_name = "FILE")]
     pub(crate) kubeconfig: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Output {
+    /// Human-readable text
     Text,
+    /// One JSON document
     Json,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct StatusOptions {
-    /// The BrokerCluster's name; may be left out if it is the only one in the namespace
+    /// Name of the BrokerCluster (default: the only one in the namespace)
     #[arg(value_name = "NAME", conflicts_with = "dir")]
     pub(crate) name: Option<String>,
     #[command(flatten)]
     pub(crate) reach: ReachOptions,
-    /// A directory of `understudy dev` instead of a cluster in Kubernetes
+    /// Use the local cluster in this `understudy dev` directory instead of Kubernetes
     #[arg(long, value_name = "DIR", conflicts_with = "ReachOptions")]
     pub(crate) dir: Option<PathBuf>,
-    /// What is printed
+    /// Output format
     #[arg(long, short, value_enum, default_value_t = Output::Text)]
     pub(crate) output: Output,
-    /// The same as --output json
+    /// Short for --output json
     #[arg(long, conflicts_with = "output")]
     pub(crate) json: bool,
-    /// The last ten changes of primary too, with what each part of them took
+    /// Also show the last ten changes of primary, with the duration of each phase
     #[arg(long)]
     pub(crate) failovers: bool,
-    /// Look again and again, until interrupted
+    /// Refresh the status until interrupted
     #[arg(long, short, conflicts_with_all = ["json", "output"])]
     pub(crate) watch: bool,
 }
@@ -57,69 +59,69 @@ impl StatusOptions {
 
 #[derive(Debug, Args)]
 pub(crate) struct SwitchoverOptions {
-    /// The BrokerCluster, and the pod that is to be primary; with --dir the replica only. Without a pod: the furthest backup;
-    /// without a cluster: the only one of the namespace
+    /// Name of the BrokerCluster (default: the only one in the namespace) and of the pod to promote (default: the most
+    /// up-to-date backup). With --dir, give only the replica
     #[arg(value_name = "NAME] [TO", num_args = 0..=2)]
     pub(crate) words: Vec<String>,
-    /// The pod or replica that is to be primary
+    /// Pod or replica to promote
     #[arg(long, value_name = "POD")]
     pub(crate) to: Option<String>,
     #[command(flatten)]
     pub(crate) reach: ReachOptions,
-    /// A directory of `understudy dev` instead of a cluster in Kubernetes
+    /// Use the local cluster in this `understudy dev` directory instead of Kubernetes
     #[arg(long, value_name = "DIR", conflicts_with = "ReachOptions")]
     pub(crate) dir: Option<PathBuf>,
-    /// Even if it is not in sync: what it lacks is lost
+    /// Promote the replica even if it is not in sync; confirmed messages that it lacks are lost
     #[arg(long)]
     pub(crate) force: bool,
-    /// Take the loss without being asked
+    /// Accept the data loss of --force without a confirmation prompt
     #[arg(long, requires = "force")]
     pub(crate) yes: bool,
-    /// One JSON document instead of a sentence
+    /// Print the result as JSON
     #[arg(long)]
     pub(crate) json: bool,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct ForceOptions {
-    /// The BrokerCluster, and the pod that is to be primary; with --dir the replica only
+    /// Name of the BrokerCluster and of the pod to promote. With --dir, give only the replica
     #[arg(value_name = "NAME] [TO", num_args = 1..=2, required = true)]
     pub(crate) words: Vec<String>,
     #[command(flatten)]
     pub(crate) reach: ReachOptions,
-    /// A directory of `understudy dev` instead of a cluster in Kubernetes
+    /// Use the local cluster in this `understudy dev` directory instead of Kubernetes
     #[arg(long, value_name = "DIR", conflicts_with = "ReachOptions")]
     pub(crate) dir: Option<PathBuf>,
-    /// Take the loss without being asked
+    /// Accept the data loss without a confirmation prompt
     #[arg(long)]
     pub(crate) yes: bool,
-    /// One JSON document instead of a sentence
+    /// Print the result as JSON
     #[arg(long)]
     pub(crate) json: bool,
 }
 
-/// How an order is given.
+/// Flags of the commands that set an annotation on the BrokerCluster.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct OrderOptions {
     #[command(flatten)]
     pub(crate) reach: ReachOptions,
-    /// Wait until the status shows that it is so; --wait=false does not
+    /// Wait until the status shows the change; maintenance, pause and resume never wait
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) wait: bool,
-    /// Seconds to wait at most
+    /// Maximum time to wait in seconds; the change stays requested after a timeout
     #[arg(long, value_name = "SECONDS", default_value_t = 120, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     pub(crate) timeout: u64,
-    /// Say what would be done, and let the API server check it, without doing it
+    /// Print the change and validate it with the API server without applying it
     #[arg(long)]
     pub(crate) dry_run: bool,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct FenceOptions {
-    /// Pods of one cluster, such as orders-1
+    /// Pods to fence, all of the same cluster, such as orders-1
     #[arg(value_name = "POD", required = true)]
     pub(crate) pods: Vec<String>,
-    /// Also where confirms stop by it
+    /// Skip the confirmation prompt, even if fencing stops publisher confirms
     #[arg(long)]
     pub(crate) yes: bool,
     #[command(flatten)]
@@ -128,7 +130,7 @@ pub(crate) struct FenceOptions {
 
 #[derive(Debug, Args)]
 pub(crate) struct UnfenceOptions {
-    /// Pods of one cluster, such as orders-1
+    /// Pods to unfence, all of the same cluster, such as orders-1
     #[arg(value_name = "POD", required = true)]
     pub(crate) pods: Vec<String>,
     #[command(flatten)]
@@ -137,10 +139,10 @@ pub(crate) struct UnfenceOptions {
 
 #[derive(Debug, Args)]
 pub(crate) struct HibernateOptions {
-    /// The BrokerCluster's name; may be left out if it is the only one in the namespace
+    /// Name of the BrokerCluster (default: the only one in the namespace)
     #[arg(value_name = "NAME")]
     pub(crate) name: Option<String>,
-    /// Without being asked
+    /// Skip the confirmation prompt
     #[arg(long)]
     pub(crate) yes: bool,
     #[command(flatten)]
@@ -149,7 +151,7 @@ pub(crate) struct HibernateOptions {
 
 #[derive(Debug, Args)]
 pub(crate) struct NamedOrderOptions {
-    /// The BrokerCluster's name; may be left out if it is the only one in the namespace
+    /// Name of the BrokerCluster (default: the only one in the namespace)
     #[arg(value_name = "NAME")]
     pub(crate) name: Option<String>,
     #[command(flatten)]
@@ -164,9 +166,9 @@ pub(crate) struct MaintenanceOptions {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MaintenanceCommand {
-    /// Nodes are being worked at: nothing is rolled out, no role goes back to a preferred pod
+    /// Suspend rolling updates and switchovers to the preferred primary, for example during node maintenance
     On(NamedOrderOptions),
-    /// That is over
+    /// Resume rolling updates and switchovers to the preferred primary
     Off(NamedOrderOptions),
 }
 
@@ -174,29 +176,30 @@ pub(crate) enum MaintenanceCommand {
 pub(crate) enum RoleChoice {
     /// The current primary
     Primary,
-    /// All others
+    /// All brokers except the primary
     Backup,
+    /// All brokers
     All,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct LogsOptions {
-    /// The BrokerCluster's name; may be left out if it is the only one in the namespace
+    /// Name of the BrokerCluster (default: the only one in the namespace)
     #[arg(value_name = "NAME")]
     pub(crate) name: Option<String>,
-    /// Go on with what is written from now on, of whoever has the role then
+    /// Stream new lines, and follow the role to another pod after a change of primary
     #[arg(long, short)]
     pub(crate) follow: bool,
-    /// Whose
+    /// Brokers whose logs to print
     #[arg(long, value_enum, default_value_t = RoleChoice::Primary)]
     pub(crate) role: RoleChoice,
-    /// So many of the last lines of each pod; default: all, or 10 with --follow and more than one pod
+    /// Number of recent lines to print per pod (default: all, or 10 with --follow and more than one pod)
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(0..))]
     pub(crate) tail: Option<i64>,
-    /// With the time at which the node took each line
+    /// Prefix each line with the time at which the node recorded it
     #[arg(long)]
     pub(crate) timestamps: bool,
-    /// Of the container that ran before the present one
+    /// Print the logs of the previous container instance
     #[arg(long, conflicts_with = "follow")]
     pub(crate) previous: bool,
     #[command(flatten)]
@@ -205,13 +208,13 @@ pub(crate) struct LogsOptions {
 
 #[derive(Debug, Args)]
 pub(crate) struct ReportOptions {
-    /// The BrokerCluster's name; may be left out if it is the only one in the namespace
+    /// Name of the BrokerCluster (default: the only one in the namespace)
     #[arg(value_name = "NAME")]
     pub(crate) name: Option<String>,
-    /// Where to; default: understudy-NAME-TIME.tar.gz here
+    /// Path of the archive (default: understudy-NAME-TIME.tar.gz in the current directory)
     #[arg(long, short, value_name = "FILE")]
     pub(crate) output: Option<PathBuf>,
-    /// Where the operator runs
+    /// Namespace of the operator, from which its logs are collected
     #[arg(long, value_name = "NS", default_value = "understudy-system")]
     pub(crate) operator_namespace: String,
     #[command(flatten)]
@@ -220,32 +223,34 @@ pub(crate) struct ReportOptions {
 
 #[derive(Debug, Args)]
 pub(crate) struct PerfOptions {
-    /// The BrokerCluster's name; may be left out if it is the only one in the namespace
+    /// Name of the BrokerCluster (default: the only one in the namespace)
     #[arg(value_name = "NAME")]
     pub(crate) name: Option<String>,
+    /// Number of publishers
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(0..=1000))]
     pub(crate) publishers: u16,
+    /// Number of consumers
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(0..=1000))]
     pub(crate) consumers: u16,
-    /// Bytes of a message
+    /// Message size in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 1024, value_parser = clap::value_parser!(u32).range(understudy_bench::MIN_MESSAGE_BYTES as i64..=64 << 20))]
     pub(crate) size: u32,
-    /// Seconds, with one of warm-up
+    /// Duration in seconds, including one second of warm-up
     #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=3600))]
     pub(crate) duration: u64,
-    /// Messages a second of each publisher; default: as many as are confirmed
+    /// Messages per second per publisher (default: as fast as confirms allow)
     #[arg(long, value_name = "N")]
     pub(crate) rate: Option<u64>,
-    /// Messages of a publisher that wait for their confirm, at most
+    /// Maximum number of unconfirmed messages per publisher
     #[arg(long, value_name = "N", default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) window: u32,
-    /// The image that has `understudy-bench`; default: the brokers'
+    /// Container image that contains `understudy-bench` (default: the brokers' image)
     #[arg(long, value_name = "IMAGE")]
     pub(crate) image: Option<String>,
-    /// The figures as one JSON object
+    /// Print the results as one JSON object
     #[arg(long)]
     pub(crate) json: bool,
-    /// Show the Job, and let the API server check it, without running it
+    /// Print the Job and validate it with the API server without running it
     #[arg(long)]
     pub(crate) dry_run: bool,
     #[command(flatten)]
@@ -254,7 +259,7 @@ pub(crate) struct PerfOptions {
 
 #[derive(Debug, Args)]
 pub(crate) struct CompletionOptions {
-    /// For which shell
+    /// Shell to generate the script for
     pub(crate) shell: Shell,
 }
 

@@ -23,51 +23,51 @@ pub(crate) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a cluster of broker processes on this machine, on loopback, user and password guest
+    /// Run a local cluster on loopback addresses, with user guest and password guest
     Dev(DevOptions),
-    /// Show who is primary, who is in sync and how far each replica is
+    /// Show the primary, the in-sync set and each replica's position
     Status(StatusOptions),
-    /// Hand the primary's role to another replica, in good order: one disconnect for each client, nothing lost
+    /// Move the primary role to an in-sync backup gracefully; each client is disconnected once
     Switchover(SwitchoverOptions),
-    /// Make a replica primary that may lack confirmed messages: the last resort, when no other is left
+    /// Force a replica to become primary as a last resort; confirmed messages that it lacks are lost
     Force(ForceOptions),
-    /// Keep pods from being primary or in the in-sync set, as for a look at their disks
+    /// Exclude pods from the primary role and the in-sync set, for example to inspect their volumes
     Fence(FenceOptions),
-    /// Let fenced pods take part again
+    /// Let fenced pods rejoin the cluster
     Unfence(UnfenceOptions),
-    /// End all pods of a cluster and keep its volumes
+    /// Stop all pods of a cluster and keep its volumes
     Hibernate(HibernateOptions),
-    /// Start the pods of a hibernated cluster again
+    /// Start the pods of a hibernated cluster
     Wake(NamedOrderOptions),
-    /// While nodes are worked at: roll nothing out
+    /// Turn maintenance mode on or off; it suspends rolling updates
     Maintenance(MaintenanceOptions),
-    /// Have the operator change none of a cluster's objects; it goes on electing primaries
+    /// Pause reconciliation of a cluster's Kubernetes objects; failover keeps working
     Pause(NamedOrderOptions),
-    /// Have it change them again
+    /// Resume reconciliation of a paused cluster
     Resume(NamedOrderOptions),
-    /// The brokers' logs; of the primary, whoever that is
+    /// Print broker logs, by default those of the current primary
     Logs(LogsOptions),
-    /// Everything that helps to find a fault, in one archive, without secrets
+    /// Write a support bundle with status, objects, logs and metrics, with secrets redacted
     Report(ReportOptions),
-    /// Run the load generator in the cluster's namespace, against its Service
+    /// Run a load test against a cluster's Service, as a Job in its namespace
     Perf(PerfOptions),
-    /// Virtual hosts
+    /// Manage virtual hosts
     Vhost(VhostOptions),
-    /// Users, and their passwords and tags
+    /// Manage users, their passwords and their tags
     User(UserOptions),
-    /// What users may do where
+    /// Manage user permissions in virtual hosts
     Permission(PermissionOptions),
-    /// Limits of virtual hosts and of users
+    /// Manage connection, queue and channel limits of virtual hosts and users
     Limit(LimitOptions),
-    /// What queues and exchanges get by their names: limits, times to live, where dead letters go
+    /// Manage policies, which apply settings such as length limits and TTLs to queues and exchanges by name
     Policy(PolicyOptions),
-    /// Everything of that, and exchanges, queues and bindings, in the format of RabbitMQ's definitions
+    /// Export or import users, virtual hosts, policies and topology in RabbitMQ's definitions format
     Definitions(DefinitionsOptions),
-    /// Kill the primary again and again under load, or with --chaos stop and kill any broker, and count what was lost
+    /// Kill the primary of a local cluster repeatedly under load, and count lost messages
     Demo(DemoOptions),
-    /// A script that teaches a shell these commands
+    /// Print a shell completion script
     Completion(CompletionOptions),
-    /// What may come next, as kubectl asks plugins
+    /// List completion candidates for kubectl
     #[command(hide = true, name = "__complete")]
     Complete(CompleteOptions),
 }
@@ -123,6 +123,18 @@ mod tests {
     #[test]
     fn the_options_do_not_contradict_each_other() {
         Arguments::command().debug_assert();
+    }
+
+    #[test]
+    fn every_command_and_argument_has_help() {
+        let mut commands = vec![Arguments::command()];
+        while let Some(command) = commands.pop() {
+            assert!(command.get_about().is_some(), "{command} has no help");
+            for argument in command.get_arguments() {
+                assert!(argument.get_help().is_some(), "{command}: {} has no help", argument.get_id());
+            }
+            commands.extend(command.get_subcommands().filter(|command| !command.is_hide_set()).cloned());
+        }
     }
 
     #[test]
