@@ -5,7 +5,7 @@
 //! with each call; what must be done is written to an output list that the caller carries out in order. It knows the
 //! log's positions and epochs, not what records mean: the state they change lives in the core, which the caller feeds.
 //!
-//! The rules are those of ARCHITECTURE.md, "The safety rules"; each is cited where it is kept.
+//! The rules are those of docs/replication.md, "Safety rules"; each is cited where it is kept.
 
 mod backup;
 mod catch_up;

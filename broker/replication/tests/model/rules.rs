@@ -1,4 +1,4 @@
-//! How much may happen in one exploration, and which rule it breaks: by its number in ARCHITECTURE.md, "The safety rules".
+//! How much may happen in one exploration, and which rule it breaks: by its number in docs/replication.md, "Safety rules".
 
 /// How often each thing may happen, and what a crash costs.
 #[derive(Clone, Copy, Debug)]
