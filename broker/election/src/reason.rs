@@ -7,7 +7,7 @@ use std::time::Duration;
 use understudy_record::version::{UnknownVersion, VersionRange};
 use understudy_record::{Epoch, Identity, Member, Position, ReplicaName};
 
-/// On the BrokerCluster: "elect what is left, I take the loss". Whoever sets `Spec::forced` takes it off once it was used.
+/// On the BrokerCluster: elect the best remaining replica and accept the loss of messages. It applies to the epoch that it names.
 pub const FORCE_RECOVERY_ANNOTATION: &str = "understudy.dev/force-recovery";
 
 /// On the BrokerCluster: "this in-sync pod is to be the primary". Taken off once it was answered.
@@ -354,8 +354,8 @@ impl fmt::Display for BlockedReason {
             ),
             Self::NoCleanStore { damaged } => write!(
                 f,
-                "the Lease is gone, and no replica has a clean store: {}. Restore one from a backup, or name the one to go on \
-                 with in the annotation {FORCE_PRIMARY_ANNOTATION}",
+                "the Lease is gone, and no replica has a clean store: {}. Inspect the volumes, and name the replica \
+                 to continue with in the annotation {FORCE_PRIMARY_ANNOTATION}. Messages that it cannot read are lost",
                 List(damaged)
             ),
             Self::LeaseWentBack { lease, known, by } => write!(

@@ -352,7 +352,8 @@ impl World {
     ) -> Result<MessageId, String> {
         let Label { id, attempt } = Label::verify(parts, last)?;
         let queue = self.channel(key).kind.queue();
-        self.ledger.deliver(id, queue, redelivered, self.schedule.now)?;
+        let is_late = self.is_connected_to_former_primary(key.client);
+        self.ledger.deliver(id, queue, redelivered, is_late, self.schedule.now)?;
         self.ledger.came_of(id, attempt)?;
         self.counts.clients.large_delivered += u64::from(!parts.is_empty());
         Ok(id)
@@ -388,6 +389,12 @@ impl World {
         let channel = ChannelId(channel as u16 + 1);
         let commands = commands.into_iter().map(|command| (channel, command)).collect();
         self.client_event(client, ClientEvent::Commands { id: connection.id, commands });
+    }
+
+    fn is_connected_to_former_primary(&mut self, client: usize) -> bool {
+        let Some(holder) = self.api.lease().and_then(|lease| lease.holder().cloned()) else { return false };
+        let place = self.clients[client].connection.as_ref().map(|connection| connection.place);
+        place.and_then(|place| self.process_at(place)).is_none_or(|process| process.identity != holder)
     }
 
     /// The client's connection, if it is still that one.

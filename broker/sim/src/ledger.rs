@@ -52,6 +52,8 @@ struct Sent {
     /// Its publisher got a `basic.nack`.
     refused: bool,
     deliveries: BTreeMap<&'static str, u32>,
+    /// The queues from which it came without the `redelivered` flag.
+    unflagged: BTreeSet<&'static str>,
     /// A client has sent an acknowledgement or a rejection.
     released: BTreeSet<&'static str>,
     /// Acknowledged, and a later publish or the close of the same channel was confirmed.
@@ -163,6 +165,8 @@ impl Ledger {
         self.sent.iter().filter(|(_, sent)| sent.deliveries.contains_key(queue)).map(|(id, _)| *id).collect()
     }
 
+    /// `is_late`: its sender is no longer the primary, so a later delivery by the successor may have overtaken it.
+    ///
     /// # Errors
     /// If it may not arrive, or not so: in words.
     pub(crate) fn deliver(
@@ -170,6 +174,7 @@ impl Ledger {
         id: MessageId,
         queue: &'static str,
         redelivered: bool,
+        is_late: bool,
         now: Duration,
     ) -> Result<(), String> {
         let Some(sent) = self.sent.get_mut(&id) else {
@@ -201,7 +206,7 @@ impl Ledger {
             return Err(format!("message {id} of {queue} was purged and came again"));
         }
         let before = sent.deliveries.entry(queue).or_default();
-        if *before > 0 && !redelivered {
+        if !redelivered && (!sent.unflagged.insert(queue) || *before > 0 && !is_late) {
             return Err(format!("message {id} of {queue} came again without being marked as redelivered"));
         }
         self.delivered += 1;

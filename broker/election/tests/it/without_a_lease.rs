@@ -206,7 +206,7 @@ fn forced_with_replicas_missing() {
 fn nobody_with_a_clean_store() {
     healthy(&["a", "b", "c"]).lease_deleted().dirty("a").dirty("b").dirty("c").check(expect![[r#"
         blocked
-        NoCleanStore: the Lease is gone, and no replica has a clean store: a, b, c. Restore one from a backup, or name the one to go on with in the annotation understudy.dev/force-primary
+        NoCleanStore: the Lease is gone, and no replica has a clean store: a, b, c. Inspect the volumes, and name the replica to continue with in the annotation understudy.dev/force-primary. Messages that it cannot read are lost
     "#]]);
 }
 
