@@ -61,7 +61,8 @@ impl Primary {
 
     /// Rule 4's other half: a newcomer is awaited first, then proposed.
     pub(super) fn admit(&mut self, now: Duration, out: &mut Vec<PrimaryOutput>) {
-        if self.leaving || !self.lease_answers {
+        // A stopping primary that is the only member needs a newcomer as its successor.
+        if self.leaving && self.commit.in_force().len() > 1 || !self.lease_answers {
             return self.commit.forget_newcomer(); // no swap has named it, and the next would not come into force soon
         }
         if let Some(newcomer) = self.commit.awaited().cloned() {
