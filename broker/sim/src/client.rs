@@ -23,7 +23,7 @@ use understudy_record::Body;
 use self::consumer::Gets;
 use self::transactor::OpenTransaction;
 use crate::bodies::Label;
-use crate::ledger::{INBOX, MessageId, PILE, REFUSING, RING, TIMED, WORK};
+use crate::ledger::{DEAD_LETTER_QUEUES, INBOX, MessageId, PILE, REFUSING, RING, TIMED, WORK};
 use crate::machine::ClientEnd;
 use crate::network::Place;
 use crate::world::{ForProcess, Happening, World};
@@ -352,6 +352,9 @@ impl World {
     ) -> Result<MessageId, String> {
         let Label { id, attempt } = Label::verify(parts, last)?;
         let queue = self.channel(key).kind.queue();
+        if DEAD_LETTER_QUEUES.contains(&queue) && self.ledger.is_letter_redelivered(id, key.number, redelivered) {
+            return Ok(id);
+        }
         let is_late = self.is_connected_to_former_primary(key.client);
         self.ledger.deliver(id, queue, redelivered, is_late, self.schedule.now)?;
         self.ledger.came_of(id, attempt)?;

@@ -54,6 +54,8 @@ struct Sent {
     deliveries: BTreeMap<&'static str, u32>,
     /// The queues from which it came without the `redelivered` flag.
     unflagged: BTreeSet<&'static str>,
+    /// The session that last received its dead letter.
+    letter_session: Option<u64>,
     /// A client has sent an acknowledgement or a rejection.
     released: BTreeSet<&'static str>,
     /// Acknowledged, and a later publish or the close of the same channel was confirmed.
@@ -163,6 +165,13 @@ impl Ledger {
 
     pub(crate) fn delivered_from(&self, queue: &str) -> BTreeSet<MessageId> {
         self.sent.iter().filter(|(_, sent)| sent.deliveries.contains_key(queue)).map(|(id, _)| *id).collect()
+    }
+
+    /// Notes that a session has received a dead letter. `true` if that is a flagged redelivery of one that an earlier session
+    /// received, and so no second letter: the primary can still change while the queues are drained.
+    pub(crate) fn is_letter_redelivered(&mut self, id: MessageId, session: u64, redelivered: bool) -> bool {
+        let earlier = self.sent.get_mut(&id).and_then(|sent| sent.letter_session.replace(session));
+        redelivered && earlier.is_some_and(|earlier| earlier != session)
     }
 
     /// `is_late`: its sender is no longer the primary, so a later delivery by the successor may have overtaken it.
