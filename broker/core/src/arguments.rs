@@ -3,6 +3,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use understudy_protocol::{FieldTable, FieldValue};
+use understudy_record::Replicate;
 
 use crate::error::{Failure, malformed_table, precondition_failed};
 
@@ -304,10 +305,7 @@ fn check_dead_letter_strategy(value: &FieldValue, _: &FieldTable) -> Result<(), 
 }
 
 fn check_overflow(value: &FieldValue, _: &FieldTable) -> Result<(), String> {
-    match text(value)? {
-        "drop-head" | "reject-publish" | "reject-publish-dlx" => Ok(()),
-        _ => Err("invalid_overflow".to_owned()),
-    }
+    Overflow::from_name(text(value)?).map(drop).ok_or_else(|| "invalid_overflow".to_owned())
 }
 
 fn check_queue_mode(value: &FieldValue, _: &FieldTable) -> Result<(), String> {
@@ -328,6 +326,38 @@ fn check_queue_type(value: &FieldValue, _: &FieldTable) -> Result<(), String> {
     match text(value)? {
         "classic" | "quorum" | "stream" => Ok(()),
         other => Err(format!("\"unsupported queue type '{other}'\"")),
+    }
+}
+
+/// What happens to a publish to a full queue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Overflow {
+    /// It is taken, and the oldest go.
+    #[default]
+    DropHead,
+    RejectPublish,
+    /// It is refused, and goes where the queue's dead letters go.
+    RejectPublishAndDeadLetter,
+}
+
+impl Overflow {
+    pub(crate) fn from_name(name: &str) -> Option<Self> {
+        match name {
+            "drop-head" => Some(Self::DropHead),
+            "reject-publish" => Some(Self::RejectPublish),
+            "reject-publish-dlx" => Some(Self::RejectPublishAndDeadLetter),
+            _ => None,
+        }
+    }
+}
+
+/// As arguments and policies say it.
+pub(crate) fn replicate_named(name: &str) -> Option<Replicate> {
+    match name {
+        "all" => Some(Replicate::All),
+        "configuration" => Some(Replicate::Configuration),
+        "none" => Some(Replicate::Nothing),
+        _ => None,
     }
 }
 

@@ -1,8 +1,11 @@
 //! What a connection asks of the core. The shell turns AMQP methods into these, so that the core knows no wire.
 
 use bytes::Bytes;
-pub use understudy_protocol::{ChannelId, DeliveryTag};
+use understudy_protocol::DeliveryTag;
 use understudy_record::{Body, ShortStr};
+
+/// The name of the default virtual host.
+pub const DEFAULT_VHOST: &str = "/";
 
 /// One client connection of this primary, numbered by the shell, never reused while the process lives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -172,7 +175,7 @@ pub enum Account {
 impl Default for ConnectionInfo {
     /// A nameless user that may do everything, in the default virtual host.
     fn default() -> Self {
-        let vhost = ShortStr::from_static(crate::DEFAULT_VHOST);
+        let vhost = ShortStr::from_static(DEFAULT_VHOST);
         Self { user: String::new(), account: Account::Elsewhere, vhost, consumer_cancel_notify: false }
     }
 }
@@ -186,4 +189,12 @@ impl ConnectionInfo {
         let elsewhere = |info: &Self| info.account == Account::Elsewhere;
         self.user == other.user && elsewhere(self) == elsewhere(other)
     }
+}
+
+/// Clients cannot declare queues or exchanges whose names start with this.
+pub(crate) const RESERVED_PREFIX: &[u8] = b"amq.";
+
+/// Whether the name is that of the pseudo-queue for direct reply-to.
+pub(crate) fn is_pseudo_queue(name: &ShortStr) -> bool {
+    name.as_bytes() == b"amq.rabbitmq.reply-to"
 }

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use understudy_protocol::ReplyCode;
-use understudy_record::{Index, Message, ShortStr};
+use understudy_protocol::{ChannelId, DeliveryTag, ReplyCode};
+use understudy_record::{Index, Message, PartRef, QueueId, ShortStr};
 
-use crate::command::{ChannelId, ConnectionId, DeliveryTag};
-use crate::load::{Load, PartLoad};
+use crate::command::ConnectionId;
 
 /// To one connection, in the order it must be sent.
 #[derive(Clone, Debug)]
@@ -115,4 +114,29 @@ pub struct Outputs {
     pub loads: Vec<Load>,
     /// Parts of large messages. Each is answered by [`crate::Core::handle_part_loaded`].
     pub part_loads: Vec<PartLoad>,
+}
+
+/// Please read these messages of the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Load {
+    pub queue: QueueId,
+    /// Ascending, at most [`crate::LOAD_MESSAGES`], all committed.
+    pub indexes: Vec<Index>,
+}
+
+/// Please read this part of a large message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PartLoad {
+    /// For whose sake.
+    pub queue: QueueId,
+    pub part: PartRef,
+}
+
+/// The result of [`crate::Core::await_close`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CloseOutcome {
+    /// Everything the client sent before the close is committed: send `close-ok`.
+    Committed(ConnectionId, ChannelId),
+    /// It was not committed within [`crate::CLOSE_TIMEOUT`]: end the connection without `close-ok`.
+    TimedOut(ConnectionId),
 }

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use understudy_protocol::{MethodId, ReplyCode};
+use understudy_protocol::{ChannelId, DeliveryTag, MethodId, ReplyCode};
 use understudy_record::ShortStr;
 
-use crate::command::{ChannelId, Command, DeliveryTag};
+use crate::command::Command;
 use crate::effect::AmqpError;
 
 /// A command's refusal, before it is known which command.
@@ -77,7 +77,11 @@ pub(crate) fn too_many_queues(vhost: &ShortStr, name: &ShortStr, limit: u64) -> 
 
 /// What the connection stands on is gone.
 pub(crate) fn deleted(what: &str, name: &ShortStr) -> Failure {
-    Failure::new(ReplyCode::ConnectionForced, format!("{what} '{name}' is deleted"))
+    connection_forced(format!("{what} '{name}' is deleted"))
+}
+
+pub(crate) fn connection_forced(cause: impl Into<String>) -> Failure {
+    Failure::new(ReplyCode::ConnectionForced, cause)
 }
 
 pub(crate) fn no_previous_queue() -> Failure {

@@ -277,7 +277,7 @@ fn limits_of_a_user_hold_for_what_comes_after_them() {
     story.expect(expect![[r#"
         log 9 limit anna to Some(2) connections, None channels
         log 10 limit anna to Some(2) connections, Some(2) channels
-        refused: a user has no limit of queues; a virtual host has
+        refused: max-queues applies to virtual hosts, not to users
         4 refused: 530 NOT_ALLOWED - connection refused for user 'anna': user connection limit (2) is reached (10,40)
         2/2 > connection.close 530 NOT_ALLOWED - number of channels opened for user 'anna' has reached the maximum allowed user limit of (2) (0,0)
         log 11 limit anna to Some(2) connections, None channels

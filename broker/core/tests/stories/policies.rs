@@ -323,7 +323,7 @@ fn what_is_wrong_is_refused_and_in_another_virtual_host_nothing_matches() {
         refused: no policy provided
         refused: [{<<"max-size">>,1}] are not recognised policy settings
         refused: [{<<"dead-letter-exchange">>,<<"x">>}] are not recognised policy settings
-        refused: a policy needs a name, which is text
+        refused: a policy needs a name in valid UTF-8
         refused: there is no policy 'p' in virtual host '/'
         refused: there is no operator policy 'p' in virtual host '/'
         refused: there is no virtual host 'none'

@@ -231,7 +231,7 @@ fn limits_of_a_virtual_host_hold_for_what_comes_after_them() {
         log 4 limit @1 to None connections, Some(1) queues
         log 5 limit @1 to Some(2) connections, Some(1) queues
         as it was
-        refused: a virtual host has no limit of channels; a user has
+        refused: max-channels applies to users, not to virtual hosts
         1/1 > queue.declare-ok a, 0 messages, 0 consumers
         1/1 > channel.close 406 PRECONDITION_FAILED - cannot declare queue 'c': queue limit in vhost 'shop' (1) is reached (50,10)
         3 refused: 530 NOT_ALLOWED - access to vhost 'shop' refused for user 'root': connection limit (2) is reached (10,40)

@@ -1,0 +1,206 @@
+//! The crate's public interface: a replica's state in one of two roles. This file has the role, the settings and the log;
+//! `snapshots`, `serving` and `stats` have the other methods.
+
+pub(crate) mod serving;
+pub(crate) mod snapshots;
+pub(crate) mod stats;
+
+use std::time::Duration;
+
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+use understudy_record::{Index, Record, Replicate};
+
+use crate::context::{AutoDeleteGrace, Context, Time};
+use crate::effect::Outputs;
+use crate::primary::Primary;
+use crate::state::State;
+use crate::state::divergence::Difference;
+use crate::state::error::ApplyError;
+use crate::state::incoming::Residency;
+use crate::state::scrub::ScrubPass;
+
+/// See the crate's documentation.
+#[derive(Debug)]
+pub struct Core {
+    role: Role,
+}
+
+#[derive(Debug)]
+enum Role {
+    Replica(Box<(State, Context)>),
+    Primary(Box<Primary>),
+}
+
+impl Core {
+    /// An empty replica. The built-in exchanges exist without records.
+    pub fn new(seed: u64) -> Self {
+        Self { role: Role::Replica(Box::new((State::default(), Context::new(seed)))) }
+    }
+
+    /// Becomes the primary. Every message is ready, and is flagged as redelivered if a delivery mark covers it.
+    ///
+    /// Exclusive queues are deleted, because their owners were connected to the previous primary. Auto-delete queues stay for a
+    /// [grace period](AutoDeleteGrace). Unreplicated queues are emptied or deleted, unless the last primary had this store too.
+    pub fn promote(&mut self, out: &mut Outputs) {
+        debug_assert!(self.base_complete(), "an incomplete snapshot cannot be served");
+        let (state, cx) = self.shared_mut();
+        let mut primary = Primary::new(std::mem::take(state), std::mem::replace(cx, Context::new(0)));
+        primary.start(out);
+        self.role = Role::Primary(Box::new(primary));
+    }
+
+    // ---- the log
+
+    /// The index of the last record applied, or the snapshot position.
+    pub fn last_index(&self) -> Index {
+        self.state().last_index()
+    }
+
+    /// The index of the next record.
+    pub fn next_index(&self) -> Index {
+        self.last_index().next()
+    }
+
+    /// On a replica: applies the record at `position`, which follows [`Self::last_index`]. Messages are not kept in memory.
+    /// On an error nothing has changed, and the replica has diverged from its primary.
+    pub fn apply(&mut self, position: Index, record: &Record) -> Result<(), ApplyError> {
+        debug_assert!(self.primary().is_none(), "a primary writes its own records");
+        self.state_mut().apply(position, record, Residency::Stored)
+    }
+
+    /// Writes a record of the caller's own, such as the start of an epoch, and returns its index.
+    pub fn append(&mut self, record: Record, out: &mut Outputs) -> Index {
+        self.state_mut().write(record, out)
+    }
+
+    /// The log is committed up to `committed`, and confirms may be sent up to `confirmable`, which is not beyond it. Both
+    /// only grow. Releases the replies and confirms that waited; deliveries follow with [`Self::deliver`].
+    pub fn handle_committed(&mut self, committed: Index, confirmable: Index, out: &mut Outputs) {
+        match &mut self.role {
+            Role::Replica(replica) => replica.1.advance_commit(committed, confirmable),
+            Role::Primary(primary) => primary.handle_committed(committed, confirmable, out),
+        }
+    }
+
+    /// The index up to which publishes may be confirmed.
+    pub fn confirmable(&self) -> Index {
+        self.shared().1.confirmable
+    }
+
+    /// Whether the last record is inside a transaction, or between a message and its deduplication keys. No snapshot may be
+    /// taken then. The next records end this.
+    pub fn is_amid_transaction(&self) -> bool {
+        self.state().is_amid_transaction()
+    }
+
+    /// Starts a scrub of the whole state, oldest queue first.
+    pub fn begin_scrub(&self) -> ScrubPass {
+        self.state().begin_scrub()
+    }
+
+    /// On a primary: logs the digests of the next slice, of `max_messages` and [`SCRUB_QUEUES`](crate::SCRUB_QUEUES) queues at
+    /// most, and returns the record's index. `None`: the pass is done, or the cluster version has no such record.
+    pub fn scrub(&mut self, pass: &mut ScrubPass, max_messages: usize, out: &mut Outputs) -> Option<Index> {
+        let digests = (self.cluster_version() >= SCRUB_SINCE).then(|| self.state().next_slice(pass, max_messages))?;
+        (!digests.is_empty()).then(|| self.append(Record::Scrub { digests }, out))
+    }
+
+    /// On a replica: the first divergence that a scrub has found since the last call.
+    pub fn take_difference(&mut self) -> Option<Difference> {
+        self.state_mut().take_divergence()
+    }
+
+    // ---- settings
+
+    pub fn cluster_version(&self) -> u32 {
+        self.shared().1.cluster_version
+    }
+
+    /// No record is written that needs a higher version. It starts at 1 and only grows.
+    pub fn set_cluster_version(&mut self, version: u32) {
+        self.cx_mut().cluster_version = self.cluster_version().max(version);
+    }
+
+    /// Call it at least every few milliseconds.
+    pub fn set_time(&mut self, time: Time) {
+        self.cx_mut().time = time;
+    }
+
+    /// Replaces the seed of generated names. A replica that becomes the primary again needs a new one, or its names repeat.
+    pub fn seed_names(&mut self, seed: [u8; 32]) {
+        self.cx_mut().rng = StdRng::from_seed(seed);
+    }
+
+    /// For new queues and exchanges that have no such argument or policy.
+    pub fn set_default_replication(&mut self, replicate: Replicate) {
+        self.cx_mut().default_replication = replicate;
+    }
+
+    /// How long a channel may leave a delivery unacknowledged. `None`: without limit.
+    pub fn set_consumer_timeout(&mut self, timeout: Option<Duration>) {
+        self.cx_mut().consumer_timeout = timeout;
+    }
+
+    /// Call it before [`Self::promote`].
+    pub fn set_auto_delete_grace(&mut self, grace: AutoDeleteGrace) {
+        self.cx_mut().auto_delete_grace = grace;
+    }
+
+    /// Call it before [`Self::promote`]. The log may have lost committed records before `index`, as in a forced promotion.
+    /// Unless a primary has restarted the marks since then, all messages are flagged as redelivered.
+    pub fn trust_delivery_marks_from(&mut self, index: Index) {
+        self.cx_mut().marks_trusted_from = index;
+    }
+
+    /// During a switchover no delivery mark is raised, and the next [`Self::deliver`] withdraws the look-ahead. No effect
+    /// below cluster version [`DELIVERY_MARKS_SINCE`](crate::DELIVERY_MARKS_SINCE).
+    pub fn set_switchover(&mut self, under_way: bool) {
+        self.cx_mut().in_switchover = under_way;
+    }
+
+    /// No queue is deleted for being unused while clients cannot use it. The timers restart when they can again.
+    pub fn set_serving(&mut self, serving: bool) {
+        if !std::mem::replace(&mut self.cx_mut().is_serving, serving) && serving {
+            self.on_primary(Primary::restart_unused_timers);
+        }
+    }
+
+    fn shared(&self) -> (&State, &Context) {
+        match &self.role {
+            Role::Replica(replica) => (&replica.0, &replica.1),
+            Role::Primary(primary) => primary.shared(),
+        }
+    }
+
+    fn shared_mut(&mut self) -> (&mut State, &mut Context) {
+        match &mut self.role {
+            Role::Replica(replica) => (&mut replica.0, &mut replica.1),
+            Role::Primary(primary) => primary.shared_mut(),
+        }
+    }
+
+    fn state(&self) -> &State {
+        self.shared().0
+    }
+
+    fn state_mut(&mut self) -> &mut State {
+        self.shared_mut().0
+    }
+
+    fn cx_mut(&mut self) -> &mut Context {
+        self.shared_mut().1
+    }
+
+    fn primary(&self) -> Option<&Primary> {
+        if let Role::Primary(primary) = &self.role { Some(primary) } else { None }
+    }
+
+    /// On a replica this does nothing and returns the default.
+    fn on_primary<T: Default>(&mut self, action: impl FnOnce(&mut Primary) -> T) -> T {
+        if let Role::Primary(primary) = &mut self.role { action(primary) } else { T::default() }
+    }
+}
+
+/// The cluster version from which replicas know [`Record::Scrub`].
+const SCRUB_SINCE: u32 = 2;

@@ -1,0 +1,130 @@
+//! The methods by which a primary serves clients and administrators. On a replica they do nothing.
+
+use understudy_protocol::{ChannelId, MethodId};
+use understudy_record::{Body, Index, Message, QueueId};
+
+use crate::admin_command::{AdminCommand, Refusal, refused};
+use crate::command::{Command, ConnectionId, ConnectionInfo};
+use crate::core::{Core, Role};
+use crate::effect::{AmqpError, CloseOutcome, Outputs, PartLoad};
+use crate::error;
+use crate::primary::Primary;
+use crate::primary::session::connection::Connection;
+use crate::primary::session::origin::Origin;
+
+const NOT_PRIMARY: &str = "this replica is not the primary";
+
+impl Core {
+    /// # Errors
+    /// If the virtual host does not exist, the user has no access to it, or a connection limit is reached. The core then does
+    /// not know the connection, and the caller closes it.
+    pub fn connection_opened(&mut self, id: ConnectionId, info: ConnectionInfo) -> Result<(), AmqpError> {
+        let opened = self.on_primary(|primary| Some(primary.connection_opened(id, info)));
+        opened.unwrap_or_else(|| Err(error::connection_forced(NOT_PRIMARY).of(MethodId::NONE)))
+    }
+
+    /// Requeues the connection's unacknowledged messages and deletes its exclusive queues.
+    pub fn connection_closed(&mut self, id: ConnectionId, out: &mut Outputs) {
+        self.on_primary(|primary| primary.connection_closed(id, out));
+    }
+
+    /// Closes one channel, or deletes one exclusive queue, of a connection that is ending. Returns `false` when only
+    /// [`Self::connection_closed`] is left to call, which otherwise does all this in one go.
+    pub fn wind_down(&mut self, id: ConnectionId, out: &mut Outputs) -> bool {
+        self.on_primary(|primary| primary.wind_down(id, out))
+    }
+
+    /// Deliveries to a client pause while it does not read what it was sent.
+    pub fn handle_writable(&mut self, id: ConnectionId, writable: bool, _out: &mut Outputs) {
+        self.on_primary(|primary| primary.handle_writable(id, writable));
+    }
+
+    /// Whether the channel was opened and has not been refused or closed since.
+    pub fn has_channel(&self, id: ConnectionId, channel: ChannelId) -> bool {
+        self.primary()
+            .and_then(|primary| primary.sessions().get(id))
+            .is_some_and(|it| it.channels().contains_key(&channel))
+    }
+
+    /// Memory taken by the connection's waiting replies, in bytes. They may wait for as long as confirms do.
+    pub fn waiting_bytes(&self, id: ConnectionId) -> usize {
+        self.primary().and_then(|primary| primary.sessions().get(id)).map_or(0, Connection::waiting_bytes)
+    }
+
+    /// Carries out one command. It is ignored if its connection or channel is not open, since it may have crossed the close.
+    pub fn handle(&mut self, id: ConnectionId, channel: ChannelId, command: Command, out: &mut Outputs) {
+        self.on_primary(|primary| primary.handle(Origin { connection: id, channel }, command, out));
+    }
+
+    /// Does one slice of a long command. Returns `false` when the rest is short enough for [`Self::handle`], which otherwise
+    /// does it all in one go. The connection's other commands must wait until then.
+    pub fn prepare(&mut self, id: ConnectionId, channel: ChannelId, command: &Command, out: &mut Outputs) -> bool {
+        self.on_primary(|primary| primary.prepare(Origin { connection: id, channel }, command, out))
+    }
+
+    /// Starts waiting for the commit of everything that a closed channel has caused; channel 0 stands for the whole
+    /// connection. Call it after [`Command::ChannelClose`] or [`Self::connection_closed`].
+    pub fn await_close(&mut self, connection: ConnectionId, channel: ChannelId) {
+        self.on_primary(|primary| primary.await_close(Origin { connection, channel }));
+    }
+
+    /// The next close that has an outcome. Call it until it returns `None` at the end of each step.
+    pub fn poll_close(&mut self) -> Option<CloseOutcome> {
+        self.on_primary(Primary::poll_close)
+    }
+
+    /// Ends a step: writes its acknowledgements and delivers messages. If it returns `true`, call it again without waiting.
+    pub fn deliver(&mut self, out: &mut Outputs) -> bool {
+        self.on_primary(|primary| primary.deliver(out))
+    }
+
+    /// Queues that are over their limit now keep their messages. [`Self::promote`] does this; so does a primary that has
+    /// closed all its clients for a reason of its own, before the step ends.
+    pub fn keep_excess_messages(&mut self) {
+        self.on_primary(Primary::keep_excess_messages);
+    }
+
+    /// Carries out one command. Returns whether it wrote records.
+    ///
+    /// # Errors
+    /// If the command is refused. Nothing has changed then.
+    pub fn administer(&mut self, command: AdminCommand, out: &mut Outputs) -> Result<bool, Refusal> {
+        let before = self.last_index();
+        self.on_primary(|primary| Some(primary.administer(command, out))).unwrap_or_else(|| refused(NOT_PRIMARY))?;
+        Ok(self.last_index() > before)
+    }
+
+    /// Warnings for the log since the last call. They contain names as clients sent them, unescaped.
+    pub fn take_warnings(&mut self) -> Vec<String> {
+        self.on_primary(Primary::take_warnings)
+    }
+
+    // ---- memory
+
+    /// Evicts messages up to `stored`, which the local log holds, until [`Self::resident_bytes`] is down to `budget` or this
+    /// step has done its share. If it returns `true`, call it again.
+    ///
+    /// A queue's head stays while anything else can be evicted. The next message of a queue with consumers always stays.
+    pub fn evict(&mut self, stored: Index, budget: u64) -> bool {
+        match &mut self.role {
+            Role::Replica(replica) => replica.0.evict(stored, budget, |_| false),
+            Role::Primary(primary) => primary.evict(stored, budget),
+        }
+    }
+
+    /// Answers a [`Load`](crate::Load) with its messages, in any order. Those that have left the queue are ignored. Missing
+    /// ones are requested again, so a caller that cannot read a message must step down instead of answering.
+    pub fn handle_loaded(&mut self, queue: QueueId, messages: Vec<(Index, Message)>, out: &mut Outputs) {
+        self.on_primary(|primary| primary.handle_loaded(queue, messages, out));
+    }
+
+    /// Whether the answer to a [`PartLoad`] is still needed. If so, the log must have the part.
+    pub fn wants_part(&self, load: PartLoad) -> bool {
+        self.primary().is_some_and(|primary| primary.dead_letters().wants_part(load))
+    }
+
+    /// Answers a [`PartLoad`].
+    pub fn handle_part_loaded(&mut self, load: PartLoad, body: Body, out: &mut Outputs) {
+        self.on_primary(|primary| primary.handle_part_loaded(load, body, out));
+    }
+}

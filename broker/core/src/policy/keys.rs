@@ -1,0 +1,201 @@
+//! The keys of a policy, and the values that each accepts.
+
+use understudy_protocol::{FieldTable, FieldValue};
+use understudy_record::ShortStr;
+
+use crate::arguments::{DEAD_LETTER_STRATEGIES, Overflow, REPLICATE, replicate_named};
+
+pub(crate) const ALTERNATE_EXCHANGE: &str = "alternate-exchange";
+pub(crate) const CONSUMER_TIMEOUT: &str = "consumer-timeout";
+pub(crate) const DEAD_LETTER_EXCHANGE: &str = "dead-letter-exchange";
+pub(crate) const DEAD_LETTER_ROUTING_KEY: &str = "dead-letter-routing-key";
+pub(crate) const DEAD_LETTER_STRATEGY: &str = "dead-letter-strategy";
+pub(crate) const DELIVERY_LIMIT: &str = "delivery-limit";
+pub(crate) const EXPIRES: &str = "expires";
+pub(crate) const MAX_LENGTH: &str = "max-length";
+pub(crate) const MAX_LENGTH_BYTES: &str = "max-length-bytes";
+pub(crate) const MESSAGE_TTL: &str = "message-ttl";
+pub(crate) const OVERFLOW: &str = "overflow";
+pub(crate) const LEADER_LOCATOR: &str = "queue-leader-locator";
+
+/// With the least value, and what a wrong one is called.
+const NUMBERS: [(&str, i64, &str); 9] = [
+    (CONSUMER_TIMEOUT, 0, "consumer timeout"),
+    (DELIVERY_LIMIT, i64::MIN, "delivery limit"),
+    (EXPIRES, 1, "queue expiry"),
+    (MAX_LENGTH, 0, "maximum length"),
+    (MAX_LENGTH_BYTES, 0, "maximum length in bytes"),
+    ("max-in-memory-length", 0, "maximum memory in bytes"),
+    ("max-in-memory-bytes", 0, "maximum memory in bytes"),
+    (MESSAGE_TTL, 0, "message TTL"),
+    ("initial-cluster-size", 0, "cluster size"),
+];
+
+const TEXTS: [(&str, &str); 3] = [
+    (ALTERNATE_EXCHANGE, "alternate exchange name"),
+    (DEAD_LETTER_EXCHANGE, "dead letter exchange name"),
+    (DEAD_LETTER_ROUTING_KEY, "dead letter routing key"),
+];
+
+/// Taken, kept and shown, with whatever value; as the numbers that have no constant of their own they have no effect: every
+/// queue is replicated, pages by itself, and is served by the primary.
+const WITHOUT_EFFECT: [&str; 17] = [
+    "federation-upstream",
+    "federation-upstream-pattern",
+    "federation-upstream-set",
+    "ha-mode",
+    "ha-params",
+    "ha-promote-on-failure",
+    "ha-promote-on-shutdown",
+    "ha-sync-batch-size",
+    "ha-sync-mode",
+    "max-age",
+    LEADER_LOCATOR,
+    "queue-master-locator",
+    "queue-mode",
+    "queue-version",
+    "stream-filter-size-bytes",
+    "stream-max-segment-size-bytes",
+    "target-group-size",
+];
+
+/// Numbers that are validated as in RabbitMQ but have no effect either.
+const NUMBERS_WITHOUT_EFFECT: [&str; 3] = ["initial-cluster-size", "max-in-memory-bytes", "max-in-memory-length"];
+
+/// The keys that an operator policy may set: those of RabbitMQ 4, and the mirroring keys of RabbitMQ 3.
+const OPERATORS: [&str; 14] = [
+    DELIVERY_LIMIT,
+    EXPIRES,
+    "ha-mode",
+    "ha-params",
+    "ha-sync-mode",
+    "max-in-memory-bytes",
+    "max-in-memory-length",
+    MAX_LENGTH,
+    MAX_LENGTH_BYTES,
+    MESSAGE_TTL,
+    OVERFLOW,
+    "queue-master-locator",
+    "queue-version",
+    "target-group-size",
+];
+
+pub(crate) fn keys_without_effect(definition: &FieldTable) -> Vec<&'static str> {
+    WITHOUT_EFFECT.into_iter().chain(NUMBERS_WITHOUT_EFFECT).filter(|key| definition.contains(key)).collect()
+}
+
+/// # Errors
+/// In RabbitMQ's words, what a policy cannot set.
+pub(crate) fn check_definition(definition: &FieldTable, operator: bool) -> Result<(), String> {
+    if definition.is_empty() {
+        return Err("no policy provided".to_owned());
+    }
+    let (mut unknown, mut wrong) = (Vec::new(), None);
+    for (name, value) in definition.iter() {
+        let key = std::str::from_utf8(name.as_bytes()).unwrap_or_default();
+        let invalid = |what: &str| Some(format!("{} is not a valid {what}", term(value)));
+        let verdict = if operator && !OPERATORS.contains(&key) {
+            Err(())
+        } else if let Some((_, least, what)) = NUMBERS.iter().find(|(known, ..)| *known == key) {
+            Ok(if value.as_int().is_some_and(|value| value >= *least) { None } else { invalid(what) })
+        } else if let Some((_, what)) = TEXTS.iter().find(|(known, _)| *known == key) {
+            let short = value.as_str().is_some_and(|text| text.len() <= ShortStr::MAX_BYTES);
+            Ok(if short { None } else { invalid(what) })
+        } else if key == OVERFLOW {
+            let known = value.as_str().and_then(Overflow::from_name);
+            Ok(if known.is_some() { None } else { invalid("overflow value") })
+        } else if key == DEAD_LETTER_STRATEGY {
+            let known = value.as_str().is_some_and(|strategy| DEAD_LETTER_STRATEGIES.contains(&strategy));
+            Ok(if known { None } else { invalid("dead letter strategy") })
+        } else if key == replicate_key() {
+            let known = value.as_str().and_then(replicate_named);
+            Ok(if known.is_some() { None } else { invalid("understudy-replicate value") })
+        } else if WITHOUT_EFFECT.contains(&key) {
+            Ok(None)
+        } else {
+            Err(())
+        };
+        match verdict {
+            Ok(why) => wrong = wrong.or(why),
+            Err(()) => unknown.push(format!("{{<<\"{key}\">>,{}}}", term(value))),
+        }
+    }
+    match wrong {
+        Some(why) => Err(why),
+        None if !unknown.is_empty() => Err(format!("[{}] are not recognised policy settings", unknown.join(","))),
+        None => Ok(()),
+    }
+}
+
+/// As Erlang shows it.
+fn term(value: &FieldValue) -> String {
+    let list = |items: Vec<String>| format!("[{}]", items.join(","));
+    if let Some(number) = value.as_int() {
+        return number.to_string();
+    }
+    match value {
+        FieldValue::Text(text) | FieldValue::Binary(text) => format!("<<\"{}\">>", String::from_utf8_lossy(text)),
+        FieldValue::F64(number) => format!("{number:?}"),
+        FieldValue::Void => "null".to_owned(),
+        FieldValue::Array(values) => list(values.iter().map(term).collect()),
+        FieldValue::Table(table) => {
+            list(table.iter().map(|(name, value)| format!("{{<<\"{name}\">>,{}}}", term(value))).collect())
+        }
+        value => value.to_string(),
+    }
+}
+
+/// The argument's name without the `x-`.
+pub(crate) fn replicate_key() -> &'static str {
+    REPLICATE.trim_start_matches("x-")
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    fn refusal(name: &'static str, value: impl Into<FieldValue>, operator: bool) -> String {
+        check_definition(&FieldTable::new().with(name, value), operator).err().unwrap_or_default()
+    }
+
+    fn text(text: &'static str) -> FieldValue {
+        FieldValue::Text(Bytes::from_static(text.as_bytes()))
+    }
+
+    #[test]
+    fn what_cannot_be_set_is_refused_in_rabbitmq_s_words() {
+        assert_eq!(check_definition(&FieldTable::new(), false), Err("no policy provided".to_owned()));
+        assert_eq!(refusal("foo", 1_i32, false), r#"[{<<"foo">>,1}] are not recognised policy settings"#);
+        let both = FieldTable::new().with("bar", text("a")).with("foo", 1_i32);
+        assert_eq!(
+            check_definition(&both, false).unwrap_err(),
+            r#"[{<<"bar">>,<<"a">>},{<<"foo">>,1}] are not recognised policy settings"#
+        );
+        let both = FieldTable::new().with("foo", 1_i32).with("max-length", -1_i32);
+        assert_eq!(check_definition(&both, false).unwrap_err(), "-1 is not a valid maximum length");
+        assert_eq!(refusal("max-length", text("a"), false), r#"<<"a">> is not a valid maximum length"#);
+        assert_eq!(refusal("max-length", FieldValue::F64(1.5), false), "1.5 is not a valid maximum length");
+        assert_eq!(refusal("message-ttl", -1_i32, false), "-1 is not a valid message TTL");
+        assert_eq!(refusal("delivery-limit", -1_i32, false), "", "no limit");
+        assert_eq!(refusal("delivery-limit", text("a"), true), r#"<<"a">> is not a valid delivery limit"#);
+        assert_eq!(refusal("expires", 0_i32, false), "0 is not a valid queue expiry");
+        assert_eq!(refusal("dead-letter-exchange", 1_i32, false), "1 is not a valid dead letter exchange name");
+        assert_eq!(refusal("overflow", text("spill"), false), r#"<<"spill">> is not a valid overflow value"#);
+        assert_eq!(refusal("overflow", text("drop-head"), false), "");
+        let unknown = r#"[{<<"dead-letter-exchange">>,<<"x">>}] are not recognised policy settings"#;
+        assert_eq!(refusal("dead-letter-exchange", text("x"), true), unknown);
+        assert_eq!(refusal("max-length", 0_i32, true), "");
+        assert_eq!(refusal("understudy-replicate", text("none"), false), "");
+        assert_ne!(refusal("understudy-replicate", text("no"), false), "");
+    }
+
+    #[test]
+    fn what_has_no_effect_is_taken() {
+        for key in WITHOUT_EFFECT {
+            let table: FieldTable = [(ShortStr::from_static(key), text("x"))].into_iter().collect();
+            assert_eq!(check_definition(&table, false), Ok(()), "{key}");
+        }
+    }
+}

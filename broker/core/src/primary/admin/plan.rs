@@ -1,0 +1,295 @@
+//! Validates the commands for virtual hosts, users, permissions, limits, policies and settings. Each yields the changes to
+//! write, or none if the state is already as requested. Nothing is changed here.
+
+use understudy_record::{
+    Admin, PasswordHash, Permission, PolicySpec, ShortStr, TopicPermission, UserLimits, UserSpec, VhostId, VhostLimits,
+    VhostSpec,
+};
+
+use crate::admin_command::{AdminCommand, Limit, LimitOf, Refusal, refused};
+use crate::arguments;
+use crate::bounds::{
+    ADMINISTRATION_SINCE, MAX_GLOBAL_PARAMETER_BYTES, MAX_GLOBAL_PARAMETERS, MAX_PERMISSIONS, MAX_POLICIES,
+    MAX_POLICY_BYTES, MAX_TAGS, MAX_TEXT_BYTES, MAX_USERS, MAX_VHOSTS, SETTINGS_SINCE,
+};
+use crate::policy::keys::check_definition;
+use crate::policy::selection::check_policy_pattern;
+use crate::primary::session::access::{check_pattern, check_topic_pattern};
+use crate::state::State;
+use crate::state::accounts::{GUEST, User};
+use crate::state::vhost::Vhost;
+
+type Changes = Result<Vec<Admin>, Refusal>;
+
+pub(super) struct Planner<'a> {
+    pub(super) state: &'a State,
+    pub(super) cluster_version: u32,
+}
+
+impl Planner<'_> {
+    pub(super) fn plan(&self, command: AdminCommand) -> Changes {
+        let accounts = self.state.accounts();
+        let changes = match command {
+            AdminCommand::AddVhost(spec) => self.add_vhost(spec)?,
+            AdminCommand::DeleteVhost { name } => match self.vhost(&name)?.id {
+                VhostId::DEFAULT => return refused(format!("virtual host '{name}' cannot be deleted")),
+                vhost => vec![Admin::VhostDelete { vhost }],
+            },
+            AdminCommand::AddUser(spec) if self.has_user(&spec.name) => {
+                return Err(Refusal::Differs(format!("user '{}' exists already", spec.name)));
+            }
+            AdminCommand::AddUser(spec) | AdminCommand::PutUser(spec) => self.put_user(spec)?,
+            AdminCommand::SetPassword { user, password } if self.is_open_guest(&user) => {
+                self.store_guest(user, password)?
+            }
+            AdminCommand::SetPassword { user, password } => {
+                self.put_user(UserSpec { tags: self.user(&user)?.tags.clone(), name: user, password })?
+            }
+            AdminCommand::SetTags { user, tags } => {
+                self.put_user(UserSpec { password: self.user(&user)?.password.clone(), name: user, tags })?
+            }
+            AdminCommand::DeleteUser { name } if self.has_user(&name) => vec![Admin::UserDelete { name }],
+            AdminCommand::DeleteUser { name } => return refused(format!("there is no user '{name}'")),
+            AdminCommand::SetPermission { user, vhost, permission } => self.set_permission(user, &vhost, permission)?,
+            AdminCommand::ClearPermission { user, vhost } => {
+                let (vhost, _) = (self.vhost(&vhost)?.id, self.user(&user)?);
+                Vec::from_iter(accounts.permission(&user, vhost).map(|_| Admin::PermissionDelete { user, vhost }))
+            }
+            AdminCommand::SetTopicPermission { user, vhost, exchange, permission } => {
+                self.set_topic_permission(user, &vhost, exchange, permission)?
+            }
+            AdminCommand::ClearTopicPermission { user, vhost, exchange } => {
+                let (vhost, _) = (self.vhost(&vhost)?.id, self.user(&user)?);
+                let all = accounts.topic_permissions_of(&user, vhost).map(|(at, _)| at.clone());
+                let cleared = all.filter(|at| exchange.as_ref().is_none_or(|exchange| exchange == at));
+                cleared.map(|exchange| Admin::TopicPermissionDelete { user: user.clone(), vhost, exchange }).collect()
+            }
+            AdminCommand::SetLimit { of: LimitOf::Vhost(name), limit, value } => {
+                self.set_vhost_limit(&name, limit, value)?
+            }
+            AdminCommand::SetLimit { of: LimitOf::User(name), limit, value } => {
+                self.set_user_limit(name, limit, value)?
+            }
+            AdminCommand::SetPolicy { vhost, operator, policy } => self.set_policy(&vhost, operator, policy)?,
+            AdminCommand::ClearPolicy { vhost, operator, name } => {
+                let here = self.vhost(&vhost)?;
+                if !here.policies.iter().any(|(of, known)| of == operator && known.name == name) {
+                    return refused(format!(
+                        "there is no {} '{name}' in virtual host '{vhost}'",
+                        policy_kind(operator)
+                    ));
+                }
+                vec![Admin::PolicyDelete { vhost: here.id, operator, name }]
+            }
+            AdminCommand::SetDefaultQueueType { vhost, queue_type } => match self.vhost(&vhost)? {
+                here if here.default_queue_type == queue_type => Vec::new(),
+                here => self.setting("a default queue type", Admin::DefaultQueueType { vhost: here.id, queue_type })?,
+            },
+            AdminCommand::SetGlobalParameter { name, value } => self.set_global_parameter(name, value)?,
+            // `administer` passes these to the AMQP methods.
+            AdminCommand::DeclareExchange { .. } | AdminCommand::DeclareQueue { .. } | AdminCommand::Bind(_) => {
+                Vec::new()
+            }
+        };
+        if changes.is_empty() { Ok(changes) } else { self.check_version().map(|()| changes) }
+    }
+
+    /// The virtual host of a declaration. The default one needs no newer kind of record.
+    pub(super) fn writable_vhost(&self, name: &ShortStr) -> Result<VhostId, Refusal> {
+        let id = self.vhost(name)?.id;
+        if id == VhostId::DEFAULT { Ok(id) } else { self.check_version().map(|()| id) }
+    }
+
+    fn add_vhost(&self, spec: VhostSpec) -> Changes {
+        if let Some(known) = self.state.vhosts().named(&spec.name) {
+            if known.spec == spec || spec.description.is_empty() && spec.tags.is_empty() {
+                return Ok(Vec::new());
+            }
+            let why = format!("virtual host '{}' exists with another description or other tags", spec.name);
+            return Err(Refusal::Differs(why));
+        }
+        if spec.name.is_empty() {
+            return refused("a virtual host needs a name");
+        }
+        check_size(&spec.description, &spec.tags)?;
+        check_room(self.state.vhosts().len(), MAX_VHOSTS, "virtual hosts")?;
+        Ok(vec![Admin::VhostCreate(spec)])
+    }
+
+    fn put_user(&self, spec: UserSpec) -> Changes {
+        if spec.name.is_empty() {
+            return refused("a user needs a name");
+        }
+        if std::str::from_utf8(spec.name.as_bytes()).is_err() {
+            return refused("a user name must be valid UTF-8");
+        }
+        check_size(&spec.password.text, &spec.tags)?;
+        match self.state.accounts().user(&spec.name) {
+            Some(user) if user.password == spec.password && user.tags == spec.tags => return Ok(Vec::new()),
+            Some(_) => {}
+            None => check_room(self.state.accounts().counts()[0], MAX_USERS, "users")?,
+        }
+        Ok(vec![Admin::UserPut(spec)])
+    }
+
+    /// With its first password, `guest` becomes a stored administrator with full access to the existing virtual hosts. The
+    /// password comes last, so that a log which ends early admits nobody with only some of the permissions.
+    fn store_guest(&self, name: ShortStr, password: PasswordHash) -> Changes {
+        let spec = UserSpec { name: name.clone(), password, tags: vec![ShortStr::from_static("administrator")] };
+        let first = Admin::UserPut(UserSpec { password: PasswordHash::default(), ..spec.clone() });
+        let all = Permission { configure: ".*".into(), write: ".*".into(), read: ".*".into() };
+        let permit =
+            |vhost: &Vhost| Admin::PermissionPut { user: name.clone(), vhost: vhost.id, permission: all.clone() };
+        Ok([first].into_iter().chain(self.state.vhosts().iter().map(permit)).chain(self.put_user(spec)?).collect())
+    }
+
+    fn set_permission(&self, user: ShortStr, vhost: &ShortStr, permission: Permission) -> Changes {
+        let (vhost, accounts) = (self.vhost(vhost)?.id, self.state.accounts());
+        for text in [&permission.configure, &permission.write, &permission.read] {
+            check_size(text, &[])?;
+            check_pattern(text, self.cluster_version).or_else(refused)?;
+        }
+        self.user(&user)?;
+        if accounts.permission(&user, vhost) == Some(&permission) {
+            return Ok(Vec::new());
+        }
+        check_room(accounts.counts()[1], MAX_PERMISSIONS, "permissions")?;
+        Ok(vec![Admin::PermissionPut { user, vhost, permission }])
+    }
+
+    fn set_topic_permission(
+        &self,
+        user: ShortStr,
+        vhost: &ShortStr,
+        exchange: ShortStr,
+        permission: TopicPermission,
+    ) -> Changes {
+        let (vhost, accounts) = (self.vhost(vhost)?.id, self.state.accounts());
+        for text in [&permission.write, &permission.read] {
+            check_size(text, &[])?;
+            check_topic_pattern(text, self.cluster_version).or_else(refused)?;
+        }
+        self.user(&user)?;
+        if accounts.topic_permission(&user, vhost, &exchange) == Some(&permission) {
+            return Ok(Vec::new());
+        }
+        check_room(accounts.counts()[2], MAX_PERMISSIONS, "topic permissions")?;
+        Ok(vec![Admin::TopicPermissionPut { user, vhost, exchange, permission }])
+    }
+
+    fn set_vhost_limit(&self, name: &ShortStr, limit: Limit, value: Option<u64>) -> Changes {
+        let here = self.vhost(name)?;
+        let limits = match limit {
+            Limit::MaxConnections => VhostLimits { max_connections: value, ..here.limits },
+            Limit::MaxQueues => VhostLimits { max_queues: value, ..here.limits },
+            Limit::MaxChannels => return refused("max-channels applies to users, not to virtual hosts"),
+        };
+        Ok(Vec::from_iter((limits != here.limits).then_some(Admin::VhostLimits { vhost: here.id, limits })))
+    }
+
+    fn set_user_limit(&self, user: ShortStr, limit: Limit, value: Option<u64>) -> Changes {
+        let known = self.user(&user).map(|user| user.limits);
+        let limits = match limit {
+            Limit::MaxConnections => UserLimits { max_connections: value, ..known.clone()? },
+            Limit::MaxChannels => UserLimits { max_channels: value, ..known.clone()? },
+            Limit::MaxQueues => return refused("max-queues applies to virtual hosts, not to users"),
+        };
+        Ok(Vec::from_iter((limits != known?).then_some(Admin::UserLimits { user, limits })))
+    }
+
+    fn set_policy(&self, vhost: &ShortStr, operator: bool, mut policy: PolicySpec) -> Changes {
+        let here = self.vhost(vhost)?;
+        if policy.name.is_empty() || std::str::from_utf8(policy.name.as_bytes()).is_err() {
+            return refused("a policy needs a name in valid UTF-8");
+        }
+        check_size(&policy.pattern, &[])?;
+        if policy.definition.len() > MAX_POLICY_BYTES {
+            return refused(format!("the definition is longer than {MAX_POLICY_BYTES} bytes"));
+        }
+        check_policy_pattern(&policy.pattern, self.cluster_version).or_else(refused)?;
+        policy.definition = arguments::sorted(&policy.definition).or_else(|failure| refused(failure.text()))?;
+        check_definition(&arguments::decode(&policy.definition).unwrap_or_default(), operator).or_else(refused)?;
+        if here.policies.iter().any(|(of, known)| of == operator && *known == policy) {
+            return Ok(Vec::new());
+        }
+        let others = here.policies.iter().filter(|(of, known)| *of == operator && known.name != policy.name);
+        check_room(others.count(), MAX_POLICIES, "policies per virtual host")?;
+        Ok(vec![Admin::PolicyPut { vhost: here.id, operator, policy }])
+    }
+
+    /// Global parameters are kept for export only; the broker acts on none.
+    fn set_global_parameter(&self, name: ShortStr, value: String) -> Changes {
+        let stored = self.state.global_parameters().get(&name);
+        if stored.map_or("", String::as_str) == value {
+            return Ok(Vec::new());
+        }
+        if name.is_empty() {
+            return refused("a global parameter needs a name");
+        }
+        if value.len() > MAX_GLOBAL_PARAMETER_BYTES {
+            return refused(format!("the value is longer than {MAX_GLOBAL_PARAMETER_BYTES} bytes"));
+        }
+        if stored.is_none() {
+            check_room(self.state.global_parameters().len(), MAX_GLOBAL_PARAMETERS, "global parameters")?;
+        }
+        self.setting("a global parameter", Admin::GlobalParameter { name, value })
+    }
+
+    fn setting(&self, what: &str, change: Admin) -> Changes {
+        if self.cluster_version < SETTINGS_SINCE {
+            return Err(Refusal::Unsupported(format!(
+                "{what} needs cluster version {SETTINGS_SINCE}, and this cluster is at version {}; upgrade all replicas, \
+                 then set it again",
+                self.cluster_version
+            )));
+        }
+        Ok(vec![change])
+    }
+
+    fn vhost(&self, name: &ShortStr) -> Result<&Vhost, Refusal> {
+        self.state.vhosts().named(name).ok_or_else(|| Refusal::Refused(format!("there is no virtual host '{name}'")))
+    }
+
+    /// A stored user. The built-in `guest` has no stored password, so storing anything else for it would lock its clients out.
+    fn user(&self, name: &ShortStr) -> Result<&User, Refusal> {
+        if self.is_open_guest(name) {
+            return refused(
+                "user 'guest' has no password of its own yet: set one first (`understudy user password guest`)",
+            );
+        }
+        self.state.accounts().user(name).ok_or_else(|| Refusal::Refused(format!("there is no user '{name}'")))
+    }
+
+    fn has_user(&self, name: &ShortStr) -> bool {
+        self.state.accounts().user(name).is_some() || self.is_open_guest(name)
+    }
+
+    fn is_open_guest(&self, name: &ShortStr) -> bool {
+        name.as_bytes() == GUEST.as_bytes() && self.state.accounts().has_open_guest()
+    }
+
+    fn check_version(&self) -> Result<(), Refusal> {
+        if self.cluster_version < ADMINISTRATION_SINCE {
+            return refused(
+                "virtual hosts, users, permissions, limits and policies need a version of the broker that not every replica \
+                 of this cluster has yet; upgrade them all",
+            );
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn policy_kind(operator: bool) -> &'static str {
+    if operator { "operator policy" } else { "policy" }
+}
+
+fn check_room(count: usize, limit: usize, what: &str) -> Result<(), Refusal> {
+    if count >= limit { refused(format!("the limit of {limit} {what} is reached; remove one first")) } else { Ok(()) }
+}
+
+fn check_size(text: &str, tags: &[ShortStr]) -> Result<(), Refusal> {
+    if text.len() > MAX_TEXT_BYTES {
+        return refused(format!("a description, password hash or pattern is longer than {MAX_TEXT_BYTES} bytes"));
+    }
+    if tags.len() > MAX_TAGS { refused(format!("more than {MAX_TAGS} tags are given")) } else { Ok(()) }
+}

@@ -1,0 +1,382 @@
+//! All consumers, and the schedule of the queues that have something to deliver to them.
+//!
+//! On a queue with `x-single-active-consumer`, the next consumer becomes active only when the previous one's deliveries are
+//! settled or requeued, so requeued messages keep their order. On a quorum queue a consumer with a higher priority replaces the
+//! active one in the same way, as in RabbitMQ 4.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use hashbrown::HashMap;
+use understudy_record::{Index, QueueId, ShortStr};
+
+use crate::bounds::MAX_LOOK_AHEAD;
+use crate::primary::consumers::turns::{ByPriority, Place, Turns};
+use crate::primary::session::connection::Channel;
+use crate::primary::session::deliveries::Unacked;
+use crate::primary::session::origin::{ConsumerId, Origin};
+use crate::primary::session::sessions::Sessions;
+use crate::queue::rules::QueueRules;
+use crate::state::State;
+
+#[derive(Debug, Default)]
+pub(crate) struct Consumers {
+    by_id: HashMap<ConsumerId, Consumer>,
+    last_id: ConsumerId,
+    /// The queues that have had a consumer on this primary.
+    queues: HashMap<QueueId, QueueConsumers>,
+    /// Queues that may have something to deliver, in turn; each at most once.
+    runnable: VecDeque<QueueId>,
+    /// Queues whose next message waits for a commit; each at most once.
+    waiting: BTreeSet<(Index, QueueId)>,
+    /// Channels that may have room for consumers which are still parked.
+    resuming: BTreeSet<Origin>,
+    /// Formerly active single consumers, each with its queue and the number of its unsettled deliveries.
+    draining: BTreeMap<(Origin, ConsumerId), (QueueId, u32)>,
+}
+
+/// What `basic.consume` asked for.
+#[derive(Debug)]
+pub(crate) struct Subscription {
+    pub(crate) origin: Origin,
+    pub(crate) tag: ShortStr,
+    pub(crate) queue: QueueId,
+    pub(crate) no_ack: bool,
+    pub(crate) exclusive: bool,
+    /// 0: no limit.
+    pub(crate) prefetch: u16,
+    /// `x-priority`: while this consumer can take messages, those with a lower priority get none.
+    pub(crate) priority: i64,
+}
+
+#[derive(Debug)]
+struct Consumer {
+    spec: Subscription,
+    unacked: u32,
+    turn: Turn,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Turn {
+    /// Its `consume-ok` has not been sent yet.
+    NotStarted,
+    Active(Place),
+    /// It could not take the last message: it is at a limit, its client does not read, or another consumer is the active one.
+    Parked,
+}
+
+#[derive(Debug, Default)]
+struct QueueConsumers {
+    all: ByPriority,
+    /// Those that may take the next message.
+    turns: Turns,
+    exclusive: bool,
+    /// Set on queues with `x-single-active-consumer`.
+    single_active: Option<SingleActive>,
+    is_runnable: bool,
+    is_waiting: bool,
+    /// Messages above this index were committed while consumers waited for them. They are offered before they can expire.
+    fresh_above: Option<Index>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SingleActive {
+    Vacant,
+    Active(ConsumerId),
+    /// The previous consumer still has unsettled deliveries.
+    Draining,
+}
+
+impl Consumers {
+    pub(crate) fn len(&self) -> usize {
+        self.by_id.len()
+    }
+
+    pub(crate) fn count(&self, queue: QueueId) -> usize {
+        self.queues.get(&queue).map_or(0, |queue| queue.all.len())
+    }
+
+    pub(crate) fn has_any(&self, queue: QueueId) -> bool {
+        self.queues.get(&queue).is_some_and(|queue| !queue.all.is_empty())
+    }
+
+    /// Whether a consumer may be able to take the queue's next message.
+    pub(crate) fn has_ready(&self, queue: QueueId) -> bool {
+        self.queues.get(&queue).is_some_and(|queue| !queue.turns.is_empty())
+    }
+
+    pub(crate) fn has_exclusive(&self, queue: QueueId) -> bool {
+        self.queues.get(&queue).is_some_and(|queue| queue.exclusive)
+    }
+
+    pub(crate) fn is_runnable(&self, queue: QueueId) -> bool {
+        self.queues.get(&queue).is_some_and(|queue| queue.is_runnable)
+    }
+
+    pub(crate) fn is_waiting(&self, queue: QueueId) -> bool {
+        self.queues.get(&queue).is_some_and(|queue| queue.is_waiting)
+    }
+
+    /// Whether the message has to be offered to a consumer before it can expire.
+    pub(crate) fn is_fresh(&self, queue: QueueId, index: Index) -> bool {
+        self.queues.get(&queue).and_then(|queue| queue.fresh_above).is_some_and(|above| index > above)
+    }
+
+    /// Whether another step could deliver more at once.
+    pub(crate) fn have_work(&self) -> bool {
+        !self.runnable.is_empty() || !self.resuming.is_empty()
+    }
+
+    /// For each of the queue's ready consumers, how many messages it could take now, up to [`MAX_LOOK_AHEAD`].
+    pub(crate) fn credits(&self, queue: QueueId, sessions: &Sessions) -> impl Iterator<Item = usize> {
+        let ready = self.queues.get(&queue).into_iter().flat_map(|queue| queue.turns.iter());
+        ready.filter_map(|id| self.by_id.get(&id)).map(|consumer| {
+            match sessions.writable_channel(consumer.spec.origin) {
+                None => 0,
+                Some(_) if consumer.spec.no_ack => MAX_LOOK_AHEAD,
+                Some(channel) => consumer.room().min(channel.prefetch.room()).min(MAX_LOOK_AHEAD),
+            }
+        })
+    }
+
+    // ---- adding and removing
+
+    /// The consumer gets messages after [`Self::start`]. The flag is set if it displaced the single active consumer.
+    pub(crate) fn add(&mut self, spec: Subscription, rules: &QueueRules) -> (ConsumerId, bool) {
+        self.last_id.0 += 1;
+        let (id, priority) = (self.last_id, spec.priority);
+        let queue = self.queues.entry(spec.queue).or_default();
+        queue.all.insert(id, priority);
+        queue.exclusive = spec.exclusive;
+        self.by_id.insert(id, Consumer { spec, unacked: 0, turn: Turn::NotStarted });
+        match queue.single_active {
+            None | Some(SingleActive::Vacant) if rules.single_active_consumer => {
+                queue.single_active = Some(SingleActive::Active(id));
+            }
+            Some(SingleActive::Active(current)) if rules.is_quorum => {
+                if let Some(consumer) = self.by_id.get_mut(&current).filter(|it| it.spec.priority < priority) {
+                    consumer.leave_turn(queue);
+                    queue.fresh_above = None;
+                    let (origin, queue, unacked) = (consumer.spec.origin, consumer.spec.queue, consumer.unacked);
+                    self.drain(origin, current, queue, unacked);
+                    return (id, true);
+                }
+            }
+            _ => {}
+        }
+        (id, false)
+    }
+
+    /// Returns the consumer's queue, and whether it was the last or the single active consumer there. Its unacknowledged
+    /// deliveries stay with the channel.
+    pub(crate) fn remove(&mut self, id: ConsumerId) -> Option<(QueueId, bool)> {
+        let mut consumer = self.by_id.remove(&id)?;
+        let queue = self.queues.get_mut(&consumer.spec.queue)?;
+        queue.all.remove(id, consumer.spec.priority);
+        consumer.leave_turn(queue);
+        let (was_last, was_active) = (queue.all.is_empty(), queue.single_active == Some(SingleActive::Active(id)));
+        queue.exclusive &= !was_last;
+        if was_last || was_active {
+            queue.fresh_above = None;
+        }
+        if was_active {
+            self.drain(consumer.spec.origin, id, consumer.spec.queue, consumer.unacked);
+        }
+        Some((consumer.spec.queue, was_last || was_active))
+    }
+
+    /// Removes the consumers of a deleted queue. Returns them oldest first.
+    pub(crate) fn forget_queue(&mut self, queue: QueueId) -> Vec<Subscription> {
+        let ids = self.queues.remove(&queue).into_iter().flat_map(|queue| queue.all.into_oldest_first());
+        ids.filter_map(|id| Some(self.by_id.remove(&id)?.spec)).collect()
+    }
+
+    // ---- scheduling queues
+
+    /// Gives the queue a turn, because it may have something to deliver.
+    pub(crate) fn wake(&mut self, id: QueueId) {
+        let Some(queue) = self.queues.get_mut(&id) else { return };
+        if queue.turns.is_empty() {
+            // No turn follows that would end the reprieve from expiry.
+            queue.fresh_above = None;
+        } else if !std::mem::replace(&mut queue.is_runnable, true) {
+            self.runnable.push_back(id);
+        }
+    }
+
+    /// Gives the queue a turn when `index` is committed, unless it has no ready consumer or a turn is coming anyway.
+    pub(crate) fn wake_at_commit(&mut self, id: QueueId, index: Index) {
+        let Some(queue) = self.queues.get_mut(&id) else { return };
+        if !queue.turns.is_empty() && !queue.is_runnable && !std::mem::replace(&mut queue.is_waiting, true) {
+            self.waiting.insert((index, id));
+        }
+    }
+
+    /// The commit index has moved from `before` to `committed`.
+    pub(crate) fn handle_committed(&mut self, before: Index, committed: Index) {
+        while let Some((_, id)) = self.waiting.first().filter(|(index, _)| *index <= committed).copied() {
+            self.waiting.pop_first();
+            if let Some(queue) = self.queues.get_mut(&id) {
+                queue.is_waiting = false;
+                queue.fresh_above.get_or_insert(before);
+            }
+            self.wake(id);
+        }
+    }
+
+    /// The queue whose turn is next. [`Self::end_turn`] must follow.
+    pub(crate) fn begin_turn(&mut self) -> Option<QueueId> {
+        self.runnable.pop_front()
+    }
+
+    /// `offered_all`: no fresh message is left that a consumer could have taken.
+    pub(crate) fn end_turn(&mut self, id: QueueId, offered_all: bool) {
+        let Some(queue) = self.queues.get_mut(&id) else { return };
+        queue.is_runnable = false;
+        queue.fresh_above.take_if(|_| offered_all);
+    }
+
+    // ---- delivering
+
+    /// The consumer that takes the queue's next message. Those ahead of it that cannot take one are parked.
+    pub(crate) fn next_ready(&mut self, id: QueueId, sessions: &mut Sessions) -> Option<ConsumerId> {
+        loop {
+            let turns = &mut self.queues.get_mut(&id)?.turns;
+            let first = turns.first()?;
+            let consumer = self.by_id.get_mut(&first)?;
+            let has_room = |channel: &Channel| consumer.spec.no_ack || consumer.room() > 0 && !channel.is_at_limit();
+            if sessions.writable_channel(consumer.spec.origin).is_some_and(has_room) {
+                return Some(first);
+            }
+            turns.pop_first();
+            consumer.turn = Turn::Parked;
+            self.wait_for_channel(first, sessions);
+        }
+    }
+
+    /// Counts a delivery to the consumer that [`Self::next_ready`] returned, and passes the turn on.
+    pub(crate) fn note_delivered(&mut self, id: ConsumerId) -> Option<&Subscription> {
+        let consumer = self.by_id.get_mut(&id)?;
+        if let Some(place) = self.queues.get_mut(&consumer.spec.queue).and_then(|queue| queue.turns.pass()) {
+            consumer.turn = Turn::Active(place);
+        }
+        consumer.unacked += u32::from(!consumer.spec.no_ack);
+        Some(&consumer.spec)
+    }
+
+    /// A delivery no longer counts against any limit. Unless the channel was at its limit, the consumer resumes at once.
+    pub(crate) fn note_settled(
+        &mut self,
+        origin: Origin,
+        unacked: Unacked,
+        was_at_limit: bool,
+        sessions: &mut Sessions,
+    ) {
+        let Some(id) = unacked.consumer else { return };
+        sessions.channel(origin).prefetch.note_settled();
+        if let Some(consumer) = self.by_id.get_mut(&id) {
+            consumer.unacked -= 1;
+            if !was_at_limit {
+                self.enter_turn(id, Turn::Parked);
+            } else if consumer.turn == Turn::Parked {
+                self.wait_for_channel(id, sessions);
+            }
+        }
+        if let Some((queue, unacked)) = self.draining.remove(&(origin, id)) {
+            self.drain(origin, id, queue, unacked - 1);
+        }
+    }
+
+    /// The consumer's `consume-ok` has been sent, so deliveries may follow.
+    pub(crate) fn start(&mut self, id: ConsumerId) {
+        self.enter_turn(id, Turn::NotStarted);
+    }
+
+    /// Wakes the next batch of the channel's parked consumers, or all of them.
+    pub(crate) fn resume_channel(&mut self, origin: Origin, all: bool, sessions: &mut Sessions) {
+        let prefetch = &mut sessions.channel(origin).prefetch;
+        prefetch.unpark(all).into_iter().for_each(|id| self.enter_turn(id, Turn::Parked));
+        if prefetch.has_parked() {
+            self.resuming.insert(origin);
+        }
+    }
+
+    /// At the end of a step: wakes more consumers of the channels whose last batch left room.
+    pub(crate) fn resume_channels(&mut self, sessions: &mut Sessions) {
+        for origin in std::mem::take(&mut self.resuming) {
+            if sessions.writable_channel(origin).is_some_and(|channel| !channel.is_at_limit()) {
+                self.resume_channel(origin, false, sessions);
+            }
+        }
+    }
+
+    /// The channel has closed and its deliveries are requeued, so the successors of its single active consumers take over.
+    pub(crate) fn end_draining(&mut self, origin: Origin) {
+        let of_channel = (origin, ConsumerId(0))..=(origin, ConsumerId(u64::MAX));
+        while let Some((&key, &(queue, _))) = self.draining.range(of_channel.clone()).next() {
+            self.draining.remove(&key);
+            self.activate_next(queue);
+        }
+    }
+
+    pub(crate) fn assert_consistent(&self, state: &State) {
+        assert_eq!(
+            self.by_id.len(),
+            self.queues.values().map(|queue| queue.all.len()).sum(),
+            "consumers of all queues"
+        );
+        assert!(self.queues.keys().all(|id| state.queue(*id).is_some()), "the consumers of a deleted queue are kept");
+    }
+
+    fn enter_turn(&mut self, id: ConsumerId, from: Turn) {
+        let Some(consumer) = self.by_id.get_mut(&id).filter(|consumer| consumer.turn == from) else { return };
+        let Subscription { queue: queue_id, priority, .. } = consumer.spec;
+        let Some(queue) = self.queues.get_mut(&queue_id) else { return };
+        if queue.single_active.is_some_and(|single| single != SingleActive::Active(id)) {
+            consumer.turn = Turn::Parked;
+        } else {
+            consumer.turn = Turn::Active(queue.turns.enter(id, priority));
+            self.wake(queue_id);
+        }
+    }
+
+    /// Parks the consumer at its channel. One that is at its own limit is woken by its next acknowledgement instead.
+    fn wait_for_channel(&self, id: ConsumerId, sessions: &mut Sessions) {
+        let consumer = self.by_id.get(&id).filter(|consumer| consumer.room() > 0);
+        if let Some(channel) = consumer.and_then(|consumer| sessions.find_channel(consumer.spec.origin)) {
+            channel.prefetch.park(id, channel.consumers.len(), |id| self.by_id.contains_key(id));
+        }
+    }
+
+    fn drain(&mut self, origin: Origin, id: ConsumerId, queue: QueueId, unacked: u32) {
+        if unacked == 0 {
+            return self.activate_next(queue);
+        }
+        self.draining.insert((origin, id), (queue, unacked));
+        self.queues.get_mut(&queue).into_iter().for_each(|queue| queue.single_active = Some(SingleActive::Draining));
+    }
+
+    fn activate_next(&mut self, id: QueueId) {
+        let Some(queue) = self.queues.get_mut(&id) else { return };
+        let next = queue.all.highest_priority();
+        queue.single_active = Some(next.map_or(SingleActive::Vacant, SingleActive::Active));
+        // A consumer whose `consume-ok` has not been sent yet starts when it is.
+        next.into_iter().for_each(|next| self.enter_turn(next, Turn::Parked));
+    }
+}
+
+impl Consumer {
+    /// Free places under its own prefetch limit; `usize::MAX` without one.
+    fn room(&self) -> usize {
+        match self.spec.prefetch {
+            0 => usize::MAX,
+            prefetch => usize::from(prefetch).saturating_sub(self.unacked as usize),
+        }
+    }
+
+    fn leave_turn(&mut self, queue: &mut QueueConsumers) {
+        if let Turn::Active(place) = self.turn {
+            queue.turns.leave(place);
+            self.turn = Turn::Parked;
+        }
+    }
+}

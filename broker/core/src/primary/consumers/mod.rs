@@ -1,0 +1,6 @@
+//! Consumers: which one takes a queue's next message, and the delivery marks that allow it.
+
+pub(crate) mod dispatch;
+pub(crate) mod marks;
+pub(crate) mod pace;
+pub(crate) mod turns;

@@ -1,0 +1,147 @@
+//! The consumers of one queue, as the primary keeps them: all there are, and those that may take a message, in the order in
+//! which they do. Whether one may is not known here.
+//!
+//! Thousands may be at one queue, and end in one breath with their connection: nothing here looks at all of them for one.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::primary::session::origin::ConsumerId;
+
+/// All consumers of a queue.
+#[derive(Debug, Default)]
+pub(crate) struct ByPriority(BTreeSet<(Reverse<i64>, ConsumerId)>);
+
+impl ByPriority {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(crate) fn insert(&mut self, id: ConsumerId, priority: i64) {
+        self.0.insert((Reverse(priority), id));
+    }
+
+    pub(crate) fn remove(&mut self, id: ConsumerId, priority: i64) {
+        self.0.remove(&(Reverse(priority), id));
+    }
+
+    /// Of those with the highest priority the one that came first.
+    pub(crate) fn highest_priority(&self) -> Option<ConsumerId> {
+        self.0.first().map(|(_, id)| *id)
+    }
+
+    pub(crate) fn into_oldest_first(self) -> Vec<ConsumerId> {
+        let mut ids: Vec<_> = self.0.into_iter().map(|(_, id)| id).collect();
+        ids.sort_unstable();
+        ids
+    }
+}
+
+/// Where one stands in the order of turns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Place {
+    priority: Reverse<i64>,
+    /// Counts places that were taken: who took one earlier is ahead.
+    number: u64,
+}
+
+/// ByPriority that may take the next message: those of the highest priority first, and these in turn.
+#[derive(Debug, Default)]
+pub(crate) struct Turns {
+    places: BTreeMap<Place, ConsumerId>,
+    last_number: u64,
+}
+
+impl Turns {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.places.is_empty()
+    }
+
+    pub(crate) fn first(&self) -> Option<ConsumerId> {
+        self.places.first_key_value().map(|(_, id)| *id)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = ConsumerId> {
+        self.places.values().copied()
+    }
+
+    /// Behind all that have at least this priority.
+    pub(crate) fn enter(&mut self, id: ConsumerId, priority: i64) -> Place {
+        self.enter_at(id, Reverse(priority))
+    }
+
+    pub(crate) fn leave(&mut self, place: Place) {
+        self.places.remove(&place);
+    }
+
+    pub(crate) fn pop_first(&mut self) {
+        self.places.pop_first();
+    }
+
+    /// The first has its message: the next is for another of its priority, if there is one. Where it stands then, unless that
+    /// is where it stood.
+    pub(crate) fn pass(&mut self) -> Option<Place> {
+        if self.places.len() < 2 {
+            return None;
+        }
+        let (place, id) = self.places.pop_first()?;
+        Some(self.enter_at(id, place.priority))
+    }
+
+    fn enter_at(&mut self, id: ConsumerId, priority: Reverse<i64>) -> Place {
+        self.last_number += 1;
+        let place = Place { priority, number: self.last_number };
+        self.places.insert(place, id);
+        place
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn order(turns: &Turns) -> Vec<u64> {
+        turns.places.values().map(|id| id.0).collect()
+    }
+
+    #[test]
+    fn those_of_one_priority_take_turns_and_others_wait() {
+        let mut turns = Turns::default();
+        assert_eq!((turns.first(), turns.pass()), (None, None));
+        turns.enter(ConsumerId(1), 0);
+        assert_eq!(turns.pass(), None, "there is nobody else");
+        turns.enter(ConsumerId(2), 5);
+        let third = turns.enter(ConsumerId(3), 5);
+        turns.enter(ConsumerId(4), -1);
+        assert_eq!(order(&turns), [2, 3, 1, 4]);
+        turns.pass();
+        assert_eq!(order(&turns), [3, 2, 1, 4]);
+        turns.leave(third);
+        turns.leave(third);
+        assert!(
+            turns.pass().is_some_and(|place| place.priority == Reverse(5)),
+            "alone with its priority it stays the first"
+        );
+        assert_eq!(order(&turns), [2, 1, 4]);
+        turns.pop_first();
+        turns.enter(ConsumerId(5), 0);
+        turns.pass();
+        assert_eq!(order(&turns), [5, 1, 4]);
+    }
+
+    #[test]
+    fn the_most_urgent_is_the_oldest_of_the_highest_priority() {
+        let mut consumers = ByPriority::default();
+        for (id, priority) in [(1, 0), (2, 3), (3, 3), (4, -2)] {
+            consumers.insert(ConsumerId(id), priority);
+        }
+        assert_eq!((consumers.highest_priority(), consumers.len()), (Some(ConsumerId(2)), 4));
+        consumers.remove(ConsumerId(2), 3);
+        assert_eq!(consumers.highest_priority(), Some(ConsumerId(3)));
+        assert_eq!(consumers.into_oldest_first(), [1, 3, 4].map(ConsumerId));
+    }
+}

@@ -1,0 +1,35 @@
+//! Finds the channels that have held a delivery for longer than the consumer timeout: the cluster's, or the queue's
+//! `x-consumer-timeout`. They are closed with 406, which requeues their deliveries.
+
+use std::time::Duration;
+
+use crate::context::Context;
+use crate::primary::session::deliveries::TIME_RESOLUTION;
+use crate::primary::session::origin::Origin;
+use crate::primary::session::sessions::Sessions;
+use crate::state::State;
+
+#[derive(Debug, Default)]
+pub(crate) struct AckTimeouts {
+    next_check: Duration,
+}
+
+impl AckTimeouts {
+    /// The overdue channels in order, each with its timeout. Visits all channels, once per [`TIME_RESOLUTION`].
+    pub(crate) fn overdue(&mut self, sessions: &mut Sessions, state: &State, cx: &Context) -> Vec<(Origin, Duration)> {
+        let now = cx.time.steady;
+        if now < self.next_check {
+            return Vec::new();
+        }
+        self.next_check = now + TIME_RESOLUTION;
+        let timeout_of = |id| {
+            let own = state.queue(id).and_then(|queue| queue.rules.consumer_timeout);
+            own.map(Duration::from_millis).or(cx.consumer_timeout)
+        };
+        let channels = sessions.channels_mut();
+        let mut overdue: Vec<_> =
+            channels.filter_map(|(origin, it)| Some((origin, it.deliveries.check_timeout(now, timeout_of)?))).collect();
+        overdue.sort_unstable();
+        overdue
+    }
+}

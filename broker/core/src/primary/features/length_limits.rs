@@ -1,0 +1,137 @@
+//! Drops the oldest messages of queues that are over `x-max-length` or `x-max-length-bytes` with the overflow `drop-head`.
+//!
+//! Only ready messages count, as in RabbitMQ, and the byte limit counts bodies only. Messages are dropped at the end of a step,
+//! once committed and when no consumer would take them, so a message that is consumed at once displaces no other.
+//!
+//! A change of primary makes unacknowledged messages ready, which can put a queue over its limit. That alone drops nothing:
+//! until the queue is within its limit again, it drops only as much as is published to it.
+
+use std::collections::BTreeSet;
+
+use hashbrown::HashMap;
+use understudy_record::variant::{Variant, is_broken};
+use understudy_record::{DeathReason as Reason, Index, QueueId};
+
+use crate::bounds::MAX_DROPPED_PER_STEP;
+use crate::context::Context;
+use crate::effect::Outputs;
+use crate::primary::features::dead_letters::DeadLetters;
+use crate::queue::Queue;
+use crate::queue::rules::Limits;
+use crate::state::State;
+
+#[derive(Debug, Default)]
+pub(crate) struct LengthLimits {
+    /// Queues that may be too long.
+    watched: BTreeSet<QueueId>,
+    excesses: HashMap<QueueId, Excess>,
+}
+
+/// A queue that a change of primary has put over its limit.
+#[derive(Debug)]
+struct Excess {
+    /// A different limit, set by a policy, is enforced in full.
+    limits: Limits,
+    /// Messages up to this index are inherited, or counted below.
+    counted_up_to: Index,
+    /// Messages that were added and for which none has been dropped yet.
+    added_messages: u64,
+    /// The same in bytes.
+    added_bytes: u64,
+}
+
+impl LengthLimits {
+    /// Called when messages have become ready in the queue, or its limit has changed.
+    pub(crate) fn watch(&mut self, queue: &Queue) {
+        if queue.drops_oldest() {
+            self.watched.insert(queue.id);
+        }
+    }
+
+    /// Queues that are over their limit now keep their messages.
+    pub(crate) fn keep_excess(&mut self, state: &State) {
+        for queue in state.queues().values().filter(|queue| queue.is_too_long()) {
+            if is_broken(Variant::DropAtPromotion) {
+                self.watched.insert(queue.id);
+            } else if let Some(limits) = queue.rules.limits {
+                let excess = Excess { limits, counted_up_to: state.last_index(), added_messages: 0, added_bytes: 0 };
+                self.excesses.insert(queue.id, excess);
+            }
+        }
+    }
+
+    pub(crate) fn forget_queue(&mut self, id: QueueId) {
+        self.excesses.remove(&id);
+    }
+
+    /// Does one step's share, and returns whether more could be dropped at once. `may_deliver`: whether a consumer may still
+    /// take the queue's messages.
+    pub(crate) fn drop_oldest(
+        &mut self,
+        state: &mut State,
+        may_deliver: impl Fn(QueueId) -> bool,
+        dead_letters: &mut DeadLetters,
+        cx: &Context,
+        out: &mut Outputs,
+    ) -> bool {
+        let mut work = MAX_DROPPED_PER_STEP;
+        let mut watched = std::mem::take(&mut self.watched);
+        watched.retain(|&id| {
+            if state.queue(id).is_some() && may_deliver(id) {
+                return true;
+            }
+            let last_index = state.last_index();
+            let Some(queue) = state.queue_mut(id) else { return false };
+            let mut dropped = self.take_oldest(queue, work, last_index, cx);
+            work -= dropped.len();
+            let (is_still_too_long, dies) = (self.must_drop(queue), queue.rules.dead_letter.is_some());
+            state.note_evictable(id);
+            if dies {
+                dropped.into_iter().for_each(|index| dead_letters.add(id, index, Reason::MaxLength));
+            } else if !dropped.is_empty() {
+                dropped.sort_unstable();
+                state.write_dequeue(id, dropped, out);
+            }
+            is_still_too_long
+        });
+        self.watched = watched;
+        work == 0 && !self.watched.is_empty()
+    }
+
+    fn take_oldest(&mut self, queue: &mut Queue, most: usize, last_index: Index, cx: &Context) -> Vec<Index> {
+        self.update_excess(queue, last_index);
+        let mut dropped = Vec::new();
+        while dropped.len() < most && self.must_drop(queue) {
+            let Some((index, entry)) = queue.peek_least().filter(|(index, _)| *index <= cx.committed) else { break };
+            if let Some(excess) = self.excesses.get_mut(&queue.id) {
+                let bytes = u64::from(entry.bytes() - queue.property_size(index));
+                excess.added_messages = excess.added_messages.saturating_sub(1);
+                excess.added_bytes = excess.added_bytes.saturating_sub(bytes);
+            }
+            queue.hand_out(index);
+            dropped.push(index);
+        }
+        self.update_excess(queue, last_index);
+        dropped
+    }
+
+    fn must_drop(&self, queue: &Queue) -> bool {
+        let Some(excess) = self.excesses.get(&queue.id) else { return queue.is_too_long() };
+        let is_over = excess.added_messages > 0 && excess.limits.are_passed(queue.ready() as u64, 0)
+            || excess.added_bytes > 0 && excess.limits.are_passed(0, queue.ready_bytes());
+        is_over && !is_broken(Variant::UnboundedExcess)
+    }
+
+    /// Counts the messages added since the last call, or ends the excess.
+    fn update_excess(&mut self, queue: &Queue, last_index: Index) {
+        let Some(excess) = self.excesses.get_mut(&queue.id) else { return };
+        if queue.rules.limits != Some(excess.limits) || !queue.is_too_long() {
+            return self.forget_queue(queue.id);
+        }
+        for (index, entry) in queue.entries_from(excess.counted_up_to.next()) {
+            excess.added_messages += 1;
+            excess.added_bytes += u64::from(entry.bytes() - queue.property_size(index));
+        }
+        excess.counted_up_to = last_index;
+    }
+}

@@ -1,0 +1,221 @@
+//! Requests messages that are not in memory from the log, and takes them in when they arrive.
+//!
+//! A queue makes a request when a consumer, a `basic.get` or a dead letter waits for a message, and ahead of that while it
+//! delivers. It has one batch in flight at a time. All batches together are bounded too, and queues beyond that take turns.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use hashbrown::HashMap;
+use understudy_record::{Index, Message, QueueId};
+
+use crate::bounds::MAX_LOADING_BYTES;
+use crate::context::Context;
+use crate::effect::{Load, Outputs};
+use crate::primary::consumers::dispatch::Consumers;
+use crate::primary::features::dead_letters::DeadLetters;
+use crate::primary::session::origin::Origin;
+use crate::queue::Queue;
+use crate::queue::entry::Entry;
+use crate::state::State;
+
+#[derive(Debug, Default)]
+pub(crate) struct Loads {
+    queues: HashMap<QueueId, QueueLoads>,
+    /// Of all batches in flight.
+    bytes: u64,
+    /// Queues that wait for other queues' batches to arrive; each at most once.
+    throttled: VecDeque<QueueId>,
+    /// Queues with a get or a dead letter that waits for the commit of its message or delivery mark.
+    uncommitted: BTreeSet<(Index, QueueId)>,
+}
+
+#[derive(Debug, Default)]
+struct QueueLoads {
+    /// The bytes and the number of messages of the batch in flight.
+    in_flight: Option<(u64, usize)>,
+    is_throttled: bool,
+    /// Each also has a reply waiting on its channel.
+    gets: Vec<WaitingGet>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct WaitingGet {
+    origin: Origin,
+    index: Index,
+    bytes: u32,
+    /// The batch in flight was asked to include it. It may also be there by chance.
+    requested: bool,
+    /// The record that must be committed first. `None`: it waits for the outcome of a switchover.
+    gate: Option<Index>,
+}
+
+/// A get that can be answered. The message is `None` if it has left its queue.
+pub(crate) type LoadedGet = (Origin, Index, Option<Arc<Message>>);
+
+impl Loads {
+    pub(crate) fn is_loading(&self, id: QueueId) -> bool {
+        self.queues.get(&id).is_some_and(|queue| queue.in_flight.is_some())
+    }
+
+    /// Whether a batch is in flight, or will be when others have arrived.
+    pub(crate) fn is_busy(&self, id: QueueId) -> bool {
+        self.queues.get(&id).is_some_and(|queue| queue.in_flight.is_some() || queue.is_throttled)
+    }
+
+    /// Requests the queue's next batch, if it needs one and has none in flight.
+    pub(crate) fn request(
+        &mut self,
+        queue: &mut Queue,
+        consumers: &Consumers,
+        dead_letters: &DeadLetters,
+        cx: &Context,
+        out: &mut Outputs,
+    ) {
+        let id = queue.id;
+        let for_gets = self.queues.get(&id).is_some_and(|loads| loads.gets.iter().any(|get| get.is_due(cx)));
+        let for_consumers = consumers.has_any(id) && !queue.has_enough_ahead(consumers.has_ready(id));
+        let letters = dead_letters.of(id).filter(|pending| pending.needs_load(queue, cx.committed));
+        if !for_gets && !for_consumers && letters.is_none() || self.is_busy(id) {
+            return;
+        }
+        let loads = self.queues.entry(id).or_default();
+        if self.bytes >= MAX_LOADING_BYTES {
+            loads.is_throttled = true;
+            return self.throttled.push_back(id);
+        }
+        let mut batch = queue.new_batch();
+        for get in loads.gets.iter_mut().filter(|get| get.is_due(cx)) {
+            get.requested = batch.add(get.index, get.bytes);
+            if !get.requested {
+                break;
+            }
+        }
+        letters.into_iter().for_each(|pending| pending.fill_batch(queue, cx.committed, &mut batch));
+        if for_gets || for_consumers {
+            queue.look_ahead(cx.committed, Some(&mut batch));
+        }
+        if !batch.indexes.is_empty() {
+            queue.extend_reach();
+            batch.indexes.sort_unstable();
+            batch.indexes.dedup();
+            loads.in_flight = Some((batch.bytes, batch.indexes.len()));
+            self.bytes += batch.bytes;
+            out.loads.push(Load { queue: id, indexes: batch.indexes });
+        }
+    }
+
+    /// Takes in a batch and returns the gets that it answers. `None` if the queue has no batch in flight.
+    pub(crate) fn receive(
+        &mut self,
+        id: QueueId,
+        mut messages: Vec<(Index, Message)>,
+        state: &mut State,
+        dead_letters: &mut DeadLetters,
+        cx: &Context,
+    ) -> Option<Vec<LoadedGet>> {
+        let loads = self.queues.get_mut(&id)?;
+        let (bytes, requested) = loads.in_flight.take()?;
+        self.bytes -= bytes;
+        if messages.len() < requested {
+            state.queue_mut(id)?.forget_ahead();
+        }
+        // Only the state's own list keeps parts in the log. A get that was acknowledged before its message came finds none.
+        messages.retain_mut(|(index, message)| {
+            let is_large = message.parts.is_some();
+            message.parts = state.parts().of(*index).filter(|_| is_large).cloned();
+            message.parts.is_some() == is_large
+        });
+        messages.sort_unstable_by_key(|(index, _)| *index);
+        let (queue, mut answers) = (state.queue(id)?, Vec::new());
+        loads.gets.retain_mut(|get| {
+            if !get.is_due(cx) {
+                return true;
+            }
+            let place = messages.binary_search_by_key(&get.index, |(index, _)| *index).ok();
+            let was_requested = std::mem::take(&mut get.requested);
+            if place.is_none() && (!was_requested || queue.contains(get.index)) {
+                return true;
+            }
+            answers.push((get.origin, get.index, place.map(|place| Arc::new(messages[place].1.clone()))));
+            false
+        });
+        for (index, message) in messages {
+            if let Some(message) = dead_letters.keep_loaded(state.queue(id)?, index, message) {
+                state.load(id, index, message);
+            }
+        }
+        Some(answers)
+    }
+
+    /// The queue makes its request once `gate` is committed.
+    pub(crate) fn wait_for_commit(&mut self, id: QueueId, gate: Index) {
+        self.uncommitted.insert((gate, id));
+    }
+
+    pub(crate) fn waits_for_commit(&self, id: QueueId, gate: Index) -> bool {
+        self.uncommitted.contains(&(gate, id))
+    }
+
+    pub(crate) fn pop_committed(&mut self, cx: &Context) -> Option<QueueId> {
+        self.uncommitted.first().filter(|(gate, _)| *gate <= cx.committed)?;
+        self.uncommitted.pop_first().map(|(_, id)| id)
+    }
+
+    /// The next throttled queue, if there is room for its batch.
+    pub(crate) fn pop_throttled(&mut self) -> Option<QueueId> {
+        let id = self.throttled.pop_front_if(|_| self.bytes < MAX_LOADING_BYTES)?;
+        self.queues.get_mut(&id).into_iter().for_each(|loads| loads.is_throttled = false);
+        Some(id)
+    }
+
+    // ---- basic.get
+
+    /// A get has taken a message and waits for it to be read. `gate` is `None` while it waits for a switchover.
+    pub(crate) fn add_get(&mut self, origin: Origin, queue: &Queue, index: Index, gate: Option<Index>, cx: &Context) {
+        let bytes = queue.entry(index).map_or(0, Entry::memory_bytes);
+        self.queues.entry(queue.id).or_default().gets.push(WaitingGet { origin, index, bytes, requested: false, gate });
+        self.uncommitted.extend(gate.filter(|gate| *gate > cx.committed).map(|gate| (gate, queue.id)));
+    }
+
+    pub(crate) fn has_get(&self, id: QueueId, index: Index) -> bool {
+        self.queues.get(&id).is_some_and(|loads| loads.gets.iter().any(|get| get.index == index))
+    }
+
+    /// The switchover was aborted, and the log up to `gate` has marks for the gets that waited for it.
+    pub(crate) fn release_held_gets(&mut self, id: QueueId, gate: Index) {
+        let gets = self.queues.get_mut(&id).into_iter().flat_map(|loads| &mut loads.gets);
+        gets.for_each(|get| _ = get.gate.get_or_insert(gate));
+        self.wait_for_commit(id, gate);
+    }
+
+    pub(crate) fn forget_gets(&mut self, id: QueueId, origin: Origin) {
+        self.queues.get_mut(&id).into_iter().for_each(|loads| loads.gets.retain(|get| get.origin != origin));
+    }
+
+    /// Returns the queue's gets, which find nothing, and whether it had a batch in flight.
+    pub(crate) fn forget_queue(&mut self, id: QueueId) -> (Vec<LoadedGet>, bool) {
+        let QueueLoads { in_flight, is_throttled, gets } = self.queues.remove(&id).unwrap_or_default();
+        if is_throttled {
+            self.throttled.retain(|other| *other != id);
+        }
+        self.bytes -= in_flight.map_or(0, |(bytes, _)| bytes);
+        (gets.into_iter().map(|get| (get.origin, get.index, None)).collect(), in_flight.is_some())
+    }
+
+    pub(crate) fn assert_consistent(&self, state: &State, cx: &Context) {
+        let in_flight = self.queues.values().filter_map(|loads| loads.in_flight);
+        assert_eq!(self.bytes, in_flight.map(|(bytes, _)| bytes).sum::<u64>(), "bytes being read");
+        for (id, loads) in &self.queues {
+            assert!(state.queue(*id).is_some(), "the loads of deleted queue {id} are kept");
+            let is_due = loads.gets.iter().any(|get| get.is_due(cx));
+            assert!(!is_due || self.is_busy(*id), "a get of queue {id} waits for a message that is not requested");
+        }
+    }
+}
+
+impl WaitingGet {
+    fn is_due(&self, cx: &Context) -> bool {
+        self.gate.is_some_and(|gate| gate <= cx.committed)
+    }
+}

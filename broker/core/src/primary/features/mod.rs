@@ -1,0 +1,15 @@
+//! Per-queue behaviour on the primary: settling, dead letters, expiry, limits, and reading messages back from the log.
+//!
+//! Each component keeps entries only for the queues that use it, and has a `forget_queue` for a queue's deletion.
+
+pub(crate) mod ack_timeouts;
+pub(crate) mod dead_letters;
+pub(crate) mod expiry;
+pub(crate) mod length_limits;
+pub(crate) mod letter;
+pub(crate) mod loads;
+pub(crate) mod retries;
+pub(crate) mod router;
+pub(crate) mod settlements;
+pub(crate) mod unused;
+pub(crate) mod warnings;

@@ -1,0 +1,225 @@
+//! Decides which queues take a routed message or a dead letter, given their limits and deduplication keys. It writes nothing.
+//!
+//! | Dead letter | At most once (the default) | At least once |
+//! | --- | --- | --- |
+//! | No exchange, no route, or only routes that form a cycle | dropped | retained |
+//! | A target is full and rejects publishes | that target does not get it | retained until every target has room |
+//! | A target or exchange knows its deduplication key | dropped there | dropped there |
+//!
+//! A full target with `reject-publish-dlx` dead-letters an at-most-once letter in turn.
+
+use std::cell::OnceCell;
+use std::collections::{BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use understudy_protocol::Properties;
+use understudy_record::variant::{Variant, is_broken};
+use understudy_record::{DeathReason as Reason, Index, Message, QueueId};
+
+use crate::bounds::RETAINED_LETTERS_SINCE;
+use crate::context::Context;
+use crate::primary::consumers::dispatch::Consumers;
+use crate::primary::features::dead_letters::DeadLetters;
+use crate::primary::features::letter::{Death, Letter};
+use crate::primary::features::settlements::Settlements;
+use crate::primary::session::sessions::Sessions;
+use crate::queue::Queue;
+use crate::queue::rules::Limits;
+use crate::routing::batch::{RoutedMessage, RoutingBatch};
+use crate::routing::dedup_keys::headers_of;
+use crate::routing::exchange::Routed;
+use crate::state::State;
+
+/// Consumers whose free prefetch counts as room in a full queue. The bound keeps the cost per letter constant.
+const MAX_COUNTED_CONSUMERS: usize = 64;
+
+/// Why a dead letter stays in its source queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Obstacle {
+    NoRoute,
+    TargetFull,
+}
+
+/// The messages to publish for one dead letter: none if it is dropped, and at most one if it is large.
+pub(crate) type Routing = Result<Vec<RoutedMessage>, Obstacle>;
+
+/// A read-only view of the components that routing depends on.
+pub(crate) struct Router<'a> {
+    state: &'a State,
+    cx: &'a Context,
+    sessions: &'a Sessions,
+    consumers: &'a Consumers,
+    settlements: &'a Settlements,
+    dead_letters: &'a DeadLetters,
+}
+
+impl<'a> Router<'a> {
+    pub(crate) fn new(
+        state: &'a State,
+        cx: &'a Context,
+        sessions: &'a Sessions,
+        consumers: &'a Consumers,
+        settlements: &'a Settlements,
+        dead_letters: &'a DeadLetters,
+    ) -> Self {
+        Self { state, cx, sessions, consumers, settlements, dead_letters }
+    }
+
+    /// Removes the queues that know the message's deduplication key. Returns whether there were any.
+    pub(crate) fn remove_duplicates(
+        &self,
+        targets: &mut Vec<QueueId>,
+        properties: &Bytes,
+        batch: &RoutingBatch,
+    ) -> bool {
+        if self.state.counts().deduplicating == 0 {
+            return false;
+        }
+        let (before, headers) = (targets.len(), OnceCell::new());
+        targets.retain(|&id| {
+            let Some(keys) = self.state.queue(id).and_then(|queue| queue.keys.as_ref()) else { return true };
+            // These messages are still in the queue only because their records are written later.
+            let leaves = |index| self.settlements.dequeues(id, index) || self.dead_letters.is_pending(id, index);
+            batch.enter(id, keys, headers.get_or_init(|| headers_of(properties)), leaves)
+        });
+        targets.len() < before
+    }
+
+    /// Removes and returns the queues that reject a publish of this size.
+    pub(crate) fn remove_full(&self, targets: &mut Vec<QueueId>, bytes: u64) -> Vec<QueueId> {
+        if self.state.counts().limited == 0 || is_broken(Variant::AcceptWhenFull) {
+            return Vec::new();
+        }
+        targets.extract_if(.., |id| self.state.queue(*id).is_some_and(|queue| queue.refuses(1, bytes))).collect()
+    }
+
+    /// Reserves room in the targets of a message that is not written yet.
+    pub(crate) fn reserve(&self, routed: &RoutedMessage, batch: &RoutingBatch) {
+        if self.state.counts().limited > 0 {
+            let limited = |id: &&QueueId| self.state.queue(**id).is_some_and(Queue::rejects_publishes);
+            routed.targets.iter().filter(limited).for_each(|id| batch.add_incoming(*id, routed.message.body_bytes()));
+        }
+    }
+
+    // ---- dead letters
+
+    /// `queue` has a dead-letter exchange.
+    pub(crate) fn letter(&self, queue: &Queue, message: &Message, reason: Reason) -> Letter {
+        let to = queue.rules.dead_letter.as_ref().expect("the caller has checked for a dead-letter exchange");
+        Letter::new(message, Death { queue: &queue.spec.name, reason, time: self.cx.time.wall_ms / 1000 }, to)
+    }
+
+    /// The outcome for all dead letters of a queue that has no existing dead-letter exchange. `None` if it has one.
+    pub(crate) fn route_without_exchange(&self, queue: &Queue) -> Option<Routing> {
+        let exchanges = &self.state.vhost(queue.vhost).exchanges;
+        match &queue.rules.dead_letter {
+            Some(to) if to.exchange.is_empty() || exchanges.contains_key(&to.exchange) => None,
+            _ if self.retains_letters(queue) => Some(Err(Obstacle::NoRoute)),
+            _ => Some(Ok(Vec::new())),
+        }
+    }
+
+    /// Routes the letter of the message at `index` in `source`.
+    pub(crate) fn route_letter(&self, source: &Queue, index: Index, letter: Letter, batch: &RoutingBatch) -> Routing {
+        if !source.rules.dead_letters_at_least_once() {
+            return Ok(self.route_at_most_once(source, letter, batch));
+        }
+        let targets = self.letter_targets(source, &letter, batch);
+        // Until every replica can retain letters, exceeding a target's limit is better than losing one.
+        if self.retains_letters(source) {
+            // A retained letter that returns to its own queue takes the room that it frees.
+            let moves_within = |id: QueueId| id == source.id && source.retained.reason(index).is_some();
+            let is_full = |id: &QueueId| !moves_within(*id) && self.is_full_for(*id, &letter.message, batch);
+            let obstacle = match targets.is_empty() {
+                true => (!batch.is_duplicate()).then_some(Obstacle::NoRoute),
+                false => targets.iter().any(is_full).then_some(Obstacle::TargetFull),
+            };
+            if let Some(obstacle) = obstacle {
+                batch.passed(); // exchanges must not remember the key of a letter that comes again
+                batch.stay(source.id, index);
+                return Err(obstacle);
+            }
+        }
+        Ok(self.address(letter.message, targets, batch).into_iter().collect())
+    }
+
+    /// Routes the letter of a message that a transaction rejects. `None` if it is large, not in memory, or has to be retained.
+    pub(crate) fn route_rejected(
+        &self,
+        queue: &Queue,
+        index: Index,
+        reason: Reason,
+        batch: &RoutingBatch,
+    ) -> Option<Vec<RoutedMessage>> {
+        let message = queue.entry(index).filter(|entry| !entry.is_large())?.message()?;
+        let route = || self.route_letter(queue, index, self.letter(queue, message, reason), batch);
+        self.route_without_exchange(queue).unwrap_or_else(route).ok()
+    }
+
+    /// Routes the letter of a publish that the full queue has rejected. Returns none unless the queue asks for that.
+    pub(crate) fn route_refused(&self, id: QueueId, message: &Message, batch: &RoutingBatch) -> Vec<RoutedMessage> {
+        let Some(queue) = self.state.queue(id).filter(|queue| dead_letters_refused(queue)) else { return Vec::new() };
+        self.route_at_most_once(queue, self.letter(queue, message, Reason::MaxLength), batch)
+    }
+
+    fn retains_letters(&self, queue: &Queue) -> bool {
+        queue.rules.dead_letters_at_least_once() && self.cx.cluster_version >= RETAINED_LETTERS_SINCE
+    }
+
+    fn route_at_most_once(&self, source: &Queue, letter: Letter, batch: &RoutingBatch) -> Vec<RoutedMessage> {
+        let is_large = letter.message.parts.is_some();
+        let (mut routed, mut onward, mut visited) = (Vec::new(), VecDeque::new(), BTreeSet::new());
+        let mut next = Some(letter);
+        while let Some(letter) = next {
+            let mut targets = self.letter_targets(source, &letter, batch);
+            let full = targets.extract_if(.., |id| self.is_full_for(*id, &letter.message, batch));
+            for queue in full.filter_map(|id| self.state.queue(id)) {
+                if !dead_letters_refused(queue) {
+                    batch.note_dropped_by(queue.id);
+                } else if visited.insert(queue.id) {
+                    onward.push_back(self.letter(queue, &letter.message, Reason::MaxLength));
+                }
+            }
+            routed.extend(self.address(letter.message, targets, batch));
+            // The parts of a large message can belong to one message only.
+            next = onward.pop_front().filter(|_| !is_large || routed.is_empty());
+        }
+        routed
+    }
+
+    fn letter_targets(&self, source: &Queue, letter: &Letter, batch: &RoutingBatch) -> Vec<QueueId> {
+        let Message { routing_key, properties, exchange, .. } = &letter.message;
+        let routed = Routed::new(routing_key, &letter.more_keys, properties, batch);
+        let mut targets = self.state.route(source.vhost, exchange, &routed);
+        targets.retain(|id| self.state.queue(*id).is_some_and(|queue| !letter.forms_cycle(&queue.spec.name)));
+        targets
+    }
+
+    /// Letters are written in batches, before consumers can take any. So that a batch does not overflow a queue whose
+    /// consumers keep up, the messages that they can take at once do not count.
+    fn is_full_for(&self, id: QueueId, message: &Message, batch: &RoutingBatch) -> bool {
+        let Some(queue) = self.state.queue(id).filter(|queue| queue.rejects_publishes()) else { return false };
+        let (messages, bytes) = batch.incoming(id);
+        let credit: usize = self.consumers.credits(id, self.sessions).take(MAX_COUNTED_CONSUMERS).sum();
+        queue.refuses_beyond(credit as u64, messages + 1, bytes + message.body_bytes())
+    }
+
+    /// `None`: no queue is left once duplicates are dropped.
+    fn address(&self, mut message: Message, mut targets: Vec<QueueId>, batch: &RoutingBatch) -> Option<RoutedMessage> {
+        let (seen, _) = batch.passed();
+        self.remove_duplicates(&mut targets, &message.properties, batch);
+        if targets.is_empty() {
+            batch.orphan(seen);
+            return None;
+        }
+        let persistent = Properties::from_raw(message.properties.clone()).is_persistent();
+        message.persistent = persistent && targets.iter().any(|id| self.state.is_durable(*id));
+        let routed = RoutedMessage { message, targets, seen };
+        self.reserve(&routed, batch);
+        Some(routed)
+    }
+}
+
+fn dead_letters_refused(queue: &Queue) -> bool {
+    queue.rules.dead_letter.is_some() && queue.rules.limits.is_some_and(Limits::dead_letters_refused)
+}

@@ -1,0 +1,76 @@
+//! Gathers the acknowledgements and requeues of one step, so that each queue gets one record. Until that is written, a settled
+//! message still counts as unacknowledged.
+
+use std::collections::BTreeMap;
+
+use understudy_record::{DeathReason as Reason, Index, QueueId, Settled};
+
+use crate::primary::features::dead_letters::DeadLetters;
+use crate::primary::session::deliveries::Settlement;
+use crate::queue::Queue;
+use crate::state::State;
+
+#[derive(Debug, Default)]
+pub(crate) struct Settlements(BTreeMap<QueueId, Settled>);
+
+/// What becomes of a settled message under its queue's rules.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fate {
+    Dequeued,
+    Requeued,
+    DeadLettered(Reason),
+}
+
+impl Fate {
+    pub(crate) fn of(queue: &Queue, index: Index, settlement: Settlement) -> Self {
+        let dies = |reason| if queue.rules.dead_letter.is_some() { Self::DeadLettered(reason) } else { Self::Dequeued };
+        let is_reached = |limit| queue.entry(index).is_some_and(|entry| entry.delivery_count >= limit);
+        match settlement {
+            Settlement::Dequeue => Self::Dequeued,
+            Settlement::Reject => dies(Reason::Rejected),
+            Settlement::Requeue if queue.rules.delivery_limit.is_some_and(is_reached) => dies(Reason::DeliveryLimit),
+            Settlement::Requeue => Self::Requeued,
+        }
+    }
+}
+
+impl Settlements {
+    /// Ignores a message whose queue has been deleted.
+    pub(crate) fn note(
+        &mut self,
+        id: QueueId,
+        index: Index,
+        settlement: Settlement,
+        state: &State,
+        dead_letters: &mut DeadLetters,
+    ) {
+        match state.queue(id).map(|queue| Fate::of(queue, index, settlement)) {
+            Some(Fate::DeadLettered(reason)) => dead_letters.add(id, index, reason),
+            Some(fate) => self.add(id, index, fate),
+            None => {}
+        }
+    }
+
+    pub(crate) fn add(&mut self, queue: QueueId, index: Index, fate: Fate) {
+        let settled =
+            self.0.entry(queue).or_insert_with(|| Settled { queue, dequeued: Vec::new(), requeued: Vec::new() });
+        if fate == Fate::Requeued { settled.requeued.push(index) } else { settled.dequeued.push(index) }
+    }
+
+    pub(crate) fn dequeues(&self, queue: QueueId, index: Index) -> bool {
+        self.0.get(&queue).is_some_and(|settled| settled.dequeued.contains(&index))
+    }
+
+    pub(crate) fn take(&mut self, queue: QueueId) -> Option<Settled> {
+        self.0.remove(&queue)
+    }
+
+    /// Takes the settlements of the oldest queue.
+    pub(crate) fn pop_first(&mut self) -> Option<Settled> {
+        self.0.pop_first().map(|(_, settled)| settled)
+    }
+
+    pub(crate) fn messages(&self) -> usize {
+        self.0.values().map(|settled| settled.dequeued.len() + settled.requeued.len()).sum()
+    }
+}

@@ -1,0 +1,95 @@
+//! Warnings for the broker's log. The core does no I/O, so its caller collects them.
+
+use std::time::Duration;
+
+use hashbrown::HashSet;
+use understudy_record::QueueId;
+
+use crate::context::Context;
+use crate::error;
+use crate::primary::features::router::Obstacle;
+use crate::queue::Queue;
+use crate::routing::batch::RoutingBatch;
+use crate::state::State;
+use crate::unenforced::{ENFORCED_ON_QUEUES, arguments_without_effect};
+
+/// Clients can cause warnings, so they must not be able to flood the log.
+const MAX_WARNINGS_PER_MINUTE: usize = 100;
+
+#[derive(Debug, Default)]
+pub(crate) struct Warnings {
+    pending: Vec<String>,
+    minute_ends: Duration,
+    in_minute: usize,
+    /// Queues for which this primary has reported a kind of warning.
+    reported: HashSet<(QueueId, OncePerQueue)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum OncePerQueue {
+    RetainsLetters,
+    DropsLetters,
+}
+
+impl Warnings {
+    pub(crate) fn take(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.pending)
+    }
+
+    pub(crate) fn warn(&mut self, object: &str, warning: &str, cx: &Context) {
+        if cx.time.steady >= self.minute_ends {
+            (self.minute_ends, self.in_minute) = (cx.time.steady + Duration::from_secs(60), 0);
+        }
+        self.in_minute += 1;
+        if self.in_minute <= MAX_WARNINGS_PER_MINUTE {
+            self.pending.push(format!("{object}: {warning}"));
+        } else if self.in_minute == MAX_WARNINGS_PER_MINUTE + 1 {
+            self.pending
+                .push("further warnings about queues, exchanges and policies are omitted for up to a minute".into());
+        }
+    }
+
+    /// Exclusive queues are left out: clients create them for every connection.
+    pub(crate) fn check_new_queue(&mut self, queue: &Queue, object: &str, cx: &Context) {
+        if queue.spec.exclusive {
+            return;
+        }
+        let arguments = arguments_without_effect(&queue.spec.arguments, ENFORCED_ON_QUEUES);
+        let strategy = (queue.rules.asks_at_least_once && !queue.rules.dead_letters_at_least_once()).then_some(
+            "the dead-letter strategy 'at-least-once' has no effect without a dead-letter exchange and the overflow \
+             mode 'reject-publish'",
+        );
+        arguments.as_deref().into_iter().chain(strategy).for_each(|warning| self.warn(object, warning, cx));
+    }
+
+    pub(crate) fn report_retained(&mut self, id: QueueId, obstacle: Obstacle, state: &State, cx: &Context) {
+        let warning = match obstacle {
+            Obstacle::NoRoute => {
+                "dead letters have no route and stay in this queue; create the dead-letter exchange and bind a queue to it"
+            }
+            Obstacle::TargetFull => "dead letters stay in this queue until their target queue has room",
+        };
+        self.warn_once(id, OncePerQueue::RetainsLetters, warning, state, cx);
+    }
+
+    /// Reports the full queues that rejected dead letters of this batch.
+    pub(crate) fn report_dropped(&mut self, batch: &RoutingBatch, state: &State, cx: &Context) {
+        let warning = "the queue is full and rejects publishes, so dead letters routed to it are lost; raise its limit, or \
+                       set the dead-letter strategy 'at-least-once' on their source queue";
+        batch
+            .dropped_by()
+            .into_iter()
+            .for_each(|id| self.warn_once(id, OncePerQueue::DropsLetters, warning, state, cx));
+    }
+
+    pub(crate) fn forget_queue(&mut self, id: QueueId) {
+        self.reported.remove(&(id, OncePerQueue::RetainsLetters));
+        self.reported.remove(&(id, OncePerQueue::DropsLetters));
+    }
+
+    fn warn_once(&mut self, id: QueueId, kind: OncePerQueue, warning: &str, state: &State, cx: &Context) {
+        if let Some(queue) = state.queue(id).filter(|_| self.reported.insert((id, kind))) {
+            self.warn(&error::queue(state.vhost(queue.vhost).name(), &queue.spec.name), warning, cx);
+        }
+    }
+}

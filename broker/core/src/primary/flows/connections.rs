@@ -1,0 +1,124 @@
+//! Opens, pauses and closes connections and channels, and releases what they held.
+
+use std::collections::BTreeSet;
+
+use understudy_protocol::MethodId;
+use understudy_record::QueueId;
+
+use crate::command::{ConnectionId, ConnectionInfo};
+use crate::effect::{AmqpError, EffectKind, Outputs};
+use crate::primary::Primary;
+use crate::primary::session::connection::Channel;
+use crate::primary::session::deliveries::Settlement;
+use crate::primary::session::origin::{ConsumerId, Origin};
+use crate::primary::session::reply::Reply;
+
+const CONNECTION_OPEN: MethodId = MethodId::new(10, 40);
+
+impl Primary {
+    pub(crate) fn connection_opened(&mut self, id: ConnectionId, info: ConnectionInfo) -> Result<(), AmqpError> {
+        let admitted = self.admission.admit(id, info, &mut self.sessions, &self.state, &self.cx);
+        admitted.map_err(|failure| failure.of(CONNECTION_OPEN))
+    }
+
+    pub(crate) fn connection_closed(&mut self, id: ConnectionId, out: &mut Outputs) {
+        self.release_connection(id, out);
+        self.sessions.remove(id);
+    }
+
+    pub(crate) fn wind_down(&mut self, id: ConnectionId, out: &mut Outputs) -> bool {
+        let Some(connection) = self.sessions.get_mut(id) else { return false };
+        connection.writable = false;
+        match connection.channels().keys().next().copied() {
+            Some(channel) => self.close_channel(Origin { connection: id, channel }, out),
+            None => return self.sessions.pop_exclusive_queue(id).map(|queue| self.delete_queue(queue, out)).is_some(),
+        }
+        true
+    }
+
+    pub(crate) fn handle_writable(&mut self, id: ConnectionId, writable: bool) {
+        let Some(connection) = self.sessions.get_mut(id) else { return };
+        if !std::mem::replace(&mut connection.writable, writable) && writable {
+            // All at once, because consumers without acknowledgements are not subject to the channel's limit.
+            self.origins(id)
+                .into_iter()
+                .for_each(|origin| self.consumers.resume_channel(origin, true, &mut self.sessions));
+        }
+    }
+
+    /// Closes the channel or, for a hard error, the connection. A channel error may report that something exists or does not,
+    /// so it waits for the commit of the topology.
+    pub(in crate::primary) fn fail(&mut self, origin: Origin, error: AmqpError, out: &mut Outputs) {
+        if error.code.is_hard() {
+            self.sessions.get_mut(origin.connection).into_iter().for_each(|connection| connection.failed = true);
+            self.close_channels(origin.connection, out);
+            return origin.emit(EffectKind::CloseConnection { error }, out);
+        }
+        let failed = self.sessions.fail_channel(origin);
+        self.release_channel(origin, failed, out);
+        self.reply_after(self.state.topology_index(), origin, EffectKind::CloseChannel { error }, out);
+    }
+
+    pub(in crate::primary) fn close_channel(&mut self, origin: Origin, out: &mut Outputs) {
+        self.sessions.remove_channel(origin).into_iter().for_each(|channel| self.release_channel(origin, channel, out));
+    }
+
+    /// Closes the connection's channels and deletes its exclusive queues.
+    pub(in crate::primary) fn release_connection(&mut self, id: ConnectionId, out: &mut Outputs) {
+        self.close_channels(id, out);
+        while let Some(queue) = self.sessions.pop_exclusive_queue(id) {
+            self.delete_queue(queue, out);
+        }
+    }
+
+    /// Returns the consumer's queue.
+    pub(in crate::primary) fn remove_consumer(&mut self, consumer: ConsumerId) -> Option<QueueId> {
+        let (id, stops_delivering) = self.consumers.remove(consumer)?;
+        if stops_delivering {
+            self.marks.withdraw(self.state.queue(id)?);
+        }
+        if !self.consumers.has_any(id) {
+            self.state.note_evictable(id);
+            self.note_use(id);
+        }
+        Some(id)
+    }
+
+    fn origins(&self, connection: ConnectionId) -> Vec<Origin> {
+        let channels = self.sessions.get(connection).into_iter().flat_map(|connection| connection.channels().keys());
+        channels.map(|&channel| Origin { connection, channel }).collect()
+    }
+
+    /// Removes all channels first, so that none is sent anything while the others are released.
+    fn close_channels(&mut self, id: ConnectionId, out: &mut Outputs) {
+        let origins = self.origins(id).into_iter();
+        let channels: Vec<_> =
+            origins.filter_map(|origin| Some((origin, self.sessions.remove_channel(origin)?))).collect();
+        channels.into_iter().for_each(|(origin, channel)| self.release_channel(origin, channel, out));
+    }
+
+    /// Cancels a closed channel's consumers, requeues its deliveries, and deletes the queues that thereby become abandoned.
+    fn release_channel(&mut self, origin: Origin, mut channel: Channel, out: &mut Outputs) {
+        self.state.write_discard(self.uploads.take(origin).as_ref(), out);
+        self.direct_replies.remove(origin);
+        let left: Vec<QueueId> = channel.consumers.values().filter_map(|id| self.remove_consumer(*id)).collect();
+        self.state.work().add(channel.consumers.len() + channel.deliveries.len());
+        let transaction = self.transactions.close(&mut channel).unwrap_or_default();
+        for unacked in channel.deliveries.iter().chain(transaction.settled.iter().map(|(_, unacked, _)| *unacked)) {
+            self.note_settled(unacked.queue, unacked.index, Settlement::Requeue);
+        }
+        transaction.published.iter().for_each(|held| self.state.write_discard(held.routed.message.parts.as_ref(), out));
+        let mut with_gets = BTreeSet::new();
+        for get in channel.replies().iter().filter_map(Reply::loading_get) {
+            with_gets.insert(get.queue);
+            if get.no_ack {
+                self.note_settled(get.queue, get.index, Settlement::Requeue);
+            }
+        }
+        with_gets.into_iter().for_each(|id| self.loads.forget_gets(id, origin));
+        self.dead_letters.assign_rejections(origin);
+        self.write_settled(out);
+        self.consumers.end_draining(origin);
+        left.into_iter().for_each(|id| _ = self.delete_if_abandoned(id, out));
+    }
+}

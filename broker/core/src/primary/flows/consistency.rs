@@ -1,0 +1,59 @@
+//! Checks that the components agree with each other and with the state. For tests and the simulator.
+
+use understudy_record::Index;
+
+use crate::primary::Primary;
+use crate::primary::session::connection::Channel;
+use crate::primary::session::reply::Reply;
+use crate::queue::Queue;
+
+impl Primary {
+    pub(crate) fn assert_consistent(&self) {
+        let Self { state, loads, consumers, .. } = self;
+        state.assert_consistent(|id| loads.is_loading(id));
+        self.sessions.assert_consistent(state);
+        self.transactions.assert_consistent(&self.sessions);
+        consumers.assert_consistent(state);
+        self.marks.assert_consistent(state);
+        loads.assert_consistent(state, &self.cx);
+        self.dead_letters.assert_consistent(state, |id, index| loads.is_busy(id) || loads.waits_for_commit(id, index));
+        self.retries.assert_consistent(state);
+        self.expiries.assert_consistent(state);
+        self.assert_handed_out_have_owners();
+
+        let held = self.sessions.channels().filter_map(Channel::transaction).flat_map(|it| &it.published);
+        let held = held.flat_map(|held| held.routed.message.parts.as_deref().unwrap_or_default());
+        let mut parts: Vec<_> =
+            self.uploads.parts().chain(held).chain(self.dead_letters.copied_parts()).copied().collect();
+        parts.sort_unstable_by_key(|part| part.index);
+        assert_eq!(state.parts().unclaimed().collect::<Vec<_>>(), parts, "each unclaimed part has one owner");
+
+        for Queue { id, .. } in
+            state.queues().values().filter(|queue| queue.ready() > 0 && consumers.has_ready(queue.id))
+        {
+            let continues = consumers.is_runnable(*id)
+                || consumers.is_waiting(*id)
+                || loads.is_busy(*id)
+                || self.marks.is_stalled(*id);
+            assert!(continues, "queue {id} has messages and ready consumers, and no turn is coming");
+        }
+    }
+
+    /// Every message that is handed out is on one channel, about to be settled, or pending dead-letter.
+    fn assert_handed_out_have_owners(&self) {
+        let mut owned = self.settlements.messages();
+        for channel in self.sessions.channels() {
+            let held = channel.transaction().into_iter().flat_map(|it| &it.settled).map(|(_, unacked, _)| *unacked);
+            owned += channel.deliveries.iter().chain(held).filter(|it| self.state.queue(it.queue).is_some()).count();
+            for get in channel.replies().iter().filter_map(Reply::loading_get) {
+                assert!(self.loads.has_get(get.queue, get.index), "{get:?} will never be answered");
+                owned += usize::from(get.no_ack);
+            }
+        }
+        for queue in self.state.queues().values() {
+            let is_handed_out = |index: &Index| !queue.is_ready(*index) && queue.retained.entry(*index).is_none();
+            owned += self.dead_letters.in_queue(queue).filter(is_handed_out).count();
+        }
+        assert_eq!(self.state.queues().depth().unacked, owned, "messages that are handed out");
+    }
+}

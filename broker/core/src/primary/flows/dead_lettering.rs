@@ -1,0 +1,220 @@
+//! Writes pending dead letters. A message and its letter change places in one transaction, so neither a failover nor a restart
+//! leaves both or neither.
+
+use understudy_record::{Body, DeathReason as Reason, Index, QueueId, Record, Settled};
+
+use crate::bounds::{
+    DEAD_LETTER_RETRY_INTERVAL, DEAD_LETTERS_PER_TURN, MAX_DEAD_LETTERS_PER_STEP, MAX_UNCOMMITTED_DEAD_LETTERS_BYTES,
+    TRANSACTIONS_SINCE,
+};
+use crate::effect::{Outputs, PartLoad};
+use crate::primary::Primary;
+use crate::primary::features::dead_letters::PendingLetters;
+use crate::primary::features::router::{Obstacle, Routing};
+use crate::queue::entry::message_bytes;
+use crate::routing::batch::{RoutedMessage, RoutingBatch};
+
+/// The next action for a queue's first pending message.
+enum Next {
+    /// It was routed, with this many `CC` and `BCC` keys.
+    Routed(Routing, usize),
+    /// It has left its queue in another way.
+    Gone,
+    /// It has to be read from the log.
+    Stored,
+    /// Its parts have to be copied.
+    Large,
+}
+
+/// The messages of one turn that leave their queue, and the letters that replace them.
+#[derive(Default)]
+struct Replacement {
+    gone: Vec<Index>,
+    letters: Vec<RoutedMessage>,
+    bytes: u64,
+    /// Messages whose letters cannot be forwarded now.
+    blocked: Vec<(Index, Reason, Obstacle)>,
+}
+
+impl Primary {
+    pub(crate) fn handle_part_loaded(&mut self, load: PartLoad, body: Body, out: &mut Outputs) {
+        if self.dead_letters.wants_part(load) {
+            self.dead_letters.note_copied(load, self.state.write(Record::Part { body }, out));
+        }
+    }
+
+    /// Does one step's share. Returns whether more could be written at once.
+    pub(super) fn write_dead_letters(&mut self, out: &mut Outputs) -> bool {
+        let more_retries = self.retries.start_due(&self.state, &mut self.dead_letters, self.cx.time.steady);
+        let mut work = MAX_DEAD_LETTERS_PER_STEP;
+        while work > 0
+            && let Some(id) = self.dead_letters.pop_runnable()
+        {
+            work -= self.write_turn(id, DEAD_LETTERS_PER_TURN.min(work), out).clamp(1, work);
+        }
+        let finished = self.dead_letters.finish_rejections();
+        if !finished.is_empty() {
+            finished.into_iter().for_each(|origin| self.release_replies(origin, out));
+            self.closes.resume(|origin| self.dead_letters.gate_of(origin, &self.state));
+        }
+        more_retries || self.dead_letters.has_runnable()
+    }
+
+    /// Gives a queue that is about to be deleted one turn at once, which writes the letters that are small and in memory.
+    pub(in crate::primary) fn write_last_letters(&mut self, id: QueueId, out: &mut Outputs) {
+        let done = self.write_turn(id, DEAD_LETTERS_PER_TURN, out);
+        self.state.work().add(done);
+    }
+
+    /// Returns how much of `share` it used.
+    fn write_turn(&mut self, id: QueueId, share: usize, out: &mut Outputs) -> usize {
+        let Some(mut pending) = self.dead_letters.take(id) else { return 0 };
+        let (done, continues) = self.write_letters(id, &mut pending, share, out);
+        let first = pending.first();
+        if first.is_some() {
+            self.dead_letters.put_back(id, pending);
+        } else if let Some(queue) = self.state.queue(id) {
+            if self.expiries.is_watching(id) {
+                self.expiries.watch(queue);
+            }
+            self.unused.resume(queue, &self.dead_letters, &self.cx);
+        }
+        if continues {
+            self.dead_letters.wake(id);
+            return done;
+        }
+        if let Some((index, _)) = first.filter(|(index, _)| *index > self.cx.committed) {
+            self.loads.wait_for_commit(id, index);
+        }
+        self.load(id, out);
+        done
+    }
+
+    /// Returns the work done, which is at least one per message, and whether more could be done at once.
+    fn write_letters(
+        &mut self,
+        id: QueueId,
+        pending: &mut PendingLetters,
+        share: usize,
+        out: &mut Outputs,
+    ) -> (usize, bool) {
+        let (mut turn, mut done) = (Replacement::default(), 0);
+        let batch = RoutingBatch::at(self.cx.time.wall_ms);
+        let continues = loop {
+            let Some((index, reason)) = pending.first() else { break false };
+            if done >= share || self.dead_letters.is_throttled() || turn.bytes >= MAX_UNCOMMITTED_DEAD_LETTERS_BYTES {
+                break true;
+            }
+            let work_before = self.state.work().units();
+            match self.route_first(id, index, reason, pending, &batch) {
+                Next::Routed(Ok(routed), more_keys) => {
+                    done += more_keys.max(self.state.work().units() - work_before) + routed.len().saturating_sub(1);
+                    turn.bytes += routed.iter().map(weight).sum::<u64>();
+                    turn.letters.extend(routed);
+                    turn.gone.push(index);
+                }
+                Next::Routed(Err(obstacle), more_keys) => {
+                    done += more_keys;
+                    turn.blocked.push((index, reason, obstacle));
+                }
+                Next::Gone => {}
+                Next::Stored => break false,
+                // A large message is written by itself, in the next turn if this one has letters.
+                Next::Large => break !turn.gone.is_empty() || self.write_large_letter(id, pending, out).is_some(),
+            }
+            done += 1;
+            self.state.write_discard(pending.pop_first().as_ref(), out);
+        };
+        self.write_replacement(id, turn, &batch, out);
+        (done, continues)
+    }
+
+    fn route_first(
+        &self,
+        id: QueueId,
+        index: Index,
+        reason: Reason,
+        pending: &PendingLetters,
+        batch: &RoutingBatch,
+    ) -> Next {
+        let Some(queue) = self.state.queue(id) else { return Next::Gone };
+        let (Some(entry), router) = (queue.entry(index), self.router()) else { return Next::Gone };
+        if let Some(routing) = router.route_without_exchange(queue) {
+            return Next::Routed(routing, 0);
+        }
+        let Some(message) = pending.message(index, entry) else { return Next::Stored };
+        if entry.is_large() {
+            return Next::Large;
+        }
+        if queue.keys.is_some() {
+            batch.leave(id, index);
+        }
+        let letter = router.letter(queue, message, reason);
+        let more_keys = letter.more_keys.len();
+        Next::Routed(router.route_letter(queue, index, letter, batch), more_keys)
+    }
+
+    /// Writes the letter of the first pending message, which is large. `None` while its parts are being copied.
+    fn write_large_letter(&mut self, id: QueueId, pending: &mut PendingLetters, out: &mut Outputs) -> Option<()> {
+        let (queue, (index, reason)) = (self.state.queue(id)?, pending.first()?);
+        let parts = self.state.parts().of(index)?.clone();
+        let mut letter = self.router().letter(queue, pending.message(index, queue.entry(index)?)?, reason);
+        // Routed at its full size, so that nothing is copied for a target that has no room for all of it.
+        letter.message.parts = Some(parts.clone());
+        let batch = RoutingBatch::at(self.cx.time.wall_ms);
+        batch.leave(id, index);
+        let routing = self.router().route_letter(queue, index, letter, &batch);
+        let is_wanted = routing.as_ref().is_ok_and(|routed| !routed.is_empty());
+        if is_wanted && !pending.copy_parts(id, parts, out) {
+            return None;
+        }
+        let copied = pending.pop_first();
+        self.state.write_discard(copied.as_ref().filter(|_| !is_wanted), out);
+        let turn = match routing {
+            Ok(mut letters) => {
+                letters.iter_mut().for_each(|letter| letter.message.parts = copied.clone());
+                let bytes = letters.iter().map(|letter| letter.message.body.len() as u64).sum();
+                Replacement { gone: vec![index], letters, bytes, blocked: Vec::new() }
+            }
+            Err(obstacle) => Replacement { blocked: vec![(index, reason, obstacle)], ..Replacement::default() },
+        };
+        self.write_replacement(id, turn, &batch, out);
+        Some(())
+    }
+
+    fn write_replacement(&mut self, id: QueueId, turn: Replacement, batch: &RoutingBatch, out: &mut Outputs) {
+        let Replacement { gone, letters, bytes, blocked } = turn;
+        self.state.write_seen(batch.orphans(), true, out);
+        if !gone.is_empty() {
+            if letters.is_empty() || self.cx.cluster_version < TRANSACTIONS_SINCE {
+                // Without transactions, a failover between these records leaves the messages and their letters.
+                letters.into_iter().for_each(|letter| _ = self.write_publish(letter, out));
+                self.state.write_dequeue(id, gone, out);
+            } else {
+                let settled = Settled { queue: id, dequeued: gone, requeued: Vec::new() };
+                self.write_transaction(letters, vec![settled], Vec::new(), Vec::new(), out);
+            }
+            self.dead_letters.note_written(self.state.last_index(), bytes);
+        }
+        self.retain_letters(id, blocked, out);
+        self.warnings.report_dropped(batch, &self.state, &self.cx);
+    }
+
+    /// Keeps the dead letters that cannot be forwarded now, and schedules their retry.
+    fn retain_letters(&mut self, id: QueueId, blocked: Vec<(Index, Reason, Obstacle)>, out: &mut Outputs) {
+        let (Some(queue), Some(&(.., obstacle))) = (self.state.queue(id), blocked.last()) else { return };
+        let new = blocked.into_iter().filter(|(index, ..)| queue.retained.reason(*index).is_none());
+        let messages: Vec<_> = new.map(|(index, reason, _)| (index, reason)).collect();
+        if !messages.is_empty() {
+            self.state.write(Record::Retain { queue: id, messages }, out);
+        }
+        self.retries.schedule(id, self.cx.time.steady + DEAD_LETTER_RETRY_INTERVAL);
+        self.warnings.report_retained(id, obstacle, &self.state, &self.cx);
+    }
+}
+
+/// What a letter counts for until it is committed. Each queue after the first counts as 256 bytes, which bounds the work that one
+/// commit gives the backups.
+fn weight(letter: &RoutedMessage) -> u64 {
+    u64::from(message_bytes(&letter.message)) + 256 * letter.targets.len().saturating_sub(1) as u64
+}

@@ -1,0 +1,99 @@
+//! Deletes queues, on request or automatically, and removes what the components keep for them.
+
+use understudy_record::{Destination, Index, QueueId, Record};
+
+use crate::effect::{EffectKind, Outputs};
+use crate::primary::Primary;
+use crate::primary::consumers::dispatch::Subscription;
+use crate::primary::session::origin::Origin;
+use crate::primary::session::reply::{Answer, Reply};
+
+/// Queues deleted in one step at most. After a change of primary, all abandoned queues are due at the same moment.
+const MAX_DELETIONS_PER_STEP: usize = 256;
+
+/// The `basic.cancel` of each consumer of a deleted queue whose client supports it.
+pub(crate) type Cancels = Vec<(Origin, Reply)>;
+
+impl Primary {
+    /// The queue's unacknowledged messages are deleted with it.
+    pub(in crate::primary) fn delete_queue(&mut self, id: QueueId, out: &mut Outputs) {
+        self.write_last_letters(id, out);
+        for (origin, cancel) in self.write_queue_delete(id, out) {
+            self.push_reply(origin, cancel, out);
+        }
+    }
+
+    pub(in crate::primary) fn write_queue_delete(&mut self, id: QueueId, out: &mut Outputs) -> Cancels {
+        let Some(vhost) = self.state.queue(id).map(|queue| queue.vhost) else { return Vec::new() };
+        let sources = self.state.vhost(vhost).sources_of(&Destination::Queue(id));
+        let gate = self.state.write(Record::QueueDelete { queue: id }, out);
+        let cancels = self.forget_queue(id, gate, out);
+        self.state.write_auto_deletes(vhost, sources, out);
+        cancels
+    }
+
+    /// Removes the queue from every component, after the record `gate` has deleted it.
+    pub(in crate::primary) fn forget_queue(&mut self, id: QueueId, gate: Index, out: &mut Outputs) -> Cancels {
+        let mut cancels = Vec::new();
+        for Subscription { origin, tag, .. } in self.consumers.forget_queue(id) {
+            let Some(channel) = self.sessions.find_channel(origin) else { continue };
+            channel.consumers.remove(&tag);
+            if self.sessions.get(origin.connection).is_some_and(|connection| connection.info.consumer_cancel_notify) {
+                cancels
+                    .push((origin, Reply::after(gate, Answer::Known(EffectKind::BasicCancel { consumer_tag: tag }))));
+            }
+        }
+        self.sessions.forget_queue(id);
+        self.settlements.take(id);
+        self.marks.forget_queue(id);
+        self.expiries.forget_queue(id);
+        self.length_limits.forget_queue(id);
+        self.unused.forget_queue(id);
+        self.warnings.forget_queue(id);
+        self.last_purges.remove(&id);
+        self.state.write_discard(self.dead_letters.forget_queue(id).as_ref(), out);
+        let (gets, was_loading) = self.loads.forget_queue(id);
+        gets.into_iter().for_each(|get| self.answer_get(id, get, gate, out));
+        if was_loading {
+            self.load_throttled(out);
+        }
+        cancels
+    }
+
+    /// Deletes an auto-delete queue that has just lost its last consumer. Returns whether it did; the deletion may have to
+    /// wait for dead letters.
+    pub(in crate::primary) fn delete_if_abandoned(&mut self, id: QueueId, out: &mut Outputs) -> bool {
+        if self.consumers.has_any(id) || !self.state.queue(id).is_some_and(|queue| queue.spec.auto_delete) {
+            return false;
+        }
+        self.unused.note_left(id);
+        self.delete_after_letters(id, out)
+    }
+
+    /// Restarts the timer that deletes the queue when it is unused.
+    pub(in crate::primary) fn note_use(&mut self, id: QueueId) {
+        self.state.queue(id).into_iter().for_each(|queue| self.unused.note_use(queue, &self.consumers, &self.cx));
+    }
+
+    /// Does one step's share. Returns whether more may be due.
+    pub(super) fn delete_unused(&mut self, out: &mut Outputs) -> bool {
+        for _ in 0..MAX_DELETIONS_PER_STEP {
+            let Some(id) = self.unused.pop_due(&self.cx) else { return false };
+            // The timer of a queue with consumers restarts when the last one leaves.
+            if !self.consumers.has_any(id) {
+                self.delete_after_letters(id, out);
+            }
+        }
+        true
+    }
+
+    fn delete_after_letters(&mut self, id: QueueId, out: &mut Outputs) -> bool {
+        self.write_last_letters(id, out);
+        let must_wait = self.state.queue(id).is_some_and(|queue| self.dead_letters.has_any(queue, &self.cx));
+        match must_wait {
+            true => self.unused.postpone(id, &self.cx),
+            false => self.delete_queue(id, out),
+        }
+        !must_wait
+    }
+}

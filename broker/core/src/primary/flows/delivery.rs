@@ -1,0 +1,147 @@
+//! The end of a step: delivers committed messages, queue by queue and consumer by consumer, and then does the timed work.
+
+use understudy_protocol::MethodId;
+use understudy_record::{DeathReason as Reason, Index, QueueId};
+
+use crate::bounds::{MAX_DELIVERED_BYTES_PER_STEP, MAX_DELIVERIES_PER_STEP, MAX_DELIVERIES_PER_TURN};
+use crate::effect::{EffectKind, Outputs};
+use crate::error;
+use crate::primary::Primary;
+use crate::primary::consumers::dispatch::Subscription;
+use crate::primary::features::settlements::Fate;
+use crate::primary::session::deliveries::Unacked;
+
+/// Why a queue's turn ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum TurnEnd {
+    /// It has had its share.
+    Share,
+    /// Its next message is not committed yet.
+    Uncommitted(Index),
+    /// No committed delivery mark covers its next message.
+    Unmarked,
+    /// Its next message is not in memory.
+    Stored,
+    /// It has no message, or no consumer that can take one.
+    Idle,
+}
+
+impl Primary {
+    pub(crate) fn deliver(&mut self, out: &mut Outputs) -> bool {
+        self.begin_marks(out);
+        self.write_settled(out);
+        self.direct_replies.deliver(&mut self.sessions, &self.cx, out);
+        self.run_queues(out);
+        self.consumers.resume_channels(&mut self.sessions);
+        self.write_settled(out);
+        self.expiries.expire(&mut self.state, &self.consumers, &mut self.dead_letters, &self.cx, out);
+        let may_deliver = |id| {
+            self.consumers.is_runnable(id)
+                || (self.loads.is_loading(id) || self.marks.is_stalled(id)) && self.consumers.has_ready(id)
+        };
+        let more_to_drop =
+            self.length_limits.drop_oldest(&mut self.state, may_deliver, &mut self.dead_letters, &self.cx, out);
+        let more_letters = self.write_dead_letters(out);
+        let more_unused = self.delete_unused(out);
+        for (origin, timeout) in self.ack_timeouts.overdue(&mut self.sessions, &self.state, &self.cx) {
+            self.fail(origin, error::acknowledgement_timed_out(origin.channel, timeout).of(MethodId::NONE), out);
+        }
+        self.renew_marks(out);
+        more_to_drop || more_letters || more_unused || self.consumers.have_work() || self.expiries.are_due(&self.cx)
+    }
+
+    pub(in crate::primary) fn begin_marks(&mut self, out: &mut Outputs) {
+        if self.marks.begin(&mut self.state, &self.consumers, &self.cx, out) {
+            self.follow_changed_rules();
+        }
+    }
+
+    /// Expires the queue's next message if it is due.
+    pub(in crate::primary) fn expire_next(&mut self, id: QueueId) -> bool {
+        let Some(queue) = self.state.queue(id) else { return false };
+        let is_expired =
+            |index: &Index| self.expiries.is_expired(queue, *index, &self.consumers, &self.dead_letters, &self.cx);
+        let Some(index) = queue.peek().map(|(index, _)| index).filter(is_expired) else { return false };
+        match queue.rules.dead_letter {
+            Some(_) => self.dead_letters.add(id, index, Reason::Expired),
+            None => self.settlements.add(id, index, Fate::Dequeued),
+        }
+        self.state.hand_out(id, index);
+        true
+    }
+
+    fn run_queues(&mut self, out: &mut Outputs) {
+        let (mut messages, mut bytes) = (MAX_DELIVERIES_PER_STEP, MAX_DELIVERED_BYTES_PER_STEP);
+        while messages > 0 && bytes > 0 {
+            let Some(id) = self.consumers.begin_turn() else { break };
+            let (taken, end) = self.take_turn(id, MAX_DELIVERIES_PER_TURN.min(messages), &mut bytes, out);
+            messages -= taken;
+            if taken > 0 || end == TurnEnd::Stored {
+                self.load(id, out);
+            }
+            let Some(queue) = self.state.queue(id) else { continue };
+            self.marks.note_delivered(queue, taken, Some(end == TurnEnd::Unmarked), &self.cx);
+            self.consumers.end_turn(id, !matches!(end, TurnEnd::Share | TurnEnd::Unmarked));
+            match end {
+                TurnEnd::Share => self.consumers.wake(id),
+                TurnEnd::Uncommitted(index) => self.note_published(id, index),
+                // `handle_loaded` continues with a stored message, `renew_marks` with an unmarked one.
+                TurnEnd::Stored | TurnEnd::Unmarked | TurnEnd::Idle => {}
+            }
+        }
+    }
+
+    /// Returns how many messages were delivered or expired.
+    fn take_turn(&mut self, id: QueueId, share: usize, bytes: &mut u64, out: &mut Outputs) -> (usize, TurnEnd) {
+        for taken in 0..share {
+            match self.deliver_next(id, out) {
+                Ok(delivered) => *bytes = bytes.saturating_sub(delivered.into()),
+                Err(end) => return (taken, end),
+            }
+            if *bytes == 0 {
+                return (taken + 1, TurnEnd::Share);
+            }
+        }
+        (share, TurnEnd::Share)
+    }
+
+    /// Delivers or expires the queue's next message. Returns the bytes delivered.
+    fn deliver_next(&mut self, id: QueueId, out: &mut Outputs) -> Result<u32, TurnEnd> {
+        let queue = self.state.queue(id).ok_or(TurnEnd::Idle)?;
+        let (index, entry) = queue.peek().ok_or(TurnEnd::Idle)?;
+        if index > self.cx.committed {
+            return Err(TurnEnd::Uncommitted(index));
+        }
+        if self.expiries.is_expired(queue, index, &self.consumers, &self.dead_letters, &self.cx) {
+            self.expire_next(id);
+            return Ok(0);
+        }
+        let consumer = self.consumers.next_ready(id, &mut self.sessions).ok_or(TurnEnd::Idle)?;
+        let (message, bytes) = (entry.message().ok_or(TurnEnd::Stored)?.clone(), entry.memory_bytes());
+        if self.marks.gate(queue, index).is_none_or(|gate| gate > self.cx.committed) {
+            return Err(TurnEnd::Unmarked);
+        }
+        let (redelivered, delivery_count) = self.marks.redelivery(queue, index, entry.delivery_count);
+        let Subscription { origin, tag, no_ack, .. } = self.consumers.note_delivered(consumer).ok_or(TurnEnd::Idle)?;
+        self.state.hand_out(id, index);
+        let channel = self.sessions.channel(*origin);
+        match no_ack {
+            true => self.settlements.add(id, index, Fate::Dequeued),
+            false => channel.prefetch.note_delivered(consumer),
+        }
+        let unacked = (!no_ack).then_some(Unacked { queue: id, index, consumer: Some(consumer) });
+        let (consumer_tag, delivery_tag) = (tag.clone(), channel.deliveries.add(unacked, self.cx.time.steady));
+        origin.emit(EffectKind::BasicDeliver { consumer_tag, delivery_tag, redelivered, delivery_count, message }, out);
+        Ok(bytes)
+    }
+
+    fn renew_marks(&mut self, out: &mut Outputs) {
+        self.marks.follow_switchover(&self.state, &self.cx);
+        while let Some(id) = self.marks.pop_held_get(&self.cx) {
+            self.marks.raise_to_cursor(id, &mut self.state, &self.cx, out);
+            self.loads.release_held_gets(id, self.state.last_index());
+            self.load_committed(out);
+        }
+        self.marks.renew(&mut self.state, &mut self.consumers, &self.sessions, &self.cx, out);
+    }
+}

@@ -1,0 +1,11 @@
+//! Work that spans the primary's components and is not the reply to one AMQP method.
+
+pub(crate) mod commit;
+pub(crate) mod connections;
+pub(crate) mod consistency;
+pub(crate) mod dead_lettering;
+pub(crate) mod deletion;
+pub(crate) mod delivery;
+pub(crate) mod paging;
+pub(crate) mod promotion;
+pub(crate) mod writing;

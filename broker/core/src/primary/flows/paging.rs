@@ -1,0 +1,64 @@
+//! Moves messages between memory and the log, and continues the work that waited for them.
+
+use understudy_record::{Index, Message, QueueId};
+
+use crate::effect::{EffectKind, Outputs};
+use crate::primary::Primary;
+use crate::primary::features::loads::LoadedGet;
+use crate::primary::session::deliveries::Settlement;
+use crate::primary::session::reply::Answer;
+
+impl Primary {
+    pub(crate) fn evict(&mut self, stored: Index, budget: u64) -> bool {
+        self.state.evict(stored, budget, |id| self.consumers.has_any(id))
+    }
+
+    pub(crate) fn handle_loaded(&mut self, id: QueueId, messages: Vec<(Index, Message)>, out: &mut Outputs) {
+        let Some(gets) = self.loads.receive(id, messages, &mut self.state, &mut self.dead_letters, &self.cx) else {
+            return;
+        };
+        self.dead_letters.wake(id);
+        gets.into_iter().for_each(|get| self.answer_get(id, get, Index(0), out));
+        self.consumers.wake(id);
+        self.load(id, out);
+        self.load_throttled(out);
+    }
+
+    /// Requests the messages that the queue needs next, if any.
+    pub(in crate::primary) fn load(&mut self, id: QueueId, out: &mut Outputs) {
+        if let Some(queue) = self.state.queue_mut(id) {
+            self.loads.request(queue, &self.consumers, &self.dead_letters, &self.cx, out);
+        }
+    }
+
+    pub(super) fn load_committed(&mut self, out: &mut Outputs) {
+        while let Some(id) = self.loads.pop_committed(&self.cx) {
+            self.load(id, out);
+        }
+    }
+
+    pub(super) fn load_throttled(&mut self, out: &mut Outputs) {
+        while let Some(id) = self.loads.pop_throttled() {
+            self.load(id, out);
+            self.consumers.wake(id);
+        }
+    }
+
+    /// Completes the reply of a get that waited for its message. The reply also waits for the commit of `gate`.
+    pub(super) fn answer_get(
+        &mut self,
+        id: QueueId,
+        (origin, index, message): LoadedGet,
+        gate: Index,
+        out: &mut Outputs,
+    ) {
+        let channel = self.sessions.find_channel(origin);
+        let Some((reply, get)) = channel.and_then(|channel| channel.loading_reply(id, index)) else { return };
+        reply.gate = reply.gate.max(gate);
+        reply.answer = message.map_or(Answer::Known(EffectKind::BasicGetEmpty), |message| get.ok(message));
+        if get.no_ack {
+            self.note_settled(id, index, Settlement::Dequeue);
+        }
+        self.release_replies(origin, out);
+    }
+}

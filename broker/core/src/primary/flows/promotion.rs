@@ -1,0 +1,75 @@
+//! What a new primary does before it serves clients.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use understudy_record::variant::{Variant, is_broken};
+use understudy_record::{DeathReason as Reason, QueueId, Record, Rejection, Replicate};
+
+use crate::effect::Outputs;
+use crate::primary::Primary;
+use crate::primary::features::retries::Retries;
+
+impl Primary {
+    pub(crate) fn start(&mut self, out: &mut Outputs) {
+        let exclusive = self.state.queues().values().filter(|queue| queue.spec.exclusive);
+        let exclusive: BTreeSet<QueueId> = exclusive.map(|queue| queue.id).collect();
+        exclusive.into_iter().for_each(|id| self.delete_queue(id, out));
+        if self.state.has_new_writer() {
+            self.clear_unreplicated(out);
+        }
+        if !is_broken(Variant::ForgetRejections) {
+            self.resume_rejections(out);
+        }
+        self.keep_excess_messages();
+        self.retries = Retries::new(&self.state);
+        self.state.queues().values().for_each(|queue| self.expiries.watch(queue));
+        self.restart_unused_timers();
+    }
+
+    pub(crate) fn keep_excess_messages(&mut self) {
+        self.length_limits.keep_excess(&self.state);
+    }
+
+    pub(crate) fn restart_unused_timers(&mut self) {
+        self.unused.restart_all(&self.state, &self.consumers, &self.cx);
+    }
+
+    /// Removes what only the previous primary's store had.
+    fn clear_unreplicated(&mut self, out: &mut Outputs) {
+        let queues = self.state.queues().values().filter(|queue| !queue.is_replicated());
+        let queues: BTreeMap<_, _> = queues.map(|queue| (queue.id, queue.spec.replicate)).collect();
+        for (queue, replicate) in queues {
+            if replicate == Replicate::Nothing {
+                self.delete_queue(queue, out);
+            } else {
+                // Even if the queue is empty here: the old primary has to empty its copy too.
+                self.state.write(Record::Purge { queue, up_to: self.state.last_index(), except: Vec::new() }, out);
+            }
+        }
+        for vhost in self.state.vhosts().iter().map(|vhost| vhost.id).collect::<Vec<_>>() {
+            let specs = self.state.vhost(vhost).exchanges.values().map(|exchange| &exchange.spec);
+            let specs = specs.filter(|spec| spec.replicate == Replicate::Nothing);
+            for name in specs.map(|spec| spec.name.clone()).collect::<BTreeSet<_>>() {
+                // An auto-delete exchange may have been deleted with an earlier one.
+                if self.state.vhost(vhost).exchanges.contains_key(&name) {
+                    self.state.write_exchange_delete(vhost, name, out);
+                }
+            }
+        }
+    }
+
+    /// Withholds the messages that committed transactions have rejected, and dead-letters them.
+    fn resume_rejections(&mut self, out: &mut Outputs) {
+        let rejections = self.state.rejections();
+        for &Rejection { queue, message, at_delivery_limit } in &rejections {
+            if self.state.queue_mut(queue).is_some_and(|queue| queue.hand_out_early(message)) {
+                let reason = if at_delivery_limit { Reason::DeliveryLimit } else { Reason::Rejected };
+                self.dead_letters.add(queue, message, reason);
+            }
+        }
+        // The look-ahead covers only messages above the cursor, which has now passed ready ones.
+        for of_queue in rejections.chunk_by(|one, next| one.queue == next.queue) {
+            self.marks.raise_to_cursor(of_queue[0].queue, &mut self.state, &self.cx, out);
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! Writes publishes, settlements and transactions, and tells the components that watch the affected queues.
+
+use understudy_record::variant::{Variant, is_broken};
+use understudy_record::{Index, QueueId, Record, Rejection, SeenKey, Settled};
+
+use crate::bounds::MAX_MESSAGES_PER_RECORD;
+use crate::effect::Outputs;
+use crate::primary::Primary;
+use crate::primary::session::deliveries::Settlement;
+use crate::routing::batch::RoutedMessage;
+
+impl Primary {
+    pub(in crate::primary) fn write_publish(&mut self, routed: RoutedMessage, out: &mut Outputs) -> Index {
+        self.state.write_time(std::slice::from_ref(&routed), &self.cx, out);
+        let RoutedMessage { message, targets, seen } = routed;
+        self.state.write_seen(seen, false, out);
+        let index = self.state.write_message(targets.clone(), message, false, out);
+        targets.into_iter().for_each(|id| self.note_published(id, index));
+        index
+    }
+
+    /// Writes messages and settlements so that all take effect with one record, which it returns. `None` if there is nothing
+    /// to write. `seen`: the keys that messages which reached no queue leave at exchanges.
+    pub(in crate::primary) fn write_transaction(
+        &mut self,
+        mut routed: Vec<RoutedMessage>,
+        settled: Vec<Settled>,
+        rejections: Vec<Rejection>,
+        mut seen: Vec<SeenKey>,
+        out: &mut Outputs,
+    ) -> Option<Index> {
+        if settled.is_empty() && rejections.is_empty() && routed.len() <= 1 {
+            let Some(mut only) = routed.pop() else { return self.state.write_seen(seen, true, out) };
+            only.seen.splice(..0, seen);
+            return Some(self.write_publish(only, out));
+        }
+        self.state.write_time(&routed, &self.cx, out);
+        let (first, is_staged) = (self.state.last_index().next(), !is_broken(Variant::SplitTransaction));
+        let mut published = Vec::with_capacity(routed.len());
+        for RoutedMessage { message, targets, seen: own } in routed {
+            seen.extend(own);
+            if !is_staged {
+                self.state.write_seen(std::mem::take(&mut seen), false, out);
+            }
+            published.push((self.state.write_message(targets.clone(), message, is_staged, out), targets));
+        }
+        self.state.write_seen(seen, false, out);
+        let staged = if is_staged { published.len() } else { 0 };
+        let staged = u32::try_from(staged).expect("the messages of a transaction are limited");
+        let requeued: Vec<_> = settled.iter().filter(|it| !it.requeued.is_empty()).map(|it| it.queue).collect();
+        let record = match rejections.is_empty() {
+            true => Record::Transaction { staged, settled },
+            false => Record::TransactionWithRejections { staged, settled, rejections },
+        };
+        let decision = self.state.write(record, out);
+        self.transactions.note_written(first, decision);
+        requeued.into_iter().for_each(|id| self.note_requeued(id));
+        for (index, targets) in published {
+            targets.into_iter().for_each(|id| self.note_published(id, index));
+        }
+        Some(decision)
+    }
+
+    pub(in crate::primary) fn note_settled(&mut self, id: QueueId, index: Index, settlement: Settlement) {
+        self.settlements.note(id, index, settlement, &self.state, &mut self.dead_letters);
+    }
+
+    pub(super) fn write_settled(&mut self, out: &mut Outputs) {
+        while let Some(settled) = self.settlements.pop_first() {
+            self.write_settlement(settled, out);
+        }
+    }
+
+    pub(in crate::primary) fn write_settled_of(&mut self, id: QueueId, out: &mut Outputs) {
+        self.settlements.take(id).into_iter().for_each(|settled| self.write_settlement(settled, out));
+    }
+
+    /// The queue has something to deliver once `index` is committed.
+    pub(super) fn note_published(&mut self, id: QueueId, index: Index) {
+        let Some(queue) = self.state.queue(id) else { return };
+        self.length_limits.watch(queue);
+        self.expiries.watch(queue);
+        self.marks.note_added(queue, self.consumers.has_any(id));
+        self.consumers.wake_at_commit(id, index);
+    }
+
+    /// After a record that changed which policies apply: a queue may now be too long, or expire at another time.
+    pub(in crate::primary) fn follow_changed_rules(&mut self) {
+        for (id, expires_changed) in self.state.take_changed_rules() {
+            let Some(queue) = self.state.queue(id) else { continue };
+            self.length_limits.watch(queue);
+            if expires_changed {
+                self.unused.note_expires_changed(queue, &self.consumers, &self.cx);
+            }
+        }
+    }
+
+    fn write_settlement(&mut self, Settled { queue, dequeued, requeued }: Settled, out: &mut Outputs) {
+        for messages in dequeued.chunks(MAX_MESSAGES_PER_RECORD) {
+            self.state.write_dequeue(queue, messages.to_vec(), out);
+        }
+        for messages in requeued.chunks(MAX_MESSAGES_PER_RECORD) {
+            self.state.write_requeue(queue, messages.to_vec(), out);
+            self.note_requeued(queue);
+        }
+    }
+
+    fn note_requeued(&mut self, id: QueueId) {
+        let Some(queue) = self.state.queue(id) else { return };
+        self.consumers.wake(id);
+        self.length_limits.watch(queue);
+        self.expiries.watch(queue);
+    }
+}

@@ -1,0 +1,130 @@
+//! Binds and unbinds queues and exchanges. Repeating either succeeds, and so does unbinding what does not exist.
+
+use bytes::Bytes;
+use understudy_protocol::FieldValue;
+use understudy_record::{Binding, Destination, ExchangeKind, Index, Record, ShortStr, VhostId};
+
+use crate::arguments;
+use crate::effect::Outputs;
+use crate::error::{self, Failure, precondition_failed};
+use crate::primary::Primary;
+use crate::primary::methods::lookup::{exchange_named, refuse_default_exchange};
+use crate::primary::session::connection::Channel;
+use crate::primary::session::origin::{Caller, Origin};
+use crate::routing::headers::HeaderMatch;
+use crate::state::State;
+
+/// A binding without its destination.
+#[derive(Debug)]
+pub(crate) struct BindRequest {
+    pub(crate) source: ShortStr,
+    pub(crate) routing_key: ShortStr,
+    pub(crate) arguments: Bytes,
+}
+
+impl BindRequest {
+    pub(crate) fn to_exchange(&self, state: &State, vhost: VhostId, destination: ShortStr) -> Result<Binding, Failure> {
+        refuse_default_exchange(&destination)?;
+        self.check_source(state, vhost)?;
+        exchange_named(state, vhost, &destination)?;
+        self.to(Destination::Exchange(destination))
+    }
+
+    fn to(&self, destination: Destination) -> Result<Binding, Failure> {
+        let (source, routing_key) = (self.source.clone(), self.routing_key.clone());
+        Ok(Binding { source, destination, routing_key, arguments: arguments::sorted(&self.arguments)? })
+    }
+
+    fn check_source(&self, state: &State, vhost: VhostId) -> Result<(), Failure> {
+        refuse_default_exchange(&self.source)?;
+        let exchange = exchange_named(state, vhost, &self.source)?;
+        let table = arguments::decode(&self.arguments).ok_or_else(error::malformed_table)?;
+        match table.get("x-match").filter(|_| exchange.spec.kind == ExchangeKind::Headers) {
+            None => Ok(()),
+            Some(FieldValue::Text(mode)) if HeaderMatch::is_valid_mode(mode) => Ok(()),
+            Some(FieldValue::Text(mode)) => Err(precondition_failed(format!(
+                "Invalid x-match field value <<{:?}>>; expected all, any, all-with-x, or any-with-x",
+                String::from_utf8_lossy(mode)
+            ))),
+            Some(mode) => Err(precondition_failed(format!(
+                "Invalid x-match field type {} (value {mode}); expected longstr",
+                mode.type_name()
+            ))),
+        }
+    }
+
+    /// Without a queue name and a routing key, both are the name of the channel's last declared queue.
+    fn resolve(&mut self, channel: &Channel, queue: ShortStr) -> Result<ShortStr, Failure> {
+        let has_neither = queue.is_empty() && self.routing_key.is_empty();
+        let queue = channel.resolve(queue)?;
+        if has_neither {
+            self.routing_key = queue.clone();
+        }
+        Ok(queue)
+    }
+}
+
+impl Primary {
+    /// `by` is `None` for an administrator.
+    pub(in crate::primary) fn queue_binding(
+        &self,
+        vhost: VhostId,
+        by: Option<Origin>,
+        queue: &ShortStr,
+        request: &BindRequest,
+    ) -> Result<Binding, Failure> {
+        request.check_source(&self.state, vhost)?;
+        request.to(Destination::Queue(self.unlocked_queue(vhost, queue, by)?.id))
+    }
+
+    /// Returns the gate of the reply, as do the methods below.
+    pub(super) fn bind_queue(
+        &mut self,
+        caller: Caller,
+        queue: ShortStr,
+        mut request: BindRequest,
+        out: &mut Outputs,
+    ) -> Result<Index, Failure> {
+        let queue = request.resolve(self.sessions.channel(caller.origin), queue)?;
+        let binding = self.queue_binding(caller.vhost, Some(caller.origin), &queue, &request)?;
+        self.state.write_bind(caller.vhost, binding, out);
+        Ok(self.state.topology_index())
+    }
+
+    pub(super) fn unbind_queue(
+        &mut self,
+        caller: Caller,
+        queue: ShortStr,
+        mut request: BindRequest,
+        out: &mut Outputs,
+    ) -> Result<Index, Failure> {
+        let queue = request.resolve(self.sessions.channel(caller.origin), queue)?;
+        let destination = self.state.queue_named(caller.vhost, &queue).map(|queue| Destination::Queue(queue.id));
+        self.unbind(caller, destination, request, out)
+    }
+
+    /// `destination` is `None` for a queue that does not exist.
+    pub(super) fn unbind(
+        &mut self,
+        caller: Caller,
+        destination: Option<Destination>,
+        request: BindRequest,
+        out: &mut Outputs,
+    ) -> Result<Index, Failure> {
+        let (Caller { origin, vhost }, BindRequest { source, routing_key, arguments }) = (caller, request);
+        refuse_default_exchange(&source)?;
+        let arguments = arguments::sorted(&arguments)?;
+        let binding =
+            destination.map(|destination| Binding { source: source.clone(), destination, routing_key, arguments });
+        if let Some(binding) = binding.filter(|binding| self.state.vhost(vhost).is_bound(binding)) {
+            if let Destination::Queue(id) = binding.destination
+                && let Some(queue) = self.state.queue(id)
+            {
+                self.unlocked_queue(vhost, &queue.spec.name, Some(origin))?;
+            }
+            self.state.write(Record::Unbind(binding).within(vhost), out);
+            self.state.write_auto_deletes(vhost, vec![source], out);
+        }
+        Ok(self.state.topology_index())
+    }
+}

@@ -1,0 +1,244 @@
+//! Declares and deletes exchanges and queues. Deleting one that does not exist succeeds.
+//!
+//! Where a method takes `by`, that is the client's channel, or `None` for an administrator.
+
+use bytes::Bytes;
+use understudy_protocol::{FieldTable, FieldValue};
+use understudy_record::{ExchangeKind, ExchangeSpec, Index, QueueId, QueueSpec, QueueType, Record, ShortStr, VhostId};
+
+use crate::arguments::{self, ALTERNATE_EXCHANGE, DEAD_LETTER_EXCHANGE, QUEUE_TYPE};
+use crate::command::RESERVED_PREFIX;
+use crate::effect::{EffectKind, Outputs};
+use crate::error::{self, Failure};
+use crate::policy::selection::Target;
+use crate::primary::Primary;
+use crate::primary::features::unused::SERVER_NAMED;
+use crate::primary::methods::deduplication::deduplicates;
+use crate::primary::methods::equivalence::{assert_same_exchange, assert_same_queue};
+use crate::primary::methods::lookup::{amqp_count, refuse_default_exchange};
+use crate::primary::methods::selective::{replication, replication_of_exclusive};
+use crate::primary::session::access::{Kind, Need};
+use crate::primary::session::origin::{Caller, Origin};
+use crate::unenforced::{ENFORCED_ON_EXCHANGES, arguments_without_effect};
+
+#[derive(Debug)]
+pub(crate) struct ExchangeRequest {
+    pub(crate) name: ShortStr,
+    pub(crate) kind: ExchangeKind,
+    pub(crate) durable: bool,
+    pub(crate) auto_delete: bool,
+    pub(crate) internal: bool,
+    pub(crate) arguments: Bytes,
+}
+
+#[derive(Debug)]
+pub(crate) struct QueueRequest {
+    pub(crate) name: ShortStr,
+    pub(crate) durable: bool,
+    pub(crate) exclusive: bool,
+    pub(crate) auto_delete: bool,
+    pub(crate) arguments: Bytes,
+}
+
+impl Primary {
+    /// Creates the exchange unless an equivalent one exists. Returns the record that declared it.
+    pub(in crate::primary) fn ensure_exchange(
+        &mut self,
+        vhost: VhostId,
+        by: Option<Origin>,
+        request: ExchangeRequest,
+        out: &mut Outputs,
+    ) -> Result<Index, Failure> {
+        let ExchangeRequest { name, kind, durable, auto_delete, internal, arguments } = request;
+        refuse_default_exchange(&name)?;
+        let table = arguments::decode(&arguments).ok_or_else(error::malformed_table)?;
+        let here = self.state.vhost(vhost);
+        let object = error::exchange(here.name(), &name);
+        let replicate = replication(&self.cx, &table, here.policies.of(Target::Exchange, &name), &object)?;
+        let deduplicates = deduplicates(&self.cx, Some(kind), &table, &object)?;
+        let wanted = ExchangeSpec { name, kind, durable, auto_delete, internal, replicate, deduplicates, arguments };
+        if let Some(exchange) = here.exchanges.get(&wanted.name) {
+            assert_same_exchange(&wanted, &table, &exchange.spec, &object)?;
+            return Ok(exchange.declared);
+        }
+        refuse_reserved_name("exchange", &wanted.name)?;
+        arguments::check_exchange_name(ALTERNATE_EXCHANGE, &table, &object)?;
+        self.check_forwarding(by, Kind::Exchange, &wanted.name, table.get(ALTERNATE_EXCHANGE))?;
+        if let Some(warning) = arguments_without_effect(&wanted.arguments, ENFORCED_ON_EXCHANGES) {
+            self.warnings.warn(&object, &warning, &self.cx);
+        }
+        Ok(self.state.write(Record::ExchangeDeclare(wanted).within(vhost), out))
+    }
+
+    /// Returns the gate of the reply.
+    pub(super) fn delete_exchange(
+        &mut self,
+        vhost: VhostId,
+        name: ShortStr,
+        if_unused: bool,
+        out: &mut Outputs,
+    ) -> Result<Index, Failure> {
+        refuse_default_exchange(&name)?;
+        let here = self.state.vhost(vhost);
+        if name.as_bytes().starts_with(RESERVED_PREFIX) {
+            return Err(error::system_exchange(here.name(), &name));
+        }
+        if let Some(exchange) = here.exchanges.get(&name) {
+            if if_unused && here.has_bindings(exchange) {
+                return Err(error::in_use(error::exchange(here.name(), &name)));
+            }
+            self.state.write_exchange_delete(vhost, name, out);
+        }
+        Ok(self.state.topology_index())
+    }
+
+    /// Returns the reply with its gate.
+    pub(super) fn declare_queue(
+        &mut self,
+        caller: Caller,
+        mut request: QueueRequest,
+        passive: bool,
+        out: &mut Outputs,
+    ) -> Result<(Index, EffectKind), Failure> {
+        let Caller { origin, vhost } = caller;
+        if self.direct_replies.is_reply_name(&request.name) {
+            // RabbitMQ reports these counts for a name that direct replies may be published to.
+            return Ok((
+                Index(0),
+                EffectKind::QueueDeclareOk { name: request.name, message_count: 0, consumer_count: 1 },
+            ));
+        }
+        let (id, gate) = if passive {
+            // Clients use a passive declare to read the message count.
+            (self.unlocked_queue(vhost, &request.name, Some(origin))?.id, self.state.last_index())
+        } else {
+            if request.name.is_empty() {
+                request.name = self.cx.random_name(SERVER_NAMED);
+                self.check_name(origin, Need::Configure, Kind::Queue, &request.name)?;
+            } else {
+                refuse_reserved_name("queue", &request.name)?;
+            }
+            // Some clients declare before each publish, so this does not wait for the publishes that its count includes.
+            let id = self.ensure_queue(vhost, Some(origin), request, out)?;
+            (id, id.0.max(self.last_purges.get(&id).copied().unwrap_or_default()))
+        };
+        self.note_use(id);
+        let queue = self.state.queue(id).expect("the queue has just been found or created");
+        let (message_count, consumer_count) = (amqp_count(queue.ready()), amqp_count(self.consumers.count(id)));
+        self.sessions.channel(origin).last_queue = queue.spec.name.clone();
+        Ok((gate, EffectKind::QueueDeclareOk { name: queue.spec.name.clone(), message_count, consumer_count }))
+    }
+
+    /// Creates the queue unless an equivalent one exists.
+    pub(in crate::primary) fn ensure_queue(
+        &mut self,
+        vhost: VhostId,
+        by: Option<Origin>,
+        request: QueueRequest,
+        out: &mut Outputs,
+    ) -> Result<QueueId, Failure> {
+        let QueueRequest { name, durable, exclusive, auto_delete, mut arguments } = request;
+        let mut table = arguments::decode(&arguments).ok_or_else(error::malformed_table)?;
+        // An exclusive queue is deleted with its connection, so it is never durable.
+        let durable = durable && !exclusive;
+        let (here, known) = (self.state.vhost(vhost), self.state.queue_named(vhost, &name));
+        // As in RabbitMQ, a transient, exclusive or auto-delete queue does not take the virtual host's default type.
+        let takes_default = known.is_none() && durable && !auto_delete && !table.contains(QUEUE_TYPE);
+        if takes_default && here.default_queue_type != QueueType::Classic {
+            table.insert(ShortStr::from_static(QUEUE_TYPE), here.default_queue_type.name());
+            arguments = arguments::encode(&table);
+        }
+        let object = error::queue(here.name(), &name);
+        let replicate = replication(&self.cx, &table, here.policies.of(Target::of_queue(&table), &name), &object)?;
+        let replicate = if exclusive { replication_of_exclusive(&self.cx) } else { replicate };
+        let deduplicates = deduplicates(&self.cx, None, &table, &object)?;
+        let wanted = QueueSpec { name, durable, exclusive, auto_delete, replicate, deduplicates, arguments };
+        let Some(queue) = known else { return self.create_queue(vhost, by, wanted, &table, &object, out) };
+        if exclusive != queue.spec.exclusive || self.sessions.is_locked(queue.id, by) {
+            return Err(error::locked(here.name(), &wanted.name));
+        }
+        assert_same_queue(&wanted, &table, &queue.spec, &object)?;
+        Ok(queue.id)
+    }
+
+    pub(super) fn delete_queue_by_name(
+        &mut self,
+        Caller { origin, vhost }: Caller,
+        name: ShortStr,
+        if_unused: bool,
+        if_empty: bool,
+        no_wait: bool,
+        out: &mut Outputs,
+    ) -> Result<(), Failure> {
+        let name = self.sessions.channel(origin).resolve(name)?;
+        let (mut message_count, mut cancels) = (0, Vec::new());
+        if self.state.queue_named(vhost, &name).is_some() {
+            let id = self.unlocked_queue(vhost, &name, Some(origin))?.id;
+            self.write_last_letters(id, out);
+            let (queue, vhost) = (self.unlocked_queue(vhost, &name, Some(origin))?, self.state.vhost(vhost).name());
+            if if_empty && (queue.ready() > 0 || self.dead_letters.has_any(queue, &self.cx)) {
+                return Err(error::not_empty(vhost, &name));
+            }
+            if if_unused && self.consumers.has_any(id) {
+                return Err(error::in_use(error::queue(vhost, &name)));
+            }
+            message_count = amqp_count(queue.ready());
+            cancels = self.write_queue_delete(id, out);
+        }
+        if !no_wait {
+            self.reply_after(self.state.topology_index(), origin, EffectKind::QueueDeleteOk { message_count }, out);
+        }
+        // As in RabbitMQ, a client that deletes a queue it consumes from gets the cancel after the reply.
+        cancels.into_iter().for_each(|(origin, cancel)| self.push_reply(origin, cancel, out));
+        Ok(())
+    }
+
+    fn create_queue(
+        &mut self,
+        vhost: VhostId,
+        by: Option<Origin>,
+        spec: QueueSpec,
+        table: &FieldTable,
+        object: &str,
+        out: &mut Outputs,
+    ) -> Result<QueueId, Failure> {
+        let here = self.state.vhost(vhost);
+        if let Some(limit) = here.limits.max_queues.filter(|limit| here.names.len() as u64 >= *limit) {
+            return Err(error::too_many_queues(here.name(), &spec.name, limit));
+        }
+        arguments::check_queue(table, object)?;
+        if table.get(QUEUE_TYPE).and_then(|kind| kind.as_str()) == Some("stream") {
+            return Err(error::not_implemented(format!(
+                "{object}: x-queue-type 'stream' is not supported; declare it as 'classic' or 'quorum', every queue is replicated"
+            )));
+        }
+        self.check_forwarding(by, Kind::Queue, &spec.name, table.get(DEAD_LETTER_EXCHANGE))?;
+        let owner = by.filter(|_| spec.exclusive);
+        let id = QueueId(self.state.write(Record::QueueDeclare(spec).within(vhost), out));
+        self.state.queue(id).into_iter().for_each(|queue| self.warnings.check_new_queue(queue, object, &self.cx));
+        owner.into_iter().for_each(|owner| self.sessions.set_owner(id, owner.connection));
+        Ok(id)
+    }
+
+    /// Checks the permissions for an argument by which a new queue or exchange passes messages on to `exchange`.
+    fn check_forwarding(
+        &mut self,
+        by: Option<Origin>,
+        kind: Kind,
+        name: &ShortStr,
+        exchange: Option<&FieldValue>,
+    ) -> Result<(), Failure> {
+        let exchange = exchange.and_then(FieldValue::as_bytes).cloned().and_then(ShortStr::new);
+        let (Some(origin), Some(exchange)) = (by, exchange) else { return Ok(()) };
+        self.check_name(origin, Need::Read, kind, name)?;
+        self.check_name(origin, Need::Write, Kind::Exchange, &exchange)
+    }
+
+    fn check_name(&mut self, origin: Origin, need: Need, kind: Kind, name: &ShortStr) -> Result<(), Failure> {
+        self.sessions.get_mut(origin.connection).map_or(Ok(()), |it| it.check_name(&self.state, need, kind, name))
+    }
+}
+
+fn refuse_reserved_name(kind: &str, name: &ShortStr) -> Result<(), Failure> {
+    if name.as_bytes().starts_with(RESERVED_PREFIX) { Err(error::reserved_name(kind, name)) } else { Ok(()) }
+}

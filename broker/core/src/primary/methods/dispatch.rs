@@ -1,0 +1,158 @@
+//! Checks a command's channel and permissions, and passes it to the module of its subject.
+
+use understudy_protocol::MethodId;
+use understudy_record::{Destination, ExchangeKind, Index, QueueId, ShortStr};
+
+use crate::bounds::MAX_EXPIRED_PER_STEP;
+use crate::command::Command;
+use crate::effect::{EffectKind, Outputs};
+use crate::error::{self, Failure, method_id};
+use crate::primary::Primary;
+use crate::primary::methods::binding::BindRequest;
+use crate::primary::methods::consume::ConsumeRequest;
+use crate::primary::methods::declare::{ExchangeRequest, QueueRequest};
+use crate::primary::methods::lookup::{exchange_named, refuse_default_exchange};
+use crate::primary::session::admission::check_channel_limit;
+use crate::primary::session::deliveries::Settlement;
+use crate::primary::session::origin::{Caller, Origin};
+
+impl Primary {
+    pub(crate) fn handle(&mut self, origin: Origin, command: Command, out: &mut Outputs) {
+        let Some(connection) = self.sessions.get_mut(origin.connection).filter(|it| !it.failed) else { return };
+        let (caller, method) = (Caller { origin, vhost: connection.vhost }, method_id(&command));
+        match command {
+            Command::ChannelOpen => match check_channel_limit(origin.connection, &self.sessions, &self.state) {
+                Ok(()) => {
+                    self.sessions.get_mut(origin.connection).into_iter().for_each(|it| it.open_channel(origin.channel))
+                }
+                Err(failure) => self.fail(origin, failure.of(MethodId::NONE), out),
+            },
+            Command::ChannelClose => self.close_channel(origin, out),
+            command => {
+                let Some(allowed) = connection.check_command(&self.state, origin.channel, &command) else { return };
+                if let Err(failure) = allowed.and_then(|()| self.carry_out(caller, command, out)) {
+                    self.fail(origin, failure.of(method), out);
+                }
+            }
+        }
+    }
+
+    pub(crate) fn prepare(&mut self, origin: Origin, command: &Command, out: &mut Outputs) -> bool {
+        match command {
+            Command::QueuePurge { queue, .. } => {
+                self.permitted_queue(origin, command, queue).is_some_and(|id| self.purge_slice(origin, id, out))
+            }
+            Command::BasicGet { queue, .. } if self.expiries.are_due(&self.cx) => {
+                let id = self.permitted_queue(origin, command, queue);
+                id.is_some_and(|id| self.expire_head(id, MAX_EXPIRED_PER_STEP) == MAX_EXPIRED_PER_STEP)
+            }
+            _ => false,
+        }
+    }
+
+    /// The queue that the command names. `None` if [`Self::handle`] will refuse or ignore the command.
+    fn permitted_queue(&mut self, origin: Origin, command: &Command, name: &ShortStr) -> Option<QueueId> {
+        let connection = self.sessions.get_mut(origin.connection).filter(|connection| !connection.failed)?;
+        connection.check_command(&self.state, origin.channel, command)?.ok()?;
+        let caller = Caller { origin, vhost: connection.vhost };
+        self.resolve_queue(caller, name.clone()).ok()
+    }
+
+    /// Methods with an ordinary reply return it with its gate. The others send their own.
+    fn carry_out(&mut self, caller: Caller, command: Command, out: &mut Outputs) -> Result<(), Failure> {
+        let Caller { origin, vhost } = caller;
+        let (gate, no_wait, reply) = match command {
+            Command::ChannelOpen | Command::ChannelClose => return Ok(()),
+            Command::ExchangeDeclare { passive: true, name, no_wait, .. } => {
+                refuse_default_exchange(&name)?;
+                (exchange_named(&self.state, vhost, &name)?.declared, no_wait, EffectKind::ExchangeDeclareOk)
+            }
+            Command::ExchangeDeclare { name, kind, durable, auto_delete, internal, no_wait, arguments, .. } => {
+                let kind =
+                    ExchangeKind::from_name(kind.as_bytes()).ok_or_else(|| error::unknown_exchange_type(&kind))?;
+                let request = ExchangeRequest { name, kind, durable, auto_delete, internal, arguments };
+                (self.ensure_exchange(vhost, Some(origin), request, out)?, no_wait, EffectKind::ExchangeDeclareOk)
+            }
+            Command::ExchangeDelete { name, if_unused, no_wait } => {
+                (self.delete_exchange(vhost, name, if_unused, out)?, no_wait, EffectKind::ExchangeDeleteOk)
+            }
+            Command::ExchangeBind { destination, source, routing_key, no_wait, arguments } => {
+                let binding =
+                    BindRequest { source, routing_key, arguments }.to_exchange(&self.state, vhost, destination)?;
+                self.state.write_bind(vhost, binding, out);
+                (self.state.topology_index(), no_wait, EffectKind::ExchangeBindOk)
+            }
+            Command::ExchangeUnbind { destination, source, routing_key, no_wait, arguments } => {
+                refuse_default_exchange(&destination)?;
+                let request = BindRequest { source, routing_key, arguments };
+                let gate = self.unbind(caller, Some(Destination::Exchange(destination)), request, out)?;
+                (gate, no_wait, EffectKind::ExchangeUnbindOk)
+            }
+            Command::QueueDeclare { name, passive, durable, exclusive, auto_delete, no_wait, arguments } => {
+                let request = QueueRequest { name, durable, exclusive, auto_delete, arguments };
+                let (gate, reply) = self.declare_queue(caller, request, passive, out)?;
+                (gate, no_wait, reply)
+            }
+            Command::QueueBind { queue, exchange, routing_key, no_wait, arguments } => {
+                let request = BindRequest { source: exchange, routing_key, arguments };
+                (self.bind_queue(caller, queue, request, out)?, no_wait, EffectKind::QueueBindOk)
+            }
+            Command::QueueUnbind { queue, exchange, routing_key, arguments } => {
+                let request = BindRequest { source: exchange, routing_key, arguments };
+                (self.unbind_queue(caller, queue, request, out)?, false, EffectKind::QueueUnbindOk)
+            }
+            Command::QueuePurge { queue, no_wait } => {
+                let message_count = self.purge(caller, queue, out)?;
+                (self.state.last_index(), no_wait, EffectKind::QueuePurgeOk { message_count })
+            }
+            Command::QueueDelete { queue, if_unused, if_empty, no_wait } => {
+                return self.delete_queue_by_name(caller, queue, if_unused, if_empty, no_wait, out);
+            }
+            Command::BasicQos { prefetch_size: 0, prefetch_count, global } => {
+                self.sessions.channel(origin).prefetch.set(prefetch_count, global);
+                self.consumers.resume_channel(origin, false, &mut self.sessions);
+                (Index(0), false, EffectKind::BasicQosOk)
+            }
+            Command::BasicQos { prefetch_size, .. } => {
+                return Err(error::not_implemented(format!("prefetch_size!=0 ({prefetch_size})")));
+            }
+            Command::BasicConsume { queue, consumer_tag: tag, no_ack, exclusive, no_wait, arguments, no_local: _ } => {
+                return self.consume(caller, ConsumeRequest { queue, tag, no_ack, exclusive, no_wait, arguments }, out);
+            }
+            Command::BasicCancel { consumer_tag, no_wait } => {
+                (self.cancel(origin, &consumer_tag, out), no_wait, EffectKind::BasicCancelOk { consumer_tag })
+            }
+            Command::PublishBegin(head) => return self.check_publish(caller, &head).map(drop),
+            Command::PublishPart { body } => {
+                return self.uploads.add(origin, body, &self.sessions, &mut self.state, out);
+            }
+            Command::BasicPublish(publish) => return self.publish(caller, publish, out),
+            Command::BasicGet { queue, no_ack } => return self.get(caller, queue, no_ack, out),
+            Command::BasicAck { delivery_tag, multiple } => {
+                return self.settle(origin, delivery_tag, multiple, Settlement::Dequeue);
+            }
+            Command::BasicNack { delivery_tag, multiple, requeue } => {
+                return self.settle(origin, delivery_tag, multiple, Settlement::of_nack(requeue));
+            }
+            Command::BasicReject { delivery_tag, requeue } => {
+                return self.settle(origin, delivery_tag, false, Settlement::of_nack(requeue));
+            }
+            Command::BasicRecoverAsync { requeue } => return self.recover(origin, requeue),
+            Command::BasicRecover { requeue } => {
+                self.recover(origin, requeue)?;
+                (Index(0), false, EffectKind::BasicRecoverOk)
+            }
+            Command::ConfirmSelect { no_wait } => {
+                self.sessions.channel(origin).select_confirms()?;
+                (Index(0), no_wait, EffectKind::ConfirmSelectOk)
+            }
+            Command::TxSelect => return self.select_transactions(origin, out),
+            Command::TxCommit => return self.commit_transaction(caller, out),
+            Command::TxRollback => return self.roll_back_transaction(origin, out),
+        };
+        if !no_wait {
+            self.reply_after(gate, origin, reply, out);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,142 @@
+//! `basic.publish`. This is the hot path: one record, one reference-counted message, and one entry in each queue.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use understudy_protocol::{Properties, ReplyCode};
+use understudy_record::{Index, Message, QueueId, ShortStr};
+
+use crate::arguments;
+use crate::command::{ConnectionInfo, Publish};
+use crate::effect::{EffectKind, Outputs};
+use crate::error::{self, Failure, precondition_failed};
+use crate::primary::Primary;
+use crate::primary::features::letter::mark_client_deaths;
+use crate::primary::methods::lookup::exchange_named;
+use crate::primary::session::admission::stored_user;
+use crate::primary::session::connection::HeldPublish;
+use crate::primary::session::origin::Caller;
+use crate::routing::batch::{RoutedMessage, RoutingBatch};
+use crate::routing::bcc_storage;
+use crate::routing::cc_bcc;
+use crate::routing::exchange::Routed;
+use crate::state::State;
+use crate::state::accounts::User;
+
+/// Users with this tag may set `user_id` to another user's name.
+const IMPERSONATOR: &[u8] = b"impersonator";
+
+impl Primary {
+    pub(super) fn publish(&mut self, caller: Caller, publish: Publish, out: &mut Outputs) -> Result<(), Failure> {
+        let Caller { origin, vhost } = caller;
+        let parts = self.uploads.take(origin);
+        let checked = self.check_publish(caller, &publish);
+        let (more_keys, stored) = checked.inspect_err(|_| self.state.write_discard(parts.as_ref(), out))?;
+        let batch = RoutingBatch::at(self.cx.time.wall_ms);
+        let routed = Routed::new(&publish.routing_key, &more_keys, &publish.properties, &batch);
+        let mut targets = self.state.route(vhost, &publish.exchange, &routed);
+        let (seen, mut is_duplicate) = batch.passed();
+        let Publish { exchange, routing_key, mandatory, properties, body, .. } = publish;
+        let persistent = Properties::from_raw(properties.clone()).is_persistent();
+        let mut message =
+            Message { exchange, routing_key, properties: stored.unwrap_or(properties), persistent, parts, body };
+        if self.transactions.are_in_use() && self.sessions.channel(origin).transaction().is_some() {
+            let (parts, reroute_with) =
+                (message.parts.clone(), (is_duplicate || !seen.is_empty()).then_some(more_keys));
+            let held =
+                HeldPublish { routed: RoutedMessage { message, targets, seen: Vec::new() }, mandatory, reroute_with };
+            let result = self.transactions.hold_publish(self.sessions.channel(origin), held);
+            return result.inspect_err(|_| self.state.write_discard(parts.as_ref(), out));
+        }
+        let is_unrouted = targets.is_empty();
+        is_duplicate |= self.router().remove_duplicates(&mut targets, &message.properties, &batch);
+        message.persistent = persistent && targets.iter().any(|id| self.state.is_durable(*id));
+        self.direct_replies.offer(&message, Index(0));
+        let full = self.router().remove_full(&mut targets, message.body_bytes());
+        if !full.is_empty() {
+            self.publish_refused(message, targets, &full, out);
+            self.sessions.nack_now(origin, out);
+        } else if !targets.is_empty() {
+            let index = self.write_publish(RoutedMessage { message, targets, seen }, out);
+            self.sessions.confirm_after(origin, index);
+        } else {
+            self.drop_unrouted(message, mandatory && is_unrouted, out).into_iter().for_each(|it| origin.emit(it, out));
+            let remembered = self.state.write_seen(seen, true, out).is_some();
+            // The confirm waits while a failover could undo the reason for dropping: the topology, or a duplicate's original.
+            match if is_duplicate || remembered { self.state.last_index() } else { self.state.topology_index() } {
+                gate if gate > self.cx.confirmable => self.sessions.confirm_after(origin, gate),
+                _ => self.sessions.confirm_now(origin, out),
+            }
+        }
+        Ok(())
+    }
+
+    /// Drops a message that no queue takes. Returns its `basic.return` if it is mandatory.
+    pub(super) fn drop_unrouted(&mut self, message: Message, mandatory: bool, out: &mut Outputs) -> Option<EffectKind> {
+        self.state.write_discard(message.parts.as_ref(), out);
+        let code = ReplyCode::NoRoute;
+        mandatory.then(|| EffectKind::BasicReturn { code, text: code.name().to_owned(), message: Arc::new(message) })
+    }
+
+    /// Validates a publish. Returns its `CC` and `BCC` keys, and the properties to store if they differ from the client's.
+    pub(super) fn check_publish(
+        &self,
+        caller: Caller,
+        publish: &Publish,
+    ) -> Result<(Vec<ShortStr>, Option<Bytes>), Failure> {
+        if publish.immediate {
+            return Err(error::not_implemented("immediate=true"));
+        }
+        if !publish.exchange.is_empty() && exchange_named(&self.state, caller.vhost, &publish.exchange)?.spec.internal {
+            return Err(error::internal_exchange(self.state.vhost(caller.vhost).name(), &publish.exchange));
+        }
+        let properties = Properties::from_raw(publish.properties.clone());
+        if let Some(claimed) = properties.user_id()
+            && let Some(connection) = self.sessions.get(caller.origin.connection)
+        {
+            check_user_id(&claimed, &connection.info, &self.state)?;
+        }
+        if let Some(expiration) = properties.expiration() {
+            arguments::check_expiration(&expiration.to_text())?;
+        }
+        // With an unknown mode, the publisher may expect more durability than it would get.
+        if let Some(mode @ (0 | 3..)) = properties.delivery_mode() {
+            return Err(precondition_failed(format!("invalid message: {{delivery_mode_unknown,{mode}}}")));
+        }
+        let addressed = self.direct_replies.address(caller.origin, &properties)?;
+        let changed = mark_client_deaths(addressed.as_ref().unwrap_or(&properties)).or(addressed);
+        let keep_blind = self.cx.cluster_version >= bcc_storage::STORED_SINCE;
+        let (more_keys, stripped) = cc_bcc::of(changed.as_ref().unwrap_or(&properties), keep_blind)?;
+        Ok((more_keys, stripped.or(changed.map(|changed| changed.as_bytes().clone()))))
+    }
+
+    /// The `full` queues reject the message and may dead-letter it; the others still take it. The parts of a large message go
+    /// to the first message written, and the other copies are dropped: the publisher gets a nack and still has it.
+    fn publish_refused(&mut self, message: Message, targets: Vec<QueueId>, full: &[QueueId], out: &mut Outputs) {
+        let mut parts = message.parts.clone();
+        if !targets.is_empty() {
+            parts = None;
+            self.write_publish(RoutedMessage { message: message.clone(), targets, seen: Vec::new() }, out);
+        }
+        for id in full {
+            let batch = RoutingBatch::at(self.cx.time.wall_ms);
+            let letters = self.router().route_refused(*id, &message, &batch);
+            self.state.write_seen(batch.orphans(), true, out);
+            self.warnings.report_dropped(&batch, &self.state, &self.cx);
+            for letter in letters {
+                if letter.message.parts.is_none() || parts.take().is_some() {
+                    self.write_publish(letter, out);
+                }
+            }
+        }
+        self.state.write_discard(parts.as_ref(), out);
+    }
+}
+
+fn check_user_id(claimed: &ShortStr, info: &ConnectionInfo, state: &State) -> Result<(), Failure> {
+    let may_impersonate = |user: &User| user.tags.iter().any(|tag| tag.as_bytes() == IMPERSONATOR);
+    if claimed.as_bytes() == info.user.as_bytes() || stored_user(state, info).is_some_and(may_impersonate) {
+        return Ok(());
+    }
+    Err(precondition_failed(format!("user_id property set to '{claimed}' but authenticated user was '{}'", info.user)))
+}

@@ -1,0 +1,58 @@
+//! `queue.purge`: removes all ready messages. Unacknowledged ones and retained dead letters stay.
+
+use understudy_record::{Index, QueueId, ShortStr};
+
+use crate::bounds::{MAX_MESSAGES_PER_RECORD, MESSAGES_PER_SLICE};
+use crate::effect::Outputs;
+use crate::error::Failure;
+use crate::primary::Primary;
+use crate::primary::methods::lookup::amqp_count;
+use crate::primary::session::origin::{Caller, Origin};
+use crate::queue::Queue;
+
+impl Primary {
+    /// Returns the number of messages, including those of earlier slices. The reply waits for the whole log, even if nothing
+    /// was ready: an uncommitted purge or acknowledgement may be the reason.
+    pub(super) fn purge(&mut self, caller: Caller, name: ShortStr, out: &mut Outputs) -> Result<u32, Failure> {
+        let id = self.resolve_queue(caller, name)?;
+        self.write_settled_of(id, out);
+        let Some(queue) = self.state.queue(id) else { return Ok(0) };
+        let purged = std::mem::take(&mut self.sessions.channel(caller.origin).purged_ahead) + queue.ready();
+        if queue.unacked() > MAX_MESSAGES_PER_RECORD {
+            // The exceptions would not fit one record, so the purged messages are listed instead.
+            for messages in queue.ready_indexes().chunks(MAX_MESSAGES_PER_RECORD) {
+                self.state.write_dequeue(id, messages.to_vec(), out);
+            }
+        } else if purged > 0 {
+            self.state.write_purge(id, self.state.last_index(), queue.unacked_indexes(), out);
+        }
+        self.last_purges.insert(id, self.state.last_index());
+        Ok(amqp_count(purged))
+    }
+
+    /// Purges the oldest ready messages of a long queue. Returns `false` if the rest is for [`Self::purge`].
+    pub(super) fn purge_slice(&mut self, origin: Origin, id: QueueId, out: &mut Outputs) -> bool {
+        if self.state.queue(id).is_none_or(|queue| queue.ready() <= MESSAGES_PER_SLICE) {
+            return false;
+        }
+        self.write_settled_of(id, out);
+        let Some((up_to, except)) = self.state.queue(id).and_then(first_slice) else { return false };
+        self.last_purges.insert(id, self.state.write_purge(id, up_to, except, out));
+        self.sessions.channel(origin).purged_ahead += MESSAGES_PER_SLICE;
+        true
+    }
+}
+
+/// The last of the oldest [`MESSAGES_PER_SLICE`] ready messages, and the unacknowledged ones before it if they fit a record.
+fn first_slice(queue: &Queue) -> Option<(Index, Vec<Index>)> {
+    let mut except = Vec::new();
+    let in_lanes = queue.entries().map(|(index, _)| index).filter(|index| queue.retained.entry(*index).is_none());
+    let mut ready = in_lanes.filter(|index| {
+        let is_ready = queue.is_ready(*index);
+        except.extend((!is_ready).then_some(*index));
+        is_ready
+    });
+    let last = ready.nth(MESSAGES_PER_SLICE - 1)?;
+    drop(ready);
+    (except.len() <= MAX_MESSAGES_PER_RECORD).then_some((last, except))
+}

@@ -1,0 +1,62 @@
+//! `basic.ack`, `basic.nack`, `basic.reject` and `basic.recover`.
+
+use understudy_protocol::DeliveryTag;
+
+use crate::error::{self, Failure};
+use crate::primary::Primary;
+use crate::primary::session::deliveries::Settlement;
+use crate::primary::session::origin::Origin;
+use crate::primary::session::transactions::hold_settlement;
+
+impl Primary {
+    /// `multiple`: all deliveries up to the tag, where tag 0 means all.
+    pub(super) fn settle(
+        &mut self,
+        origin: Origin,
+        tag: DeliveryTag,
+        multiple: bool,
+        settlement: Settlement,
+    ) -> Result<(), Failure> {
+        match self.sessions.channel(origin) {
+            channel if channel.transaction().is_some() => hold_settlement(channel, tag, multiple, settlement),
+            _ => self.settle_now(origin, tag, multiple, settlement),
+        }
+    }
+
+    /// Requeues all unacknowledged deliveries of the channel, except those that its transaction settles.
+    pub(super) fn recover(&mut self, origin: Origin, requeue: bool) -> Result<(), Failure> {
+        if !requeue {
+            return Err(error::not_implemented("requeue=false"));
+        }
+        self.settle_now(origin, DeliveryTag(0), true, Settlement::Requeue)
+    }
+
+    fn settle_now(
+        &mut self,
+        origin: Origin,
+        tag: DeliveryTag,
+        multiple: bool,
+        settlement: Settlement,
+    ) -> Result<(), Failure> {
+        let channel = self.sessions.channel(origin);
+        // If all consumers waited for the channel's limit, all get a chance, not only those whose deliveries are settled.
+        let was_at_limit = channel.is_at_limit();
+        let (one, many) = match multiple {
+            true => (None, channel.deliveries.take_up_to(tag)?),
+            false => (Some(channel.deliveries.take_one(tag)?), Vec::new()),
+        };
+        for unacked in one.into_iter().chain(many.iter().map(|(_, unacked)| *unacked)) {
+            self.note_settled(unacked.queue, unacked.index, settlement);
+            self.consumers.note_settled(origin, unacked, was_at_limit, &mut self.sessions);
+        }
+        if was_at_limit {
+            self.consumers.resume_channel(origin, false, &mut self.sessions);
+        }
+        if settlement != Settlement::Dequeue {
+            // Acknowledgements never count as expensive: they cost less than the deliveries did, and they free resources.
+            self.state.work().add(many.len());
+            self.dead_letters.assign_rejections(origin);
+        }
+        Ok(())
+    }
+}

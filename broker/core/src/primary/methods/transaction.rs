@@ -1,0 +1,180 @@
+//! Transactions, as in RabbitMQ. What a channel publishes, acknowledges and rejects takes effect at its commit, all or nothing,
+//! on every replica and across a failover. A rollback or the channel's end drops the publishes and undoes the settlements.
+//!
+//! A message is routed and validated when it is published, and returned at the commit if no queue takes it. Whether it is a
+//! duplicate is decided at the commit. Consuming, `basic.get`, `basic.recover` and declarations are not transactional.
+//!
+//! A rejected message that is large or not in memory is dead-lettered by later records. The transaction therefore logs the
+//! rejection itself, and a new primary writes the missing letters. Below cluster version 4 it cannot, and a failover before
+//! `commit-ok` may requeue that message, as it may for a rejection outside a transaction.
+
+use std::collections::BTreeMap;
+
+use understudy_record::variant::{Variant, is_broken};
+use understudy_record::{DeathReason as Reason, Index, Message, QueueId, Rejection, Settled, VhostId};
+
+use crate::bounds::TRANSACTIONS_SINCE;
+use crate::effect::{EffectKind, Outputs};
+use crate::error::{self, Failure, precondition_failed};
+use crate::primary::Primary;
+use crate::primary::features::settlements::{Fate, Settlements};
+use crate::primary::session::connection::{HeldPublish, Transaction};
+use crate::primary::session::deliveries::{Settlement, Unacked};
+use crate::primary::session::origin::{Caller, Origin};
+use crate::primary::session::reply::{Answer, Reply};
+use crate::routing::batch::{RoutedMessage, RoutingBatch};
+use crate::routing::exchange::Routed;
+use crate::state::State;
+
+/// The cluster version from which transactions log their rejections.
+const REJECTIONS_SINCE: u32 = 4;
+
+/// The outcome of a transaction's acknowledgements and rejections.
+#[derive(Default)]
+struct Outcome {
+    settled: Vec<Settled>,
+    letters: Vec<RoutedMessage>,
+    /// Messages that are dead-lettered after the transaction.
+    rejections: Vec<Rejection>,
+}
+
+impl Primary {
+    pub(super) fn select_transactions(&mut self, origin: Origin, out: &mut Outputs) -> Result<(), Failure> {
+        if self.cx.cluster_version < TRANSACTIONS_SINCE {
+            return Err(error::not_implemented(
+                "transactions need a version of the broker that not every replica of this cluster has yet; upgrade them all",
+            ));
+        }
+        self.transactions.select(self.sessions.channel(origin))?;
+        self.reply_after(Index(0), origin, EffectKind::TxSelectOk, out);
+        Ok(())
+    }
+
+    pub(super) fn commit_transaction(&mut self, caller: Caller, out: &mut Outputs) -> Result<(), Failure> {
+        let (origin, channel) = (caller.origin, self.sessions.channel(caller.origin));
+        // The channel closes, so nothing of the transaction takes effect.
+        channel.transaction().map_or(Ok(()), |transaction| refuse_full(transaction, &self.state))?;
+        let was_at_limit = channel.is_at_limit();
+        let Transaction { mut published, settled, .. } = self.transactions.take(channel)?;
+        let messages = published.iter().map(|held| &held.routed.message);
+        let direct_replies: Vec<Message> =
+            messages.filter(|it| self.direct_replies.recipient(it).is_some()).cloned().collect();
+        // Without a record of its own, the commit waits while a failover could undo the reason: the topology by which no queue
+        // takes a message or an acknowledgement, or a duplicate's original.
+        let mut gate = if published.is_empty() && settled.is_empty() { Index(0) } else { self.state.topology_index() };
+        let batch = RoutingBatch::at(self.cx.time.wall_ms);
+        published.iter().for_each(|held| self.router().reserve(&held.routed, &batch));
+        let Outcome { settled, letters, rejections } = self.settle_held(origin, settled, was_at_limit, &batch);
+        self.warnings.report_dropped(&batch, &self.state, &self.cx);
+        for held in &mut published {
+            if self.route_held(caller.vhost, held, &batch) {
+                gate = self.state.last_index();
+            }
+        }
+        let (mut routed, mut returns) = (Vec::new(), Vec::new());
+        for held in published {
+            match held.routed.targets.is_empty() {
+                true => returns.extend(self.drop_unrouted(held.routed.message, held.mandatory, out)),
+                false => routed.push(held.routed),
+            }
+        }
+        routed.extend(letters);
+        let gate = self.write_transaction(routed, settled, rejections, batch.orphans(), out).unwrap_or(gate);
+        direct_replies.iter().for_each(|message| self.direct_replies.offer(message, gate));
+        returns.into_iter().for_each(|returned| self.reply_after(gate, origin, returned, out));
+        let gate = if is_broken(Variant::CommitOkAtOnce) { Index(0) } else { gate };
+        let answer = match self.dead_letters.gate_of(origin, &self.state) {
+            Some(_) => Answer::Known(EffectKind::TxCommitOk),
+            None => Answer::CommitAfterDeadLetters,
+        };
+        self.push_reply(origin, Reply { gate, confirmable: true, answer, start: None }, out);
+        Ok(())
+    }
+
+    pub(super) fn roll_back_transaction(&mut self, origin: Origin, out: &mut Outputs) -> Result<(), Failure> {
+        let channel = self.sessions.channel(origin);
+        let Transaction { published, settled, .. } = self.transactions.take(channel)?;
+        settled.into_iter().for_each(|(tag, unacked, _)| channel.deliveries.put_back(tag, unacked));
+        published.iter().for_each(|held| self.state.write_discard(held.routed.message.parts.as_ref(), out));
+        self.reply_after(Index(0), origin, EffectKind::TxRollbackOk, out);
+        Ok(())
+    }
+
+    /// Removes the targets that have been deleted since the publish, or know the message. Returns whether it is a duplicate
+    /// anywhere.
+    fn route_held(&self, vhost: VhostId, held: &mut HeldPublish, batch: &RoutingBatch) -> bool {
+        let RoutedMessage { message, targets, seen } = &mut held.routed;
+        let mut is_duplicate = false;
+        if let Some(more_keys) = &held.reroute_with {
+            let routed = Routed::new(&message.routing_key, more_keys, &message.properties, batch);
+            *targets = self.state.route(vhost, &message.exchange, &routed);
+            (*seen, is_duplicate) = batch.passed();
+        }
+        targets.retain(|id| self.state.queue(*id).is_some());
+        held.mandatory &= targets.is_empty();
+        is_duplicate |= self.router().remove_duplicates(targets, &message.properties, batch);
+        message.persistent &= targets.iter().any(|id| self.state.is_durable(*id));
+        if targets.is_empty() {
+            batch.orphan(std::mem::take(seen));
+        }
+        is_duplicate
+    }
+
+    fn settle_held(
+        &mut self,
+        origin: Origin,
+        held: Vec<(u64, Unacked, Settlement)>,
+        was_at_limit: bool,
+        batch: &RoutingBatch,
+    ) -> Outcome {
+        let (mut outcome, mut settled) = (Outcome::default(), Settlements::default());
+        for (_, unacked @ Unacked { queue: id, index, .. }, settlement) in held {
+            self.consumers.note_settled(origin, unacked, was_at_limit, &mut self.sessions);
+            let Some(queue) = self.state.queue(id) else { continue };
+            let fate = Fate::of(queue, index, settlement);
+            if fate != Fate::Requeued && self.state.counts().deduplicating > 0 {
+                batch.leave(id, index);
+            }
+            if let Fate::DeadLettered(reason) = fate {
+                let Some(letters) = self.router().route_rejected(queue, index, reason, batch) else {
+                    batch.stay(id, index);
+                    self.dead_letters.add(id, index, reason);
+                    // A snapshot cannot restore a message that is both rejected and retained.
+                    let is_in_lane = queue.contains(index) && queue.retained.entry(index).is_none();
+                    let rejection =
+                        Rejection { queue: id, message: index, at_delivery_limit: reason == Reason::DeliveryLimit };
+                    outcome
+                        .rejections
+                        .extend((is_in_lane && self.cx.cluster_version >= REJECTIONS_SINCE).then_some(rejection));
+                    continue;
+                };
+                outcome.letters.extend(letters);
+            }
+            settled.add(id, index, fate);
+        }
+        outcome.settled.extend(std::iter::from_fn(|| settled.pop_first()));
+        self.dead_letters.assign_rejections(origin);
+        if was_at_limit {
+            self.consumers.resume_channel(origin, false, &mut self.sessions);
+        }
+        outcome
+    }
+}
+
+/// Fails if a queue would reject some of the transaction's messages, which all arrive at once.
+fn refuse_full(transaction: &Transaction, state: &State) -> Result<(), Failure> {
+    let mut incoming: BTreeMap<QueueId, (u64, u64)> = BTreeMap::new();
+    for HeldPublish { routed, .. } in transaction.published.iter().take_while(|_| state.counts().limited > 0) {
+        for target in &routed.targets {
+            let (messages, bytes) = incoming.entry(*target).or_default();
+            (*messages, *bytes) = (*messages + 1, *bytes + routed.message.body_bytes());
+        }
+    }
+    let full = incoming
+        .into_iter()
+        .find_map(|(id, (messages, bytes))| state.queue(id).filter(|it| it.refuses(messages, bytes)));
+    full.map_or(Ok(()), |full| {
+        let queue = error::queue(state.vhost(full.vhost).name(), &full.spec.name);
+        Err(precondition_failed(format!("tx.commit: {queue} is full")))
+    })
+}

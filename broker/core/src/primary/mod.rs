@@ -1,0 +1,124 @@
+//! Everything that only a primary has. It is created at promotion and is never replicated.
+//!
+//! The components in `session`, `consumers` and `features` own their state, including what they keep per queue, and receive
+//! the components that they use as arguments. The work that spans components is in `flows`, `methods` and `admin`.
+
+pub(crate) mod admin;
+pub(crate) mod consumers;
+pub(crate) mod features;
+pub(crate) mod flows;
+pub(crate) mod methods;
+pub(crate) mod records;
+pub(crate) mod session;
+
+use hashbrown::HashMap;
+use understudy_record::{Index, QueueId};
+
+use crate::context::Context;
+use crate::primary::consumers::dispatch::Consumers;
+use crate::primary::consumers::marks::Marks;
+use crate::primary::features::ack_timeouts::AckTimeouts;
+use crate::primary::features::dead_letters::DeadLetters;
+use crate::primary::features::expiry::Expiries;
+use crate::primary::features::length_limits::LengthLimits;
+use crate::primary::features::loads::Loads;
+use crate::primary::features::retries::Retries;
+use crate::primary::features::router::Router;
+use crate::primary::features::settlements::Settlements;
+use crate::primary::features::unused::Unused;
+use crate::primary::features::warnings::Warnings;
+use crate::primary::session::admission::Admission;
+use crate::primary::session::closes::Closes;
+use crate::primary::session::direct_replies::DirectReplies;
+use crate::primary::session::sessions::Sessions;
+use crate::primary::session::transactions::Transactions;
+use crate::primary::session::uploads::Uploads;
+use crate::queue::Queue;
+use crate::state::State;
+
+#[derive(Debug)]
+pub(crate) struct Primary {
+    state: State,
+    cx: Context,
+    sessions: Sessions,
+    admission: Admission,
+    closes: Closes,
+    direct_replies: DirectReplies,
+    uploads: Uploads,
+    transactions: Transactions,
+    consumers: Consumers,
+    marks: Marks,
+    settlements: Settlements,
+    ack_timeouts: AckTimeouts,
+    loads: Loads,
+    dead_letters: DeadLetters,
+    retries: Retries,
+    expiries: Expiries,
+    length_limits: LengthLimits,
+    unused: Unused,
+    warnings: Warnings,
+    /// The end of the log after each queue's last purge.
+    last_purges: HashMap<QueueId, Index>,
+}
+
+impl Primary {
+    /// Takes over a replica's state. [`Self::start`] must follow.
+    pub(crate) fn new(mut state: State, cx: Context) -> Self {
+        state.queues_mut().values_mut().for_each(Queue::hand_out_from_start);
+        Self {
+            sessions: Sessions::default(),
+            admission: Admission::new(state.last_index()),
+            closes: Closes::default(),
+            direct_replies: DirectReplies::default(),
+            uploads: Uploads::default(),
+            transactions: Transactions::default(),
+            consumers: Consumers::default(),
+            marks: Marks::inherit(&mut state, &cx),
+            settlements: Settlements::default(),
+            ack_timeouts: AckTimeouts::default(),
+            loads: Loads::default(),
+            dead_letters: DeadLetters::default(),
+            retries: Retries::default(),
+            expiries: Expiries::default(),
+            length_limits: LengthLimits::default(),
+            unused: Unused::default(),
+            warnings: Warnings::default(),
+            last_purges: HashMap::new(),
+            state,
+            cx,
+        }
+    }
+
+    /// What a primary has in common with any other replica.
+    pub(crate) fn shared(&self) -> (&State, &Context) {
+        (&self.state, &self.cx)
+    }
+
+    pub(crate) fn shared_mut(&mut self) -> (&mut State, &mut Context) {
+        (&mut self.state, &mut self.cx)
+    }
+
+    pub(crate) fn sessions(&self) -> &Sessions {
+        &self.sessions
+    }
+
+    pub(crate) fn consumers(&self) -> &Consumers {
+        &self.consumers
+    }
+
+    pub(crate) fn transactions(&self) -> &Transactions {
+        &self.transactions
+    }
+
+    pub(crate) fn dead_letters(&self) -> &DeadLetters {
+        &self.dead_letters
+    }
+
+    pub(crate) fn take_warnings(&mut self) -> Vec<String> {
+        self.warnings.take()
+    }
+
+    fn router(&self) -> Router<'_> {
+        Router::new(&self.state, &self.cx, &self.sessions, &self.consumers, &self.settlements, &self.dead_letters)
+    }
+}

@@ -1,0 +1,132 @@
+//! Writes records on the primary. Each is applied to the primary's own state at once, ahead of its commit.
+
+use std::sync::Arc;
+
+use understudy_record::{Binding, Destination, Index, Message, PartRef, QueueId, Record, SeenKey, ShortStr, VhostId};
+
+use crate::bounds::{DELIVERY_MARKS_SINCE, EXPIRING_SINCE, SEEN_PER_RECORD};
+use crate::context::Context;
+use crate::effect::Outputs;
+use crate::queue::Queue;
+use crate::routing::batch::RoutedMessage;
+use crate::state::State;
+use crate::state::incoming::{Placement, Residency};
+
+impl State {
+    pub(crate) fn write(&mut self, record: Record, out: &mut Outputs) -> Index {
+        let index = self.last_index().next();
+        if let Err(error) = self.apply(index, &record, Residency::Resident) {
+            panic!("the primary wrote a record that does not fit its own state: {error}: {record:?}");
+        }
+        out.records.push((index, record));
+        index
+    }
+
+    /// Writes a message: as a publish, or staged for the decision of a transaction.
+    pub(super) fn write_message(
+        &mut self,
+        mut targets: Vec<QueueId>,
+        message: Message,
+        staged: bool,
+        out: &mut Outputs,
+    ) -> Index {
+        let here: Vec<QueueId> = match self.counts().unreplicated {
+            0 => Vec::new(),
+            _ => targets.extract_if(.., |queue| self.is_unreplicated(*queue)).collect(),
+        };
+        let record = match (staged, here.is_empty()) {
+            (false, true) => Record::Publish { targets, message },
+            (false, false) => Record::PublishHere { targets, here, message },
+            (true, true) => Record::Staged { targets, message },
+            (true, false) => Record::StagedHere { targets, here, message },
+        };
+        self.write(record, out)
+    }
+
+    pub(super) fn write_dequeue(&mut self, queue: QueueId, messages: Vec<Index>, out: &mut Outputs) -> Index {
+        match self.is_unreplicated(queue) {
+            true => self.write(Record::DequeueHere { queue, messages }, out),
+            false => self.write(Record::Dequeue { queue, messages }, out),
+        }
+    }
+
+    pub(super) fn write_requeue(&mut self, queue: QueueId, messages: Vec<Index>, out: &mut Outputs) -> Index {
+        match self.is_unreplicated(queue) {
+            true => self.write(Record::RequeueHere { queue, messages }, out),
+            false => self.write(Record::Requeue { queue, messages }, out),
+        }
+    }
+
+    pub(super) fn write_purge(&mut self, queue: QueueId, up_to: Index, except: Vec<Index>, out: &mut Outputs) -> Index {
+        match self.is_unreplicated(queue) {
+            true => self.write(Record::PurgeHere { queue, up_to, except }, out),
+            false => self.write(Record::Purge { queue, up_to, except }, out),
+        }
+    }
+
+    /// Discards parts that no message will claim. They stay in the log while the list is held, to return a message.
+    pub(super) fn write_discard(&mut self, parts: Option<&Arc<[PartRef]>>, out: &mut Outputs) {
+        let Some(parts) = parts else { return };
+        self.write(Record::Discard { parts: parts.iter().map(|part| part.index).collect() }, out);
+        self.pin_parts(parts.clone());
+    }
+
+    /// Writes the deduplication keys that messages leave at exchanges, and returns the last record. The keys take effect with
+    /// the next message or, if `alone`, at once.
+    pub(super) fn write_seen(&mut self, seen: Vec<SeenKey>, alone: bool, out: &mut Outputs) -> Option<Index> {
+        let records = seen.chunks(SEEN_PER_RECORD).map(|keys| Record::Seen { keys: keys.to_vec(), alone });
+        records.fold(None, |_, record| Some(self.write(record, out)))
+    }
+
+    /// Logs the time if one of the messages, or its deduplication key, may expire. All replicas then compute the same deadline.
+    pub(super) fn write_time(&mut self, messages: &[RoutedMessage], cx: &Context, out: &mut Outputs) {
+        if cx.time.wall_ms == self.wall_ms() || cx.cluster_version < EXPIRING_SINCE {
+            return;
+        }
+        let any_timed = self.counts().expiring > 0 || self.counts().deduplicating > 0;
+        let is_timed = |queue: &Queue| {
+            queue.rules.message_ttl.is_some() || queue.keys.as_ref().is_some_and(|keys| keys.outlive_messages())
+        };
+        let expires = |routed: &RoutedMessage| {
+            Placement::of(&routed.message.properties).expiration.is_some()
+                || any_timed && routed.targets.iter().any(|id| self.queue(*id).is_some_and(is_timed))
+        };
+        if messages.iter().any(expires) {
+            self.write(Record::Time { wall_ms: cx.time.wall_ms }, out);
+        }
+    }
+
+    /// Logs that an auto-delete queue has a consumer, once per queue.
+    pub(super) fn write_consumed(&mut self, id: QueueId, cx: &Context, out: &mut Outputs) {
+        let is_first = |queue: &Queue| !queue.had_consumer && queue.spec.auto_delete && !queue.spec.exclusive;
+        if cx.cluster_version >= DELIVERY_MARKS_SINCE && self.queue(id).is_some_and(is_first) {
+            self.write(Record::Consumed { queue: id }, out);
+        }
+    }
+
+    /// Deletes an exchange that exists, and the auto-delete exchanges that thereby lose their last binding.
+    pub(super) fn write_exchange_delete(&mut self, vhost: VhostId, name: ShortStr, out: &mut Outputs) {
+        let sources = self.vhost(vhost).sources_of(&Destination::Exchange(name.clone()));
+        self.write(Record::ExchangeDelete { name }.within(vhost), out);
+        self.write_auto_deletes(vhost, sources, out);
+    }
+
+    /// Deletes the auto-delete exchanges among `candidates` that have no binding left.
+    pub(super) fn write_auto_deletes(&mut self, vhost: VhostId, mut candidates: Vec<ShortStr>, out: &mut Outputs) {
+        while let Some(name) = candidates.pop() {
+            let here = self.vhost(vhost);
+            let exchange = here.exchanges.get(&name);
+            if exchange.is_some_and(|exchange| exchange.spec.auto_delete && !here.has_bindings(exchange)) {
+                candidates.extend(here.sources_of(&Destination::Exchange(name.clone())));
+                self.write(Record::ExchangeDelete { name }.within(vhost), out);
+            }
+        }
+    }
+
+    /// Writes nothing if the binding exists.
+    pub(super) fn write_bind(&mut self, vhost: VhostId, binding: Binding, out: &mut Outputs) {
+        if !self.vhost(vhost).is_bound(&binding) {
+            self.write(Record::Bind(binding).within(vhost), out);
+        }
+    }
+}

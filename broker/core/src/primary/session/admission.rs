@@ -1,0 +1,104 @@
+//! Admits connections and channels, and keeps the permissions of open connections up to date.
+
+use std::sync::Arc;
+
+use hashbrown::HashMap;
+use understudy_record::{Index, ShortStr, VhostId};
+
+use crate::command::{Account, ConnectionId, ConnectionInfo};
+use crate::context::Context;
+use crate::error::{self, Failure};
+use crate::primary::session::access::{Access, Rules};
+use crate::primary::session::connection::Connection;
+use crate::primary::session::sessions::Sessions;
+use crate::state::State;
+use crate::state::accounts::User;
+
+#[derive(Debug)]
+pub(crate) struct Admission {
+    /// Virtual hosts up to this index are inherited. Later ones admit connections once they are committed.
+    promoted_at: Index,
+    /// Compiled permissions by user and virtual host, for those that have had a connection.
+    rules: HashMap<(ShortStr, VhostId), Arc<Rules>>,
+}
+
+impl Admission {
+    pub(crate) fn new(promoted_at: Index) -> Self {
+        Self { promoted_at, rules: HashMap::new() }
+    }
+
+    pub(crate) fn admit(
+        &mut self,
+        id: ConnectionId,
+        info: ConnectionInfo,
+        sessions: &mut Sessions,
+        state: &State,
+        cx: &Context,
+    ) -> Result<(), Failure> {
+        let vhost = state.vhosts().named(&info.vhost).filter(|vhost| vhost.id.0 <= self.promoted_at.max(cx.committed));
+        let vhost = vhost.ok_or_else(|| error::no_vhost(&info.vhost))?;
+        let open = || sessions.iter().map(|(_, connection)| connection).filter(|connection| !connection.failed);
+        if let Some(limit) = vhost.limits.max_connections
+            && open().filter(|other| other.vhost == vhost.id).count() as u64 >= limit
+        {
+            let because = format!(": connection limit ({limit}) is reached");
+            return Err(error::vhost_refused(vhost.name(), &info.user, &because));
+        }
+        if let Some(limit) = stored_user(state, &info).and_then(|user| user.limits.max_connections)
+            && open().filter(|other| other.info.is_same_user(&info)).count() as u64 >= limit
+        {
+            return Err(error::too_many_connections(&info.user, limit));
+        }
+        let is_permitted = |user: ShortStr| state.accounts().permission(&user, vhost.id).is_some();
+        if !has_full_access(state, &info) && !info.user_name().is_some_and(is_permitted) {
+            return Err(error::vhost_refused(vhost.name(), &info.user, ""));
+        }
+        let access = self.access_of(&info, vhost.id, state);
+        sessions.insert(id, Connection::new(info, vhost.id, access));
+        Ok(())
+    }
+
+    /// Applies a change of the user's permissions, in one virtual host or in all.
+    pub(crate) fn renew(&mut self, user: &ShortStr, vhost: Option<VhostId>, sessions: &mut Sessions, state: &State) {
+        let is_changed = |name: &[u8], at: VhostId| user.as_bytes() == name && vhost.is_none_or(|vhost| vhost == at);
+        self.rules.retain(|(name, at), _| !is_changed(name.as_bytes(), *at));
+        for connection in sessions.values_mut().filter(|it| !it.failed && is_changed(it.info.user.as_bytes(), it.vhost))
+        {
+            connection.access = self.access_of(&connection.info, connection.vhost, state);
+        }
+    }
+
+    pub(crate) fn forget_vhost(&mut self, vhost: VhostId) {
+        self.rules.retain(|(_, at), _| *at != vhost);
+    }
+
+    fn access_of(&mut self, info: &ConnectionInfo, vhost: VhostId, state: &State) -> Access {
+        if has_full_access(state, info) {
+            return Access::All;
+        }
+        let Some(user) = info.user_name() else { return Access::by(&Arc::default()) };
+        Access::by(
+            self.rules.entry((user, vhost)).or_insert_with_key(|(user, _)| Arc::new(Rules::new(state, user, vhost))),
+        )
+    }
+}
+
+/// Fails if the connection's user has reached the limit of channels.
+pub(crate) fn check_channel_limit(id: ConnectionId, sessions: &Sessions, state: &State) -> Result<(), Failure> {
+    let Some(Connection { info, .. }) = sessions.get(id).filter(|_| state.accounts().has_users()) else {
+        return Ok(());
+    };
+    let Some(limit) = stored_user(state, info).and_then(|user| user.limits.max_channels) else { return Ok(()) };
+    let of_user = sessions.iter().filter(|(_, other)| other.info.is_same_user(info));
+    let open: usize = of_user.map(|(_, other)| other.channels.len()).sum();
+    if open as u64 >= limit { Err(error::too_many_channels(&info.user, limit)) } else { Ok(()) }
+}
+
+/// `None` for a user who is not in the log, even if a stored user has the same name.
+pub(crate) fn stored_user<'a>(state: &'a State, info: &ConnectionInfo) -> Option<&'a User> {
+    state.accounts().user(&(info.account != Account::Elsewhere).then(|| info.user_name())??)
+}
+
+fn has_full_access(state: &State, info: &ConnectionInfo) -> bool {
+    info.account == Account::Elsewhere || info.account == Account::OpenGuest && state.accounts().has_open_guest()
+}

@@ -1,0 +1,152 @@
+//! One connection and its channels.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use understudy_protocol::ChannelId;
+use understudy_record::{Index, QueueId, ShortStr, VhostId};
+
+use crate::bounds::MAX_UNACKED_PER_CHANNEL;
+use crate::command::{Command, ConnectionInfo};
+use crate::error::{self, Failure, precondition_failed};
+use crate::primary::session::access::{Access, Kind, Need};
+use crate::primary::session::confirms::Confirms;
+use crate::primary::session::deliveries::{Deliveries, Settlement, Unacked};
+use crate::primary::session::origin::ConsumerId;
+use crate::primary::session::prefetch::Prefetch;
+use crate::primary::session::reply::{Get, Reply};
+use crate::routing::batch::RoutedMessage;
+use crate::state::State;
+
+#[derive(Debug)]
+pub(crate) struct Connection {
+    pub(crate) info: ConnectionInfo,
+    pub(crate) vhost: VhostId,
+    /// The client reads what it is sent. Deliveries pause while it does not.
+    pub(crate) writable: bool,
+    /// The broker is closing it, and ignores its further commands.
+    pub(crate) failed: bool,
+    pub(super) access: Access,
+    pub(super) channels: BTreeMap<ChannelId, Channel>,
+    /// Memory taken by the waiting replies of all its channels.
+    pub(super) waiting_bytes: usize,
+    pub(super) exclusive_queues: BTreeSet<QueueId>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Channel {
+    pub(crate) deliveries: Deliveries,
+    pub(crate) prefetch: Prefetch,
+    pub(crate) consumers: BTreeMap<ShortStr, ConsumerId>,
+    /// The queue that an empty queue name refers to.
+    pub(crate) last_queue: ShortStr,
+    /// Messages that the slices of the current `queue.purge` have removed.
+    pub(crate) purged_ahead: usize,
+    /// Set in confirm mode, which excludes transactional mode.
+    pub(super) confirms: Option<Confirms>,
+    pub(super) transaction: Option<Box<Transaction>>,
+    /// In order; the first waits for its commit.
+    pub(super) replies: VecDeque<Reply>,
+    /// Its close waits behind earlier replies, and its further commands are ignored.
+    pub(super) closing: bool,
+}
+
+/// What a channel has published and settled since its last commit.
+#[derive(Debug, Default)]
+pub(crate) struct Transaction {
+    pub(crate) published: Vec<HeldPublish>,
+    /// With their delivery tags, in the client's order. They count as unacknowledged until the commit.
+    pub(crate) settled: Vec<(u64, Unacked, Settlement)>,
+    /// Memory taken by its messages.
+    pub(super) bytes: u64,
+    /// Log space taken by the parts of its large messages.
+    pub(super) part_bytes: u64,
+    /// Its messages, counted once for each target queue.
+    pub(super) copies: usize,
+}
+
+/// A publish that waits for its transaction's commit.
+#[derive(Debug)]
+pub(crate) struct HeldPublish {
+    pub(crate) routed: RoutedMessage,
+    pub(crate) mandatory: bool,
+    /// It passes a deduplicating exchange, so the commit routes it again, with these `CC` and `BCC` keys.
+    pub(crate) reroute_with: Option<Vec<ShortStr>>,
+}
+
+impl Connection {
+    pub(super) fn new(info: ConnectionInfo, vhost: VhostId, access: Access) -> Self {
+        let (channels, exclusive_queues) = (BTreeMap::new(), BTreeSet::new());
+        Self { info, vhost, access, writable: true, failed: false, channels, waiting_bytes: 0, exclusive_queues }
+    }
+
+    pub(crate) fn channels(&self) -> &BTreeMap<ChannelId, Channel> {
+        &self.channels
+    }
+
+    pub(crate) fn waiting_bytes(&self) -> usize {
+        self.waiting_bytes
+    }
+
+    pub(crate) fn open_channel(&mut self, channel: ChannelId) {
+        self.channels.entry(channel).or_default();
+    }
+
+    /// Checks a command's permissions. `None` if its channel is closed or closing, so that the command is to be ignored.
+    pub(crate) fn check_command(
+        &mut self,
+        state: &State,
+        channel: ChannelId,
+        command: &Command,
+    ) -> Option<Result<(), Failure>> {
+        let channel = self.channels.get(&channel).filter(|channel| !channel.closing)?;
+        let checker = self.access.checker(state, self.vhost, &self.info.user);
+        Some(checker.map_or(Ok(()), |mut checker| checker.command(command, &channel.last_queue)))
+    }
+
+    pub(crate) fn check_name(&mut self, state: &State, need: Need, kind: Kind, name: &ShortStr) -> Result<(), Failure> {
+        let checker = self.access.checker(state, self.vhost, &self.info.user);
+        checker.map_or(Ok(()), |mut checker| checker.of(need, kind, name))
+    }
+}
+
+impl Channel {
+    pub(crate) fn transaction(&self) -> Option<&Transaction> {
+        self.transaction.as_deref()
+    }
+
+    pub(crate) fn replies(&self) -> &VecDeque<Reply> {
+        &self.replies
+    }
+
+    /// Whether its consumers that acknowledge must wait.
+    pub(crate) fn is_at_limit(&self) -> bool {
+        self.prefetch.room() == 0 || self.is_full()
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        let in_transaction = self.transaction().map_or(0, |transaction| transaction.settled.len());
+        self.deliveries.len() + in_transaction >= MAX_UNACKED_PER_CHANNEL
+    }
+
+    pub(crate) fn select_confirms(&mut self) -> Result<(), Failure> {
+        if self.transaction.is_some() {
+            return Err(precondition_failed("cannot switch from tx to confirm mode"));
+        }
+        self.confirms.get_or_insert_default();
+        Ok(())
+    }
+
+    /// Replaces an empty queue name by that of the queue last declared on this channel.
+    pub(crate) fn resolve(&self, name: ShortStr) -> Result<ShortStr, Failure> {
+        let name = if name.is_empty() { self.last_queue.clone() } else { name };
+        if name.is_empty() { Err(error::no_previous_queue()) } else { Ok(name) }
+    }
+
+    /// The waiting reply of the `basic.get` that took this message.
+    pub(crate) fn loading_reply(&mut self, queue: QueueId, index: Index) -> Option<(&mut Reply, Get)> {
+        self.replies.iter_mut().find_map(|reply| {
+            let get = reply.loading_get().filter(|get| (get.queue, get.index) == (queue, index))?;
+            Some((reply, get))
+        })
+    }
+}

@@ -1,0 +1,137 @@
+//! The unacknowledged deliveries of one channel, by delivery tag.
+//!
+//! The time of each delivery is not kept, only the tag that the channel had reached, at most once a second. A delivery can
+//! therefore appear up to a second younger than it is.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use understudy_protocol::DeliveryTag;
+use understudy_record::{Index, QueueId};
+
+use crate::collections::slots::Slots;
+use crate::error::{self, Failure};
+use crate::primary::session::origin::ConsumerId;
+
+/// The resolution of delivery times.
+pub(crate) const TIME_RESOLUTION: Duration = Duration::from_secs(1);
+
+/// Times kept while no timeout applies, in case one is set later. The default timeout needs about as many.
+const MAX_UNTIMED: usize = 2048;
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Unacked {
+    pub(crate) queue: QueueId,
+    pub(crate) index: Index,
+    /// `None`: taken by `basic.get`.
+    pub(crate) consumer: Option<ConsumerId>,
+}
+
+/// What a client asks for a delivered message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Settlement {
+    Dequeue,
+    Requeue,
+    /// The message leaves the queue without having been consumed.
+    Reject,
+}
+
+impl Settlement {
+    pub(crate) fn of_nack(requeue: bool) -> Self {
+        if requeue { Self::Requeue } else { Self::Reject }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Deliveries {
+    last_tag: u64,
+    unacked: Slots<Unacked>,
+    /// Deliveries from this tag on were made at this time or later. One entry per second of the timeout at most.
+    times: VecDeque<(u64, Duration)>,
+}
+
+impl Deliveries {
+    pub(crate) fn len(&self) -> usize {
+        self.unacked.len()
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Unacked> {
+        self.unacked.iter().map(|(_, unacked)| *unacked)
+    }
+
+    /// Assigns the next tag. `None` is a delivery that needs no acknowledgement.
+    pub(crate) fn add(&mut self, unacked: Option<Unacked>, now: Duration) -> DeliveryTag {
+        self.last_tag += 1;
+        if let Some(unacked) = unacked {
+            if self.times.back().is_none_or(|(_, last)| now.saturating_sub(*last) >= TIME_RESOLUTION) {
+                self.times.push_back((self.last_tag, now));
+            }
+            self.unacked.push_back(self.last_tag, unacked);
+        }
+        DeliveryTag(self.last_tag)
+    }
+
+    pub(crate) fn take_one(&mut self, tag: DeliveryTag) -> Result<Unacked, Failure> {
+        self.unacked.remove(tag.0).ok_or_else(|| error::unknown_delivery_tag(tag))
+    }
+
+    /// Takes all deliveries up to the tag. Tag 0 means all.
+    pub(crate) fn take_up_to(&mut self, tag: DeliveryTag) -> Result<Vec<(u64, Unacked)>, Failure> {
+        if tag.0 != 0 && !self.unacked.contains(tag.0) {
+            return Err(error::unknown_delivery_tag(tag));
+        }
+        Ok(self.unacked.take_up_to(if tag.0 == 0 { u64::MAX } else { tag.0 }, |_| true))
+    }
+
+    /// Undoes taking a delivery.
+    pub(crate) fn put_back(&mut self, tag: u64, unacked: Unacked) {
+        self.unacked.put_back(tag, unacked);
+    }
+
+    /// The timeout that the oldest delivery has exceeded, if any. Also drops the times that are no longer needed.
+    pub(crate) fn check_timeout(
+        &mut self,
+        now: Duration,
+        timeout_of: impl Fn(QueueId) -> Option<Duration>,
+    ) -> Option<Duration> {
+        let Some((oldest, unacked)) = self.unacked.iter().next() else {
+            self.times.clear();
+            return None;
+        };
+        while self.times.get(1).is_some_and(|(next, _)| *next <= oldest) {
+            self.times.pop_front();
+        }
+        let Some(timeout) = timeout_of(unacked.queue) else {
+            self.times.drain(..self.times.len().saturating_sub(MAX_UNTIMED));
+            return None;
+        };
+        let age = self.times.front().map_or(Duration::ZERO, |(_, time)| now.saturating_sub(*time + TIME_RESOLUTION));
+        (age >= timeout).then_some(timeout)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// One delivery a second, each acknowledged a second later, without a timeout. `hold_first`: the first never is.
+    fn busy(seconds: u64, hold_first: bool) -> Deliveries {
+        let mut deliveries = Deliveries::default();
+        for second in 1..=seconds {
+            let now = Duration::from_secs(second);
+            assert_eq!(deliveries.check_timeout(now, |_| None), None);
+            deliveries.add(Some(Unacked { queue: QueueId(Index(1)), index: Index(second), consumer: None }), now);
+            if second > 1 + u64::from(hold_first) {
+                deliveries.take_one(DeliveryTag(second - 1)).unwrap();
+            }
+        }
+        deliveries
+    }
+
+    #[test]
+    fn without_a_timeout_the_times_of_a_busy_channel_are_bounded() {
+        assert_eq!(busy(100, false).times.len(), 2);
+        assert_eq!(busy(1000, true).times.front(), Some(&(1, Duration::from_secs(1))), "kept for a later timeout");
+        assert_eq!(busy(MAX_UNTIMED as u64 + 1000, true).times.len(), MAX_UNTIMED + 1);
+    }
+}

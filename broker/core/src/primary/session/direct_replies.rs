@@ -1,0 +1,128 @@
+//! Direct reply-to. A client consumes from the pseudo-queue `amq.rabbitmq.reply-to`, and replies published to the name in its
+//! messages' `reply-to` go straight to its channel.
+//!
+//! There is no queue and no record. A reply is delivered at most once, and is lost if the channel has closed, even if its
+//! publisher got a confirm.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use hashbrown::HashMap;
+use understudy_protocol::{BasicProperties, Properties};
+use understudy_record::{Index, Message, ShortStr};
+
+use crate::bounds::MAX_WAITING_ANSWERS_BYTES;
+use crate::command::is_pseudo_queue;
+use crate::context::Context;
+use crate::effect::{EffectKind, Outputs};
+use crate::error::{Failure, precondition_failed};
+use crate::primary::session::origin::Origin;
+use crate::primary::session::sessions::Sessions;
+
+/// Approximate memory of a waiting reply beside its body and properties, in bytes.
+const REPLY_OVERHEAD_BYTES: u64 = 256;
+
+#[derive(Debug, Default)]
+pub(crate) struct DirectReplies {
+    consumers: BTreeMap<Origin, ReplyConsumer>,
+    by_key: HashMap<ShortStr, Origin>,
+    /// Channels with waiting replies.
+    pending: BTreeSet<Origin>,
+}
+
+#[derive(Debug, Default)]
+struct ReplyConsumer {
+    tag: ShortStr,
+    /// Replaces `reply-to` in the messages that the channel publishes.
+    key: ShortStr,
+    /// Its `consume-ok` has been sent.
+    started: bool,
+    /// In order, each with the index that must be confirmable first.
+    waiting: VecDeque<(Index, Arc<Message>)>,
+    waiting_bytes: u64,
+}
+
+impl DirectReplies {
+    /// The tag of the channel's consumer of the pseudo-queue.
+    pub(crate) fn tag(&self, origin: Origin) -> Option<&ShortStr> {
+        self.consumers.get(&origin).map(|consumer| &consumer.tag)
+    }
+
+    pub(crate) fn add(&mut self, origin: Origin, tag: ShortStr, key: ShortStr) {
+        self.by_key.insert(key.clone(), origin);
+        self.consumers.insert(origin, ReplyConsumer { tag, key, ..ReplyConsumer::default() });
+    }
+
+    pub(crate) fn remove(&mut self, origin: Origin) {
+        let Some(consumer) = self.consumers.remove(&origin) else { return };
+        self.by_key.remove(&consumer.key);
+        self.pending.remove(&origin);
+    }
+
+    /// Whether the name is the pseudo-queue's or a live consumer's. A server can test for its caller by declaring it.
+    pub(crate) fn is_reply_name(&self, name: &ShortStr) -> bool {
+        is_pseudo_queue(name) || self.by_key.contains_key(name)
+    }
+
+    /// The properties with the channel's key in `reply-to`. `None` if the message does not ask for a direct reply.
+    pub(crate) fn address(&self, origin: Origin, properties: &Properties) -> Result<Option<Properties>, Failure> {
+        if !properties.reply_to().is_some_and(|reply_to| is_pseudo_queue(&reply_to)) {
+            return Ok(None);
+        }
+        let consumer = self.consumers.get(&origin);
+        let key = consumer.ok_or_else(|| precondition_failed("fast reply consumer does not exist"))?.key.clone();
+        Ok(Some(BasicProperties { reply_to: Some(key), ..properties.decode() }.encode()))
+    }
+
+    /// The channel that a message is a direct reply to.
+    pub(crate) fn recipient(&self, message: &Message) -> Option<Origin> {
+        message.exchange.is_empty().then(|| self.by_key.get(&message.routing_key).copied())?
+    }
+
+    /// If the message is a direct reply, queues it until `gate` is confirmable. Replies above a bound are dropped.
+    pub(crate) fn offer(&mut self, message: &Message, gate: Index) {
+        let Some(origin) = self.recipient(message) else { return };
+        let Some(consumer) = self.consumers.get_mut(&origin) else { return };
+        let bytes = consumer.waiting_bytes + reply_bytes(message);
+        if consumer.waiting.is_empty() || bytes <= MAX_WAITING_ANSWERS_BYTES {
+            consumer.waiting.push_back((gate, Arc::new(message.clone())));
+            consumer.waiting_bytes = bytes;
+            self.pending.insert(origin);
+        }
+    }
+
+    pub(crate) fn deliver(&mut self, sessions: &mut Sessions, cx: &Context, out: &mut Outputs) {
+        self.pending.retain(|origin| {
+            self.consumers.get_mut(origin).is_some_and(|consumer| consumer.deliver(*origin, sessions, cx, out))
+        });
+    }
+}
+
+impl ReplyConsumer {
+    /// Returns whether replies still wait.
+    fn deliver(&mut self, origin: Origin, sessions: &mut Sessions, cx: &Context, out: &mut Outputs) -> bool {
+        let writable = sessions.writable_channel(origin).is_some();
+        let Some(channel) = sessions.find_channel(origin) else { return false };
+        self.started |= channel.replies.is_empty();
+        if !writable || !self.started {
+            return true;
+        }
+        while let Some((_, message)) = self.waiting.pop_front_if(|(gate, _)| *gate <= cx.confirmable) {
+            self.waiting_bytes -= reply_bytes(&message);
+            let (consumer_tag, delivery_tag) = (self.tag.clone(), channel.deliveries.add(None, cx.time.steady));
+            let (redelivered, delivery_count) = (false, 0);
+            origin.emit(
+                EffectKind::BasicDeliver { consumer_tag, delivery_tag, redelivered, delivery_count, message },
+                out,
+            );
+        }
+        if self.waiting.is_empty() {
+            self.waiting.shrink_to_fit();
+        }
+        !self.waiting.is_empty()
+    }
+}
+
+fn reply_bytes(message: &Message) -> u64 {
+    REPLY_OVERHEAD_BYTES + (message.properties.len() + message.body.len()) as u64
+}

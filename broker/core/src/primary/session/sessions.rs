@@ -1,0 +1,228 @@
+//! All connections, and the gates that hold their replies and confirms back until the log is committed far enough.
+
+use hashbrown::HashMap;
+use understudy_record::{Index, QueueId};
+
+use crate::command::ConnectionId;
+use crate::context::Context;
+use crate::effect::{Effect, EffectKind, Outputs};
+use crate::primary::session::confirms::Confirms;
+use crate::primary::session::connection::{Channel, Connection};
+use crate::primary::session::origin::{ConsumerId, Origin};
+use crate::primary::session::reply::{Answer, Gates, Reply};
+use crate::state::State;
+
+#[derive(Debug, Default)]
+pub(crate) struct Sessions {
+    connections: HashMap<ConnectionId, Connection>,
+    /// The connection of each exclusive queue.
+    owners: HashMap<QueueId, ConnectionId>,
+    commit_gates: Gates,
+    confirm_gates: Gates,
+    /// Publishes that wait for their confirm, on all channels.
+    unconfirmed: usize,
+}
+
+impl Sessions {
+    pub(crate) fn get(&self, id: ConnectionId) -> Option<&Connection> {
+        self.connections.get(&id)
+    }
+
+    pub(crate) fn get_mut(&mut self, id: ConnectionId) -> Option<&mut Connection> {
+        self.connections.get_mut(&id)
+    }
+
+    /// In no particular order, like the other iterators.
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = (ConnectionId, &Connection)> {
+        self.connections.iter().map(|(id, connection)| (*id, connection))
+    }
+
+    pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut Connection> {
+        self.connections.values_mut()
+    }
+
+    pub(crate) fn channels(&self) -> impl Iterator<Item = &Channel> {
+        self.connections.values().flat_map(|connection| connection.channels.values())
+    }
+
+    pub(crate) fn channels_mut(&mut self) -> impl Iterator<Item = (Origin, &mut Channel)> {
+        self.connections.iter_mut().flat_map(|(id, connection)| {
+            connection
+                .channels
+                .iter_mut()
+                .map(|(channel, state)| (Origin { connection: *id, channel: *channel }, state))
+        })
+    }
+
+    pub(crate) fn find_channel(&mut self, origin: Origin) -> Option<&mut Channel> {
+        self.get_mut(origin.connection)?.channels.get_mut(&origin.channel)
+    }
+
+    /// The channel of the command that is being carried out.
+    pub(crate) fn channel(&mut self, origin: Origin) -> &mut Channel {
+        self.find_channel(origin).expect("commands are carried out on open channels only")
+    }
+
+    /// `None` if the channel is closed or its client does not read.
+    pub(crate) fn writable_channel(&self, origin: Origin) -> Option<&Channel> {
+        self.get(origin.connection).filter(|connection| connection.writable)?.channels.get(&origin.channel)
+    }
+
+    pub(super) fn insert(&mut self, id: ConnectionId, connection: Connection) {
+        self.connections.insert(id, connection);
+    }
+
+    pub(crate) fn remove(&mut self, id: ConnectionId) {
+        self.connections.remove(&id);
+    }
+
+    /// Removes a channel. Its waiting replies and confirms are never sent.
+    pub(crate) fn remove_channel(&mut self, origin: Origin) -> Option<Channel> {
+        let connection = self.connections.get_mut(&origin.connection)?;
+        let channel = connection.channels.remove(&origin.channel)?;
+        connection.waiting_bytes -= channel.replies.iter().map(Reply::bytes).sum::<usize>();
+        self.unconfirmed -= channel.confirms.as_ref().map_or(0, Confirms::waiting);
+        Some(channel)
+    }
+
+    /// Takes the state of a channel that has failed. Only its waiting replies stay, to be sent before the error.
+    pub(crate) fn fail_channel(&mut self, origin: Origin) -> Channel {
+        let channel = self.channel(origin);
+        let closing = Channel { replies: std::mem::take(&mut channel.replies), closing: true, ..Channel::default() };
+        let failed = std::mem::replace(channel, closing);
+        self.unconfirmed -= failed.confirms.as_ref().map_or(0, Confirms::waiting);
+        failed
+    }
+
+    // ---- exclusive queues
+
+    pub(crate) fn set_owner(&mut self, queue: QueueId, id: ConnectionId) {
+        self.owners.insert(queue, id);
+        self.get_mut(id).into_iter().for_each(|connection| _ = connection.exclusive_queues.insert(queue));
+    }
+
+    /// Whether the queue is exclusive to another connection. `by` is `None` for an administrator.
+    pub(crate) fn is_locked(&self, queue: QueueId, by: Option<Origin>) -> bool {
+        self.owners.get(&queue).is_some_and(|owner| by.is_none_or(|origin| origin.connection != *owner))
+    }
+
+    /// Takes the connection's oldest exclusive queue, which the caller deletes.
+    pub(crate) fn pop_exclusive_queue(&mut self, id: ConnectionId) -> Option<QueueId> {
+        self.get_mut(id)?.exclusive_queues.pop_first()
+    }
+
+    pub(crate) fn forget_queue(&mut self, queue: QueueId) {
+        if let Some(owner) = self.owners.remove(&queue).and_then(|owner| self.connections.get_mut(&owner)) {
+            owner.exclusive_queues.remove(&queue);
+        }
+    }
+
+    // ---- replies
+
+    /// Queues a reply. Returns whether it is the channel's first, and so may be due.
+    pub(crate) fn push_reply(&mut self, origin: Origin, reply: Reply) -> bool {
+        self.get_mut(origin.connection).into_iter().for_each(|connection| connection.waiting_bytes += reply.bytes());
+        let replies = &mut self.channel(origin).replies;
+        replies.push_back(reply);
+        replies.len() == 1
+    }
+
+    /// Removes the channel's first reply if it is due, with the consumer that it starts. `commit_gate` gives the gate of an
+    /// [`Answer::CommitAfterDeadLetters`] once that is known.
+    pub(crate) fn pop_reply(
+        &mut self,
+        origin: Origin,
+        cx: &Context,
+        commit_gate: impl FnOnce() -> Option<Index>,
+    ) -> Option<(EffectKind, Option<ConsumerId>)> {
+        let connection = self.connections.get_mut(&origin.connection)?;
+        let replies = &mut connection.channels.get_mut(&origin.channel)?.replies;
+        let reply = replies.front_mut()?;
+        if matches!(reply.answer, Answer::CommitAfterDeadLetters) {
+            (reply.gate, reply.answer) = (commit_gate()?, Answer::Known(EffectKind::TxCommitOk));
+        }
+        let (reached, gates) = match reply.confirmable {
+            true => (cx.confirmable, &mut self.confirm_gates),
+            false => (cx.committed, &mut self.commit_gates),
+        };
+        if reply.gate > reached {
+            gates.wait(reply.gate, origin);
+            return None;
+        }
+        let reply = replies.pop_front_if(|reply| matches!(reply.answer, Answer::Known(_)))?;
+        connection.waiting_bytes -= reply.bytes();
+        let Reply { answer: Answer::Known(effect), start, .. } = reply else { return None };
+        if matches!(effect, EffectKind::CloseChannel { .. }) {
+            connection.channels.remove(&origin.channel);
+        }
+        Some((effect, start))
+    }
+
+    /// The next channel with a reply whose record has been committed.
+    pub(crate) fn pop_committed(&mut self, cx: &Context) -> Option<Origin> {
+        self.commit_gates.pop_due(cx.committed)
+    }
+
+    /// The next channel with a confirm or a `tx.commit-ok` whose record has become confirmable.
+    pub(crate) fn pop_confirmable(&mut self, cx: &Context) -> Option<Origin> {
+        self.confirm_gates.pop_due(cx.confirmable)
+    }
+
+    // ---- publisher confirms; these do nothing on a channel that is not in confirm mode
+
+    pub(crate) fn unconfirmed(&self) -> usize {
+        self.unconfirmed
+    }
+
+    /// Confirms the channel's latest publish once `gate` is confirmable.
+    pub(crate) fn confirm_after(&mut self, origin: Origin, gate: Index) {
+        let Some(confirms) = &mut self.channel(origin).confirms else { return };
+        if confirms.routed(gate) {
+            self.confirm_gates.wait(gate, origin);
+        }
+        self.unconfirmed += 1;
+    }
+
+    /// Confirms a publish that no queue took. If no earlier publish waits, consecutive ones share one ack.
+    pub(crate) fn confirm_now(&mut self, origin: Origin, out: &mut Outputs) {
+        let Some(confirms) = &mut self.channel(origin).confirms else { return };
+        let (ack, alone) = (confirms.unroutable(), confirms.waiting() == 0);
+        if let Some(Effect { connection, channel, kind: EffectKind::PublisherAck { delivery_tag, multiple } }) =
+            out.effects.last_mut()
+            && alone
+            && (*connection, *channel, delivery_tag.0 + 1) == (origin.connection, origin.channel, ack.tag.0)
+        {
+            (*delivery_tag, *multiple) = (ack.tag, true);
+        } else {
+            origin.emit(EffectKind::PublisherAck { delivery_tag: ack.tag, multiple: ack.multiple }, out);
+        }
+    }
+
+    pub(crate) fn nack_now(&mut self, origin: Origin, out: &mut Outputs) {
+        let Some(confirms) = &mut self.channel(origin).confirms else { return };
+        origin.emit(EffectKind::PublisherNack { delivery_tag: confirms.refused(), multiple: false }, out);
+    }
+
+    pub(crate) fn release_confirms(&mut self, origin: Origin, cx: &Context, out: &mut Outputs) {
+        let Some(confirms) = self.find_channel(origin).and_then(|channel| channel.confirms.as_mut()) else { return };
+        let released = confirms.release(cx.confirmable);
+        if let Some(next) = confirms.first_waiting() {
+            self.confirm_gates.wait(next, origin);
+        }
+        if let Some((ack, count)) = released {
+            self.unconfirmed -= count;
+            origin.emit(EffectKind::PublisherAck { delivery_tag: ack.tag, multiple: ack.multiple }, out);
+        }
+    }
+
+    pub(crate) fn assert_consistent(&self, state: &State) {
+        let waiting: usize =
+            self.channels().filter_map(|channel| channel.confirms.as_ref()).map(Confirms::waiting).sum();
+        assert_eq!(self.unconfirmed, waiting, "unconfirmed publishes");
+        for (id, connection) in &self.connections {
+            let replies = connection.channels.values().flat_map(|channel| &channel.replies);
+            assert_eq!(connection.waiting_bytes, replies.map(Reply::bytes).sum(), "waiting replies of {id:?}");
+        }
+        assert!(self.owners.keys().all(|id| state.queue(*id).is_some()), "the owner of a deleted queue is kept");
+    }
+}

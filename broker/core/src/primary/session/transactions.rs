@@ -1,0 +1,120 @@
+//! Keeps the open transactions of all channels within their limits, and tracks those that are written but not committed.
+
+use std::collections::VecDeque;
+
+use understudy_protocol::DeliveryTag;
+use understudy_record::Index;
+
+use crate::bounds::{
+    MAX_OPEN_TRANSACTIONS_BYTES, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_COPIES, MAX_TRANSACTION_MESSAGES,
+};
+use crate::error::{self, Failure, precondition_failed};
+use crate::primary::session::connection::{Channel, HeldPublish, Transaction};
+use crate::primary::session::deliveries::Settlement;
+use crate::primary::session::sessions::Sessions;
+use crate::routing::batch::RoutedMessage;
+use crate::state::parts::part_bytes;
+
+/// Approximate memory of a held message beside its body and properties, in bytes.
+const HELD_OVERHEAD_BYTES: u64 = 256;
+
+#[derive(Debug, Default)]
+pub(crate) struct Transactions {
+    /// Channels in transactional mode.
+    channels: usize,
+    /// Memory taken by their messages.
+    bytes: u64,
+    /// The first record and the decision of each uncommitted transaction. The caller bounds the records in flight.
+    uncommitted: VecDeque<(Index, Index)>,
+}
+
+impl Transactions {
+    /// Whether any channel is in transactional mode. Publishing then has to look at its own.
+    pub(crate) fn are_in_use(&self) -> bool {
+        self.channels > 0
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(crate) fn select(&mut self, channel: &mut Channel) -> Result<(), Failure> {
+        if channel.confirms.is_some() {
+            return Err(precondition_failed("cannot switch from confirm to tx mode"));
+        }
+        self.channels += usize::from(channel.transaction.is_none());
+        channel.transaction.get_or_insert_default();
+        Ok(())
+    }
+
+    /// Holds a publish until the commit. Fails if that would exceed a limit.
+    pub(crate) fn hold_publish(&mut self, channel: &mut Channel, held: HeldPublish) -> Result<(), Failure> {
+        let Some(transaction) = &mut channel.transaction else { return Ok(()) };
+        let RoutedMessage { message, targets, .. } = &held.routed;
+        let parts = message.parts.as_deref().unwrap_or_default();
+        let bytes = HELD_OVERHEAD_BYTES + (message.properties.len() + message.body.len() + size_of_val(parts)) as u64;
+        if transaction.published.len() >= MAX_TRANSACTION_MESSAGES || transaction.bytes + bytes > MAX_TRANSACTION_BYTES
+        {
+            return Err(error::transaction_too_large(MAX_TRANSACTION_MESSAGES, MAX_TRANSACTION_BYTES));
+        }
+        if transaction.copies + targets.len() > MAX_TRANSACTION_COPIES {
+            return Err(error::transaction_too_wide(MAX_TRANSACTION_COPIES));
+        }
+        if self.bytes + bytes > MAX_OPEN_TRANSACTIONS_BYTES {
+            return Err(error::too_many_transactions(MAX_OPEN_TRANSACTIONS_BYTES));
+        }
+        self.bytes += bytes;
+        transaction.bytes += bytes;
+        transaction.copies += targets.len();
+        transaction.part_bytes += part_bytes(parts);
+        transaction.published.push(held);
+        Ok(())
+    }
+
+    /// Ends the channel's transaction and begins the next.
+    pub(crate) fn take(&mut self, channel: &mut Channel) -> Result<Transaction, Failure> {
+        let transaction = channel.transaction.as_deref_mut().map(std::mem::take);
+        let transaction = transaction.ok_or_else(|| precondition_failed("channel is not transactional"))?;
+        self.bytes -= transaction.bytes;
+        Ok(transaction)
+    }
+
+    /// Takes the transaction of a channel that has closed.
+    pub(crate) fn close(&mut self, channel: &mut Channel) -> Option<Box<Transaction>> {
+        let transaction = channel.transaction.take()?;
+        self.channels -= 1;
+        self.bytes -= transaction.bytes;
+        Some(transaction)
+    }
+
+    pub(crate) fn note_written(&mut self, first: Index, decision: Index) {
+        if first < decision {
+            self.uncommitted.push_back((first, decision));
+        }
+    }
+
+    /// The highest index up to `committed` that is not in the middle of a transaction.
+    pub(crate) fn round_down(&mut self, committed: Index) -> Index {
+        while self.uncommitted.pop_front_if(|(_, decision)| *decision <= committed).is_some() {}
+        self.uncommitted.front().map_or(committed, |(first, _)| committed.min(first.previous()))
+    }
+
+    pub(crate) fn assert_consistent(&self, sessions: &Sessions) {
+        let open = || sessions.channels().filter_map(Channel::transaction);
+        assert_eq!(self.channels, open().count(), "channels in transactional mode");
+        assert_eq!(self.bytes, open().map(|transaction| transaction.bytes).sum::<u64>(), "bytes of transactions");
+    }
+}
+
+/// Holds an ack, nack or reject until the channel's transaction commits.
+pub(crate) fn hold_settlement(
+    channel: &mut Channel,
+    tag: DeliveryTag,
+    multiple: bool,
+    settlement: Settlement,
+) -> Result<(), Failure> {
+    let Channel { transaction: Some(transaction), deliveries, .. } = channel else { return Ok(()) };
+    let taken = if multiple { deliveries.take_up_to(tag)? } else { vec![(tag.0, deliveries.take_one(tag)?)] };
+    transaction.settled.extend(taken.into_iter().map(|(tag, unacked)| (tag, unacked, settlement)));
+    Ok(())
+}

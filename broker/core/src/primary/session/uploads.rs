@@ -1,0 +1,56 @@
+//! The parts of large messages that have arrived ahead of the publish that will claim them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use understudy_record::variant::{Variant, is_broken};
+use understudy_record::{Body, PartRef, Record};
+
+use crate::bounds::MAX_UNCLAIMED_BYTES_PER_CONNECTION;
+use crate::effect::Outputs;
+use crate::error::{self, Failure};
+use crate::primary::session::connection::Channel;
+use crate::primary::session::origin::Origin;
+use crate::primary::session::sessions::Sessions;
+use crate::state::State;
+use crate::state::parts::part_bytes;
+
+#[derive(Debug, Default)]
+pub(crate) struct Uploads(BTreeMap<Origin, Vec<PartRef>>);
+
+impl Uploads {
+    /// Writes a part, unless the connection's other unclaimed parts have reached their limit.
+    pub(crate) fn add(
+        &mut self,
+        origin: Origin,
+        body: Body,
+        sessions: &Sessions,
+        state: &mut State,
+        out: &mut Outputs,
+    ) -> Result<(), Failure> {
+        let others = self.0.range(Origin::all_of(origin.connection)).filter(|(other, _)| **other != origin);
+        let unfinished: u64 = others.map(|(_, parts)| part_bytes(parts)).sum();
+        let channels = sessions.get(origin.connection).into_iter().flat_map(|connection| connection.channels.values());
+        let uncommitted: u64 =
+            channels.filter_map(Channel::transaction).map(|transaction| transaction.part_bytes).sum();
+        if unfinished + uncommitted >= MAX_UNCLAIMED_BYTES_PER_CONNECTION {
+            return Err(error::too_many_unclaimed_parts(MAX_UNCLAIMED_BYTES_PER_CONNECTION));
+        }
+        let bytes = u32::try_from(body.len()).expect("a part is far below 4 GiB");
+        let index = state.write(Record::Part { body }, out);
+        self.0.entry(origin).or_default().push(PartRef { index, bytes });
+        Ok(())
+    }
+
+    /// The parts that came on this channel since its last message.
+    pub(crate) fn take(&mut self, mut origin: Origin) -> Option<Arc<[PartRef]>> {
+        if is_broken(Variant::MixUploads) {
+            origin = *self.0.range(Origin::all_of(origin.connection)).next()?.0;
+        }
+        self.0.remove(&origin).map(Arc::from)
+    }
+
+    pub(crate) fn parts(&self) -> impl Iterator<Item = &PartRef> {
+        self.0.values().flatten()
+    }
+}

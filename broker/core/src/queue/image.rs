@@ -1,0 +1,88 @@
+//! What a snapshot's topology says about one queue: its declaration and the state that is not part of its messages.
+
+use understudy_record::variant::{Variant, is_broken};
+use understudy_record::{BasePiece, DeliveryMark, KeyedBy, QueueId, Rejection};
+
+use crate::bounds::MARKS_PER_RECORD;
+use crate::queue::Queue;
+
+/// Who reads a snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SnapshotScope {
+    /// Another replica. It learns nothing about the messages of unreplicated queues.
+    Replicated,
+    /// This replica, from a checkpoint.
+    Local,
+}
+
+#[derive(Debug)]
+pub(crate) struct QueueImage {
+    backlog: (QueueId, u64, u64),
+    declaration: BasePiece,
+    marks: Vec<DeliveryMark>,
+    /// Most queues have none.
+    further: Vec<BasePiece>,
+}
+
+impl QueueImage {
+    pub(crate) fn of(queue: &Queue, scope: SnapshotScope) -> Self {
+        let (mut backlog, mut further) = ((queue.id, 0, 0), Vec::new());
+        if scope == SnapshotScope::Local || queue.is_replicated() {
+            backlog = (queue.id, queue.len() as u64, queue.bytes());
+            further.extend(queue.key_pieces());
+            further.extend(queue.rejection_pieces());
+        }
+        further.extend(queue.had_consumer.then_some(BasePiece::Consumed { queue: queue.id }));
+        further.extend(queue.retained_pieces());
+        let declaration = BasePiece::Queue { id: queue.id, spec: queue.spec.clone() }.within(queue.vhost);
+        Self { backlog, declaration, marks: queue.marks().collect(), further }
+    }
+
+    /// The queue, with the number and bytes of the messages that the snapshot's reader is to fetch.
+    pub(crate) fn backlog(&self) -> (QueueId, u64, u64) {
+        self.backlog
+    }
+
+    /// Returns the declarations, and the pieces that must follow them.
+    pub(crate) fn into_pieces(images: impl IntoIterator<Item = Self>) -> (Vec<BasePiece>, Vec<BasePiece>) {
+        let (mut declarations, mut marks, mut further) = (Vec::new(), Vec::new(), Vec::new());
+        for image in images {
+            declarations.push(image.declaration);
+            marks.extend(image.marks);
+            further.extend(image.further);
+        }
+        further.extend(marks.chunks(MARKS_PER_RECORD).map(|marks| BasePiece::Marks { marks: marks.to_vec() }));
+        (declarations, further)
+    }
+}
+
+/// Messages in one snapshot piece: 36 KiB, far below a frame's bound.
+const RETAINED_PER_PIECE: usize = 4096;
+
+/// Rejections in one snapshot piece: 68 KiB, far below a frame's bound.
+const REJECTIONS_PER_PIECE: usize = 4096;
+
+impl Queue {
+    /// For a snapshot: the keys that are remembered whatever becomes of their messages.
+    pub(crate) fn key_pieces(&self) -> impl Iterator<Item = BasePiece> {
+        let keys = self.keys.as_deref().filter(|keys| keys.outlive_messages());
+        keys.into_iter().flat_map(|keys| keys.pieces(KeyedBy::Queue(self.id)))
+    }
+
+    /// For a snapshot.
+    pub(crate) fn rejection_pieces(&self) -> Vec<BasePiece> {
+        let all: Vec<Rejection> = self.rejected.values().copied().collect();
+        let piece = |rejections: &[Rejection]| BasePiece::Rejections { rejections: rejections.to_vec() };
+        all.chunks(REJECTIONS_PER_PIECE).map(piece).collect()
+    }
+
+    /// For a snapshot. Visits every retained message.
+    fn retained_pieces(&self) -> Vec<BasePiece> {
+        if is_broken(Variant::ForgetRetained) {
+            return Vec::new();
+        }
+        let all: Vec<_> = self.retained.reasons().collect();
+        let piece = |messages: &[_]| BasePiece::Retained { queue: self.id, messages: messages.to_vec() };
+        all.chunks(RETAINED_PER_PIECE).map(piece).collect()
+    }
+}

@@ -1,0 +1,39 @@
+//! Whether a queue is over its length limit, or would be with more messages.
+
+use crate::arguments::Overflow;
+use crate::queue::Queue;
+use crate::queue::rules::Limits;
+
+impl Queue {
+    /// One that refuses has taken what is in it, and may be beyond its limit by what came back to it: nothing of that goes.
+    pub(crate) fn drops_oldest(&self) -> bool {
+        self.rules.limits.is_some_and(|limits| limits.overflow == Overflow::DropHead)
+    }
+
+    pub(crate) fn is_too_long(&self) -> bool {
+        let passed = |limits: Limits| limits.are_passed(self.ready() as u64, self.ready_bytes());
+        self.drops_oldest() && self.rules.limits.is_some_and(passed)
+    }
+
+    /// A publish of so many messages more would be refused.
+    pub(crate) fn refuses(&self, messages: u64, bytes: u64) -> bool {
+        self.refuses_beyond(0, messages, bytes)
+    }
+
+    /// The same if consumers take `credit` messages, assumed to be of average size.
+    pub(crate) fn refuses_beyond(&self, credit: u64, messages: u64, bytes: u64) -> bool {
+        let Some(limits) = self.rules.limits.filter(|_| self.rejects_publishes()) else { return false };
+        let (messages, bytes) = (self.ready() as u64 + messages, self.ready_bytes() + bytes);
+        let left = messages.saturating_sub(credit);
+        let left_bytes = if credit == 0 { bytes } else { bytes.div_ceil(messages.max(1)) * left };
+        limits.are_passed(left + self.retained.len() as u64, left_bytes + self.retained.body_bytes())
+    }
+
+    pub(crate) fn rejects_publishes(&self) -> bool {
+        self.rules.limits.is_some_and(|limits| limits.overflow != Overflow::DropHead)
+    }
+
+    pub(crate) fn limits_bytes(&self) -> bool {
+        self.rules.limits.is_some_and(|limits| limits.bytes != u64::MAX)
+    }
+}

@@ -1,0 +1,608 @@
+//! One queue: its lanes of messages, one for each priority, and what the primary knows of it.
+//!
+//! It does not know who consumes; see the `delivery` module. What is handed out of a lane, and in which order, is in `lane`.
+
+pub(crate) mod deadlines;
+pub(crate) mod entry;
+pub(crate) mod evict;
+pub(crate) mod image;
+pub(crate) mod lane;
+pub(crate) mod lane_mark;
+pub(crate) mod length;
+pub(crate) mod marks;
+pub(crate) mod property_sizes;
+pub(crate) mod read_ahead;
+pub(crate) mod residency;
+pub(crate) mod retained;
+pub(crate) mod rules;
+pub(crate) mod scan;
+pub(crate) mod table;
+pub(crate) mod tally;
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU64;
+use std::sync::Arc;
+
+use hashbrown::{HashMap, HashSet};
+use understudy_record::variant::{Variant, is_broken};
+use understudy_record::{
+    DeathReason as Reason, HeldMessage, Index, Message, MessageKey, QueueId, QueueSpec, Rejection, Replicate, VhostId,
+};
+
+use crate::collections::slots::Slots;
+use crate::policy::selection::Settings;
+use crate::queue::entry::Entry;
+use crate::queue::lane::Lane;
+use crate::queue::residency::{Listed, ReadAheadDepth};
+use crate::queue::retained::Retained;
+use crate::queue::rules::QueueRules;
+use crate::routing::dedup_keys::{KeyRules, Keys};
+
+#[derive(Debug)]
+pub(crate) struct Queue {
+    pub(crate) id: QueueId,
+    pub(crate) vhost: VhostId,
+    pub(crate) spec: QueueSpec,
+    pub(crate) rules: QueueRules,
+    /// What it knows, if it drops duplicates.
+    pub(crate) keys: Option<Box<Keys>>,
+    /// Logged for auto-delete queues only.
+    pub(crate) had_consumer: bool,
+    /// Messages that a transaction has rejected and that are not dead-lettered yet.
+    pub(crate) rejected: BTreeMap<Index, Rejection>,
+    /// Of the lowest priority; mostly there is no other.
+    lane: Lane,
+    /// Of the priorities from 1 on, as far as there were messages.
+    upper_lanes: Vec<Lane>,
+    /// Dead letters that wait for a target. They are in no lane.
+    pub(crate) retained: Retained,
+    /// The backlog of a sync point that is still arriving.
+    backlog: Option<Backlog>,
+    /// How often each message came back after each sync point that is being sent, so that the backlog can tell its delivery
+    /// count as of the sync point: the receiver counts the later ones itself.
+    returns_since_sync: HashMap<(Index, Index), u32>,
+    reach: ReadAheadDepth,
+    listed: Listed,
+}
+
+/// What arrived early: records about messages that are still to come.
+#[derive(Debug, Default)]
+struct Backlog {
+    sync_point: Index,
+    gone: HashSet<Index>,
+    returned: HashMap<Index, u32>,
+    purges: Vec<(Index, HashSet<Index>)>,
+    retained: HashMap<Index, Reason>,
+}
+
+/// What a piece of backlog led to.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Arrival {
+    /// With its weight in bytes.
+    Added(u32),
+    /// It was settled or purged since the sync point.
+    AlreadyGone,
+    /// Above the sync point, or not below what is here, or the backlog is done.
+    OutOfPlace,
+}
+
+impl Queue {
+    /// As its arguments alone make it.
+    pub(crate) fn new(vhost: VhostId, id: QueueId, spec: QueueSpec) -> Self {
+        Self {
+            id,
+            rules: QueueRules::of(&spec.arguments, Settings::default()),
+            keys: spec.deduplicates.then(|| Box::new(Keys::new(KeyRules::of(&spec.arguments)))),
+            vhost,
+            spec,
+            had_consumer: false,
+            rejected: BTreeMap::new(),
+            lane: Lane::default(),
+            upper_lanes: Vec::new(),
+            retained: Retained::default(),
+            backlog: None,
+            returns_since_sync: HashMap::new(),
+            reach: ReadAheadDepth::default(),
+            listed: Listed::No,
+        }
+    }
+
+    /// A queue whose backlog up to `sync_point` is still to come.
+    pub(crate) fn awaiting_backlog(vhost: VhostId, id: QueueId, spec: QueueSpec, sync_point: Index) -> Self {
+        Self { backlog: Some(Backlog { sync_point, ..Backlog::default() }), ..Self::new(vhost, id, spec) }
+    }
+
+    /// Its messages are on every replica.
+    pub(crate) fn is_replicated(&self) -> bool {
+        self.spec.replicate == Replicate::All
+    }
+
+    // ---- lanes
+
+    /// The highest priority first.
+    fn lanes(&self) -> impl DoubleEndedIterator<Item = &Lane> {
+        self.upper_lanes.iter().rev().chain(std::iter::once(&self.lane))
+    }
+
+    /// The same.
+    fn lanes_mut(&mut self) -> impl DoubleEndedIterator<Item = &mut Lane> {
+        self.upper_lanes.iter_mut().rev().chain(std::iter::once(&mut self.lane))
+    }
+
+    /// The same, each with its priority.
+    fn lanes_by_priority(&self) -> impl Iterator<Item = (u8, &Lane)> {
+        (0..=u8::try_from(self.upper_lanes.len()).unwrap_or(u8::MAX)).rev().zip(self.lanes())
+    }
+
+    /// In which the message is, if it is here.
+    fn lane_of(&self, index: Index) -> &Lane {
+        self.upper_lanes.iter().find(|lane| lane.entries.contains(index.0)).unwrap_or(&self.lane)
+    }
+
+    fn lane_of_mut(&mut self, index: Index) -> &mut Lane {
+        self.upper_lanes.iter_mut().find(|lane| lane.entries.contains(index.0)).unwrap_or(&mut self.lane)
+    }
+
+    /// For messages of this priority, or the highest that the queue has.
+    fn lane_for(&mut self, priority: u8) -> &mut Lane {
+        match usize::from(priority.min(self.rules.max_priority)) {
+            0 => &mut self.lane,
+            priority => {
+                let there = self.upper_lanes.len().max(priority);
+                self.upper_lanes.resize_with(there, Lane::default);
+                &mut self.upper_lanes[priority - 1]
+            }
+        }
+    }
+
+    /// By which the message is handed out.
+    pub(crate) fn priority_of(&self, index: Index) -> u8 {
+        let place = self.upper_lanes.iter().position(|lane| lane.entries.contains(index.0));
+        place.and_then(|place| u8::try_from(place + 1).ok()).unwrap_or(0)
+    }
+
+    pub(crate) fn entry(&self, index: Index) -> Option<&Entry> {
+        self.lane_of(index).entries.get(index.0).or_else(|| self.retained.entry(index))
+    }
+
+    /// 0 if none is recorded.
+    pub(crate) fn property_size(&self, index: Index) -> u32 {
+        self.retained.property_size(index).unwrap_or_else(|| self.lane_of(index).property_size(index))
+    }
+
+    /// For a message that has just been added. Only a queue with a byte limit records it.
+    pub(crate) fn set_property_size(&mut self, index: Index, bytes: u32) {
+        if self.limits_bytes() {
+            self.lane_of_mut(index).set_property_size(index, bytes);
+            self.retained.set_property_size(index, bytes);
+        }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.lanes().map(Lane::len).sum::<usize>() + self.retained.len()
+    }
+
+    pub(crate) fn ready(&self) -> usize {
+        self.lanes().map(|lane| lane.len() - lane.unacked()).sum()
+    }
+
+    pub(crate) fn ready_bytes(&self) -> u64 {
+        self.lanes().map(Lane::ready_bytes).sum()
+    }
+
+    pub(crate) fn unacked(&self) -> usize {
+        self.lanes().map(Lane::unacked).sum()
+    }
+
+    /// Keys that it remembers.
+    pub(crate) fn remembered(&self) -> usize {
+        self.keys.as_ref().map_or(0, |keys| keys.len())
+    }
+
+    pub(crate) fn contains(&self, index: Index) -> bool {
+        self.entry(index).is_some()
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.lanes().map(Lane::bytes).sum::<u64>() + self.retained.bytes()
+    }
+
+    /// Messages that are in memory.
+    pub(crate) fn resident(&self) -> usize {
+        self.lanes().map(|lane| lane.resident).sum()
+    }
+
+    /// Oldest first.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = (Index, &Entry)> {
+        self.entries_from(Index(0))
+    }
+
+    /// With `from` and above, oldest first.
+    pub(crate) fn entries_from(&self, from: Index) -> impl Iterator<Item = (Index, &Entry)> {
+        let lanes = self.lanes().map(|lane| lane.entries.iter_after(from.0.saturating_sub(1)));
+        let before = |key: u64, best: u64| key < best;
+        interleaved(merged(lanes.collect(), before), self.retained.range(from..), before)
+    }
+
+    /// Below `before`, newest first.
+    pub(crate) fn entries_down_from(&self, before: Index) -> impl Iterator<Item = (Index, &Entry)> {
+        let lanes = self.lanes().map(|lane| lane.entries.iter_down_from(before.0));
+        let is_newer = |key: u64, best: u64| key > best;
+        interleaved(merged(lanes.collect(), is_newer), self.retained.range(..before).rev(), is_newer)
+    }
+
+    /// The entries of each lane that has any, and the retained ones.
+    pub(crate) fn into_entries(self) -> impl Iterator<Item = Slots<Entry>> {
+        let lanes = self.upper_lanes.into_iter().chain(std::iter::once(self.lane));
+        let mut retained = Slots::default();
+        self.retained.into_entries().for_each(|(index, entry)| retained.push_back(index.0, entry));
+        lanes.map(|lane| lane.entries).chain([retained]).filter(|entries| entries.len() > 0)
+    }
+
+    /// `expires`: when it leaves by itself, in milliseconds since 1970.
+    pub(crate) fn push(&mut self, index: Index, entry: Entry, priority: u8, expires: Option<NonZeroU64>) {
+        self.lane_for(priority).push(index, entry, expires);
+    }
+
+    /// What was removed; `None` if it left before.
+    pub(crate) fn remove(&mut self, index: Index) -> Option<Entry> {
+        let removed = self.remove_from_lane(index).or_else(|| self.retained.remove(index));
+        self.rejected.remove(&index);
+        if let Some(keys) = &mut self.keys {
+            keys.left(index);
+        }
+        if removed.is_none()
+            && let Some(backlog) = self.backlog.as_mut().filter(|backlog| index <= backlog.sync_point)
+            && !is_broken(Variant::ForgetEarlyDequeue)
+        {
+            backlog.gone.insert(index);
+        }
+        removed
+    }
+
+    /// The first half of retaining a message: it keeps its deduplication key.
+    pub(crate) fn remove_from_lane(&mut self, index: Index) -> Option<Entry> {
+        self.lane_of_mut(index).remove(index)
+    }
+
+    /// Remembers that a message which the backlog has yet to bring is retained.
+    pub(crate) fn retain_on_arrival(&mut self, index: Index, reason: Reason) {
+        if let Some(backlog) = self.backlog.as_mut().filter(|backlog| index <= backlog.sync_point) {
+            backlog.retained.insert(index, reason);
+        }
+    }
+
+    /// The message is stored and becomes resident; `message` gives it, told its weight.
+    pub(crate) fn load(&mut self, index: Index, message: impl FnOnce(u32) -> Arc<Message>) {
+        self.lane_of_mut(index).load(index, message);
+    }
+
+    /// The message was delivered and came back: ready again, at its old place.
+    pub(crate) fn give_back(&mut self, index: Index, syncs: &BTreeMap<Index, usize>) {
+        if self.lane_of_mut(index).give_back(index) || self.retained.count_return(index) {
+            for sync_point in syncs.range(index..).map(|(sync_point, _)| sync_point) {
+                *self.returns_since_sync.entry((*sync_point, index)).or_default() += 1;
+            }
+        } else if let Some(backlog) = self.backlog.as_mut().filter(|backlog| index <= backlog.sync_point) {
+            *backlog.returned.entry(index).or_default() += 1;
+        }
+    }
+
+    pub(crate) fn purge(&mut self, up_to: Index, except: &[Index], mut gone: impl FnMut(Index, Entry)) {
+        let except: HashSet<Index> = except.iter().copied().collect();
+        let mut keys = self.keys.take();
+        self.lanes_mut().for_each(|lane| {
+            lane.purge(up_to, &except, &mut |index, entry| {
+                keys.iter_mut().for_each(|keys| keys.left(index));
+                gone(index, entry);
+            });
+        });
+        self.keys = keys;
+        self.rejected.retain(|index, _| *index > up_to || except.contains(index));
+        if let Some(backlog) = &mut self.backlog {
+            backlog.purges.push((up_to, except));
+        }
+    }
+
+    // ---- handing out, on the primary
+
+    /// Everything is ready again, for a new primary.
+    pub(crate) fn hand_out_from_start(&mut self) {
+        self.lanes_mut().for_each(Lane::hand_out_from_start);
+    }
+
+    /// The next message to hand out: the oldest of the highest priority.
+    pub(crate) fn peek(&self) -> Option<(Index, &Entry)> {
+        if self.upper_lanes.is_empty() {
+            return self.lane.peek();
+        }
+        self.lanes().find_map(Lane::peek)
+    }
+
+    /// The first to go from a queue that is too long: the oldest of the lowest priority.
+    pub(crate) fn peek_least(&self) -> Option<(Index, &Entry)> {
+        self.lanes().rev().find_map(Lane::peek)
+    }
+
+    /// Hands out `index`, which is what [`Self::peek`] or [`Self::peek_least`] gave.
+    pub(crate) fn hand_out(&mut self, index: Index) {
+        self.lane_of_mut(index).hand_out(index);
+    }
+
+    /// Hands out any message, before anything was read ahead. Returns `false` if it is in no lane.
+    pub(crate) fn hand_out_early(&mut self, index: Index) -> bool {
+        let lane = self.lanes_mut().find(|lane| lane.entries.contains(index.0));
+        lane.map(|lane| lane.hand_out_early(index)).is_some()
+    }
+
+    pub(crate) fn has_priorities(&self) -> bool {
+        !self.upper_lanes.is_empty()
+    }
+
+    /// Ready: not handed out, or come back.
+    pub(crate) fn is_ready(&self, index: Index) -> bool {
+        self.lane_of(index).is_ready(index) && self.retained.entry(index).is_none()
+    }
+
+    /// In index order.
+    pub(crate) fn unacked_indexes(&self) -> Vec<Index> {
+        let handed_out = self.lanes().flat_map(|lane| {
+            let below = lane.entries.iter().take_while(|(key, _)| *key <= lane.cursor);
+            below.filter(|(key, _)| !lane.returned.contains(key)).map(|(key, _)| Index(key))
+        });
+        let mut handed_out: Vec<_> = handed_out.collect();
+        handed_out.sort_unstable();
+        handed_out
+    }
+
+    /// In index order.
+    pub(crate) fn ready_indexes(&self) -> Vec<Index> {
+        self.entries().map(|(index, _)| index).filter(|index| self.is_ready(*index)).collect()
+    }
+
+    // ---- expiry
+
+    /// When the message leaves by itself, in milliseconds since 1970.
+    pub(crate) fn expires(&self, index: Index) -> Option<NonZeroU64> {
+        self.lane_of(index).expires(index)
+    }
+
+    /// When the first of the ready ones leaves by itself.
+    pub(crate) fn first_deadline(&self) -> Option<NonZeroU64> {
+        self.lanes().filter_map(Lane::first_deadline).min()
+    }
+
+    /// Ready ones that are due at `now`, in no order.
+    pub(crate) fn due(&self, now: u64) -> impl Iterator<Item = Index> {
+        self.lanes().flat_map(move |lane| lane.due(now))
+    }
+
+    // ---- sync points
+
+    /// The delivery count the message had at `sync_point`, while that sync point is being sent.
+    pub(crate) fn delivery_count_at(&self, sync_point: Index, index: Index, entry: &Entry) -> u32 {
+        if self.returns_since_sync.is_empty() {
+            return entry.delivery_count;
+        }
+        let since = self.returns_since_sync.get(&(sync_point, index)).copied().unwrap_or(0);
+        entry.delivery_count.saturating_sub(since)
+    }
+
+    pub(crate) fn has_returns_since_sync(&self) -> bool {
+        !self.returns_since_sync.is_empty()
+    }
+
+    pub(crate) fn forget_sync(&mut self, sync_point: Index) {
+        self.returns_since_sync.retain(|(other, _), _| *other != sync_point);
+    }
+
+    /// A message of the backlog: older than all that are here, of its priority. It is stored.
+    pub(crate) fn arrive(&mut self, message: HeldMessage, key: Option<MessageKey>, large: bool) -> Arrival {
+        let HeldMessage { index, bytes, priority, expires_ms, .. } = message;
+        let Some(backlog) = &mut self.backlog else { return Arrival::OutOfPlace };
+        if index > backlog.sync_point {
+            return Arrival::OutOfPlace;
+        }
+        let purged = backlog.purges.iter().any(|(up_to, except)| index <= *up_to && !except.contains(&index));
+        let retained = backlog.retained.remove(&index);
+        let gone = backlog.gone.remove(&index) || purged && retained.is_none();
+        let returned = backlog.returned.remove(&index).unwrap_or(0);
+        let entry = Entry::stored(bytes, message.delivery_count.saturating_add(returned), large);
+        let bytes = entry.bytes();
+        let lane = self.lane_for(priority);
+        if gone {
+            let in_place = lane.entries.first_key().is_none_or(|lowest| lowest > index.0);
+            return if in_place { Arrival::AlreadyGone } else { Arrival::OutOfPlace };
+        }
+        let added = match retained {
+            Some(reason) => {
+                self.retained.insert(index, entry, reason);
+                true
+            }
+            None => lane.push_front(index, entry, NonZeroU64::new(expires_ms)),
+        };
+        if added {
+            if let (Some(keys), Some(key)) = (&mut self.keys, key) {
+                keys.arrive(index, key);
+            }
+            Arrival::Added(bytes)
+        } else {
+            Arrival::OutOfPlace
+        }
+    }
+
+    /// The backlog is here in full; what was kept aside for messages that never came is dropped.
+    pub(crate) fn backlog_done(&mut self) {
+        self.backlog = None;
+    }
+
+    pub(crate) fn awaits_backlog(&self) -> bool {
+        self.backlog.is_some()
+    }
+
+    /// The counts agree with the messages.
+    pub(crate) fn assert_consistent(&self) {
+        self.lanes().for_each(Lane::assert_consistent);
+        self.keys.iter().for_each(|keys| keys.assert_consistent(|index| self.contains(index)));
+        assert_eq!(self.unacked(), self.unacked_indexes().len(), "unacked of queue {}", self.id);
+    }
+}
+
+/// Merges two sequences that are each ordered by `before`.
+fn interleaved<'a>(
+    one: impl Iterator<Item = (Index, &'a Entry)>,
+    other: impl Iterator<Item = (Index, &'a Entry)>,
+    before: fn(u64, u64) -> bool,
+) -> impl Iterator<Item = (Index, &'a Entry)> {
+    let (mut one, mut other) = (one.peekable(), other.peekable());
+    std::iter::from_fn(move || match other.peek() {
+        Some((limit, _)) => one.next_if(|(index, _)| before(index.0, limit.0)).or_else(|| other.next()),
+        None => one.next(),
+    })
+}
+
+/// One sequence of several, of each the next that is `before` the others' next.
+fn merged<'a, I: Iterator<Item = (u64, &'a Entry)>>(
+    lanes: Vec<I>,
+    before: fn(u64, u64) -> bool,
+) -> impl Iterator<Item = (Index, &'a Entry)> {
+    let mut lanes: Vec<_> = lanes.into_iter().map(Iterator::peekable).collect();
+    std::iter::from_fn(move || {
+        let mut best: Option<(usize, u64)> = None;
+        if lanes.len() > 1 {
+            for (place, lane) in lanes.iter_mut().enumerate() {
+                let Some((key, _)) = lane.peek() else { continue };
+                if best.is_none_or(|(_, best)| before(*key, best)) {
+                    best = Some((place, *key));
+                }
+            }
+        }
+        let (key, entry) = lanes.get_mut(best.map_or(0, |(place, _)| place))?.next()?;
+        Some((Index(key), entry))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use understudy_protocol::FieldTable;
+    use understudy_record::{Body, ShortStr};
+
+    use super::*;
+
+    fn message() -> Message {
+        let body = Body::new(Bytes::from_static(b"four"));
+        Message {
+            exchange: ShortStr::EMPTY,
+            routing_key: ShortStr::EMPTY,
+            properties: Bytes::new(),
+            persistent: true,
+            parts: None,
+            body,
+        }
+    }
+
+    fn queue(indexes: impl IntoIterator<Item = u64>) -> Queue {
+        let name = ShortStr::from_static("q");
+        let spec = QueueSpec {
+            name,
+            durable: true,
+            exclusive: false,
+            auto_delete: false,
+            replicate: Replicate::All,
+            deduplicates: false,
+            arguments: Bytes::new(),
+        };
+        let mut queue = Queue::new(VhostId::DEFAULT, QueueId(Index(1)), spec);
+        indexes
+            .into_iter()
+            .for_each(|index| queue.push(Index(index), Entry::resident(Arc::new(message()), 4), 0, None));
+        queue
+    }
+
+    fn hand_out(queue: &mut Queue) -> Option<u64> {
+        let index = queue.peek()?.0;
+        queue.hand_out(index);
+        queue.assert_consistent();
+        Some(index.0)
+    }
+
+    /// Case T8: a message that came back takes its old place.
+    #[test]
+    fn what_comes_back_goes_to_its_old_place() {
+        let mut queue = queue([2, 3, 5]);
+        assert_eq!((hand_out(&mut queue), hand_out(&mut queue)), (Some(2), Some(3)));
+        queue.give_back(Index(3), &BTreeMap::new());
+        queue.give_back(Index(2), &BTreeMap::new());
+        assert_eq!((queue.ready(), queue.unacked()), (3, 0));
+        assert_eq!((hand_out(&mut queue), hand_out(&mut queue)), (Some(2), Some(3)));
+        assert_eq!(queue.entries().next().unwrap().1.delivery_count, 1);
+        assert_eq!((hand_out(&mut queue), hand_out(&mut queue)), (Some(5), None));
+        assert!(queue.remove(Index(3)).is_some() && queue.remove(Index(3)).is_none());
+        queue.assert_consistent();
+        assert_eq!((queue.ready(), queue.unacked(), queue.bytes()), (0, 2, 8));
+    }
+
+    #[test]
+    fn a_purge_spares_what_is_handed_out() {
+        let mut queue = queue([2, 3, 4, 9]);
+        hand_out(&mut queue);
+        let except = queue.unacked_indexes();
+        let mut gone = Vec::new();
+        queue.purge(Index(4), &except, |index, _| gone.push(index.0));
+        assert_eq!(gone, [3, 4]);
+        queue.assert_consistent();
+        assert_eq!((queue.ready(), queue.unacked()), (1, 1));
+    }
+
+    fn arrive(queue: &mut Queue, index: u64, delivery_count: u32) -> Arrival {
+        let message = HeldMessage { index: Index(index), delivery_count, bytes: 4, ..HeldMessage::default() };
+        queue.arrive(message, None, false)
+    }
+
+    /// Records about messages that the backlog has not brought yet hold when it brings them.
+    #[test]
+    fn early_records_wait_for_their_messages() {
+        let spec = queue([]).spec;
+        let mut queue = Queue::awaiting_backlog(VhostId::DEFAULT, QueueId(Index(1)), spec, Index(10));
+        queue.push(Index(12), Entry::stored(4, 0, false), 0, None);
+        queue.remove(Index(7));
+        queue.give_back(Index(6), &BTreeMap::new());
+        queue.purge(Index(4), &[Index(3)], |_, _| {});
+        assert_eq!(arrive(&mut queue, 9, 0), Arrival::Added(4));
+        assert_eq!(arrive(&mut queue, 9, 0), Arrival::OutOfPlace, "twice");
+        assert_eq!(arrive(&mut queue, 7, 0), Arrival::AlreadyGone);
+        assert_eq!(arrive(&mut queue, 6, 2), Arrival::Added(4));
+        assert_eq!(arrive(&mut queue, 4, 0), Arrival::AlreadyGone);
+        assert_eq!(arrive(&mut queue, 3, 0), Arrival::Added(4));
+        queue.backlog_done();
+        assert_eq!(arrive(&mut queue, 2, 0), Arrival::OutOfPlace, "after the end");
+        let counts: Vec<_> = queue.entries().map(|(index, entry)| (index.0, entry.delivery_count)).collect();
+        assert_eq!(counts, [(3, 0), (6, 3), (9, 0), (12, 0)]);
+        queue.assert_consistent();
+    }
+
+    /// Case T7: what came back keeps its place among those of its priority.
+    #[test]
+    fn the_highest_priority_comes_first() {
+        let mut spec = queue([]).spec;
+        spec.arguments = FieldTable::new().with("x-max-priority", 5).to_bytes().slice(4..);
+        let mut queue = Queue::new(VhostId::DEFAULT, QueueId(Index(1)), spec);
+        for (index, priority) in [(2, 0), (3, 5), (4, 200), (5, 1), (6, 0)] {
+            queue.push(Index(index), Entry::stored(4, 0, false), priority, None);
+        }
+        assert_eq!(queue.entries().map(|(index, _)| index.0).collect::<Vec<_>>(), [2, 3, 4, 5, 6]);
+        let newest: Vec<_> = queue.entries_down_from(Index(6)).map(|(index, _)| index.0).collect();
+        assert_eq!(newest, [5, 4, 3, 2]);
+        assert_eq!(queue.entries_from(Index(4)).map(|(index, _)| index.0).collect::<Vec<_>>(), [4, 5, 6]);
+        assert_eq!((hand_out(&mut queue), hand_out(&mut queue), hand_out(&mut queue)), (Some(3), Some(4), Some(5)));
+        queue.give_back(Index(5), &BTreeMap::new());
+        queue.give_back(Index(3), &BTreeMap::new());
+        assert_eq!((hand_out(&mut queue), hand_out(&mut queue), hand_out(&mut queue)), (Some(3), Some(5), Some(2)));
+        assert_eq!((queue.ready(), queue.unacked_indexes().len(), queue.priority_of(Index(4))), (1, 4, 5));
+        assert!(queue.remove(Index(4)).is_some() && queue.remove(Index(4)).is_none());
+        queue.hand_out_from_start();
+        queue.assert_consistent();
+        assert_eq!(queue.peek_least().map(|(index, _)| index), Some(Index(2)));
+    }
+}

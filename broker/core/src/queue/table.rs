@@ -1,0 +1,153 @@
+//! All queues by ID, with the totals of their messages.
+//!
+//! A queue that is borrowed mutably is counted again by the next [`Queues::recount`], so idle queues cost nothing and no code
+//! that changes a queue has to maintain the totals. In the same way, it is first copied for the scans that have not read it yet.
+
+use hashbrown::HashMap;
+use understudy_record::QueueId;
+
+use crate::queue::Queue;
+use crate::queue::image::{QueueImage, SnapshotScope};
+use crate::queue::scan::{ScanHandle, Scans};
+
+#[derive(Debug, Default)]
+pub(crate) struct Queues {
+    /// Boxed, so that growing the table moves pointers only.
+    by_id: HashMap<QueueId, Box<Slot>>,
+    /// Borrowed mutably since they were counted; includes deleted ones.
+    changed: Vec<QueueId>,
+    /// The sum of the slots' counts.
+    counted: Depth,
+    scans: Scans,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Depth {
+    pub(crate) ready: usize,
+    pub(crate) unacked: usize,
+    pub(crate) retained: usize,
+    /// All messages of replicated queues.
+    pub(crate) replicated: usize,
+}
+
+#[derive(Debug)]
+struct Slot {
+    is_changed: bool,
+    counted: Depth,
+    queue: Queue,
+}
+
+impl Depth {
+    fn of(queue: &Queue) -> Self {
+        let replicated = if queue.is_replicated() { queue.len() } else { 0 };
+        Self { ready: queue.ready(), unacked: queue.unacked(), retained: queue.retained.len(), replicated }
+    }
+
+    fn replacing(self, old: Self, new: Self) -> Self {
+        Self {
+            ready: self.ready - old.ready + new.ready,
+            unacked: self.unacked - old.unacked + new.unacked,
+            retained: self.retained - old.retained + new.retained,
+            replicated: self.replicated - old.replicated + new.replicated,
+        }
+    }
+}
+
+impl Slot {
+    fn change(&mut self, changed: &mut Vec<QueueId>, scans: &mut Scans) -> &mut Queue {
+        if !scans.is_empty() {
+            scans.preserve(&self.queue);
+        }
+        if !std::mem::replace(&mut self.is_changed, true) {
+            changed.push(self.queue.id);
+        }
+        &mut self.queue
+    }
+}
+
+impl Queues {
+    pub(crate) fn len(&self) -> usize {
+        self.by_id.len()
+    }
+
+    pub(crate) fn contains_key(&self, id: &QueueId) -> bool {
+        self.by_id.contains_key(id)
+    }
+
+    pub(crate) fn get(&self, id: &QueueId) -> Option<&Queue> {
+        self.by_id.get(id).map(|slot| &slot.queue)
+    }
+
+    pub(crate) fn get_mut(&mut self, id: &QueueId) -> Option<&mut Queue> {
+        self.by_id.get_mut(id).map(|slot| slot.change(&mut self.changed, &mut self.scans))
+    }
+
+    /// In no particular order.
+    pub(crate) fn values(&self) -> impl Iterator<Item = &Queue> {
+        self.by_id.values().map(|slot| &slot.queue)
+    }
+
+    pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut Queue> {
+        self.by_id.values_mut().map(|slot| slot.change(&mut self.changed, &mut self.scans))
+    }
+
+    pub(crate) fn oldest_first(&self) -> impl Iterator<Item = &Queue> {
+        let mut queues: Vec<_> = self.by_id.iter().map(|(id, slot)| (*id, &slot.queue)).collect();
+        queues.sort_unstable_by_key(|(id, _)| *id);
+        queues.into_iter().map(|(_, queue)| queue)
+    }
+
+    /// Oldest first, so that records do not depend on a hash table's order.
+    pub(crate) fn ids(&self) -> Vec<QueueId> {
+        let mut ids: Vec<_> = self.by_id.keys().copied().collect();
+        ids.sort_unstable();
+        ids
+    }
+
+    pub(crate) fn begin_scan(&mut self, scope: SnapshotScope) -> ScanHandle {
+        self.scans.begin(self.ids(), scope)
+    }
+
+    /// Returns the scan's next `count` queues at most, as they were when it began, and whether they were the last.
+    pub(crate) fn scan(&mut self, handle: &ScanHandle, count: usize) -> (Vec<QueueImage>, bool) {
+        self.scans.read(handle, count, |id| self.by_id.get(&id).map(|slot| &slot.queue))
+    }
+
+    /// The queue's ID is new.
+    pub(crate) fn insert(&mut self, queue: Queue) {
+        let counted = Depth::of(&queue);
+        self.counted = self.counted.replacing(Depth::default(), counted);
+        self.by_id.insert(queue.id, Box::new(Slot { is_changed: false, counted, queue }));
+    }
+
+    pub(crate) fn remove(&mut self, id: &QueueId) -> Option<Queue> {
+        let slot = self.by_id.remove(id)?;
+        self.scans.preserve(&slot.queue);
+        self.counted = self.counted.replacing(slot.counted, Depth::default());
+        if self.changed.len() > 2 * self.by_id.len() {
+            self.recount();
+        }
+        Some(slot.queue)
+    }
+
+    /// Of all queues. Visits those that have changed since the last [`Self::recount`].
+    pub(crate) fn depth(&self) -> Depth {
+        let changed = self.changed.iter().filter_map(|id| self.by_id.get(id));
+        changed.fold(self.counted, |total, slot| total.replacing(slot.counted, Depth::of(&slot.queue)))
+    }
+
+    pub(crate) fn recount(&mut self) {
+        for id in self.changed.drain(..) {
+            let Some(slot) = self.by_id.get_mut(&id) else { continue };
+            let depth = Depth::of(&slot.queue);
+            self.counted = self.counted.replacing(std::mem::replace(&mut slot.counted, depth), depth);
+            slot.is_changed = false;
+        }
+    }
+
+    pub(crate) fn assert_consistent(&self) {
+        let sum = self.values().fold(Depth::default(), |sum, queue| sum.replacing(Depth::default(), Depth::of(queue)));
+        assert_eq!(self.depth(), sum, "messages in all queues");
+        self.values().for_each(Queue::assert_consistent);
+    }
+}

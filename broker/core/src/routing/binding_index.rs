@@ -1,0 +1,104 @@
+//! Keeps the indexes of a virtual host's bindings in step: by source (in each exchange), by destination, and by age.
+//!
+//! Deleting a queue or an exchange takes effect at once, but many bindings are only hidden and then freed in slices. Readers of
+//! an exchange's bindings must therefore ask [`BindingIndex::is_live`].
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use hashbrown::HashMap;
+use understudy_record::{Binding, Destination, ShortStr};
+
+use crate::collections::arc_set::{ArcSet, remove_from};
+use crate::routing::binding_list::{BindingList, Bound, End, Hidden};
+use crate::routing::exchange::Exchange;
+
+pub(crate) type Exchanges = HashMap<ShortStr, Exchange>;
+
+#[derive(Debug, Default)]
+pub(crate) struct BindingIndex {
+    list: BindingList,
+    by_destination: HashMap<Destination, ArcSet<Bound>>,
+    /// Oldest first.
+    deleted: VecDeque<(Hidden, Deleted)>,
+}
+
+/// The bindings of one deleted queue or exchange that are not freed yet.
+#[derive(Debug)]
+struct Deleted {
+    bindings: Vec<Arc<Bound>>,
+    /// Their source, if that was deleted. Dropping it with its routes would take as long as freeing them all.
+    source: Option<Exchange>,
+}
+
+impl BindingIndex {
+    /// The binding's source is in `exchanges`, and has no live binding that equals it.
+    pub(crate) fn insert(&mut self, exchanges: &mut Exchanges, binding: Binding) {
+        let Some(source) = exchanges.get_mut(&binding.source) else { return };
+        let bound = self.list.push(binding);
+        source.bind(&bound);
+        self.by_destination.entry(bound.destination.clone()).or_default().insert(bound);
+    }
+
+    /// Does nothing if it was removed before.
+    pub(crate) fn remove(&mut self, exchanges: &mut Exchanges, bound: &Arc<Bound>) {
+        self.list.remove(bound);
+        remove_from(&mut self.by_destination, &bound.destination, bound);
+        if let Some(source) = exchanges.get_mut(&bound.source) {
+            source.unbind(bound);
+        }
+    }
+
+    /// Removes the bindings of an exchange that has been taken out of `exchanges`. Frees them if they are `at_once` at most.
+    pub(crate) fn delete_source(&mut self, exchanges: &mut Exchanges, mut source: Exchange, at_once: usize) {
+        let end = End::Source(source.spec.name.clone());
+        self.delete(exchanges, end, Deleted { bindings: source.take_bindings(), source: Some(source) }, at_once);
+    }
+
+    /// The same for the bindings that lead to a deleted queue or exchange.
+    pub(crate) fn delete_destination(&mut self, exchanges: &mut Exchanges, destination: Destination, at_once: usize) {
+        let Some(bindings) = self.by_destination.remove(&destination) else { return };
+        let deleted = Deleted { bindings: bindings.into_vec(), source: None };
+        self.delete(exchanges, End::Destination(destination), deleted, at_once);
+    }
+
+    fn delete(&mut self, exchanges: &mut Exchanges, end: End, deleted: Deleted, at_once: usize) {
+        if deleted.bindings.len() <= at_once {
+            deleted.bindings.iter().for_each(|bound| self.remove(exchanges, bound));
+        } else {
+            self.deleted.push_back((self.list.hide(end), deleted));
+        }
+    }
+
+    /// Frees up to `count` hidden bindings.
+    pub(crate) fn free_deleted(&mut self, exchanges: &mut Exchanges, count: usize) {
+        let Some((hidden, mut deleted)) = self.deleted.pop_front() else { return };
+        for bound in deleted.bindings.drain(deleted.bindings.len().saturating_sub(count)..) {
+            self.remove(exchanges, &bound);
+            deleted.source.iter_mut().for_each(|source| source.unbind(&bound));
+        }
+        match deleted.bindings.is_empty() {
+            true => self.list.forget(hidden),
+            false => self.deleted.push_front((hidden, deleted)),
+        }
+    }
+
+    pub(crate) fn has_deleted(&self) -> bool {
+        !self.deleted.is_empty()
+    }
+
+    pub(crate) fn is_live(&self, bound: &Bound) -> bool {
+        self.list.is_live(bound)
+    }
+
+    /// In no particular order.
+    pub(crate) fn to(&self, destination: &Destination) -> impl Iterator<Item = &Binding> + use<'_> {
+        let all = self.by_destination.get(destination).into_iter().flat_map(ArcSet::iter);
+        all.filter(|bound| self.is_live(bound)).map(|bound| &***bound)
+    }
+
+    /// The live bindings as of now, oldest first.
+    pub(crate) fn snapshot(&self) -> impl Iterator<Item = Binding> + use<> {
+        self.list.clone().into_live()
+    }
+}

@@ -1,0 +1,239 @@
+//! Exchanges and how each kind finds the bindings a message takes. It does not follow bindings from exchange to exchange;
+//! that is the `vhost` module.
+
+use std::cell::OnceCell;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hashbrown::{HashMap, HashSet};
+use understudy_protocol::{FieldTable, FieldValue};
+use understudy_record::{Binding, ExchangeKind, ExchangeSpec, Index, Replicate, ShortStr, VhostId};
+
+use crate::arguments::{self, ALTERNATE_EXCHANGE};
+use crate::collections::arc_set::{ArcSet, remove_from};
+use crate::policy::keys;
+use crate::policy::selection::Settings;
+use crate::routing::batch::RoutingBatch;
+use crate::routing::binding_list::{Bound, Like};
+use crate::routing::dedup_keys::{KeyRules, Keys, headers_of};
+use crate::routing::header_index::HeaderIndex;
+use crate::routing::topic::TopicTrie;
+
+/// Exchanges that exist without a record. The default exchange, `""`, is none of them: it has no bindings, only the names
+/// of all queues.
+pub(crate) const BUILT_IN: [(&str, ExchangeKind); 5] = [
+    ("amq.direct", ExchangeKind::Direct),
+    ("amq.fanout", ExchangeKind::Fanout),
+    ("amq.headers", ExchangeKind::Headers),
+    ("amq.match", ExchangeKind::Headers),
+    ("amq.topic", ExchangeKind::Topic),
+];
+
+#[derive(Debug)]
+pub(crate) struct Exchange {
+    pub(crate) spec: ExchangeSpec,
+    /// Of the record that declared it, or a later one: whoever saw that commit saw this exchange.
+    pub(crate) declared: Index,
+    /// Those of which this is the source, including hidden ones: see `binding_index`.
+    bindings: HashSet<Arc<Bound>>,
+    routes: Routes,
+    /// Where a message goes that none of the bindings takes.
+    alternate: Option<ShortStr>,
+    /// What it has seen, if it drops duplicates.
+    pub(crate) keys: Option<Box<Keys>>,
+}
+
+#[derive(Debug)]
+enum Routes {
+    Direct(HashMap<ShortStr, ArcSet<Bound>>),
+    /// All bindings.
+    Fanout,
+    Topic(TopicTrie),
+    Headers(Box<HeaderIndex>),
+}
+
+/// What routing looks at. The headers are decoded when the first exchange asks for them.
+pub(crate) struct Routed<'a> {
+    pub(crate) routing_key: &'a ShortStr,
+    /// The message is routed by each of these, too: all others than that one, each once.
+    more_keys: Vec<&'a ShortStr>,
+    pub(crate) properties: &'a Bytes,
+    pub(crate) headers: OnceCell<FieldTable>,
+    batch: &'a RoutingBatch,
+}
+
+impl<'a> Routed<'a> {
+    /// `batch`: with which others it is routed.
+    pub(crate) fn new(
+        routing_key: &'a ShortStr,
+        more_keys: &'a [ShortStr],
+        properties: &'a Bytes,
+        batch: &'a RoutingBatch,
+    ) -> Self {
+        // Nearly always there are none.
+        let mut more_keys: Vec<_> = more_keys.iter().filter(|key| *key != routing_key).collect();
+        more_keys.sort_unstable();
+        more_keys.dedup();
+        Self { routing_key, more_keys, properties, headers: OnceCell::new(), batch }
+    }
+
+    pub(crate) fn has_one_key(&self) -> bool {
+        self.more_keys.is_empty()
+    }
+
+    /// Each once.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &'a ShortStr> {
+        std::iter::once(self.routing_key).chain(self.more_keys.iter().copied())
+    }
+
+    fn headers(&self) -> &FieldTable {
+        self.headers.get_or_init(|| headers_of(self.properties))
+    }
+}
+
+impl Exchange {
+    pub(crate) fn new(spec: ExchangeSpec, declared: Index) -> Self {
+        let routes = match spec.kind {
+            ExchangeKind::Direct => Routes::Direct(HashMap::new()),
+            ExchangeKind::Fanout | ExchangeKind::MessageDeduplication => Routes::Fanout,
+            ExchangeKind::Topic => Routes::Topic(TopicTrie::default()),
+            ExchangeKind::Headers => Routes::Headers(Box::default()),
+        };
+        let alternate = own_alternate(&spec);
+        let keys = spec.deduplicates.then(|| Box::new(Keys::new(KeyRules::of(&spec.arguments))));
+        Self { spec, declared, bindings: HashSet::new(), routes, alternate, keys }
+    }
+
+    /// Those of a virtual host that was created by that record.
+    pub(crate) fn built_in(created: Index) -> impl Iterator<Item = Self> {
+        BUILT_IN.iter().map(move |(name, kind)| {
+            let (name, arguments) = (ShortStr::from_static(name), Bytes::new());
+            let spec = ExchangeSpec {
+                name,
+                kind: *kind,
+                durable: true,
+                auto_delete: false,
+                internal: false,
+                replicate: Replicate::All,
+                deduplicates: false,
+                arguments,
+            };
+            Self::new(spec, created)
+        })
+    }
+
+    pub(crate) fn is_built_in(&self) -> bool {
+        BUILT_IN.iter().any(|(name, _)| name.as_bytes() == self.spec.name.as_bytes())
+    }
+
+    pub(crate) fn bindings(&self) -> impl Iterator<Item = &Arc<Bound>> {
+        self.bindings.iter()
+    }
+
+    /// By its policies, if its arguments do not say.
+    pub(crate) fn renew_alternate(&mut self, settings: Settings<'_>) {
+        let by_policy = || settings.text(keys::ALTERNATE_EXCHANGE).and_then(|name| ShortStr::try_from(name).ok());
+        self.alternate = own_alternate(&self.spec).or_else(by_policy);
+    }
+
+    pub(crate) fn alternate(&self) -> Option<&ShortStr> {
+        self.alternate.as_ref()
+    }
+
+    pub(crate) fn find(&self, binding: &Binding) -> Option<&Arc<Bound>> {
+        self.bindings.get(&Like(binding))
+    }
+
+    /// Their routes stay until [`Self::unbind`].
+    pub(crate) fn take_bindings(&mut self) -> Vec<Arc<Bound>> {
+        self.bindings.drain().collect()
+    }
+
+    /// An equal binding, which can only be a hidden one, keeps its route until [`Self::unbind`].
+    pub(crate) fn bind(&mut self, binding: &Arc<Bound>) {
+        self.bindings.replace(binding.clone());
+        match &mut self.routes {
+            Routes::Direct(by_key) => by_key.entry(binding.routing_key.clone()).or_default().insert(binding.clone()),
+            Routes::Fanout => {}
+            Routes::Topic(trie) => trie.insert(binding.clone()),
+            Routes::Headers(index) => index.insert(binding.clone()),
+        }
+    }
+
+    /// Removes this very binding, not an equal one.
+    pub(crate) fn unbind(&mut self, binding: &Arc<Bound>) {
+        if let Some(other) = self.bindings.take(binding).filter(|found| !Arc::ptr_eq(found, binding)) {
+            self.bindings.insert(other);
+        }
+        match &mut self.routes {
+            Routes::Direct(by_key) => remove_from(by_key, &binding.routing_key, binding),
+            Routes::Fanout => {}
+            Routes::Topic(trie) => trie.remove(binding),
+            Routes::Headers(index) => index.remove(binding),
+        }
+    }
+
+    /// It knows the message already, and drops it.
+    pub(crate) fn drops(&self, vhost: VhostId, message: &Routed<'_>) -> bool {
+        let Some(keys) = &self.keys else { return false };
+        !message.batch.pass(vhost, &self.spec.name, keys, message.headers())
+    }
+
+    pub(crate) fn header_index(&self) -> Option<&HeaderIndex> {
+        match &self.routes {
+            Routes::Headers(index) => Some(index),
+            _ => None,
+        }
+    }
+
+    /// Calls `found` with every binding that `message` takes, once for each. Returns the steps of the search beyond those.
+    pub(crate) fn for_each_match<'a>(&'a self, message: &Routed<'_>, found: impl FnMut(&'a Arc<Bound>)) -> usize {
+        match &self.routes {
+            Routes::Direct(by_key) => {
+                message.keys().filter_map(|key| by_key.get(key)).flat_map(ArcSet::iter).for_each(found);
+                message.more_keys.len()
+            }
+            Routes::Fanout => {
+                self.bindings.iter().for_each(found);
+                0
+            }
+            Routes::Topic(trie) if message.has_one_key() => trie.for_each_match(message.routing_key.as_bytes(), found),
+            Routes::Topic(trie) => trie.for_each_match_of_any(message.keys().map(ShortStr::as_bytes), found),
+            Routes::Headers(index) if index.is_empty() => 0,
+            Routes::Headers(index) => index.for_each_match(message.headers(), found),
+        }
+    }
+}
+
+fn own_alternate(spec: &ExchangeSpec) -> Option<ShortStr> {
+    let arguments = arguments::decode(&spec.arguments);
+    let alternate = arguments.as_ref().and_then(|table| table.get(ALTERNATE_EXCHANGE)).and_then(FieldValue::as_bytes);
+    alternate.cloned().and_then(ShortStr::new).map(|name| name.detached())
+}
+
+#[cfg(test)]
+mod tests {
+    use understudy_record::{Destination, QueueId};
+
+    use super::*;
+    use crate::routing::binding_list::BindingList;
+
+    #[test]
+    fn each_binding_is_found_once_whatever_the_keys() {
+        let keys = ["a", "b", "a", "c", "b"].map(ShortStr::from_static);
+        let (properties, batch) = (Bytes::new(), RoutingBatch::at(0));
+        let routed = Routed::new(&keys[0], &keys, &properties, &batch);
+        assert_eq!(routed.keys().count(), 3);
+        for mut exchange in Exchange::built_in(Index(0)) {
+            for routing_key in ["a", "b"].map(ShortStr::from_static) {
+                let (source, destination) = (exchange.spec.name.clone(), Destination::Queue(QueueId(Index(1))));
+                let binding = Binding { source, destination, routing_key, arguments: Bytes::new() };
+                exchange.bind(&BindingList::default().push(binding));
+            }
+            let mut found = Vec::new();
+            exchange.for_each_match(&routed, |binding| found.push(binding.routing_key.to_string()));
+            found.sort();
+            assert_eq!(found, ["a", "b"], "{}", exchange.spec.name);
+        }
+    }
+}

@@ -1,0 +1,12 @@
+//! Exchanges and their bindings: which destinations a message matches. Queues are known by ID only.
+
+pub(crate) mod batch;
+pub(crate) mod bcc_storage;
+pub(crate) mod binding_index;
+pub(crate) mod binding_list;
+pub(crate) mod cc_bcc;
+pub(crate) mod dedup_keys;
+pub(crate) mod exchange;
+pub(crate) mod header_index;
+pub(crate) mod headers;
+pub(crate) mod topic;

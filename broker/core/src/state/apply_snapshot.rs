@@ -1,0 +1,172 @@
+//! Sync points: how a replica starts from the middle of the log. The primary's side reads topology and backlog; the other
+//! side takes the pieces, mixed with the live records that follow the sync point.
+//!
+//! The backlog is read as it is now, not as it was at the sync point: what was settled since is simply not there. So a piece
+//! may show the effect of records the receiver has not applied yet, and records may arrive before the message they are
+//! about. Both are harmless: settling a message that is not there is no error, and what arrives early is kept aside
+//! (see [`crate::queue`]). Parts of large messages that nobody has claimed are part of the topology, as of the sync point;
+//! those of a message come before it. This module does not know how pieces travel or who asked for them.
+
+use understudy_record::{BasePiece, HeldMessage, Index, MessageKey, QueueId};
+
+use crate::queue::entry::message_bytes;
+use crate::queue::{Arrival, Queue};
+use crate::routing::dedup_keys::headers_of;
+use crate::state::error::ApplyError;
+use crate::state::incoming::Placement;
+use crate::state::vhost::detached_queue;
+use crate::state::{SnapshotState, State};
+
+impl State {
+    pub(crate) fn apply_base(&mut self, piece: BasePiece) -> Result<(), ApplyError> {
+        let (vhost, piece) = piece.in_vhost();
+        match (self.snapshot, piece) {
+            (_, BasePiece::Start { sync_point, .. }) => {
+                let sync_point = sync_point.index;
+                *self = Self::default();
+                self.snapshot = SnapshotState::Topology { sync_point };
+                (self.last_index, self.topology_index) = (sync_point, sync_point);
+                Ok(())
+            }
+            (SnapshotState::Topology { sync_point }, BasePiece::Vhost { id, spec }) => {
+                if self.vhosts.named(&spec.name).is_some() || self.vhosts.get(id).is_some() {
+                    return Err(ApplyError::Exists { index: sync_point, name: spec.name });
+                }
+                self.vhosts.add(id, &spec);
+                Ok(())
+            }
+            (SnapshotState::Topology { sync_point }, BasePiece::Admin(change)) => self.administer(sync_point, &change),
+            (SnapshotState::Topology { sync_point }, BasePiece::Exchange(spec)) => {
+                self.vhost_mut(sync_point, vhost)?.declare_exchange(sync_point, &spec)
+            }
+            (SnapshotState::Topology { sync_point }, BasePiece::Queue { id, spec }) => {
+                let named = self.vhost_mut(sync_point, vhost)?.names.contains_key(&spec.name);
+                if named || self.queues.contains_key(&id) {
+                    return Err(ApplyError::Exists { index: sync_point, name: spec.name });
+                }
+                if id.0 > sync_point {
+                    return Err(ApplyError::Base { what: "a queue declared after the sync point" });
+                }
+                self.add_queue(Queue::awaiting_backlog(vhost, id, detached_queue(&spec), sync_point));
+                Ok(())
+            }
+            (SnapshotState::Topology { sync_point }, BasePiece::Binding(binding)) => {
+                self.bind(sync_point, vhost, &binding)
+            }
+            (SnapshotState::Topology { .. }, BasePiece::Parts { message: Index(0), parts }) => {
+                parts.into_iter().for_each(|part| self.parts.add(part.index, part.bytes));
+                Ok(())
+            }
+            (SnapshotState::Topology { .. }, BasePiece::Writer { store }) => {
+                self.writers = [None, Some(store)];
+                Ok(())
+            }
+            (SnapshotState::Topology { .. }, BasePiece::Time { wall_ms }) => {
+                self.wall_ms = wall_ms;
+                Ok(())
+            }
+            (SnapshotState::Topology { sync_point }, BasePiece::Marks { marks }) => self.set_marks(sync_point, &marks),
+            (SnapshotState::Topology { sync_point }, BasePiece::Rejections { rejections }) => {
+                self.restore_rejections(sync_point, &rejections)
+            }
+            (SnapshotState::Topology { .. }, BasePiece::MarksBegin { unmarked_up_to }) => {
+                self.begin_version_4(unmarked_up_to);
+                Ok(())
+            }
+            (SnapshotState::Topology { sync_point }, BasePiece::Retained { queue, messages }) => {
+                self.retain(sync_point, queue, &messages)
+            }
+            (SnapshotState::Backlog { .. }, BasePiece::PropertySizes { queue, sizes }) => {
+                self.set_property_sizes(queue, sizes);
+                Ok(())
+            }
+            (SnapshotState::Topology { sync_point }, BasePiece::Consumed { queue }) => {
+                self.known_queue_mut(sync_point, queue)?.had_consumer = true;
+                Ok(())
+            }
+            (SnapshotState::Topology { .. }, BasePiece::Keys { of, keys }) => self.take_keys(vhost, of, &keys),
+            (SnapshotState::Backlog { .. }, BasePiece::Keys { keys, .. }) => {
+                self.expected_keys = keys.into_iter().map(|held| (Index(held.place), held.key)).collect();
+                Ok(())
+            }
+            (SnapshotState::Topology { sync_point }, BasePiece::TopologyEnd) => {
+                self.snapshot = SnapshotState::Backlog { sync_point };
+                Ok(())
+            }
+            (
+                SnapshotState::Backlog { .. },
+                BasePiece::Message { queue, index, delivery_count, expires_ms, message },
+            ) => {
+                let bytes = message_bytes(&message);
+                let Placement { priority, property_bytes, .. } = Placement::of(&message.properties);
+                if let Some(parts) = &message.parts {
+                    self.parts.expect(index, parts);
+                }
+                let keys = self.queues.get(&queue).and_then(|queue| queue.keys.as_deref());
+                let key = keys.and_then(|keys| keys.key_of(&headers_of(&message.properties)));
+                self.arrive(queue, HeldMessage { index, delivery_count, bytes, priority, expires_ms }, key)?;
+                self.set_property_sizes(queue, [(index, property_bytes)]);
+                Ok(())
+            }
+            // Its bytes are in the log, and the message that has it is still to come.
+            (SnapshotState::Backlog { .. }, BasePiece::Part { .. }) => Ok(()),
+            (SnapshotState::Backlog { .. }, BasePiece::Parts { message, parts }) if message != Index(0) => {
+                self.parts.expect(message, &parts);
+                Ok(())
+            }
+            (SnapshotState::Backlog { .. }, BasePiece::Held { queue, messages }) => {
+                let keys = std::mem::take(&mut self.expected_keys);
+                let mut messages = messages.into_iter();
+                messages.try_for_each(|message| self.arrive(queue, message, keys.get(&message.index).copied()))
+            }
+            (SnapshotState::Backlog { .. }, BasePiece::QueueDone { queue }) => {
+                if let Some(queue) = self.queues.get_mut(&queue) {
+                    queue.backlog_done();
+                }
+                Ok(())
+            }
+            (SnapshotState::Backlog { .. }, BasePiece::End { floor }) => {
+                if self.queues.values().any(Queue::awaits_backlog) {
+                    return Err(ApplyError::Base { what: "the end before every queue was done" });
+                }
+                self.parts.forget_expected();
+                (self.snapshot, self.floor) = (SnapshotState::Complete, floor);
+                Ok(())
+            }
+            (SnapshotState::Topology { .. }, _) => {
+                Err(ApplyError::Base { what: "backlog before the end of the topology" })
+            }
+            (SnapshotState::Backlog { .. }, _) => Err(ApplyError::Base { what: "topology after its end" }),
+            (SnapshotState::None | SnapshotState::Complete, _) => {
+                Err(ApplyError::Base { what: "a piece without a start" })
+            }
+        }
+    }
+
+    fn set_property_sizes(&mut self, queue: QueueId, sizes: impl IntoIterator<Item = (Index, u32)>) {
+        if let Some(queue) = self.queues.get_mut(&queue) {
+            sizes.into_iter().for_each(|(index, bytes)| queue.set_property_size(index, bytes));
+        }
+    }
+
+    /// A message of the backlog. What it says is in the log, or about to be.
+    fn arrive(&mut self, queue: QueueId, message: HeldMessage, key: Option<MessageKey>) -> Result<(), ApplyError> {
+        // A queue that is gone was deleted since the sync point; what is still on its way for it means nothing.
+        let Some(queue) = self.queues.get_mut(&queue) else { return Ok(()) };
+        let large = self.parts.of(message.index).is_some();
+        let remembered = queue.remembered();
+        let arrival = queue.arrive(message, key, large);
+        self.remembered = self.remembered + queue.remembered() - remembered;
+        match arrival {
+            Arrival::Added(bytes) => {
+                self.tally.arrive(bytes);
+                if large {
+                    self.parts.hold(message.index);
+                }
+            }
+            Arrival::AlreadyGone => {}
+            Arrival::OutOfPlace => return Err(ApplyError::Base { what: "a message not older than those here" }),
+        }
+        Ok(())
+    }
+}

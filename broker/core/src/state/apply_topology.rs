@@ -1,0 +1,188 @@
+//! Applies the records that change virtual hosts, exchanges, queues, bindings, accounts and policies.
+
+use understudy_record::{Admin, Binding, Destination, Index, QueueId, QueueSpec, Record, VhostId};
+
+use crate::policy::selection::AffectedNames;
+use crate::queue::Queue;
+use crate::queue::rules::QueueRules;
+use crate::state::State;
+use crate::state::error::ApplyError;
+use crate::state::parts::release;
+use crate::state::vhost::{Vhost, detached_queue};
+
+/// Units of [`Work`] for a record that changes the topology.
+pub(crate) const TOPOLOGY_WORK: usize = 8;
+
+impl State {
+    /// Policies affect replicated state, so their rules change at the same record on all replicas.
+    pub(crate) fn begin_version_4(&mut self, unmarked_up_to: Index) {
+        self.unmarked_up_to = Some(unmarked_up_to);
+        self.changed_rules.clear();
+        for id in self.vhosts.iter().map(|vhost| vhost.id).collect::<Vec<_>>() {
+            if let Some(affected) = self.vhosts.get_mut(id).and_then(|vhost| vhost.policies.begin_version_4()) {
+                self.renew_rules(id, &affected);
+            }
+        }
+    }
+
+    /// In one virtual host.
+    pub(super) fn change(&mut self, index: Index, vhost: VhostId, record: &Record) -> Result<(), ApplyError> {
+        match record {
+            Record::ExchangeDeclare(spec) => self.vhost_mut(index, vhost)?.declare_exchange(index, spec),
+            Record::ExchangeDelete { name } => {
+                self.remembered -= self.vhost_mut(index, vhost)?.delete_exchange(index, name)?;
+                self.note_unbinding(vhost);
+                Ok(())
+            }
+            Record::QueueDeclare(spec) => self.declare_queue(index, vhost, spec),
+            Record::Bind(binding) => self.bind(index, vhost, binding),
+            Record::Unbind(binding) => self.vhost_mut(index, vhost)?.unbind(index, binding),
+            _ => Err(ApplyError::NotInVhost { index }),
+        }
+    }
+
+    fn declare_queue(&mut self, index: Index, vhost: VhostId, spec: &QueueSpec) -> Result<(), ApplyError> {
+        if self.vhost_mut(index, vhost)?.names.contains_key(&spec.name) {
+            return Err(ApplyError::Exists { index, name: spec.name.clone() });
+        }
+        self.add_queue(Queue::new(vhost, QueueId(index), detached_queue(spec)));
+        Ok(())
+    }
+
+    /// Its virtual host is there.
+    pub(crate) fn add_queue(&mut self, mut queue: Queue) {
+        if let Some(vhost) = self.vhosts.get(queue.vhost).filter(|vhost| !vhost.policies.is_empty()) {
+            queue.rules = QueueRules::of(&queue.spec.arguments, vhost.policies.of_queue(&queue.spec));
+        }
+        self.counts.add(&queue);
+        if let Some(vhost) = self.vhosts.get_mut(queue.vhost) {
+            vhost.names.insert(queue.spec.name.clone(), queue.id);
+            vhost.sorted_names.insert(queue.spec.name.clone(), queue.id);
+        }
+        self.queues.insert(queue);
+    }
+
+    pub(super) fn delete_queue(&mut self, index: Index, id: QueueId) -> Result<(), ApplyError> {
+        let queue = self.take_out_queue(id).ok_or(ApplyError::UnknownQueue { index, queue: id })?;
+        if let Some(vhost) = self.vhosts.get_mut(queue.vhost) {
+            vhost.names.remove(&queue.spec.name);
+            vhost.sorted_names.remove(&queue.spec.name);
+            vhost.unbind_destination(Destination::Queue(id));
+        }
+        self.note_unbinding(queue.vhost);
+        self.deleted.extend(queue.into_entries());
+        Ok(())
+    }
+
+    /// It is left to its virtual host to forget the name and the bindings.
+    fn take_out_queue(&mut self, id: QueueId) -> Option<Queue> {
+        let mut queue = self.queues.remove(&id)?;
+        self.counts.remove(&queue);
+        self.remembered -= queue.remembered();
+        self.evictable.remove(&mut queue);
+        Some(queue)
+    }
+
+    /// Frees at least `messages` of the deleted queues' messages, or all of them.
+    pub(crate) fn free_deleted(&mut self, messages: usize) {
+        let mut freed = 0;
+        while freed < messages
+            && let Some(entries) = self.deleted.front_mut()
+        {
+            for (index, entry) in entries.take_first_ring() {
+                release(&mut self.tally, &mut self.parts, Index(index), &entry);
+                freed += 1;
+            }
+            self.deleted.pop_front_if(|entries| entries.len() == 0);
+        }
+        self.work.add(freed);
+    }
+
+    fn note_unbinding(&mut self, vhost: VhostId) {
+        if self.vhosts.get(vhost).is_some_and(Vhost::has_deleted_bindings) {
+            self.unbinding.insert(vhost);
+        }
+    }
+
+    /// Frees up to `count` bindings of deleted queues and exchanges.
+    pub(crate) fn free_deleted_bindings(&mut self, count: usize) {
+        let Some(id) = self.unbinding.pop_first() else { return };
+        self.vhosts.get_mut(id).into_iter().for_each(|vhost| vhost.free_deleted_bindings(count));
+        self.note_unbinding(id);
+    }
+
+    pub(crate) fn bind(&mut self, index: Index, vhost: VhostId, binding: &Binding) -> Result<(), ApplyError> {
+        if let Destination::Queue(id) = &binding.destination
+            && self.known_queue(index, *id)?.vhost != vhost
+        {
+            return Err(ApplyError::UnknownQueue { index, queue: *id });
+        }
+        self.vhost_mut(index, vhost)?.bind(index, binding)
+    }
+
+    pub(crate) fn administer(&mut self, index: Index, change: &Admin) -> Result<(), ApplyError> {
+        self.changed_rules.clear();
+        match change {
+            Admin::VhostCreate(spec) => {
+                if self.vhosts.named(&spec.name).is_some() {
+                    return Err(ApplyError::Exists { index, name: spec.name.clone() });
+                }
+                self.vhosts.add(VhostId(index), spec);
+                if self.is_version_4() {
+                    self.vhost_mut(index, VhostId(index))?.policies.begin_version_4();
+                }
+            }
+            Admin::VhostDelete { vhost: id } => {
+                let vhost = self.vhosts.remove(*id).ok_or(ApplyError::UnknownVhost { index, vhost: *id })?;
+                self.remembered -= vhost.remembered();
+                for queue in vhost.names.into_values() {
+                    if let Some(queue) = self.take_out_queue(queue) {
+                        self.deleted.extend(queue.into_entries());
+                    }
+                }
+                self.accounts.forget_vhost(*id);
+            }
+            Admin::PolicyPut { vhost, operator, policy } => {
+                let affected = self.vhost_mut(index, *vhost)?.policies.put(*operator, policy);
+                self.renew_rules(*vhost, &affected);
+            }
+            Admin::PolicyDelete { vhost, operator, name } => {
+                let affected = self.vhost_mut(index, *vhost)?.policies.delete(*operator, name);
+                let unknown = ApplyError::UnknownPolicy { index, name: name.clone() };
+                self.renew_rules(*vhost, &affected.ok_or(unknown)?);
+            }
+            Admin::VhostLimits { vhost, limits } => self.vhost_mut(index, *vhost)?.limits = *limits,
+            Admin::DefaultQueueType { vhost, queue_type } => {
+                self.vhost_mut(index, *vhost)?.default_queue_type = *queue_type;
+            }
+            Admin::GlobalParameter { name, value } if value.is_empty() => _ = self.global_parameters.remove(name),
+            Admin::GlobalParameter { name, value } => _ = self.global_parameters.insert(name.detached(), value.clone()),
+            change => {
+                if let Admin::PermissionPut { vhost, .. } | Admin::TopicPermissionPut { vhost, .. } = change {
+                    self.vhost_mut(index, *vhost)?;
+                }
+                self.accounts.apply(index, change)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// As its policies are now.
+    fn renew_rules(&mut self, vhost: VhostId, affected: &AffectedNames) {
+        let Some(vhost) = self.vhosts.get_mut(vhost) else { return };
+        vhost.renew_alternates(affected);
+        self.work.add(vhost.exchanges.len());
+        let candidates = vhost.sorted_names.starting_with(affected.common_prefix()).inspect(|_| self.work.add(1));
+        for (_, id) in candidates.filter(|(name, _)| affected.has(name)) {
+            let Some(queue) = self.queues.get_mut(id) else { continue };
+            self.counts.remove(queue);
+            let rules = QueueRules::of(&queue.spec.arguments, vhost.policies.of_queue(&queue.spec));
+            self.work.add(TOPOLOGY_WORK);
+            if rules != queue.rules {
+                self.changed_rules.push((*id, rules.expires != queue.rules.expires));
+            }
+            queue.rules = rules;
+            self.counts.add(queue);
+        }
+    }
+}

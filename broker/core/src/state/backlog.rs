@@ -1,0 +1,162 @@
+//! Reads the messages of a snapshot: for a replica that resyncs, or by reference for a checkpoint.
+
+use std::num::NonZeroU64;
+use std::sync::Arc;
+
+use understudy_record::{BacklogCursor, HeldKey, HeldMessage, Index, Message, PartRef, QueueId};
+
+use crate::state::State;
+
+/// Part of a queue's backlog.
+#[derive(Debug)]
+pub struct BacklogChunk {
+    /// Newest message first, each after its parts.
+    pub items: Vec<BacklogItem>,
+    pub next: BacklogCursor,
+    /// Nothing older is left.
+    pub done: bool,
+    /// The lists of the parts in `items`: as long as they are held, the parts stay in the log.
+    pub held: Vec<Arc<[PartRef]>>,
+}
+
+impl BacklogChunk {
+    /// These parts from where `from` says on, up to about `max_bytes`.
+    pub fn of_parts(parts: &Arc<[PartRef]>, from: BacklogCursor, max_bytes: usize) -> Self {
+        let mut chunk = Self { items: Vec::new(), next: from, done: false, held: vec![parts.clone()] };
+        let mut room = max_bytes as u64;
+        chunk.done = chunk.add_parts(Index(0), parts, &mut room, usize::MAX);
+        chunk
+    }
+
+    pub fn messages(&self) -> impl Iterator<Item = &BacklogMessage> {
+        self.items.iter().filter_map(|item| match item {
+            BacklogItem::Message(message) => Some(message),
+            BacklogItem::Part(_) => None,
+        })
+    }
+
+    /// The message's parts that have not been read, as long as there is room; `false` if some are left.
+    fn add_parts(&mut self, message: Index, parts: &[PartRef], room: &mut u64, max_items: usize) -> bool {
+        let read = self.next.begun.filter(|(begun, _)| *begun == message).map_or(0, |(_, read)| read);
+        for (at, part) in parts.iter().enumerate().skip(read) {
+            if *room == 0 || self.items.len() >= max_items {
+                self.next.begun = Some((message, at));
+                return false;
+            }
+            *room = room.saturating_sub(part.bytes.into());
+            self.items.push(BacklogItem::Part(*part));
+        }
+        self.next.begun = Some((message, parts.len()));
+        true
+    }
+}
+
+/// What a backlog is sent as.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BacklogItem {
+    /// Of the next message; the log has it under its index.
+    Part(PartRef),
+    Message(BacklogMessage),
+}
+
+/// A message of a queue's backlog.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BacklogMessage {
+    pub index: Index,
+    /// How often it was delivered and came back, as of the sync point.
+    pub delivery_count: u32,
+    /// When it leaves by itself, in milliseconds since 1970; 0: never.
+    pub expires_ms: u64,
+    /// `None`: it is not in memory; the log has it under its index.
+    pub message: Option<Arc<Message>>,
+    /// What it weighs: body and properties, in bytes.
+    pub bytes: u32,
+}
+
+/// Part of a queue's backlog by reference, for a [`BasePiece::Held`].
+#[derive(Debug)]
+pub struct HeldChunk {
+    /// Of the large ones among the messages: for a [`BasePiece::Parts`] each, before the messages.
+    pub parts: Vec<(Index, Arc<[PartRef]>)>,
+    /// Of the messages, in a queue that drops their duplicates: for a [`BasePiece::Keys`] before the messages.
+    pub keys: Vec<HeldKey>,
+    /// Newest first.
+    pub messages: Vec<HeldMessage>,
+    /// Nothing older is left.
+    pub done: bool,
+}
+
+impl State {
+    pub(crate) fn backlog_chunk(
+        &self,
+        id: QueueId,
+        from: BacklogCursor,
+        sync_point: Index,
+        max_bytes: usize,
+        max_items: usize,
+    ) -> BacklogChunk {
+        let mut chunk = BacklogChunk { items: Vec::new(), next: from, done: true, held: Vec::new() };
+        let Some(queue) = self.queues.get(&id).filter(|queue| queue.is_replicated()) else { return chunk };
+        let mut entries = queue.entries_down_from(from.before.min(sync_point.next())).peekable();
+        let mut room = max_bytes as u64;
+        while chunk.items.len() < max_items && room > 0 {
+            let Some((index, entry)) = entries.peek().copied() else { break };
+            if let Some(parts) = self.parts.of(index).filter(|_| entry.is_large()) {
+                chunk.held.push(parts.clone());
+                let whole = chunk.add_parts(index, parts, &mut room, max_items);
+                if !whole || room == 0 || chunk.items.len() >= max_items {
+                    break;
+                }
+            }
+            entries.next();
+            room = room.saturating_sub(entry.memory_bytes().into());
+            let delivery_count = queue.delivery_count_at(sync_point, index, entry);
+            let (message, bytes) = (entry.message().cloned(), entry.bytes());
+            let expires_ms = queue.expires(index).map_or(0, NonZeroU64::get);
+            let message = BacklogMessage { index, delivery_count, expires_ms, message, bytes };
+            chunk.items.push(BacklogItem::Message(message));
+            chunk.next = index.into();
+        }
+        chunk.done = entries.peek().is_none();
+        chunk
+    }
+
+    pub(crate) fn held_chunk(&self, id: QueueId, before: Index, sync_point: Index, max_messages: usize) -> HeldChunk {
+        let (mut parts, mut keys, mut messages) = (Vec::new(), Vec::new(), Vec::new());
+        let Some(queue) = self.queues.get(&id) else { return HeldChunk { parts, keys, messages, done: true } };
+        let known = queue.keys.as_deref().filter(|known| !known.outlive_messages());
+        let mut entries = queue.entries_down_from(before.min(sync_point.next()));
+        messages.reserve(max_messages.min(queue.len()));
+        messages.extend(entries.by_ref().take(max_messages).map(|(index, entry)| {
+            if entry.is_large() {
+                parts.extend(self.parts.of(index).map(|parts| (index, parts.clone())));
+            }
+            if let Some(key) = known.and_then(|known| known.of(index)) {
+                keys.push(HeldKey { place: index.0, key, expires_ms: 0 });
+            }
+            let delivery_count = queue.delivery_count_at(sync_point, index, entry);
+            let (priority, expires_ms) = (queue.priority_of(index), queue.expires(index).map_or(0, NonZeroU64::get));
+            HeldMessage { index, delivery_count, bytes: entry.bytes(), priority, expires_ms }
+        }));
+        HeldChunk { done: entries.next().is_none(), parts, keys, messages }
+    }
+
+    /// Starts a snapshot at the last index, which it returns.
+    pub(crate) fn begin_snapshot(&mut self) -> Index {
+        debug_assert!(!self.is_amid_transaction(), "a snapshot between a transaction's records loses them");
+        *self.open_snapshots.entry(self.last_index).or_default() += 1;
+        self.last_index
+    }
+
+    pub(crate) fn end_snapshot(&mut self, sync_point: Index) {
+        let Some(users) = self.open_snapshots.get_mut(&sync_point) else { return };
+        *users -= 1;
+        if *users == 0 {
+            self.open_snapshots.remove(&sync_point);
+            let returned = self.queues.values().filter(|queue| queue.has_returns_since_sync());
+            for id in returned.map(|queue| queue.id).collect::<Vec<_>>() {
+                self.queues.get_mut(&id).into_iter().for_each(|queue| queue.forget_sync(sync_point));
+            }
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! Exports the state as definitions, and the users who may log in.
+
+use understudy_record::{BasePiece, Binding, Destination, QueueType, ShortStr, UserSpec, VhostId};
+
+use crate::definitions::{BindingDefinition, Definitions, Login, UserDefinition, VhostDefinition};
+use crate::state::State;
+
+impl State {
+    /// `topology`: with exchanges, queues and bindings. Visits all there is.
+    pub(crate) fn definitions(&self, topology: bool) -> Definitions {
+        let name = |id: VhostId| self.vhosts.get(id).map(|vhost| vhost.name().clone());
+        let vhosts = self.vhosts.iter();
+        let vhosts = vhosts.map(|vhost| VhostDefinition { spec: vhost.spec.clone(), limits: vhost.limits }).collect();
+        let users = self.accounts.users().map(|(name, user)| {
+            let spec = UserSpec { name: name.clone(), password: user.password.clone(), tags: user.tags.clone() };
+            UserDefinition { spec, limits: user.limits }
+        });
+        let permissions = self.accounts.permissions();
+        let permissions =
+            permissions.filter_map(|(user, vhost, allowed)| Some((user.clone(), name(vhost)?, allowed.clone())));
+        let topics = self.accounts.topic_permissions();
+        let topics = topics.filter_map(|(user, vhost, exchange, allowed)| {
+            Some((user.clone(), name(vhost)?, exchange.clone(), allowed.clone()))
+        });
+        let policies = self.vhosts.iter().flat_map(|vhost| {
+            vhost.policies.iter().map(|(operator, policy)| (vhost.name().clone(), operator, policy.clone()))
+        });
+        let typed = self.vhosts.iter().filter(|vhost| vhost.default_queue_type != QueueType::Classic);
+        let mut definitions = Definitions {
+            default_queue_types: typed.map(|vhost| (vhost.name().clone(), vhost.default_queue_type)).collect(),
+            global_parameters: self.global_parameters.clone().into_iter().collect(),
+            vhosts,
+            users: users.collect(),
+            has_open_guest: self.accounts.has_open_guest(),
+            permissions: permissions.collect(),
+            topic_permissions: topics.collect(),
+            policies: policies.collect(),
+            ..Definitions::default()
+        };
+        if topology {
+            self.define_topology(&mut definitions);
+        }
+        definitions
+    }
+
+    fn define_topology(&self, definitions: &mut Definitions) {
+        for piece in self.topology() {
+            let (vhost, piece) = piece.in_vhost();
+            let Some(vhost) = self.vhosts.get(vhost).map(|vhost| vhost.name().clone()) else { continue };
+            match piece {
+                BasePiece::Exchange(spec) => definitions.exchanges.push((vhost, spec)),
+                BasePiece::Queue { spec, .. } if !spec.exclusive => {
+                    definitions.queues.push((vhost, spec));
+                }
+                BasePiece::Binding(binding) => {
+                    definitions.bindings.extend(self.define_binding(vhost, binding));
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn define_binding(&self, vhost: ShortStr, binding: Binding) -> Option<BindingDefinition> {
+        let Binding { source, destination, routing_key, arguments } = binding;
+        let (destination, to_queue) = match destination {
+            Destination::Queue(queue) => {
+                let queue = self.queues.get(&queue).filter(|queue| !queue.spec.exclusive)?;
+                (queue.spec.name.clone(), true)
+            }
+            Destination::Exchange(name) => (name, false),
+        };
+        Some(BindingDefinition { vhost, source, destination, to_queue, routing_key, arguments })
+    }
+
+    /// Who may log in, if that is not what it was at the change of that number; and the number of this one.
+    pub(crate) fn login_since(&self, version: Option<u64>) -> Option<(u64, Login)> {
+        let accounts = &self.accounts;
+        (version != Some(accounts.version())).then(|| {
+            let users = accounts.users().map(|(name, user)| (name.clone(), user.password.clone())).collect();
+            (accounts.version(), Login { users, has_open_guest: accounts.has_open_guest() })
+        })
+    }
+}

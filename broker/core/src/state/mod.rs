@@ -1,0 +1,297 @@
+//! The replicated state, which changes only by applying records in index order, or the pieces of a snapshot.
+//!
+//! The primary and the backups run the same code, so it decides nothing and knows nothing of clients. Outside this folder
+//! only the bookkeeping that is not replicated can be changed: which messages are handed out, and which are in memory.
+
+pub(crate) mod accounts;
+pub(crate) mod apply;
+pub(crate) mod apply_features;
+pub(crate) mod apply_snapshot;
+pub(crate) mod apply_topology;
+pub(crate) mod apply_transaction;
+pub(crate) mod backlog;
+pub(crate) mod digest;
+pub(crate) mod divergence;
+pub(crate) mod error;
+pub(crate) mod export;
+pub(crate) mod incoming;
+pub(crate) mod parts;
+pub(crate) mod scrub;
+pub(crate) mod topology;
+pub(crate) mod vhost;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use hashbrown::HashMap;
+use understudy_record::{
+    Binding, Destination, Index, Message, MessageKey, PartRef, QueueId, SeenKey, ShortStr, StoreId, VhostId,
+};
+
+use crate::collections::slots::Slots;
+use crate::queue::Queue;
+use crate::queue::entry::Entry;
+use crate::queue::evict::Evictable;
+use crate::queue::table::Queues;
+use crate::queue::tally::Tally;
+use crate::routing::exchange::Routed;
+use crate::state::accounts::Accounts;
+use crate::state::divergence::Difference;
+use crate::state::incoming::Staged;
+use crate::state::parts::Parts;
+use crate::state::vhost::{Vhost, Vhosts};
+use crate::work::Work;
+
+#[derive(Debug, Default)]
+pub(crate) struct State {
+    vhosts: Vhosts,
+    queues: Queues,
+    /// The messages of deleted queues, until they are freed.
+    deleted: VecDeque<Slots<Entry>>,
+    /// Virtual hosts that may have bindings of deleted queues and exchanges left to free.
+    unbinding: BTreeSet<VhostId>,
+    /// The queues whose rules the last change of policies changed, each with whether `expires` changed.
+    changed_rules: Vec<(QueueId, bool)>,
+    work: Work,
+    accounts: Accounts,
+    last_index: Index,
+    /// The last record that changed exchanges, queues or bindings.
+    topology_index: Index,
+    snapshot: SnapshotState,
+    /// Up to this record the sync point that the state was built from shows effects of later ones.
+    floor: Index,
+    /// The first difference from the primary that a scrub has found.
+    divergence: Option<Difference>,
+    /// Sync points that are being read, for replicas that start over and for checkpoints, with how many read each.
+    open_snapshots: BTreeMap<Index, usize>,
+    tally: Tally,
+    parts: Parts,
+    evictable: Evictable,
+    counts: QueueCounts,
+    /// The stores of the last epoch's primary and of the one before, as far as they are known.
+    writers: [Option<StoreId>; 2],
+    /// What time it is, as the last primary to say it said: in milliseconds since 1970. 0: nobody has.
+    wall_ms: u64,
+    /// Of the transaction whose decision is next.
+    staged: Vec<Staged>,
+    /// What passed exchanges with the message whose record is next.
+    seen: Vec<SeenKey>,
+    /// Keys that queues and exchanges remember, in number.
+    remembered: usize,
+    /// Of the messages of the sync point's next piece.
+    expected_keys: HashMap<Index, MessageKey>,
+    /// Messages up to this index may have been delivered without a delivery mark. `None`: marks are not in use.
+    unmarked_up_to: Option<Index>,
+    /// JSON text by name.
+    global_parameters: BTreeMap<ShortStr, String>,
+}
+
+/// How far the state has been built from a sync point.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum SnapshotState {
+    /// Not built from a sync point: the log is here from its beginning.
+    #[default]
+    None,
+    Topology {
+        sync_point: Index,
+    },
+    Backlog {
+        sync_point: Index,
+    },
+    Complete,
+}
+
+/// How many queues use each feature, so that publishing skips the features that none uses.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct QueueCounts {
+    pub(crate) unreplicated: usize,
+    pub(crate) limited: usize,
+    /// With a message TTL.
+    pub(crate) expiring: usize,
+    pub(crate) deduplicating: usize,
+}
+
+impl QueueCounts {
+    fn add(&mut self, queue: &Queue) {
+        self.used_by(queue).for_each(|count| *count += 1);
+    }
+
+    fn remove(&mut self, queue: &Queue) {
+        self.used_by(queue).for_each(|count| *count -= 1);
+    }
+
+    fn used_by(&mut self, queue: &Queue) -> impl Iterator<Item = &mut usize> {
+        let counts = [
+            (&mut self.unreplicated, !queue.is_replicated()),
+            (&mut self.limited, queue.rules.limits.is_some()),
+            (&mut self.expiring, queue.rules.message_ttl.is_some()),
+            (&mut self.deduplicating, queue.keys.is_some()),
+        ];
+        counts.into_iter().filter_map(|(count, is_used)| is_used.then_some(count))
+    }
+}
+
+impl State {
+    pub(crate) fn last_index(&self) -> Index {
+        self.last_index
+    }
+
+    pub(crate) fn topology_index(&self) -> Index {
+        self.topology_index
+    }
+
+    pub(crate) fn queue(&self, id: QueueId) -> Option<&Queue> {
+        self.queues.get(&id)
+    }
+
+    pub(crate) fn queue_named(&self, vhost: VhostId, name: &ShortStr) -> Option<&Queue> {
+        self.queue(*self.vhost(vhost).names.get(name)?)
+    }
+
+    pub(crate) fn queues(&self) -> &Queues {
+        &self.queues
+    }
+
+    pub(crate) fn counts(&self) -> QueueCounts {
+        self.counts
+    }
+
+    pub(crate) fn vhosts(&self) -> &Vhosts {
+        &self.vhosts
+    }
+
+    pub(crate) fn accounts(&self) -> &Accounts {
+        &self.accounts
+    }
+
+    pub(crate) fn global_parameters(&self) -> &BTreeMap<ShortStr, String> {
+        &self.global_parameters
+    }
+
+    pub(crate) fn parts(&self) -> &Parts {
+        &self.parts
+    }
+
+    pub(crate) fn tally(&self) -> &Tally {
+        &self.tally
+    }
+
+    pub(crate) fn work(&self) -> &Work {
+        &self.work
+    }
+
+    pub(crate) fn wall_ms(&self) -> u64 {
+        self.wall_ms
+    }
+
+    pub(crate) fn unmarked_up_to(&self) -> Option<Index> {
+        self.unmarked_up_to
+    }
+
+    pub(crate) fn remembered_keys(&self) -> usize {
+        self.remembered
+    }
+
+    pub(crate) fn is_snapshot_complete(&self) -> bool {
+        matches!(self.snapshot, SnapshotState::None | SnapshotState::Complete)
+    }
+
+    pub(crate) fn is_amid_transaction(&self) -> bool {
+        !self.staged.is_empty() || !self.seen.is_empty()
+    }
+
+    /// Whether the primaries of the last two epochs had different stores.
+    pub(crate) fn has_new_writer(&self) -> bool {
+        self.writers[0] != self.writers[1]
+    }
+
+    /// Whether deleted queues and exchanges still have messages or bindings to free.
+    pub(crate) fn has_deleted(&self) -> bool {
+        !self.deleted.is_empty() || !self.unbinding.is_empty()
+    }
+
+    pub(crate) fn is_durable(&self, id: QueueId) -> bool {
+        self.queue(id).is_some_and(|queue| queue.spec.durable)
+    }
+
+    /// The queues that a message reaches, in order, each once.
+    pub(crate) fn route(&self, vhost: VhostId, exchange: &ShortStr, message: &Routed<'_>) -> Vec<QueueId> {
+        self.vhost(vhost).route(exchange, message, &self.work)
+    }
+
+    /// Of a connection, or a queue.
+    pub(crate) fn vhost(&self, id: VhostId) -> &Vhost {
+        self.vhosts.get(id).expect("with a virtual host its queues are deleted and its connections closed")
+    }
+
+    /// In no order.
+    pub(crate) fn bindings_to(&self, vhost: VhostId, destination: &Destination) -> impl Iterator<Item = &Binding> {
+        self.vhosts.get(vhost).into_iter().flat_map(move |vhost| vhost.bindings_to(destination))
+    }
+
+    /// Whether the log has reached cluster version 4, which every primary begins with [`Record::MarksBegin`].
+    pub(crate) fn is_version_4(&self) -> bool {
+        self.unmarked_up_to.is_some()
+    }
+
+    /// The queue's messages are its primary's alone.
+    pub(crate) fn is_unreplicated(&self, queue: QueueId) -> bool {
+        // Mostly there is none, and nothing to look up.
+        self.counts.unreplicated > 0 && self.queues.get(&queue).is_some_and(|queue| !queue.is_replicated())
+    }
+
+    // ---- bookkeeping that is not replicated
+
+    pub(crate) fn queue_mut(&mut self, id: QueueId) -> Option<&mut Queue> {
+        self.queues.get_mut(&id)
+    }
+
+    pub(crate) fn queues_mut(&mut self) -> &mut Queues {
+        &mut self.queues
+    }
+
+    /// Hands out the queue's next message, which may then be evicted.
+    pub(crate) fn hand_out(&mut self, id: QueueId, index: Index) {
+        let Some(queue) = self.queues.get_mut(&id) else { return };
+        queue.hand_out(index);
+        self.evictable.note(queue);
+    }
+
+    /// Some of the queue's messages in memory are needed less than before.
+    pub(crate) fn note_evictable(&mut self, id: QueueId) {
+        self.queues.get_mut(&id).into_iter().for_each(|queue| self.evictable.note(queue));
+    }
+
+    pub(crate) fn evict(&mut self, stored: Index, budget: u64, has_consumers: impl Fn(QueueId) -> bool) -> bool {
+        self.evictable.evict(&mut self.queues, &mut self.tally, stored, budget, has_consumers)
+    }
+
+    /// A message is read back into a queue, if it is still there for somebody to ask for it.
+    pub(crate) fn load(&mut self, queue: QueueId, index: Index, message: Message) {
+        let Some(queue) = self.queues.get_mut(&queue).filter(|queue| queue.is_wanted(index)) else { return };
+        queue.load(index, |bytes| self.tally.load(index, bytes, message));
+        self.evictable.note(queue);
+    }
+
+    /// Keeps the parts in the log for as long as anyone holds this list.
+    pub(crate) fn pin_parts(&mut self, parts: Arc<[PartRef]>) {
+        self.parts.retire(parts);
+    }
+
+    pub(crate) fn pinned_parts(&mut self) -> Vec<PartRef> {
+        self.free_deleted(usize::MAX);
+        self.parts.pinned()
+    }
+
+    pub(crate) fn take_changed_rules(&mut self) -> Vec<(QueueId, bool)> {
+        std::mem::take(&mut self.changed_rules)
+    }
+
+    pub(crate) fn take_divergence(&mut self) -> Option<Difference> {
+        self.divergence.take()
+    }
+
+    pub(crate) fn take_work(&mut self) -> usize {
+        self.work.take()
+    }
+}

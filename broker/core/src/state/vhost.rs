@@ -1,0 +1,341 @@
+//! Virtual hosts: each has its own exchanges, names of queues, and bindings; nothing is routed from one to another. The queues
+//! themselves, which are known by their ids, are the state's.
+//!
+//! The default one, `/`, exists without a record and cannot be deleted; it stands apart, so that finding it costs nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hashbrown::{HashMap, HashSet};
+use understudy_record::{
+    BasePiece, Binding, Destination, ExchangeSpec, Index, KeyedBy, QueueId, QueueSpec, QueueType, ShortStr, VhostId,
+    VhostLimits, VhostSpec,
+};
+
+use crate::bounds::BINDINGS_PER_SLICE;
+use crate::command::DEFAULT_VHOST;
+use crate::policy::name_prefix::SortedNames;
+use crate::policy::selection::{AffectedNames, Policies, Target};
+use crate::routing::binding_index::{BindingIndex, Exchanges};
+use crate::routing::binding_list::Bound;
+use crate::routing::dedup_keys::Keys;
+use crate::routing::exchange::{Exchange, Routed};
+use crate::state::error::ApplyError;
+use crate::work::Work;
+
+/// Trie nodes, comparisons or matching bindings that make one unit of [`Work`].
+const ROUTING_STEPS_PER_UNIT: usize = 4;
+
+#[derive(Debug)]
+pub(crate) struct Vhost {
+    pub(crate) id: VhostId,
+    pub(crate) spec: VhostSpec,
+    pub(crate) limits: VhostLimits,
+    pub(crate) default_queue_type: QueueType,
+    pub(crate) policies: Policies,
+    pub(crate) exchanges: Exchanges,
+    /// Of its queues.
+    pub(crate) names: HashMap<ShortStr, QueueId>,
+    /// The same, for policies.
+    pub(crate) sorted_names: SortedNames,
+    bindings: BindingIndex,
+}
+
+impl Vhost {
+    /// With the exchanges that each has.
+    pub(crate) fn new(id: VhostId, spec: VhostSpec) -> Self {
+        let exchanges = Exchange::built_in(id.0).map(|exchange| (exchange.spec.name.clone(), exchange)).collect();
+        let (limits, policies) = (VhostLimits::default(), Policies::default());
+        Self {
+            id,
+            spec,
+            limits,
+            default_queue_type: QueueType::default(),
+            policies,
+            exchanges,
+            names: HashMap::new(),
+            sorted_names: SortedNames::default(),
+            bindings: BindingIndex::default(),
+        }
+    }
+
+    pub(crate) fn name(&self) -> &ShortStr {
+        &self.spec.name
+    }
+
+    pub(crate) fn declare_exchange(&mut self, index: Index, spec: &ExchangeSpec) -> Result<(), ApplyError> {
+        if self.exchanges.contains_key(&spec.name) {
+            return Err(ApplyError::Exists { index, name: spec.name.clone() });
+        }
+        let spec = ExchangeSpec { name: spec.name.detached(), arguments: detached(&spec.arguments), ..*spec };
+        let mut exchange = Exchange::new(spec, index);
+        exchange.renew_alternate(self.policies.of(Target::Exchange, &exchange.spec.name));
+        self.exchanges.insert(exchange.spec.name.clone(), exchange);
+        Ok(())
+    }
+
+    /// Of its exchanges, as its policies are now.
+    pub(crate) fn renew_alternates(&mut self, affected: &AffectedNames) {
+        for exchange in self.exchanges.values_mut().filter(|exchange| affected.has(&exchange.spec.name)) {
+            exchange.renew_alternate(self.policies.of(Target::Exchange, &exchange.spec.name));
+        }
+    }
+
+    /// How many keys it remembered.
+    pub(crate) fn delete_exchange(&mut self, index: Index, name: &ShortStr) -> Result<usize, ApplyError> {
+        let exchange = match self.exchanges.get(name) {
+            Some(exchange) if !exchange.is_built_in() => self.exchanges.remove(name),
+            _ => None,
+        };
+        let exchange = exchange.ok_or_else(|| ApplyError::UnknownExchange { index, name: name.clone() })?;
+        let remembered = exchange.keys.as_ref().map_or(0, |keys| keys.len());
+        self.bindings.delete_source(&mut self.exchanges, exchange, BINDINGS_PER_SLICE);
+        self.unbind_destination(Destination::Exchange(name.detached()));
+        Ok(remembered)
+    }
+
+    /// A queue that is named as destination is there, and is one of this virtual host's.
+    pub(crate) fn bind(&mut self, index: Index, binding: &Binding) -> Result<(), ApplyError> {
+        if let Destination::Exchange(name) = &binding.destination
+            && !self.exchanges.contains_key(name)
+        {
+            return Err(ApplyError::UnknownExchange { index, name: name.clone() });
+        }
+        let Some(source) = self.exchanges.get(&binding.source) else {
+            return Err(ApplyError::UnknownExchange { index, name: binding.source.clone() });
+        };
+        if self.is_bound(binding) {
+            return Err(ApplyError::Binding { index, source_exchange: binding.source.clone() });
+        }
+        let binding = detached_binding(source.spec.name.clone(), binding);
+        self.bindings.insert(&mut self.exchanges, binding);
+        Ok(())
+    }
+
+    pub(crate) fn unbind(&mut self, index: Index, binding: &Binding) -> Result<(), ApplyError> {
+        let unknown = || ApplyError::Binding { index, source_exchange: binding.source.clone() };
+        let bound = self.find(binding).ok_or_else(unknown)?.clone();
+        self.bindings.remove(&mut self.exchanges, &bound);
+        Ok(())
+    }
+
+    pub(crate) fn unbind_destination(&mut self, destination: Destination) {
+        self.bindings.delete_destination(&mut self.exchanges, destination, BINDINGS_PER_SLICE);
+    }
+
+    /// Frees up to `count` bindings of deleted queues and exchanges.
+    pub(crate) fn free_deleted_bindings(&mut self, count: usize) {
+        self.bindings.free_deleted(&mut self.exchanges, count);
+    }
+
+    // ---- reading
+
+    pub(crate) fn has_deleted_bindings(&self) -> bool {
+        self.bindings.has_deleted()
+    }
+
+    pub(crate) fn is_bound(&self, binding: &Binding) -> bool {
+        self.find(binding).is_some()
+    }
+
+    fn find(&self, binding: &Binding) -> Option<&Arc<Bound>> {
+        self.exchanges.get(&binding.source)?.find(binding).filter(|bound| self.bindings.is_live(bound))
+    }
+
+    pub(crate) fn has_bindings(&self, source: &Exchange) -> bool {
+        source.bindings().any(|bound| self.bindings.is_live(bound))
+    }
+
+    /// If the source is a headers exchange: some of its bindings, including all whose arguments have the same values.
+    pub(crate) fn similar_bindings(&self, binding: &Binding) -> Option<impl Iterator<Item = &Binding>> {
+        let similar = self.exchanges.get(&binding.source)?.header_index()?.similar(binding);
+        Some(similar.filter(|bound| self.bindings.is_live(bound)).map(|bound| &**bound))
+    }
+
+    /// In no order.
+    pub(crate) fn bindings_to(&self, destination: &Destination) -> impl Iterator<Item = &Binding> {
+        self.bindings.to(destination)
+    }
+
+    /// All bindings as of now, oldest first.
+    pub(crate) fn binding_snapshot(&self) -> impl Iterator<Item = Binding> + use<> {
+        self.bindings.snapshot()
+    }
+
+    /// Exchanges that have a binding to `destination`, in order, each once.
+    pub(crate) fn sources_of(&self, destination: &Destination) -> Vec<ShortStr> {
+        let mut sources = BTreeSet::new();
+        sources.extend(self.bindings_to(destination).map(|binding| &binding.source));
+        sources.into_iter().cloned().collect()
+    }
+
+    /// The queues that a message published to `exchange` reaches, in order, each once. Bindings from exchange to exchange are
+    /// followed, and where an exchange has none that takes it its alternate; each exchange is visited once, so cycles end.
+    pub(crate) fn route(&self, exchange: &ShortStr, message: &Routed<'_>, work: &Work) -> Vec<QueueId> {
+        if exchange.is_empty() && message.has_one_key() {
+            return self.names.get(message.routing_key).copied().into_iter().collect();
+        }
+        // Each binding leads here once at most, whatever the keys.
+        let mut targets = Vec::new();
+        let mut onward = NextExchanges::default();
+        let mut steps = self.collect_matches(exchange, message, &mut targets, &mut onward);
+        let mut visited = 0;
+        while let Some(next) = onward.order.get(visited).copied() {
+            visited += 1;
+            if next != exchange {
+                steps += self.collect_matches(next, message, &mut targets, &mut onward);
+            }
+        }
+        work.add(visited + (steps + targets.len()) / ROUTING_STEPS_PER_UNIT);
+        if targets.len() > 1 {
+            targets.sort_unstable();
+            targets.dedup();
+        }
+        targets
+    }
+
+    /// Returns the steps of the search.
+    fn collect_matches<'a>(
+        &'a self,
+        name: &ShortStr,
+        message: &Routed<'_>,
+        targets: &mut Vec<QueueId>,
+        onward: &mut NextExchanges<'a>,
+    ) -> usize {
+        if name.is_empty() {
+            targets.extend(message.keys().filter_map(|key| self.names.get(key)));
+            return message.keys().count();
+        }
+        let Some(exchange) = self.exchanges.get(name) else { return 0 };
+        let (mut taken, mut steps) = (false, 0);
+        if !exchange.drops(self.id, message) {
+            steps = exchange.for_each_match(message, |binding| {
+                if !self.bindings.is_live(binding) {
+                    return;
+                }
+                taken = true;
+                match &binding.destination {
+                    Destination::Queue(queue) => targets.push(*queue),
+                    Destination::Exchange(next) => onward.add(next),
+                }
+            });
+        }
+        if let Some(alternate) = exchange.alternate().filter(|_| !taken) {
+            onward.add(alternate);
+        }
+        steps
+    }
+}
+
+/// The exchanges that a message goes on to, in the order in which they were found, each once.
+#[derive(Default)]
+struct NextExchanges<'a> {
+    order: Vec<&'a ShortStr>,
+    known: HashSet<&'a ShortStr>,
+}
+
+impl<'a> NextExchanges<'a> {
+    fn add(&mut self, exchange: &'a ShortStr) {
+        if self.known.insert(exchange) {
+            self.order.push(exchange);
+        }
+    }
+}
+
+/// All there are.
+#[derive(Debug)]
+pub(crate) struct Vhosts {
+    default: Vhost,
+    others: BTreeMap<VhostId, Vhost>,
+    by_name: HashMap<ShortStr, VhostId>,
+}
+
+impl Default for Vhosts {
+    fn default() -> Self {
+        let name = ShortStr::from_static(DEFAULT_VHOST);
+        let by_name = [(name.clone(), VhostId::DEFAULT)].into();
+        let spec = VhostSpec { name, description: "Default virtual host".to_owned(), tags: Vec::new() };
+        Self { default: Vhost::new(VhostId::DEFAULT, spec), others: BTreeMap::new(), by_name }
+    }
+}
+
+impl Vhosts {
+    pub(crate) fn get(&self, id: VhostId) -> Option<&Vhost> {
+        if id == VhostId::DEFAULT { Some(&self.default) } else { self.others.get(&id) }
+    }
+
+    pub(crate) fn get_mut(&mut self, id: VhostId) -> Option<&mut Vhost> {
+        if id == VhostId::DEFAULT { Some(&mut self.default) } else { self.others.get_mut(&id) }
+    }
+
+    pub(crate) fn named(&self, name: &ShortStr) -> Option<&Vhost> {
+        self.by_name.get(name).and_then(|id| self.get(*id))
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        1 + self.others.len()
+    }
+
+    /// Oldest first, the default one before all others.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Vhost> {
+        std::iter::once(&self.default).chain(self.others.values())
+    }
+
+    /// `id` and name are nobody's yet.
+    pub(crate) fn add(&mut self, id: VhostId, spec: &VhostSpec) {
+        let spec = VhostSpec {
+            name: spec.name.detached(),
+            tags: spec.tags.iter().map(ShortStr::detached).collect(),
+            description: spec.description.clone(),
+        };
+        self.by_name.insert(spec.name.clone(), id);
+        self.others.insert(id, Vhost::new(id, spec));
+    }
+
+    /// `None`: there is none of this id, or it is the default one.
+    pub(crate) fn remove(&mut self, id: VhostId) -> Option<Vhost> {
+        let vhost = self.others.remove(&id)?;
+        self.by_name.remove(vhost.name());
+        Some(vhost)
+    }
+}
+
+/// `source` is the exchange's own name, which all its bindings share.
+fn detached_binding(source: ShortStr, binding: &Binding) -> Binding {
+    let destination = match &binding.destination {
+        Destination::Queue(queue) => Destination::Queue(*queue),
+        Destination::Exchange(name) => Destination::Exchange(name.detached()),
+    };
+    Binding {
+        source,
+        destination,
+        routing_key: binding.routing_key.detached(),
+        arguments: detached(&binding.arguments),
+    }
+}
+
+/// Topology is kept long: it must not hold on to the read buffer that a declare came in.
+pub(crate) fn detached_queue(spec: &QueueSpec) -> QueueSpec {
+    QueueSpec { name: spec.name.detached(), arguments: detached(&spec.arguments), ..*spec }
+}
+
+pub(crate) fn detached(bytes: &Bytes) -> Bytes {
+    Bytes::copy_from_slice(bytes)
+}
+
+impl Vhost {
+    /// For a snapshot: the keys that its exchanges remember.
+    pub(crate) fn key_pieces(&self) -> Vec<BasePiece> {
+        let mut exchanges: Vec<_> = self.exchanges.values().filter(|exchange| exchange.keys.is_some()).collect();
+        exchanges.sort_unstable_by_key(|exchange| &exchange.spec.name);
+        let keys = exchanges.into_iter().filter_map(|exchange| Some((&exchange.spec.name, exchange.keys.as_deref()?)));
+        let pieces = keys.flat_map(|(name, keys)| keys.pieces(KeyedBy::Exchange(name.clone())));
+        pieces.map(|piece| piece.within(self.id)).collect()
+    }
+
+    /// In number.
+    pub(crate) fn remembered(&self) -> usize {
+        self.exchanges.values().filter_map(|exchange| exchange.keys.as_deref()).map(Keys::len).sum()
+    }
+}

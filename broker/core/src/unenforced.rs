@@ -1,0 +1,51 @@
+//! Warnings about arguments and policy keys that the broker stores but does not act on.
+
+use bytes::Bytes;
+
+use crate::arguments::{
+    self, ALTERNATE_EXCHANGE, CACHE_PERSISTENCE, CACHE_SIZE, CACHE_TTL, CONSUMER_TIMEOUT, DEAD_LETTER_EXCHANGE,
+    DEAD_LETTER_ROUTING_KEY, DEAD_LETTER_STRATEGY, DEDUPLICATION_HEADER, DELIVERY_LIMIT, EXPIRES, MAX_LENGTH,
+    MAX_LENGTH_BYTES, MAX_PRIORITY, MESSAGE_DEDUPLICATION, MESSAGE_TTL, OVERFLOW, QUEUE_TYPE, REPLICATE,
+    SINGLE_ACTIVE_CONSUMER,
+};
+
+/// Names listed in one warning. A table can have thousands.
+const MAX_LISTED: usize = 16;
+
+const ENFORCED_ON_BOTH: [&str; 6] =
+    [CACHE_PERSISTENCE, CACHE_SIZE, CACHE_TTL, DEDUPLICATION_HEADER, MESSAGE_DEDUPLICATION, REPLICATE];
+pub(crate) const ENFORCED_ON_EXCHANGES: &[&str] = &[ALTERNATE_EXCHANGE];
+
+pub(crate) const ENFORCED_ON_QUEUES: &[&str] = &[
+    CONSUMER_TIMEOUT,
+    DEAD_LETTER_EXCHANGE,
+    DEAD_LETTER_ROUTING_KEY,
+    DEAD_LETTER_STRATEGY,
+    DELIVERY_LIMIT,
+    EXPIRES,
+    MAX_LENGTH,
+    MAX_LENGTH_BYTES,
+    MAX_PRIORITY,
+    MESSAGE_TTL,
+    OVERFLOW,
+    QUEUE_TYPE,
+    SINGLE_ACTIVE_CONSUMER,
+];
+
+pub(crate) fn arguments_without_effect(arguments: &Bytes, enforced: &[&str]) -> Option<String> {
+    let table = arguments::decode(arguments)?;
+    let names = table.iter().map(|(name, _)| name.to_text());
+    let names: Vec<_> =
+        names.filter(|name| !enforced.contains(&&**name) && !ENFORCED_ON_BOTH.contains(&&**name)).collect();
+    without_effect("argument", &names.iter().map(|name| &**name).collect::<Vec<_>>())
+}
+
+pub(crate) fn without_effect(noun: &str, names: &[&str]) -> Option<String> {
+    let listed = names[..names.len().min(MAX_LISTED)].join("', '");
+    match names.len() {
+        0 => None,
+        1 => Some(format!("{noun} '{listed}' is stored but has no effect")),
+        2..=MAX_LISTED => Some(format!("{noun}s '{listed}' are stored but have no effect")),
+        all => Some(format!("{noun}s '{listed}' and {} more are stored but have no effect", all - MAX_LISTED)),
+    }
+}
