@@ -1,4 +1,4 @@
-//! Starting and ending: the parts are made in the order in which they need each other, and each failure says what to do.
+//! Startup and shutdown of the broker process. [`serve`] lists the steps in dependency order.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -8,9 +8,9 @@ use anyhow::{Context, anyhow};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Semaphore, mpsc, watch};
-use understudy_journal::OpenError;
+use understudy_journal::{Journal, LogReader, OpenError};
 use understudy_lease::{KubernetesLease, LeaseStore, LocalLease};
-use understudy_node::{ControlEvent, Event, Node, Settings, Shared};
+use understudy_node::{ClientEvent, ControlEvent, Event, Node, Recovered, Settings, Shared};
 use understudy_proto::control_server::ControlServer;
 use understudy_proto::hibernation_server::HibernationServer;
 use understudy_proto::replica_server::ReplicaServer;
@@ -26,10 +26,10 @@ use crate::core_thread::CoreThread;
 use crate::elector::BackupElector;
 use crate::fence;
 use crate::http::Health;
-use crate::journal_thread::JournalHandle;
+use crate::journal_thread::{JournalHandle, Queued};
 use crate::kubernetes::Announcer;
 use crate::lease_requests::{self, LeaseRequests};
-use crate::metrics::Metrics;
+use crate::metrics::{AmqpsMetrics, Metrics};
 use crate::open_log;
 use crate::peers::{
     AddressBook, Bandwidth, ControlService, Dialer, HibernationService, MAX_MESSAGE_BYTES, ReplicaService, Tls,
@@ -51,8 +51,8 @@ const LEASE_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// refuses one before 3.10. It is the last whose quorum queues have no delivery limit unless they are given one, as here.
 const BEHAVES_AS: (&str, &str) = ("RabbitMQ", "3.13.7");
 
-/// Connections get so long to hear why they are closed, once the core thread has ended.
-const LAST_WORDS: Duration = Duration::from_millis(300);
+/// How long connections have to send their close frames after the core thread has ended.
+const CLOSE_GRACE: Duration = Duration::from_millis(300);
 
 /// How long a graceful stop waits for the journal to write the last records, which withdraw the delivery look-ahead.
 const LAST_WRITES: Duration = Duration::from_secs(1);
@@ -72,208 +72,305 @@ pub fn run(config: Config) -> anyhow::Result<()> {
     outcome
 }
 
-/// A connection is an open file: as many as the system allows this process, not as many as it was started with.
+/// Raises the soft limit on open files to the hard limit, because each connection needs one.
 fn allow_many_files() {
     use rustix::process::{Resource, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
     let raised = rustix::process::Rlimit { current: limit.maximum, maximum: limit.maximum };
     if let Err(error) = setrlimit(Resource::Nofile, raised) {
-        tracing::warn!("no more than {:?} open files: {error}", limit.current);
+        tracing::warn!("cannot raise the limit on open files above {:?}: {error}", limit.current);
     }
 }
 
 async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
-    let started = Instant::now();
-    let handle = tokio::runtime::Handle::current();
-    let tls = Tls::read(&config.tls_dir)?;
-    tokio::spawn(tls.clone().keep_up());
-    let metrics = Arc::new(Metrics::new()?);
-    let amqps = match &config.clients.tls {
-        Some(tls) => {
-            let metrics = metrics.amqps()?;
-            let read = ClientCertificate::read(tls.clone(), metrics.clone());
-            Some((read.context("--amqps-listen needs a certificate and its key")?, metrics))
-        }
-        None => None,
-    };
-    let heartbeat = Arc::new(AtomicU64::new(0));
     let (events, event_inbox) = mpsc::channel(EVENT_INBOX);
     let (clients, client_inbox) = mpsc::channel(CLIENT_INBOX);
-
-    // Health answers while the log is being read.
-    let process = ProcessId(rand::random());
-    let nobody = Identity { name: config.name.clone(), store: StoreId(0), process };
-    let shared = Arc::new(Shared::new(nobody));
-    let authenticator = Arc::new(Authenticator::read(&config.users, shared.login.subscribe())?);
-    tokio::spawn(authenticator.clone().keep_up());
-    let http = listen(config.http_listen, "http-listen").await?;
-    let health = Health { shared: shared.clone(), metrics: metrics.clone(), started, heartbeat: heartbeat.clone() };
-    tokio::spawn(async move { axum::serve(http, crate::http::router(health)).await });
+    let (broker, amqps) = Broker::new(config.clone(), events)?;
+    broker.serve_health().await?;
     let grpc = listen(config.grpc_listen, "grpc-listen").await?;
-
-    // Taken for good only when the log has been read; a port that somebody else has is said before anything is touched.
+    // Report a port conflict before the data directory is touched.
     drop(ClientListeners::bind(&config.clients).await?);
 
-    let addresses = AddressBook::new(config.name.clone(), config.own_address);
-    let dialer = Dialer::new(config.cluster.clone(), config.namespace(), tls.clone(), addresses.clone());
-    let control = |shared, events, lease| ControlService {
-        cluster: config.cluster.clone(),
-        namespace: config.namespace(),
-        addresses: addresses.clone(),
-        data_dir: config.data_dir.clone(),
-        started,
-        shared,
-        events,
-        lease,
+    let (journal, recovered) = match broker.open_log().await? {
+        Ok(opened) => opened,
+        Err(why) => return broker.stay_inactive(why, grpc, event_inbox).await,
     };
-    if fence::is_set(&config.data_dir) {
-        let (lease, _) = lease_store(&config, &addresses).await?;
-        tokio::spawn(pass_signals(events.clone()));
-        return stand_aside(Aside::Fenced, control(shared, events, lease), &tls, grpc, heartbeat, event_inbox).await;
-    }
-    let (journal, recovered) = match open_log::open(&config, &shared).await {
-        Err(error) if error.downcast_ref::<OpenError>().is_some_and(OpenError::needs_upgrade) => {
-            let (lease, _) = lease_store(&config, &addresses).await?;
-            tokio::spawn(pass_signals(events.clone()));
-            let why = Aside::Outdated(format!("{error:#}"));
-            return stand_aside(why, control(shared, events, lease), &tls, grpc, heartbeat, event_inbox).await;
-        }
-        Err(damage) if open_log::is_damage(&damage) => {
-            let (lease, _) = lease_store(&config, &addresses).await?;
-            open_log::quarantine(&config, &*lease, damage).await?;
-            open_log::open(&config, &shared).await?
-        }
-        opened => opened?,
-    };
-    tokio::spawn(open_log::clear_quarantine(config.clone(), shared.clone()));
-    let me = Identity { name: config.name.clone(), store: journal.store_id(), process };
-    // Only now: a client that comes earlier is refused at once, and goes to the next address.
+    let me = Identity { name: config.name.clone(), store: journal.store_id(), process: broker.process };
+    // Bound only now, so that an earlier client is refused at once and tries its next address.
     let listeners = ClientListeners::bind(&config.clients).await?;
     tracing::info!(%me, version = env!("CARGO_PKG_VERSION"), "starting");
-    Sampler::new(&config, shared.clone(), events.clone()).start()?;
+    Sampler::new(&config, broker.shared.clone(), broker.events.clone()).start()?;
 
-    let (lease, kubernetes) = lease_store(&config, &addresses).await?;
-    let reader = journal.reader();
-    let (maker, log_bytes, stopped) = (journal.checkpointer(), journal.log_bytes(), journal.stopped());
-    let journal = JournalHandle::start(journal, events.clone())?;
+    let (lease, kubernetes) = broker.lease_store().await?;
     let catch_ups = Arc::new(Bandwidth::new(config.catch_up_bandwidth));
-    let checkpoints = CheckpointHandle::start(maker, config.checkpoint_rate, events.clone())?;
-    let upstream = Upstream::new(
-        config.cluster.clone(),
-        me.clone(),
-        dialer.clone(),
-        events.clone(),
-        journal.queued(),
-        metrics.received_bytes(),
-        handle.clone(),
-    );
-    let log_reads = LogReads::new(reader.clone(), events.clone(), handle.clone(), catch_ups.clone());
-    let lease_requests = LeaseRequests::new(lease.clone(), events.clone(), handle);
-    let (damage_noted, noted) = std::sync::mpsc::channel();
-    let unwritten = journal.queued();
-    let around = Around {
-        config: config.clone(),
-        journal,
-        checkpoints,
-        upstream,
-        log_reads,
-        lease_requests,
-        stopped,
-        damage_noted,
-    };
-    let (ended_sender, mut ended) = watch::channel(false);
+    let (reader, log_bytes) = (journal.reader(), journal.log_bytes());
+    let (io, damage_noted) = broker.start_io(journal, &me, &lease, &catch_ups)?;
+    let unwritten = io.journal.queued();
+    let (ended_sender, ended) = watch::channel(false);
     let core_thread = CoreThread {
-        started,
+        started: broker.started,
         events: event_inbox,
         clients: client_inbox,
-        heartbeat,
-        damage_noted: noted,
+        heartbeat: broker.heartbeat.clone(),
+        damage_noted,
         ended: ended_sender,
     };
-    let (node_config, node_me, node_shared) = (config.node(), me.clone(), shared.clone());
-    let auto_delete_grace = config.auto_delete_grace;
+    let shared = broker.shared.clone();
     core_thread.spawn(move |now| {
-        let mut node = Node::new(now, node_config, node_me, Box::new(around), node_shared, recovered, log_bytes);
-        node.set_auto_delete_grace(auto_delete_grace);
+        let mut node = Node::new(now, config.node(), me, Box::new(io), shared, recovered, log_bytes);
+        node.set_auto_delete_grace(config.auto_delete_grace);
         node
     })?;
 
-    let amqp = Arc::new(Amqp {
-        server: server_config(&config),
-        options: config.clients.clone(),
-        authenticator,
-        logins: Logins::new(config.clients.login_failure_delay),
-        strangers: Failures::default(),
-        places: Arc::new(Semaphore::new(config.clients.max_connections)),
-        clients,
-        flow: shared.flow.subscribe(),
-        shared: shared.clone(),
-        next_connection: std::sync::atomic::AtomicU64::new(1),
-        started,
-        metrics,
-        uploads: Arc::default(),
-        reader,
-    });
-    serve_peers(control(shared.clone(), events.clone(), lease.clone()), &tls, grpc, &amqp, catch_ups);
-    tokio::spawn(lease_requests::watch(lease.clone(), events.clone()));
-    let (settings, changes) = watch::channel(config.settings.clone());
-    if let Some(file) = config.settings_file.clone() {
-        tokio::spawn(file.keep_up(settings));
+    let amqp = broker.amqp(clients, reader);
+    serve_peers(broker.control(lease.clone()), &broker.tls, grpc, &amqp, catch_ups);
+    broker.start_elector(lease);
+    if let Some(client) = kubernetes {
+        broker.announce_role(client);
     }
-    tokio::spawn(pass_settings(changes.clone(), events.clone()));
-    let elector = BackupElector {
-        config: config.clone(),
-        started,
-        shared: shared.clone(),
-        dialer: dialer.clone(),
-        lease,
-        settings: changes,
-        events: events.clone(),
-    };
-    tokio::spawn(elector.run());
-    if let (Some(client), LeasePlace::Kubernetes { namespace, pod_ip, node, .. }) = (kubernetes, &config.lease) {
+    broker.serve_clients(amqp, listeners, amqps);
+    tokio::spawn(pass_signals(broker.events.clone()));
+    broker.wait_for_shutdown(ended, &unwritten).await
+}
+
+/// The certificate and metrics of the AMQPS listener.
+type Amqps = (ClientCertificate, AmqpsMetrics);
+
+/// The parts that exist before the log is opened. The later steps of the startup are built from them.
+struct Broker {
+    config: Arc<Config>,
+    started: Instant,
+    process: ProcessId,
+    tls: Tls,
+    metrics: Arc<Metrics>,
+    authenticator: Arc<Authenticator>,
+    shared: Arc<Shared>,
+    heartbeat: Arc<AtomicU64>,
+    events: mpsc::Sender<Event>,
+    addresses: AddressBook,
+    dialer: Dialer,
+}
+
+impl Broker {
+    /// Reads the certificates and the users file. It binds no port and does not touch the data directory.
+    fn new(config: Arc<Config>, events: mpsc::Sender<Event>) -> anyhow::Result<(Self, Option<Amqps>)> {
+        let started = Instant::now();
+        let tls = Tls::read(&config.tls_dir)?;
+        tokio::spawn(tls.clone().keep_up());
+        let metrics = Arc::new(Metrics::new()?);
+        let amqps = match &config.clients.tls {
+            Some(tls) => {
+                let metrics = metrics.amqps()?;
+                let read = ClientCertificate::read(tls.clone(), metrics.clone());
+                Some((read.context("--amqps-listen needs a certificate and its key")?, metrics))
+            }
+            None => None,
+        };
+        let process = ProcessId(rand::random());
+        // The store's ID is unknown until the log is open.
+        let shared = Arc::new(Shared::new(Identity { name: config.name.clone(), store: StoreId(0), process }));
+        let authenticator = Arc::new(Authenticator::read(&config.users, shared.login.subscribe())?);
+        tokio::spawn(authenticator.clone().keep_up());
+        let addresses = AddressBook::new(config.name.clone(), config.own_address);
+        let dialer = Dialer::new(config.cluster.clone(), config.namespace(), tls.clone(), addresses.clone());
+        let heartbeat = Arc::default();
+        let broker = Self {
+            config,
+            started,
+            process,
+            tls,
+            metrics,
+            authenticator,
+            shared,
+            heartbeat,
+            events,
+            addresses,
+            dialer,
+        };
+        Ok((broker, amqps))
+    }
+
+    /// Starts first, so that health checks are answered while the log is read.
+    async fn serve_health(&self) -> anyhow::Result<()> {
+        let listener = listen(self.config.http_listen, "http-listen").await?;
+        let health = Health {
+            shared: self.shared.clone(),
+            metrics: self.metrics.clone(),
+            started: self.started,
+            heartbeat: self.heartbeat.clone(),
+        };
+        tokio::spawn(async move { axum::serve(listener, crate::http::router(health)).await });
+        Ok(())
+    }
+
+    /// Opens the log, replacing a damaged one if that is safe. The inner error is the reason to stay inactive instead.
+    async fn open_log(&self) -> anyhow::Result<Result<(Journal, Recovered), Aside>> {
+        let Self { config, shared, .. } = self;
+        if fence::is_set(&config.data_dir) {
+            return Ok(Err(Aside::Fenced));
+        }
+        let opened = match open_log::open(config, shared).await {
+            Err(error) if error.downcast_ref::<OpenError>().is_some_and(OpenError::needs_upgrade) => {
+                return Ok(Err(Aside::Outdated(format!("{error:#}"))));
+            }
+            Err(damage) if open_log::is_damage(&damage) => {
+                let (lease, _) = self.lease_store().await?;
+                open_log::quarantine(config, &*lease, damage).await?;
+                open_log::open(config, shared).await?
+            }
+            opened => opened?,
+        };
+        tokio::spawn(open_log::clear_quarantine(config.clone(), shared.clone()));
+        Ok(Ok(opened))
+    }
+
+    async fn stay_inactive(&self, why: Aside, grpc: TcpListener, inbox: mpsc::Receiver<Event>) -> anyhow::Result<()> {
+        let (lease, _) = self.lease_store().await?;
+        tokio::spawn(pass_signals(self.events.clone()));
+        stand_aside(why, self.control(lease), &self.tls, grpc, self.heartbeat.clone(), inbox).await
+    }
+
+    async fn lease_store(&self) -> anyhow::Result<(Arc<dyn LeaseStore>, Option<kube::Client>)> {
+        match &self.config.lease {
+            LeasePlace::Local(directory) => Ok((self.addresses.attach(LocalLease::new(directory.clone())), None)),
+            LeasePlace::Kubernetes { namespace, name, .. } => {
+                let client = kube::Client::try_default().await;
+                let client =
+                    client.context("no access to the Kubernetes API: is this a pod with a service account?")?;
+                let lease = KubernetesLease::new(client.clone(), namespace, name, LEASE_REQUEST_TIMEOUT);
+                Ok((self.addresses.attach(lease), Some(client)))
+            }
+        }
+    }
+
+    fn control(&self, lease: Arc<dyn LeaseStore>) -> ControlService {
+        ControlService {
+            cluster: self.config.cluster.clone(),
+            namespace: self.config.namespace(),
+            addresses: self.addresses.clone(),
+            data_dir: self.config.data_dir.clone(),
+            started: self.started,
+            shared: self.shared.clone(),
+            events: self.events.clone(),
+            lease,
+        }
+    }
+
+    /// Starts the journal and checkpoint threads. Returns the node's I/O, and the receiver for [`CoreThread::damage_noted`].
+    fn start_io(
+        &self,
+        journal: Journal,
+        me: &Identity,
+        lease: &Arc<dyn LeaseStore>,
+        catch_ups: &Arc<Bandwidth>,
+    ) -> anyhow::Result<(Around, std::sync::mpsc::Receiver<()>)> {
+        let Self { config, events, .. } = self;
+        let runtime = tokio::runtime::Handle::current();
+        let (reader, checkpointer, stopped) = (journal.reader(), journal.checkpointer(), journal.stopped());
+        let journal = JournalHandle::start(journal, events.clone())?;
+        let checkpoints = CheckpointHandle::start(checkpointer, config.checkpoint_rate, events.clone())?;
+        let upstream = Upstream::new(
+            config.cluster.clone(),
+            me.clone(),
+            self.dialer.clone(),
+            events.clone(),
+            journal.queued(),
+            self.metrics.received_bytes(),
+            runtime.clone(),
+        );
+        let log_reads = LogReads::new(reader, events.clone(), runtime.clone(), catch_ups.clone());
+        let lease_requests = LeaseRequests::new(lease.clone(), events.clone(), runtime);
+        let (damage_noted, noted) = std::sync::mpsc::channel();
+        let config = config.clone();
+        Ok((Around { config, journal, checkpoints, upstream, log_reads, lease_requests, stopped, damage_noted }, noted))
+    }
+
+    fn amqp(&self, clients: mpsc::Sender<ClientEvent>, reader: LogReader) -> Arc<Amqp> {
+        let options = &self.config.clients;
+        Arc::new(Amqp {
+            server: server_config(&self.config),
+            options: options.clone(),
+            authenticator: self.authenticator.clone(),
+            logins: Logins::new(options.login_failure_delay),
+            strangers: Failures::default(),
+            places: Arc::new(Semaphore::new(options.max_connections)),
+            clients,
+            flow: self.shared.flow.subscribe(),
+            shared: self.shared.clone(),
+            next_connection: AtomicU64::new(1),
+            started: self.started,
+            metrics: self.metrics.clone(),
+            uploads: Arc::default(),
+            reader,
+        })
+    }
+
+    /// Starts this replica's elector, and the watches of the Lease and the settings file that it shares with the core thread.
+    fn start_elector(&self, lease: Arc<dyn LeaseStore>) {
+        tokio::spawn(lease_requests::watch(lease.clone(), self.events.clone()));
+        let (settings, changes) = watch::channel(self.config.settings.clone());
+        if let Some(file) = self.config.settings_file.clone() {
+            tokio::spawn(file.keep_up(settings));
+        }
+        tokio::spawn(pass_settings(changes.clone(), self.events.clone()));
+        let elector = BackupElector {
+            config: self.config.clone(),
+            started: self.started,
+            shared: self.shared.clone(),
+            dialer: self.dialer.clone(),
+            lease,
+            settings: changes,
+            events: self.events.clone(),
+        };
+        tokio::spawn(elector.run());
+    }
+
+    /// Keeps the pod's role label and the failover Service's EndpointSlice current.
+    fn announce_role(&self, client: kube::Client) {
+        let LeasePlace::Kubernetes { namespace, pod_ip, node, .. } = &self.config.lease else { return };
         let announcer = Announcer {
             client,
             namespace: namespace.clone(),
-            cluster: config.cluster.clone(),
-            pod: config.name.to_string(),
+            cluster: self.config.cluster.clone(),
+            pod: self.config.name.to_string(),
             pod_ip: pod_ip.clone(),
             node: node.clone(),
-            shared: shared.clone(),
+            shared: self.shared.clone(),
         };
         tokio::spawn(announcer.run());
     }
-    let doorway = Doorway {
-        amqp,
-        shared: shared.clone(),
-        dialer,
-        name: config.name.to_string(),
-        backup_connections: config.backup_connections,
-        relay_grace: config.backup_timeout,
-    };
-    let (sockets, doorway) = (doorway.sockets(), Arc::new(doorway));
-    if let Some(listener) = listeners.plain {
-        tokio::spawn(doorway.clone().listen(listener, sockets.clone(), None));
-    }
-    if let (Some(listener), Some((certificate, metrics))) = (listeners.tls, amqps) {
-        let encryption = Encryption::new(&certificate, metrics);
-        tokio::spawn(certificate.keep_up());
-        tokio::spawn(doorway.listen(listener, sockets, Some(encryption)));
+
+    fn serve_clients(&self, amqp: Arc<Amqp>, listeners: ClientListeners, amqps: Option<Amqps>) {
+        let doorway = Arc::new(Doorway {
+            amqp,
+            shared: self.shared.clone(),
+            dialer: self.dialer.clone(),
+            name: self.config.name.to_string(),
+            backup_connections: self.config.backup_connections,
+            relay_grace: self.config.backup_timeout,
+        });
+        let sockets = doorway.sockets();
+        if let Some(listener) = listeners.plain {
+            tokio::spawn(doorway.clone().listen(listener, sockets.clone(), None));
+        }
+        if let (Some(listener), Some((certificate, metrics))) = (listeners.tls, amqps) {
+            let encryption = Encryption::new(&certificate, metrics);
+            tokio::spawn(certificate.keep_up());
+            tokio::spawn(doorway.listen(listener, sockets, Some(encryption)));
+        }
     }
 
-    tokio::spawn(pass_signals(events));
-    _ = ended.wait_for(|ended| *ended).await;
-    if shared.failure().is_none() {
-        _ = tokio::time::timeout(LAST_WRITES, unwritten.below(1)).await;
-    }
-    tokio::time::sleep(LAST_WORDS).await;
-    match shared.failure() {
-        Some(reason) => Err(anyhow!(reason)),
-        None => Ok(()),
+    /// Waits for the core thread to end, then for the journal's last writes and the clients' close frames.
+    async fn wait_for_shutdown(&self, mut ended: watch::Receiver<bool>, unwritten: &Queued) -> anyhow::Result<()> {
+        _ = ended.wait_for(|ended| *ended).await;
+        if self.shared.failure().is_none() {
+            _ = tokio::time::timeout(LAST_WRITES, unwritten.below(1)).await;
+        }
+        tokio::time::sleep(CLOSE_GRACE).await;
+        self.shared.failure().map_or(Ok(()), |reason| Err(anyhow!(reason)))
     }
 }
 
-/// Where clients come in.
 struct ClientListeners {
     plain: Option<TcpListener>,
     tls: Option<TcpListener>,
@@ -296,21 +393,6 @@ impl ClientListeners {
 async fn listen(address: std::net::SocketAddr, option: &str) -> anyhow::Result<TcpListener> {
     let listener = TcpListener::bind(address).await;
     listener.with_context(|| format!("cannot listen on {address}; choose another address with --{option}"))
-}
-
-async fn lease_store(
-    config: &Config,
-    addresses: &AddressBook,
-) -> anyhow::Result<(Arc<dyn LeaseStore>, Option<kube::Client>)> {
-    match &config.lease {
-        LeasePlace::Local(directory) => Ok((addresses.attach(LocalLease::new(directory.clone())), None)),
-        LeasePlace::Kubernetes { namespace, name, .. } => {
-            let client = kube::Client::try_default().await;
-            let client = client.context("no access to the Kubernetes API: is this a pod with a service account?")?;
-            let lease = KubernetesLease::new(client.clone(), namespace, name, LEASE_REQUEST_TIMEOUT);
-            Ok((addresses.attach(lease), Some(client)))
-        }
-    }
 }
 
 fn server_config(config: &Config) -> ServerConfig {
@@ -363,12 +445,14 @@ fn serve_peers(control: ControlService, tls: &Tls, listener: TcpListener, amqp: 
         server_builder().add_service(replica).add_service(hibernation).add_service(ControlServer::new(control));
     tokio::spawn(async move {
         if let Err(error) = router.serve_with_incoming(incoming).await {
-            tracing::error!("the gRPC server ended: {error}");
+            tracing::error!(
+                "the gRPC server failed; other replicas and the operator cannot reach this broker: {error}"
+            );
         }
     });
 }
 
-/// The core thread is told what changes, until nothing can change any more.
+/// Forwards changed settings to the core thread.
 async fn pass_settings(mut changes: watch::Receiver<Settings>, events: mpsc::Sender<Event>) {
     while changes.changed().await.is_ok() {
         let settings = changes.borrow_and_update().clone();
@@ -378,7 +462,7 @@ async fn pass_settings(mut changes: watch::Receiver<Settings>, events: mpsc::Sen
     }
 }
 
-/// SIGTERM and SIGINT mean: leave in good order.
+/// SIGTERM and SIGINT request a graceful shutdown.
 async fn pass_signals(events: mpsc::Sender<Event>) {
     let (Ok(mut terminate), Ok(mut interrupt)) = (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
     else {
