@@ -1,6 +1,8 @@
-//! The command line, and the [`Config`] it must make sense as. Nothing else reads an argument or the environment.
+//! Validates the command line into a [`Config`]. No other module reads arguments or the environment.
 
+mod arguments;
 mod clients;
+mod error;
 #[cfg(test)]
 mod reference;
 mod settings;
@@ -11,14 +13,14 @@ use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Parser, ValueEnum};
 use understudy_core::AutoDeleteGrace;
 use understudy_node::{NodeConfig, Settings};
 use understudy_record::{ReplicaName, Replicate};
 
-use crate::logging::LogFormat;
-use clients::ClientArguments;
+pub use arguments::Arguments;
+pub(crate) use arguments::{BackupConnections, Durability, Promotion};
 pub(crate) use clients::{ClientCertificates, ClientTls, Clients, LoginFrom, Mechanism, TlsVersion};
+pub use error::ConfigError;
 pub(crate) use settings::{SettingsError, SettingsFile};
 
 /// Of the memory limit, for bodies: the rest is for the index, buffers, and what is on its way.
@@ -32,219 +34,6 @@ const MOST_CATCH_UPS: usize = 8;
 
 /// For each catch-up that may run, in bytes a second: the parts of it that wait for their turn are through within seconds.
 const LEAST_BANDWIDTH: u64 = 1 << 20;
-
-/// Run one replica of a hot-standby AMQP 0-9-1 broker cluster.
-#[derive(Debug, Parser)]
-#[command(name = "understudy-broker", version)]
-#[command(after_help = "To check a data directory for damage, run: understudy-broker inspect DIR")]
-pub struct Arguments {
-    /// Name of this replica. In Kubernetes, this is the pod name.
-    #[arg(long, env = "UNDERSTUDY_NAME")]
-    name: String,
-    /// Name of the cluster. It must be the same on every replica.
-    #[arg(long, env = "UNDERSTUDY_CLUSTER")]
-    cluster: String,
-    /// Directory for the log and checkpoints. It is created if it does not exist.
-    #[arg(long, default_value = "/var/lib/understudy")]
-    data_dir: PathBuf,
-    /// Address to listen on for gRPC from other replicas, the operator and the command line, with mutual TLS.
-    #[arg(long, default_value = "0.0.0.0:7672")]
-    grpc_listen: SocketAddr,
-    /// Address to listen on for HTTP health checks (/livez, /readyz, /startupz) and /metrics.
-    #[arg(long, default_value = "0.0.0.0:15692")]
-    http_listen: SocketAddr,
-    /// gRPC addresses of all replicas, including this one, as comma-separated NAME=HOST:PORT entries. Either this flag
-    /// or --peer-pattern is required.
-    #[arg(long, conflicts_with = "peer_pattern")]
-    peers: Option<String>,
-    /// Template for a replica's gRPC address, such as {name}.orders-nodes.shop.svc:7672. Replicas must be named
-    /// CLUSTER-0, CLUSTER-1 and so on.
-    #[arg(long)]
-    peer_pattern: Option<String>,
-    /// Number of replicas in the cluster, including the primary.
-    #[arg(long, default_value_t = 3)]
-    replicas: usize,
-    /// Minimum number of in-sync replicas, including the primary, needed to confirm a message.
-    #[arg(long, default_value_t = 2)]
-    min_in_sync: usize,
-    /// When a persistent message is confirmed.
-    #[arg(long, value_enum, default_value_t = Durability::Fsync)]
-    durability: Durability,
-    /// File of settings that are reloaded without a restart. Its lines replicas=N, min-in-sync=N and
-    /// consumer-timeout-ms=N override the flags of the same names.
-    #[arg(long, value_name = "FILE")]
-    settings_file: Option<PathBuf>,
-    /// Location of the Lease that records the primary and the in-sync set: kubernetes:NAMESPACE/NAME or
-    /// local:DIRECTORY.
-    #[arg(long)]
-    lease: String,
-    /// Milliseconds without a Lease renewal after which the backups elect a new primary without the operator.
-    #[arg(long, default_value_t = 10_000)]
-    lease_duration_ms: u64,
-    /// Milliseconds without a response after which a primary or backup is considered lost. This is also the longest
-    /// that confirms wait for an unresponsive backup.
-    #[arg(long, default_value_t = 2000)]
-    backup_timeout_ms: u64,
-    /// Milliseconds without progress in writing its log after which the primary is replaced. This is also the
-    /// accumulated delay at which a backup counts as slow.
-    #[arg(long, default_value_t = 10_000)]
-    stall_timeout_ms: u64,
-    /// Directory with ca.crt, tls.crt and tls.key for mutual TLS between the replicas and the operator.
-    #[arg(long, default_value = "/etc/understudy/tls")]
-    tls_dir: PathBuf,
-    /// File of users with full access to every virtual host, one NAME:HASH per line, with Argon2id hashes in PHC
-    /// format. Required unless --open-guest is set. Create other users with `understudy user`.
-    #[arg(long, required_unless_present = "open_guest")]
-    users_file: Option<PathBuf>,
-    /// Allow the user guest, with the password guest and full access, until `understudy user` or an import changes it.
-    /// Requires AMQP listeners on loopback addresses. Ignored with --users-file.
-    #[arg(long)]
-    open_guest: bool,
-    /// How this broker handles client connections while it is a backup.
-    #[arg(long, value_enum, default_value_t = BackupConnections::Relay)]
-    backup_connections: BackupConnections,
-    /// Replication mode of queues and exchanges declared without x-understudy-replicate.
-    #[arg(long, value_enum, default_value_t = ReplicateDefault::All)]
-    replicate: ReplicateDefault,
-    /// Maximum size of a message body in bytes.
-    #[arg(long, default_value_t = 128 << 20)]
-    max_message_size: u64,
-    /// Bytes of message bodies to keep in memory. Other bodies stay on disk. Default: 40% of the memory limit, or half
-    /// of --memory-watermark if that is lower.
-    #[arg(long, value_name = "BYTES")]
-    memory_budget: Option<u64>,
-    /// Memory limit in bytes, from which the budget and the watermark are calculated. Default: the container's limit,
-    /// or else the machine's memory.
-    #[arg(long, value_name = "BYTES")]
-    memory_limit: Option<u64>,
-    /// Number of brokers that share the detected memory limit equally. Ignored with --memory-limit.
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
-    memory_sharers: u64,
-    /// Block publishers above this percentage of the memory limit, from 10 to 100. Unblock them 5 percentage points
-    /// lower.
-    #[arg(long, value_name = "PERCENT", default_value_t = 80)]
-    memory_watermark: u8,
-    /// Block publishers while the data volume has fewer free bytes than this. Unblock them at 20% above this value. 0
-    /// disables the disk alarm. Default: 10% of the volume, at least 64 MiB and at most 2 GiB.
-    #[arg(long, value_name = "BYTES")]
-    disk_free_watermark: Option<u64>,
-    /// Size of one log segment file in bytes. Disk space is reclaimed in whole segments.
-    #[arg(long, value_name = "BYTES", default_value_t = 64 << 20)]
-    segment_bytes: u64,
-    /// Bytes of log written between checkpoints. A smaller value shortens restarts and uses less disk space, but causes
-    /// more background I/O.
-    #[arg(long, value_name = "BYTES", default_value_t = 64 << 20)]
-    checkpoint_bytes: u64,
-    /// Maximum write rate of checkpoints and compaction in bytes per second.
-    #[arg(long, value_name = "BYTES", default_value_t = 64 << 20)]
-    checkpoint_rate: u64,
-    /// Lag, in log records, above which a backup resyncs from a snapshot instead of replaying the log. The lag must
-    /// also exceed twice the number of queued messages.
-    #[arg(long, default_value_t = 50_000)]
-    resume_records: u64,
-    /// Milliseconds that a delivery may stay unacknowledged before its channel is closed with reply code 406. A queue's
-    /// own consumer timeout takes precedence. 0 disables the timeout.
-    #[arg(long, value_name = "MS", default_value_t = 30 * 60 * 1000)]
-    consumer_timeout_ms: u64,
-    /// After a change of primary, delete an auto-delete queue with its messages if no consumer returns within this many
-    /// milliseconds. 0 keeps the queue until a consumer has come and gone.
-    #[arg(long, value_name = "MS", default_value_t = AutoDeleteGrace::DEFAULT.named.as_millis() as u64)]
-    auto_delete_grace_ms: u64,
-    /// After a change of primary, delete a server-named auto-delete queue with its messages if no consumer returns within this
-    /// many milliseconds. 0 keeps the queue until a consumer has come and gone.
-    #[arg(long, value_name = "MS", default_value_t = AutoDeleteGrace::DEFAULT.server_named.as_millis() as u64)]
-    server_named_grace_ms: u64,
-    /// Tell clients that the product is Understudy, with its own version. By default they see RabbitMQ 3.13.7, because some
-    /// clients, such as Celery and NServiceBus, choose features by that name.
-    #[arg(long)]
-    announce_own_product: bool,
-    /// Milliseconds for one scrub pass, in which each backup compares its whole state with the primary's. 0 disables
-    /// scrubbing.
-    #[arg(long, value_name = "MS", default_value_t = 600_000)]
-    scrub_interval_ms: u64,
-    /// Serve even if this replica has diverged from its last primary. Use only when all replicas have diverged and you
-    /// have chosen which to trust.
-    #[arg(long)]
-    accept_differences: bool,
-    /// Maximum total rate at which the primary sends catch-up data to backups, in bytes per second. Newly published
-    /// messages do not count. Must be at least 1 MiB times --max-catch-ups, or 0 for no limit.
-    #[arg(long, value_name = "BYTES_PER_SECOND", default_value_t = 0)]
-    catch_up_bandwidth: u64,
-    /// Maximum number of backups that resync from a snapshot at the same time, from 1 to 8. Others wait.
-    #[arg(long, value_name = "N", default_value_t = 1)]
-    max_catch_ups: usize,
-    /// How a lost primary is replaced when no operator does it.
-    #[arg(long, value_enum, default_value_t = Promotion::Automatic)]
-    promotion: Promotion,
-    /// Exit when the parent process exits.
-    #[arg(long)]
-    exit_with_parent: bool,
-    /// Format of the log on standard error. The environment variable RUST_LOG sets the log level.
-    #[arg(long, value_enum, value_name = "FORMAT", default_value_t = LogFormat::Text)]
-    log_format: LogFormat,
-    /// The IP address at which clients and the other replicas reach this replica.
-    #[arg(long, env = "POD_IP", hide = true)]
-    pod_ip: Option<String>,
-    /// Name of the Kubernetes node that runs this replica.
-    #[arg(long, env = "NODE_NAME", hide = true)]
-    node_name: Option<String>,
-    /// Mixed into generated names, which also have a secret random part. Default: random.
-    #[arg(long, hide = true)]
-    seed: Option<u64>,
-    #[command(flatten)]
-    clients: ClientArguments,
-}
-
-impl Arguments {
-    /// Available before validation, so that configuration errors are logged in this format too.
-    pub fn log_format(&self) -> LogFormat {
-        self.log_format
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Durability {
-    /// Once it is on the disk of every in-sync replica.
-    Fsync,
-    /// Once it is in the memory of every in-sync replica. Confirmed messages can be lost if all of them crash together.
-    Replicated,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Promotion {
-    /// The in-sync backups elect a new primary.
-    Automatic,
-    /// The cluster is unavailable until an administrator chooses a primary.
-    Manual,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum BackupConnections {
-    /// Proxy them to the primary.
-    Relay,
-    /// Close them with a message that names the primary.
-    Refuse,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum ReplicateDefault {
-    /// Replicate definitions and messages.
-    All,
-    /// Replicate only definitions. A change of primary loses the messages, even if confirmed.
-    Configuration,
-    /// Replicate nothing. A change of primary loses the definitions and the messages, even if confirmed.
-    None,
-}
-
-impl From<ReplicateDefault> for Replicate {
-    fn from(given: ReplicateDefault) -> Self {
-        match given {
-            ReplicateDefault::All => Self::All,
-            ReplicateDefault::Configuration => Self::Configuration,
-            ReplicateDefault::None => Self::Nothing,
-        }
-    }
-}
 
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -329,54 +118,6 @@ pub enum LeasePlace {
 pub enum Users {
     File(PathBuf),
     OpenGuest,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ConfigError {
-    #[error("--lease is {0:?}; give kubernetes:NAMESPACE/NAME or local:DIRECTORY")]
-    Lease(String),
-    #[error("--peers has {0:?}; give name=host:port, separated by commas")]
-    Peer(String),
-    #[error("give --peers or --peer-pattern, so that this replica finds the others")]
-    NoPeers,
-    #[error("--peer-pattern {0:?} has no {{name}} in it")]
-    Pattern(String),
-    #[error("--peers does not list this replica, {0}")]
-    NotListed(ReplicaName),
-    #[error("--min-in-sync is {min_in_sync}; it must be between 1 and --replicas, which is {replicas}")]
-    MinInSync { min_in_sync: usize, replicas: usize },
-    #[error(transparent)]
-    Settings(#[from] SettingsError),
-    #[error(
-        "--open-guest takes guest/guest from anyone who can connect, so clients' addresses must be a loopback address, not {0}"
-    )]
-    GuestBeyondLoopback(SocketAddr),
-    #[error("--{option} is {value} ms; it must be between {min} and {max}")]
-    Time { option: &'static str, value: u64, min: u64, max: u64 },
-    #[error("--amqp-listen is none and there is no --amqps-listen: no client could come in")]
-    NoListener,
-    #[error(
-        "nobody could log in at --{option}: none of the --sasl-mechanisms is left for it; see --sasl-tls-only and --amqps-client-ca, or turn it off"
-    )]
-    NoMechanism { option: &'static str },
-    #[error("--max-connections is {value}; it must be between 1 and {max}")]
-    MaxConnections { value: usize, max: usize },
-    #[error("--max-message-size is {value}; it must be between 1 and {max} bytes")]
-    MessageSize { value: u64, max: usize },
-    #[error("--memory-watermark is {0}; it must be between {min} and 100 percent of the memory limit", min = MIN_MEMORY_WATERMARK)]
-    MemoryWatermark(u8),
-    #[error(
-        "--memory-budget is {budget}; it must be below {mark} bytes, the --memory-watermark of the memory limit, or publishers would wait for ever"
-    )]
-    MemoryBudget { budget: u64, mark: u64 },
-    #[error("--max-catch-ups is {0}; it must be between 1 and {MOST_CATCH_UPS}")]
-    MaxCatchUps(usize),
-    #[error(
-        "--catch-up-bandwidth is {given}; it must be 0, for no limit, or at least {least} bytes a second with this --max-catch-ups, or catch-ups would look as if they stood still"
-    )]
-    Bandwidth { given: u64, least: u64 },
-    #[error("the replica's name {0:?} is empty, longer than 253 bytes, or has a slash in it")]
-    Name(String),
 }
 
 impl TryFrom<Arguments> for Config {
@@ -588,7 +329,10 @@ fn millis(option: &'static str, value: u64) -> Result<Duration, ConfigError> {
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser;
+
     use super::*;
+    use crate::logging::LogFormat;
 
     fn parse(extra: &[&str]) -> Result<Config, String> {
         let base = ["understudy-broker", "--name", "a-0", "--cluster", "a", "--lease", "local:/tmp/lease"];
@@ -656,7 +400,7 @@ mod tests {
             (&["--users-file", "u", "--peers", "a-0=h:1", "--max-catch-ups", "0"], "between 1 and"),
             (
                 &["--users-file", "u", "--peers", "a-0=h:1", "--max-catch-ups", "2", "--catch-up-bandwidth", "2000000"],
-                "at least 2097152 bytes a second",
+                "at least 2097152 bytes per second",
             ),
             (&["--users-file", "u", "--peers", "a-0=h:1", "--memory-watermark", "5"], "between 10 and 100 percent"),
             (

@@ -82,7 +82,7 @@ impl FromStr for Listen {
         if text == "none" {
             return Ok(Self(None));
         }
-        let address = text.parse().map_err(|_| "give ADDRESS:PORT, or none".to_owned())?;
+        let address = text.parse().map_err(|_| "expected ADDRESS:PORT or none".to_owned())?;
         Ok(Self(Some(address)))
     }
 }
@@ -293,12 +293,12 @@ mod tests {
     fn what_would_let_nobody_in_is_refused() {
         for (words, expected) in [
             ("--amqp-listen none".to_owned(), "--amqps-listen"),
-            ("--amqp-listen nowhere".to_owned(), "give ADDRESS:PORT, or none"),
+            ("--amqp-listen nowhere".to_owned(), "expected ADDRESS:PORT or none"),
             ("--amqps-listen 127.0.0.1:5671".to_owned(), "--amqps-cert"),
             ("--amqps-cert c".to_owned(), "--amqps-listen"),
             (format!("{TLS} --amqps-client-certificates required"), "--amqps-client-ca"),
-            ("--sasl-tls-only PLAIN,AMQPLAIN".to_owned(), "nobody could log in at --amqp-listen"),
-            (format!("{TLS} --amqp-listen none --sasl-mechanisms EXTERNAL"), "nobody could log in at --amqps-listen"),
+            ("--sasl-tls-only PLAIN,AMQPLAIN".to_owned(), "is usable on --amqp-listen"),
+            (format!("{TLS} --amqp-listen none --sasl-mechanisms EXTERNAL"), "is usable on --amqps-listen"),
             ("--login-failure-delay-ms 60000".to_owned(), "between 0 and 30000"),
             ("--max-connections 0".to_owned(), "--max-connections is 0"),
             ("--channel-max 0".to_owned(), "--channel-max"),

@@ -19,7 +19,7 @@ const MAX_BYTES: u64 = 64 << 10;
 pub enum SettingsError {
     #[error("cannot read --settings-file {}: {what}", path.display())]
     Read { path: PathBuf, what: String },
-    #[error("{}, line {line}: {what}; a line is replicas=N, min-in-sync=N or consumer-timeout-ms=N", path.display())]
+    #[error("{}, line {line}: {what}; expected replicas=N, min-in-sync=N or consumer-timeout-ms=N", path.display())]
     Line { path: PathBuf, line: usize, what: String },
     #[error("{}: min-in-sync is {min_in_sync}; it must be between 1 and the number of replicas, {replicas}", path.display())]
     MinInSync { path: PathBuf, min_in_sync: usize, replicas: usize },
@@ -55,9 +55,11 @@ impl SettingsFile {
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
-            let Some((name, value)) = line.split_once('=') else { return Err(line_error("no =".into())) };
-            let number: u32 =
-                value.trim().parse().map_err(|_| line_error(format!("{value:?} is not a number that is allowed")))?;
+            let Some((name, value)) = line.split_once('=') else { return Err(line_error("missing =".into())) };
+            let number: u32 = value
+                .trim()
+                .parse()
+                .map_err(|_| line_error(format!("{value:?} is not a number from 0 to 4294967295")))?;
             match name.trim() {
                 // As many as a spec may ask for.
                 "replicas" if !(1..=9).contains(&number) => {
@@ -66,7 +68,7 @@ impl SettingsFile {
                 "replicas" => settings.replicas = self.peers.replicas(&self.cluster, number as usize),
                 "min-in-sync" => settings.min_in_sync = number as usize,
                 "consumer-timeout-ms" => settings.consumer_timeout = Duration::from_millis(number.into()),
-                other => return Err(line_error(format!("nothing is called {other:?}"))),
+                other => return Err(line_error(format!("unknown setting {other:?}"))),
             }
         }
         let (min_in_sync, replicas) = (settings.min_in_sync, settings.replicas.len());
@@ -92,11 +94,11 @@ impl SettingsFile {
                         changed
                     });
                     if changed {
-                        tracing::info!(settings = ?*current.borrow(), "{} has changed", self.path.display());
+                        tracing::info!(settings = ?*current.borrow(), "reloaded the settings file {}", self.path.display());
                     }
                 }
                 Err(error) if told.as_ref() != Some(&error) => {
-                    tracing::error!("the changed settings cannot be used, those before go on: {error}");
+                    tracing::error!("cannot reload the settings file; keeping the previous settings: {error}");
                     told = Some(error);
                 }
                 Err(_) => {}
@@ -131,12 +133,12 @@ mod tests {
     #[test]
     fn what_makes_no_sense_is_refused_by_its_line() {
         for (text, expected) in [
-            ("replicas", "line 1: no ="),
+            ("replicas", "line 1: missing ="),
             ("\nreplicas=many", "line 2: \"many\" is not a number"),
             ("replicas=0", "line 1: replicas is 0"),
             ("replicas=4000000000", "line 1: replicas is 4000000000"),
             ("min-in-sync=-1", "line 1:"),
-            ("min_in_sync=1", "line 1: nothing is called \"min_in_sync\""),
+            ("min_in_sync=1", "line 1: unknown setting \"min_in_sync\""),
             ("min-in-sync=0", "min-in-sync is 0; it must be between 1 and the number of replicas, 3"),
             ("replicas=1", "min-in-sync is 2; it must be between 1 and the number of replicas, 1"),
         ] {
