@@ -44,7 +44,9 @@ pub(crate) async fn stand_aside(
             reason
         }
         Aside::Fenced => {
-            tracing::warn!("fenced: this replica takes part in nothing until a person lets it in again");
+            tracing::warn!(
+                "this replica is fenced: it does not replicate or serve clients until an administrator unfences it"
+            );
             control.shared.set_fenced();
             "this replica is fenced".to_owned()
         }

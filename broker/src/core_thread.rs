@@ -103,7 +103,7 @@ impl CoreThread {
             drop((node, self.events)); // the journal must not wait for room in the inbox
             if self.damage_noted.recv_timeout(STOP_TIMEOUT) == Err(std::sync::mpsc::RecvTimeoutError::Timeout) {
                 tracing::warn!(
-                    "the log was not synced within {} s: this stop counts as a crash",
+                    "the log was not synced within {} s; the next start will treat this shutdown as a crash",
                     STOP_TIMEOUT.as_secs()
                 );
             }

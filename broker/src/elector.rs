@@ -83,7 +83,7 @@ impl BackupElector {
         let (written, what) = match decide(now, &view) {
             Decision::Wait { reason, .. } => return self.shared.set_waits(Some(reason.to_string())),
             Decision::Blocked { reason } => {
-                tracing::warn!("nobody can be elected: {reason}");
+                tracing::warn!("no primary can be elected: {reason}");
                 return self.shared.set_waits(Some(reason.to_string()));
             }
             Decision::Elect { expected, lease, candidate, reason } => {
@@ -93,7 +93,7 @@ impl BackupElector {
             }
             Decision::Create { candidate, reason } => {
                 let written = self.lease.create().await.map(Stored::Blank);
-                (written, format!("a blank Lease created, for {}: {reason}", candidate.name))
+                (written, format!("created a blank Lease in order to elect {}: {reason}", candidate.name))
             }
         };
         match written {
@@ -101,7 +101,7 @@ impl BackupElector {
                 tracing::info!("{what}");
                 _ = self.events.send(Event::Lease(LeaseEvent::Seen(seen))).await;
             }
-            Err(error) => tracing::info!("{what}, but {error}"),
+            Err(error) => tracing::info!("election not confirmed: {error} (attempted: {what})"),
         }
     }
 
@@ -175,7 +175,7 @@ impl BackupElector {
                     // It is there, but cannot say yet where its log ends, or is on its way out.
                     Ok(Said::Recovering(_) | Said::Ended(_)) => Some(Loss::Reset),
                     Err(error) => {
-                        tracing::warn!("{name} says of itself what cannot be: {error}");
+                        tracing::warn!("{name} reported an invalid status: {error}");
                         Some(Loss::Reset)
                     }
                 },

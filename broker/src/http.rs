@@ -42,7 +42,7 @@ async fn live(State(health): State<Health>) -> impl IntoResponse {
     if still < STUCK {
         (StatusCode::OK, "ok\n".to_owned())
     } else {
-        (StatusCode::SERVICE_UNAVAILABLE, format!("the core thread has not turned for {} s\n", still.as_secs()))
+        (StatusCode::SERVICE_UNAVAILABLE, format!("the core thread has been unresponsive for {} s\n", still.as_secs()))
     }
 }
 
@@ -64,10 +64,10 @@ async fn ready(State(health): State<Health>) -> impl IntoResponse {
     let why = match &status.role {
         RoleStatus::Recovering => return (StatusCode::SERVICE_UNAVAILABLE, recovering(&health.shared)),
         RoleStatus::Fenced => "fenced\n",
-        RoleStatus::Outdated => "waiting for another build\n",
-        RoleStatus::Ended => "ending\n",
-        RoleStatus::Primary { .. } => "isolated: no client is served\n",
-        RoleStatus::Backup { primary: None, .. } => "no primary is heard\n",
+        RoleStatus::Outdated => "this build does not support the cluster version\n",
+        RoleStatus::Ended => "shutting down\n",
+        RoleStatus::Primary { .. } => "isolated: not serving clients\n",
+        RoleStatus::Backup { primary: None, .. } => "no primary is reachable\n",
         RoleStatus::Backup { catch_up: Some(_), .. } => "catching up\n",
         RoleStatus::Backup { .. } => "not in the in-sync set yet\n",
     };

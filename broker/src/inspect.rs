@@ -188,24 +188,24 @@ impl Report<'_> {
             Some(store) => {
                 writeln!(f, "store {} in {}", store.id, found.place)?;
                 let StoreSeen { known_epoch, generation, version, .. } = store;
-                write!(f, "  knows epoch {known_epoch} and version {version} of the cluster, generation {generation}")?;
+                write!(f, "  epoch {known_epoch}, cluster version {version}, generation {generation}")?;
             }
             None => {
-                writeln!(f, "a store in {}", found.place)?;
-                write!(f, "  whose it is cannot be told")?;
+                writeln!(f, "store in {}", found.place)?;
+                write!(f, "  identity unknown")?;
             }
         }
         match found.last {
             Some(last) if last.index.0 > 0 => {
-                writeln!(f, "; ends at record {last}, committed to {} at least", found.committed.min(last.index))?;
+                writeln!(f, "; last record {last}, committed up to at least {}", found.committed.min(last.index))?;
             }
-            Some(_) => writeln!(f, "; holds no record")?,
+            Some(_) => writeln!(f, "; no records")?,
             None => writeln!(f)?,
         }
         match self.user {
-            User::Nobody => writeln!(f, "  nobody uses it, as far as this process can see"),
-            User::Process(pid) => writeln!(f, "  in use by process {pid}: this is what it had written a moment ago"),
-            User::Perhaps(pid) => writeln!(f, "  process {pid} took it last, and may use it still"),
+            User::Nobody => writeln!(f, "  not in use by any visible process"),
+            User::Process(pid) => writeln!(f, "  in use by process {pid}; this report may already be out of date"),
+            User::Perhaps(pid) => writeln!(f, "  last opened by process {pid}, which may still be using it"),
         }
     }
 
@@ -217,12 +217,12 @@ impl Report<'_> {
         let CheckpointSeen { sync_point, floor, log_start, first_record, queues, exchanges, bindings, .. } = seen;
         writeln!(
             f,
-            "\ncheckpoint as of record {sync_point}, {} long; the log cannot be cut below {floor}",
+            "\ncheckpoint at record {sync_point}, size {}; the log cannot be truncated below {floor}",
             size(seen.bytes)
         )?;
         writeln!(
             f,
-            "  names {} messages of {}, in {} places of queues",
+            "  refers to {} messages ({}) in {} queue entries",
             seen.messages,
             size(seen.message_bytes),
             seen.held
@@ -243,15 +243,15 @@ impl Report<'_> {
         for (row, seen) in rows.iter().zip(&self.found.segments) {
             line(f, &row.each_ref().map(String::as_str), &widths)?;
             if seen.lost > 0 {
-                writeln!(f, "  {} live messages were not found in it", seen.lost)?;
+                writeln!(f, "  {} live messages are missing from this segment", seen.lost)?;
             }
             if seen.gone {
-                writeln!(f, "  the broker has removed it meanwhile")?;
+                writeln!(f, "  the broker deleted this segment during the inspection")?;
             }
         }
         let are_some_unread = self.found.segments.iter().any(|seen| seen.counts.is_none() && !seen.gone);
         if are_some_unread && self.found.depth == Depth::Opening {
-            writeln!(f, "-: a broker does not read this to open the store; --verify does")?;
+            writeln!(f, "-: not read at startup; use --verify to read it")?;
         }
         Ok(())
     }
@@ -259,17 +259,17 @@ impl Report<'_> {
     fn leftovers(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (at, left) in self.found.leftovers.iter().enumerate() {
             if at == 0 {
-                writeln!(f, "\nfiles that do not count")?;
+                writeln!(f, "\nunused files")?;
             }
             match left.is_removed_at_opening {
                 true => writeln!(
                     f,
-                    "  {}, {}: {}; the next start of a broker removes it",
+                    "  {}, {}: {}; the broker deletes it at its next start",
                     left.name,
                     size(left.bytes),
                     left.what
                 )?,
-                false => writeln!(f, "  {}: {}; it stays", left.name, left.what)?,
+                false => writeln!(f, "  {}: {}; the broker ignores it", left.name, left.what)?,
             }
         }
         Ok(())
@@ -278,11 +278,11 @@ impl Report<'_> {
     fn damage(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(cut) = &self.found.cut {
             let what = match self.user {
-                User::Nobody => "was never reported durable; the next start of a broker cuts it off",
+                User::Nobody => "was never reported durable; the broker truncates it at its next start",
                 User::Process(_) | User::Perhaps(_) => "is being written",
             };
             let (segment, offset, bytes) = (&cut.segment, cut.offset, size(cut.bytes));
-            writeln!(f, "\ntorn tail: {segment} from byte {offset}, {bytes}: {what} ({})", cut.reason)?;
+            writeln!(f, "\nincomplete write: {segment} from byte {offset}, {bytes}: {what} ({})", cut.reason)?;
         }
         for (at, Damage { file, offset, reason, .. }) in self.found.damage.iter().enumerate() {
             if at == 0 {
@@ -296,11 +296,11 @@ impl Report<'_> {
     fn summary(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let found = self.found;
         let read = match found.depth {
-            Depth::Opening => "read, what an opening reads",
-            Depth::Everything => "read and checked, all that counts",
+            Depth::Opening => "read (only the data needed at startup)",
+            Depth::Everything => "read and verified (all files in use)",
         };
         let (bytes, rate) = (size(found.bytes_read), size(self.bytes_per_second()));
-        writeln!(f, "\n{bytes} {read}, in {:.2} s: {rate} a second", self.took.as_secs_f64())?;
+        writeln!(f, "\n{bytes} {read} in {:.2} s, {rate}/s", self.took.as_secs_f64())?;
         write!(f, "{} segments, {} bytes, ", found.segments.len(), found.bytes())?;
         match found.live_messages() {
             Some(live) => write!(f, "{live} live messages, ")?,
@@ -308,8 +308,8 @@ impl Report<'_> {
         }
         match found.damage.len() {
             0 => writeln!(f, "no damage"),
-            1 => writeln!(f, "1 place is damaged"),
-            places => writeln!(f, "{places} places are damaged"),
+            1 => writeln!(f, "1 damaged location"),
+            places => writeln!(f, "{places} damaged locations"),
         }
     }
 }
@@ -418,7 +418,10 @@ mod tests {
             last: Some(Position::new(Epoch(3), Index(120))),
             committed: Index(119),
             cut: None,
-            leftovers: vec![leftover("checkpoint.new", "a draft", true), leftover("notes", "not a broker's", false)],
+            leftovers: vec![
+                leftover("checkpoint.new", "a draft", true),
+                leftover("notes", "not an Understudy file", false),
+            ],
             damage: Vec::new(),
             bytes_read: 2 << 20,
         }
@@ -432,24 +435,24 @@ mod tests {
         };
         let expected = "\
 store 0000000000000000000000000000feed in /data
-  knows epoch 3 and version 2 of the cluster, generation 2; ends at record 3:120, committed to 119 at least
-  in use by process 77: this is what it had written a moment ago
+  epoch 3, cluster version 2, generation 2; last record 3:120, committed up to at least 119
+  in use by process 77; this report may already be out of date
 
-checkpoint as of record 3:100, 500 B long; the log cannot be cut below 104
-  names 7 messages of 744 B, in 8 places of queues
+checkpoint at record 3:100, size 500 B; the log cannot be truncated below 104
+  refers to 7 messages (744 B) in 8 queue entries
   2 queues, 1 exchanges, 0 bindings
   the log begins with segment 00000004, record 91
 
 segment                     kind  indexes     size  frames  records  pieces  marks  live  share
 kept-00000002-00000001.seg  kept    1..90  2.0 KiB       -        -       -      -     7    50%
 log-00000002-00000004.seg   log   91..120  3.0 MiB      32       30       2     12     ?      ?
--: a broker does not read this to open the store; --verify does
+-: not read at startup; use --verify to read it
 
-files that do not count
-  checkpoint.new, 64 B: a draft; the next start of a broker removes it
-  notes: not a broker's; it stays
+unused files
+  checkpoint.new, 64 B: a draft; the broker deletes it at its next start
+  notes: not an Understudy file; the broker ignores it
 
-2.0 MiB read, what an opening reads, in 0.50 s: 4.0 MiB a second
+2.0 MiB read (only the data needed at startup) in 0.50 s, 4.0 MiB/s
 2 segments, 3148276 bytes, 7 live messages, no damage
 ";
         assert_eq!(shown(&found), expected);
@@ -463,7 +466,7 @@ files that do not count
         found.damage = vec![damage(64, "a wrong checksum"), damage(900, "another")];
         let text = shown(&found);
         assert!(text.contains("damage\n  kept-00000002-00000001.seg at byte 64: a wrong checksum\n"), "{text}");
-        assert!(text.ends_with("7 live messages, 2 places are damaged\n"), "{text}");
+        assert!(text.ends_with("7 live messages, 2 damaged locations\n"), "{text}");
     }
 
     #[test]

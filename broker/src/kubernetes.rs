@@ -67,13 +67,13 @@ impl Announcer {
             if wanted.epoch.is_some() && published != wanted.epoch {
                 match bounded(self.publish(wanted.epoch.unwrap_or_default())).await {
                     Ok(()) => published = wanted.epoch,
-                    Err(error) => tracing::warn!("the failover Service's EndpointSlice was not written: {error}"),
+                    Err(error) => tracing::warn!("cannot update the failover Service's EndpointSlice: {error}"),
                 }
             }
             if labelled != Some(wanted.role) {
                 match bounded(self.label(wanted.role)).await {
                     Ok(()) => labelled = Some(wanted.role),
-                    Err(error) => tracing::warn!("the pod's role label was not written: {error}"),
+                    Err(error) => tracing::warn!("cannot update the pod's role label: {error}"),
                 }
             }
             let settled = labelled == Some(wanted.role) && (wanted.epoch.is_none() || published == wanted.epoch);
@@ -129,6 +129,6 @@ fn address_type(ip: &str) -> &'static str {
 async fn bounded(request: impl Future<Output = Result<(), Error>>) -> Result<(), String> {
     match tokio::time::timeout(REQUEST_TIMEOUT, request).await {
         Ok(outcome) => outcome.map_err(|error| with_causes(&error)),
-        Err(_) => Err("the API server does not answer".into()),
+        Err(_) => Err("the request to the API server timed out".into()),
     }
 }

@@ -26,7 +26,7 @@ fn open_journal(config: &Config, progress: &Progress) -> anyhow::Result<(Journal
     let opened = Journal::open_watched(storage, options, fresh, progress, &mut |frame| rebuild.take(frame));
     let (journal, recovery) = opened.with_context(|| format!("the log in {} cannot be opened", directory.display()))?;
     if let Some(cut) = &recovery.cut {
-        tracing::warn!(segment = %cut.segment, offset = cut.offset, bytes = cut.bytes, "cut a torn tail: what was never confirmed");
+        tracing::warn!(segment = %cut.segment, offset = cut.offset, bytes = cut.bytes, "truncated an incomplete write at the end of the log");
     }
     let recovered = rebuild.finish(&journal).map_err(anyhow::Error::msg)?;
     Ok((journal, recovered))
@@ -56,7 +56,8 @@ pub(crate) async fn quarantine(config: &Config, lease: &dyn LeaseStore, damage: 
     }
     tracing::error!(
         cause = %damage.root_cause(),
-        "moved the damaged log to {path}; this replica resynchronises from the primary and deletes that directory once it is in sync"
+        "moved the damaged log to {path}; this replica resyncs from the primary and deletes that directory once it is \
+         in sync"
     );
     Ok(())
 }
@@ -75,7 +76,7 @@ pub(crate) async fn clear_quarantine(config: Arc<Config>, shared: Arc<Shared>) {
     let done = tokio::task::spawn_blocking(move || if is_backup { quarantine.remove() } else { quarantine.keep() });
     match done.await.unwrap_or_else(|error| Err(error.into())) {
         Ok(()) if is_backup => tracing::info!("in sync again: deleted the damaged log in {path}"),
-        Ok(()) => tracing::warn!("elected before resynchronising: the damaged log in {path} stays until you delete it"),
+        Ok(()) => tracing::warn!("elected before the resync: the damaged log in {path} stays until you delete it"),
         Err(error) => {
             tracing::warn!("cannot update {path}: {error}; delete it when you no longer need the damaged log")
         }

@@ -11,7 +11,7 @@ pub(crate) fn exit_when_parent_ends() {
     std::thread::spawn(move || {
         loop {
             if std::os::unix::process::parent_id() != parent {
-                tracing::info!("the supervising process has ended");
+                tracing::info!("exiting because the parent process has exited");
                 std::process::exit(0);
             }
             std::thread::sleep(INTERVAL);

@@ -49,7 +49,7 @@ pub fn to_arguments(map: &Map<String, Value>) -> Result<Bytes, String> {
 fn to_table(map: &Map<String, Value>) -> Result<FieldTable, String> {
     let entry = |(name, value): (&String, &Value)| {
         let short = ShortStr::try_from(name.as_str());
-        Ok((short.map_err(|_| format!("an argument's name is too long: {name}"))?, to_value(value)?))
+        Ok((short.map_err(|_| format!("argument name is too long: {name}"))?, to_value(value)?))
     };
     map.iter().map(entry).collect()
 }
@@ -61,7 +61,7 @@ fn to_value(value: &Value) -> Result<FieldValue, String> {
         Value::Number(number) => match (number.as_i64(), number.as_f64()) {
             (Some(number), _) => FieldValue::I64(number),
             (None, Some(number)) => FieldValue::F64(number),
-            (None, None) => return Err(format!("the number {number} is none that AMQP has")),
+            (None, None) => return Err(format!("the number {number} does not fit any AMQP numeric type")),
         },
         Value::String(text) => FieldValue::Text(Bytes::copy_from_slice(text.as_bytes())),
         Value::Array(values) => FieldValue::Array(values.iter().map(to_value).collect::<Result<_, _>>()?),

@@ -142,13 +142,13 @@ mod tests {
                 "vhost 'v'",
                 "max-queues of vhost 'v'",
                 "user 'u'",
-                "user 'guest' with the password 'guest', which ends with the first users",
+                "removal of the built-in user 'guest', which the imported users replace",
                 "permission of user 'u' in vhost 'v'",
                 "operator policy 'o' in vhost 'v'",
                 "policy 'p' in vhost 'v'",
                 "exchange 'x' in vhost 'v'",
                 "queue 'q' in vhost 'v'",
-                "binding of queue 'q' to exchange 'x' by '' in vhost 'v'",
+                "binding of queue 'q' to exchange 'x' with key '' in vhost 'v'",
             ]
         );
         assert_eq!((refused, not_taken), (Vec::new(), Vec::new()));
@@ -191,7 +191,7 @@ mod tests {
         assert_eq!(
             refused,
             [
-                "user 'old': passwords cannot be verified by rabbit_password_hashing_md5",
+                "user 'old': unsupported password hashing algorithm rabbit_password_hashing_md5",
                 "entry 2 of 'users': field 'name' is missing",
                 "limit max-queues of vhost 'v' must be an integer, not \"many\"",
                 "policy 'ha' in vhost '/': field 'definition' must be an object",
@@ -229,7 +229,7 @@ mod tests {
         assert_eq!(
             report.to_string(),
             "differs: vhost 'b': it is another\nrefused: vhost 'c': too many\nrefused: global parameter 'q': too long\n\
-             not taken: global parameter 'p': needs cluster version 4\n1 changed, 0 as they were, 1 differ, 2 refused, 1 not taken\n"
+             not taken: global parameter 'p': needs cluster version 4\n1 changed, 0 unchanged, 1 differ, 2 refused, 1 not taken\n"
         );
     }
 
@@ -264,7 +264,7 @@ mod tests {
         assert_eq!(
             report.to_string(),
             "no answer: vhost 'b'\nno answer: vhost 'c'\nnot sent: vhost 'd'\n\
-             1 changed, 0 as they were, 0 differ, 0 refused, 0 not taken, 2 without an answer, 1 not sent\n"
+             1 changed, 0 unchanged, 0 differ, 0 refused, 0 not taken, 2 without an answer, 1 not sent\n"
         );
         // A broker that answers fewer than it was asked.
         assert!(!planned().report(made()).is_clean());

@@ -52,7 +52,7 @@ impl fmt::Display for Report {
         let [unanswered, not_sent] = [&self.unanswered, &self.not_sent].map(Vec::len);
         write!(
             f,
-            "{changed} changed, {unchanged} as they were, {differ} differ, {refused} refused, {not_taken} not taken"
+            "{changed} changed, {unchanged} unchanged, {differ} differ, {refused} refused, {not_taken} not taken"
         )?;
         if unanswered + not_sent > 0 {
             write!(f, ", {unanswered} without an answer, {not_sent} not sent")?;

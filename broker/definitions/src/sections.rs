@@ -182,7 +182,7 @@ impl Reader<'_> {
                     SHA256 => Ok((HashAlgorithm::RabbitSha256, hash)),
                     SHA512 => Ok((HashAlgorithm::RabbitSha512, hash)),
                     OWN_ALGORITHM => Ok((HashAlgorithm::Argon2id, hash)),
-                    other => Err(format!("passwords cannot be verified by {other}")),
+                    other => Err(format!("unsupported password hashing algorithm {other}")),
                 }
             }
             (None, Some(password)) => {
@@ -197,7 +197,7 @@ impl Reader<'_> {
     /// A file that brings users ends the built-in `guest`, unless it defines its own.
     fn remove_open_guest(&mut self) {
         if self.plan.user_names().next().is_some() && self.plan.user_names().all(|name| name != "guest") {
-            let subject = "user 'guest' with the password 'guest', which ends with the first users";
+            let subject = "removal of the built-in user 'guest', which the imported users replace";
             self.plan.push(subject.to_owned(), Change::DeleteUser("guest".into()));
         }
     }
@@ -238,7 +238,7 @@ impl Reader<'_> {
     fn topic_permission(&mut self, entry: &mut Entry) -> Result<(), String> {
         let (user, vhost) = (entry.text("user")?, entry.text_or("vhost", self.default_vhost)?);
         let exchange = entry.text("exchange")?;
-        self.subject = format!("topic permission of user '{user}' in vhost '{vhost}' at exchange '{exchange}'");
+        self.subject = format!("topic permission of user '{user}' in vhost '{vhost}' on exchange '{exchange}'");
         let (exchange, write, read) = (exchange.into(), entry.text("write")?, entry.text("read")?);
         self.push(Change::SetTopicPermission(TopicPermissionDefinition { user, vhost, exchange, write, read }));
         Ok(())
@@ -328,8 +328,9 @@ impl Reader<'_> {
         let (source, destination) = (entry.text("source")?, entry.text("destination")?);
         let (kind, routing_key) = (entry.text("destination_type")?, entry.text_or("routing_key", "")?);
         let vhost = entry.text_or("vhost", self.default_vhost)?;
-        self.subject =
-            format!("binding of {kind} '{destination}' to exchange '{source}' by '{routing_key}' in vhost '{vhost}'");
+        self.subject = format!(
+            "binding of {kind} '{destination}' to exchange '{source}' with key '{routing_key}' in vhost '{vhost}'"
+        );
         let to_queue = match kind.as_str() {
             "queue" => true,
             "exchange" => false,

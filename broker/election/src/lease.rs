@@ -79,17 +79,17 @@ pub enum MalformedLease {
     NoMembers,
     #[error("the in-sync set has {count} members, more than {MAX_MEMBERS}")]
     TooManyMembers { count: usize },
-    #[error("{name} stands twice in the in-sync set")]
+    #[error("{name} appears twice in the in-sync set")]
     NameTwice { name: ReplicaName },
     #[error("the holder {holder} is not in the in-sync set")]
     HolderOutsideSet { holder: Identity },
-    #[error("the epoch is 0, which stands for no primary at all")]
+    #[error("the epoch is 0; it must be at least 1")]
     NoEpoch,
-    #[error("the epoch is {epoch}, above {given}, the highest that is said to have been given")]
+    #[error("the epoch is {epoch}, above the highest epoch recorded as issued, {given}")]
     EpochNotGiven { epoch: Epoch, given: Epoch },
-    #[error("the cluster's version is 0; the first one is 1")]
+    #[error("the cluster version is 0; it must be at least 1")]
     NoVersion,
-    #[error("the lease duration is {} ms; it must lie between 1 ms and one hour", .0.as_millis())]
+    #[error("the lease duration is {} ms; it must be between 1 ms and one hour", .0.as_millis())]
     Duration(Duration),
 }
 

@@ -242,19 +242,19 @@ impl fmt::Display for FailoverReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Vacant => f.write_str("the Lease names no primary"),
-            Self::ProcessGone { holder } => write!(f, "the process of primary {} has ended", holder.name),
+            Self::ProcessGone { holder } => write!(f, "the process of primary {} has exited", holder.name),
             Self::IdentityChanged { holder, now } if holder.store != now.store => {
-                write!(f, "{} came back with another store, so primary {holder} is no more", holder.name)
+                write!(f, "{} restarted with a different store, so primary {holder} no longer exists", holder.name)
             }
             Self::IdentityChanged { holder, .. } => {
                 write!(f, "{} was restarted, and a restarted process does not resume as primary", holder.name)
             }
             Self::TwoWitnesses { holder, witness } => {
-                write!(f, "the elector and {witness} have both lost primary {}", holder.name)
+                write!(f, "neither the elector nor {witness} can reach primary {}", holder.name)
             }
             Self::Expired { holder, unrenewed_for } => write!(
                 f,
-                "primary {} is not heard and has not renewed its Lease for {} ms",
+                "primary {} is unreachable and has not renewed its Lease for {} ms",
                 holder.name,
                 unrenewed_for.as_millis()
             ),
@@ -266,19 +266,19 @@ impl fmt::Display for FailoverReason {
             ),
             Self::Hindered { holder, witness } => write!(
                 f,
-                "primary {} does not renew its Lease and {witness} has lost it, so it can confirm nothing",
+                "primary {} is not renewing its Lease and {witness} cannot reach it, so it cannot confirm messages",
                 holder.name
             ),
             Self::NotServing { holder } => {
-                write!(f, "{} holds the Lease and answers, but neither renews it nor acts as primary", holder.name)
+                write!(f, "{} holds the Lease and responds, but neither renews it nor acts as primary", holder.name)
             }
-            Self::Forced { may_be_lost } => write!(f, "forced by a person; {may_be_lost}"),
-            Self::NewCluster => f.write_str("a new cluster: every replica has answered, and all are empty"),
+            Self::Forced { may_be_lost } => write!(f, "forced by an administrator; {may_be_lost}"),
+            Self::NewCluster => f.write_str("new cluster: all replicas have responded and are empty"),
             Self::Recovered { last } => {
-                write!(f, "the Lease was deleted; every replica has answered, and the highest log ends at {last}")
+                write!(f, "the Lease was deleted; all replicas have responded, and the most recent log ends at {last}")
             }
             Self::ForcedRecovery { missing, may_be_lost } => {
-                write!(f, "forced by a person; not waited for: {}; {may_be_lost}", List(missing))
+                write!(f, "forced by an administrator; missing replicas: {}; {may_be_lost}", List(missing))
             }
         }
     }
@@ -291,79 +291,88 @@ impl fmt::Display for WaitReason {
             Self::LeaseBehind { lease, known, by } => {
                 write!(
                     f,
-                    "the Lease as seen here has epoch {lease}, and {by} knows {known}: waiting for the newer Lease"
+                    "the Lease last read has epoch {lease}, but {by} knows epoch {known}; waiting for the newer Lease"
                 )
             }
-            Self::PrimaryHealthy { primary } => write!(f, "primary {} is heard", primary.name),
-            Self::StillHeard { primary, by } => write!(f, "{by} still hears primary {}", primary.name),
+            Self::PrimaryHealthy { primary } => write!(f, "primary {} is reachable", primary.name),
+            Self::StillHeard { primary, by } => write!(f, "{by} can still reach primary {}", primary.name),
             Self::NotHeard { primary } => {
-                write!(f, "primary {} is not heard, but its Lease has not run out", primary.name)
+                write!(f, "primary {} is unreachable, but its Lease has not expired", primary.name)
             }
             Self::PrimaryEnded { primary, unheard } => {
-                write!(f, "primary {} has ended; waiting to hear {}", primary.name, List(unheard))
+                write!(f, "primary {} has exited; waiting for a response from {}", primary.name, List(unheard))
             }
             Self::NotAMember { replica, members } => {
                 write!(
                     f,
-                    "{replica} is not in sync: it waits for {}, which may hold confirmed messages",
+                    "{replica} is not in sync and is waiting for {}, which may hold confirmed messages",
                     Stores(members)
                 )
             }
             Self::MembersAway { cause, away, lost } => {
-                write!(f, "{cause}; waits for {}, which may hold confirmed messages", Stores(away))?;
+                write!(f, "{cause}; waiting for {}, which may hold confirmed messages", Stores(away))?;
                 if lost.is_empty() { Ok(()) } else { write!(f, " ({})", List(lost)) }
             }
             Self::ReplicasUnheard { unheard } => {
                 write!(
                     f,
-                    "nothing stands in the Lease; somebody is elected once these have answered too: {}",
+                    "the Lease is missing or blank; the election is waiting for these replicas to respond: {}",
                     List(unheard)
                 )
             }
             Self::PrimaryRecreates { by, epoch } => {
-                write!(f, "the Lease is gone, but {by} knows a living primary of epoch {epoch}, which writes it anew")
+                write!(
+                    f,
+                    "the Lease is missing, but {by} reports a running primary of epoch {epoch}, which will recreate it"
+                )
             }
             Self::NoCommonVersion { knows } => {
-                let knows: Vec<String> = knows.iter().map(|(name, range)| format!("{name} knows {range}")).collect();
-                write!(f, "the replicas' builds are too far apart for one cluster: {}", List(&knows))
+                let knows: Vec<String> = knows.iter().map(|(name, range)| format!("{name} supports {range}")).collect();
+                write!(f, "the replicas' builds have no cluster version in common: {}", List(&knows))
             }
             Self::NobodyToForce => write!(
                 f,
-                "an election was forced, but no replica with a clean store answers; one that is not clean may be named in the \
-                 annotation {FORCE_PRIMARY_ANNOTATION}"
+                "an election was forced, but no replica with an intact store responds; to elect a damaged replica, \
+                 name it in the annotation {FORCE_PRIMARY_ANNOTATION}"
             ),
-            Self::ForcedUnheard { name } => write!(f, "the election of {name} was forced, but it does not answer"),
+            Self::ForcedUnheard { name } => write!(f, "the election of {name} was forced, but it does not respond"),
         }
     }
 }
 
 impl fmt::Display for BlockedReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let cure =
-            format!("to go on with what the other replicas have, set the annotation {FORCE_RECOVERY_ANNOTATION}");
+        // The annotation comes last, because the operator appends the value to set.
+        let cure = format!(
+            "accept the loss of any confirmed messages that the remaining replicas lack by setting the \
+             annotation {FORCE_RECOVERY_ANNOTATION}"
+        );
         match self {
             Self::NoMemberLeft { cause, lost } => write!(
                 f,
-                "{cause}; nobody is left who had every confirmed message: {}. Bring one back with its store, or, {cure}",
+                "{cause}; no remaining replica is known to have every confirmed message: {}. Bring an in-sync replica \
+                 back with its volume, or {cure}",
                 List(lost)
             ),
             Self::RecoveryUnsafe { lost } => write!(
                 f,
-                "the Lease is gone, and so may be confirmed messages that only these had: {}. Bring them back, or, {cure}",
+                "the Lease is missing, and some confirmed messages may exist only on these replicas: {}. Bring them \
+                 back, or {cure}",
                 List(lost)
             ),
             Self::NoCleanStore { damaged } => write!(
                 f,
-                "the Lease is gone, and no replica has a clean store: {}. Inspect the volumes, and name the replica \
-                 to continue with in the annotation {FORCE_PRIMARY_ANNOTATION}. Messages that it cannot read are lost",
+                "the Lease is missing, and no replica has an intact store: {}. Inspect the volumes, and name the \
+                 replica to continue with in the annotation {FORCE_PRIMARY_ANNOTATION}. Messages that it cannot read \
+                 are lost",
                 List(damaged)
             ),
             Self::LeaseWentBack { lease, known, by } => write!(
                 f,
-                "the Lease stands at epoch {lease}, but {by} knows epoch {known}: it was put back to an older state. Delete \
-                 it, and it is recovered from the replicas' logs"
+                "the Lease has epoch {lease}, but {by} knows epoch {known}: an older Lease was restored. Delete the \
+                 Lease to recover it from the replicas' logs"
             ),
-            Self::Unswappable { why } => write!(f, "the next Lease cannot be written: {why}"),
+            Self::Unswappable { why } => write!(f, "the Lease cannot be updated: {why}"),
             Self::AwaitsPromotion { cause, electable, named } => {
                 write!(
                     f,
@@ -371,7 +380,7 @@ impl fmt::Display for BlockedReason {
                     names(electable)
                 )?;
                 match named {
-                    Some(named) => write!(f, " ({named}, which it names, is not among them)"),
+                    Some(named) => write!(f, " (it currently names {named}, which is not eligible)"),
                     None => Ok(()),
                 }
             }
@@ -386,11 +395,11 @@ fn names(names: &[ReplicaName]) -> String {
 impl fmt::Display for MayBeLost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { candidate, last, is_damaged, ahead, lost } = self;
-        write!(f, "{candidate} goes on from {last}; what may be lost: ")?;
+        write!(f, "{candidate} continues from {last}; possible data loss: ")?;
         if self.is_nothing() {
-            return f.write_str("nothing that is known");
+            return f.write_str("none known");
         }
-        let damaged = format!("what cannot be read in the damaged or unfinished store of {candidate}");
+        let damaged = format!("unreadable messages in the damaged or incomplete store of {candidate}");
         let damaged = is_damaged.then_some(damaged);
         let texts = damaged.into_iter().chain(ahead.iter().map(Ahead::to_string));
         let texts: Vec<String> = texts.chain(lost.iter().map(LostMember::to_string)).collect();
@@ -402,11 +411,11 @@ impl fmt::Display for Ahead {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { name, last, records, exact, last_heard } = self;
         let at_least = if *exact { "" } else { "at least " };
-        write!(f, "{name} has {at_least}{records} records more, up to {last}")?;
+        write!(f, "{name} has {at_least}{records} more records, up to {last}")?;
         match last_heard {
             LastHeard::Now => Ok(()),
-            LastHeard::Ago(ago) => write!(f, " (last heard {:.1} s ago)", ago.as_secs_f64()),
-            LastHeard::Unknown => f.write_str(" (it does not answer)"),
+            LastHeard::Ago(ago) => write!(f, " (last reached {:.1} s ago)", ago.as_secs_f64()),
+            LastHeard::Unknown => f.write_str(" (unreachable)"),
         }
     }
 }
@@ -416,27 +425,27 @@ impl fmt::Display for LostMember {
         let name = &self.member.name;
         match &self.why {
             LostWhy::StoreReplaced { now } => {
-                write!(f, "{name} lost store {} and came back with {}", self.member.store, now.store)
+                write!(f, "{name} lost store {} and restarted with store {}", self.member.store, now.store)
             }
-            LostWhy::MemoryLost { .. } => write!(f, "{name} was restarted and lost what it had in memory"),
-            LostWhy::Damaged => write!(f, "{name} has a damaged or unfinished store"),
+            LostWhy::MemoryLost { .. } => write!(f, "{name} was restarted and lost the data that it held in memory"),
+            LostWhy::Damaged => write!(f, "{name} has a damaged or incomplete store"),
             LostWhy::RolledBack { last, committed } => {
                 write!(f, "the volume of {name} was rolled back to {last} after {committed} was committed")
             }
             LostWhy::Removed => write!(f, "{name} was removed from the cluster"),
-            LostWhy::Unheard => write!(f, "{name} does not answer"),
+            LostWhy::Unheard => write!(f, "{name} is unreachable"),
             LostWhy::Outdated { why } => write!(f, "the build of {name} {why}"),
         }
     }
 }
 
-/// `a, b, c`, or `nobody`.
+/// `a, b, c`, or `none`.
 struct List<'a, T>(&'a [T]);
 
 impl<T: fmt::Display> fmt::Display for List<'_, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.0.is_empty() {
-            return f.write_str("nobody");
+            return f.write_str("none");
         }
         for (i, item) in self.0.iter().enumerate() {
             write!(f, "{}{item}", if i == 0 { "" } else { ", " })?;

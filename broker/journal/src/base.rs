@@ -46,10 +46,12 @@ impl Journal {
         match self.log.state.head.base {
             Base::Whole { floor, .. } if self.last().index >= floor => {}
             Base::Whole { .. } => {
-                return Err(JournalError::BaseIncomplete { missing: "records that its backlog shows effects of" });
+                return Err(JournalError::BaseIncomplete {
+                    missing: "records that its queue contents depend on are missing",
+                });
             }
             Base::None | Base::Awaited | Base::Open { .. } => {
-                return Err(JournalError::BaseIncomplete { missing: "the last piece of the sync point's state" });
+                return Err(JournalError::BaseIncomplete { missing: "its last piece is missing" });
             }
         }
         let durable = self.sync()?;

@@ -112,7 +112,7 @@ impl Manifest {
     }
 
     fn decode(generation: u32, mut bytes: &[u8]) -> Result<Self, &'static str> {
-        const SHORT: &str = "its list of segments is shorter than it says";
+        const SHORT: &str = "its segment list is truncated";
         if bytes.len() < 16 {
             return Err(SHORT);
         }
@@ -126,14 +126,14 @@ impl Manifest {
             let id = match bytes.get_u8() {
                 0 => SegmentId::log(generation, bytes.get_u32_le()),
                 1 => SegmentId::kept(generation, bytes.get_u32_le()),
-                _ => return Err("it lists a segment of no kind that this format has"),
+                _ => return Err("it lists a segment of an unknown kind"),
             };
             if id.kind == SegmentKind::Log && id.sequence >= log_start {
-                return Err("it lists a segment that the log has");
+                return Err("it lists a segment that is still part of the log");
             }
             let (first, last) = (Index(bytes.get_u64_le()), Index(bytes.get_u64_le()));
             if first > last || kept.last().is_some_and(|before| before.last >= first) {
-                return Err("the ranges of its segments are out of order");
+                return Err("its segment ranges are out of order");
             }
             kept.push(Entry { id, first, last, len: bytes.get_u64_le() });
         }
@@ -147,16 +147,16 @@ pub(crate) fn find(storage: &dyn Storage, store: StoreId) -> Result<Found, FindE
     let file = storage.open(CHECKPOINT_NAME)?;
     let len = file.len()?;
     if len < HEADER_BYTES + FOOTER_BYTES {
-        return Err(bad(0, "it is shorter than an empty one"));
+        return Err(bad(0, "the file is too short for a checkpoint"));
     }
     let mut bytes = [0; HEADER_BYTES as usize];
     read_full(&*file, &mut bytes, 0)?;
     if &bytes[..8] != MAGIC {
-        return Err(bad(0, "it does not begin as a checkpoint does"));
+        return Err(bad(0, "it does not start with a checkpoint header"));
     }
     let mut fields = &bytes[8..];
     if fields.get_u32_le() != crc32c::crc32c(&bytes[12..]) {
-        return Err(bad(0, "the checksum of its header is wrong"));
+        return Err(bad(0, "header checksum mismatch"));
     }
     match fields.get_u32_le() {
         FORMAT => {}
@@ -172,13 +172,13 @@ pub(crate) fn find(storage: &dyn Storage, store: StoreId) -> Result<Found, FindE
     let mut fields = &footer[..];
     let (end, crc, zero) = (fields.get_u64_le(), fields.get_u32_le(), fields.get_u32_le());
     if &footer[16..] != MAGIC || zero != 0 || !(HEADER_BYTES..=footer_at).contains(&end) {
-        return Err(bad(footer_at, "it does not end as a checkpoint does"));
+        return Err(bad(footer_at, "it does not end with a checkpoint footer"));
     }
     let manifest_len = usize::try_from(footer_at - end).unwrap_or(usize::MAX);
     let mut manifest = vec![0; manifest_len];
     read_full(&*file, &mut manifest, end)?;
     if crc != crc32c::crc32c_append(crc32c::crc32c(&manifest), &end.to_le_bytes()) {
-        return Err(bad(end, "the checksum of its list of segments is wrong"));
+        return Err(bad(end, "segment list checksum mismatch"));
     }
     let manifest = Manifest::decode(generation, &manifest).map_err(|reason| bad(end, reason))?;
     Ok(Found { manifest, file, store, end })
@@ -204,7 +204,9 @@ impl Frames {
         match self.0.next()? {
             None => Ok(None),
             Some(Item::Frame(frame)) => Ok(Some(frame)),
-            Some(Item::Mark) => Err(ScanError::Bad { offset, reason: "a mark where only frames stand".to_owned() }),
+            Some(Item::Mark) => {
+                Err(ScanError::Bad { offset, reason: "unexpected sync mark in a checkpoint".to_owned() })
+            }
         }
     }
 }
@@ -214,7 +216,7 @@ pub(crate) fn replay(storage: &dyn Storage, store: StoreId, visit: Visit<'_>) ->
     let damaged = |offset, reason| ReadError::Damaged { segment: CHECKPOINT_NAME.to_owned(), offset, reason };
     let found = find(storage, store).map_err(|error| match error {
         FindError::Io(error) => Failure::of(storage, "read", CHECKPOINT_NAME)(error).into(),
-        FindError::Newer { found } => damaged(12, format!("it is of format {found}")),
+        FindError::Newer { found } => damaged(12, format!("it has unsupported format {found}")),
         FindError::Bad { offset, reason } => damaged(offset, reason),
     })?;
     let mut frames = found.frames();

@@ -22,7 +22,7 @@ pub struct DirStorage {
 
 #[derive(Debug, thiserror::Error)]
 pub enum DirError {
-    #[error("another broker{} uses the data directory {path}; stop it, or give this one another directory", holder(*.pid))]
+    #[error("another broker{} uses the data directory {path}; stop it, or use a different directory", holder(*.pid))]
     InUse { path: String, pid: Option<u32> },
     #[error("the data directory {path} cannot be used: {action} failed: {source}; it must be a directory that user {uid} may read and write", uid = rustix::process::getuid().as_raw())]
     Unusable { path: String, action: &'static str, source: io::Error },

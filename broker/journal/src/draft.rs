@@ -44,9 +44,9 @@ pub enum CheckpointError {
     Failed(#[from] Failure),
     #[error(transparent)]
     Read(#[from] ReadError),
-    #[error("the checkpoint was given up")]
+    #[error("the checkpoint was cancelled")]
     GivenUp,
-    #[error("the pieces of a checkpoint are not in order: {what}")]
+    #[error("invalid checkpoint contents: {what}")]
     Order { what: &'static str },
 }
 
@@ -259,12 +259,14 @@ impl Draft {
                     self.pin(parts);
                 }
                 BasePiece::Message { .. } | BasePiece::Part { .. } => {
-                    return Err(CheckpointError::Order { what: "a whole message" });
+                    return Err(CheckpointError::Order { what: "a message body instead of a reference" });
                 }
-                BasePiece::End { .. } => return Err(CheckpointError::Order { what: "an end before the last piece" }),
+                BasePiece::End { .. } => {
+                    return Err(CheckpointError::Order { what: "an end marker before the last piece" });
+                }
                 _ => {}
             }
-            let position = self.sync_point.ok_or(CheckpointError::Order { what: "a piece before the start" })?;
+            let position = self.sync_point.ok_or(CheckpointError::Order { what: "a piece before the start marker" })?;
             frames.push(Frame::base(position, committed, piece, &mut self.arena));
         }
         self.write(&frames, pace)
@@ -278,7 +280,8 @@ impl Draft {
     /// Moves what has to move and makes everything durable. `floor`: the last index whose effects the pieces may show.
     /// `retain_from`: records from there on stay in the log, as far as `retain_bytes` allow, for followers that lack them.
     pub fn finish(mut self, floor: Index, retain_from: Index, pace: Pace<'_>) -> Result<Finished, CheckpointError> {
-        let sync_point = self.sync_point.ok_or(CheckpointError::Order { what: "an end without a start" })?;
+        let sync_point =
+            self.sync_point.ok_or(CheckpointError::Order { what: "an end marker without a start marker" })?;
         let end = Frame::base(sync_point, floor, &BasePiece::End { floor }, &mut self.arena);
         self.write(&[end], pace)?;
         let version = lock(&self.maker.shared).version;
@@ -293,7 +296,7 @@ impl Draft {
         let Arranged { kept, mut created, moved_bytes } = arranged;
         // Messages are found by these ranges: a list that is wrong must never come into force.
         if !kept.is_sorted_by(|one, next| one.last < next.first) || kept.iter().any(|kept| kept.first > kept.last) {
-            return Err(CheckpointError::Order { what: "segments whose ranges overlap" });
+            return Err(CheckpointError::Order { what: "overlapping segment ranges" });
         }
         let stays = |id: &SegmentId| kept.iter().any(|kept| kept.id == *id);
         let obsolete = self.superseded(log_start).into_iter().filter(|id| !stays(id)).collect();

@@ -50,11 +50,9 @@ impl Failure {
 fn cure(kind: io::ErrorKind) -> &'static str {
     match kind {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-            "; make room or enlarge the volume, then restart this broker: its log is intact"
+            "; free up space or expand the volume, then restart this broker: its log is intact"
         }
-        io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
-            "; the broker's user must be able to write there"
-        }
+        io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => "; the broker's user needs write access",
         _ => "",
     }
 }
@@ -66,13 +64,16 @@ pub enum JournalError {
     Failed(#[from] Failure),
     #[error(transparent)]
     Order(#[from] OrderError),
-    #[error("the log cannot end at {index}: it may not be cut below {floor}, so this store has to be filled anew")]
+    #[error(
+        "cannot truncate the log to record {index}: the lowest possible record is {floor}, so this store needs a full \
+         resync"
+    )]
     BelowFloor { index: Index, floor: Index },
-    #[error("a new store is being filled; complete or abandon it first")]
+    #[error("a snapshot is being installed; complete or abandon it first")]
     BaseInProgress,
-    #[error("no new store is being filled")]
+    #[error("no snapshot is being installed")]
     NoBase,
-    #[error("the new store is not whole yet: {missing}")]
+    #[error("the snapshot is incomplete: {missing}")]
     BaseIncomplete { missing: &'static str },
 }
 
@@ -81,34 +82,32 @@ pub enum JournalError {
 pub enum OpenError {
     #[error(transparent)]
     Failed(#[from] Failure),
-    #[error("{place} holds {name}, which is not Understudy's; give the broker an empty directory")]
+    #[error("{place} contains {name}, which is not an Understudy file; give the broker an empty directory")]
     NotOurs { place: String, name: String },
     #[error(
-        "{place} holds a log but no file `store`, so nobody knows whose log it is; restore that file, or empty the \
-         directory to let this broker fetch everything from its primary"
+        "{place} contains a log but no `store` file to identify it; restore that file, or empty the directory so that \
+         this broker resyncs from the primary"
     )]
     StoreMissing { place: String },
     #[error(
-        "{place}/{name} is damaged ({reason}); restore it, or empty the directory to let this broker fetch everything \
-         from its primary"
+        "{place}/{name} is damaged ({reason}); restore it, or empty the directory so that this broker resyncs from \
+         the primary"
     )]
     MetaDamaged { place: String, name: String, reason: String },
     #[error(
-        "{place}/{name} is of format {found}, this version knows {known}; run the version that wrote it, or a newer one"
+        "{place}/{name} has format {found}, but this version supports format {known}; run the version that wrote it, \
+         or a newer one"
     )]
     Newer { place: String, name: String, found: u32, known: u32 },
     /// The store remembers a version of the cluster that this build does not know.
     #[error("{place}/{name}: this build {why}")]
     Version { place: String, name: String, why: UnknownVersion },
-    #[error(
-        "{place}/{segment} at byte {offset}: a record of a kind that this build does not know; a newer build wrote it: \
-         upgrade this one"
-    )]
+    #[error("{place}/{segment} at byte {offset}: unknown record kind, written by a newer build; upgrade this broker")]
     UnknownKind { place: String, segment: String, offset: u64 },
     #[error(
-        "the log is damaged: {place}/{segment} at byte {offset}: {reason}; what follows may hold confirmed messages, so \
-         nothing was skipped. If another replica of this cluster is in sync, empty the directory to let this broker \
-         fetch everything from it; otherwise keep a copy before anything else"
+        "the log is damaged: {place}/{segment} at byte {offset}: {reason}; the rest of the log may hold confirmed \
+         messages, so nothing was skipped. If another replica of this cluster is in sync, empty the directory so that \
+         this broker resyncs from it; otherwise copy the directory before you change anything"
     )]
     Damaged { place: String, segment: String, offset: u64, reason: String },
     #[error("{place}/{segment} at byte {offset}: the record cannot be applied: {source}")]

@@ -120,16 +120,14 @@ impl Files {
                     files.foreign.push(name.clone());
                     continue;
                 }
-                FileName::StoreDraft => "a new file `store` that has not taken its place",
-                FileName::CheckpointDraft => "a checkpoint that is not in force: being written, or given up",
-                FileName::Checkpoint if matches!(checkpoint, Checkpoint::None) => {
-                    "a checkpoint of another log than the one in force"
-                }
+                FileName::StoreDraft => "unfinished update of the `store` file",
+                FileName::CheckpointDraft => "checkpoint that is being written or was cancelled",
+                FileName::Checkpoint if matches!(checkpoint, Checkpoint::None) => "checkpoint of a different log",
                 FileName::Checkpoint => continue,
                 FileName::Segment(id) if id.generation < meta.generation => {
-                    "of an earlier log, which a catch-up has replaced"
+                    "segment of an earlier log that a full resync replaced"
                 }
-                FileName::Segment(id) if id.generation > meta.generation => "of a catch-up that is not complete",
+                FileName::Segment(id) if id.generation > meta.generation => "segment of an incomplete full resync",
                 FileName::Segment(id) => {
                     if id.kind == SegmentKind::Kept {
                         files.next_kept = files.next_kept.max(id.sequence.saturating_add(1));
@@ -144,10 +142,8 @@ impl Files {
                             files.kept.push((id, None));
                             continue;
                         }
-                        SegmentKind::Log => "of the log before the checkpoint, which needs it no more",
-                        SegmentKind::Kept => {
-                            "messages for a checkpoint that is not in force: being written, given up, or replaced"
-                        }
+                        SegmentKind::Log => "log segment that the checkpoint made obsolete",
+                        SegmentKind::Kept => "compacted segment of an unfinished, cancelled or replaced checkpoint",
                     }
                 }
             };
@@ -163,7 +159,7 @@ impl Files {
         let holes = self.log.iter().filter_map(move |id| {
             let hole = expected.filter(|expected| *expected != id.sequence);
             expected = expected.and(Some(id.sequence.saturating_add(1)));
-            hole.map(|hole| Lack::segment(SegmentId::log(self.generation, hole), "a later one is there"))
+            hole.map(|hole| Lack::segment(SegmentId::log(self.generation, hole), "a later segment exists"))
         });
         let start = SegmentId::log(self.generation, self.log_start.unwrap_or(0));
         holes.chain(self.log.is_empty().then(|| Lack::tail(start)))
@@ -185,16 +181,16 @@ impl Lack {
 
     /// Of a log without a segment.
     pub(crate) fn tail(id: SegmentId) -> Self {
-        Self::segment(id, "a store always has one")
+        Self::segment(id, "a store needs at least one")
     }
 
     pub(crate) fn named(id: SegmentId) -> Self {
-        Self::segment(id, "the checkpoint names it")
+        Self::segment(id, "the checkpoint refers to it")
     }
 
     /// Of a kept segment whose file has `len` bytes.
     pub(crate) fn end_of(entry: &Entry, len: u64) -> Option<Self> {
-        let reason = || format!("it is cut off: the checkpoint knows it as {} bytes long", entry.len);
+        let reason = || format!("the file is truncated: the checkpoint expects {} bytes", entry.len);
         (len < entry.len).then(|| Self { id: entry.id, offset: len, reason: reason() })
     }
 
@@ -312,8 +308,8 @@ mod tests {
             let files = Files::sort(names, META, &checkpoint);
             files.lacks().map(|lack| (lack.id.sequence, lack.reason)).collect::<Vec<_>>()
         };
-        let hole = |sequence| (sequence, "this segment is missing, but a later one is there".to_owned());
-        let empty = |sequence| (sequence, "this segment is missing, but a store always has one".to_owned());
+        let hole = |sequence| (sequence, "this segment is missing, but a later segment exists".to_owned());
+        let empty = |sequence| (sequence, "this segment is missing, but a store needs at least one".to_owned());
         assert_eq!(lacks(&names, Checkpoint::None), [hole(0), hole(3), hole(7)]);
         assert_eq!(lacks(&names, checkpoint(2)), [hole(3), hole(7)]);
         assert_eq!(lacks(&[], Checkpoint::None), [empty(0)]);

@@ -274,7 +274,8 @@ impl Damage {
 
     fn newer(file: impl Into<String>, offset: u64, found: u32) -> Self {
         let reason = format!(
-            "it is of format {found}, this version knows {FORMAT}: run the version that wrote it, or a newer one"
+            "it has format {found}, but this version supports format {FORMAT}; run the version that wrote it, or a \
+             newer one"
         );
         Self { kind: DamageKind::Newer, ..Self::bytes(file, offset, reason) }
     }

@@ -493,7 +493,9 @@ impl Journal {
                     return Ok((id, offset));
                 }
                 Ok(Some(_)) => {}
-                Ok(None) => return Err(failed(std::io::Error::other(format!("record {next} is not in it")))),
+                Ok(None) => {
+                    return Err(failed(std::io::Error::other(format!("record {next} is missing from the segment"))));
+                }
                 Err(error) => return Err(failed(error.into())),
             }
         }

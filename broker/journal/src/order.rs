@@ -7,7 +7,7 @@ use crate::checkpoint::Found;
 use crate::segment::ScanError;
 use crate::state::{Base, LogState, OrderError};
 
-const NOT_WHOLE: &str = "its state ends here and is not whole";
+const NOT_WHOLE: &str = "the checkpoint's state is incomplete";
 
 pub(crate) struct Order {
     pub(crate) state: LogState,
@@ -94,7 +94,7 @@ impl Order {
     pub(crate) fn check_segment(&self, before: Position) -> Result<(), String> {
         let last = self.last();
         if before != last {
-            return Err(format!("it follows {before}, but the one before it ends at {last}"));
+            return Err(format!("it starts after {before}, but the previous segment ends at {last}"));
         }
         Ok(())
     }
@@ -111,7 +111,7 @@ impl Order {
                 check_record(*passed, frame.position)?;
                 *passed = frame.position;
                 if frame.position.index == sync_point.index && frame.position != *sync_point {
-                    return Err(format!("record {} where the checkpoint has {sync_point}", frame.position));
+                    return Err(format!("found record {}, but the checkpoint expects {sync_point}", frame.position));
                 }
                 return Ok(Taken::Covered);
             }
@@ -124,12 +124,12 @@ impl Order {
     /// What a log lacks that ends here.
     pub(crate) fn lack(&self) -> Option<String> {
         if !matches!(self.state.head.base, Base::None | Base::Whole { .. }) {
-            return Some("the sync point's state ends here and is not whole".to_owned());
+            return Some("the snapshot is incomplete".to_owned());
         }
         if let Some(Covered { sync_point, passed }) = &self.covered
             && passed < sync_point
         {
-            return Some(format!("the log ends at {passed}, before the checkpoint's sync point {sync_point}"));
+            return Some(format!("the log ends at {passed}, before the checkpoint's position {sync_point}"));
         }
         let (last, floor) = (self.state.head.last, self.state.floor());
         (last.index < floor).then(|| format!("the log ends at {last}, but must reach {floor}"))
@@ -140,7 +140,7 @@ impl Order {
 pub(crate) fn check_record(before: Position, found: Position) -> Result<(), String> {
     let expected = before.index.next();
     if found.index != expected || found.epoch < before.epoch {
-        return Err(format!("record {found} where {expected} comes next after epoch {}", before.epoch));
+        return Err(format!("found record {found}, expected index {expected} in epoch {} or later", before.epoch));
     }
     Ok(())
 }

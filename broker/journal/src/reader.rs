@@ -131,7 +131,7 @@ pub enum ReadError {
     Failed(#[from] Failure),
     #[error("record {index} is not in this log, which begins with {first}")]
     Gone { index: Index, first: Index },
-    #[error("the log was cut or replaced while it was read; read again")]
+    #[error("the log was truncated or replaced during the read; try again")]
     Changed,
     #[error("the log is damaged: {segment} at byte {offset}: {reason}")]
     Damaged { segment: String, offset: u64, reason: String },
@@ -219,7 +219,7 @@ impl LogReader {
                 };
                 if frame.kind == FrameKind::Record && frame.position.index >= next {
                     if frame.position.index != next {
-                        let reason = format!("record {} where {next} comes next", frame.position.index);
+                        let reason = format!("found record {}, expected {next}", frame.position.index);
                         let bad = ScanError::Bad { offset: cursor.offset(), reason };
                         return Err(self.scan_error(bad, version, place.id));
                     }
@@ -229,7 +229,7 @@ impl LogReader {
                 }
             }
             if next == before {
-                let reason = format!("record {next} should be in it and is not");
+                let reason = format!("record {next} is missing from the segment");
                 return Err(self.scan_error(ScanError::Bad { offset: cursor.offset(), reason }, version, place.id));
             }
             (place.next, place.offset) = (next, cursor.offset());
@@ -441,9 +441,11 @@ impl LogReader {
             return ReadError::Changed; // a checkpoint has come into force, and the segment may be gone
         }
         match error {
-            ScanError::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                ReadError::Damaged { segment: id.name(), offset: 0, reason: "it is shorter than it was".to_owned() }
-            }
+            ScanError::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof => ReadError::Damaged {
+                segment: id.name(),
+                offset: 0,
+                reason: "the file is shorter than expected".to_owned(),
+            },
             ScanError::Io(error) => Failure::of(&*self.storage, "read", &id.name())(error).into(),
             ScanError::Bad { offset, reason } => ReadError::Damaged { segment: id.name(), offset, reason },
         }

@@ -191,14 +191,14 @@ fn settle(storage: &dyn Storage, meta: StoreMeta, scanned: &mut Scanned) -> Resu
     let segment = segments.last_mut().expect("the tail is one of the segments");
     let (id, name) = (segment.id, segment.id.name());
     if let Some(cut) = cut {
-        tail.truncate(cut.offset).map_err(Failure::of(storage, "cut the torn tail of", &name))?;
+        tail.truncate(cut.offset).map_err(Failure::of(storage, "truncate the incomplete write in", &name))?;
         if cut.offset == 0 {
             let header = SegmentHeader { store: meta.id, id, before }.encode();
             tail.append(&mut [IoSlice::new(&header)]).map_err(Failure::of(storage, "write", &name))?;
             segment.len = SEGMENT_HEADER_BYTES;
         }
     }
-    rewrite(&**tail, *vouched_to, segment.len).map_err(Failure::of(storage, "write again", &name))?;
+    rewrite(&**tail, *vouched_to, segment.len).map_err(Failure::of(storage, "rewrite", &name))?;
     tail.sync_data().map_err(Failure::of(storage, "sync", &name))?;
     storage.sync_dir().map_err(Failure::of(storage, "sync", "the directory"))?;
     let mark = encode_mark(meta.id, id, segment.len);

@@ -129,11 +129,11 @@ impl SegmentHeader {
 
     fn decode(bytes: &[u8; SEGMENT_HEADER_BYTES as usize]) -> Result<Self, HeaderError> {
         if &bytes[..8] != MAGIC {
-            return Err(HeaderError::Bad("it does not begin as a segment does"));
+            return Err(HeaderError::Bad("it does not start with a segment header"));
         }
         let mut fields = &bytes[8..];
         if fields.get_u32_le() != crc32c::crc32c(&bytes[12..]) {
-            return Err(HeaderError::Bad("the checksum of its header is wrong"));
+            return Err(HeaderError::Bad("header checksum mismatch"));
         }
         let found = fields.get_u32_le();
         if found != FORMAT {
@@ -146,7 +146,7 @@ impl SegmentHeader {
         let kind = match fields.get_u32_le() {
             0 => SegmentKind::Log,
             1 => SegmentKind::Kept,
-            _ => return Err(HeaderError::Bad("it is of no kind that this format has")),
+            _ => return Err(HeaderError::Bad("unknown segment kind")),
         };
         Ok(Self { store, id: SegmentId { generation, kind, sequence }, before })
     }
@@ -155,18 +155,18 @@ impl SegmentHeader {
     pub(crate) fn read(file: &dyn StorageFile, store: StoreId, id: SegmentId) -> io::Result<Result<Self, HeaderError>> {
         let mut bytes = [0; SEGMENT_HEADER_BYTES as usize];
         if (read_full(file, &mut bytes, 0)? as u64) < SEGMENT_HEADER_BYTES {
-            return Ok(Err(HeaderError::Bad("its header is not whole")));
+            return Ok(Err(HeaderError::Bad("its header is truncated")));
         }
         Ok(Self::decode(&bytes).and_then(|header| header.belonging_to(store, id)))
     }
 
     fn belonging_to(self, store: StoreId, id: SegmentId) -> Result<Self, HeaderError> {
         if self.store != store {
-            let reason = format!("it belongs to store {}, this directory to {store}", self.store);
+            let reason = format!("it belongs to store {}, but this directory belongs to store {store}", self.store);
             return Err(HeaderError::Another(reason));
         }
         if self.id != id {
-            return Err(HeaderError::Another(format!("it is {} under another name", self.id.name())));
+            return Err(HeaderError::Another(format!("its header identifies it as {}", self.id.name())));
         }
         Ok(self)
     }
@@ -257,7 +257,7 @@ impl Cursor {
         if fixed[4] == MARK_KIND {
             const { assert!(MARK_BYTES == FRAME_HEADER_BYTES) };
             if fixed != encode_mark(self.store, self.id, self.offset) {
-                return Err(self.bad("a mark that does not belong here".to_owned()));
+                return Err(self.bad("invalid sync mark".to_owned()));
             }
             self.ahead.take(MARK_BYTES);
             self.offset += MARK_BYTES as u64;
@@ -266,14 +266,14 @@ impl Cursor {
         let len = peek_header(&fixed).map_err(|error| self.bad(error.to_string()))?;
         if !self.fetch(len)? {
             let left = self.end - self.offset;
-            return Err(self.bad(format!("a frame of {len} bytes where {left} are left")));
+            return Err(self.bad(format!("a frame needs {len} bytes, but only {left} are left")));
         }
         match Frame::take(&mut self.ahead) {
             Ok(Some(frame)) => {
                 self.offset += len as u64;
                 Ok(Some(Item::Frame(frame)))
             }
-            Ok(None) => Err(self.bad("a frame that does not end".to_owned())),
+            Ok(None) => Err(self.bad("incomplete frame".to_owned())),
             Err(error) => Err(self.bad(error.to_string())),
         }
     }

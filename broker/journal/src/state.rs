@@ -43,15 +43,15 @@ pub(crate) enum Base {
 /// A frame that may not stand where it is.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OrderError {
-    #[error("record {found} where {expected} comes next")]
+    #[error("found record {found}, expected {expected}")]
     Gap { expected: Index, found: Index },
-    #[error("record {index} of epoch {found} after one of epoch {last}")]
+    #[error("record {index} has epoch {found}, but follows a record of epoch {last}")]
     EpochBack { index: Index, last: Epoch, found: Epoch },
-    #[error("record {index} where the start of a base was due")]
+    #[error("found record {index}, expected the start of a snapshot")]
     BaseDue { index: Index },
-    #[error("a base piece of sync point {found} where {expected}")]
+    #[error("unexpected piece of the snapshot at {found}: {expected}")]
     Base { found: Position, expected: &'static str },
-    #[error("a base piece that cannot be read: {0}")]
+    #[error("cannot read a snapshot piece: {0}")]
     BasePiece(#[from] RecordError),
 }
 
@@ -155,15 +155,17 @@ impl Advance {
             (Base::Awaited, BasePiece::Start { sync_point, epochs, .. }) if sync_point == found => {
                 let ordered = epochs.is_sorted_by(|a, b| a.epoch < b.epoch && a.index < b.index);
                 if !ordered || epochs.last().is_some_and(|last| last.epoch > found.epoch || last.index > found.index) {
-                    return Err(OrderError::Base { found, expected: "a table of epochs in order was due" });
+                    return Err(OrderError::Base { found, expected: "its epoch table is out of order" });
                 }
                 self.head = Head { last: sync_point, base: Base::Open { sync_point } };
                 self.base_epochs = Some(epochs);
                 Ok(())
             }
-            (Base::Awaited, _) => Err(OrderError::Base { found, expected: "the start of a base was due" }),
+            (Base::Awaited, _) => Err(OrderError::Base { found, expected: "expected the start of a snapshot" }),
             (Base::Open { sync_point }, piece) if sync_point == found => match piece {
-                BasePiece::Start { .. } => Err(OrderError::Base { found, expected: "that base has begun already" }),
+                BasePiece::Start { .. } => {
+                    Err(OrderError::Base { found, expected: "the snapshot has already started" })
+                }
                 // What was written before the last piece cannot be cut without it.
                 BasePiece::End { floor } => {
                     let floor = floor.max(self.head.last.index);
@@ -172,9 +174,9 @@ impl Advance {
                 }
                 _ => Ok(()),
             },
-            (Base::Open { .. }, _) => Err(OrderError::Base { found, expected: "another sync point's base is open" }),
-            (Base::None, _) => Err(OrderError::Base { found, expected: "no base was begun" }),
-            (Base::Whole { .. }, _) => Err(OrderError::Base { found, expected: "the base was whole already" }),
+            (Base::Open { .. }, _) => Err(OrderError::Base { found, expected: "another snapshot is in progress" }),
+            (Base::None, _) => Err(OrderError::Base { found, expected: "no snapshot is in progress" }),
+            (Base::Whole { .. }, _) => Err(OrderError::Base { found, expected: "the snapshot is already complete" }),
         }
     }
 }

@@ -125,17 +125,17 @@ fn decode(bytes: &[u8]) -> Result<StoreMeta, DecodeError> {
     let (lines, checksum) = body.ok_or(DecodeError::Bad("it has no checksum line"))?;
     let crc = crc32c::crc32c(&bytes[..=lines.len()]);
     if checksum != format!("checksum {crc:08x}") {
-        return Err(DecodeError::Bad("its checksum is wrong"));
+        return Err(DecodeError::Bad("checksum mismatch"));
     }
     let mut lines = lines.lines();
     if lines.next() != Some(TITLE) {
-        return Err(DecodeError::Bad("its first line is not this program's"));
+        return Err(DecodeError::Bad("its first line is not `understudy store`"));
     }
     let mut field = |name: &'static str| {
         let line = lines.next().and_then(|line| line.strip_prefix(name)?.strip_prefix(' '));
         line.ok_or(DecodeError::Bad("a line is missing"))
     };
-    let bad = DecodeError::Bad("a line does not say what it should");
+    let bad = DecodeError::Bad("a line has an invalid value");
     match field("format")?.parse() {
         Ok(FORMAT) => {}
         Ok(newer) => return Err(DecodeError::Newer(newer)),

@@ -85,7 +85,8 @@ impl KubernetesLease {
         }
         // Nothing has been written yet, so whatever fails here is a refusal.
         let found = self.bounded(self.api.get_opt(&self.name)).await;
-        let found = found.map_err(|failure| SwapError::Refused { why: format!("read before writing: {failure}") })?;
+        let found = found
+            .map_err(|failure| SwapError::Refused { why: format!("cannot read it before the update: {failure}") })?;
         found.filter(is_expected).ok_or(SwapError::Conflict)
     }
 
@@ -98,7 +99,7 @@ impl KubernetesLease {
         self.remember(Some(object));
         // A success without a version cannot be told from a write that another has overtaken.
         encoding::version(object)
-            .map_err(|error| SwapError::Unknown { why: format!("the API server's answer: {error}") })
+            .map_err(|error| SwapError::Unknown { why: format!("invalid response from the API server: {error}") })
     }
 
     async fn bounded<T>(&self, request: impl Future<Output = kube::Result<T>>) -> Result<T, Failure> {
@@ -206,7 +207,7 @@ impl Watch {
 /// How a request failed.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
-    #[error("no answer within {} ms", .0.as_millis())]
+    #[error("no response within {} ms", .0.as_millis())]
     Timeout(Duration),
     #[error("{}", with_causes(.0))]
     Kube(kube::Error),

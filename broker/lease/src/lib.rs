@@ -42,7 +42,7 @@ pub enum LeaseError {
     #[error("the Lease cannot be read: {why}")]
     Unavailable { why: String },
     /// Somebody else wrote it, or damaged it. `field` is where a person finds it.
-    #[error("the Lease is not one of ours: {field}: {why}")]
+    #[error("the Lease is invalid: {field}: {why}")]
     Malformed { field: &'static str, why: String },
 }
 
@@ -50,7 +50,7 @@ pub enum LeaseError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SwapError {
     /// The store holds another version. Read again: it may even be an own earlier write whose answer was lost.
-    #[error("the Lease has changed meanwhile")]
+    #[error("the Lease was modified concurrently")]
     Conflict,
     /// It may have been applied, and it may yet be: the request may still be on its way.
     #[error("the Lease may or may not have been written: {why}")]

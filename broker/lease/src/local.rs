@@ -134,22 +134,22 @@ fn read(dir: &Path) -> Result<Stored, LeaseError> {
 
 fn compare_and_swap(dir: &Path, expected: Option<&Version>, next: &OnDisk) -> Result<Version, SwapError> {
     let refused = |what: &str, error: io::Error| SwapError::Refused { why: format!("{what}: {error}") };
-    fs::create_dir_all(dir).map_err(|error| refused("create the directory", error))?;
+    fs::create_dir_all(dir).map_err(|error| refused("cannot create the directory", error))?;
     let version = next.version();
     // Written and synced before the lock is taken, so that the lock is held for a read and a rename only.
-    let new = NewFile::write(dir, next).map_err(|error| refused("write the new Lease", error))?;
+    let new = NewFile::write(dir, next).map_err(|error| refused("cannot write the new Lease", error))?;
     let lock = lock(&dir.join(LOCK))?;
     let current = read(dir).map_err(|error| SwapError::Refused { why: error.to_string() })?;
     if current.version() != expected {
         return Err(SwapError::Conflict);
     }
-    new.rename_to(&dir.join(FILE)).map_err(|error| refused("put the new Lease in place", error))?;
+    new.rename_to(&dir.join(FILE)).map_err(|error| refused("cannot replace the Lease file", error))?;
     drop(lock);
     remove_abandoned(dir);
     // The rename is in force for every process of this machine; whether it outlives a power failure is not known before
     // the directory is synced.
     let synced = File::open(dir).and_then(|dir| dir.sync_all());
-    synced.map_err(|error| SwapError::Unknown { why: format!("sync the directory: {error}") })?;
+    synced.map_err(|error| SwapError::Unknown { why: format!("cannot sync the directory: {error}") })?;
     Ok(version)
 }
 
@@ -209,7 +209,7 @@ fn decode(bytes: &[u8]) -> Result<Stored, LeaseError> {
 }
 
 fn lock(path: &Path) -> Result<File, SwapError> {
-    let refused = |why: String| SwapError::Refused { why: format!("lock {}: {why}", path.display()) };
+    let refused = |why: String| SwapError::Refused { why: format!("cannot lock {}: {why}", path.display()) };
     let file = File::options().create(true).truncate(false).write(true).open(path);
     let file = file.map_err(|error| refused(error.to_string()))?;
     let deadline = Instant::now() + LOCK_PATIENCE;
@@ -218,7 +218,7 @@ fn lock(path: &Path) -> Result<File, SwapError> {
             Ok(()) => return Ok(file),
             Err(TryLockError::WouldBlock) if Instant::now() < deadline => std::thread::sleep(LOCK_RETRY),
             Err(TryLockError::WouldBlock) => {
-                return Err(refused(format!("another process holds it for {} ms", LOCK_PATIENCE.as_millis())));
+                return Err(refused(format!("another process has held the lock for {} ms", LOCK_PATIENCE.as_millis())));
             }
             Err(TryLockError::Error(error)) => return Err(refused(error.to_string())),
         }

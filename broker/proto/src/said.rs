@@ -15,15 +15,15 @@ const MAX_MEMBERS: usize = 32;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    #[error("the status carries no identity")]
+    #[error("the status has no identity")]
     NoIdentity,
-    #[error("it calls itself {claimed:?} and was asked as {asked}")]
+    #[error("expected replica {asked}, but it identifies itself as {claimed:?}")]
     WrongName { claimed: String, asked: ReplicaName },
     #[error("it belongs to cluster {0:?}")]
     WrongCluster(String),
-    #[error("role {0} is not known")]
+    #[error("unknown role {0}")]
     UnknownRole(i32),
-    #[error("an in-sync set of {0} members")]
+    #[error("the in-sync set is too large: {0} members")]
     TooManyMembers(usize),
     #[error(transparent)]
     Id(#[from] ParseIdError),

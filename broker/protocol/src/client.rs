@@ -94,13 +94,13 @@ pub enum ClientEvent {
 pub enum ClientEnd {
     #[error("closed by the server: {code} {text}")]
     ByServer { code: u16, text: ShortStr },
-    #[error("closed by us")]
+    #[error("closed by this client")]
     ByUs,
-    #[error("the server broke the protocol: {0}")]
+    #[error("protocol violation by the server: {0}")]
     ProtocolError(String),
-    #[error("the server speaks another protocol or version")]
+    #[error("the server uses an unsupported protocol or version")]
     UnsupportedVersion,
-    #[error("two heartbeat intervals without an octet from the server")]
+    #[error("missed heartbeats: no data from the server for two intervals")]
     HeartbeatMissed,
     #[error("the server closed the socket without closing the connection")]
     SocketEnded,

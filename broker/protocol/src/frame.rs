@@ -43,7 +43,7 @@ impl FrameKind {
 pub enum FrameError {
     #[error("frame type {0} does not exist")]
     UnknownKind(u8),
-    #[error("a frame with {size} octets of payload on channel {channel}, {max} are negotiated")]
+    #[error("frame payload of {size} octets on channel {channel} exceeds the negotiated maximum of {max}")]
     TooLarge { channel: ChannelId, size: u32, max: usize },
     #[error("a frame on channel {channel} ends with {octet:#04x} instead of 0xce")]
     BadEnd { channel: ChannelId, octet: u8 },

@@ -136,13 +136,13 @@ pub enum End {
     ByPeer { code: u16, text: ShortStr },
     #[error("closed by the broker: {} {} - {text}", code.number(), code.name())]
     ByServer { code: ReplyCode, text: String },
-    #[error("the client speaks another protocol or version")]
+    #[error("the client uses an unsupported protocol or version")]
     ProtocolHeader,
     #[error("authentication refused")]
     AuthenticationRefused,
     #[error("the client did not finish the handshake in time")]
     HandshakeTimeout,
-    #[error("two heartbeat intervals without an octet from the client")]
+    #[error("missed heartbeats: no data from the client for two intervals")]
     HeartbeatMissed,
     #[error("the client closed the socket without closing the connection")]
     SocketEnded,

@@ -46,9 +46,9 @@ pub struct Frame {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    #[error("checksum {found:08x} where the bytes give {computed:08x}")]
+    #[error("checksum mismatch: stored {found:08x}, computed {computed:08x}")]
     Checksum { found: u32, computed: u32 },
-    #[error("frame {field} is {value}, which no version writes")]
+    #[error("invalid frame: {field} is {value}")]
     Header { field: &'static str, value: u64 },
     #[error(transparent)]
     Record(#[from] RecordError),

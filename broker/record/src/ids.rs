@@ -186,7 +186,7 @@ impl fmt::Display for ShortStr {
 
 /// A text that should have been an identity is not.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not a {what}: {text:?}")]
+#[error("invalid {what}: {text:?}")]
 pub struct ParseIdError {
     what: &'static str,
     text: String,

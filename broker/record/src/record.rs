@@ -317,13 +317,13 @@ pub enum Destination {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
-    #[error("a record ends early: {needed} bytes needed, {left} left")]
+    #[error("truncated record: {needed} bytes needed, {left} left")]
     Short { needed: usize, left: usize },
-    #[error("a record has {bytes} bytes after its end")]
+    #[error("a record has {bytes} trailing bytes")]
     LeftOver { bytes: usize },
-    #[error("a record kind {tag} that this version does not know; a newer version wrote it")]
+    #[error("unknown record kind {tag}, written by a newer version")]
     UnknownTag { tag: u8 },
-    #[error("a record's {what} is {value}")]
+    #[error("invalid record: {what} is {value}")]
     Malformed { what: &'static str, value: u64 },
 }
 

@@ -98,18 +98,15 @@ pub struct UnknownVersion {
 
 impl std::error::Error for UnknownVersion {}
 
-/// Like `this build knows versions 1 to 2, the cluster is at version 3: …` after the words `this build `.
+/// Like `this build supports versions 1 to 2, but the cluster is at version 3: …` after the words `this build `.
 impl fmt::Display for UnknownVersion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { knows, cluster } = self;
-        write!(f, "knows {knows}, the cluster is at version {cluster}: ")?;
+        write!(f, "supports {knows}, but the cluster is at version {cluster}: ")?;
         if *cluster > knows.newest {
-            write!(
-                f,
-                "upgrade it to one that knows version {cluster}; a cluster does not go back to an earlier version"
-            )
+            write!(f, "upgrade to a build that supports version {cluster}; the cluster version cannot be lowered")
         } else {
-            write!(f, "upgrade by way of a build that knows both version {cluster} and version {}", knows.oldest)
+            write!(f, "first upgrade to a build that supports both version {cluster} and version {}", knows.oldest)
         }
     }
 }
@@ -199,13 +196,13 @@ mod tests {
         assert_eq!(range(1, 2).check(ClusterVersion(2)), Ok(()));
         assert_eq!(
             told(range(1, 2), 3),
-            "knows versions 1 to 2, the cluster is at version 3: upgrade it to one that knows version 3; a cluster does \
-             not go back to an earlier version"
+            "supports versions 1 to 2, but the cluster is at version 3: upgrade to a build that supports version 3; \
+             the cluster version cannot be lowered"
         );
         assert_eq!(
             told(range(3, 3), 1),
-            "knows version 3, the cluster is at version 1: upgrade by way of a build that knows both version 1 and \
-             version 3"
+            "supports version 3, but the cluster is at version 1: first upgrade to a build that supports both \
+             version 1 and version 3"
         );
     }
 }

@@ -28,7 +28,9 @@ pub enum ProposeError {
     #[error("the outcome of an earlier change of the in-sync set is not known yet")]
     Outstanding,
     /// The newcomer lacks records that this primary, or its predecessor, may have confirmed.
-    #[error("the newcomer has made records durable up to {durable}; {needed} may have been confirmed")]
+    #[error(
+        "the joining replica has records up to {durable} on disk, but records up to {needed} may have been confirmed"
+    )]
     NotCaughtUp { durable: Index, needed: Index },
     /// This primary's first record is not committed yet, so it does not know how far its predecessor confirmed.
     #[error("this epoch's first record is not committed yet")]

@@ -66,7 +66,7 @@ pub enum KeeperOutput {
 
 /// The set, or the hand-over, that this primary wants would make no Lease that anybody could read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the Lease cannot be written as this primary wants it: {0}")]
+#[error("the requested Lease update is invalid: {0}")]
 pub struct NoLease(String);
 
 /// What is there in place of the Lease that was deleted.
@@ -282,7 +282,7 @@ impl LeaseKeeper {
             }
             LeaseAnswer::Refused(reason) => {
                 self.not_before = now + RETRY;
-                out.push(KeeperOutput::Trouble(format!("the Lease's store refuses a change: {reason}")));
+                out.push(KeeperOutput::Trouble(format!("the Lease update was rejected: {reason}")));
             }
         }
         out

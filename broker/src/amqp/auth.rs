@@ -152,15 +152,15 @@ fn is_salted<D: Digest>(hash: &str, password: &[u8]) -> bool {
 pub(crate) fn check_hash(hash: &understudy_record::PasswordHash) -> Result<(), String> {
     let of_octets = |octets: usize| match STANDARD.decode(&hash.text) {
         Ok(bytes) if bytes.len() == SALT_BYTES + octets => Ok(()),
-        Ok(bytes) => Err(format!("a password hash of {} octets, not {}", bytes.len(), SALT_BYTES + octets)),
-        Err(error) => Err(format!("a password hash that is no base 64: {error}")),
+        Ok(bytes) => Err(format!("a password hash of {} bytes; expected {}", bytes.len(), SALT_BYTES + octets)),
+        Err(error) => Err(format!("a password hash that is not valid Base64: {error}")),
     };
     match hash.algorithm {
         _ if hash.text.is_empty() => Ok(()), // nobody's
         HashAlgorithm::Argon2id => match PasswordHash::new(&hash.text) {
             Ok(parsed) if parsed.algorithm.as_str().starts_with("argon2") => Ok(()),
-            Ok(parsed) => Err(format!("a password hash by {}, not argon2", parsed.algorithm)),
-            Err(error) => Err(format!("a password hash that makes no sense: {error}")),
+            Ok(parsed) => Err(format!("a password hash that uses {} instead of Argon2", parsed.algorithm)),
+            Err(error) => Err(format!("an invalid password hash: {error}")),
         },
         HashAlgorithm::RabbitSha256 => of_octets(32),
         HashAlgorithm::RabbitSha512 => of_octets(64),
@@ -250,9 +250,9 @@ mod tests {
         assert!(check(HashAlgorithm::Argon2id, &hash("x")).is_ok());
         assert!(check(HashAlgorithm::RabbitSha512, "").is_ok());
         for (algorithm, text, why) in [
-            (HashAlgorithm::RabbitSha512, sha256, "36 octets, not 68"),
-            (HashAlgorithm::RabbitSha256, "no base 64!", "no base 64"),
-            (HashAlgorithm::Argon2id, sha256, "makes no sense"),
+            (HashAlgorithm::RabbitSha512, sha256, "36 bytes; expected 68"),
+            (HashAlgorithm::RabbitSha256, "no base 64!", "not valid Base64"),
+            (HashAlgorithm::Argon2id, sha256, "invalid password hash"),
         ] {
             let error = check(algorithm, text).unwrap_err();
             assert!(error.contains(why), "{error}");

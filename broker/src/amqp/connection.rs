@@ -200,7 +200,7 @@ impl Connection {
                     if give_up.is_some_and(|at| at <= Instant::now()) {
                         self.amqp.metrics.unread_connections.inc();
                         let patience = self.amqp.options.send_timeout;
-                        tracing::warn!(peer = %self.peer, user = %self.user, "dropped: it took nothing of what waits for it for {patience:?}");
+                        tracing::warn!(peer = %self.peer, user = %self.user, "closing the connection: the client has not read any data for {patience:?}");
                         return self.end().await;
                     }
                     let now = self.now();
@@ -261,7 +261,7 @@ impl Connection {
     fn bound_assembling(&mut self) {
         let held = self.protocol.assembling_bytes();
         if held > MAX_ASSEMBLING_BYTES {
-            let text = format!("{held} bytes of messages that are not whole, {MAX_ASSEMBLING_BYTES} may be");
+            let text = format!("incomplete messages use {held} bytes, more than the limit of {MAX_ASSEMBLING_BYTES}");
             self.protocol.close_connection(self.now(), ReplyCode::ResourceError, &text, MethodId::NONE);
         }
     }
@@ -319,7 +319,7 @@ impl Connection {
                     match convert::command(method) {
                         Some(command) => self.push(channel, command),
                         None => {
-                            let text = format!("{name} is not for a client to send");
+                            let text = format!("a client must not send {name}");
                             self.protocol.close_connection(self.now(), ReplyCode::CommandInvalid, &text, id);
                         }
                     }
@@ -480,7 +480,9 @@ impl Connection {
             End::ByPeer { .. } => tracing::debug!(peer = %self.peer, "closed by the client"),
             // That has been told already, or counted.
             End::AuthenticationRefused => tracing::debug!(peer = %self.peer, "{end}"),
-            end if self.user.is_empty() => self.amqp.strangers.tell(&self.peer, &format!("a stranger has gone: {end}")),
+            end if self.user.is_empty() => {
+                self.amqp.strangers.tell(&self.peer, &format!("connection ended before login: {end}"))
+            }
             end => tracing::info!(peer = %self.peer, "connection ended: {end}"),
         }
         self.hand_over().await;

@@ -26,7 +26,7 @@ pub(super) struct Streaming {
 
 /// Why a part cannot be had: the log is damaged, or the disk fails.
 #[derive(Debug, thiserror::Error)]
-#[error("a part of a large message, record {}, cannot be read: {reason}", part.index)]
+#[error("cannot read record {}, a part of a large message: {reason}", part.index)]
 pub(super) struct Unreadable {
     part: PartRef,
     reason: String,

@@ -43,8 +43,8 @@ impl Telling {
     fn remark(self) -> Option<String> {
         match self {
             Self::Tell => Some(String::new()),
-            Self::TellAsLast => Some("; others from there are only counted for a minute".into()),
-            Self::TellAfter(untold) => Some(format!("; {untold} before it were only counted")),
+            Self::TellAsLast => Some("; further failures from this address are not logged for a minute".into()),
+            Self::TellAfter(untold) => Some(format!("; {untold} earlier failures were not logged")),
             Self::Not => None,
         }
     }

@@ -140,7 +140,7 @@ impl Doorway {
                     });
                 }
                 Err(error) => {
-                    tracing::warn!("a client cannot be accepted: {error}");
+                    tracing::warn!("cannot accept a client connection: {error}");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }
@@ -153,7 +153,7 @@ impl Doorway {
             Err(reason) => {
                 encryption.metrics.failed_handshakes.inc();
                 let peer = Peer::encrypted(address, None);
-                self.amqp.strangers.tell(&peer, &format!("no TLS with a client: {reason}"));
+                self.amqp.strangers.tell(&peer, &format!("TLS handshake with a client failed: {reason}"));
             }
         }
     }
@@ -168,7 +168,7 @@ impl Doorway {
         loop {
             let open = tokio::time::timeout_at(deadline, door.wait_for(|door| *door != Door::Closed)).await;
             let Ok(Ok(open)) = open.map(|open| open.map(|door| door.clone())) else {
-                tracing::info!(%peer, "a client was sent away: no primary serves");
+                tracing::info!(%peer, "closed a client connection: no primary is available");
                 return;
             };
             match (open, self.backup_connections) {
@@ -192,13 +192,13 @@ impl Doorway {
                         Ok(()) => return,
                         // Nothing was read from the client yet: it may go another way.
                         Err((unread, reason)) if tokio::time::Instant::now() < deadline => {
-                            tracing::debug!(%peer, "not relayed to {name} yet: {reason}");
+                            tracing::debug!(%peer, "cannot proxy a client to {name}, retrying: {reason}");
                             stream = unread;
                             let same = |door: &Door| matches!(door, Door::At { name: now, .. } if *now == name);
                             _ = tokio::time::timeout(RELAY_PAUSE, door.wait_for(|door| !same(door))).await;
                         }
                         Err((_, reason)) => {
-                            tracing::info!(%peer, "a client could not be relayed to {name}: {reason}");
+                            tracing::info!(%peer, "closed a client connection: cannot proxy it to {name}: {reason}");
                             return;
                         }
                     }

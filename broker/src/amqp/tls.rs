@@ -103,7 +103,10 @@ impl ClientCertificate {
             {
                 Ok(own) => own,
                 Err(error) => {
-                    tracing::error!("clients' certificates are not looked at any more: {error}");
+                    tracing::error!(
+                        "stopped reloading the TLS certificate for clients; restart the broker to load a new one: \
+                         {error}"
+                    );
                     return;
                 }
             };
@@ -124,14 +127,14 @@ impl ClientCertificate {
         self.tried = now;
         match again.and_then(|contents| load(&self.files, &contents)) {
             Ok(loaded) => {
-                tracing::info!(not_after = loaded.not_after, "clients get a new certificate from now on");
+                tracing::info!(not_after = loaded.not_after, "loaded a new TLS certificate for clients");
                 self.metrics.not_after.set(loaded.not_after);
                 self.metrics.unusable.set(0);
                 self.current.send_replace(loaded.config);
             }
             Err(error) => {
                 self.metrics.unusable.set(1);
-                tracing::error!("the new certificate for clients cannot be used, the one before goes on: {error}");
+                tracing::error!("the new certificate for clients cannot be used; keeping the previous one: {error}");
             }
         }
     }
@@ -180,19 +183,19 @@ fn load(files: &ClientTls, contents: &Contents) -> Result<Loaded, CertificateErr
     let of_certificate = |what: String| senseless(&files.certificate, what);
     let chain = certificates(&contents.certificate).map_err(of_certificate)?;
     let ends: Result<Vec<_>, _> = chain.iter().map(certificate::not_after).collect();
-    let ends = ends.map_err(|what| of_certificate(format!("holds a certificate that makes no sense: {what}")))?;
+    let ends = ends.map_err(|what| of_certificate(format!("contains an invalid certificate: {what}")))?;
     let not_after = ends.into_iter().min().unwrap_or_default();
     let key = PrivateKeyDer::from_pem_slice(&contents.key)
-        .map_err(|error| senseless(&files.key, format!("holds no private key: {error}")))?;
+        .map_err(|error| senseless(&files.key, format!("contains no private key: {error}")))?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let pair = CertifiedKey::from_der(chain, key, &provider)
-        .map_err(|error| senseless(&files.key, format!("does not go with {}: {error}", files.certificate.display())))?;
+        .map_err(|error| senseless(&files.key, format!("does not match {}: {error}", files.certificate.display())))?;
     let verifier = match (&files.client_authority, &contents.authority) {
         (Some(path), Some(text)) => {
             let mut roots = RootCertStore::empty();
             for root in certificates(text).map_err(|what| senseless(path, what))? {
                 let added = roots.add(root);
-                added.map_err(|error| senseless(path, format!("holds no authority's certificate: {error}")))?;
+                added.map_err(|error| senseless(path, format!("contains an invalid CA certificate: {error}")))?;
             }
             let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone());
             let builder = match files.client_certificates {
@@ -224,9 +227,9 @@ fn load(files: &ClientTls, contents: &Contents) -> Result<Loaded, CertificateErr
 fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     match found {
-        Ok(found) if found.is_empty() => Err("holds no certificate".to_owned()),
+        Ok(found) if found.is_empty() => Err("contains no certificate".to_owned()),
         Ok(found) => Ok(found),
-        Err(error) => Err(format!("holds a certificate that cannot be read: {error}")),
+        Err(error) => Err(format!("contains a certificate that cannot be read: {error}")),
     }
 }
 
@@ -241,11 +244,11 @@ pub(super) struct Acceptor {
 impl Acceptor {
     /// With the name in the client's certificate, if it has shown one; `None` says that none is usable.
     pub(super) async fn accept(&self, stream: TcpStream) -> Result<(TlsStream<TcpStream>, Option<String>), String> {
-        let Ok(_turn) = self.turns.acquire().await else { return Err("the broker is ending".into()) };
+        let Ok(_turn) = self.turns.acquire().await else { return Err("the broker is shutting down".into()) };
         let acceptor = TlsAcceptor::from(self.config.borrow().clone());
         let accepted = tokio::select! {
             accepted = acceptor.accept(stream) => accepted.map_err(|error| error.to_string())?,
-            () = self.out_of_time() => return Err("the handshake took too long".into()),
+            () = self.out_of_time() => return Err("the handshake timed out".into()),
         };
         let (_, session) = accepted.get_ref();
         let certificate = session.peer_certificates().and_then(<[_]>::first);

@@ -21,7 +21,7 @@ pub(crate) enum UsersError {
     Read { path: PathBuf, source: std::io::Error },
     #[error("{}, line {line}: {what}; each line is name:hash with the hash in PHC form ($argon2id$…)", path.display())]
     Line { path: PathBuf, line: usize, what: String },
-    #[error("{} names no user, so nobody could log in", path.display())]
+    #[error("{} contains no users; add at least one", path.display())]
     Empty { path: PathBuf },
 }
 
@@ -53,13 +53,13 @@ impl UsersFile {
                 Ok(users) => {
                     told = None;
                     if self.take(users) {
-                        tracing::info!("the users of {} have changed", self.path.display());
+                        tracing::info!("reloaded the users file {}", self.path.display());
                     }
                 }
                 Err(error) => {
                     let text = error.to_string();
                     if told.as_ref() != Some(&text) {
-                        tracing::error!("the changed users cannot be used, those before go on: {text}");
+                        tracing::error!("cannot reload the users file; keeping the previous users: {text}");
                         told = Some(text);
                     }
                 }
@@ -91,13 +91,13 @@ fn parse(path: &Path, text: &str) -> Result<HashMap<String, String>, UsersError>
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        let (name, hash) = line.split_once(':').ok_or_else(|| line_error("no colon"))?;
+        let (name, hash) = line.split_once(':').ok_or_else(|| line_error("missing colon"))?;
         let parsed = PasswordHash::new(hash).map_err(|error| line_error(&error.to_string()))?;
         if !parsed.algorithm.as_str().starts_with("argon2") {
             return Err(line_error(&format!("{} is not argon2", parsed.algorithm)));
         }
         if name.is_empty() || users.insert(name.to_owned(), hash.to_owned()).is_some() {
-            return Err(line_error("the name is empty or stands twice"));
+            return Err(line_error("the user name is empty or a duplicate"));
         }
         if users.len() > MAX_USERS {
             return Err(line_error("too many users"));
@@ -132,10 +132,10 @@ mod tests {
     fn a_file_that_makes_no_sense_is_refused_by_its_line() {
         let good = "$argon2id$v=19$m=16,t=1,p=1$c29tZXNhbHQ$OSdFbP0HzjsOSdFbP0HzjsAA";
         for (text, expected) in [
-            ("anna", "line 1: no colon"),
+            ("anna", "line 1: missing colon"),
             ("\nanna:plain", "line 2:"),
-            (&format!("anna:{good}\nanna:{good}"), "line 2: the name is empty or stands twice"),
-            ("# nobody", "names no user"),
+            (&format!("anna:{good}\nanna:{good}"), "line 2: the user name is empty or a duplicate"),
+            ("# nobody", "contains no users"),
         ] {
             let error = parse(Path::new("users"), text).unwrap_err().to_string();
             assert!(error.contains(expected), "{text:?}: {error}");

@@ -69,9 +69,9 @@ fn command(change: wire::AdminChange) -> Result<AdminCommand, String> {
                 wire::Limit::MaxConnections => Limit::MaxConnections,
                 wire::Limit::MaxQueues => Limit::MaxQueues,
                 wire::Limit::MaxChannels => Limit::MaxChannels,
-                wire::Limit::Unspecified => return Err("a limit that this version does not know".into()),
+                wire::Limit::Unspecified => return Err("this broker version does not support the limit".into()),
             };
-            let of = match change.of.ok_or("a limit of nothing")? {
+            let of = match change.of.ok_or("the limit names neither a virtual host nor a user")? {
                 wire::limit_change::Of::Vhost(vhost) => LimitOf::Vhost(name(&vhost)?),
                 wire::limit_change::Of::User(user) => LimitOf::User(name(&user)?),
             };
@@ -89,7 +89,7 @@ fn command(change: wire::AdminChange) -> Result<AdminCommand, String> {
         Change::DeclareExchange(exchange) => {
             let kind = ExchangeKind::from_name(exchange.r#type.as_bytes());
             AdminCommand::DeclareExchange {
-                kind: kind.ok_or_else(|| format!("there is no exchange type '{}'", exchange.r#type))?,
+                kind: kind.ok_or_else(|| format!("unknown exchange type '{}'", exchange.r#type))?,
                 vhost: name(&exchange.vhost)?,
                 name: short(exchange.name)?,
                 durable: exchange.durable,
@@ -129,7 +129,9 @@ fn user_spec(user: &wire::UserDefinition) -> Result<UserSpec, String> {
         wire::HashAlgorithm::Argon2id => HashAlgorithm::Argon2id,
         wire::HashAlgorithm::RabbitSha256 => HashAlgorithm::RabbitSha256,
         wire::HashAlgorithm::RabbitSha512 => HashAlgorithm::RabbitSha512,
-        wire::HashAlgorithm::Unspecified => return Err("a hash algorithm that this version does not know".into()),
+        wire::HashAlgorithm::Unspecified => {
+            return Err("this broker version does not support the hash algorithm".into());
+        }
     };
     let password = PasswordHash { algorithm, text: user.password_hash.clone() };
     check_hash(&password).map_err(|why| format!("user '{}' has {why}", user.name))?;
@@ -151,11 +153,11 @@ fn policy_spec(policy: wire::PolicyDefinition) -> Result<PolicySpec, String> {
 }
 
 fn name(text: &str) -> Result<ShortStr, String> {
-    ShortStr::try_from(text).map_err(|_| format!("a name has at most {} octets: '{text}'", ShortStr::MAX_BYTES))
+    ShortStr::try_from(text).map_err(|_| format!("name is longer than {} bytes: '{text}'", ShortStr::MAX_BYTES))
 }
 
 fn short(octets: Bytes) -> Result<ShortStr, String> {
-    ShortStr::new(octets).ok_or_else(|| format!("a name or routing key has at most {} octets", ShortStr::MAX_BYTES))
+    ShortStr::new(octets).ok_or_else(|| format!("name or routing key is longer than {} bytes", ShortStr::MAX_BYTES))
 }
 
 fn tags(texts: &[String]) -> Result<Vec<ShortStr>, String> {

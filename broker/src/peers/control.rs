@@ -83,7 +83,10 @@ impl wire::control_server::Control for ControlService {
         self.read_lease().await?;
         if let Some(primary) = primary {
             let event = ControlEvent::Follow(Epoch(request.epoch), primary); // of use where there is no Lease
-            self.events.send(Event::Control(event)).await.map_err(|_| Status::unavailable("the broker is ending"))?;
+            self.events
+                .send(Event::Control(event))
+                .await
+                .map_err(|_| Status::unavailable("the broker is shutting down"))?;
         }
         Ok(Response::new(wire::FollowReply {}))
     }
@@ -101,12 +104,16 @@ impl wire::control_server::Control for ControlService {
             goes_away: request.goes_away,
             reply,
         };
-        let ending = |_| Status::unavailable("the broker is ending");
-        self.events.send(Event::Control(event)).await.map_err(|_| Status::unavailable("the broker is ending"))?;
+        let ending = |_| Status::unavailable("the broker is shutting down");
+        self.events
+            .send(Event::Control(event))
+            .await
+            .map_err(|_| Status::unavailable("the broker is shutting down"))?;
         answer.await.map_err(ending)?.map_err(Status::failed_precondition)?;
         let lease = tokio::time::timeout(HAND_OVER_TIMEOUT, self.lease_after(epoch)).await;
-        let lease =
-            lease.map_err(|_| Status::deadline_exceeded("the Lease has not changed: see the primary's log"))??;
+        let lease = lease.map_err(|_| {
+            Status::deadline_exceeded("the switchover timed out before the Lease changed; see the primary's log")
+        })??;
         let primary = lease.holder().map(|holder| holder.name.to_string()).unwrap_or_default();
         Ok(Response::new(wire::HandOverReply { epoch: lease.epoch().0, primary }))
     }
@@ -118,14 +125,16 @@ impl wire::control_server::Control for ControlService {
         let carried_out = tokio::spawn(async move {
             let marked = tokio::task::spawn_blocking(move || fence::set(&directory, fenced)).await;
             let marked = marked.map_err(|error| Status::internal(error.to_string()))?;
-            marked.map_err(|error| Status::internal(format!("the mark cannot be written: {error}")))?;
+            marked.map_err(|error| {
+                Status::internal(format!("cannot update the fencing marker in the data directory: {error}"))
+            })?;
             // Not whether the mark has changed: an earlier order may have written it and come no further.
             if fenced == (shared.status.borrow().role == RoleStatus::Fenced) {
                 return Ok(());
             }
-            tracing::warn!(fenced, "this process ends, and the next one is as a person has asked");
+            tracing::warn!(fenced, "restarting to apply the fencing change");
             let sent = events.send(Event::Control(ControlEvent::Shutdown)).await;
-            sent.map_err(|_| Status::unavailable("the broker is ending"))
+            sent.map_err(|_| Status::unavailable("the broker is shutting down"))
         });
         carried_out.await.map_err(|error| Status::internal(error.to_string()))??;
         Ok(Response::new(wire::FenceReply {}))
@@ -159,8 +168,9 @@ impl ControlService {
     async fn ask<T>(&self, event: impl FnOnce(AdminReply<T>) -> ControlEvent) -> Result<T, Status> {
         let (reply, answer) = oneshot::channel();
         let sent = self.events.send(Event::Control(event(reply))).await;
-        sent.map_err(|_| Status::unavailable("the broker is ending"))?;
-        let lost = |_| Status::unavailable("the primary has changed meanwhile: what was asked may have been done");
+        sent.map_err(|_| Status::unavailable("the broker is shutting down"))?;
+        let lost =
+            |_| Status::unavailable("the primary changed during the request; it may or may not have been applied");
         answer.await.map_err(lost)?.map_err(Status::failed_precondition)
     }
 
@@ -168,7 +178,7 @@ impl ControlService {
         let seen = self.lease.read().await.map_err(|error| Status::unavailable(error.to_string()))?;
         let lease = seen.lease().cloned();
         let sent = self.events.send(Event::Lease(LeaseEvent::Seen(seen))).await;
-        sent.map_err(|_| Status::unavailable("the broker is ending"))?;
+        sent.map_err(|_| Status::unavailable("the broker is shutting down"))?;
         Ok(lease)
     }
 

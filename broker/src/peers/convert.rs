@@ -22,11 +22,11 @@ use understudy_node::{BacklogReply, NodeStatus, RoleStatus, ToPrimary};
 pub(crate) enum ConvertError {
     #[error("{0} is missing")]
     Missing(&'static str),
-    #[error("{field} is {value:?}")]
+    #[error("invalid {field}: {value:?}")]
     Field { field: &'static str, value: String },
     #[error("a frame on the stream is damaged: {0}")]
     Frame(#[from] understudy_record::FrameError),
-    #[error("{bytes} bytes after the last whole frame")]
+    #[error("{bytes} bytes after the last complete frame")]
     PartialFrame { bytes: usize },
 }
 
@@ -128,8 +128,10 @@ pub(super) fn hello(from: wire::Hello, cluster: &str) -> Result<Hello, ConvertEr
     let last = position(from.last.ok_or(ConvertError::Missing("last"))?);
     let starts = from.epochs.into_iter().map(position).collect();
     let history = History::new(starts, last.index).filter(|history| history.last() == last);
-    let history =
-        history.ok_or_else(|| ConvertError::Field { field: "epochs", value: format!("not leading to {last}") })?;
+    let history = history.ok_or_else(|| ConvertError::Field {
+        field: "epochs",
+        value: format!("inconsistent with the last record, {last}"),
+    })?;
     let log_id = (!from.log_id.is_empty()).then(|| log_id(&from.log_id)).transpose()?;
     Ok(Hello {
         follower: identity(from.follower.as_ref())?,
@@ -328,7 +330,7 @@ pub(crate) fn status_to_wire(status: &NodeStatus, cluster: &str, now: Duration) 
         RoleStatus::Fenced => {
             to.set_role(wire::Role::Recovering);
             to.fenced = true;
-            to.message = "fenced: a person keeps it out".into();
+            to.message = "fenced by an administrator".into();
         }
         RoleStatus::Ended => to.set_role(wire::Role::Ended),
         RoleStatus::Backup { primary, lost, catch_up, .. } => {
@@ -363,7 +365,7 @@ pub(crate) fn status_to_wire(status: &NodeStatus, cluster: &str, now: Duration) 
             to.confirms_held = held.clone().unwrap_or_default();
             to.publishers_blocked = blocked.clone().unwrap_or_default();
             if *isolated {
-                to.message = "isolated: no client is served".into();
+                to.message = "isolated: not serving clients".into();
             }
             to.followers = followers
                 .iter()

@@ -128,7 +128,7 @@ fn check_identity(status: &wire::Status, cluster: &str, namespace: &str, name: &
 fn describe(error: &(dyn std::error::Error + 'static)) -> String {
     let mut text = with_causes(error);
     if text.contains("certificate") {
-        text.push_str("; every replica's --tls-dir must be of one authority");
+        text.push_str("; the certificates in every replica's --tls-dir must be signed by the same CA");
     }
     text
 }

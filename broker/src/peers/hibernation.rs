@@ -17,7 +17,7 @@ impl wire::hibernation_server::Hibernation for HibernationService {
         _: Request<wire::PrepareHibernationRequest>,
     ) -> Result<Response<wire::PrepareHibernationReply>, Status> {
         let sent = self.events.send(Event::Control(ControlEvent::PrepareHibernation)).await;
-        sent.map_err(|_| Status::unavailable("the broker is ending"))?;
+        sent.map_err(|_| Status::unavailable("the broker is shutting down"))?;
         Ok(Response::new(wire::PrepareHibernationReply {}))
     }
 }

@@ -80,7 +80,7 @@ pub(crate) async fn relay<S: AsyncRead + AsyncWrite + Send + Unpin>(
         () = downward => {}
         () = way.is_over() => {
             let name = &way.name;
-            tracing::info!("{name} is the primary no longer, and silent: a client that was relayed there is let go");
+            tracing::info!("closing a proxied client connection: {name} is no longer the primary and does not respond");
         }
     }
     part(&mut reading, &mut writing).await;
@@ -92,8 +92,8 @@ impl Way<'_> {
         let mut door = self.door.clone();
         tokio::select! {
             opened = open(self.dialer, &self.name, &self.address, first) => opened,
-            () = tokio::time::sleep_until(self.deadline) => Err("it does not answer".to_owned()),
-            Ok(_) = door.wait_for(|door| self.leads_elsewhere(door)) => Err("it is the primary no longer".to_owned()),
+            () = tokio::time::sleep_until(self.deadline) => Err("it does not respond".to_owned()),
+            Ok(_) = door.wait_for(|door| self.leads_elsewhere(door)) => Err("it is no longer the primary".to_owned()),
         }
     }
 

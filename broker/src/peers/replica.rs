@@ -62,7 +62,7 @@ impl wire::replica_server::Replica for ReplicaService {
         let Some(wire::FollowerMessage { message: Some(wire::follower_message::Message::Hello(hello)), .. }) =
             words.message().await?
         else {
-            return Err(Status::invalid_argument("a follower's first word is its hello"));
+            return Err(Status::invalid_argument("the first message from a backup must be Hello"));
         };
         let (inconsistent_at, address) = (hello.inconsistent_at, hello.grpc_address.clone());
         let hello = convert::hello(hello, &self.cluster)?;
@@ -76,7 +76,7 @@ impl wire::replica_server::Replica for ReplicaService {
             let inconsistent = FollowerEvent::Inconsistent {
                 follower: follower.clone(),
                 at: Index(inconsistent_at),
-                reason: "it comes back to fetch everything anew".into(),
+                reason: "the backup reconnected for a full resync".into(),
             };
             send(&events, stream, inconsistent).await?;
         }
@@ -185,10 +185,13 @@ impl wire::replica_server::Replica for ReplicaService {
         request: Request<Streaming<wire::RelayBytes>>,
     ) -> Result<Response<Self::RelayStream>, Status> {
         if *self.door.borrow() != Door::Here {
-            return Err(Status::unavailable("not the primary, or not yet"));
+            return Err(Status::unavailable("this replica is not serving as the primary"));
         }
         let mut incoming = request.into_inner();
-        let first = incoming.message().await?.ok_or_else(|| Status::invalid_argument("an empty relay"))?;
+        let first = incoming
+            .message()
+            .await?
+            .ok_or_else(|| Status::invalid_argument("the proxy stream ended before its first message"))?;
         let client = Peer::relayed(&first);
         let outgoing = super::relay::serve_relayed(&self.amqp, client, first.data, incoming);
         Ok(Response::new(Box::pin(outgoing)))
@@ -197,13 +200,13 @@ impl wire::replica_server::Replica for ReplicaService {
 
 async fn send(events: &mpsc::Sender<Event>, stream: StreamId, event: FollowerEvent) -> Result<(), Status> {
     let sent = events.send(Event::Follower(stream, event)).await;
-    sent.map_err(|_| Status::unavailable("the broker is ending"))
+    sent.map_err(|_| Status::unavailable("the broker is shutting down"))
 }
 
 async fn fetch_chunk(events: &mpsc::Sender<Event>, request: BacklogRequest) -> Result<BacklogReply, Status> {
     let (reply, answer) = oneshot::channel();
     send(events, StreamId(0), FollowerEvent::Backlog { request, reply }).await?;
-    let answer = answer.await.map_err(|_| Status::unavailable("the broker is ending"))?;
+    let answer = answer.await.map_err(|_| Status::unavailable("the broker is shutting down"))?;
     answer.map_err(Status::failed_precondition)
 }
 

@@ -87,19 +87,22 @@ impl Tls {
             tokio::time::sleep(LOOK_AGAIN).await;
             let own = self.clone();
             match tokio::task::spawn_blocking(move || own.look(|| std::thread::sleep(SETTLED))).await {
-                Ok(Ok(true)) => tracing::info!("a new certificate is shown to replicas and the operator from now on"),
+                Ok(Ok(true)) => tracing::info!("loaded a new TLS certificate for replicas and the operator"),
                 Ok(Ok(false)) => told = None,
                 Ok(Err(error)) => {
                     let text = error.to_string();
                     if told.as_ref() != Some(&text) {
                         tracing::error!(
-                            "the new certificate for replicas cannot be used, the one before goes on: {text}"
+                            "the new certificate for replicas cannot be used; keeping the previous one: {text}"
                         );
                         told = Some(text);
                     }
                 }
                 Err(error) => {
-                    tracing::error!("replicas' certificates are not looked at any more: {error}");
+                    tracing::error!(
+                        "stopped reloading the TLS certificate for replicas; restart the broker to load a new one: \
+                         {error}"
+                    );
                     return;
                 }
             }
@@ -136,7 +139,7 @@ impl Tls {
                     accepted = listener.accept() => match accepted {
                         Ok((stream, _)) => stream,
                         Err(error) => {
-                            tracing::warn!("no connection can be taken from a replica: {error}");
+                            tracing::warn!("cannot accept a gRPC connection: {error}");
                             tokio::time::sleep(ACCEPT_PAUSE).await;
                             continue;
                         }
@@ -202,15 +205,15 @@ impl Material {
         for root in certificates(authority).map_err(|what| senseless("ca.crt", what))? {
             roots
                 .add(root)
-                .map_err(|error| senseless("ca.crt", format!("holds no authority's certificate: {error}")))?;
+                .map_err(|error| senseless("ca.crt", format!("contains an invalid CA certificate: {error}")))?;
         }
         let chain = certificates(certificate).map_err(|what| senseless("tls.crt", what))?;
         let parsed = PrivateKeyDer::from_pem_slice(key)
-            .map_err(|error| senseless("tls.key", format!("holds no private key: {error}")))?;
+            .map_err(|error| senseless("tls.key", format!("contains no private key: {error}")))?;
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let pair = CertifiedKey::from_der(chain, parsed, &provider)
             .and_then(|pair| pair.keys_match().map(|()| pair))
-            .map_err(|error| senseless("tls.key", format!("does not go with tls.crt: {error}")))?;
+            .map_err(|error| senseless("tls.key", format!("does not match tls.crt: {error}")))?;
         let unusable = |error: &dyn std::fmt::Display| senseless("ca.crt", format!("cannot be used: {error}"));
         // Who connects must have a certificate of the cluster's authority.
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build();
@@ -232,9 +235,9 @@ impl Material {
 fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     match found {
-        Ok(found) if found.is_empty() => Err("holds no certificate".to_owned()),
+        Ok(found) if found.is_empty() => Err("contains no certificate".to_owned()),
         Ok(found) => Ok(found),
-        Err(error) => Err(format!("holds a certificate that cannot be read: {error}")),
+        Err(error) => Err(format!("contains a certificate that cannot be read: {error}")),
     }
 }
 
@@ -326,7 +329,7 @@ mod tests {
         let tls = Tls::read(dir.path()).unwrap();
         let before = tls.current.borrow().clone();
         std::fs::write(dir.path().join("tls.key"), "no key").unwrap();
-        assert!(tls.look(|| {}).unwrap_err().to_string().contains("tls.key holds no private key"));
+        assert!(tls.look(|| {}).unwrap_err().to_string().contains("tls.key contains no private key"));
         assert!(Arc::ptr_eq(&before, &tls.current.borrow()));
         // Written in two steps: the second is waited for.
         authority.issue(dir.path(), &authority.pem());

@@ -125,7 +125,9 @@ impl UpstreamShared {
         });
         let mut messages = match client.follow(words).await {
             Ok(response) => response.into_inner(),
-            Err(status) => return closed(true, format!("{} refuses: {}", target.name, status.message())),
+            Err(status) => {
+                return closed(true, format!("{} refused the replication stream: {}", target.name, status.message()));
+            }
         };
         loop {
             match messages.message().await {
@@ -134,7 +136,7 @@ impl UpstreamShared {
                         self.received.count(&message);
                         self.say(link, UpstreamEvent::Message(message)).await;
                     }
-                    Err(error) => return closed(true, format!("{} says what cannot be: {error}", target.name)),
+                    Err(error) => return closed(true, format!("{} sent an invalid message: {error}", target.name)),
                 },
                 Ok(None) => return closed(true, format!("{} ended the stream (epoch {})", target.name, target.epoch)),
                 Err(status) => return closed(true, format!("{}: {}", target.name, status.message())),
@@ -181,7 +183,7 @@ impl UpstreamShared {
         let mut chunks = opened.map_err(|status| status.message().to_owned())?.into_inner();
         loop {
             let chunk = chunks.message().await.map_err(|status| status.message().to_owned())?;
-            let chunk = chunk.ok_or("the primary ended it before its end")?;
+            let chunk = chunk.ok_or("the primary closed the stream before the last chunk")?;
             let (is_taken, next) = self.pass_chunk(fetch, queue, from, chunk).await?;
             // Who is gone takes no more.
             let (Ok(()), Some(next)) = (is_taken.await, next) else { return Ok(()) };
@@ -219,7 +221,7 @@ impl UpstreamShared {
                 queues.extend(next.map(|next| (queue, next)));
                 last = Some(is_taken);
             }
-            if last.ok_or("the primary answered for no queue")?.await.is_err() {
+            if last.ok_or("the primary's response contains no queue")?.await.is_err() {
                 break; // the connection was given up
             }
         }
@@ -254,5 +256,5 @@ struct Fetch {
 }
 
 fn no_answer(limit: Duration) -> String {
-    format!("no answer within {} s", limit.as_secs())
+    format!("no response within {} s", limit.as_secs())
 }

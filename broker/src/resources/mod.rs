@@ -105,13 +105,13 @@ impl Sampler {
 
     fn tell(&self, before: Alarms) {
         for text in alarm::since(self.alarms, before).describe(&self.name) {
-            tracing::warn!("alarm: {text}; publishers wait");
+            tracing::warn!("alarm: {text}; publishers are blocked");
         }
         if before.memory.is_some() && self.alarms.memory.is_none() {
-            tracing::info!("the memory alarm is over");
+            tracing::info!("the memory alarm has cleared");
         }
         if before.disk.is_some() && self.alarms.disk.is_none() {
-            tracing::info!("the disk alarm is over");
+            tracing::info!("the disk alarm has cleared");
         }
     }
 
@@ -123,7 +123,7 @@ impl Sampler {
             }
             Err(error) => {
                 if !std::mem::replace(&mut self.blind, true) {
-                    tracing::warn!("the free space of {} is unknown: {error}", self.data_dir.display());
+                    tracing::warn!("cannot measure the free space of {}: {error}", self.data_dir.display());
                 }
                 None
             }

@@ -200,16 +200,16 @@ fn what_rabbitmq_has_exported_is_brought_in_and_exported_again() {
     let report = cluster.understudy(&["definitions", "import", RABBITMQ]).unwrap_err();
     let lines: BTreeSet<&str> = report.lines().collect();
     for line in [
-        "refused: binding of queue 'orders' to exchange 'rest' by '' in vhost '/': NOT_FOUND - no exchange 'rest' in vhost '/'",
-        "refused: binding of exchange 'rest' to exchange 'events' by 'x.*' in vhost 'shop': NOT_FOUND - no exchange 'rest' \
+        "refused: binding of queue 'orders' to exchange 'rest' with key '' in vhost '/': NOT_FOUND - no exchange 'rest' in vhost '/'",
+        "refused: binding of exchange 'rest' to exchange 'events' with key 'x.*' in vhost 'shop': NOT_FOUND - no exchange 'rest' \
          in vhost 'shop'",
-        "27 changed, 3 as they were, 0 differ, 4 refused, 0 not taken",
+        "27 changed, 3 unchanged, 0 differ, 4 refused, 0 not taken",
     ] {
         assert!(lines.contains(line), "{line:?} is not in:\n{report}");
     }
     // A second time there is nothing to do.
     let again = cluster.understudy(&["definitions", "import", RABBITMQ]).unwrap_err();
-    assert!(again.contains("0 changed, 30 as they were, 0 differ, 4 refused, 0 not taken"), "{again}");
+    assert!(again.contains("0 changed, 30 unchanged, 0 differ, 4 refused, 0 not taken"), "{again}");
 
     // Users log in by RabbitMQ's hashes; the one that was there without a record is the file's.
     let at = cluster.addresses()[cluster.primary()];
@@ -235,11 +235,11 @@ fn what_rabbitmq_has_exported_is_brought_in_and_exported_again() {
     std::fs::write(exported.path(), ours.to_string()).unwrap();
     let file = exported.path().to_str().unwrap();
     let report = cluster.understudy(&["definitions", "import", file]).unwrap();
-    assert!(report.contains("0 changed, 30 as they were, 0 differ, 0 refused, 0 not taken"), "{report}");
+    assert!(report.contains("0 changed, 30 unchanged, 0 differ, 0 refused, 0 not taken"), "{report}");
     drop(cluster); // there are not places for two
     let empty = Cluster::start();
     let report = empty.understudy(&["definitions", "import", file]).unwrap();
-    assert!(report.contains("27 changed, 3 as they were, 0 differ, 0 refused, 0 not taken"), "{report}");
+    assert!(report.contains("27 changed, 3 unchanged, 0 differ, 0 refused, 0 not taken"), "{report}");
     assert_eq!(everything(&empty), ours);
 }
 

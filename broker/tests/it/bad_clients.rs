@@ -38,7 +38,7 @@ fn mistakes() -> Vec<Mistake> {
             "a frame beyond frame_max, by its header alone",
             [BODY, 0, 1, 0, 3, 0, 0],
             501,
-            "FRAME_ERROR - a frame with 196608 octets of payload on channel 1, 131072 are negotiated",
+            "FRAME_ERROR - frame payload of 196608 octets on channel 1 exceeds the negotiated maximum of 131072",
         ),
         mistake("a method cut short", frame(METHOD, 1, &short_declare), 502, "SYNTAX_ERROR - "),
         mistake("an unknown method", frame(METHOD, 1, &[0, 50, 0, 99]), 503, "COMMAND_INVALID - "),

@@ -91,7 +91,7 @@ fn a_directory_that_is_not_ours() {
     fails(
         settings,
         &settings.data,
-        &["holds photo.jpg, which is not Understudy's; give the broker an empty directory"],
+        &["contains photo.jpg, which is not an Understudy file; give the broker an empty directory"],
     );
 }
 
@@ -99,7 +99,7 @@ fn a_directory_that_is_not_ours() {
 fn a_log_without_its_store_file() {
     let (broker, data) = used_place();
     fs::remove_file(data.join("store")).unwrap();
-    fails(&broker.settings, &data, &["holds a log but no file `store`", "restore that file"]);
+    fails(&broker.settings, &data, &["contains a log but no `store` file", "restore that file"]);
 }
 
 #[test]
@@ -141,14 +141,22 @@ fn a_newer_format() {
     let crc = crc32c::crc32c(&newer[12..64]);
     newer[8..12].copy_from_slice(&crc.to_le_bytes());
     fs::write(&segment, newer).unwrap();
-    fails(&broker.settings, &data, &["is of format 9, this version knows 1; run the version that wrote it"]);
+    fails(
+        &broker.settings,
+        &data,
+        &["has format 9, but this version supports format 1; run the version that wrote it"],
+    );
     fs::write(&segment, old).unwrap();
 
     let store = data.join("store");
     let text = fs::read_to_string(&store).unwrap();
     let lines = text[..text.find("checksum").unwrap()].replace("format 1", "format 9");
     fs::write(&store, format!("{lines}checksum {:08x}\n", crc32c::crc32c(lines.as_bytes()))).unwrap();
-    fails(&broker.settings, &data, &["store is of format 9, this version knows 1; run the version that wrote it"]);
+    fails(
+        &broker.settings,
+        &data,
+        &["store has format 9, but this version supports format 1; run the version that wrote it"],
+    );
 }
 
 #[test]
@@ -159,7 +167,7 @@ fn two_brokers_on_one_directory() {
     second.lease = first.root.path().join("other-lease");
     let error = second.fails();
     let words = format!("another broker (process {}) uses the data directory", first.pid());
-    assert!(error.contains(&words) && error.contains("give this one another directory"), "{error}");
+    assert!(error.contains(&words) && error.contains("use a different directory"), "{error}");
     Client::guest(first.amqp()).declare("still here").unwrap();
 }
 
@@ -235,9 +243,9 @@ fn a_users_file_that_makes_no_sense() {
     let tls = root.path().join("tls");
     fails(&settings, &tls, &["cannot read the users file", &path, "No such file"]);
     for (text, words) in [
-        ("anna", "line 1: no colon; each line is name:hash with the hash in PHC form"),
+        ("anna", "line 1: missing colon; each line is name:hash with the hash in PHC form"),
         ("# people\nanna:secret\n", "line 2:"),
-        ("", "names no user, so nobody could log in"),
+        ("", "contains no users; add at least one"),
     ] {
         fs::write(&users, text).unwrap();
         fails(&settings, &tls, &[&path, words]);
@@ -273,7 +281,7 @@ fn a_running_primary_goes_on_past_a_garbled_lease() {
     let file = broker.settings.lease.join("lease.json");
     let good = fs::read(&file).unwrap();
     fs::write(&file, "{ nonsense").unwrap();
-    broker.await_log("store refuses a change");
+    broker.await_log("the Lease update was rejected");
     (0..20).for_each(|number: u32| client.publish_confirmed("work", number.to_string()).unwrap());
     fs::write(&file, good).unwrap();
     let renewed = || fs::metadata(&file).unwrap().modified().unwrap();

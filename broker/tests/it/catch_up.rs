@@ -167,7 +167,7 @@ fn a_catch_up_that_was_interrupted_goes_on_where_it_was() {
         cluster.brokers[backup].metric("catch_up_messages_done").is_some_and(|n| n > 0)
     });
     cluster.brokers[backup].freeze();
-    cluster.brokers[primary].await_log("closing a follower's stream: silent");
+    cluster.brokers[primary].await_log("closing a follower's stream: no response for");
 
     // Meanwhile: what was fetched is consumed, what was not is purged, a queue goes and another comes.
     let mut client = cluster.client();

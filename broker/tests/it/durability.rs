@@ -68,8 +68,10 @@ fn a_torn_tail_is_cut_and_reported() {
     broker.restart();
     broker.await_ready();
     let log = broker.log();
-    let cut =
-        log.lines().find(|line| line.contains("cut a torn tail")).unwrap_or_else(|| panic!("not reported:\n{log}"));
+    let cut = log
+        .lines()
+        .find(|line| line.contains("truncated an incomplete write"))
+        .unwrap_or_else(|| panic!("not reported:\n{log}"));
     let name = segment.file_name().unwrap().to_str().unwrap();
     assert!(cut.contains(name) && cut.contains(&format!("offset={whole}")) && cut.contains("bytes=777"), "{cut}");
     let expected: BTreeSet<u64> = (0..50).collect();

@@ -267,7 +267,7 @@ fn a_backup_whose_primary_takes_its_connection_and_says_nothing_dials_again() {
     let (_, port) = broker.settings.peers.iter_mut().find(|(peer, _)| *peer == name).unwrap();
     *port = door.port;
     broker.restart();
-    broker.await_log(&format!("127.0.0.1:{}: no answer within 3 s", door.port));
+    broker.await_log(&format!("127.0.0.1:{}: no response within 3 s", door.port));
     door.open();
     cluster.await_all_in_sync();
 }

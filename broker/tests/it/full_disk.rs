@@ -62,7 +62,7 @@ fn expect_full(broker: &mut Broker) {
     assert!(status.code().is_some_and(|code| code != 0), "{status}");
     let log = broker.log();
     let last = log.lines().last().unwrap();
-    for words in ["ERROR", "No space left on device", "make room or enlarge the volume, then restart this broker"] {
+    for words in ["ERROR", "No space left on device", "free up space or expand the volume, then restart this broker"] {
         assert!(last.contains(words), "no {words:?} in: {last}");
     }
 }

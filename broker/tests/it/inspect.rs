@@ -58,7 +58,7 @@ fn what_a_killed_broker_left_is_told_and_left_alone() {
     let shown = inspect(&data, &[]);
     let page = text(&shown);
     assert_eq!(shown.status.code(), Some(0), "{page}");
-    assert!(page.contains("nobody uses it") && page.contains("checkpoint as of record"), "{page}");
+    assert!(page.contains("not in use by any") && page.contains("checkpoint at record"), "{page}");
     assert!(page.trim_end().ends_with("live messages, no damage"), "{page}");
 
     let shown = inspect(&data, &["--verify", "--json"]);
@@ -83,7 +83,7 @@ fn what_a_killed_broker_left_is_told_and_left_alone() {
     let page = text(&shown);
     assert_eq!(shown.status.code(), Some(1), "{page}");
     assert!(page.contains(&format!("  {} at byte ", names[0])), "{page}");
-    assert!(page.trim_end().ends_with("1 place is damaged"), "{page}");
+    assert!(page.trim_end().ends_with("1 damaged location"), "{page}");
     let found = json(&inspect(&data, &["--verify", "--json"]));
     let place = &found["damage"][0];
     assert!(place["offset"].as_u64().unwrap() <= middle as u64, "{place}");

@@ -230,7 +230,7 @@ fn a_frame_before_the_login_is_small() {
     // By its header alone: 8 KiB are the most.
     raw.send(&[1, 0, 0, 0, 0, 0x20, 1]);
     assert_eq!(raw.close(), Answer::Dropped);
-    broker.await_log("8193 octets of payload");
+    broker.await_log("frame payload of 8193 octets");
 }
 
 #[test]
@@ -291,7 +291,7 @@ fn a_consumer_that_does_not_read_is_dropped_and_its_messages_go_back() {
     assert!(most < UNREAD_BOUND, "{} MiB", most / MIB);
     await_true("all are there again", || other.declare("backlog").unwrap().message_count == 320);
     bystander.works();
-    broker.await_log("dropped: it took nothing of what waits for it");
+    broker.await_log("the client has not read any data");
 }
 
 #[test]
@@ -427,7 +427,7 @@ fn messages_begun_on_every_channel_and_never_ended_cost_the_connection() {
     }
     let answer = raw.close();
     let Answer::Closed { channel: 0, code: 506, text } = &answer else { panic!("{answer:?}") };
-    assert!(text.starts_with("RESOURCE_ERROR - ") && text.contains("messages that are not whole"), "{text}");
+    assert!(text.starts_with("RESOURCE_ERROR - ") && text.contains("incomplete messages use"), "{text}");
     assert!(most < 128 * MIB, "{} MiB", most / MIB);
     bystander.works();
 }

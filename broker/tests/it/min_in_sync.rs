@@ -78,7 +78,7 @@ fn the_settings_file_counts_while_brokers_run() {
     publisher.await_confirms().unwrap();
 
     say("min-in-sync=many\n");
-    cluster.brokers[primary].await_log("the changed settings cannot be used, those before go on");
+    cluster.brokers[primary].await_log("cannot reload the settings file; keeping the previous settings");
     publisher.publish_confirmed("work", "after a mistake").unwrap();
     say("min-in-sync=2\n");
     let reason = publisher.await_blocked();

@@ -101,7 +101,7 @@ fn a_client_relayed_to_a_frozen_primary_is_let_go_and_who_comes_meanwhile_is_ser
     assert_ne!(cluster.primary(), primary);
     for (backup, client) in backups.into_iter().zip(&mut relayed) {
         client.await_ended();
-        cluster.brokers[backup].await_log("a client that was relayed there is let go");
+        cluster.brokers[backup].await_log("closing a proxied client connection");
     }
     for (number, client) in (2..).zip(&mut late) {
         client.select_confirms();

@@ -143,7 +143,7 @@ fn a_state_that_differs_is_served_only_when_told() {
     forge(&last_acknowledgement(&broker.settings.data));
     broker.restart();
     broker.await_log("so everything is fetched anew: as of record ");
-    broker.await_log("solo-0 has a damaged or unfinished store");
+    broker.await_log("solo-0 has a damaged or incomplete store");
     assert!(!broker.is_ready());
 
     broker.settings.extra.push("--accept-differences".into());

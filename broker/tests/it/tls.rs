@@ -166,23 +166,23 @@ fn a_new_certificate_is_used_once_it_is_whole_and_connections_stay() {
     let next = served.authority.issue("broker", 60);
     let key = std::fs::read_to_string(served.amqps.directory().join("tls.key")).unwrap();
     for (certificate, key, complaint) in [
-        (next.certificate.as_str(), key.as_str(), "does not go with"),
-        (&next.certificate[..next.certificate.len() / 2], &next.key, "holds"),
-        (&next.certificate, "", "holds no private key"),
+        (next.certificate.as_str(), key.as_str(), "does not match"),
+        (&next.certificate[..next.certificate.len() / 2], &next.key, "tls.crt contains"),
+        (&next.certificate, "", "contains no private key"),
     ] {
         served.amqps.write(certificate, key);
         served.broker.await_metric("amqps_certificate_unusable", 1);
         served.broker.await_log(complaint);
         assert_eq!(served.serial(), first);
     }
-    let complaints = served.broker.log().matches("cannot be used, the one before goes on").count();
+    let complaints = served.broker.log().matches("cannot be used; keeping the previous one").count();
 
     served.amqps.write(&next.certificate, &next.key);
     served.broker.await_metric("amqps_certificate_not_after_seconds", next.not_after.unsigned_abs());
     assert_eq!(served.broker.metric("amqps_certificate_unusable"), Some(0));
     assert_ne!(served.serial(), first);
     let log = served.broker.log();
-    assert_eq!(log.matches("cannot be used, the one before goes on").count(), complaints);
+    assert_eq!(log.matches("cannot be used; keeping the previous one").count(), complaints);
     assert!(complaints <= 3, "each is told once:\n{log}");
 
     let last = served.authority.issue("broker", 90);
@@ -315,7 +315,7 @@ fn garbage_and_silence_instead_of_a_handshake_hurt_nobody() {
         assert!(!matches!(stream.read_to_end(&mut rest), Err(error) if error.kind() == ErrorKind::WouldBlock));
     }
     served.broker.await_metric("amqps_failed_handshakes_total", 1404);
-    let told = served.broker.log().matches("no TLS with a client").count();
+    let told = served.broker.log().matches("TLS handshake with a client failed").count();
     assert!((1..=10).contains(&told), "{told} lines");
 }
 

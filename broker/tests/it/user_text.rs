@@ -97,8 +97,8 @@ fn windows_pem_files_are_used() {
 fn windows_definitions_are_imported_and_another_encoding_is_named() {
     let cluster = Cluster::start();
     let file = "{\n\"vhosts\": [{\"name\": \"größe\"}]\n}\n";
-    assert!(import_bytes(&cluster, &windows_utf8(file)).unwrap().starts_with("1 changed, 0 as they were"));
-    assert!(import_bytes(&cluster, &windows_utf16(file)).unwrap().starts_with("0 changed, 1 as they were"));
+    assert!(import_bytes(&cluster, &windows_utf8(file)).unwrap().starts_with("1 changed, 0 unchanged"));
+    assert!(import_bytes(&cluster, &windows_utf16(file)).unwrap().starts_with("0 changed, 1 unchanged"));
     let error = import_bytes(&cluster, b"{\n\"vhosts\": [{\"name\": \"gr\xf6\xdfe\"}]}").unwrap_err();
     assert!(error.contains("line 2 is not valid UTF-8; save the file as UTF-8"), "{error}");
 }
@@ -127,7 +127,7 @@ fn loosely_written_definitions_import_and_what_has_no_effect_is_reported() {
         "queues": [{"name": "a", "durable": "true", "arguments": []}, {"name": "b", "arguments": null}],
         "parameters": [{"component": "operator_policy", "name": "bound", "value": operator_policy}],
     });
-    for summary in ["3 changed, 0 as they were", "0 changed, 3 as they were"] {
+    for summary in ["3 changed, 0 unchanged", "0 changed, 3 unchanged"] {
         let report = import(&cluster, &file).unwrap();
         let key =
             "not taken: operator policy 'bound' in vhost '/': key 'target-group-size' is stored but has no effect\n";
@@ -162,7 +162,7 @@ fn the_default_queue_type_makes_a_delivery_limit_apply_to_a_queue_that_a_client_
 
     let warning = "queue 'dead' in vhost '/': argument 'x-quorum-initial-group-size' is stored but has no effect";
     cluster.brokers[cluster.primary()].await_log(warning);
-    let summary = "0 changed, 5 as they were, 0 differ, 0 refused, 1 not taken";
+    let summary = "0 changed, 5 unchanged, 0 differ, 0 refused, 1 not taken";
     assert_eq!(import(&cluster, &file).unwrap(), format!("not taken: {warning}\n{summary}\n"));
     let export: Value = serde_json::from_str(&cluster.understudy(&["definitions", "export"]).unwrap()).unwrap();
     assert_eq!(export["global_parameters"], file["global_parameters"]);
@@ -179,7 +179,7 @@ fn a_plain_password_counts_as_changed_only_if_it_is() {
         json!({"users": [{"name": "anna", "password": password}], "permissions": [permission]})
     };
     import(&cluster, &file("one")).unwrap();
-    for (password, summary) in [("one", "0 changed, 2 as they were"), ("two", "1 changed, 1 as they were")] {
+    for (password, summary) in [("one", "0 changed, 2 unchanged"), ("two", "1 changed, 1 unchanged")] {
         let report = import(&cluster, &file(password)).unwrap();
         assert!(report.starts_with(summary), "{report}");
         assert!(can_log_in(cluster.addresses()[cluster.primary()], "anna", password));

@@ -109,7 +109,7 @@ fn made_up_records(data: &Path) -> BTreeSet<MadeUp> {
 #[track_caller]
 fn waits_for_an_upgrade(broker: &mut Broker) {
     broker.await_metric("needs_upgrade", 1);
-    let cure = format!("the cluster is at version {NEXT}: upgrade it to one that knows version {NEXT}");
+    let cure = format!("the cluster is at version {NEXT}: upgrade to a build that supports version {NEXT}");
     broker.await_log(&cure);
     assert_eq!(broker.log().matches(&cure).count(), 1, "said once:\n{}", broker.log());
     assert!(broker.http("/livez").is_some() && broker.http("/startupz").is_some());

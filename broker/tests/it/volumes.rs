@@ -109,7 +109,7 @@ fn an_elected_volume_gives_way_to_a_replica_with_more_committed_records() {
     cluster.brokers[restored].await_log(&format!("this volume was rolled back: {} has", cluster.name(intact[0])));
     cluster.brokers[restored].restart();
     cluster.brokers[intact[1]].restart();
-    cluster.brokers[restored].await_log("has a damaged or unfinished store");
+    cluster.brokers[restored].await_log("has a damaged or incomplete store");
     force_and_check(&cluster, intact[0], restored);
 }
 

@@ -106,9 +106,9 @@ fn entries_and_fields_without_effect_are_reported_and_do_not_fail_the_import() {
             "exchange '' in vhost '/' has no effect: the default exchange always exists",
             "exchange 'amq.rabbitmq.trace' in vhost '/' has no effect: this broker has no log, trace or event exchanges",
             "queue 'q' in vhost '/': field 'auto-delete' has no effect: it is unknown or unsupported",
-            "binding of queue 'q' to exchange '' by 'q' in vhost '/' has no effect: every queue is already bound to the \
+            "binding of queue 'q' to exchange '' with key 'q' in vhost '/' has no effect: every queue is already bound to the \
              default exchange by its name",
-            "binding of queue 'q' to exchange 'amq.rabbitmq.log' by '#' in vhost '/' has no effect: this broker has no \
+            "binding of queue 'q' to exchange 'amq.rabbitmq.log' with key '#' in vhost '/' has no effect: this broker has no \
              log, trace or event exchanges",
         ]
     );

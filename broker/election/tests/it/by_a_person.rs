@@ -15,15 +15,15 @@ fn manual(to: Option<&str>) -> Case {
 fn nobody_is_elected_whom_nobody_has_named() {
     manual(None).check(expect![[r#"
         blocked
-        AwaitsPromotion: the process of primary a has ended; promotion is manual: name one of b, c in the annotation understudy.dev/switchover
+        AwaitsPromotion: the process of primary a has exited; promotion is manual: name one of b, c in the annotation understudy.dev/switchover
     "#]]);
     manual(None).by_backup("b").at(60_000).check(expect![[r#"
         blocked
-        AwaitsPromotion: the process of primary a has ended; promotion is manual: name one of b, c in the annotation understudy.dev/switchover
+        AwaitsPromotion: the process of primary a has exited; promotion is manual: name one of b, c in the annotation understudy.dev/switchover
     "#]]);
     manual(Some("d")).check(expect![[r#"
         blocked
-        AwaitsPromotion: the process of primary a has ended; promotion is manual: name one of b, c in the annotation understudy.dev/switchover (d, which it names, is not among them)
+        AwaitsPromotion: the process of primary a has exited; promotion is manual: name one of b, c in the annotation understudy.dev/switchover (it currently names d, which is not eligible)
     "#]]);
 }
 
@@ -31,7 +31,7 @@ fn nobody_is_elected_whom_nobody_has_named() {
 fn who_is_named_is_elected_if_it_is_in_the_set() {
     manual(Some("c")).check(expect![[r#"
         elect at version 7: epoch 4 held by c/c/1; in sync: b/b, c/c
-        PrimaryGone: the process of primary a has ended
+        PrimaryGone: the process of primary a has exited
     "#]]);
 }
 
@@ -42,7 +42,7 @@ fn a_primary_that_serves_stays() {
     case.view.spec.promotion = Promotion::Manual { to: Some(name("c")) };
     case.check(expect![[r#"
         wait
-        PrimaryHealthy: primary a is heard
+        PrimaryHealthy: primary a is reachable
     "#]]);
 }
 
@@ -54,12 +54,12 @@ fn who_is_fenced_is_passed_over() {
     one.view.spec.fenced = [name("b")].into();
     one.check(expect![[r#"
         elect at version 7: epoch 4 held by c/c/1; in sync: c/c
-        PrimaryGone: the process of primary a has ended
+        PrimaryGone: the process of primary a has exited
     "#]]);
     let mut all = case();
     all.view.spec.fenced = [name("b"), name("c")].into();
     all.check(expect![[r#"
         wait
-        InSyncMembersAway: the process of primary a has ended; waits for a (store a) or b (store b) or c (store c), which may hold confirmed messages
+        InSyncMembersAway: the process of primary a has exited; waiting for a (store a) or b (store b) or c (store c), which may hold confirmed messages
     "#]]);
 }

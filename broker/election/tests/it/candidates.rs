@@ -13,15 +13,15 @@ fn dead_primary() -> Case {
 fn the_highest_log_then_the_preferred_then_the_first_name() {
     dead_primary().check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/1; in sync: b/b, c/c
-        PrimaryGone: the process of primary a has ended
+        PrimaryGone: the process of primary a has exited
     "#]]);
     dead_primary().preferring("c").check(expect![[r#"
         elect at version 7: epoch 4 held by c/c/1; in sync: b/b, c/c
-        PrimaryGone: the process of primary a has ended
+        PrimaryGone: the process of primary a has exited
     "#]]);
     dead_primary().preferring("c").log_ends("b", 3, 51).check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/1; in sync: b/b, c/c
-        PrimaryGone: the process of primary a has ended
+        PrimaryGone: the process of primary a has exited
     "#]]);
 }
 
@@ -31,19 +31,19 @@ fn one_whose_journal_stands_still_only_if_there_is_no_other() {
     let case = || dead_primary().log_ends("b", 3, 51).stalled("b", 2_000);
     case().check(expect![[r#"
         elect at version 7: epoch 4 held by c/c/1; in sync: b/b, c/c
-        PrimaryGone: the process of primary a has ended
+        PrimaryGone: the process of primary a has exited
     "#]]);
     case().stalled("b", 1_999).check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/1; in sync: b/b, c/c
-        PrimaryGone: the process of primary a has ended
+        PrimaryGone: the process of primary a has exited
     "#]]);
     case().stalled("c", 2_000).check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/1; in sync: b/b, c/c
-        PrimaryGone: the process of primary a has ended
+        PrimaryGone: the process of primary a has exited
     "#]]);
     case().dirty("c").check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/1; in sync: b/b
-        PrimaryGone: the process of primary a has ended
+        PrimaryGone: the process of primary a has exited
     "#]]);
 }
 
@@ -52,11 +52,11 @@ fn one_whose_journal_stands_still_only_if_there_is_no_other() {
 fn never_one_outside_the_set() {
     dead_primary().in_sync(&["a", "b"]).log_ends("c", 3, 99).check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/1; in sync: b/b
-        PrimaryGone: the process of primary a has ended
+        PrimaryGone: the process of primary a has exited
     "#]]);
     dead_primary().in_sync(&["a"]).log_ends("c", 3, 99).check(expect![[r#"
         wait
-        InSyncMembersAway: the process of primary a has ended; waits for a (store a), which may hold confirmed messages
+        InSyncMembersAway: the process of primary a has exited; waiting for a (store a), which may hold confirmed messages
     "#]]);
 }
 
@@ -64,11 +64,11 @@ fn never_one_outside_the_set() {
 fn never_one_with_a_dirty_store() {
     dead_primary().dirty("b").check(expect![[r#"
         elect at version 7: epoch 4 held by c/c/1; in sync: c/c
-        PrimaryGone: the process of primary a has ended
+        PrimaryGone: the process of primary a has exited
     "#]]);
     dead_primary().dirty("b").dirty("c").new_store("a").check(expect![[r#"
         blocked
-        NoInSyncMemberLeft: a came back with another store, so primary a/a/1 is no more; nobody is left who had every confirmed message: a lost store a and came back with 9a, b has a damaged or unfinished store, c has a damaged or unfinished store. Bring one back with its store, or, to go on with what the other replicas have, set the annotation understudy.dev/force-recovery
+        NoInSyncMemberLeft: a restarted with a different store, so primary a/a/1 no longer exists; no remaining replica is known to have every confirmed message: a lost store a and restarted with store 9a, b has a damaged or incomplete store, c has a damaged or incomplete store. Bring an in-sync replica back with its volume, or accept the loss of any confirmed messages that the remaining replicas lack by setting the annotation understudy.dev/force-recovery
     "#]]);
 }
 
@@ -76,7 +76,7 @@ fn never_one_with_a_dirty_store() {
 fn members_that_are_not_reached_leave_the_set() {
     dead_primary().reset("c").check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/1; in sync: b/b
-        PrimaryGone: the process of primary a has ended
+        PrimaryGone: the process of primary a has exited
     "#]]);
 }
 
@@ -84,15 +84,15 @@ fn members_that_are_not_reached_leave_the_set() {
 fn a_replica_that_the_spec_no_longer_has_only_if_there_is_no_other() {
     dead_primary().scaled_down("b").log_ends("b", 3, 51).check(expect![[r#"
         elect at version 7: epoch 4 held by c/c/1; in sync: b/b, c/c
-        PrimaryGone: the process of primary a has ended
+        PrimaryGone: the process of primary a has exited
     "#]]);
     dead_primary().scaled_down("b").reset("c").check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/1; in sync: b/b
-        PrimaryGone: the process of primary a has ended
+        PrimaryGone: the process of primary a has exited
     "#]]);
     dead_primary().scaled_down("b").gone("b").new_store("a").new_store("c").check(expect![[r#"
         blocked
-        NoInSyncMemberLeft: a came back with another store, so primary a/a/1 is no more; nobody is left who had every confirmed message: a lost store a and came back with 9a, b was removed from the cluster, c lost store c and came back with 9c. Bring one back with its store, or, to go on with what the other replicas have, set the annotation understudy.dev/force-recovery
+        NoInSyncMemberLeft: a restarted with a different store, so primary a/a/1 no longer exists; no remaining replica is known to have every confirmed message: a lost store a and restarted with store 9a, b was removed from the cluster, c lost store c and restarted with store 9c. Bring an in-sync replica back with its volume, or accept the loss of any confirmed messages that the remaining replicas lack by setting the annotation understudy.dev/force-recovery
     "#]]);
 }
 
@@ -100,15 +100,15 @@ fn a_replica_that_the_spec_no_longer_has_only_if_there_is_no_other() {
 fn when_nobody_of_the_set_answers_it_waits_for_those_that_may_come_back() {
     dead_primary().in_sync(&["a", "b"]).reset("b").check(expect![[r#"
         wait
-        InSyncMembersAway: the process of primary a has ended; waits for a (store a) or b (store b), which may hold confirmed messages
+        InSyncMembersAway: the process of primary a has exited; waiting for a (store a) or b (store b), which may hold confirmed messages
     "#]]);
     dead_primary().in_sync(&["a", "b"]).new_store("b").check(expect![[r#"
         wait
-        InSyncMembersAway: the process of primary a has ended; waits for a (store a), which may hold confirmed messages (b lost store b and came back with 9b)
+        InSyncMembersAway: the process of primary a has exited; waiting for a (store a), which may hold confirmed messages (b lost store b and restarted with store 9b)
     "#]]);
     dead_primary().in_sync(&["a", "b"]).new_store("a").new_store("b").check(expect![[r#"
         blocked
-        NoInSyncMemberLeft: a came back with another store, so primary a/a/1 is no more; nobody is left who had every confirmed message: a lost store a and came back with 9a, b lost store b and came back with 9b. Bring one back with its store, or, to go on with what the other replicas have, set the annotation understudy.dev/force-recovery
+        NoInSyncMemberLeft: a restarted with a different store, so primary a/a/1 no longer exists; no remaining replica is known to have every confirmed message: a lost store a and restarted with store 9a, b lost store b and restarted with store 9b. Bring an in-sync replica back with its volume, or accept the loss of any confirmed messages that the remaining replicas lack by setting the annotation understudy.dev/force-recovery
     "#]]);
 }
 
@@ -117,11 +117,11 @@ fn a_person_may_force_the_highest_log_that_is_left() {
     let lost = || dead_primary().in_sync(&["a", "b"]).new_store("a").new_store("b").log_ends("c", 3, 40);
     lost().forced().check(expect![[r#"
         elect at version 7: epoch 4 held by c/c/1; in sync: c/c
-        Forced: forced by a person; c goes on from 3:40; what may be lost: a lost store a and came back with 9a; b lost store b and came back with 9b
+        Forced: forced by an administrator; c continues from 3:40; possible data loss: a lost store a and restarted with store 9a; b lost store b and restarted with store 9b
     "#]]);
     lost().forced().dirty("c").check(expect![[r#"
         elect at version 7: epoch 4 held by a/9a/2; in sync: a/9a, b/9b
-        Forced: forced by a person; a goes on from 0:0; what may be lost: c has at least 40 records more, up to 3:40; a lost store a and came back with 9a; b lost store b and came back with 9b
+        Forced: forced by an administrator; a continues from 0:0; possible data loss: c has at least 40 more records, up to 3:40; a lost store a and restarted with store 9a; b lost store b and restarted with store 9b
     "#]]);
 }
 
@@ -129,10 +129,10 @@ fn a_person_may_force_the_highest_log_that_is_left() {
 fn force_is_not_used_while_a_member_can_be_elected() {
     dead_primary().forced().check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/1; in sync: b/b, c/c
-        PrimaryGone: the process of primary a has ended
+        PrimaryGone: the process of primary a has exited
     "#]]);
     healthy(&["a", "b", "c"]).forced().check(expect![[r#"
         wait
-        PrimaryHealthy: primary a is heard
+        PrimaryHealthy: primary a is reachable
     "#]]);
 }

@@ -26,7 +26,7 @@ fn a_primary_that_lost_its_disk_is_replaced_and_comes_back_outside_the_set() {
     let case = healthy(&["a", "b", "c"]).new_store("a").lost_primary(&["b", "c"], Loss::Reset, 990);
     case.check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/1; in sync: b/b, c/c
-        PrimaryRestarted: a came back with another store, so primary a/a/1 is no more
+        PrimaryRestarted: a restarted with a different store, so primary a/a/1 no longer exists
     "#]]);
 }
 
@@ -34,7 +34,7 @@ fn a_primary_that_lost_its_disk_is_replaced_and_comes_back_outside_the_set() {
 fn a_single_replica_waits_for_its_store_and_is_elected_with_it() {
     healthy(&["a"]).gone("a").check(expect![[r#"
         wait
-        InSyncMembersAway: the process of primary a has ended; waits for a (store a), which may hold confirmed messages
+        InSyncMembersAway: the process of primary a has exited; waiting for a (store a), which may hold confirmed messages
     "#]]);
     healthy(&["a"]).restarted("a").check(expect![[r#"
         elect at version 7: epoch 4 held by a/a/2; in sync: a/a
@@ -42,7 +42,7 @@ fn a_single_replica_waits_for_its_store_and_is_elected_with_it() {
     "#]]);
     healthy(&["a"]).new_store("a").check(expect![[r#"
         blocked
-        NoInSyncMemberLeft: a came back with another store, so primary a/a/1 is no more; nobody is left who had every confirmed message: a lost store a and came back with 9a. Bring one back with its store, or, to go on with what the other replicas have, set the annotation understudy.dev/force-recovery
+        NoInSyncMemberLeft: a restarted with a different store, so primary a/a/1 no longer exists; no remaining replica is known to have every confirmed message: a lost store a and restarted with store 9a. Bring an in-sync replica back with its volume, or accept the loss of any confirmed messages that the remaining replicas lack by setting the annotation understudy.dev/force-recovery
     "#]]);
 }
 
@@ -56,11 +56,11 @@ fn processes_that_restarted_have_lost_what_they_held_in_memory() {
     "#]]);
     case().restarted("a").restarted("b").restarted("c").check(expect![[r#"
         blocked
-        NoInSyncMemberLeft: a was restarted, and a restarted process does not resume as primary; nobody is left who had every confirmed message: a was restarted and lost what it had in memory, b was restarted and lost what it had in memory, c was restarted and lost what it had in memory. Bring one back with its store, or, to go on with what the other replicas have, set the annotation understudy.dev/force-recovery
+        NoInSyncMemberLeft: a was restarted, and a restarted process does not resume as primary; no remaining replica is known to have every confirmed message: a was restarted and lost the data that it held in memory, b was restarted and lost the data that it held in memory, c was restarted and lost the data that it held in memory. Bring an in-sync replica back with its volume, or accept the loss of any confirmed messages that the remaining replicas lack by setting the annotation understudy.dev/force-recovery
     "#]]);
     case().restarted("a").restarted("b").restarted("c").forced().check(expect![[r#"
         elect at version 7: epoch 4 held by a/a/2; in sync: a/a/2, b/b/2, c/c/2
-        Forced: forced by a person; a goes on from 3:50; what may be lost: a was restarted and lost what it had in memory; b was restarted and lost what it had in memory; c was restarted and lost what it had in memory
+        Forced: forced by an administrator; a continues from 3:50; possible data loss: a was restarted and lost the data that it held in memory; b was restarted and lost the data that it held in memory; c was restarted and lost the data that it held in memory
     "#]]);
 }
 

@@ -11,11 +11,11 @@ fn nobody_before_the_lease_has_run_out() {
     let case = || healthy(&["a", "b", "c"]).by_backup("b").reset("a").lost_primary(&["b", "c"], Loss::Reset, 990);
     case().at(4_999).check(expect![[r#"
         wait until +5000
-        PrimaryNotHeard: primary a is not heard, but its Lease has not run out
+        PrimaryNotHeard: primary a is unreachable, but its Lease has not expired
     "#]]);
     case().at(5_000).check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/1; in sync: b/b, c/c
-        LeaseExpired: primary a is not heard and has not renewed its Lease for 5000 ms
+        LeaseExpired: primary a is unreachable and has not renewed its Lease for 5000 ms
     "#]]);
 }
 
@@ -51,7 +51,7 @@ fn one_whose_journal_stands_still_once_its_lease_has_run_out() {
         || healthy(&["a", "b", "c"]).by_backup("b").role("b", Role::Idle).role("c", Role::Idle).stalled("a", 10_000);
     case().at(4_999).check(expect![[r#"
         wait
-        PrimaryHealthy: primary a is heard
+        PrimaryHealthy: primary a is reachable
     "#]]);
     case().at(5_000).check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/1; in sync: b/b, c/c
@@ -59,12 +59,12 @@ fn one_whose_journal_stands_still_once_its_lease_has_run_out() {
     "#]]);
     case().at(5_000).stalled("a", 9_999).check(expect![[r#"
         wait
-        PrimaryHealthy: primary a is heard
+        PrimaryHealthy: primary a is reachable
     "#]]);
     // It is heard: it may be about to hand over.
     case().at(5_000).role("b", Role::Hears { epoch: Epoch(3) }).check(expect![[r#"
         wait
-        PrimaryStillHeard: b still hears primary a
+        PrimaryStillHeard: b can still reach primary a
     "#]]);
 }
 
@@ -73,7 +73,7 @@ fn one_whose_journal_stands_still_once_its_lease_has_run_out() {
 fn never_one_that_this_backup_hears() {
     healthy(&["a", "b", "c"]).by_backup("b").at(7_200_000).check(expect![[r#"
         wait
-        PrimaryStillHeard: b still hears primary a
+        PrimaryStillHeard: b can still reach primary a
     "#]]);
 }
 
@@ -83,7 +83,7 @@ fn one_that_another_backup_hears_once_its_lease_has_run_out() {
     let case = || healthy(&["a", "b", "c"]).by_backup("b").contact("a", Contact::Unknown);
     case().lost_primary(&["b"], Loss::Silent, 0).at(5_000).check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/1; in sync: b/b, c/c
-        LeaseExpired: primary a is not heard and has not renewed its Lease for 5000 ms
+        LeaseExpired: primary a is unreachable and has not renewed its Lease for 5000 ms
     "#]]);
 }
 
@@ -92,7 +92,7 @@ fn nobody_by_a_backup_that_is_not_in_sync() {
     let case = healthy(&["a", "b", "c"]).in_sync(&["a", "b"]).by_backup("c").reset("a");
     case.lost_primary(&["b", "c"], Loss::Reset, 990).at(60_000).check(expect![[r#"
         wait
-        NotInSync: c is not in sync: it waits for a (store a) or b (store b), which may hold confirmed messages
+        NotInSync: c is not in sync and is waiting for a (store a) or b (store b), which may hold confirmed messages
     "#]]);
 }
 
@@ -100,7 +100,7 @@ fn nobody_by_a_backup_that_is_not_in_sync() {
 fn nobody_by_the_holder_itself() {
     healthy(&["a", "b", "c"]).by_backup("a").role("a", Role::Idle).at(60_000).check(expect![[r#"
         wait
-        PrimaryHealthy: primary a is heard
+        PrimaryHealthy: primary a is reachable
     "#]]);
 }
 
@@ -120,7 +120,7 @@ fn a_primary_that_restarted_within_its_lease() {
     "#]]);
     restarted(Contact::Unknown).check(expect![[r#"
         wait until +5000
-        PrimaryEnded: primary a has ended; waiting to hear b, c
+        PrimaryEnded: primary a has exited; waiting for a response from b, c
     "#]]);
     restarted(Contact::Unknown).at(5_000).check(expect![[r#"
         elect at version 7: epoch 4 held by a/a/2; in sync: a/a

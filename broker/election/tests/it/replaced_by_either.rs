@@ -11,14 +11,14 @@ fn a_primary_that_neither_renews_nor_hears_its_whole_set() {
     let case = || healthy(&["a", "b", "c"]).lost_primary(&["b"], Loss::Silent, 1_000);
     case().at(7_999).check(expect![[r#"
         wait until +8000
-        PrimaryHealthy: primary a is heard
+        PrimaryHealthy: primary a is reachable
     "#]]);
     case().at(8_000).check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/1; in sync: b/b, c/c
-        PrimaryCutOff: primary a does not renew its Lease and b has lost it, so it can confirm nothing
+        PrimaryCutOff: primary a is not renewing its Lease and b cannot reach it, so it cannot confirm messages
     "#]]);
     case().by_backup("b").at(8_000).check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/1; in sync: b/b, c/c
-        PrimaryCutOff: primary a does not renew its Lease and b has lost it, so it can confirm nothing
+        PrimaryCutOff: primary a is not renewing its Lease and b cannot reach it, so it cannot confirm messages
     "#]]);
 }

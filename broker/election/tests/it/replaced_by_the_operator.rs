@@ -10,7 +10,7 @@ use crate::case::{RENEWED, healthy, ms};
 fn nobody_while_all_is_well() {
     healthy(&["a", "b", "c"]).check(expect![[r#"
         wait
-        PrimaryHealthy: primary a is heard
+        PrimaryHealthy: primary a is reachable
     "#]]);
 }
 
@@ -19,7 +19,7 @@ fn a_primary_whose_process_was_seen_to_exit() {
     let case = healthy(&["a", "b", "c"]).gone("a").lost_primary(&["b", "c"], Loss::Reset, 990);
     case.check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/1; in sync: b/b, c/c
-        PrimaryGone: the process of primary a has ended
+        PrimaryGone: the process of primary a has exited
     "#]]);
 }
 
@@ -28,7 +28,7 @@ fn a_primary_that_two_witnesses_have_lost() {
     let case = healthy(&["a", "b", "c"]).reset("a").lost_primary(&["b", "c"], Loss::Reset, 990);
     case.check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/1; in sync: b/b, c/c
-        PrimaryLost: the elector and b have both lost primary a
+        PrimaryLost: neither the elector nor b can reach primary a
     "#]]);
 }
 
@@ -38,16 +38,16 @@ fn a_primary_that_two_witnesses_have_lost_is_left_while_a_third_member_hears_it(
     let case = || healthy(&["a", "b", "c"]).reset("a").lost_primary(&["c"], Loss::Reset, 990);
     case().check(expect![[r#"
         wait until +5000
-        PrimaryStillHeard: b still hears primary a
+        PrimaryStillHeard: b can still reach primary a
     "#]]);
     let silent = case().silent_since("b", 990);
     silent.check(expect![[r#"
         elect at version 7: epoch 4 held by c/c/1; in sync: c/c
-        PrimaryLost: the elector and c have both lost primary a
+        PrimaryLost: neither the elector nor c can reach primary a
     "#]]);
     case().at(5_000).check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/1; in sync: b/b, c/c
-        LeaseExpired: primary a is not heard and has not renewed its Lease for 5000 ms
+        LeaseExpired: primary a is unreachable and has not renewed its Lease for 5000 ms
     "#]]);
 }
 
@@ -56,7 +56,7 @@ fn a_primary_that_only_the_operator_has_lost_is_left() {
     let case = healthy(&["a", "b", "c"]).reset("a");
     case.check(expect![[r#"
         wait until +5000
-        PrimaryStillHeard: b still hears primary a
+        PrimaryStillHeard: b can still reach primary a
     "#]]);
 }
 
@@ -65,7 +65,7 @@ fn a_primary_that_only_a_backup_has_lost_is_left() {
     let case = healthy(&["a", "b", "c"]).lost_primary(&["b", "c"], Loss::Reset, 990);
     case.check(expect![[r#"
         wait until +5990
-        PrimaryHealthy: primary a is heard
+        PrimaryHealthy: primary a is reachable
     "#]]);
 }
 
@@ -74,15 +74,15 @@ fn silence_counts_after_the_backup_timeout() {
     let frozen = || healthy(&["a", "b", "c"]).silent_since("a", 500).lost_primary(&["b", "c"], Loss::Silent, 700);
     frozen().at(2_000).check(expect![[r#"
         wait until +2700
-        PrimaryNotHeard: primary a is not heard, but its Lease has not run out
+        PrimaryNotHeard: primary a is unreachable, but its Lease has not expired
     "#]]);
     frozen().at(2_699).check(expect![[r#"
         wait until +2700
-        PrimaryNotHeard: primary a is not heard, but its Lease has not run out
+        PrimaryNotHeard: primary a is unreachable, but its Lease has not expired
     "#]]);
     frozen().at(2_700).check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/1; in sync: b/b, c/c
-        PrimaryLost: the elector and b have both lost primary a
+        PrimaryLost: neither the elector nor b can reach primary a
     "#]]);
 }
 
@@ -91,7 +91,7 @@ fn a_witness_of_an_earlier_epoch_says_nothing_about_this_primary() {
     let earlier = Role::Lost { epoch: Epoch(2), since: ms(RENEWED), how: Loss::Reset };
     healthy(&["a", "b", "c"]).reset("a").role("b", earlier).role("c", Role::Idle).check(expect![[r#"
         wait until +5000
-        PrimaryNotHeard: primary a is not heard, but its Lease has not run out
+        PrimaryNotHeard: primary a is unreachable, but its Lease has not expired
     "#]]);
 }
 
@@ -100,7 +100,7 @@ fn a_witness_outside_the_set_does_not_count() {
     let case = healthy(&["a", "b", "c"]).in_sync(&["a", "b"]).reset("a").lost_primary(&["c"], Loss::Reset, 990);
     case.check(expect![[r#"
         wait until +5000
-        PrimaryStillHeard: b still hears primary a
+        PrimaryStillHeard: b can still reach primary a
     "#]]);
 }
 
@@ -112,11 +112,11 @@ fn a_primary_that_was_never_heard_once_its_lease_has_run_out() {
     };
     case().at(4_999).check(expect![[r#"
         wait until +5000
-        PrimaryNotHeard: primary a is not heard, but its Lease has not run out
+        PrimaryNotHeard: primary a is unreachable, but its Lease has not expired
     "#]]);
     case().at(5_000).check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/1; in sync: b/b, c/c
-        LeaseExpired: primary a is not heard and has not renewed its Lease for 5000 ms
+        LeaseExpired: primary a is unreachable and has not renewed its Lease for 5000 ms
     "#]]);
 }
 
@@ -125,7 +125,7 @@ fn a_primary_whose_journal_stands_still() {
     let stalled = |for_ms| healthy(&["a", "b", "c"]).stalled("a", for_ms);
     stalled(9_999).check(expect![[r#"
         wait
-        PrimaryHealthy: primary a is heard
+        PrimaryHealthy: primary a is reachable
     "#]]);
     stalled(10_000).check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/1; in sync: b/b, c/c
@@ -133,7 +133,7 @@ fn a_primary_whose_journal_stands_still() {
     "#]]);
     stalled(10_000).in_sync(&["a"]).check(expect![[r#"
         wait
-        InSyncMembersAway: the journal of primary a has made no progress for 10000 ms; waits for a (store a), which may hold confirmed messages
+        InSyncMembersAway: the journal of primary a has made no progress for 10000 ms; waiting for a (store a), which may hold confirmed messages
     "#]]);
 }
 
@@ -144,7 +144,7 @@ fn a_primary_that_lives_is_not_replaced_by_one_whose_journal_stands_still() {
     let hang = || healthy(&["a", "b", "c"]).stalled("a", 10_000).stalled("b", 10_000).stalled("c", 10_000);
     hang().check(expect![[r#"
         wait
-        InSyncMembersAway: the journal of primary a has made no progress for 10000 ms; waits for a (store a) or b (store b) or c (store c), which may hold confirmed messages
+        InSyncMembersAway: the journal of primary a has made no progress for 10000 ms; waiting for a (store a) or b (store b) or c (store c), which may hold confirmed messages
     "#]]);
     hang().stalled("c", 1_999).check(expect![[r#"
         elect at version 7: epoch 4 held by c/c/1; in sync: b/b, c/c
@@ -153,12 +153,12 @@ fn a_primary_that_lives_is_not_replaced_by_one_whose_journal_stands_still() {
     let idle = hang().at(5_000).stalled("a", 0).role("a", Role::Idle);
     idle.check(expect![[r#"
         wait
-        InSyncMembersAway: a holds the Lease and answers, but neither renews it nor acts as primary; waits for a (store a) or b (store b) or c (store c), which may hold confirmed messages
+        InSyncMembersAway: a holds the Lease and responds, but neither renews it nor acts as primary; waiting for a (store a) or b (store b) or c (store c), which may hold confirmed messages
     "#]]);
     // One that is gone does no better.
     hang().gone("a").lost_primary(&["b", "c"], Loss::Reset, 990).check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/1; in sync: b/b, c/c
-        PrimaryGone: the process of primary a has ended
+        PrimaryGone: the process of primary a has exited
     "#]]);
 }
 
@@ -167,11 +167,11 @@ fn a_holder_that_answers_but_never_takes_its_role() {
     let case = || healthy(&["a", "b", "c"]).role("a", Role::Idle);
     case().at(4_999).check(expect![[r#"
         wait until +5000
-        PrimaryHealthy: primary a is heard
+        PrimaryHealthy: primary a is reachable
     "#]]);
     case().at(5_000).check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/1; in sync: b/b, c/c
-        PrimaryNotServing: a holds the Lease and answers, but neither renews it nor acts as primary
+        PrimaryNotServing: a holds the Lease and responds, but neither renews it nor acts as primary
     "#]]);
 }
 
@@ -180,10 +180,10 @@ fn a_deleted_pod_that_backups_still_hear_is_left_until_they_have_lost_it() {
     let case = || healthy(&["a", "b", "c"]).gone("a");
     case().check(expect![[r#"
         wait until +5000
-        PrimaryStillHeard: b still hears primary a
+        PrimaryStillHeard: b can still reach primary a
     "#]]);
     case().lost_primary(&["b", "c"], Loss::Reset, 990).check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/1; in sync: b/b, c/c
-        PrimaryGone: the process of primary a has ended
+        PrimaryGone: the process of primary a has exited
     "#]]);
 }

@@ -30,7 +30,7 @@ fn a_vacant_lease_is_not_taken_before_the_other_members_answer_or_it_expires() {
         };
         first_back().check(expect![[r#"
             wait until +5000
-            InSyncMembersAway: the Lease names no primary; waits for b (store b) or c (store c), which may hold confirmed messages
+            InSyncMembersAway: the Lease names no primary; waiting for b (store b) or c (store c), which may hold confirmed messages
         "#]]);
         resumed(resumed(first_back(), "b"), "c").check(expect![[r#"
             elect at version 7: epoch 4 held by b/b/2; in sync: a/a/2, b/b/2, c/c/2
@@ -71,11 +71,11 @@ fn a_first_election_that_no_process_took_up_is_repeated() {
     for case in [never_started(4), never_started(4).by_backup("b")] {
         case.check(expect![[r#"
             elect at version 7: epoch 4 held by a/a/2; in sync: a/a/2, b/b/2, c/c/2
-            NewCluster: a new cluster: every replica has answered, and all are empty
+            NewCluster: new cluster: all replicas have responded and are empty
         "#]]);
         case.at(4_999).check(expect![[r#"
             wait until +5000
-            PrimaryNotHeard: primary a is not heard, but its Lease has not run out
+            PrimaryNotHeard: primary a is unreachable, but its Lease has not expired
         "#]]);
     }
 }

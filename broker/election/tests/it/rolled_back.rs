@@ -31,11 +31,11 @@ fn continuity_after(case: &Case) -> Continuity {
 fn a_member_that_lacks_the_commit_position_is_not_elected() {
     restored(39).gone("c").check(expect![[r#"
         wait
-        InSyncMembersAway: the process of primary a has ended; waits for a (store a) or c (store c), which may hold confirmed messages (the volume of b was rolled back to 3:39 after 3:40 was committed)
+        InSyncMembersAway: the process of primary a has exited; waiting for a (store a) or c (store c), which may hold confirmed messages (the volume of b was rolled back to 3:39 after 3:40 was committed)
     "#]]);
     restored(40).gone("c").check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/2; in sync: b/b
-        PrimaryGone: the process of primary a has ended
+        PrimaryGone: the process of primary a has exited
     "#]]);
 }
 
@@ -44,7 +44,7 @@ fn an_intact_member_is_elected_and_the_restored_one_leaves_the_set() {
     let case = restored(39).lost_primary(&["c"], Loss::Reset, 990);
     case.check(expect![[r#"
         elect at version 7: epoch 4 held by c/c/1; in sync: c/c
-        PrimaryGone: the process of primary a has ended
+        PrimaryGone: the process of primary a has exited
     "#]]);
     assert_eq!(continuity_after(&case), RECORDED);
 }

@@ -25,11 +25,11 @@ fn is_behind_what_replicas_know_for_a_moment_or_was_put_back() {
     };
     case().check(expect![[r#"
         wait until +5000
-        LeaseBehind: the Lease as seen here has epoch 3, and b knows 5: waiting for the newer Lease
+        LeaseBehind: the Lease last read has epoch 3, but b knows epoch 5; waiting for the newer Lease
     "#]]);
     case().at(5_000).check(expect![[r#"
         blocked
-        LeaseWentBack: the Lease stands at epoch 3, but b knows epoch 5: it was put back to an older state. Delete it, and it is recovered from the replicas' logs
+        LeaseWentBack: the Lease has epoch 3, but b knows epoch 5: an older Lease was restored. Delete the Lease to recover it from the replicas' logs
     "#]]);
 }
 
@@ -49,6 +49,6 @@ fn has_no_epoch_after_the_last() {
     .unwrap();
     case.check(expect![[r#"
         blocked
-        LeaseUnswappable: the next Lease cannot be written: there is no epoch after 18446744073709551615
+        LeaseUnswappable: the Lease cannot be updated: there is no epoch after 18446744073709551615
     "#]]);
 }

@@ -23,7 +23,7 @@ fn a_build_that_does_not_know_the_version_is_passed_over() {
     let case = primary_gone().builds(&["c"], 3).log_ends("b", 3, 60);
     case.check(expect![[r#"
         elect at version 7: epoch 4 held by c/c/1; in sync: c/c
-        PrimaryGone: the process of primary a has ended
+        PrimaryGone: the process of primary a has exited
     "#]]);
     assert_eq!(written(&case), ClusterVersion(3));
 }
@@ -32,11 +32,11 @@ fn a_build_that_does_not_know_the_version_is_passed_over() {
 fn a_member_of_such_a_build_is_waited_for() {
     primary_gone().builds(&["b", "c"], 2).gone("c").check(expect![[r#"
         wait
-        InSyncMembersAway: the process of primary a has ended; waits for a (store a) or c (store c) or b (store b), which may hold confirmed messages (the build of b knows versions 1 to 2, the cluster is at version 3: upgrade it to one that knows version 3; a cluster does not go back to an earlier version)
+        InSyncMembersAway: the process of primary a has exited; waiting for a (store a) or c (store c) or b (store b), which may hold confirmed messages (the build of b supports versions 1 to 2, but the cluster is at version 3: upgrade to a build that supports version 3; the cluster version cannot be lowered)
     "#]]);
     primary_gone().builds(&["b", "c"], 2).new_store("c").forced().check(expect![[r#"
         wait
-        NobodyToForce: an election was forced, but no replica with a clean store answers; one that is not clean may be named in the annotation understudy.dev/force-primary
+        NobodyToForce: an election was forced, but no replica with an intact store responds; to elect a damaged replica, name it in the annotation understudy.dev/force-primary
     "#]]);
 }
 
@@ -49,7 +49,7 @@ fn a_new_cluster_begins_with_the_newest_version_that_all_know() {
     apart.report("a").knows.oldest = ClusterVersion(3);
     apart.check(expect![[r#"
         wait
-        NoCommonVersion: the replicas' builds are too far apart for one cluster: a knows versions 3 to 4, b knows versions 1 to 4, c knows versions 1 to 2
+        NoCommonVersion: the replicas' builds have no cluster version in common: a supports versions 3 to 4, b supports versions 1 to 4, c supports versions 1 to 2
     "#]]);
 }
 
@@ -64,14 +64,14 @@ fn a_lease_is_recovered_at_the_version_of_the_stores() {
     assert_eq!(written(&one_has_heard), ClusterVersion(3));
     deleted().builds(&["a"], 2).check(expect![[r#"
         elect at version 9: epoch 10003 held by b/b/1; in sync: b/b, c/c
-        LeaseRecovered: the Lease was deleted; every replica has answered, and the highest log ends at 3:50
+        LeaseRecovered: the Lease was deleted; all replicas have responded, and the most recent log ends at 3:50
     "#]]);
     deleted().builds(&["a"], 2).log_ends("a", 3, 60).check(expect![[r#"
         blocked
-        RecoveryUnsafe: the Lease is gone, and so may be confirmed messages that only these had: the build of a knows versions 1 to 2, the cluster is at version 3: upgrade it to one that knows version 3; a cluster does not go back to an earlier version. Bring them back, or, to go on with what the other replicas have, set the annotation understudy.dev/force-recovery
+        RecoveryUnsafe: the Lease is missing, and some confirmed messages may exist only on these replicas: the build of a supports versions 1 to 2, but the cluster is at version 3: upgrade to a build that supports version 3; the cluster version cannot be lowered. Bring them back, or accept the loss of any confirmed messages that the remaining replicas lack by setting the annotation understudy.dev/force-recovery
     "#]]);
     deleted().builds(&["a", "b", "c"], 2).check(expect![[r#"
         blocked
-        RecoveryUnsafe: the Lease is gone, and so may be confirmed messages that only these had: the build of a knows versions 1 to 2, the cluster is at version 3: upgrade it to one that knows version 3; a cluster does not go back to an earlier version, the build of b knows versions 1 to 2, the cluster is at version 3: upgrade it to one that knows version 3; a cluster does not go back to an earlier version, the build of c knows versions 1 to 2, the cluster is at version 3: upgrade it to one that knows version 3; a cluster does not go back to an earlier version. Bring them back, or, to go on with what the other replicas have, set the annotation understudy.dev/force-recovery
+        RecoveryUnsafe: the Lease is missing, and some confirmed messages may exist only on these replicas: the build of a supports versions 1 to 2, but the cluster is at version 3: upgrade to a build that supports version 3; the cluster version cannot be lowered, the build of b supports versions 1 to 2, but the cluster is at version 3: upgrade to a build that supports version 3; the cluster version cannot be lowered, the build of c supports versions 1 to 2, but the cluster is at version 3: upgrade to a build that supports version 3; the cluster version cannot be lowered. Bring them back, or accept the loss of any confirmed messages that the remaining replicas lack by setting the annotation understudy.dev/force-recovery
     "#]]);
 }

@@ -11,15 +11,15 @@ fn a_new_cluster_begins_once_every_replica_has_answered() {
     let newborn = || healthy(&["a", "b", "c"]).newborn();
     newborn().contact("c", Contact::Unknown).check(expect![[r#"
         wait
-        ReplicasUnheard: nothing stands in the Lease; somebody is elected once these have answered too: c
+        ReplicasUnheard: the Lease is missing or blank; the election is waiting for these replicas to respond: c
     "#]]);
     newborn().check(expect![[r#"
         elect at version 9: epoch 1 held by a/a/1; in sync: a/a, b/b, c/c
-        NewCluster: a new cluster: every replica has answered, and all are empty
+        NewCluster: new cluster: all replicas have responded and are empty
     "#]]);
     newborn().preferring("b").by_backup("c").check(expect![[r#"
         elect at version 9: epoch 1 held by b/b/1; in sync: a/a, b/b, c/c
-        NewCluster: a new cluster: every replica has answered, and all are empty
+        NewCluster: new cluster: all replicas have responded and are empty
     "#]]);
 }
 
@@ -28,7 +28,7 @@ fn a_living_primary_writes_it_anew() {
     let case = healthy(&["a", "b", "c"]).lease_deleted();
     case.role("b", Role::Hears { epoch: Epoch(3) }).check(expect![[r#"
         wait
-        PrimaryRecreatesLease: the Lease is gone, but b knows a living primary of epoch 3, which writes it anew
+        PrimaryRecreatesLease: the Lease is missing, but b reports a running primary of epoch 3, which will recreate it
     "#]]);
 }
 
@@ -38,15 +38,15 @@ fn otherwise_the_highest_log_of_all_replicas() {
     let case = || healthy(&["a", "b", "c"]).log_ends("b", 3, 60).log_ends("a", 2, 90);
     case().lease_deleted().check(expect![[r#"
         elect at version 9: epoch 10003 held by b/b/1; in sync: b/b
-        LeaseRecovered: the Lease was deleted; every replica has answered, and the highest log ends at 3:60
+        LeaseRecovered: the Lease was deleted; all replicas have responded, and the most recent log ends at 3:60
     "#]]);
     case().lease_deleted_unseen().check(expect![[r#"
         elect at version 9: epoch 10003 held by b/b/1; in sync: b/b
-        LeaseRecovered: the Lease was deleted; every replica has answered, and the highest log ends at 3:60
+        LeaseRecovered: the Lease was deleted; all replicas have responded, and the most recent log ends at 3:60
     "#]]);
     case().lease_deleted().reset("a").check(expect![[r#"
         wait
-        ReplicasUnheard: nothing stands in the Lease; somebody is elected once these have answered too: a
+        ReplicasUnheard: the Lease is missing or blank; the election is waiting for these replicas to respond: a
     "#]]);
 }
 
@@ -61,11 +61,11 @@ fn only_the_word_of_a_replica_that_sees_this_very_blank_lease_counts() {
     };
     seeing(None).check(expect![[r#"
         wait
-        ReplicasUnheard: nothing stands in the Lease; somebody is elected once these have answered too: b
+        ReplicasUnheard: the Lease is missing or blank; the election is waiting for these replicas to respond: b
     "#]]);
     seeing(Some("1")).check(expect![[r#"
         wait
-        ReplicasUnheard: nothing stands in the Lease; somebody is elected once these have answered too: b
+        ReplicasUnheard: the Lease is missing or blank; the election is waiting for these replicas to respond: b
     "#]]);
 }
 
@@ -75,31 +75,31 @@ fn a_blank_lease_is_created_once_somebody_could_be_elected_in_it() {
     let case = || healthy(&["a", "b", "c"]).lease_deleted().none_created();
     case().check(expect![[r#"
         create a blank Lease, for a/a/1
-        LeaseRecovered: the Lease was deleted; every replica has answered, and the highest log ends at 3:50
+        LeaseRecovered: the Lease was deleted; all replicas have responded, and the most recent log ends at 3:50
     "#]]);
     case().by_backup("b").check(expect![[r#"
         create a blank Lease, for a/a/1
-        LeaseRecovered: the Lease was deleted; every replica has answered, and the highest log ends at 3:50
+        LeaseRecovered: the Lease was deleted; all replicas have responded, and the most recent log ends at 3:50
     "#]]);
     case().reset("c").check(expect![[r#"
         wait
-        ReplicasUnheard: nothing stands in the Lease; somebody is elected once these have answered too: c
+        ReplicasUnheard: the Lease is missing or blank; the election is waiting for these replicas to respond: c
     "#]]);
     case().role("b", Role::Hears { epoch: Epoch(3) }).check(expect![[r#"
         wait
-        PrimaryRecreatesLease: the Lease is gone, but b knows a living primary of epoch 3, which writes it anew
+        PrimaryRecreatesLease: the Lease is missing, but b reports a running primary of epoch 3, which will recreate it
     "#]]);
     case().new_store("a").check(expect![[r#"
         blocked
-        RecoveryUnsafe: the Lease is gone, and so may be confirmed messages that only these had: a lost store a and came back with 9a. Bring them back, or, to go on with what the other replicas have, set the annotation understudy.dev/force-recovery
+        RecoveryUnsafe: the Lease is missing, and some confirmed messages may exist only on these replicas: a lost store a and restarted with store 9a. Bring them back, or accept the loss of any confirmed messages that the remaining replicas lack by setting the annotation understudy.dev/force-recovery
     "#]]);
     case().new_store("a").forced().check(expect![[r#"
         create a blank Lease, for b/b/1
-        Forced: forced by a person; not waited for: nobody; b goes on from 3:50; what may be lost: a lost store a and came back with 9a
+        Forced: forced by an administrator; missing replicas: none; b continues from 3:50; possible data loss: a lost store a and restarted with store 9a
     "#]]);
     healthy(&["a", "b", "c"]).newborn().none_created().check(expect![[r#"
         create a blank Lease, for a/a/1
-        NewCluster: a new cluster: every replica has answered, and all are empty
+        NewCluster: new cluster: all replicas have responded and are empty
     "#]]);
 }
 
@@ -107,7 +107,7 @@ fn a_blank_lease_is_created_once_somebody_could_be_elected_in_it() {
 fn logs_that_end_alike_are_alike_and_stay_in_the_set() {
     healthy(&["a", "b", "c"]).log_ends("c", 3, 49).lease_deleted_unseen().check(expect![[r#"
         elect at version 9: epoch 10003 held by a/a/1; in sync: a/a, b/b
-        LeaseRecovered: the Lease was deleted; every replica has answered, and the highest log ends at 3:50
+        LeaseRecovered: the Lease was deleted; all replicas have responded, and the most recent log ends at 3:50
     "#]]);
 }
 
@@ -118,21 +118,21 @@ fn only_what_is_durable_counts() {
     let behind = || healthy(&["a", "b", "c"]).durable_to("b", 3, 49);
     behind().lease_deleted().check(expect![[r#"
         elect at version 9: epoch 10003 held by a/a/1; in sync: a/a, c/c
-        LeaseRecovered: the Lease was deleted; every replica has answered, and the highest log ends at 3:50
+        LeaseRecovered: the Lease was deleted; all replicas have responded, and the most recent log ends at 3:50
     "#]]);
     let longest = || behind().log_ends("b", 3, 60).durable_to("b", 3, 49);
     longest().lease_deleted_unseen().check(expect![[r#"
         elect at version 9: epoch 10003 held by a/a/1; in sync: a/a, c/c
-        LeaseRecovered: the Lease was deleted; every replica has answered, and the highest log ends at 3:50
+        LeaseRecovered: the Lease was deleted; all replicas have responded, and the most recent log ends at 3:50
     "#]]);
     longest().lease_deleted_unseen().new_store("c").forced().check(expect![[r#"
         elect at version 9: epoch 10003 held by a/a/1; in sync: a/a
-        Forced: forced by a person; not waited for: nobody; a goes on from 3:50; what may be lost: c lost store c and came back with 9c
+        Forced: forced by an administrator; missing replicas: none; a continues from 3:50; possible data loss: c lost store c and restarted with store 9c
     "#]]);
     let of_processes = || case(&["a", "b", "c"], true).log_ends("b", 3, 60).durable_to("b", 3, 49);
     of_processes().lease_deleted_unseen().check(expect![[r#"
         elect at version 9: epoch 10003 held by b/b/1; in sync: b/b/1
-        LeaseRecovered: the Lease was deleted; every replica has answered, and the highest log ends at 3:60
+        LeaseRecovered: the Lease was deleted; all replicas have responded, and the most recent log ends at 3:60
     "#]]);
 }
 
@@ -141,15 +141,15 @@ fn not_without_the_store_of_a_member_that_may_have_held_more() {
     let case = || healthy(&["a", "b", "c"]).new_store("a");
     case().lease_deleted().check(expect![[r#"
         blocked
-        RecoveryUnsafe: the Lease is gone, and so may be confirmed messages that only these had: a lost store a and came back with 9a. Bring them back, or, to go on with what the other replicas have, set the annotation understudy.dev/force-recovery
+        RecoveryUnsafe: the Lease is missing, and some confirmed messages may exist only on these replicas: a lost store a and restarted with store 9a. Bring them back, or accept the loss of any confirmed messages that the remaining replicas lack by setting the annotation understudy.dev/force-recovery
     "#]]);
     case().lease_deleted_unseen().check(expect![[r#"
         blocked
-        RecoveryUnsafe: the Lease is gone, and so may be confirmed messages that only these had: a lost store a and came back with 9a. Bring them back, or, to go on with what the other replicas have, set the annotation understudy.dev/force-recovery
+        RecoveryUnsafe: the Lease is missing, and some confirmed messages may exist only on these replicas: a lost store a and restarted with store 9a. Bring them back, or accept the loss of any confirmed messages that the remaining replicas lack by setting the annotation understudy.dev/force-recovery
     "#]]);
     case().lease_deleted_unseen().forced().check(expect![[r#"
         elect at version 9: epoch 10003 held by b/b/1; in sync: b/b, c/c
-        Forced: forced by a person; not waited for: nobody; b goes on from 3:50; what may be lost: a lost store a and came back with 9a
+        Forced: forced by an administrator; missing replicas: none; b continues from 3:50; possible data loss: a lost store a and restarted with store 9a
     "#]]);
 }
 
@@ -158,7 +158,7 @@ fn not_when_a_longer_log_is_damaged() {
     let case = healthy(&["a", "b", "c"]).log_ends("b", 3, 60).dirty("b");
     case.lease_deleted_unseen().check(expect![[r#"
         blocked
-        RecoveryUnsafe: the Lease is gone, and so may be confirmed messages that only these had: b has a damaged or unfinished store. Bring them back, or, to go on with what the other replicas have, set the annotation understudy.dev/force-recovery
+        RecoveryUnsafe: the Lease is missing, and some confirmed messages may exist only on these replicas: b has a damaged or incomplete store. Bring them back, or accept the loss of any confirmed messages that the remaining replicas lack by setting the annotation understudy.dev/force-recovery
     "#]]);
 }
 
@@ -170,7 +170,7 @@ fn the_lease_as_last_seen_outweighs_what_logs_record() {
     case.report("c").recorded_set = case.report("b").recorded_set.clone();
     case.lease_deleted().new_store("a").check(expect![[r#"
         blocked
-        RecoveryUnsafe: the Lease is gone, and so may be confirmed messages that only these had: a lost store a and came back with 9a. Bring them back, or, to go on with what the other replicas have, set the annotation understudy.dev/force-recovery
+        RecoveryUnsafe: the Lease is missing, and some confirmed messages may exist only on these replicas: a lost store a and restarted with store 9a. Bring them back, or accept the loss of any confirmed messages that the remaining replicas lack by setting the annotation understudy.dev/force-recovery
     "#]]);
 }
 
@@ -181,7 +181,7 @@ fn empty_stores_are_no_new_cluster_if_a_lease_was_seen() {
     case.view.spec.preferred = None;
     case.check(expect![[r#"
         blocked
-        RecoveryUnsafe: the Lease is gone, and so may be confirmed messages that only these had: a lost store a and came back with 9a, b lost store b and came back with 9b. Bring them back, or, to go on with what the other replicas have, set the annotation understudy.dev/force-recovery
+        RecoveryUnsafe: the Lease is missing, and some confirmed messages may exist only on these replicas: a lost store a and restarted with store 9a, b lost store b and restarted with store 9b. Bring them back, or accept the loss of any confirmed messages that the remaining replicas lack by setting the annotation understudy.dev/force-recovery
     "#]]);
 }
 
@@ -190,15 +190,15 @@ fn forced_with_replicas_missing() {
     let case = || healthy(&["a", "b", "c"]).lease_deleted_unseen().reset("a").reset("b");
     case().check(expect![[r#"
         wait
-        ReplicasUnheard: nothing stands in the Lease; somebody is elected once these have answered too: a, b
+        ReplicasUnheard: the Lease is missing or blank; the election is waiting for these replicas to respond: a, b
     "#]]);
     case().forced().check(expect![[r#"
         elect at version 9: epoch 10003 held by c/c/1; in sync: c/c
-        Forced: forced by a person; not waited for: a, b; c goes on from 3:50; what may be lost: a does not answer; b does not answer
+        Forced: forced by an administrator; missing replicas: a, b; c continues from 3:50; possible data loss: a is unreachable; b is unreachable
     "#]]);
     case().reset("c").forced().check(expect![[r#"
         wait
-        NobodyToForce: an election was forced, but no replica with a clean store answers; one that is not clean may be named in the annotation understudy.dev/force-primary
+        NobodyToForce: an election was forced, but no replica with an intact store responds; to elect a damaged replica, name it in the annotation understudy.dev/force-primary
     "#]]);
 }
 
@@ -206,7 +206,7 @@ fn forced_with_replicas_missing() {
 fn nobody_with_a_clean_store() {
     healthy(&["a", "b", "c"]).lease_deleted().dirty("a").dirty("b").dirty("c").check(expect![[r#"
         blocked
-        NoCleanStore: the Lease is gone, and no replica has a clean store: a, b, c. Inspect the volumes, and name the replica to continue with in the annotation understudy.dev/force-primary. Messages that it cannot read are lost
+        NoCleanStore: the Lease is missing, and no replica has an intact store: a, b, c. Inspect the volumes, and name the replica to continue with in the annotation understudy.dev/force-primary. Messages that it cannot read are lost
     "#]]);
 }
 

@@ -106,14 +106,18 @@ fn store_missing(storage: &dyn Storage, names: &[String]) -> Result<Damage, Stop
         holds_log |= has_frames(storage, name)?;
     }
     if holds_log {
-        return Ok(Damage::missing(STORE_NAME, 0, "there is a log, and this file, which says whose it is, is missing"));
+        return Ok(Damage::missing(
+            STORE_NAME,
+            0,
+            "the directory contains a log, but this file, which identifies it, is missing",
+        ));
     }
     let why = match names {
         [] => "it is empty",
         names if names.iter().any(|name| is_segment(&name)) || FileName::Lock.is_in(names) => {
-            "a broker began to use it, and has written nothing yet"
+            "a broker has opened it but has not written anything yet"
         }
-        _ => "it holds no file `store` and no log",
+        _ => "it contains no `store` file and no log",
     };
     Err(Stopped::Error(InspectError::NotAStore { place: storage.place(), why }))
 }
@@ -156,7 +160,8 @@ fn leftovers(storage: &dyn Storage, files: Files) -> Vec<Leftover> {
     });
     // What is not a broker's may be anything, a directory for one.
     let foreign = files.foreign.into_iter();
-    let foreign = foreign.map(|name| Leftover { name, bytes: 0, what: "not a broker's", is_removed_at_opening: false });
+    let foreign =
+        foreign.map(|name| Leftover { name, bytes: 0, what: "not an Understudy file", is_removed_at_opening: false });
     let mut seen: Vec<_> = ours.chain(foreign).collect();
     seen.sort_unstable_by(|a, b| a.name.cmp(&b.name));
     seen
@@ -277,7 +282,7 @@ fn read_checkpoint(
     };
     // What is already missing or misread would be told twice.
     if let Some(offset) = homeless_at.filter(|_| found.damage.is_empty()) {
-        let reason = format!("no segment answers for {} of the messages that it names from here on", census.homeless);
+        let reason = format!("{} of the messages referenced from this offset on are in no segment", census.homeless);
         found.damage.push(Damage::missing(CHECKPOINT_NAME, offset, reason));
     }
     let Census { messages, message_bytes, held, .. } = census;

@@ -116,7 +116,8 @@ pub(super) fn all(
         if let Some(live) = seen.live.filter(|_| are_headers_right) {
             seen.lost = live.messages.saturating_sub(reading.live.messages);
             if seen.lost > 0 && reading.damage.is_empty() {
-                let reason = format!("{} messages that the checkpoint names are not in it", seen.lost);
+                let reason =
+                    format!("{} messages that the checkpoint refers to are missing from this segment", seen.lost);
                 reading.damage.push(Damage::missing(&seen.name, SEGMENT_HEADER_BYTES, reason));
             }
         }
@@ -154,12 +155,12 @@ impl Reader<'_> {
                 Ok(())
             }
             Seen::Mark if is_log => Ok(()),
-            Seen::Mark => Err("a mark where only messages stand".to_owned()),
+            Seen::Mark => Err("unexpected sync mark in a compacted segment".to_owned()),
             Seen::Frame(frame) if is_log => loosely(&mut passed, frame),
             Seen::Frame(frame) => {
                 let index = frame.message_index().ok_or("a frame without a message")?;
                 if range.is_some_and(|(first, last)| !(first..=last).contains(&index)) {
-                    return Err(format!("message {index}, for which it does not answer"));
+                    return Err(format!("message {index} is outside the range of this segment"));
                 }
                 match last.replace(index).filter(|last| *last >= index) {
                     Some(last) => Err(format!("message {index} after message {last}")),
@@ -264,7 +265,7 @@ fn length_at(file: &Arc<dyn StorageFile>, offset: u64) -> Option<Option<u64>> {
 }
 
 fn left_unread(bytes: u64) -> String {
-    format!("; where the next frame begins is not known, so {bytes} bytes were not read")
+    format!("; the start of the next frame is unknown, so {bytes} bytes were not read")
 }
 
 fn undecodable(name: &str, offset: u64, frame: &Frame) -> Option<Damage> {

@@ -617,7 +617,7 @@ fn a_full_disk_stops_a_checkpoint_and_not_the_log() {
     let start = BasePiece::Start { sync_point: position(1, 20), epochs: vec![position(1, 1)], in_sync: Vec::new() };
     let refused = draft.add(Index(20), &[start], &mut |_| true);
     assert!(
-        matches!(&refused, Err(CheckpointError::Failed(failure)) if failure.to_string().contains("make room")),
+        matches!(&refused, Err(CheckpointError::Failed(failure)) if failure.to_string().contains("free up space")),
         "{refused:?}"
     );
     storage.set_faults(Faults::default());

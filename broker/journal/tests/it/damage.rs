@@ -254,7 +254,7 @@ fn a_full_disk_is_told_and_leaves_the_log_intact() {
         storage.set_faults(Faults { space: Some(space), ..Faults::default() });
         let failed = journal.append(&[sized(1, 4, 900)]).unwrap_err();
         let text = failed.to_string();
-        assert!(text.contains("/sim") && text.contains("make room"), "{text}");
+        assert!(text.contains("/sim") && text.contains("free up space"), "{text}");
         assert_eq!(journal.sync(), Err(failed));
         // The disk is still full when the broker starts again.
         assert_eq!(positions(&open(storage.clone()).frames), "1:1 1:2 1:3");

@@ -278,24 +278,24 @@ fn each_kind_of_damage_has_its_name() {
         other.read("log-00000000-00000000.seg").expect("there")
     };
     let table: Vec<(Deed<'_>, &str, DamageKind, &str)> = vec![
-        (removed(middle), middle, DamageKind::Missing, "a later one is there"),
-        (removed(&kept), &kept, DamageKind::Missing, "the checkpoint names it"),
-        (removed("store"), "store", DamageKind::Missing, "this file, which says whose it is, is missing"),
-        (removed("checkpoint"), "log-00000000-00000000.seg", DamageKind::Missing, "a later one is there"),
-        (newer(middle), middle, DamageKind::Newer, "it is of format 7, this version knows 1"),
-        (newer(&kept), &kept, DamageKind::Newer, "it is of format 7, this version knows 1"),
-        (newer("checkpoint"), "checkpoint", DamageKind::Newer, "it is of format 7, this version knows 1"),
-        (newer("store"), "store", DamageKind::Newer, "it is of format 7, this version knows 1"),
-        (Box::new(|storage| copy(storage, tail, middle)), middle, DamageKind::Bytes, "under another name"),
+        (removed(middle), middle, DamageKind::Missing, "a later segment exists"),
+        (removed(&kept), &kept, DamageKind::Missing, "the checkpoint refers to it"),
+        (removed("store"), "store", DamageKind::Missing, "this file, which identifies it, is missing"),
+        (removed("checkpoint"), "log-00000000-00000000.seg", DamageKind::Missing, "a later segment exists"),
+        (newer(middle), middle, DamageKind::Newer, "format 7, but this version supports format 1"),
+        (newer(&kept), &kept, DamageKind::Newer, "format 7, but this version supports format 1"),
+        (newer("checkpoint"), "checkpoint", DamageKind::Newer, "format 7, but this version supports format 1"),
+        (newer("store"), "store", DamageKind::Newer, "format 7, but this version supports format 1"),
+        (Box::new(|storage| copy(storage, tail, middle)), middle, DamageKind::Bytes, "its header identifies it as"),
         (Box::new(|storage| storage.overwrite(middle, &strange)), middle, DamageKind::Bytes, "it belongs to store"),
-        (Box::new(|storage| storage.overwrite(middle, &[])), middle, DamageKind::Bytes, "its header is not whole"),
-        (Box::new(|storage| storage.overwrite(&kept, &[])), &kept, DamageKind::Missing, "it is cut off"),
+        (Box::new(|storage| storage.overwrite(middle, &[])), middle, DamageKind::Bytes, "its header is truncated"),
+        (Box::new(|storage| storage.overwrite(&kept, &[])), &kept, DamageKind::Missing, "the file is truncated"),
         (Box::new(|storage| storage.overwrite("store", b"")), "store", DamageKind::Bytes, "it has no checksum line"),
         (
             Box::new(|storage| storage.overwrite("checkpoint", b"")),
             "checkpoint",
             DamageKind::Bytes,
-            "it is shorter than an empty one",
+            "too short for a checkpoint",
         ),
     ];
     for (deed, file, kind, reason) in table {
@@ -318,7 +318,7 @@ fn a_segment_that_ends_early_is_missed_at_the_next() {
     let bytes = storage.read(&log).expect("there");
     storage.overwrite(&log, &bytes[..64]);
     let found = look(&storage, Depth::Everything);
-    assert!(found.damage.iter().any(|damage| damage.reason.contains("but the one before it ends at")), "{found:?}");
+    assert!(found.damage.iter().any(|damage| damage.reason.contains("but the previous segment ends at")), "{found:?}");
 }
 
 #[test]
@@ -333,7 +333,7 @@ fn a_message_that_the_checkpoint_names_and_nobody_has_is_missed() {
     checkpoint(&mut journal, &[9, 10, 11]).expect("nobody looks what record 10 is");
     let found = look(&storage, Depth::Everything);
     let reasons: Vec<_> = found.damage.iter().map(|damage| damage.reason.as_str()).collect();
-    assert_eq!(reasons, ["1 messages that the checkpoint names are not in it"]);
+    assert_eq!(reasons, ["1 messages that the checkpoint refers to are missing from this segment"]);
     assert_eq!(found.segments.iter().map(|segment| segment.lost).sum::<u64>(), 1);
 }
 
@@ -370,7 +370,7 @@ fn leftovers_are_told_with_what_becomes_of_them() {
     expected.sort_unstable();
     assert_eq!(seen, expected);
     let what = |name| found.leftovers.iter().find(|left| left.name == name).map(|left| left.what);
-    assert_eq!(what("log-00000001-00000000.seg"), Some("of a catch-up that is not complete"));
+    assert_eq!(what("log-00000001-00000000.seg"), Some("segment of an incomplete full resync"));
 
     drop(open(storage.clone()));
     let left = look(&storage, Depth::Everything).leftovers;
@@ -389,7 +389,7 @@ fn a_log_that_begins_with_a_base_is_described_before_and_after_it_counts() {
     journal.sync().unwrap();
     let found = look(&storage, Depth::Everything);
     assert_eq!((&found.damage[..], found.last), (&[][..], Some(position(1, 4))));
-    assert!(found.leftovers.iter().all(|left| left.what == "of a catch-up that is not complete"));
+    assert!(found.leftovers.iter().all(|left| left.what == "segment of an incomplete full resync"));
     assert!(!found.leftovers.is_empty());
 
     journal.append(&[base_message(sync_point, 16), base_end(sync_point, 25)]).unwrap();
@@ -418,7 +418,7 @@ fn what_is_no_store_is_told_apart() {
     };
     assert_eq!(why(&storage), "it is empty");
     storage.overwrite("letter.txt", b"dear");
-    assert_eq!(why(&storage), "it holds no file `store` and no log");
+    assert_eq!(why(&storage), "it contains no `store` file and no log");
     let dir = tempfile::tempdir().unwrap();
     assert_eq!(why(&ReadOnlyDir::new(&dir.path().join("nothing"))), "there is no such directory");
     let file = dir.path().join("file");

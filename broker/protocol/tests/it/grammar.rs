@@ -176,7 +176,7 @@ fn malformed_frames_are_501() {
     check_hard(&bad_end, 501, "a frame on channel 1 ends with 0xcd instead of 0xce");
     check_hard(&frame(8, 0, &[1]), 501, "heartbeat with a payload");
     // F3. The octets around the payload are forgiven, as RabbitMQ does; one more is not. The header alone decides.
-    let text = "a frame with 131073 octets of payload on channel 1, 131072 are negotiated";
+    let text = "frame payload of 131073 octets on channel 1 exceeds the negotiated maximum of 131072";
     check_hard(&frame(3, 1, &[0; 131_073])[..7], 501, text);
 }
 

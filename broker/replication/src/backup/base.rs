@@ -30,7 +30,7 @@ impl Backup {
     ) -> Result<(), FollowError> {
         self.check_epoch(waiting.epoch)?;
         let Link::AwaitingBase { last_heard, place, .. } = &mut self.link else {
-            return Err(FollowError::OutOfPlace { what: "a place in the line" });
+            return Err(FollowError::OutOfPlace { what: "catch-up queue position" });
         };
         (*last_heard, *place) = (now, waiting.place);
         if self.epoch_is_durable {
@@ -44,14 +44,14 @@ impl Backup {
     /// The topology as of the sync point: from here on the old log is kept, unused, until the new one is whole.
     pub fn handle_base(&mut self, now: Duration, base: Base, out: &mut Vec<BackupOutput>) -> Result<(), FollowError> {
         let Link::AwaitingBase { primary, .. } = &self.link else {
-            return Err(FollowError::OutOfPlace { what: "a base" });
+            return Err(FollowError::OutOfPlace { what: "snapshot" });
         };
         let primary = primary.clone();
         self.check_epoch(base.epoch)?;
         let start = base.frames.first().ok_or_else(|| FollowError::BadBase("it is empty".into()))?;
         let start = start.decode_base().map_err(|error| FollowError::BadBase(error.to_string()))?;
         let BasePiece::Start { sync_point, epochs, .. } = start else {
-            return Err(FollowError::BadBase("it does not begin with its start".into()));
+            return Err(FollowError::BadBase("its start marker is missing".into()));
         };
         let history = History::new(epochs, sync_point.index).filter(|history| history.last() == sync_point);
         let history = history.filter(|_| sync_point == base.sync_point);
@@ -85,7 +85,7 @@ impl Backup {
             return Ok(()); // of a catch-up that was given up
         }
         if !catch_up.take(now, &backlog) {
-            return Err(FollowError::OutOfPlace { what: "a part of a backlog" });
+            return Err(FollowError::OutOfPlace { what: "chunk of queue contents" });
         }
         let Backlog { queue, as_of, mut frames, done, .. } = backlog;
         self.floor = self.floor.max(as_of);
@@ -118,7 +118,7 @@ impl Backup {
         let timeout = self.config.backup_timeout;
         let Building::Base(catch_up) = &self.building else { return };
         if catch_up.is_stuck(now, (timeout * STUCK_TIMEOUTS).max(STUCK_AT_LEAST)) {
-            out.push(BackupOutput::Close("the catch-up stands still: it is begun anew".into()));
+            out.push(BackupOutput::Close("the catch-up has stalled; restarting it".into()));
             self.building = Building::Remains;
             self.handle_disconnected(now, true, out);
         } else if let Link::Down { .. } = self.link

@@ -97,21 +97,21 @@ pub enum BackupOutput {
 /// Why the backup does not follow. The connection is to be closed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FollowError {
-    #[error("the primary's epoch {theirs} is over: epoch {known} is known here")]
+    #[error("the primary's epoch {theirs} is stale: this replica knows epoch {known}")]
     OldEpoch { theirs: Epoch, known: Epoch },
-    #[error("the primary went from epoch {expected} to {found} without a welcome")]
+    #[error("the primary changed from epoch {expected} to {found} without a new handshake")]
     EpochChanged { expected: Epoch, found: Epoch },
-    #[error("record {found} came where {expected} is next")]
+    #[error("received record {found}, expected {expected}")]
     Gap { expected: Index, found: Index },
-    #[error("told to cut the log after {after}, but everything up to {floor} is applied")]
+    #[error("the primary asked to truncate the log after {after}, but records up to {floor} are already applied")]
     BelowFloor { after: Index, floor: Index },
-    #[error("told to resume after {after}, but the log ends at {last}")]
+    #[error("the primary asked to resume after {after}, but the log ends at {last}")]
     BeyondEnd { after: Index, last: Index },
-    #[error("{what} came where it has no place")]
+    #[error("unexpected {what}")]
     OutOfPlace { what: &'static str },
     #[error("this build {0}")]
     Version(#[from] UnknownVersion),
-    #[error("the base is damaged: {0}")]
+    #[error("the snapshot is damaged: {0}")]
     BadBase(String),
     #[error(
         "the data directory belongs to another cluster: it holds log {own}, and the primary has log {primary}. It is left \
@@ -348,7 +348,7 @@ impl Backup {
 
     /// Adopts the primary's log ID, unless this store has records of another log (rule 9).
     pub fn handle_log_id(&mut self, primary: LogId, out: &mut Vec<BackupOutput>) -> Result<(), FollowError> {
-        let Link::Greeting { .. } = self.link else { return Err(FollowError::OutOfPlace { what: "a log ID" }) };
+        let Link::Greeting { .. } = self.link else { return Err(FollowError::OutOfPlace { what: "log ID" }) };
         if let Some(own) = self.history.foreign_id(primary) {
             return Err(FollowError::ForeignLog { own, primary });
         }
@@ -365,7 +365,7 @@ impl Backup {
         welcome: Welcome,
         out: &mut Vec<BackupOutput>,
     ) -> Result<(), FollowError> {
-        let Link::Greeting { .. } = self.link else { return Err(FollowError::OutOfPlace { what: "a welcome" }) };
+        let Link::Greeting { .. } = self.link else { return Err(FollowError::OutOfPlace { what: "welcome message" }) };
         self.admit_epoch(welcome.epoch, out)?;
         self.admit_version(welcome.version, out)?;
         self.has_followed = true;
@@ -390,13 +390,13 @@ impl Backup {
                         out.push(BackupOutput::Barrier(self.session));
                         out.push(BackupOutput::CaughtUp(self.floor));
                     }
-                    _ => return Err(FollowError::OutOfPlace { what: "the rest of a base that is not here" }),
+                    _ => return Err(FollowError::OutOfPlace { what: "continuation of an unknown snapshot" }),
                 }
                 self.link = Link::Following { primary, last_heard: now };
             }
             Resume::After(after) => {
                 if !matches!(self.building, Building::Nothing) {
-                    return Err(FollowError::OutOfPlace { what: "a resume of half a base" });
+                    return Err(FollowError::OutOfPlace { what: "request to resume the log during a full resync" });
                 }
                 let last = self.history.last().index;
                 if after > last {
@@ -426,7 +426,7 @@ impl Backup {
     /// The primary has raised the cluster's version.
     pub fn handle_version(&mut self, version: ClusterVersion, out: &mut Vec<BackupOutput>) -> Result<(), FollowError> {
         if self.primary().is_none() {
-            return Err(FollowError::OutOfPlace { what: "a version" });
+            return Err(FollowError::OutOfPlace { what: "cluster version" });
         }
         self.admit_version(version, out)
     }
@@ -447,7 +447,7 @@ impl Backup {
         out: &mut Vec<BackupOutput>,
     ) -> Result<(), FollowError> {
         let Link::Following { last_heard, .. } = &mut self.link else {
-            return Err(FollowError::OutOfPlace { what: "a record" });
+            return Err(FollowError::OutOfPlace { what: "record" });
         };
         *last_heard = now;
         self.check_epoch(records.epoch)?;
@@ -521,7 +521,7 @@ impl Backup {
         | Link::Greeting { asked: last_heard, .. } = self.link
             && now.saturating_sub(last_heard) >= timeout
         {
-            out.push(BackupOutput::Close(format!("the primary is silent for {} ms", timeout.as_millis())));
+            out.push(BackupOutput::Close(format!("no response from the primary for {} ms", timeout.as_millis())));
             self.handle_disconnected(last_heard, false, out); // lost since it was last heard, not since it was missed
             return;
         }
@@ -541,7 +541,7 @@ impl Backup {
         out: &mut Vec<BackupOutput>,
     ) -> Result<OwnLog, FollowError> {
         if !matches!(self.building, Building::Nothing) {
-            return Err(FollowError::OutOfPlace { what: "an election of a store that is catching up" });
+            return Err(FollowError::OutOfPlace { what: "election of a replica that is still catching up" });
         }
         if epoch <= self.history.last().epoch && !is_broken(Variant::ResumeOldRole) {
             return Err(FollowError::OldEpoch { theirs: epoch, known: self.history.last().epoch });

@@ -45,9 +45,9 @@ impl Primary {
         let follower = &hello.follower.name;
         (committed.index > common && is_protected).then(|| {
             format!(
-                "this volume was rolled back: {follower} has committed records up to {committed}, and this log matches only up \
-                 to record {common}. This replica stops being the primary and will be resynchronised. If no other in-sync replica \
-                 is left, force the election of the replica with the most recent intact volume"
+                "this volume was rolled back: {follower} has committed records up to {committed}, and this log \
+                 matches only up to record {common}. This replica stops being the primary and will resync. If no \
+                 other in-sync replica is left, force the election of the replica with the most recent intact volume"
             )
         })
     }

@@ -26,12 +26,12 @@ impl Primary {
             return self.refuse(stream, &why, out);
         }
         if hello.epoch > self.epoch {
-            self.refuse(stream, "the follower knows a higher epoch", out);
+            self.refuse(stream, "the backup knows a higher epoch", out);
             out.push(PrimaryOutput::Demote { epoch: hello.epoch });
             return;
         }
         if hello.follower.name == self.config.me.name {
-            self.refuse(stream, "the follower has this primary's own name", out);
+            self.refuse(stream, "the backup has the same name as the primary", out);
             return;
         }
         // Rule 2: nothing leaves under an epoch that a crash would make this store forget. An epoch that only others knew of
@@ -69,15 +69,15 @@ impl Primary {
         let possible = hello.clean && common >= hello.floor && self.gives_back(common.next());
         let unreadable = common.next() >= self.log_first && common.next() <= self.unreadable;
         if hello.clean && common >= hello.floor && unreadable && self.could_take_over(&member, common) {
-            let why = format!("this log cannot be read where that of {} ends", hello.follower.name);
+            let why = format!("the primary cannot read its log at the position that {} needs", hello.follower.name);
             self.refuse(stream, &why, out);
             return out.push(PrimaryOutput::GiveWay(why));
         }
         if !possible && counted {
             // Its store does not hold what a member's must: it leaves the set before it starts anew.
             self.mark_lost(now, member, Duration::ZERO);
-            let parted = "the follower's log has parted from this one";
-            let damaged = "this log cannot be read where the follower's ends";
+            let parted = "the backup's log has diverged from the primary's";
+            let damaged = "the primary cannot read its log at the position that the backup needs";
             let why = if common.next() <= self.unreadable { damaged } else { parted };
             self.refuse(stream, &format!("{why}; it must leave the in-sync set first"), out);
             return;
@@ -129,7 +129,7 @@ impl Primary {
         }
         let Some(follower) = self.followers.get_mut(&stream) else { return };
         if ack.durable >= follower.next || ack.received >= follower.next {
-            let reason = format!("acknowledges {} before it was sent", ack.durable.max(ack.received));
+            let reason = format!("the backup acknowledged record {} before it was sent", ack.durable.max(ack.received));
             self.close(now, stream, &reason, out);
             return;
         }
@@ -201,7 +201,7 @@ impl Primary {
                 if let LogReadError::Damaged(reason) = &error {
                     self.unreadable = self.unreadable.max(from);
                     if self.could_take_over(&member, from.previous()) {
-                        let why = format!("records that {} lacks cannot be read back: {reason}", member.name);
+                        let why = format!("cannot read the records that {} needs: {reason}", member.name);
                         return out.push(PrimaryOutput::GiveWay(why));
                     }
                 }

@@ -30,23 +30,30 @@ impl fmt::Display for Hold {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::BelowMinInSync { have, need } => {
-                write!(f, "{have} replicas are in sync where minInSync asks for {need}: start the missing replicas")
+                write!(
+                    f,
+                    "only {have} of the {need} replicas required by minInSync are in sync: start the missing replicas"
+                )
             }
             Self::WaitingFor { member, lost: true } => {
-                write!(f, "{} is lost and still in the in-sync set: the Lease must take it out first", member.name)
+                write!(
+                    f,
+                    "{} is unreachable; waiting for the Lease update that removes it from the in-sync set",
+                    member.name
+                )
             }
             Self::WaitingFor { member, lost: false } => {
                 write!(f, "waiting for {} to make records durable", member.name)
             }
             Self::LeaseNotWritten => {
-                f.write_str("the new primary has not been able to renew the Lease yet: the API server must answer once")
+                f.write_str("the new primary has not renewed the Lease yet; waiting for the API server")
             }
             Self::Slow { member } => write!(
                 f,
                 "{} is slow and delays confirms; it leaves the in-sync set when minInSync allows: check its disk, CPU and network",
                 member.name
             ),
-            Self::EpochStart => f.write_str("the new primary is bringing its log to the in-sync backups"),
+            Self::EpochStart => f.write_str("the new primary is replicating its log to the in-sync backups"),
         }
     }
 }

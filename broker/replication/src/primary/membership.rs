@@ -51,7 +51,8 @@ impl Primary {
         if isolated && self.serving {
             self.serving = false;
             out.push(PrimaryOutput::CloseClients(
-                "a replica is lost and the Lease cannot be changed: another primary may exist by now".into(),
+                "a replica is unreachable and the Lease cannot be updated, so another primary may have been elected"
+                    .into(),
             ));
         } else if !isolated && !self.serving {
             self.serving = true;
@@ -74,7 +75,7 @@ impl Primary {
                     if now.saturating_sub(self.awaiting_since) >= self.config.backup_timeout =>
                 {
                     self.commit.forget_newcomer();
-                    self.close(now, stream, "did not keep pace while commits waited for it to join", out);
+                    self.close(now, stream, "the backup did not catch up in time to join the in-sync set", out);
                 }
                 Err(_) => {}
             }

@@ -29,7 +29,7 @@ impl Primary {
         let stall = self.config.stall_timeout;
         let overdue = self.followers.iter().filter_map(|(stream, follower)| {
             let reason = if now.saturating_sub(follower.last_heard) >= timeout {
-                format!("silent for {} ms", timeout.as_millis())
+                format!("no response for {} ms", timeout.as_millis())
             } else if follower.still_for(now) >= stall {
                 format!("no write completed for {} ms", stall.as_millis())
             } else {

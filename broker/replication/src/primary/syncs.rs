@@ -271,7 +271,7 @@ impl Primary {
         let stuck = self.syncs.syncs.values().filter(|sync| stands_still(sync)).filter_map(|sync| sync.link.stream());
         for stream in stuck.collect::<Vec<_>>() {
             self.end_sync_of(stream, out);
-            self.close(now, stream, &format!("its catch-up has stood still for {} s", still.as_secs()), out);
+            self.close(now, stream, &format!("its catch-up has made no progress for {} s", still.as_secs()), out);
         }
         self.take_next_base(now, out);
         let interval = timeout / 5;

@@ -20,9 +20,11 @@ impl Connection {
             return self.protocol.refuse_authentication(self.now(), &error);
         }
         let (user, account, reason) = match &self.peer.certificate_name {
-            Some(name) if mechanism.as_bytes() == sasl::EXTERNAL.as_bytes() => {
-                (name.clone(), self.amqp.authenticator.account_of(name), "no such user as the certificate's")
-            }
+            Some(name) if mechanism.as_bytes() == sasl::EXTERNAL.as_bytes() => (
+                name.clone(),
+                self.amqp.authenticator.account_of(name),
+                "the user named in the client certificate does not exist",
+            ),
             _ => match sasl::parse(mechanism.as_bytes(), &response) {
                 Ok(credentials) => {
                     let user = String::from_utf8_lossy(&credentials.user).into_owned();

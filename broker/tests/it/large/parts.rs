@@ -181,7 +181,7 @@ fn a_primary_that_cannot_read_a_part_gives_up_its_role_and_another_serves_the_me
     assert!(!broker.await_end().success());
     let log = broker.log();
     let said = log.lines().last().unwrap_or_default();
-    assert!(said.contains("a part of a large message, record ") && said.contains("the log is damaged: "), "{said}");
+    assert!(said.contains("a part of a large message: ") && said.contains("the log is damaged: "), "{said}");
     let new = cluster.await_other_primary(damaged);
     let mut client = Client::guest(cluster.brokers[new].amqp());
     assert_whole(&client.get("large", true).expect("it is there").body, &body);
