@@ -1,96 +1,80 @@
-//! When the state is written down, so that the log before it can go: a checkpoint is begun after so many bytes of log, read
-//! slice by slice between other work, written elsewhere, and put in force once everything it may show is committed and on
-//! this disk. A change of role gives it up.
+//! Schedules checkpoints, so that the log before them can be deleted. A checkpoint begins after a number of log bytes, is read
+//! in slices between other work, and is written by another thread. It is installed once everything that it may reflect is
+//! committed and durable here. Discarding the state cancels it.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use understudy_core::{SnapshotScope, TopologyReader};
-use understudy_journal::{CheckpointError, Finished, Obsolete, ReadError};
+use understudy_journal::{CheckpointError, Finished, ReadError};
 use understudy_record::{BasePiece, Index, KeyedBy, Position, QueueId};
 
-use crate::checkpoint_worker::{CheckpointId, CheckpointOrder};
-use crate::{Node, Order, Role};
+use crate::context::{Context, Failure};
+use crate::role::Role;
+use crate::{CheckpointEvent, CheckpointId, CheckpointOrder, Installed, Order, RecordedSets};
 
-/// Messages read in one slice, and queues: a slice takes the core thread some tens of microseconds.
+/// The limits of one slice, which takes the core thread some tens of microseconds.
 const SLICE_MESSAGES: usize = 2000;
 const SLICE_QUEUES: usize = 256;
 
-/// After a failure, a full disk mostly, before the next try.
+/// The pause after a failure, usually a full disk.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// Log bytes for each byte of the last checkpoint before the next: a large backlog is written down less often.
+/// Log bytes per byte of the last checkpoint before the next is due, so a large backlog is written less often.
 const LOG_PER_CHECKPOINT_BYTE: u64 = 4;
-
-#[derive(Debug)]
-pub enum CheckpointEvent {
-    /// Written, and not in force.
-    Finished(CheckpointId, Box<Finished>),
-    Failed(CheckpointId, CheckpointError),
-}
-
-/// The journal's answer to [`Order::Install`].
-#[derive(Debug)]
-pub struct Installed {
-    pub finished: Box<Finished>,
-    /// The first record in the log from now on, and what is to be removed; `None` if it did not come into force.
-    pub outcome: Option<(Index, Obsolete)>,
-}
 
 #[derive(Debug)]
 enum Stage {
     Idle,
     Topology {
-        sync_point: Position,
+        position: Position,
         committed: Index,
         reader: TopologyReader,
     },
     /// The queues' messages are being read.
     Reading {
-        sync_point: Position,
+        position: Position,
         queues: VecDeque<QueueId>,
         before: Index,
     },
-    /// All of it has been handed over.
+    /// The checkpoint writer has all pieces.
     Writing,
-    /// It waits for the commit.
+    /// Written, and waiting for the commit.
     Ready(Box<Finished>),
-    /// The journal puts it in force.
     Installing,
 }
 
 pub(crate) struct Checkpoints {
-    /// Log bytes between two.
+    /// Log bytes between two checkpoints.
     interval: u64,
     stage: Stage,
     current: CheckpointId,
-    /// Log bytes since the last sync point.
+    /// Log bytes since the last checkpoint began.
     written: u64,
-    /// Log bytes before the present sync point, which count again if nothing comes of it.
+    /// Log bytes that the current checkpoint covers. They count again if it fails.
     covered: u64,
-    /// Of the last checkpoint, in bytes.
+    /// The size of the last checkpoint.
     last_bytes: u64,
-    /// The most that the messages have weighed since the last sync point.
+    /// The largest total size of the messages since the last checkpoint began.
     peak_bytes: u64,
     not_before: Duration,
-    /// The same for one that is made for the sake of what has gone: its reason may stand while it is made.
+    /// A separate limit for checkpoints that free space, because their cause may outlast them.
     freeing_not_before: Duration,
 }
 
 impl Checkpoints {
-    /// `log_bytes`: of the log as it was found.
+    /// `log_bytes`: the size of the log at startup.
     pub(crate) fn new(interval: u64, log_bytes: u64) -> Self {
-        let (stage, current, not_before) = (Stage::Idle, CheckpointId(0), Duration::ZERO);
         Self {
             interval,
-            stage,
-            current,
+            stage: Stage::Idle,
+            current: CheckpointId(0),
             written: log_bytes,
             covered: 0,
             last_bytes: 0,
             peak_bytes: 0,
-            not_before,
-            freeing_not_before: not_before,
+            not_before: Duration::ZERO,
+            freeing_not_before: Duration::ZERO,
         }
     }
 
@@ -98,125 +82,169 @@ impl Checkpoints {
         self.written += bytes as u64;
     }
 
+    /// There is more to read, and the checkpoint writer has room for it.
+    pub(crate) fn wants_slice(&self, cx: &Context) -> bool {
+        let is_reading = matches!(self.stage, Stage::Topology { .. } | Stage::Reading { .. });
+        // The last slice would free all deleted messages in one go, to find the parts that are still being sent.
+        is_reading && !cx.core.has_deleted() && cx.io.has_room_for_pieces()
+    }
+
+    /// Takes one step towards the next checkpoint, if one is due. Call it after the batch's records are written.
+    pub(crate) fn drive(&mut self, role: &Role, sets: &RecordedSets, cx: &mut Context) {
+        let live_bytes = cx.core.message_bytes();
+        self.peak_bytes = self.peak_bytes.max(live_bytes);
+        let frees = self.frees(cx.now, live_bytes, cx.alarms.disk.is_some());
+        if (frees || self.is_due(cx.now)) && may_begin(role, cx) {
+            if frees {
+                self.freeing_not_before = cx.now + RETRY;
+            }
+            self.begin(role, sets, cx);
+        }
+        if self.wants_slice(cx) {
+            self.read_topology_slice(cx);
+            self.read_slice(role, cx);
+        }
+        if let Stage::Ready(finished) = &self.stage
+            && finished.floor() <= role.log().map_or(Index(0), |log| log.committed.min(log.durable))
+            && let Stage::Ready(finished) = std::mem::replace(&mut self.stage, Stage::Installing)
+        {
+            cx.io.order(Order::Install(finished));
+        }
+    }
+
+    /// Call before the state is discarded or replaced.
+    pub(crate) fn cancel(&mut self, cx: &mut Context) {
+        match std::mem::replace(&mut self.stage, Stage::Idle) {
+            Stage::Idle => return,
+            // Everything that it reflects is committed.
+            Stage::Installing => {
+                self.stage = Stage::Installing;
+                return;
+            }
+            Stage::Topology { position, .. } | Stage::Reading { position, .. } => {
+                cx.io.give_up_checkpoint(self.current);
+                cx.core.end_sync(position.index);
+            }
+            Stage::Writing => cx.io.give_up_checkpoint(self.current),
+            Stage::Ready(finished) => cx.io.checkpoint(self.current, CheckpointOrder::Discard(finished)),
+        }
+        self.note_failed();
+    }
+
+    pub(crate) fn handle(&mut self, event: CheckpointEvent, cx: &mut Context) -> Result<(), Failure> {
+        match event {
+            CheckpointEvent::Finished(id, finished) if id == self.current && matches!(self.stage, Stage::Writing) => {
+                self.stage = Stage::Ready(finished);
+            }
+            CheckpointEvent::Finished(id, finished) => cx.io.checkpoint(id, CheckpointOrder::Discard(finished)),
+            CheckpointEvent::Failed(id, error) => {
+                if id == self.current && !matches!(self.stage, Stage::Installing) {
+                    self.cancel(cx);
+                }
+                if !matches!(error, CheckpointError::GivenUp) {
+                    self.not_before = cx.now + RETRY;
+                    return report(error);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn handle_installed(
+        &mut self,
+        installed: Installed,
+        role: &mut Role,
+        sets: &mut RecordedSets,
+        cx: &mut Context,
+    ) {
+        let Installed { finished, outcome } = installed;
+        let id = self.current;
+        if matches!(self.stage, Stage::Installing) {
+            self.stage = Stage::Idle;
+        }
+        let Some((first, obsolete)) = outcome else {
+            self.note_failed();
+            self.not_before = cx.now + RETRY;
+            cx.io.checkpoint(id, CheckpointOrder::Discard(finished));
+            return;
+        };
+        self.covered = 0;
+        tracing::debug!(
+            position = %finished.sync_point(), bytes = finished.bytes, moved = finished.moved_bytes, log_first = %first,
+            "checkpoint installed"
+        );
+        self.last_bytes = finished.bytes;
+        sets.forget_before(finished.sync_point().index);
+        match role {
+            Role::Restarting(_) | Role::Recovering => {}
+            Role::Primary(role) => role.handle_log_start(first),
+            Role::Backup(backup, _) => backup.handle_log_start(first, finished.floor()),
+        }
+        cx.shared.checkpoints.add(finished.bytes, finished.moved_bytes);
+        cx.io.checkpoint(id, CheckpointOrder::Remove(obsolete));
+    }
+
     fn is_due(&self, now: Duration) -> bool {
         let interval = self.interval.max(self.last_bytes.saturating_mul(LOG_PER_CHECKPOINT_BYTE));
         matches!(self.stage, Stage::Idle) && self.written >= interval && now >= self.not_before
     }
 
-    /// Acknowledgements make the log little longer, and must not wait for that with what they set free: as much as a
-    /// checkpoint is worth has gone, or (`short`) the disk has little room and publishers wait for some.
-    fn frees(&self, now: Duration, live_bytes: u64, short: bool) -> bool {
+    /// Acknowledgements free much space but barely grow the log. A checkpoint is therefore also due when an interval's worth of
+    /// messages has gone, or during a disk alarm.
+    fn frees(&self, now: Duration, live_bytes: u64, has_disk_alarm: bool) -> bool {
         let freed = self.peak_bytes.saturating_sub(live_bytes) >= self.interval;
         matches!(self.stage, Stage::Idle)
             && self.written > 0
-            && (freed || short)
+            && (freed || has_disk_alarm)
             && now >= self.not_before.max(self.freeing_not_before)
     }
 
-    /// Nothing comes of the present one: the log is as long as it was.
     fn note_failed(&mut self) {
         self.written += std::mem::take(&mut self.covered);
     }
 
-    /// There is more to read.
-    pub(crate) fn is_reading(&self) -> bool {
-        matches!(self.stage, Stage::Topology { .. } | Stage::Reading { .. })
-    }
-}
-
-impl Node {
-    /// One step towards the next checkpoint, if it is time. Everything that was made has become records and frames.
-    pub(crate) fn drive_checkpoint(&mut self) {
-        let (live_bytes, short) = (self.core.message_bytes(), self.alarms.disk.is_some());
-        self.checkpoints.peak_bytes = self.checkpoints.peak_bytes.max(live_bytes);
-        let frees = self.checkpoints.frees(self.now, live_bytes, short);
-        if (frees || self.checkpoints.is_due(self.now)) && self.may_checkpoint() {
-            if frees {
-                self.checkpoints.freeing_not_before = self.now + RETRY;
-            }
-            self.begin_checkpoint();
-        }
-        if self.wants_slice() {
-            self.read_topology_slice();
-            self.read_slice();
-        }
-        if let Stage::Ready(finished) = &self.checkpoints.stage
-            && finished.floor() <= self.settled_up_to()
-            && let Stage::Ready(finished) = std::mem::replace(&mut self.checkpoints.stage, Stage::Installing)
-        {
-            self.around.order(Order::Install(finished));
-        }
-    }
-
-    /// There is more to read, and somebody to take it.
-    pub(crate) fn wants_slice(&self) -> bool {
-        // The last slice would free all deleted messages in one go, to find the parts that are still being sent.
-        self.checkpoints.is_reading() && !self.core.has_deleted() && self.around.has_room_for_pieces()
-    }
-
-    fn may_checkpoint(&self) -> bool {
-        let whole = match &self.role {
-            Role::Recovering => false,
-            Role::Primary(_) => true,
-            Role::Backup(role) => role.backup.is_clean(),
-        };
-        let amid = self.core.is_amid_transaction() || !self.out.records.is_empty();
-        whole && self.leaving.is_none() && self.core.last_index() > Index(0) && !amid
-    }
-
-    /// Committed, and on this disk.
-    fn settled_up_to(&self) -> Index {
-        match &self.role {
-            Role::Recovering => Index(0),
-            Role::Primary(role) => role.primary.committed().min(role.primary.own_durable()),
-            Role::Backup(role) => role.backup.committed().min(role.backup.durable()),
-        }
-    }
-
-    fn begin_checkpoint(&mut self) {
+    fn begin(&mut self, role: &Role, sets: &RecordedSets, cx: &mut Context) {
         // The start of a checkpoint keeps the commit index, which would otherwise go with the records that it replaces (rule 9).
-        let (history, committed) = match &self.role {
-            Role::Recovering => return,
-            Role::Primary(role) => (role.primary.history(), role.primary.committed()),
-            Role::Backup(role) => (role.backup.history(), role.backup.known_committed()),
+        let (history, committed) = match role {
+            Role::Restarting(_) | Role::Recovering => return,
+            Role::Primary(role) => (role.replication().history(), role.replication().committed()),
+            Role::Backup(backup, _) => (backup.history(), backup.known_committed()),
         };
-        let last = self.core.last_index();
+        let last = cx.core.last_index();
         let Some(epoch) = history.epoch_at(last) else { return };
-        let sync_point = Position::new(epoch, last);
+        let position = Position::new(epoch, last);
         let epochs = history.starts().iter().filter(|start| start.index <= last).copied().collect();
-        let start = BasePiece::Start { sync_point, epochs, in_sync: self.recorded_sets.as_of(last).to_vec() };
-        self.core.begin_sync();
-        let reader = self.core.begin_topology(SnapshotScope::Local);
-        let checkpoints = &mut self.checkpoints;
-        checkpoints.current = CheckpointId(checkpoints.current.0 + 1);
-        checkpoints.covered = std::mem::take(&mut checkpoints.written);
-        checkpoints.peak_bytes = self.core.message_bytes();
-        let (around, id) = (&mut self.around, checkpoints.current);
-        around.checkpoint(id, CheckpointOrder::Begin);
-        around.checkpoint(id, CheckpointOrder::Pieces { committed, pieces: vec![start] });
-        checkpoints.stage = Stage::Topology { sync_point, committed, reader };
+        let start = BasePiece::Start { sync_point: position, epochs, in_sync: sets.as_of(last).to_vec() };
+        cx.core.begin_sync();
+        let reader = cx.core.begin_topology(SnapshotScope::Local);
+        self.current = CheckpointId(self.current.0 + 1);
+        self.covered = std::mem::take(&mut self.written);
+        self.peak_bytes = cx.core.message_bytes();
+        cx.io.checkpoint(self.current, CheckpointOrder::Begin);
+        cx.io.checkpoint(self.current, CheckpointOrder::Pieces { committed, pieces: vec![start] });
+        self.stage = Stage::Topology { position, committed, reader };
     }
 
-    fn read_topology_slice(&mut self) {
-        let Checkpoints { stage, current, .. } = &mut self.checkpoints;
-        let Stage::Topology { sync_point, committed, reader } = stage else { return };
-        let mut pieces = self.core.read_topology(reader, self.jobs.topology_slice());
-        let (sync_point, is_done) = (*sync_point, reader.is_done());
+    fn read_topology_slice(&mut self, cx: &mut Context) {
+        let Self { stage, current, .. } = self;
+        let Stage::Topology { position, committed, reader } = stage else { return };
+        let mut pieces = cx.core.read_topology(reader, cx.topology_slice());
+        let (position, is_done) = (*position, reader.is_done());
         pieces.extend(is_done.then_some(BasePiece::TopologyEnd));
-        self.around.checkpoint(*current, CheckpointOrder::Pieces { committed: *committed, pieces });
+        cx.io.checkpoint(*current, CheckpointOrder::Pieces { committed: *committed, pieces });
         if is_done && let Stage::Topology { reader, .. } = std::mem::replace(stage, Stage::Idle) {
             let queues = reader.into_backlogs().into_iter().map(|(queue, ..)| queue).collect();
-            *stage = Stage::Reading { sync_point, queues, before: Index(u64::MAX) };
+            *stage = Stage::Reading { position, queues, before: Index(u64::MAX) };
         }
     }
 
-    fn read_slice(&mut self) {
-        let Stage::Reading { sync_point, queues, before } = &mut self.checkpoints.stage else { return };
+    fn read_slice(&mut self, role: &Role, cx: &mut Context) {
+        let Stage::Reading { position, queues, before } = &mut self.stage else { return };
         let mut pieces = Vec::new();
         let mut room = SLICE_MESSAGES;
         for _ in 0..SLICE_QUEUES {
             let Some(&queue) = queues.front() else { break };
-            let chunk = self.core.held_chunk(queue, *before, sync_point.index, room);
+            let chunk = cx.core.held_chunk(queue, *before, position.index, room);
             room -= chunk.messages.len().min(room);
             *before = chunk.messages.last().map_or(*before, |oldest| oldest.index);
             for (message, parts) in chunk.parts {
@@ -226,7 +254,7 @@ impl Node {
                 pieces.push(BasePiece::Keys { of: KeyedBy::Queue(queue), keys: chunk.keys });
             }
             if !chunk.messages.is_empty() {
-                let sizes = self.core.property_sizes(queue, &chunk.messages);
+                let sizes = cx.core.property_sizes(queue, &chunk.messages);
                 pieces.push(BasePiece::Held { queue, messages: chunk.messages });
                 pieces.extend(sizes);
             }
@@ -239,107 +267,53 @@ impl Node {
                 break;
             }
         }
-        let read = queues.is_empty().then_some(sync_point.index);
-        let id = self.checkpoints.current;
-        self.around.checkpoint(id, CheckpointOrder::Pieces { committed: Index(0), pieces });
-        if let Some(sync_point) = read {
-            self.core.end_sync(sync_point);
-            let retain_from = match &self.role {
-                // Who is away gets a base when it comes back, rather than that publishers wait for it.
-                Role::Primary(role) => role.primary.retain_from(self.alarms.disk.is_none()),
+        let read = queues.is_empty().then_some(position.index);
+        let id = self.current;
+        cx.io.checkpoint(id, CheckpointOrder::Pieces { committed: Index(0), pieces });
+        if let Some(position) = read {
+            cx.core.end_sync(position);
+            let retain_from = match role {
+                // During a disk alarm, an absent backup gets a snapshot later, so that publishers need not wait for it.
+                Role::Primary(role) => role.replication().retain_from(cx.alarms.disk.is_none()),
                 _ => Index(u64::MAX),
             };
-            let floor = self.core.last_index();
-            // What is being sent to clients, though its messages are gone from the pieces.
-            let pinned = self.core.pinned_parts();
-            self.around.checkpoint(id, CheckpointOrder::Finish { floor, retain_from, pinned });
-            self.checkpoints.stage = Stage::Writing;
+            let floor = cx.core.last_index();
+            // Parts that are still being sent to clients, although their messages are not in the checkpoint.
+            let pinned = cx.core.pinned_parts();
+            cx.io.checkpoint(id, CheckpointOrder::Finish { floor, retain_from, pinned });
+            self.stage = Stage::Writing;
         }
     }
+}
 
-    /// The state it was read from is no more, or not this replica's any longer.
-    pub(crate) fn give_up_checkpoint(&mut self) {
-        let checkpoints = &mut self.checkpoints;
-        match std::mem::replace(&mut checkpoints.stage, Stage::Idle) {
-            Stage::Idle => return,
-            // It shows nothing that can be undone any more.
-            Stage::Installing => {
-                checkpoints.stage = Stage::Installing;
-                return;
-            }
-            Stage::Topology { sync_point, .. } | Stage::Reading { sync_point, .. } => {
-                self.around.give_up_checkpoint(checkpoints.current);
-                self.core.end_sync(sync_point.index);
-            }
-            Stage::Writing => self.around.give_up_checkpoint(checkpoints.current),
-            Stage::Ready(finished) => self.around.checkpoint(checkpoints.current, CheckpointOrder::Discard(finished)),
-        }
-        checkpoints.note_failed();
-    }
+fn may_begin(role: &Role, cx: &Context) -> bool {
+    let is_log_complete = match role {
+        Role::Restarting(_) | Role::Recovering => false,
+        Role::Primary(role) => !role.has_unwritten_records(),
+        Role::Backup(backup, _) => backup.is_clean(),
+    };
+    is_log_complete && !cx.shutdown.is_requested() && cx.core.last_index() > Index(0) && !cx.core.is_amid_transaction()
+}
 
-    pub(crate) fn handle_checkpoint(&mut self, event: CheckpointEvent) {
-        match event {
-            CheckpointEvent::Finished(id, finished) => {
-                if id == self.checkpoints.current && matches!(self.checkpoints.stage, Stage::Writing) {
-                    self.checkpoints.stage = Stage::Ready(finished);
-                } else {
-                    self.around.checkpoint(id, CheckpointOrder::Discard(finished));
-                }
-            }
-            CheckpointEvent::Failed(id, error) => {
-                if id == self.checkpoints.current && !matches!(self.checkpoints.stage, Stage::Installing) {
-                    self.give_up_checkpoint();
-                }
-                if matches!(error, CheckpointError::GivenUp) {
-                    return;
-                }
-                self.checkpoints.not_before = self.now + RETRY;
-                match error {
-                    CheckpointError::Failed(failure) | CheckpointError::Read(ReadError::Failed(failure))
-                        if failure.is_passing() =>
-                    {
-                        tracing::warn!("no checkpoint this time, so the log grows: {failure}");
-                    }
-                    // A disk that loses what it was given is not to be trusted with the log either.
-                    CheckpointError::Failed(failure) if !failure.is_full() => {
-                        self.end_role(format!(
-                            "a checkpoint failed, so this process gives up its role and ends: {failure}"
-                        ));
-                    }
-                    CheckpointError::Read(error @ (ReadError::Failed(_) | ReadError::Damaged { .. })) => {
-                        self.end_role_damaged(format!("messages cannot be moved: {error}"));
-                    }
-                    error => tracing::warn!("no checkpoint this time, so the log grows: {error}"),
-                }
-            }
+/// Logs an error that a later checkpoint may overcome, and returns any other.
+fn report(error: CheckpointError) -> Result<(), Failure> {
+    let reason = match error {
+        CheckpointError::Failed(failure) | CheckpointError::Read(ReadError::Failed(failure))
+            if failure.is_passing() =>
+        {
+            failure.to_string()
         }
-    }
-
-    pub(crate) fn handle_installed(&mut self, installed: Installed) {
-        let Installed { finished, outcome } = installed;
-        let id = self.checkpoints.current;
-        if matches!(self.checkpoints.stage, Stage::Installing) {
-            self.checkpoints.stage = Stage::Idle;
+        // A disk that loses a checkpoint cannot be trusted with the log either.
+        CheckpointError::Failed(failure) if !failure.is_full() => {
+            return Err(Failure::Fatal(format!(
+                "a checkpoint failed, so this process gives up its role and ends: {failure}"
+            )));
         }
-        let Some((first, obsolete)) = outcome else {
-            self.checkpoints.note_failed();
-            self.checkpoints.not_before = self.now + RETRY;
-            self.around.checkpoint(id, CheckpointOrder::Discard(finished));
-            return;
-        };
-        self.checkpoints.covered = 0;
-        tracing::debug!(
-            sync_point = %finished.sync_point(), bytes = finished.bytes, moved = finished.moved_bytes, log_first = %first,
-            "checkpoint"
-        );
-        self.checkpoints.last_bytes = finished.bytes;
-        self.recorded_sets.forget_before(finished.sync_point().index);
-        match &mut self.role {
-            Role::Recovering => {}
-            Role::Primary(role) => role.primary.handle_log_start(first),
-            Role::Backup(role) => role.backup.handle_log_start(first, finished.floor()),
+        CheckpointError::Read(error @ (ReadError::Failed(_) | ReadError::Damaged { .. })) => {
+            return Err(Failure::DamagedLog(format!("messages cannot be compacted: {error}")));
         }
-        self.shared.checkpoints.add(finished.bytes, finished.moved_bytes);
-        self.around.checkpoint(id, CheckpointOrder::Remove(obsolete));
-    }
+        error => error.to_string(),
+    };
+    tracing::warn!("checkpoint skipped, so the log grows until the next one succeeds: {reason}");
+    Ok(())
 }

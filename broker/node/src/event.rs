@@ -1,4 +1,4 @@
-//! What reaches the core thread. Clients' events come through an inbox of their own, so that nothing else waits behind them.
+//! Messages to and from the core thread. Client events have their own inbox, so that nothing else waits behind them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -6,15 +6,22 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use tokio::sync::{Notify, mpsc, oneshot};
 use understudy_core::{
     AdminCommand, AmqpError, BacklogCursor, ChannelId, Command, ConnectionId, ConnectionInfo, Definitions, Effect,
-    PartLoad,
+    PartLoad, Refusal,
 };
 use understudy_election::Stored;
+use understudy_journal::{CheckpointError, Finished, Obsolete};
 use understudy_record::{Alarms, Body, Epoch, Frame, Index, Message, QueueId, ReplicaName};
 use understudy_replication::{
     Acknowledge, Backlog, Hello, LeaseAnswer, LogReadError, PrimaryMessage, Session, StreamId, SyncId,
 };
 
-use crate::{AdminOutcomes, AdminReply, CheckpointEvent, Installed, Recovered, Settings, Writer};
+use crate::{CheckpointId, Recovered, Settings, Writer};
+
+/// For each command: whether it changed anything, or why it was refused.
+pub type AdminOutcomes = Vec<Result<bool, Refusal>>;
+
+/// The answer, or why nothing was done.
+pub type AdminReply<T> = oneshot::Sender<Result<T, String>>;
 
 #[derive(Debug)]
 pub enum ClientEvent {
@@ -22,24 +29,24 @@ pub enum ClientEvent {
         id: ConnectionId,
         info: ConnectionInfo,
         outbox: Outbox,
-        /// Whether it may: if not, it is not known here. Dropped without a word where the outbox says why.
+        /// A refused connection is not registered. The sender is dropped unanswered if the outbox carries the reason.
         answer: oneshot::Sender<Result<(), AmqpError>>,
     },
     Commands {
         id: ConnectionId,
         commands: Vec<(ChannelId, Command)>,
     },
-    /// The channel was closed by the connection's own grammar: its state goes, nothing is answered.
+    /// The connection's task has closed the channel for a protocol error. Its state is removed without a reply.
     ChannelFailed {
         id: ConnectionId,
         channel: ChannelId,
     },
-    /// Part of a message that was being sent to the client is not to be had: the log is damaged, or the disk fails.
+    /// A part of a message that was being sent to the client cannot be read: the log is damaged or the disk is failing.
     Unreadable {
         id: ConnectionId,
         reason: String,
     },
-    /// The client has read enough of what waited for it.
+    /// The client is no longer congested.
     Writable {
         id: ConnectionId,
     },
@@ -56,25 +63,23 @@ pub enum ClientEvent {
 #[derive(Clone, Debug)]
 pub struct Outbox {
     pub sender: mpsc::UnboundedSender<Outgoing>,
-    /// Bytes handed over and not yet written to the socket. Bounds the sender: deliveries stop above a mark.
+    /// Bytes queued and not yet written to the socket. This bounds `sender`, because deliveries stop above a limit.
     pub pending_bytes: Arc<AtomicUsize>,
-    /// Set by the core thread when it stopped deliveries; the task says [`ClientEvent::Writable`] once it has caught up.
+    /// The core thread has stopped deliveries. The task sends [`ClientEvent::Writable`] once it has caught up.
     pub congested: Arc<AtomicBool>,
     /// Parts of large messages that came from this connection.
     pub upload: Arc<Upload>,
 }
 
-/// Parts of large messages that all connections together may have uncommitted, in bytes: enough for one batch to be written
-/// while the next one comes in. Each connection may have one part beyond that, so that none starves. It is what a confirm of
-/// another connection waits for at most, beside its own record.
+/// Bytes of uncommitted parts of large messages over all connections: enough to write one batch while the next arrives. Each
+/// connection may have one more part, so that none starves. This bounds how long uploads delay other connections' confirms.
 const UPLOAD_BYTES: usize = 2 << 20;
 
-/// What one connection has handed over and the core thread has not finished: uncommitted parts of large messages, and deferred
-/// commands.
+/// One connection's unfinished input: uncommitted parts of large messages, and deferred commands.
 #[derive(Debug)]
 pub struct Upload {
     bytes: AtomicUsize,
-    /// Of all connections.
+    /// The sum over all connections.
     total: Arc<AtomicUsize>,
     deferred: AtomicBool,
     shrunk: Notify,
@@ -90,7 +95,7 @@ impl Upload {
         }
     }
 
-    /// Nothing more is to be read until some of it is finished.
+    /// The connection must not be read until some input is finished.
     pub fn is_full(&self) -> bool {
         self.deferred.load(Ordering::Acquire)
             || self.bytes.load(Ordering::Acquire) > 0 && self.total.load(Ordering::Acquire) >= UPLOAD_BYTES
@@ -121,7 +126,7 @@ impl Upload {
 
 impl Drop for Upload {
     fn drop(&mut self) {
-        // Nobody will take back what a role that ended has left.
+        // A demoted primary does not release its uploads.
         self.total.fetch_sub(self.bytes.load(Ordering::Acquire), Ordering::AcqRel);
     }
 }
@@ -132,7 +137,7 @@ pub enum Outgoing {
     ChannelOpenOk(ChannelId),
     /// Everything sent before the close is committed. Channel 0 stands for the connection.
     ChannelCloseOk(ChannelId),
-    /// The broker closes: 320 with this text.
+    /// Close the connection with code 320 and this text.
     Force(String),
 }
 
@@ -143,7 +148,7 @@ pub enum Event {
     Upstream(u64, UpstreamEvent),
     Lease(LeaseEvent),
     Control(ControlEvent),
-    /// What this replica runs short of has changed.
+    /// This replica's alarms have changed.
     Alarms(Alarms),
     Settings(Settings),
     Checkpoint(CheckpointEvent),
@@ -151,8 +156,23 @@ pub enum Event {
     Loaded(Epoch, QueueId, Result<Vec<(Index, Option<Message>)>, LogReadError>),
     /// A part of a large message that was read; `None` if the log does not have it.
     PartLoaded(Epoch, PartLoad, Result<Option<Body>, LogReadError>),
-    /// What a follower fetches of a backlog is damaged, and why it is thought so.
+    /// A backlog that a backup fetches is damaged, with the reason.
     BacklogDamaged(Epoch, String),
+}
+
+#[derive(Debug)]
+pub enum CheckpointEvent {
+    /// Written, but not installed.
+    Finished(CheckpointId, Box<Finished>),
+    Failed(CheckpointId, CheckpointError),
+}
+
+/// The journal's answer to [`Order::Install`](crate::Order::Install).
+#[derive(Debug)]
+pub struct Installed {
+    pub finished: Box<Finished>,
+    /// The new first record of the log, and the files to remove; `None` if the checkpoint was not installed.
+    pub outcome: Option<(Index, Obsolete)>,
 }
 
 #[derive(Debug)]
@@ -164,16 +184,16 @@ pub enum JournalEvent {
     Failed(String),
 }
 
-/// From one follower's stream, on the primary.
+/// An event on one backup's stream, on the primary.
 #[derive(Debug)]
 pub enum FollowerEvent {
-    /// Its first word. Dropping the sender ends the stream.
+    /// The first message. Dropping the sender ends the stream.
     Hello(Box<Hello>, mpsc::UnboundedSender<PrimaryMessage>),
     Acknowledge(Acknowledge),
-    /// What the follower runs short of has changed.
+    /// The backup's alarms have changed.
     Alarms(Alarms),
     CaughtUp(Index),
-    /// The follower's state was found to differ from the primary's, as of this record. It leaves, or comes back for a base.
+    /// The backup has diverged at this record. It is leaving, or has returned for a snapshot.
     Inconsistent {
         follower: ReplicaName,
         at: Index,
@@ -201,7 +221,7 @@ pub struct BacklogRequest {
     pub epoch: Epoch,
     pub sync_id: SyncId,
     pub queue: QueueId,
-    /// How far the last chunk came.
+    /// Where the previous chunk ended.
     pub from: BacklogCursor,
 }
 
@@ -209,23 +229,23 @@ pub struct BacklogRequest {
 pub struct BacklogReply {
     pub as_of: Index,
     pub frames: Vec<Frame>,
-    /// In `frames`, counted as the base counts a queue.
+    /// The messages in `frames`, counted as the snapshot counts a queue.
     pub messages: u64,
     pub bytes: u64,
-    /// Where the next chunk goes on.
+    /// Where the next chunk begins.
     pub next: BacklogCursor,
     pub done: bool,
 }
 
-/// What a backup says to its primary.
+/// A message from a backup to its primary.
 #[derive(Debug)]
 pub enum ToPrimary {
-    /// With the record by which this replica's state was found to differ from its primary's.
+    /// With the record at which this replica diverged, if it did.
     Hello(Box<Hello>, Option<Index>),
-    /// With what this replica runs short of.
+    /// With this replica's alarms.
     Acknowledge(Acknowledge, Alarms),
     CaughtUp(Index),
-    /// Why; with the record by which the state was found to differ from the primary's, if that is why.
+    /// The reason, and the record at which this replica diverged if that is the reason.
     Leaving(String, Option<Index>),
     Fetch {
         epoch: Epoch,
@@ -240,12 +260,12 @@ pub enum ToPrimary {
     },
 }
 
-/// From the connection to the primary, on a backup. The number is the connection's.
+/// An event on a backup's connection to its primary. [`Event::Upstream`] carries the connection's number.
 #[derive(Debug)]
 pub enum UpstreamEvent {
     Connected(mpsc::UnboundedSender<ToPrimary>),
     Message(PrimaryMessage),
-    /// With a word to be dropped, or said, once it is taken: the next comes after it.
+    /// The next chunk follows once the sender is used or dropped.
     Backlog(Backlog, oneshot::Sender<()>),
     /// `reset`: the connection broke or was refused, rather than fell silent.
     Closed {
@@ -256,9 +276,9 @@ pub enum UpstreamEvent {
 
 #[derive(Debug)]
 pub enum LeaseEvent {
-    /// The Lease as a watch, a read or an own election shows it.
+    /// The Lease as observed by a watch, a read or this replica's own election.
     Seen(Stored),
-    /// The answer to the keeper's request of that epoch.
+    /// The answer to a request made for that epoch.
     Answer(Epoch, LeaseAnswer),
 }
 
@@ -267,17 +287,17 @@ pub enum ControlEvent {
     HandOver {
         epoch: Epoch,
         to: Option<ReplicaName>,
-        /// Whoever asks takes this replica away next.
+        /// The caller removes this replica next.
         goes_away: bool,
         reply: oneshot::Sender<Result<(), String>>,
     },
-    /// For the primary: all of them are carried out, and answered when they may be confirmed.
+    /// The primary runs all commands, and answers when a publish would be confirmed.
     Administer(Vec<AdminCommand>, AdminReply<AdminOutcomes>),
     /// `topology`: with exchanges, queues and bindings.
     ReadDefinitions { topology: bool, reply: AdminReply<Definitions> },
     /// There is no Lease, and this replica says that it is the primary of that epoch.
     Follow(Epoch, ReplicaName),
-    /// Leave in good order, then end.
+    /// Stop gracefully.
     Shutdown,
     /// Every replica is about to get [`Self::Shutdown`]. They then stop without changing the in-sync set.
     PrepareHibernation,

@@ -1,51 +1,40 @@
-//! One replica as a value: the core's state, the replication role, the Lease's keeper and the checkpoints, driven by events.
+//! One replica as a value: the core's state, the replication role, the Lease writer and the checkpoints, driven by events.
 //!
-//! A broker runs it on a thread of its own, a simulation in its own time; the code is the same. `now` is an argument, what must
-//! be done goes through [`Surroundings`], and nothing here reads a clock, starts a thread or opens a socket. Channels of tokio are
-//! used as plain queues: nothing is awaited.
+//! The broker runs it on its core thread, and the simulator runs the same code in simulated time. [`Node`] takes the time as an
+//! argument and does all I/O through [`Surroundings`]: it reads no clock, starts no thread and opens no socket. Tokio channels
+//! serve as plain queues and are never awaited.
+//!
+//! `node` dispatches events and changes roles. Each role owns the state that ends with it (`primary`, `upstream`, `restart`) and
+//! borrows the `context` that all roles share. `storage` holds the blocking work that other threads do for the node.
 
-mod administration;
-mod allowance;
-mod backup;
 mod checkpoint;
-mod checkpoint_worker;
-mod clients;
 mod config;
-mod damage;
+mod context;
+mod divergence;
 mod event;
-mod graceful_stop;
-mod hand_over;
-mod hibernation;
-mod jobs;
-mod journal_worker;
-mod lease_order;
-mod log_reads;
+mod frames;
+mod io;
+mod lease_view;
 mod node;
 mod primary;
-mod recorded_sets;
-mod recovery;
-mod scrub;
-mod slow_backups;
-mod snapshots;
+mod restart;
+mod role;
+mod shutdown;
 mod status;
-mod surroundings;
-mod versions;
+mod storage;
+mod upstream;
 
-pub use administration::{AdminOutcomes, AdminReply};
-pub use checkpoint::{CheckpointEvent, Installed};
-pub use checkpoint_worker::{Brakes, CheckpointId, CheckpointOrder, CheckpointWorker};
-pub use clients::cost as effect_cost;
 pub use config::{NodeConfig, Settings};
 pub use event::{
-    BacklogReply, BacklogRequest, BacklogSender, ClientEvent, ControlEvent, Event, FollowerEvent, JournalEvent,
-    LeaseEvent, Outbox, Outgoing, ToPrimary, Upload, UpstreamEvent,
+    AdminOutcomes, AdminReply, BacklogReply, BacklogRequest, BacklogSender, CheckpointEvent, ClientEvent, ControlEvent,
+    Event, FollowerEvent, Installed, JournalEvent, LeaseEvent, Outbox, Outgoing, ToPrimary, Upload, UpstreamEvent,
 };
-pub use journal_worker::{JournalWorker, Order, Writer};
-pub use log_reads::{ChunkToSend, read_log, read_messages, read_part};
+pub use io::{Surroundings, Target};
 pub use node::Node;
-pub use recorded_sets::RecordedSets;
-pub use recovery::{Inconsistency, Rebuild, Recovered};
+pub use primary::cost as effect_cost;
 pub use status::{CheckpointCounts, Door, Flow, NodeStatus, RoleStatus, Shared, Usage};
-pub use surroundings::{Surroundings, Target};
-
-pub(crate) use node::Role;
+pub use storage::checkpoint_worker::{Brakes, CheckpointId, CheckpointOrder, CheckpointWorker};
+pub use storage::journal_worker::{JournalWorker, Order, Writer};
+pub use storage::log_reads::{ChunkToSend, read_log, read_messages, read_part};
+pub use storage::recorded_sets::RecordedSets;
+pub use storage::recovery::{Inconsistency, Rebuild, Recovered};

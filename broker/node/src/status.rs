@@ -1,4 +1,4 @@
-//! What the core thread lets others see: a snapshot of itself, whether clients may publish, and where the primary is.
+//! What the core thread publishes to other threads: its status, whether clients may publish, and where the primary is.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,29 +14,28 @@ use understudy_record::{Alarms, Epoch, Identity, Index, Position, ReplicaName};
 use understudy_replication::{CatchUpProgress, FollowerStatus};
 
 use crate::config::Settings;
-use crate::{Node, Role};
 
-/// Where a client's connection belongs.
+/// The route for new client connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Door {
-    /// No primary is known, or this one may serve nobody.
+    /// No primary is known, or this replica may not serve clients.
     Closed,
     Here,
     At {
         name: ReplicaName,
         address: String,
     },
-    /// There too, and this replica is about to be taken away: a client that it relayed would be closed once more.
+    /// That replica is the primary, but this one is about to be removed. Proxied clients would be disconnected again.
     Elsewhere(ReplicaName),
 }
 
-/// Whether publishers may go on.
+/// Whether clients may publish.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Flow {
     Open,
-    /// For a moment: the disk or a backup is behind.
+    /// Briefly, because a disk or backup is behind or a switchover is in progress.
     Paused,
-    /// Until somebody mends it; clients are told.
+    /// Until the cause is resolved. Clients are told the reason.
     Blocked(String),
 }
 
@@ -47,44 +46,43 @@ pub struct NodeStatus {
     pub epoch: Epoch,
     pub last: Position,
     pub first: Index,
-    /// The last record that no loss of power takes.
+    /// The last record that survives a power loss.
     pub durable: Position,
     pub committed: Index,
-    /// The in-sync set: in force, or as the log last said.
+    /// The primary's current in-sync set, or the last one in the log.
     pub in_sync: Vec<understudy_record::Member>,
     pub journal_stalled_ms: u64,
-    /// The blank Lease that it sees as the present one.
+    /// The current Lease, if it is blank.
     pub blank_seen: Option<Incarnation>,
-    /// What this replica runs short of.
     pub alarms: Alarms,
     pub failure: Option<String>,
-    /// How the state was found to differ from the primary's; `None` again once everything was fetched anew.
+    /// How the state has diverged; `None` again after a full resync.
     pub inconsistency: Option<String>,
     pub inconsistencies: u64,
-    /// Of the own log, for followers, that met damage.
+    /// Reads for backups that met damage in this replica's log.
     pub unreadable_reads: u64,
-    /// Why nobody is elected, as this replica sees it, while it misses a primary.
+    /// Why this replica thinks no primary can be elected, while it has none.
     pub waits: Option<String>,
-    /// The cluster's: in force, or as the store remembers it.
+    /// The primary's current cluster version, or the one in the store.
     pub cluster_version: ClusterVersion,
     /// Why this replica waits for another build.
     pub needs_upgrade: Option<String>,
-    /// As it was last told; `None` while it takes part in nothing.
+    /// The current settings; `None` while the replica is inactive.
     pub settings: Option<Settings>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum RoleStatus {
     Recovering,
-    /// Its build is too old for its log: it takes part in nothing.
+    /// Inactive, because the build is too old for the log.
     Outdated,
-    /// A person keeps it out: it takes part in nothing, and its log is not opened.
+    /// Inactive, because an administrator has fenced it. The log is not opened.
     Fenced,
     Backup {
         primary: Option<Identity>,
-        /// For how long no primary has been heard, and whether by a reset.
+        /// How long the primary has been unreachable, and whether the connection was reset.
         lost: Option<(Duration, bool)>,
-        /// Its log is whole.
+        /// The log is complete and undamaged.
         clean: bool,
         catch_up: Option<CatchUpProgress>,
     },
@@ -95,15 +93,15 @@ pub enum RoleStatus {
         blocked: Option<String>,
         isolated: bool,
         followers: Vec<FollowerStatus>,
-        /// How often each follower's state was found to differ from the primary's, as far as this process knows.
+        /// How often each backup has reported a divergence to this process.
         disagreed: BTreeMap<ReplicaName, u64>,
         connections: u64,
         queues: u64,
         ready: u64,
         unacknowledged: u64,
-        /// Of messages in memory.
+        /// Bytes of messages in memory.
         resident_bytes: u64,
-        /// Keys by which queues and exchanges know duplicates.
+        /// Deduplication keys of queues and exchanges.
         remembered_keys: u64,
     },
     Ended,
@@ -111,7 +109,7 @@ pub enum RoleStatus {
 
 impl NodeStatus {
     /// Hides the log of a store that belongs to another cluster, so that no elector compares its epochs or elects it (rule 9).
-    fn without_log(self, why: &str) -> Self {
+    pub(crate) fn without_log(self, why: &str) -> Self {
         Self {
             role: RoleStatus::Backup { primary: None, lost: None, clean: false, catch_up: None },
             epoch: Epoch(0),
@@ -134,7 +132,7 @@ impl NodeStatus {
         }
     }
 
-    /// Serves, or follows as a member of the set: what a budget of disruptions may count on.
+    /// The replica serves, or follows as a member of the in-sync set. The disruption budget counts on this.
     pub fn is_ready(&self) -> bool {
         match &self.role {
             RoleStatus::Recovering | RoleStatus::Outdated | RoleStatus::Fenced | RoleStatus::Ended => false,
@@ -146,13 +144,13 @@ impl NodeStatus {
     }
 }
 
-/// Of checkpoints that came into force.
+/// Totals over installed checkpoints.
 #[derive(Debug, Default)]
 pub struct CheckpointCounts {
     pub count: AtomicU64,
-    /// Of the files, in bytes.
+    /// Bytes of checkpoint files.
     pub bytes: AtomicU64,
-    /// Messages that were moved out of mostly dead segments, in bytes.
+    /// Bytes of messages copied by compaction.
     pub moved_bytes: AtomicU64,
 }
 
@@ -164,7 +162,7 @@ impl CheckpointCounts {
     }
 }
 
-/// For metrics: the newest sample and what it is judged by. In bytes.
+/// The latest sample of memory and disk usage and their limits, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     pub resident: u64,
@@ -175,16 +173,16 @@ pub struct Usage {
     pub alarms: Alarms,
 }
 
-/// The core thread writes, everybody reads.
+/// Written by the core thread and read by all others.
 #[derive(Debug)]
 pub struct Shared {
     pub status: watch::Sender<NodeStatus>,
     pub flow: watch::Sender<Flow>,
     pub door: watch::Sender<Door>,
     pub usage: watch::Sender<Usage>,
-    /// Who may log in, as the primary's log says; on a backup it means nothing.
+    /// The users in the primary's log. Meaningless on a backup.
     pub login: watch::Sender<Arc<Login>>,
-    /// How far the reading of the log is.
+    /// Progress of reading the log at startup.
     pub recovery: Progress,
     pub checkpoints: CheckpointCounts,
     retained_letters: AtomicU64,
@@ -197,7 +195,7 @@ pub struct Shared {
 
 impl Shared {
     pub fn new(me: Identity) -> Self {
-        let zero = Position { epoch: Epoch(0), index: Index(0) };
+        let zero = Position::default();
         let status = NodeStatus {
             me,
             role: RoleStatus::Recovering,
@@ -247,20 +245,24 @@ impl Shared {
         self.failure.lock().ok().and_then(|failure| failure.clone())
     }
 
-    /// Why nobody is elected; `None` once somebody is heard.
+    /// Why no primary can be elected; `None` once one is reachable.
     pub fn set_waits(&self, reason: Option<String>) {
         if let Ok(mut waits) = self.waits.lock() {
             *waits = reason;
         }
     }
 
-    fn waits(&self) -> Option<String> {
+    pub(crate) fn waits(&self) -> Option<String> {
         self.waits.lock().ok().and_then(|waits| waits.clone())
     }
 
     /// Dead letters that wait in their source queues for a target. 0 unless this replica is the primary.
     pub fn retained_letters(&self) -> u64 {
         self.retained_letters.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_retained_letters(&self, count: u64) {
+        self.retained_letters.store(count, Ordering::Relaxed);
     }
 
     /// The backups that this primary counts as slow. Empty in any other role.
@@ -283,7 +285,7 @@ impl Shared {
         self.hibernating.store(hibernating, Ordering::Relaxed);
     }
 
-    /// The store is of a newer build: no core thread will ever say anything.
+    /// A newer build wrote the store, so no core thread is started.
     pub fn set_outdated(&self, reason: String) {
         self.status.send_modify(|status| {
             status.role = RoleStatus::Outdated;
@@ -291,7 +293,7 @@ impl Shared {
         });
     }
 
-    /// A person keeps this replica out: no core thread will ever say anything.
+    /// An administrator has fenced this replica, so no core thread is started.
     pub fn set_fenced(&self) {
         self.status.send_modify(|status| status.role = RoleStatus::Fenced);
     }
@@ -309,143 +311,16 @@ impl Shared {
     }
 
     pub fn set_flow(&self, flow: Flow) {
-        self.flow.send_if_modified(|known| {
-            let changed = *known != flow;
-            *known = flow;
-            changed
-        });
+        send_if_changed(&self.flow, flow);
+    }
+
+    pub(crate) fn publish(&self, route: Door, status: NodeStatus) {
+        send_if_changed(&self.door, route);
+        send_if_changed(&self.status, status);
     }
 }
 
-impl Node {
-    pub fn publish_status(&mut self) {
-        self.core.update_stats();
-        let retained = if self.is_primary() && !self.ended { self.core.retained_letters() } else { 0 };
-        self.shared.retained_letters.store(retained, Ordering::Relaxed);
-        let status = match &self.role {
-            Role::Backup(role)
-                if !self.ended
-                    && let Some(why) = role.foreign() =>
-            {
-                self.status().without_log(why)
-            }
-            _ => self.status(),
-        };
-        let door = self.door();
-        if !self.is_primary() {
-            self.shared.set_flow(Flow::Open);
-        }
-        self.shared.door.send_if_modified(|known| {
-            let changed = *known != door;
-            *known = door;
-            changed
-        });
-        self.shared.status.send_if_modified(|known| {
-            let changed = *known != status;
-            *known = status;
-            changed
-        });
-    }
-
-    fn status(&self) -> NodeStatus {
-        let (first, durable, committed) = match &self.role {
-            Role::Primary(role) => {
-                let primary = &role.primary;
-                (primary.log_first(), primary.history().position_at(primary.own_durable()), primary.committed())
-            }
-            Role::Backup(role) => {
-                let backup = &role.backup;
-                (backup.first(), backup.history().position_at(backup.durable()), backup.committed())
-            }
-            Role::Recovering => (Index(0), Position::default(), Index(0)),
-        };
-        NodeStatus {
-            me: self.me.clone(),
-            role: if self.ended { RoleStatus::Ended } else { self.role_status() },
-            epoch: self.epoch(),
-            last: self.last(),
-            first,
-            durable,
-            committed,
-            in_sync: match &self.role {
-                Role::Primary(role) => role.primary.in_force().iter().cloned().collect(),
-                _ => self.recorded_sets.latest().to_vec(),
-            },
-            journal_stalled_ms: self.around.journal_stalled_for().as_millis() as u64,
-            blank_seen: self.blank_seen.clone(),
-            alarms: self.alarms,
-            failure: self.shared.failure(),
-            inconsistency: self.agreement.own().map(|own| own.text.clone()),
-            inconsistencies: self.agreement.own_count(),
-            unreadable_reads: self.damage.times(),
-            waits: self.shared.waits(),
-            cluster_version: match &self.role {
-                Role::Primary(role) => role.primary.cluster_version(),
-                Role::Backup(role) => role.backup.cluster_version(),
-                Role::Recovering => ClusterVersion::FIRST,
-            },
-            needs_upgrade: self.needs_upgrade.clone(),
-            settings: Some(self.config.settings.clone()),
-        }
-    }
-
-    fn role_status(&self) -> RoleStatus {
-        match &self.role {
-            Role::Recovering if self.needs_upgrade.is_some() => RoleStatus::Outdated,
-            Role::Recovering => RoleStatus::Recovering,
-            Role::Backup(role) => RoleStatus::Backup {
-                primary: role.backup.primary().cloned(),
-                lost: role
-                    .backup
-                    .lost()
-                    .filter(|_| role.backup.has_followed())
-                    .map(|(since, reset)| (self.now.saturating_sub(since), reset)),
-                clean: role.backup.is_clean(),
-                catch_up: role.backup.catch_up(self.now),
-            },
-            Role::Primary(role) => {
-                let stats = self.core.stats();
-                RoleStatus::Primary {
-                    since: role.since,
-                    held: role.primary.hold(self.now).map(|hold| hold.to_string()),
-                    blocked: match &*self.shared.flow.borrow() {
-                        Flow::Blocked(reason) => Some(reason.clone()),
-                        Flow::Open | Flow::Paused => None,
-                    },
-                    isolated: role.isolated,
-                    followers: role.primary.followers().collect(),
-                    disagreed: self.agreement.counts().clone(),
-                    connections: stats.connections as u64,
-                    queues: stats.queues as u64,
-                    ready: stats.messages_ready as u64,
-                    unacknowledged: stats.messages_unacked as u64,
-                    resident_bytes: stats.resident_bytes,
-                    remembered_keys: self.core.remembered_keys(),
-                }
-            }
-        }
-    }
-
-    fn door(&self) -> Door {
-        if self.ended || self.leaving.is_some() {
-            return Door::Closed;
-        }
-        match &self.role {
-            Role::Primary(role) if role.isolated => Door::Closed,
-            Role::Primary(_) => Door::Here,
-            // The primary that is heard or, before one is, whom the Lease names: the relay finds out whether it serves.
-            Role::Backup(_) | Role::Recovering => {
-                let named = self.lease.as_ref().and_then(|(lease, _)| lease.holder());
-                let primary = self.heard().or(named).filter(|primary| primary.name != self.me.name);
-                if self.gone_by.is_some_and(|gone_by| self.now < gone_by) {
-                    return primary.map_or(Door::Closed, |primary| Door::Elsewhere(primary.name.clone()));
-                }
-                let address = |primary: &Identity| self.around.address_of(&primary.name);
-                match primary.and_then(|primary| Some((primary.name.clone(), address(primary)?))) {
-                    Some((name, address)) => Door::At { name, address },
-                    None => Door::Closed,
-                }
-            }
-        }
-    }
+/// Wakes the watchers only if the value has changed.
+fn send_if_changed<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
+    sender.send_if_modified(|known| std::mem::replace(known, value) != *known);
 }

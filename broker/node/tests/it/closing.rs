@@ -42,7 +42,7 @@ fn close_ok_waits_for_the_dead_letter_of_a_rejected_message() {
         client.send(&mut scene, [reject()]);
         client.close(&mut scene, channel);
         scene.journal_completes();
-        let load = scene.around.noted().part_loads.pop().expect("the part is read");
+        let load = scene.io.requests().part_loads.pop().expect("the part is read");
         scene.turn(Event::PartLoaded(EPOCH, load, Ok(Some(Body::new(Bytes::from_static(b"body"))))));
         assert_eq!(client.close_answers(), NONE);
         scene.journal_completes();

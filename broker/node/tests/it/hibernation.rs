@@ -7,7 +7,7 @@ use crate::scene::{EPOCH, LOG_END, Scene};
 
 fn notified_primary() -> Scene {
     let mut scene = Scene::of_primary(&[1, 2]);
-    scene.comes(2, LOG_END);
+    scene.connect_backup(2, LOG_END);
     scene.journal_completes();
     scene.acknowledges(2, scene.node.core().last_index());
     scene.turn(Event::Control(ControlEvent::PrepareHibernation));

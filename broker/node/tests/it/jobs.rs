@@ -145,7 +145,7 @@ fn a_client_that_has_closed_gets_no_deliveries_while_its_jobs_are_finished() {
 #[test]
 fn a_switchover_waits_for_deferred_jobs() {
     let mut scene = Scene::of_primary(&[1, 2]);
-    scene.comes(2, LOG_END);
+    scene.connect_backup(2, LOG_END);
     let commit = |scene: &mut Scene| {
         scene.journal_completes();
         scene.acknowledges(2, scene.node.core().last_index());
@@ -156,7 +156,7 @@ fn a_switchover_waits_for_deferred_jobs() {
     client.send(&mut scene, (0..QUEUES).flat_map(|number| declare(number, false)));
     let (reply, _answer) = oneshot::channel();
     scene.turn(Event::Control(ControlEvent::HandOver { epoch: EPOCH, to: None, goes_away: false, reply }));
-    while scene.around.noted().lease_requests.is_empty() {
+    while scene.io.requests().lease_requests.is_empty() {
         scene.wait(1);
         commit(&mut scene);
     }

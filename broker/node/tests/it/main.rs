@@ -1,10 +1,10 @@
 //! One node, event by event, where a whole cluster in simulated time would come to the moment too rarely.
 
-mod around;
 mod client;
 mod closing;
-mod giving_way;
+mod disk_faults;
 mod hibernation;
+mod io;
 mod jobs;
 mod part_reads;
 mod scene;

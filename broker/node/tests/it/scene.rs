@@ -1,4 +1,4 @@
-//! A node that has just been elected, event by event: journal, Lease and followers are played by the test.
+//! A node that has just been elected, event by event: journal, Lease and backups are played by the test.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use understudy_record::version::{ClusterVersion, VersionRange};
 use understudy_record::{Epoch, Identity, Index, Position, ProcessId, Record, ReplicaName, Replicate, StoreId};
 use understudy_replication::{Acknowledge, Hello, History, LeaseAnswer, LeaseRequest, RecoveredLog, StreamId};
 
-use crate::around::Around;
+use crate::io::RecordingIo;
 
 /// The epoch that it was elected for; its log is of the one before.
 pub(crate) const EPOCH: Epoch = Epoch(2);
@@ -23,11 +23,11 @@ pub(crate) const LOG_END: u64 = 9;
 
 pub(crate) struct Scene {
     pub(crate) node: Node,
-    pub(crate) around: Around,
+    pub(crate) io: RecordingIo,
     pub(crate) shared: Arc<Shared>,
     now: Duration,
     revision: u64,
-    /// What followers are sent is dropped with these.
+    /// What backups are sent is dropped with these.
     streams: Vec<mpsc::UnboundedReceiver<understudy_replication::PrimaryMessage>>,
 }
 
@@ -88,10 +88,10 @@ impl Scene {
             damaged: false,
         };
         let recovered = Recovered { core, log, recorded_sets: RecordedSets::default(), inconsistency: None };
-        let around = Around::default();
+        let io = RecordingIo::default();
         let shared = Arc::new(Shared::new(id(1)));
-        let node = Node::new(Duration::ZERO, config(), id(1), Box::new(around.clone()), shared.clone(), recovered, 0);
-        let mut scene = Self { node, around, shared, now: Duration::ZERO, revision: 0, streams: Vec::new() };
+        let node = Node::new(Duration::ZERO, config(), id(1), Box::new(io.clone()), shared.clone(), recovered, 0);
+        let mut scene = Self { node, io, shared, now: Duration::ZERO, revision: 0, streams: Vec::new() };
         scene.see_lease(holder, epoch, set);
         scene
     }
@@ -136,7 +136,7 @@ impl Scene {
 
     /// Everything that was ordered is on the disk.
     pub(crate) fn journal_completes(&mut self) {
-        let orders = std::mem::take(&mut self.around.noted().orders);
+        let orders = std::mem::take(&mut self.io.requests().orders);
         let ends = orders.iter().filter_map(|order| match order {
             Order::Append(Writer::Primary(EPOCH), frames) => frames.last().map(|frame| frame.position.index),
             _ => None,
@@ -150,7 +150,7 @@ impl Scene {
     pub(crate) fn answer_lease(&mut self) -> Vec<Lease> {
         let mut written = Vec::new();
         loop {
-            let requests = std::mem::take(&mut self.around.noted().lease_requests);
+            let requests = std::mem::take(&mut self.io.requests().lease_requests);
             if requests.is_empty() {
                 return written;
             }
@@ -163,12 +163,12 @@ impl Scene {
         }
     }
 
-    /// A follower comes, on a stream of its own number, with a log of the epoch before that ends there.
-    pub(crate) fn comes(&mut self, follower: u64, log_end: u64) {
+    /// A backup comes, on a stream of its own number, with a log of the epoch before that ends there.
+    pub(crate) fn connect_backup(&mut self, backup: u64, log_end: u64) {
         let (sender, receiver) = mpsc::unbounded_channel();
         self.streams.push(receiver);
         let hello = Hello {
-            follower: id(follower),
+            follower: id(backup),
             epoch: Epoch(1),
             history: log_to(log_end),
             first: Index(1),
@@ -177,15 +177,15 @@ impl Scene {
             half_base: None,
             knows: VersionRange::OWN,
         };
-        self.hear(follower, FollowerEvent::Hello(Box::new(hello), sender));
+        self.receive(backup, FollowerEvent::Hello(Box::new(hello), sender));
     }
 
-    pub(crate) fn hear(&mut self, follower: u64, event: FollowerEvent) {
-        self.turn(Event::Follower(StreamId(follower), event));
+    pub(crate) fn receive(&mut self, backup: u64, event: FollowerEvent) {
+        self.turn(Event::Follower(StreamId(backup), event));
     }
 
-    pub(crate) fn acknowledges(&mut self, follower: u64, index: Index) {
+    pub(crate) fn acknowledges(&mut self, backup: u64, index: Index) {
         let ack = Acknowledge { epoch: EPOCH, durable: index, received: index };
-        self.hear(follower, FollowerEvent::Acknowledge(ack));
+        self.receive(backup, FollowerEvent::Acknowledge(ack));
     }
 }

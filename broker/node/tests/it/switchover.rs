@@ -24,7 +24,7 @@ impl Wake for Caller {
 #[test]
 fn a_switchover_is_answered_after_the_old_primary_stops_accepting_clients() {
     let mut scene = Scene::of_primary(&[1, 2]);
-    scene.comes(2, LOG_END);
+    scene.connect_backup(2, LOG_END);
     scene.journal_completes();
     scene.acknowledges(2, scene.node.core().last_index());
     let caller = Arc::new(Caller { shared: scene.shared.clone(), route: OnceLock::new() });

@@ -1,13 +1,12 @@
-//! What the checkpoints' thread does: it is handed pieces of the state in turn, writes them, moves live messages, and says
-//! what came of it. No thread and no clock of its own; it decides nothing: when to begin, and when what it made comes into
-//! force, is the node's business.
+//! The checkpoint writer's work: it writes pieces of the state, compacts segments and reports the result. It has no thread or
+//! clock of its own. The node decides when a checkpoint begins and when it is installed.
 
 use understudy_journal::{Checkpointer, Draft, Finished, Obsolete};
 use understudy_record::{BasePiece, Index, PartRef};
 
 use crate::CheckpointEvent;
 
-/// One checkpoint, counted by the node.
+/// The node's sequence number for a checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CheckpointId(pub u64);
 
@@ -21,45 +20,45 @@ pub enum CheckpointOrder {
     Finish {
         floor: Index,
         retain_from: Index,
-        /// Parts that are in no piece and are needed all the same.
+        /// Parts that no piece refers to, but that are still needed.
         pinned: Vec<PartRef>,
     },
-    /// Nothing more comes for it.
+    /// The checkpoint is cancelled.
     GiveUp,
-    /// It does not come into force.
+    /// The checkpoint will not be installed.
     Discard(Box<Finished>),
     Remove(Obsolete),
 }
 
-/// How the work is held back: each function is called between two steps.
+/// Throttles the work. Each function is called between two steps.
 #[derive(Debug)]
 pub struct Brakes<K, R> {
-    /// Told how many bytes were written; `false` gives the checkpoint up.
+    /// Receives the number of bytes written. Returning `false` cancels the checkpoint.
     pub keep: K,
-    /// Before more space is given back.
+    /// Called before more disk space is freed.
     pub rest: R,
 }
 
 pub struct CheckpointWorker {
-    maker: Checkpointer,
+    checkpointer: Checkpointer,
     draft: Option<(CheckpointId, Draft)>,
 }
 
 impl CheckpointWorker {
-    pub fn new(maker: Checkpointer) -> Self {
-        Self { maker, draft: None }
+    pub fn new(checkpointer: Checkpointer) -> Self {
+        Self { checkpointer, draft: None }
     }
 
-    /// Carries out one order; what the node has to hear of it.
+    /// Runs one command, and returns the event for the node, if any.
     pub fn carry_out<K: FnMut(u64) -> bool, R: FnMut()>(
         &mut self,
         id: CheckpointId,
         order: CheckpointOrder,
         brakes: &mut Brakes<K, R>,
     ) -> Option<CheckpointEvent> {
-        let Self { maker, draft } = self;
+        let Self { checkpointer, draft } = self;
         let done = match order {
-            CheckpointOrder::Begin => maker.begin().map(|new| {
+            CheckpointOrder::Begin => checkpointer.begin().map(|new| {
                 *draft = Some((id, new));
                 None
             }),
@@ -80,12 +79,12 @@ impl CheckpointWorker {
                 draft.take_if(|(current, _)| *current <= id);
                 Ok(None)
             }
-            CheckpointOrder::Discard(finished) => maker.discard(*finished).map(|()| None),
-            CheckpointOrder::Remove(obsolete) => maker.remove(obsolete, &mut brakes.rest).map(|()| None),
+            CheckpointOrder::Discard(finished) => checkpointer.discard(*finished).map(|()| None),
+            CheckpointOrder::Remove(obsolete) => checkpointer.remove(obsolete, &mut brakes.rest).map(|()| None),
         };
         match done {
             Ok(finished) => finished.map(|finished| CheckpointEvent::Finished(id, Box::new(finished))),
-            // If it was given up here, the node waits for a word.
+            // The node waits for this event even after a cancellation.
             Err(error) => {
                 *draft = None;
                 Some(CheckpointEvent::Failed(id, error))

@@ -1,10 +1,10 @@
-//! From frames back to state: at a start, and when a demoted primary gives up what ran ahead of the commit.
+//! Rebuilds the state from the log, at startup and after a demotion.
 //!
-//! Records up to the highest committed index that any frame was stamped with are applied; the rest waits, in order, for
-//! the word of a primary, or for this replica's own election.
+//! Records are applied up to the highest commit index stamped on any frame. The rest wait, in order, until a primary commits
+//! them or this replica is elected.
 //!
-//! A log that leads to another state than its primary had (a record that does not fit, a scrub that differs) is read to its
-//! end and no more: its replica needs a base, and does not end over it, or it would meet the same record at each start.
+//! If the log diverges (a record cannot be applied, or a scrub record does not match), it is read to its end but no longer
+//! applied. The replica then needs a snapshot. It does not exit, because it would meet the same record at every start.
 
 use std::collections::VecDeque;
 
@@ -13,9 +13,9 @@ use understudy_journal::{Flaw, Journal};
 use understudy_record::{BasePiece, Frame, FrameKind, Index};
 use understudy_replication::{History, RecoveredLog};
 
-use crate::recorded_sets::RecordedSets;
+use crate::RecordedSets;
 
-/// Why a state is not to be counted on: it is not what the primary had.
+/// A divergence from the primary's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inconsistency {
     /// The record that showed it.
@@ -23,13 +23,13 @@ pub struct Inconsistency {
     pub text: String,
 }
 
-/// The state that a log gives.
+/// The state rebuilt from a log.
 #[derive(Debug)]
 pub struct Recovered {
     pub core: Core,
     pub log: RecoveredLog,
     pub recorded_sets: RecordedSets,
-    /// The state is worth nothing.
+    /// If set, the state is unusable.
     pub inconsistency: Option<Inconsistency>,
 }
 
@@ -44,14 +44,14 @@ pub struct Rebuild {
     applied: Index,
     recorded_sets: RecordedSets,
     inconsistency: Option<Inconsistency>,
-    accepts_differences: bool,
+    accepts_divergence: bool,
 }
 
 impl Rebuild {
-    /// `accept_differences`: a state that is not what a primary had counts all the same, because somebody said so.
+    /// `accept_differences`: an administrator has allowed a diverged state to be used.
     pub fn new(seed: u64, accept_differences: bool) -> Self {
         Self {
-            accepts_differences: accept_differences,
+            accepts_divergence: accept_differences,
             core: Core::new(seed),
             pending: VecDeque::new(),
             committed: Index(0),
@@ -76,7 +76,7 @@ impl Rebuild {
                 }
                 let applied = self.core.apply_base(piece);
                 self.applied = self.applied.max(frame.position.index);
-                self.judge(frame.position.index, applied);
+                self.check(frame.position.index, applied);
             }
             FrameKind::Record => {
                 self.known_committed = self.known_committed.max(frame.committed);
@@ -89,23 +89,25 @@ impl Rebuild {
             let index = frame.position.index;
             let applied = self.core.apply(index, &frame.decode_record()?);
             self.applied = index;
-            self.judge(index, applied);
+            self.check(index, applied);
         }
         Ok(())
     }
 
-    fn judge(&mut self, at: Index, applied: Result<(), ApplyError>) {
+    fn check(&mut self, at: Index, applied: Result<(), ApplyError>) {
         let text = match (applied, self.core.take_difference()) {
             (Ok(()), None) => return,
             (Err(error), _) => format!("record {at} of the log cannot be applied: {error}"),
-            (Ok(()), Some(difference)) if self.accepts_differences => {
-                return tracing::error!("accepted as told: {difference}");
+            (Ok(()), Some(divergence)) if self.accepts_divergence => {
+                return tracing::error!(
+                    "continuing with a diverged state because --accept-differences is set: {divergence}"
+                );
             }
-            (Ok(()), Some(difference)) => difference.to_string(),
+            (Ok(()), Some(divergence)) => divergence.to_string(),
         };
         self.inconsistency = Some(Inconsistency { at, text });
         self.pending.clear();
-        self.core = Core::new(0); // nobody is to count on what is left of it
+        self.core = Core::new(0); // the partial state must not be used
     }
 
     pub fn finish(self, journal: &Journal) -> Result<Recovered, String> {
@@ -115,13 +117,12 @@ impl Rebuild {
             .ok_or_else(|| format!("the log's epochs {epochs:?} do not lead to its end {last}"))?
             .with_log_id(journal.log_id())
             .with_committed(self.known_committed);
-        let Self { core, pending, applied, recorded_sets, inconsistency, accepts_differences, .. } = self;
-        let accepted = |flaw: &Flaw| accepts_differences && matches!(flaw, Flaw::Inconsistent(_));
+        let Self { core, pending, applied, recorded_sets, inconsistency, accepts_divergence, .. } = self;
+        let accepted = |flaw: &Flaw| accepts_divergence && matches!(flaw, Flaw::Inconsistent(_));
         let flaw = journal.flaw().filter(|flaw| !accepted(flaw));
         let known_before = match flaw {
             Some(Flaw::Inconsistent(at)) => {
-                let text =
-                    format!("the state was found to differ from the primary's at record {at}, by an earlier process");
+                let text = format!("an earlier process found a divergence at record {at}");
                 Some(Inconsistency { at, text })
             }
             Some(Flaw::Unreadable) | None => None,

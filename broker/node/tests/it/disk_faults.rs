@@ -1,4 +1,4 @@
-//! A primary whose disk is not what it should be: to whom it leaves the role, and when it keeps it.
+//! A primary with a damaged or stalled disk: when it gives up the role, and to whom.
 
 use std::time::Duration;
 
@@ -13,28 +13,28 @@ use crate::scene::{LOG_END, Scene, id};
 #[test]
 fn a_damaged_log_that_a_member_needs_ends_the_role() {
     let mut scene = Scene::of_primary(&[1, 2]);
-    scene.comes(2, LOG_END - 2);
+    scene.connect_backup(2, LOG_END - 2);
     let from = Index(LOG_END - 1);
-    assert_eq!(scene.around.noted().log_reads, [(StreamId(2), from)]);
+    assert_eq!(scene.io.requests().log_reads, [(StreamId(2), from)]);
     let frames = Err(LogReadError::Damaged("a bad sector".into()));
-    scene.hear(2, FollowerEvent::LogRead { from, frames });
+    scene.receive(2, FollowerEvent::LogRead { from, frames });
     assert!(scene.node.has_ended());
-    assert_eq!(scene.around.noted().flaw, Some(Flaw::Unreadable));
+    assert_eq!(scene.io.requests().flaw, Some(Flaw::Unreadable));
     assert_eq!(scene.answer_lease(), [], "the set stays as it is");
 }
 
 /// The set goes on without the old primary, under one that has to write first of all.
 #[test]
-fn a_primary_whose_disk_hangs_hands_over_to_one_that_writes_or_to_nobody() {
+fn a_primary_whose_disk_hangs_switches_over_to_one_that_writes_or_to_nobody() {
     let mut scene = Scene::of_primary(&[1, 2, 3]);
-    [2, 3].iter().for_each(|n| scene.comes(*n, LOG_END));
+    [2, 3].iter().for_each(|n| scene.connect_backup(*n, LOG_END));
     // They answer, and make nothing of this epoch durable.
     for _ in 0..4 {
         scene.wait(600);
         [2, 3].iter().for_each(|n| scene.acknowledges(*n, Index(LOG_END)));
     }
     scene.answer_lease();
-    scene.around.noted().stalled_for = Duration::from_secs(10);
+    scene.io.requests().stalled_for = Duration::from_secs(10);
     let successor = |scene: &mut Scene| {
         [0, 200].iter().for_each(|millis| scene.wait(*millis));
         scene.answer_lease().last().and_then(|lease| lease.holder().cloned())

@@ -9,18 +9,18 @@ use understudy_record::{Alarms, Shortage};
 const FREE_SPACE_SHARE: u64 = 4;
 
 #[derive(Debug, Default)]
-pub(crate) struct Allowance {
+pub(super) struct Allowance {
     /// Log bytes since the in-sync set was last free of disk alarms.
     written: u64,
 }
 
 impl Allowance {
-    pub(crate) fn note_written(&mut self, bytes: usize) {
+    pub(super) fn note_written(&mut self, bytes: usize) {
         self.written += bytes as u64;
     }
 
     /// Whether workers may publish despite the alarms of the in-sync set. Never during a memory alarm.
-    pub(crate) fn review(&mut self, alarms: &[Alarms]) -> bool {
+    pub(super) fn review(&mut self, alarms: &[Alarms]) -> bool {
         let Some(free) = alarms.iter().filter_map(|alarms| alarms.disk).map(|disk| disk.bytes).min() else {
             self.written = 0;
             return false;

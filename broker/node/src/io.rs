@@ -1,4 +1,4 @@
-//! What a node needs done: by threads and tasks in a broker, by a simulation in its own time. Everything here returns at once;
+//! The node's I/O interface, implemented by threads and tasks in the broker and by the simulator. Every method returns at once;
 //! answers come back as [`Event`](crate::Event)s.
 
 use std::time::Duration;
@@ -11,7 +11,7 @@ use understudy_replication::{LeaseRequest, StreamId};
 
 use crate::{BacklogReply, BacklogSender, CheckpointId, CheckpointOrder, ChunkToSend, Order};
 
-/// Whom the Lease names.
+/// The primary to connect to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     pub epoch: Epoch,
@@ -20,14 +20,14 @@ pub struct Target {
 }
 
 pub trait Surroundings: Send {
-    /// To the journal, which carries orders out one after the other and reports with
-    /// [`JournalEvent`](crate::JournalEvent)s. After a failure it drops them: the failure has been reported.
+    /// Queues a command for the journal, which runs commands in order and reports with [`JournalEvent`](crate::JournalEvent)s.
+    /// After reporting a failure it drops them.
     fn order(&mut self, order: Order);
 
-    /// How long the journal has been at its present batch; zero when there is none.
+    /// How long the journal has been working on its current batch; zero if it is idle.
     fn journal_stalled_for(&self) -> Duration;
 
-    /// The store is to remember that it is not to be counted on. The process ends after this, and waits a moment for it.
+    /// Marks the store as needing a full resync. The process exits after this, and waits briefly for the write.
     fn mark_flawed(&mut self, flaw: Flaw);
 
     /// [`Journal::stopped`](understudy_journal::Journal::stopped) as this process found it.
@@ -38,16 +38,16 @@ pub trait Surroundings: Send {
     /// Gives the journal [`Order::MarkStopped`]. The process ends after this, and waits for it.
     fn mark_stopped(&mut self, _process: ProcessId) {}
 
-    /// To the maker of checkpoints.
+    /// Queues a command for the checkpoint writer.
     fn checkpoint(&mut self, id: CheckpointId, order: CheckpointOrder);
 
-    /// Whether it would take up pieces soon.
+    /// Whether the checkpoint writer would process more pieces soon.
     fn has_room_for_pieces(&self) -> bool;
 
-    /// Work on it, and on those before it, ends soon, and what was written goes.
+    /// Cancels this checkpoint and all earlier ones, and deletes what was written for them.
     fn give_up_checkpoint(&mut self, id: CheckpointId);
 
-    /// Where a replica is; `None` if it is not one of the cluster's.
+    /// `None` if the replica does not belong to the cluster.
     fn address_of(&self, replica: &ReplicaName) -> Option<String>;
 
     /// Connects to the primary and gives up any earlier connection. Returns the new one's number, which its events carry.
@@ -56,8 +56,8 @@ pub trait Surroundings: Send {
     /// Ends the connection to the primary, without an event.
     fn hang_up(&mut self);
 
-    /// Reads the log for a follower; answered with [`FollowerEvent::LogRead`](crate::FollowerEvent). `is_backlog`: within the
-    /// bandwidth of catch-ups.
+    /// Reads the log for a backup; answered with [`FollowerEvent::LogRead`](crate::FollowerEvent). `is_backlog`: the read
+    /// counts against the bandwidth limit of catch-ups.
     fn read_log(&mut self, stream: StreamId, from: Index, is_backlog: bool);
 
     /// Reads messages back for the primary of `epoch`; answered with [`Event::Loaded`](crate::Event).
@@ -66,7 +66,7 @@ pub trait Surroundings: Send {
     /// Reads a part of a large message for the primary of `epoch`; answered with [`Event::PartLoaded`](crate::Event).
     fn load_part(&mut self, epoch: Epoch, load: PartLoad);
 
-    /// Makes a backlog's pieces, with what is not in memory read from the log.
+    /// Encodes a chunk of a backlog, reading evicted messages from the log.
     fn read_backlog(&mut self, chunk: ChunkToSend, reply: oneshot::Sender<Result<BacklogReply, String>>);
 
     /// The same for the chunks of several queues, which can share one job.
@@ -74,7 +74,7 @@ pub trait Surroundings: Send {
         chunks.into_iter().for_each(|(chunk, reply)| self.read_backlog(chunk, reply));
     }
 
-    /// To the Lease's store, for the primary of `epoch`; answered with [`LeaseEvent::Answer`](crate::LeaseEvent).
+    /// Sends a request to the Lease store; answered with a [`LeaseEvent::Answer`](crate::LeaseEvent) for `epoch`.
     fn request_lease(&mut self, epoch: Epoch, request: LeaseRequest);
 
     /// Secret random bytes for the names that a primary generates. With the default, names are unique but can be predicted from

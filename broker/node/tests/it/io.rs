@@ -1,4 +1,4 @@
-//! A node's surroundings as a test needs them: what it asks for is noted, and carried out by nobody.
+//! An I/O interface that records the node's requests and carries out none of them.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use understudy_record::{Epoch, Index, ReplicaName};
 use understudy_replication::{LeaseRequest, StreamId};
 
 #[derive(Debug, Default)]
-pub(crate) struct Noted {
+pub(crate) struct Requests {
     pub(crate) orders: Vec<Order>,
     pub(crate) log_reads: Vec<(StreamId, Index)>,
     pub(crate) part_loads: Vec<PartLoad>,
@@ -22,25 +22,25 @@ pub(crate) struct Noted {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Around(Arc<Mutex<Noted>>);
+pub(crate) struct RecordingIo(Arc<Mutex<Requests>>);
 
-impl Around {
-    pub(crate) fn noted(&self) -> MutexGuard<'_, Noted> {
+impl RecordingIo {
+    pub(crate) fn requests(&self) -> MutexGuard<'_, Requests> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Surroundings for Around {
+impl Surroundings for RecordingIo {
     fn order(&mut self, order: Order) {
-        self.noted().orders.push(order);
+        self.requests().orders.push(order);
     }
 
     fn journal_stalled_for(&self) -> Duration {
-        self.noted().stalled_for
+        self.requests().stalled_for
     }
 
     fn mark_flawed(&mut self, flaw: Flaw) {
-        self.noted().flaw = Some(flaw);
+        self.requests().flaw = Some(flaw);
     }
 
     fn checkpoint(&mut self, _: CheckpointId, _: CheckpointOrder) {}
@@ -62,18 +62,18 @@ impl Surroundings for Around {
     fn hang_up(&mut self) {}
 
     fn read_log(&mut self, stream: StreamId, from: Index, _: bool) {
-        self.noted().log_reads.push((stream, from));
+        self.requests().log_reads.push((stream, from));
     }
 
     fn load(&mut self, _: Epoch, _: Load) {}
 
     fn load_part(&mut self, _: Epoch, load: PartLoad) {
-        self.noted().part_loads.push(load);
+        self.requests().part_loads.push(load);
     }
 
     fn read_backlog(&mut self, _: ChunkToSend, _: oneshot::Sender<Result<BacklogReply, String>>) {}
 
     fn request_lease(&mut self, _: Epoch, request: LeaseRequest) {
-        self.noted().lease_requests.push(request);
+        self.requests().lease_requests.push(request);
     }
 }

@@ -1,18 +1,18 @@
-//! The in-sync sets that the log put into force, with their records' indexes: the last one is what a recovery without a
-//! Lease goes by (rule 7), and the last one up to a sync point is part of its checkpoint.
+//! The in-sync sets in the log, with their indexes. A recovery without a Lease uses the last one (rule 7), and a checkpoint
+//! includes the last one up to its position.
 
 use std::collections::VecDeque;
 
 use understudy_record::{Frame, Index, Member};
 
-/// Set changes remembered at most. There is one for each member lost or won, and a checkpoint forgets those before it.
+/// The most changes to remember. Each member that joins or leaves adds one, and a checkpoint removes the earlier ones.
 const MAX_SETS: usize = 1024;
 
 #[derive(Clone, Debug, Default)]
 pub struct RecordedSets(VecDeque<(Index, Vec<Member>)>);
 
 impl RecordedSets {
-    /// Takes note of what a frame of the log says.
+    /// Records the in-sync set that `frame` carries, if any.
     pub fn note(&mut self, frame: &Frame) {
         let Some(set) = frame.in_sync_set() else { return };
         if self.0.len() == MAX_SETS {
@@ -21,7 +21,7 @@ impl RecordedSets {
         self.0.push_back((frame.position.index, set));
     }
 
-    /// The log was cut after `index`.
+    /// The log was truncated after `index`.
     pub fn cut_after(&mut self, index: Index) {
         self.0.retain(|(at, _)| *at <= index);
     }
@@ -34,9 +34,9 @@ impl RecordedSets {
         self.0.iter().rev().find(|(at, _)| *at <= index).map_or(&[], |(_, set)| set)
     }
 
-    /// Keeps what a checkpoint of `sync_point`, or a later one, needs.
-    pub fn forget_before(&mut self, sync_point: Index) {
-        while self.0.get(1).is_some_and(|(at, _)| *at <= sync_point) {
+    /// Keeps what a checkpoint of `position`, or a later one, needs.
+    pub fn forget_before(&mut self, position: Index) {
+        while self.0.get(1).is_some_and(|(at, _)| *at <= position) {
             self.0.pop_front();
         }
     }

@@ -1,5 +1,4 @@
-//! What reads of the journal beside the node give: records for followers that memory no longer serves, messages that queues
-//! want back, and backlogs for replicas that start over. May block: for a thread of its own.
+//! Blocking reads of the log: records for lagging backups, evicted messages for queues, and backlogs for full resyncs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,13 +13,13 @@ use understudy_replication::LogReadError;
 
 use crate::{BacklogReply, BacklogSender, Event};
 
-/// One read, in bytes: a follower far behind gets the log in pieces of this size.
+/// A lagging backup gets the log in pieces of this size.
 const READ_BYTES: usize = 1 << 20;
 
-/// Between two tries of a read for which the system lacked something.
+/// The pause before retrying a read that failed for lack of a system resource.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Part of a queue's backlog on its way to a follower.
+/// Part of a queue's backlog, to be sent to a backup.
 #[derive(Debug)]
 pub struct ChunkToSend {
     pub queue: QueueId,
@@ -31,7 +30,7 @@ pub struct ChunkToSend {
 }
 
 impl ChunkToSend {
-    /// Fills it and answers. Returns what the node has to hear of that.
+    /// Reads and encodes the chunk, and sends the reply. Returns an event for the node if the log is damaged.
     #[must_use]
     pub fn answer(self, reader: &mut LogReader, reply: oneshot::Sender<Result<BacklogReply, String>>) -> Option<Event> {
         let epoch = self.sync_point.epoch;
@@ -40,7 +39,7 @@ impl ChunkToSend {
             Err(LogReadError::Damaged(reason)) => Some(Event::BacklogDamaged(epoch, reason.clone())),
             _ => None,
         };
-        _ = reply.send(filled.map_err(|error| error.to_string())); // who asked may have gone
+        _ = reply.send(filled.map_err(|error| error.to_string())); // the caller may have gone
         event
     }
 
@@ -74,13 +73,13 @@ impl ChunkToSend {
     }
 
     /// # Errors
-    /// If the log does not give what was counted.
+    /// If a message or part cannot be read from the log.
     fn fill(mut self, reader: &mut LogReader) -> Result<BacklogReply, LogReadError> {
         let stored: Vec<Index> = self.stored().collect();
         // Newest first, as they are used.
         let mut read = read_messages(reader, &stored)?.into_iter().rev();
         let gone = |index| {
-            let what = format!("message {index} has left the log since it was counted: the catch-up begins anew");
+            let what = format!("message {index} has left the log since it was counted: the catch-up restarts");
             LogReadError::Passing(what)
         };
         let mut arena = BytesMut::new();
@@ -110,16 +109,16 @@ impl ChunkToSend {
     }
 }
 
-/// Records from `from` on, for a follower that is behind: the first ones, if there are any.
+/// Reads the first records from `from` on, for a lagging backup.
 ///
 /// # Errors
 /// If the first one cannot be read.
 pub fn read_log(reader: &mut LogReader, from: Index) -> Result<Vec<Frame>, LogReadError> {
-    reader.read_from(from, READ_BYTES).map_err(judge)
+    reader.read_from(from, READ_BYTES).map_err(classify)
 }
 
-/// What a disk does not give back it will not give back later, unless the system only lacked something.
-fn judge(error: ReadError) -> LogReadError {
+/// A failed read counts as damage, unless the system only lacked a resource.
+fn classify(error: ReadError) -> LogReadError {
     let text = error.to_string();
     match error {
         ReadError::Failed(failure) if failure.is_passing() => LogReadError::Passing(text),
@@ -131,12 +130,12 @@ fn judge(error: ReadError) -> LogReadError {
 /// # Errors
 /// If it cannot be read.
 pub fn read_part(reader: &mut LogReader, index: Index) -> Result<Option<Body>, LogReadError> {
-    let found = read_patiently(reader, &[index]).map_err(judge)?;
+    let found = read_with_retry(reader, &[index]).map_err(classify)?;
     Ok(found.into_iter().flatten().find_map(|frame| frame.part().cloned()))
 }
 
-/// Too many open files say nothing of the disk: what could not be opened for them is tried again until it can be.
-fn read_patiently(reader: &mut LogReader, indexes: &[Index]) -> Result<Vec<Option<Frame>>, ReadError> {
+/// Retries transient errors, such as too many open files, which do not indicate a faulty disk.
+fn read_with_retry(reader: &mut LogReader, indexes: &[Index]) -> Result<Vec<Option<Frame>>, ReadError> {
     loop {
         match reader.messages_if_there(indexes) {
             Err(ReadError::Failed(failure)) if failure.is_passing() => std::thread::sleep(PAUSE),
@@ -150,7 +149,7 @@ fn read_patiently(reader: &mut LogReader, indexes: &[Index]) -> Result<Vec<Optio
 /// # Errors
 /// If they cannot be read.
 pub fn read_messages(reader: &mut LogReader, indexes: &[Index]) -> Result<Vec<(Index, Option<Message>)>, LogReadError> {
-    let frames = read_patiently(reader, indexes).map_err(judge)?;
+    let frames = read_with_retry(reader, indexes).map_err(classify)?;
     let message = |(index, frame): (&Index, Option<Frame>)| {
         let message = frame.map(|frame| frame.detached_message()).transpose();
         let broken = |error| LogReadError::Damaged(format!("message {index}: {error}"));

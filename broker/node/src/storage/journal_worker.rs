@@ -1,5 +1,5 @@
-//! What the journal's thread does: it takes orders in order, writes a batch, syncs once, reports once. No thread and no
-//! clock of its own.
+//! The journal thread's work: it runs a batch of commands in order, syncs once and reports once. It has no thread or clock of
+//! its own.
 
 use std::sync::mpsc;
 
@@ -10,13 +10,13 @@ use understudy_replication::Session;
 
 use crate::{Installed, JournalEvent, Rebuild};
 
-/// Orders taken into one batch at most, so that a report never waits for an endless stream of them.
-const BATCH_ORDERS: usize = 1024;
+/// The most commands in one batch, so that a steady stream of them cannot delay the report indefinitely.
+const BATCH_COMMANDS: usize = 1024;
 
-/// Bytes of one batch at most: the next sync starts soon even when a backlog has piled up.
+/// The most bytes in one batch, so that the next sync starts soon even with a backlog.
 const BATCH_BYTES: usize = 8 << 20;
 
-/// On whose behalf something was written; a report of an earlier role or session is void.
+/// The role that wrote something. Reports for an earlier role or session are ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Writer {
     Primary(Epoch),
@@ -29,17 +29,16 @@ pub enum Order {
     /// Report how far the log is durable.
     Barrier(Writer),
     PersistEpoch(Epoch),
-    /// Of the cluster, before anything that it brought is appended.
+    /// Store the cluster version, before any record that needs it is appended.
     PersistVersion(ClusterVersion),
     PersistLogId(LogId),
     Truncate(Index),
     BeginBase,
     CompleteBase(Session),
-    /// Put a checkpoint in force.
     Install(Box<Finished>),
-    /// The log is not to be counted on; dropping the sender says that this is remembered, or cannot be.
+    /// Mark the store as needing a full resync. The sender is dropped once the write has succeeded or failed.
     MarkFlawed(Flaw, mpsc::Sender<()>),
-    /// The last order of a process that stops gracefully. Dropping the sender says that it is carried out, or cannot be.
+    /// The last command of a graceful stop. The sender is dropped once the write has succeeded or failed.
     MarkStopped(ProcessId, mpsc::Sender<()>),
     ClearStopped,
     /// Read the whole log again.
@@ -49,12 +48,12 @@ pub enum Order {
     },
 }
 
-/// Carries orders out on the journal. After an error it is done for: nothing is written, synced or reported any more.
+/// Runs commands on the journal. After an error, nothing more may be written, synced or reported.
 pub struct JournalWorker {
     journal: Journal,
 }
 
-/// What a batch leads to once it is durable.
+/// What to report once a batch is durable.
 #[derive(Default)]
 struct Reports {
     durable: Option<Writer>,
@@ -66,11 +65,11 @@ impl JournalWorker {
         Self { journal }
     }
 
-    /// Carries out `first` and what else is waiting, up to the batch's bounds, and syncs once. `done`: so many bytes of frames
-    /// are no longer queued.
+    /// Runs `first` and further waiting commands, up to the limits of a batch, and syncs once. `done` receives the bytes of
+    /// frames that have left the queue.
     ///
     /// # Errors
-    /// If the journal failed. The text is for people; the process gives up its role.
+    /// If the journal failed. The text is for the log, and the process must exit.
     pub fn batch(
         &mut self,
         first: Order,
@@ -80,7 +79,7 @@ impl JournalWorker {
     ) -> Result<(), String> {
         let mut reports = Reports::default();
         let mut bytes = self.carry_out(first, &mut reports, &mut done, report)?;
-        for _ in 1..BATCH_ORDERS {
+        for _ in 1..BATCH_COMMANDS {
             if bytes >= BATCH_BYTES {
                 break;
             }
@@ -123,7 +122,7 @@ impl JournalWorker {
             Order::PersistVersion(version) => self.journal.persist_version(version),
             Order::PersistLogId(log_id) => self.journal.persist_log_id(log_id),
             Order::Truncate(after) => self.journal.truncate_after(after),
-            Order::BeginBase => self.give_up_base().and_then(|()| self.journal.begin_base()),
+            Order::BeginBase => self.abandon_snapshot().and_then(|()| self.journal.begin_base()),
             Order::CompleteBase(session) => {
                 reports.completed = Some(session);
                 self.journal.complete_base().map(|_| ())
@@ -134,11 +133,11 @@ impl JournalWorker {
             }),
             Order::MarkFlawed(flaw, _noted) => self.journal.mark_flawed(flaw),
             Order::MarkStopped(process, _noted) => {
-                self.give_up_base().and_then(|()| self.journal.mark_stopped(process))
+                self.abandon_snapshot().and_then(|()| self.journal.mark_stopped(process))
             }
             Order::ClearStopped => self.journal.clear_stopped(),
             Order::Rebuild { seed, accept_differences } => {
-                *reports = Reports::default(); // of roles that are over
+                *reports = Reports::default(); // they belong to earlier roles
                 return self.rebuild(Rebuild::new(seed, accept_differences), report).map(|()| 0);
             }
         };
@@ -146,8 +145,8 @@ impl JournalWorker {
     }
 
     fn rebuild(&mut self, mut rebuild: Rebuild, report: &mut dyn FnMut(JournalEvent)) -> Result<(), String> {
-        self.give_up_base().map_err(|error| explain(&error))?;
-        self.journal.sync().map_err(|error| explain(&error))?; // what a role begins with is durable
+        self.abandon_snapshot().map_err(|error| explain(&error))?;
+        self.journal.sync().map_err(|error| explain(&error))?; // a role begins with a durable log
         self.journal
             .reader()
             .replay(&mut |frame| rebuild.take(frame))
@@ -157,7 +156,7 @@ impl JournalWorker {
         Ok(())
     }
 
-    fn give_up_base(&mut self) -> Result<(), JournalError> {
+    fn abandon_snapshot(&mut self) -> Result<(), JournalError> {
         if self.journal.base_in_progress() { self.journal.abandon_base() } else { Ok(()) }
     }
 }

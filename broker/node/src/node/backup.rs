@@ -1,0 +1,307 @@
+//! The node as a backup: which primary to follow, and how its records and snapshots reach the journal and the state.
+
+use std::time::Duration;
+
+use understudy_core::Core;
+use understudy_journal::Flaw;
+use understudy_record::variant::{Variant, is_broken};
+use understudy_record::version::{UnknownVersion, VersionRange};
+use understudy_record::{Epoch, Frame, ReplicaName};
+use understudy_replication::{Backup, BackupConfig, BackupOutput, FollowError, LeaseRequest, PrimaryMessage};
+
+use super::Node;
+use crate::context::Failure;
+use crate::frames::unknown_kind;
+use crate::role::Role;
+use crate::upstream::Upstream;
+use crate::{Inconsistency, Order, Recovered, ToPrimary, UpstreamEvent, Writer};
+
+impl Node {
+    pub(super) fn become_backup(&mut self, recovered: Recovered) {
+        if self.cx.shutdown.is_requested() {
+            return self.cx.shutdown.end();
+        }
+        let config = BackupConfig {
+            me: self.cx.me.clone(),
+            replicated_only: self.cx.config.replicated_only,
+            backup_timeout: self.cx.config.backup_timeout,
+            knows: VersionRange::OWN,
+        };
+        let Recovered { core, log, recorded_sets, inconsistency } = recovered;
+        tracing::info!(last = %log.history.last(), applied = %log.applied, epoch = %log.known_epoch, "log read");
+        let backup = Backup::new(self.cx.now, config, log);
+        self.cx.core = core;
+        if let Some(divergence) = inconsistency {
+            tracing::error!("the state has diverged from the primary's, so a full resync follows: {}", divergence.text);
+            self.divergences.note_own(divergence);
+        }
+        self.recorded_sets = recorded_sets;
+        self.role = Role::Backup(Box::new(backup), Upstream::default());
+        self.follow_lease();
+        self.publish_status();
+    }
+
+    /// Follows the holder of the Lease, or becomes the primary if the holder is this process.
+    pub(super) fn follow_lease(&mut self) {
+        let cx = &mut self.cx;
+        let Role::Backup(backup, upstream) = &mut self.role else { return };
+        let Some((lease, version)) = self.lease.held() else { return };
+        if let Err(why) = VersionRange::OWN.check(lease.cluster_version()) {
+            return self.suspend_for_upgrade(why);
+        }
+        self.needs_upgrade = None;
+        let Some(holder) = lease.holder() else { return };
+        let resumes = is_broken(Variant::ResumeOldRole) && holder.store == cx.me.store;
+        // Rule 8: the process counts, not its name. An earlier process's role is vacant until an election.
+        if *holder == cx.me || resumes {
+            let (lease, version) = (lease.clone(), version.clone());
+            // A stopping backup that was elected before it left the set takes the role, and then switches over.
+            let is_fit = !cx.shutdown.is_requested() || backup.is_clean();
+            if is_fit && (lease.epoch() > backup.history().last().epoch || resumes) {
+                if self.lease.is_current(&version) {
+                    self.become_primary(lease, version);
+                } else if self.lease.begin_read(cx.now, lease.epoch()) {
+                    cx.io.request_lease(lease.epoch(), LeaseRequest::Read);
+                }
+            }
+            return;
+        }
+        if !upstream.set_target((holder.name != cx.me.name).then(|| (lease.epoch(), holder.name.clone()))) {
+            return;
+        }
+        upstream.reset_backoff(cx.now);
+        if upstream.link().is_some() {
+            self.disconnect(true);
+        }
+        self.tick_backup();
+    }
+
+    /// Without a Lease, follows a replica that claims to be the primary. It restores the Lease once it reaches every member
+    /// (rule 7). If its epoch is over, the hello tells it so (rule 5); no election is possible while it claims the role.
+    pub(super) fn follow_without_lease(&mut self, epoch: Epoch, primary: ReplicaName) {
+        let Role::Backup(_, upstream) = &mut self.role else { return };
+        if self.lease.lease().is_some() || upstream.link().is_some() || primary == self.cx.me.name {
+            return;
+        }
+        upstream.set_target(Some((epoch, primary)));
+        self.tick_backup();
+    }
+
+    pub(super) fn tick_backup(&mut self) {
+        if self.lease.is_read_due(self.cx.now) {
+            self.follow_lease();
+        }
+        self.step_backup(|backup, now, out| {
+            backup.handle_timeout(now, out);
+            Ok(())
+        });
+        if let Role::Backup(_, upstream) = &mut self.role
+            && !self.cx.shutdown.is_requested()
+        {
+            upstream.dial_if_due(self.cx.now, &mut *self.cx.io);
+        }
+    }
+
+    pub(super) fn handle_upstream(&mut self, link: u64, event: UpstreamEvent) {
+        let Role::Backup(backup, upstream) = &mut self.role else { return };
+        if upstream.link() != Some(link) {
+            return; // from an earlier connection
+        }
+        if let Some(reason) = unknown_kind(&event) {
+            return self.leave_for_upgrade(reason);
+        }
+        match event {
+            UpstreamEvent::Connected(sender) => {
+                upstream.handle_connected(sender);
+                let hello = backup.handle_connected(self.cx.now);
+                upstream.send(ToPrimary::Hello(Box::new(hello), self.divergences.own().map(|own| own.at)));
+            }
+            UpstreamEvent::Message(message) => {
+                if let PrimaryMessage::Welcome(welcome) = &message {
+                    upstream.handle_welcome(self.cx.now);
+                    tracing::info!(primary = %welcome.primary, epoch = %welcome.epoch, resume = ?welcome.resume, "following");
+                }
+                self.step_backup(|backup, now, out| match message {
+                    PrimaryMessage::Welcome(welcome) => backup.handle_welcome(now, welcome, out),
+                    PrimaryMessage::Records(records) => backup.handle_records(now, records, out),
+                    PrimaryMessage::Base(snapshot) => backup.handle_base(now, snapshot, out),
+                    PrimaryMessage::Version(version) => backup.handle_version(version, out),
+                    PrimaryMessage::LogId(log_id) => backup.handle_log_id(log_id, out),
+                    PrimaryMessage::Waiting(waiting) => backup.handle_waiting(now, waiting, out),
+                    PrimaryMessage::Refusal(refusal) => {
+                        tracing::debug!(epoch = %refusal.epoch, "refused: {}", refusal.reason);
+                        Ok(()) // the other side ends the stream
+                    }
+                });
+            }
+            UpstreamEvent::Backlog(backlog, taken) => {
+                self.step_backup(|backup, now, out| backup.handle_backlog(now, backlog, out));
+                _ = taken.send(());
+            }
+            UpstreamEvent::Closed { reset, reason } => {
+                upstream.report_closed(backup.primary().is_some(), reason);
+                self.disconnect(reset);
+                self.publish_status(); // the elector waits for this witness
+            }
+        }
+    }
+
+    /// Runs one step of the replication and carries out its outputs. An error is the primary's, and closes the connection.
+    pub(super) fn step_backup(
+        &mut self,
+        step: impl FnOnce(&mut Backup, Duration, &mut Vec<BackupOutput>) -> Result<(), FollowError>,
+    ) {
+        let Role::Backup(backup, _) = &mut self.role else { return };
+        let mut outputs = Vec::new();
+        let outcome = step(backup, self.cx.now, &mut outputs);
+        self.carry_out_backup(outputs);
+        if let Some(divergence) = self.cx.core.take_difference()
+            && !self.divergences.is_abandoned()
+        {
+            self.abandon_state(Inconsistency { at: divergence.index, text: divergence.to_string() });
+        }
+        let Err(error) = outcome else { return };
+        match &mut self.role {
+            Role::Backup(_, upstream) if matches!(error, FollowError::ForeignLog { .. }) => {
+                upstream.report_foreign_log(&error);
+            }
+            _ => tracing::warn!("cannot follow the primary: {error}"),
+        }
+        self.disconnect(true);
+    }
+
+    pub(super) fn carry_out_backup(&mut self, outputs: Vec<BackupOutput>) {
+        for output in outputs {
+            let cx = &mut self.cx;
+            let Role::Backup(_, upstream) = &mut self.role else { return };
+            match output {
+                BackupOutput::PersistEpoch(epoch) => cx.io.order(Order::PersistEpoch(epoch)),
+                BackupOutput::PersistVersion(version) => cx.io.order(Order::PersistVersion(version)),
+                BackupOutput::PersistLogId(log_id) => cx.io.order(Order::PersistLogId(log_id)),
+                BackupOutput::Truncate(after) => {
+                    tracing::info!(%after, "truncating records that the primary does not have");
+                    self.recorded_sets.cut_after(after);
+                    cx.io.order(Order::Truncate(after));
+                }
+                BackupOutput::Append(session, frames) => {
+                    self.note_appended(&frames, frames.iter().map(Frame::len).sum());
+                    self.cx.io.order(Order::Append(Writer::Backup(session), frames));
+                }
+                BackupOutput::Barrier(session) => cx.io.order(Order::Barrier(Writer::Backup(session))),
+                BackupOutput::BeginBase => {
+                    self.checkpoints.cancel(cx);
+                    cx.core = Core::new(cx.config.seed);
+                    cx.io.order(Order::BeginBase);
+                }
+                BackupOutput::CompleteBase(session) => cx.io.order(Order::CompleteBase(session)),
+                BackupOutput::Apply(frames) => self.apply(&frames),
+                BackupOutput::ApplyBase(frames) => {
+                    let applied = frames.into_iter().try_for_each(|frame| {
+                        let piece = frame.decode_base().map_err(|error| error.to_string())?;
+                        cx.core.apply_base(piece).map_err(|error| error.to_string())
+                    });
+                    if let Err(reason) = applied {
+                        return self
+                            .fail(Failure::Fatal(format!("the primary's snapshot cannot be applied: {reason}")));
+                    }
+                }
+                BackupOutput::Acknowledge(ack) => _ = upstream.send(ToPrimary::Acknowledge(ack, cx.alarms)),
+                BackupOutput::CaughtUp(floor) => {
+                    tracing::info!(%floor, "caught up");
+                    self.divergences.resolve_own();
+                    upstream.send(ToPrimary::CaughtUp(floor));
+                }
+                BackupOutput::Fetch { epoch, sync_id, queue, from } => {
+                    upstream.send(ToPrimary::Fetch { epoch, sync_id, queue, from });
+                }
+                BackupOutput::FetchBatch { epoch, sync_id, queues } => {
+                    upstream.send(ToPrimary::FetchBatch { epoch, sync_id, queues });
+                }
+                BackupOutput::Close(reason) => {
+                    tracing::warn!("closing the connection to the primary: {reason}");
+                    upstream.close(&mut *cx.io);
+                }
+                BackupOutput::Recover => return self.recover(),
+            }
+        }
+    }
+
+    fn disconnect(&mut self, reset: bool) {
+        let Role::Backup(backup, upstream) = &mut self.role else { return self.cx.io.hang_up() };
+        upstream.close(&mut *self.cx.io);
+        let mut outputs = Vec::new();
+        backup.handle_disconnected(self.cx.now, reset, &mut outputs);
+        self.carry_out_backup(outputs);
+    }
+
+    /// Applies committed records.
+    fn apply(&mut self, frames: &[Frame]) {
+        for frame in frames {
+            if self.has_ended() || self.divergences.is_abandoned() {
+                return;
+            }
+            let at = frame.position.index;
+            match frame.decode_record() {
+                // Not a divergence: the bytes are the primary's, and this build cannot decode them.
+                Err(error) => self.fail(Failure::Fatal(format!("committed record {at} cannot be read: {error}"))),
+                Ok(record) => {
+                    if let Err(error) = self.cx.core.apply(at, &record) {
+                        let text = format!("committed record {at} cannot be applied: {error}");
+                        self.abandon_state(Inconsistency { at, text });
+                    }
+                }
+            }
+        }
+    }
+
+    /// Marks the store as diverged, leaves the in-sync set and stops.
+    fn abandon_state(&mut self, divergence: Inconsistency) {
+        let reason = format!("the state has diverged from the primary's: {}", divergence.text);
+        let Role::Backup(backup, upstream) = &mut self.role else { return };
+        if !backup.is_clean() {
+            // The fault is in an incomplete snapshot, so the store that it was to replace is not marked.
+            return self.fail(Failure::Fatal(reason));
+        }
+        tracing::error!("{reason}; stopping for a full resync");
+        let cx = &mut self.cx;
+        backup.handle_inconsistent();
+        let is_sent = upstream.send(ToPrimary::Leaving(reason.clone(), Some(divergence.at)));
+        cx.shared.set_failure(reason);
+        cx.io.mark_flawed(Flaw::Inconsistent(divergence.at));
+        self.checkpoints.cancel(cx);
+        self.divergences.abandon_state(divergence);
+        cx.shutdown.request(cx.now);
+        if !is_sent {
+            cx.shutdown.end(); // there is no primary to wait for
+        }
+    }
+
+    /// This build does not know the Lease's cluster version. It neither follows nor stands for election until that changes.
+    fn suspend_for_upgrade(&mut self, why: UnknownVersion) {
+        let reason = format!("this build {why}");
+        if self.needs_upgrade.as_ref() != Some(&reason) {
+            tracing::error!("{reason}");
+            self.needs_upgrade = Some(reason);
+        }
+        let Role::Backup(_, upstream) = &mut self.role else { return };
+        upstream.set_target(None);
+        if upstream.link().is_some() {
+            self.disconnect(true);
+        }
+        self.publish_status();
+    }
+
+    /// This build cannot read the primary's next record, and leaves the in-sync set. Its log stays valid for a newer build. The
+    /// process keeps running, because a restart would not help.
+    fn leave_for_upgrade(&mut self, reason: String) {
+        let Role::Backup(_, upstream) = &self.role else { return };
+        tracing::error!("{reason}");
+        upstream.send(ToPrimary::Leaving(reason.clone(), None));
+        self.needs_upgrade = Some(reason);
+        self.checkpoints.cancel(&mut self.cx);
+        self.cx.core = Core::new(self.cx.config.seed);
+        // The primary ends the stream once it has read that message. Whatever arrives until then is ignored.
+        self.role = Role::Recovering;
+        self.publish_status();
+    }
+}

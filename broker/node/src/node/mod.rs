@@ -1,0 +1,309 @@
+//! One replica's event loop body. It dispatches events to the current role and changes roles. It never blocks. Every batch of
+//! events ends in [`Node::settle`], which encodes new records once and passes the same frames to the journal and the backups.
+
+mod backup;
+mod primary;
+mod status;
+mod stop;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use understudy_core::{AutoDeleteGrace, Core, Time};
+use understudy_election::Stored;
+use understudy_record::{Alarms, Epoch, Frame, Identity};
+use understudy_replication::LeaseAnswer;
+
+use crate::checkpoint::Checkpoints;
+use crate::context::{Context, Failure};
+use crate::divergence::{DamagedReads, Divergences};
+use crate::lease_view::LeaseView;
+use crate::restart::Restart;
+use crate::role::Role;
+use crate::shutdown::{Hibernation, Shutdown};
+use crate::{
+    ClientEvent, ControlEvent, Event, JournalEvent, LeaseEvent, NodeConfig, Order, Outgoing, RecordedSets, Recovered,
+    Shared, Surroundings, Writer,
+};
+
+/// Units of [`Core::take_work`] in one slice: about 5 ms, and more than a full read of ordinary publishes takes.
+const SLICE_WORK: usize = 8192;
+
+pub struct Node {
+    role: Role,
+    cx: Context,
+    lease: LeaseView,
+    checkpoints: Checkpoints,
+    recorded_sets: RecordedSets,
+    divergences: Divergences,
+    damaged_reads: DamagedReads,
+    hibernation: Hibernation,
+    /// After a switchover that precedes this replica's removal, clients are refused rather than proxied until then.
+    refuses_clients_until: Option<Duration>,
+    /// Why this replica is inactive until it gets a newer build.
+    needs_upgrade: Option<String>,
+    auto_delete_grace: AutoDeleteGrace,
+    /// The wall clock at the start of the current turn.
+    wall_ms: u64,
+}
+
+impl Node {
+    /// `now` is on the same monotonic clock as every later turn. `log_bytes` is the size of the log at startup.
+    pub fn new(
+        now: Duration,
+        config: NodeConfig,
+        me: Identity,
+        io: Box<dyn Surroundings>,
+        shared: Arc<Shared>,
+        recovered: Recovered,
+        log_bytes: u64,
+    ) -> Self {
+        let (core, shutdown, alarms) = (Core::new(0), Shutdown::Running, Alarms::default());
+        let mut node = Self {
+            role: Role::Recovering,
+            checkpoints: Checkpoints::new(config.checkpoint_bytes, log_bytes),
+            cx: Context { config, me, core, io, shared, shutdown, alarms, slice_work: SLICE_WORK, now },
+            lease: LeaseView::default(),
+            recorded_sets: RecordedSets::default(),
+            divergences: Divergences::default(),
+            damaged_reads: DamagedReads::default(),
+            hibernation: Hibernation::default(),
+            refuses_clients_until: None,
+            needs_upgrade: None,
+            auto_delete_grace: AutoDeleteGrace::DEFAULT,
+            wall_ms: 0,
+        };
+        let stopped = node.cx.io.stopped();
+        if stopped.is_empty() {
+            node.become_backup(recovered);
+        } else {
+            node.role = Role::Restarting(Box::new(Restart::begin(recovered, stopped, &mut node.cx)));
+        }
+        node
+    }
+
+    /// Takes effect when this replica next becomes the primary.
+    pub fn set_auto_delete_grace(&mut self, grace: AutoDeleteGrace) {
+        self.auto_delete_grace = grace;
+    }
+
+    /// Replaces the default size of a slice. A simulation uses a small one, so that small workloads are sliced too.
+    pub fn set_slice_work(&mut self, units: usize) {
+        self.cx.slice_work = units.max(1);
+    }
+
+    /// The replicated state, for comparison in tests.
+    pub fn core(&self) -> &Core {
+        &self.cx.core
+    }
+
+    /// The process must exit after this turn.
+    pub fn has_ended(&self) -> bool {
+        self.cx.shutdown.has_ended()
+    }
+
+    /// Another turn would make progress even without an event.
+    pub fn has_work(&self) -> bool {
+        matches!(&self.role, Role::Primary(role) if role.has_work(&self.cx))
+            || self.cx.core.has_deleted()
+            || self.checkpoints.wants_slice(&self.cx)
+    }
+
+    /// `false` while so many jobs are deferred that further [`ClientEvent`]s should stay in their inbox.
+    pub fn accepts_client_events(&self) -> bool {
+        !matches!(&self.role, Role::Primary(role) if role.is_overloaded())
+    }
+
+    /// Begins a turn, which ends with [`Node::settle`]. Handle waiting events before calling [`Node::tick`]: otherwise a pause of
+    /// this process makes its peers look silent.
+    pub fn begin_turn(&mut self, time: Time) {
+        (self.cx.now, self.wall_ms) = (time.steady, time.wall_ms);
+        self.cx.core.set_time(time);
+        self.cx.core.free_deleted();
+        if let Role::Primary(role) = &mut self.role {
+            role.begin_turn(&mut self.cx);
+        }
+    }
+
+    pub fn handle_client(&mut self, event: ClientEvent) {
+        if let Role::Primary(role) = &mut self.role {
+            role.handle_client(event, &mut self.cx).unwrap_or_else(|failure| self.fail(failure));
+        } else if let ClientEvent::Opened { outbox, .. } = &event {
+            _ = outbox.sender.send(Outgoing::Force(self.cx.not_primary()));
+        }
+    }
+
+    pub fn handle(&mut self, event: Event) {
+        match event {
+            Event::Journal(event) => self.handle_journal(event),
+            Event::Follower(stream, event) => self.handle_backup_stream(stream, event),
+            Event::Upstream(link, event) => self.handle_upstream(link, event),
+            Event::Lease(LeaseEvent::Seen(seen)) => self.handle_lease_seen(seen),
+            Event::Lease(LeaseEvent::Answer(epoch, answer)) => self.handle_lease_answer(epoch, answer),
+            Event::Control(event) => self.handle_control(event),
+            // A primary acts on them at the end of this batch; a backup sends them with its next acknowledgement.
+            Event::Alarms(alarms) => self.cx.alarms = alarms,
+            Event::Settings(settings) => {
+                if let Role::Primary(role) = &mut self.role {
+                    role.set_min_in_sync(self.cx.now, settings.min_in_sync);
+                }
+                self.cx.config.settings = settings;
+                self.set_consumer_timeout();
+            }
+            Event::Checkpoint(event) => {
+                self.checkpoints.handle(event, &mut self.cx).unwrap_or_else(|failure| self.fail(failure));
+            }
+            Event::Loaded(epoch, queue, messages) => {
+                let Some(role) = self.role.primary_of(epoch) else { return };
+                role.handle_loaded(queue, messages, &mut self.cx.core).unwrap_or_else(|failure| self.fail(failure));
+            }
+            Event::PartLoaded(epoch, load, body) => {
+                let Some(role) = self.role.primary_of(epoch) else { return };
+                role.handle_part_loaded(load, body, &mut self.cx.core).unwrap_or_else(|failure| self.fail(failure));
+            }
+            Event::BacklogDamaged(epoch, reason) => self.handle_damaged_backlog(epoch, &reason),
+        }
+    }
+
+    /// Checks timeouts. Call it every few milliseconds.
+    pub fn tick(&mut self) {
+        match &mut self.role {
+            Role::Restarting(restart) => restart.tick(&mut self.cx),
+            Role::Recovering => {}
+            Role::Backup(..) => self.tick_backup(),
+            Role::Primary(role) => role.tick(&mut self.cx),
+        }
+        self.tick_shutdown();
+    }
+
+    /// Carries out the consequences of the batch, until nothing more follows from them.
+    pub fn settle(&mut self) {
+        match &mut self.role {
+            Role::Primary(role) => role.begin_settle(&mut self.cx),
+            _ => self.cx.core.set_switchover(false),
+        }
+        while let Role::Primary(role) = &mut self.role {
+            role.request_loads(&mut self.cx);
+            self.write_records();
+            if !self.carry_out_primary() {
+                break;
+            }
+        }
+        self.cx.core.take_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
+        if let Role::Primary(role) = &mut self.role {
+            role.end_settle(&mut self.cx);
+        }
+        self.checkpoints.drive(&self.role, &self.recorded_sets, &mut self.cx);
+    }
+
+    fn handle_control(&mut self, event: ControlEvent) {
+        let cx = &mut self.cx;
+        match (event, &mut self.role) {
+            (ControlEvent::HandOver { epoch, to, goes_away, reply }, Role::Primary(role)) => {
+                role.request_switchover(epoch, to, goes_away, reply, cx);
+            }
+            (ControlEvent::Administer(commands, reply), Role::Primary(role)) => role.administer(commands, reply, cx),
+            (ControlEvent::ReadDefinitions { topology, reply }, Role::Primary(_)) => {
+                _ = reply.send(Ok(cx.core.definitions(topology)));
+            }
+            (ControlEvent::HandOver { reply, .. }, _) => _ = reply.send(Err(cx.not_primary())),
+            (ControlEvent::Administer(_, reply), _) => _ = reply.send(Err(cx.not_primary())),
+            (ControlEvent::ReadDefinitions { reply, .. }, _) => _ = reply.send(Err(cx.not_primary())),
+            (ControlEvent::Follow(epoch, primary), _) => self.follow_without_lease(epoch, primary),
+            (ControlEvent::Shutdown, _) => self.stop(),
+            (ControlEvent::PrepareHibernation, _) => self.hibernation.announce(cx.now, &cx.shared),
+        }
+    }
+
+    fn handle_journal(&mut self, event: JournalEvent) {
+        match event {
+            JournalEvent::Durable(..) if matches!(self.role, Role::Restarting(_)) => {
+                if let Role::Restarting(restart) = std::mem::replace(&mut self.role, Role::Recovering) {
+                    self.become_backup(restart.into_recovered());
+                }
+            }
+            JournalEvent::Durable(Writer::Primary(epoch), index) => {
+                if let Role::Primary(role) = &mut self.role {
+                    role.handle_durable(self.cx.now, epoch, index);
+                }
+            }
+            JournalEvent::Durable(Writer::Backup(session), index) => self.step_backup(|backup, _, out| {
+                backup.handle_durable(session, index, out);
+                Ok(())
+            }),
+            JournalEvent::BaseCompleted(session) => self.step_backup(|backup, _, out| {
+                backup.handle_base_completed(session, out);
+                Ok(())
+            }),
+            JournalEvent::Rebuilt(recovered) => self.become_backup(*recovered),
+            JournalEvent::Installed(installed) => {
+                self.checkpoints.handle_installed(*installed, &mut self.role, &mut self.recorded_sets, &mut self.cx);
+            }
+            JournalEvent::Failed(reason) => self.fail(Failure::Fatal(reason)),
+        }
+    }
+
+    /// The Lease may promote this process, demote it, or name another primary to follow.
+    fn handle_lease_seen(&mut self, seen: Stored) {
+        if !self.lease.observe(seen) {
+            return;
+        }
+        self.publish_status();
+        match &mut self.role {
+            Role::Primary(role) => {
+                if let Some(demotion) = role.handle_lease_seen(self.cx.now, self.lease.lease()) {
+                    self.demote(&demotion);
+                }
+            }
+            Role::Backup(..) => self.follow_lease(),
+            Role::Restarting(_) | Role::Recovering => {}
+        }
+    }
+
+    fn handle_lease_answer(&mut self, epoch: Epoch, answer: LeaseAnswer) {
+        match &mut self.role {
+            Role::Primary(role) => {
+                if let Some(demotion) = role.handle_lease_answer(epoch, answer, &self.cx) {
+                    self.demote(&demotion);
+                }
+            }
+            Role::Backup(..) | Role::Recovering => {
+                if let Some(seen) = self.lease.handle_answer(epoch, answer) {
+                    self.handle_lease_seen(seen);
+                }
+            }
+            Role::Restarting(restart) => {
+                let Some(seen) = restart.handle_answer(answer, &mut self.cx) else { return };
+                let log_id = seen.lease().and_then(|lease| lease.continuity().log_id);
+                self.handle_lease_seen(seen);
+                if let Role::Restarting(restart) = &mut self.role {
+                    restart.clear_stop(log_id, &mut self.cx);
+                }
+            }
+        }
+    }
+
+    /// Discards the state, which may run ahead of the commit, and reads it from the journal again.
+    fn recover(&mut self) {
+        self.cx.io.hang_up();
+        self.checkpoints.cancel(&mut self.cx);
+        self.cx.shared.set_slow_backups(Vec::new());
+        self.role = Role::Recovering;
+        self.cx.core = Core::new(0);
+        if !self.has_ended() {
+            let NodeConfig { seed, accept_differences, .. } = self.cx.config;
+            self.cx.io.order(Order::Rebuild { seed, accept_differences });
+        }
+        self.publish_status();
+    }
+
+    fn note_appended(&mut self, frames: &[Frame], bytes: usize) {
+        self.checkpoints.note_written(bytes);
+        frames.iter().for_each(|frame| self.recorded_sets.note(frame));
+    }
+
+    fn set_consumer_timeout(&mut self) {
+        let timeout = self.cx.config.settings.consumer_timeout;
+        self.cx.core.set_consumer_timeout((!timeout.is_zero()).then_some(timeout));
+    }
+}

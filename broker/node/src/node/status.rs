@@ -1,0 +1,97 @@
+//! Publishes the node's status and client route to other threads.
+
+use understudy_record::version::ClusterVersion;
+use understudy_record::{Identity, Index, Position};
+
+use super::Node;
+use crate::role::Role;
+use crate::shutdown::Shutdown;
+use crate::{Door, Flow, NodeStatus, RoleStatus};
+
+impl Node {
+    pub fn publish_status(&mut self) {
+        self.cx.core.update_stats();
+        let (shared, is_primary) = (&self.cx.shared, matches!(self.role, Role::Primary(_)));
+        shared.set_retained_letters(if is_primary && !self.has_ended() { self.cx.core.retained_letters() } else { 0 });
+        let mut status = self.status();
+        if let Role::Backup(_, upstream) = &self.role
+            && let Some(why) = upstream.foreign().filter(|_| !self.has_ended())
+        {
+            status = status.without_log(why);
+        }
+        let route = self.client_route();
+        if !is_primary {
+            shared.set_flow(Flow::Open);
+        }
+        shared.publish(route, status);
+    }
+
+    fn status(&self) -> NodeStatus {
+        let (cx, log) = (&self.cx, self.role.log());
+        let log = log.as_ref();
+        NodeStatus {
+            me: cx.me.clone(),
+            role: self.role_status(),
+            epoch: self.role.epoch(),
+            last: log.map_or_else(Position::default, |log| log.history.last()),
+            first: log.map_or(Index(0), |log| log.first),
+            durable: log.map_or_else(Position::default, |log| log.history.position_at(log.durable)),
+            committed: log.map_or(Index(0), |log| log.committed),
+            in_sync: match &self.role {
+                Role::Primary(role) => role.replication().in_force().iter().cloned().collect(),
+                _ => self.recorded_sets.latest().to_vec(),
+            },
+            journal_stalled_ms: cx.io.journal_stalled_for().as_millis() as u64,
+            blank_seen: self.lease.blank().cloned(),
+            alarms: cx.alarms,
+            failure: cx.shared.failure(),
+            inconsistency: self.divergences.own().map(|own| own.text.clone()),
+            inconsistencies: self.divergences.own_count(),
+            unreadable_reads: self.damaged_reads.count(),
+            waits: cx.shared.waits(),
+            cluster_version: log.map_or(ClusterVersion::FIRST, |log| log.cluster_version),
+            needs_upgrade: self.needs_upgrade.clone(),
+            settings: Some(cx.config.settings.clone()),
+        }
+    }
+
+    fn role_status(&self) -> RoleStatus {
+        let now = self.cx.now;
+        match &self.role {
+            _ if self.has_ended() => RoleStatus::Ended,
+            Role::Recovering if self.needs_upgrade.is_some() => RoleStatus::Outdated,
+            Role::Restarting(_) | Role::Recovering => RoleStatus::Recovering,
+            Role::Backup(backup, _) => {
+                let lost = backup.lost().filter(|_| backup.has_followed());
+                RoleStatus::Backup {
+                    primary: backup.primary().cloned(),
+                    lost: lost.map(|(since, reset)| (now.saturating_sub(since), reset)),
+                    clean: backup.is_clean(),
+                    catch_up: backup.catch_up(now),
+                }
+            }
+            Role::Primary(role) => role.status(&self.divergences, &self.cx),
+        }
+    }
+
+    fn client_route(&self) -> Door {
+        let followed = match &self.role {
+            _ if self.cx.shutdown != Shutdown::Running => return Door::Closed,
+            Role::Primary(role) if role.is_isolated() => return Door::Closed,
+            Role::Primary(_) => return Door::Here,
+            Role::Backup(backup, _) => backup.primary(),
+            Role::Restarting(_) | Role::Recovering => None,
+        };
+        // Until a primary has been reached, the holder of the Lease is tried. The proxy finds out whether it serves.
+        let primary = followed.or(self.lease.lease().and_then(|lease| lease.holder()));
+        match primary.filter(|primary| primary.name != self.cx.me.name) {
+            None => Door::Closed,
+            Some(Identity { name, .. }) if self.refuses_clients_until.is_some_and(|until| self.cx.now < until) => {
+                Door::Elsewhere(name.clone())
+            }
+            Some(Identity { name, .. }) => {
+                self.cx.io.address_of(name).map_or(Door::Closed, |address| Door::At { name: name.clone(), address })
+            }
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! Administrators' requests. Each is answered when a publish at the same position would be confirmed.
+
+use std::collections::VecDeque;
+
+use understudy_core::{AdminCommand, Core, Outputs};
+use understudy_record::Index;
+
+use crate::{AdminOutcomes, AdminReply};
+
+/// Finished requests, ordered by the record that each waits for. Each has a waiting caller, and the broker bounds those.
+#[derive(Default)]
+pub(super) struct AdminReplies(VecDeque<(Index, AdminOutcomes, AdminReply<AdminOutcomes>)>);
+
+impl AdminReplies {
+    pub(super) fn release(&mut self, confirmable: Index) {
+        while let Some((_, outcomes, reply)) = self.0.pop_front_if(|(gate, ..)| *gate <= confirmable) {
+            _ = reply.send(Ok(outcomes)); // the caller may have gone
+        }
+    }
+}
+
+/// A request in progress.
+pub(super) struct AdminJob {
+    commands: VecDeque<AdminCommand>,
+    outcomes: AdminOutcomes,
+    reply: Option<AdminReply<AdminOutcomes>>,
+}
+
+impl AdminJob {
+    pub(super) fn new(commands: Vec<AdminCommand>, reply: AdminReply<AdminOutcomes>) -> Self {
+        Self { commands: commands.into(), outcomes: Vec::new(), reply: Some(reply) }
+    }
+
+    /// Runs the next command. Returns whether the request is done.
+    pub(super) fn step(&mut self, replies: &mut AdminReplies, core: &mut Core, out: &mut Outputs) -> bool {
+        if let Some(command) = self.commands.pop_front() {
+            self.outcomes.push(core.administer(command, out));
+        }
+        let Some(reply) = self.reply.take_if(|_| self.commands.is_empty()) else { return false };
+        replies.0.push_back((core.last_index(), std::mem::take(&mut self.outcomes), reply));
+        replies.release(core.confirmable());
+        true
+    }
+}

@@ -1,0 +1,248 @@
+//! Client connections as the core thread knows them: their commands in, their effects out, and backpressure both ways.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::Ordering;
+
+use understudy_core::{
+    CLOSE_TIMEOUT, ChannelId, CloseOutcome, Command, ConnectionId, Core, Effect, EffectKind, Outputs,
+};
+use understudy_record::Index;
+
+use crate::{Outbox, Outgoing};
+
+/// Bytes waiting for one client's socket above which it gets no deliveries until it has read most of them. A client that stops
+/// reading costs this much memory and delays no other client.
+const CONGESTED_BYTES: usize = 2 << 20;
+
+/// What an effect costs beside its body: its frames and its place in the queue.
+const EFFECT_BYTES: usize = 128;
+
+#[derive(Default)]
+pub(super) struct Clients {
+    connections: BTreeMap<ConnectionId, Client>,
+    /// The record, sender and size of each uncommitted part of a large message, in log order.
+    uploads: VecDeque<(Index, ConnectionId, usize)>,
+}
+
+impl Clients {
+    pub(super) fn contains(&self, id: ConnectionId) -> bool {
+        self.connections.contains_key(&id)
+    }
+
+    pub(super) fn ids(&self) -> Vec<ConnectionId> {
+        self.connections.keys().copied().collect()
+    }
+
+    pub(super) fn insert(&mut self, id: ConnectionId, outbox: Outbox) {
+        let client = Client { outbox, waiting: Vec::new(), held_back: 0, has_worked: false, is_ending: false };
+        self.connections.insert(id, client);
+    }
+
+    /// Returns `false` if the broker has closed the connection, in which case the commands are dropped.
+    pub(super) fn accept_commands(&mut self, id: ConnectionId, commands: &[(ChannelId, Command)]) -> bool {
+        let Some(client) = self.connections.get_mut(&id) else { return false };
+        let is_work = |(_, command): &(_, Command)| !matches!(command, Command::ChannelOpen | Command::ChannelClose);
+        client.has_worked = client.has_worked || commands.iter().any(is_work);
+        true
+    }
+
+    /// Runs the next command, or one slice of it. Returns whether none is left.
+    pub(super) fn run_next_command(
+        &mut self,
+        id: ConnectionId,
+        commands: &mut VecDeque<(ChannelId, Command)>,
+        committed: Index,
+        core: &mut Core,
+        out: &mut Outputs,
+    ) -> bool {
+        // The core ignores the commands of a connection that has been closed meanwhile.
+        let is_short = |(channel, command): &mut (ChannelId, Command)| !core.prepare(id, *channel, command, out);
+        if let Some((channel, command)) = commands.pop_front_if(is_short) {
+            let (opens, closes) = (matches!(command, Command::ChannelOpen), matches!(command, Command::ChannelClose));
+            let part_bytes = if let Command::PublishPart { body } = &command { body.len() } else { 0 };
+            core.handle(id, channel, command, out);
+            if part_bytes > 0 {
+                // The part was written, or ignored because its channel is closing. In the second case no commit may follow.
+                self.uploads.push_back((core.last_index(), id, part_bytes));
+                self.release_uploads(committed);
+            }
+            if opens && core.has_channel(id, channel) {
+                self.send_after_effects(id, Outgoing::ChannelOpenOk(channel), core, out);
+            } else if closes {
+                self.begin_close(id, channel, core, out);
+            }
+        }
+        commands.is_empty()
+    }
+
+    /// Call after commands: a closing channel discards its held replies without an effect.
+    pub(super) fn note_held_back(&mut self, id: ConnectionId, core: &Core) {
+        let Some(client) = self.connections.get_mut(&id) else { return };
+        let before = client.held_back;
+        client.set_held_back(core.waiting_bytes(id));
+        if client.held_back < before {
+            _ = client.outbox.sender.send(Outgoing::Effects(Vec::new())); // wakes the connection's task
+        }
+    }
+
+    /// A client is not read while it has deferred jobs.
+    pub(super) fn pause_reading(&self, id: ConnectionId, paused: bool) {
+        if let Some(client) = self.connections.get(&id) {
+            client.outbox.upload.set_deferred(paused);
+        }
+    }
+
+    pub(super) fn release_uploads(&mut self, committed: Index) {
+        while let Some((_, id, bytes)) = self.uploads.pop_front_if(|(index, ..)| *index <= committed) {
+            if let Some(client) = self.connections.get(&id) {
+                client.outbox.upload.remove(bytes);
+            }
+        }
+    }
+
+    pub(super) fn handle_writable(&self, id: ConnectionId, core: &mut Core, out: &mut Outputs) {
+        if self.connections.get(&id).is_some_and(|client| !client.is_ending) {
+            core.handle_writable(id, true, out);
+        }
+    }
+
+    /// Stops deliveries to a connection that is ending. Returns `false` if it is closed already.
+    pub(super) fn begin_end(&mut self, id: ConnectionId, core: &mut Core, out: &mut Outputs) -> bool {
+        let Some(client) = self.connections.get_mut(&id) else { return false };
+        client.is_ending = true;
+        core.handle_writable(id, false, out);
+        true
+    }
+
+    /// Releases one slice of an ending connection. Returns whether it is done. `answer`: the client waits for `close-ok`.
+    pub(super) fn continue_end(&mut self, id: ConnectionId, answer: bool, core: &mut Core, out: &mut Outputs) -> bool {
+        if !self.contains(id) {
+            return true;
+        }
+        if core.wind_down(id, out) {
+            return false;
+        }
+        if answer {
+            core.connection_closed(id, out);
+            self.begin_close(id, ChannelId::CONNECTION, core, out);
+        } else {
+            self.remove(id, core, out);
+        }
+        true
+    }
+
+    /// Sends each connection its effects in order, and answers the closes that are committed or have timed out.
+    pub(super) fn dispatch(&mut self, core: &mut Core, out: &mut Outputs) {
+        self.send_effects(core, out);
+        while let Some(outcome) = core.poll_close() {
+            match outcome {
+                CloseOutcome::Committed(id, channel) => {
+                    self.send_after_effects(id, Outgoing::ChannelCloseOk(channel), core, out);
+                }
+                CloseOutcome::TimedOut(id) => {
+                    let Some(client) = self.remove(id, core, out) else { continue };
+                    client.force(format!(
+                        "close not committed within {} s: acknowledged messages may be redelivered and unconfirmed \
+                         publishes may be lost; a replica or disk is slow, or rejected messages are still being dead-lettered",
+                        CLOSE_TIMEOUT.as_secs()
+                    ));
+                }
+            }
+        }
+    }
+
+    /// Does not tell the core.
+    pub(super) fn close_all(&mut self, reason: &str) {
+        std::mem::take(&mut self.connections).into_values().for_each(|client| client.force(reason.to_owned()));
+    }
+
+    fn remove(&mut self, id: ConnectionId, core: &mut Core, out: &mut Outputs) -> Option<Client> {
+        let client = self.connections.remove(&id)?;
+        core.connection_closed(id, out);
+        Some(client)
+    }
+
+    /// The core has freed the channel or, for channel 0, the connection.
+    fn begin_close(&mut self, id: ConnectionId, channel: ChannelId, core: &mut Core, out: &mut Outputs) {
+        if self.connections.get(&id).is_some_and(|client| client.has_worked) {
+            core.await_close(id, channel);
+        } else {
+            self.send_after_effects(id, Outgoing::ChannelCloseOk(channel), core, out);
+        }
+    }
+
+    /// Effects for an earlier channel of the same number must go out first.
+    fn send_after_effects(&mut self, id: ConnectionId, answer: Outgoing, core: &mut Core, out: &mut Outputs) {
+        self.send_effects(core, out);
+        if let Some(client) = self.connections.get(&id) {
+            _ = client.outbox.sender.send(answer);
+        }
+    }
+
+    fn send_effects(&mut self, core: &mut Core, out: &mut Outputs) {
+        if out.effects.is_empty() {
+            return;
+        }
+        let mut touched = Vec::new();
+        for effect in out.effects.drain(..) {
+            let Some(client) = self.connections.get_mut(&effect.connection) else { continue };
+            if client.waiting.is_empty() {
+                touched.push(effect.connection);
+            }
+            client.waiting.push(effect);
+        }
+        for id in touched {
+            let Some(client) = self.connections.get_mut(&id) else { continue };
+            if client.held_back > 0 {
+                client.set_held_back(core.waiting_bytes(id));
+            }
+            let bytes: usize = client.waiting.iter().map(cost).sum();
+            let before = client.outbox.pending_bytes.fetch_add(bytes, Ordering::AcqRel);
+            // Set before sending: otherwise the task could write everything first and never report that it is writable.
+            let congests = before + bytes > CONGESTED_BYTES && !client.outbox.congested.swap(true, Ordering::AcqRel);
+            _ = client.outbox.sender.send(Outgoing::Effects(std::mem::take(&mut client.waiting)));
+            if congests {
+                core.handle_writable(id, false, out);
+            }
+        }
+    }
+}
+
+struct Client {
+    outbox: Outbox,
+    waiting: Vec<Effect>,
+    /// Bytes of replies that the core holds back, as counted in the outbox.
+    held_back: usize,
+    /// It has done more than open and close channels, so its closes wait for a commit.
+    has_worked: bool,
+    /// Its close has arrived, so it gets no more deliveries while its earlier requests are carried out.
+    is_ending: bool,
+}
+
+impl Client {
+    /// Closes the connection with 320. Its task has to read again, to see the client's answer.
+    fn force(self, reason: String) {
+        self.outbox.upload.set_deferred(false);
+        _ = self.outbox.sender.send(Outgoing::Force(reason));
+    }
+
+    /// Held replies count as pending output, so a client that keeps sending while nothing commits stops being read.
+    fn set_held_back(&mut self, bytes: usize) {
+        let before = std::mem::replace(&mut self.held_back, bytes);
+        match bytes.cmp(&before) {
+            std::cmp::Ordering::Less => _ = self.outbox.pending_bytes.fetch_sub(before - bytes, Ordering::AcqRel),
+            std::cmp::Ordering::Equal => {}
+            std::cmp::Ordering::Greater => _ = self.outbox.pending_bytes.fetch_add(bytes - before, Ordering::AcqRel),
+        }
+    }
+}
+
+/// What an effect holds in memory until it is on the socket, in bytes.
+pub fn cost(effect: &Effect) -> usize {
+    match &effect.kind {
+        EffectKind::BasicDeliver { message, .. }
+        | EffectKind::BasicGetOk { message, .. }
+        | EffectKind::BasicReturn { message, .. } => EFFECT_BYTES + message.properties.len() + message.body.len(),
+        _ => EFFECT_BYTES,
+    }
+}

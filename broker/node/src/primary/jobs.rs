@@ -1,0 +1,201 @@
+//! Shares the core thread between clients and administrators.
+//!
+//! A request runs at once, for one slice of work at most. What is left becomes a deferred job, and its sender's later requests wait
+//! behind it. Each turn resumes one job, in rotation, so heartbeats and other clients are served in between.
+//!
+//! Backups repeat the primary's work when it is committed, without slicing. Jobs therefore wait while too much expensive work is
+//! uncommitted. Only work that can be deferred counts as such, so the wait ends with the next commits.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use understudy_core::{ChannelId, Command, ConnectionId, Core, Outputs};
+use understudy_record::Index;
+use understudy_record::variant::{Variant, is_broken};
+
+use super::administration::{AdminJob, AdminReplies};
+use super::clients::Clients;
+
+/// Slices that may be uncommitted before deferred jobs wait.
+const UNCOMMITTED_SLICES: usize = 4;
+
+/// What a command costs beyond this is expensive work. The bytes of uncommitted records bound the rest.
+const ORDINARY_WORK: usize = 8;
+
+/// Deferred jobs, each one read of a client at most, above which no further requests are accepted.
+const MAX_JOBS: usize = 1024;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Sender {
+    Client(ConnectionId),
+    Administrators,
+}
+
+pub(super) enum Job {
+    Commands(ConnectionId, VecDeque<(ChannelId, Command)>),
+    /// The connection's task has closed the channel.
+    DropChannel(ConnectionId, ChannelId),
+    /// The connection ends. `answer`: the client waits for `close-ok`.
+    End {
+        id: ConnectionId,
+        answer: bool,
+    },
+    Administer(AdminJob),
+}
+
+impl Job {
+    fn sender(&self) -> Sender {
+        match self {
+            Self::Commands(id, _) | Self::DropChannel(id, _) | Self::End { id, .. } => Sender::Client(*id),
+            Self::Administer(_) => Sender::Administrators,
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Jobs {
+    /// An empty list makes the sender's next request wait for a turn.
+    deferred: BTreeMap<Sender, VecDeque<Job>>,
+    rotation: VecDeque<Sender>,
+    count: usize,
+    has_resumed_this_turn: bool,
+    /// The last record and the expensive work of each slice that is not committed.
+    uncommitted: VecDeque<(Index, usize)>,
+    uncommitted_work: usize,
+}
+
+/// What running a job borrows from the primary.
+pub(super) struct Executor<'a> {
+    pub(super) core: &'a mut Core,
+    pub(super) out: &'a mut Outputs,
+    pub(super) clients: &'a mut Clients,
+    pub(super) admin_replies: &'a mut AdminReplies,
+    pub(super) committed: Index,
+    pub(super) is_isolated: bool,
+    pub(super) slice_work: usize,
+}
+
+impl Jobs {
+    pub(super) fn are_done(&self) -> bool {
+        self.count == 0
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.count >= MAX_JOBS
+    }
+
+    pub(super) fn is_runnable(&self, slice_work: usize) -> bool {
+        !self.rotation.is_empty() && !self.is_far_ahead(slice_work)
+    }
+
+    pub(super) fn begin_turn(&mut self) {
+        self.has_resumed_this_turn = false;
+    }
+
+    pub(super) fn handle_committed(&mut self, committed: Index) {
+        while let Some((_, work)) = self.uncommitted.pop_front_if(|(last, _)| *last <= committed) {
+            self.uncommitted_work -= work;
+        }
+    }
+
+    /// All clients have been closed.
+    pub(super) fn forget_clients(&mut self) {
+        self.deferred.retain(|sender, _| *sender == Sender::Administrators);
+        self.rotation.retain(|sender| *sender == Sender::Administrators);
+        self.count = self.deferred.values().map(VecDeque::len).sum();
+    }
+
+    pub(super) fn submit(&mut self, mut job: Job, executor: &mut Executor) {
+        let sender = job.sender();
+        if let Some(waiting) = self.deferred.get_mut(&sender).filter(|_| !is_broken(Variant::OvertakeDeferredJob)) {
+            waiting.push_back(job);
+            self.count += 1;
+            return;
+        }
+        let limit = match &job {
+            Job::Commands(_, commands) if self.is_far_ahead(executor.slice_work) => {
+                executor.slice_work.min(ORDINARY_WORK * (commands.len() + 1))
+            }
+            _ => executor.slice_work,
+        };
+        let (is_done, work) = self.run(&mut job, limit, executor);
+        if !is_done || work >= limit && matches!(job, Job::Commands(..)) {
+            self.count += usize::from(!is_done);
+            self.defer(sender, (!is_done).then_some(job).into_iter().collect(), executor.clients);
+        }
+    }
+
+    /// Gives the next sender one slice, once per turn.
+    pub(super) fn resume(&mut self, executor: &mut Executor) {
+        if std::mem::replace(&mut self.has_resumed_this_turn, true) {
+            return;
+        }
+        let Some(sender) = self.rotation.pop_front() else { return };
+        let mut waiting = self.deferred.remove(&sender).unwrap_or_default();
+        let mut left = executor.slice_work;
+        while left > 0
+            && let Some(job) = waiting.front_mut()
+        {
+            let (is_done, work) = self.run(job, left, executor);
+            left = left.saturating_sub(work.max(1));
+            if is_done {
+                waiting.pop_front();
+                self.count -= 1;
+            }
+        }
+        if !waiting.is_empty() {
+            self.defer(sender, waiting, executor.clients);
+        } else if let Sender::Client(id) = sender {
+            executor.clients.pause_reading(id, false);
+        }
+    }
+
+    fn is_far_ahead(&self, slice_work: usize) -> bool {
+        self.uncommitted_work > UNCOMMITTED_SLICES * slice_work
+    }
+
+    fn defer(&mut self, sender: Sender, jobs: VecDeque<Job>, clients: &Clients) {
+        if !self.deferred.contains_key(&sender) {
+            self.rotation.push_back(sender);
+        }
+        self.deferred.entry(sender).or_default().extend(jobs);
+        if let Sender::Client(id) = sender {
+            clients.pause_reading(id, true);
+        }
+    }
+
+    /// Works on the job until it is done or has cost `limit`. Returns whether it is done, and the cost.
+    fn run(&mut self, job: &mut Job, limit: usize, executor: &mut Executor) -> (bool, usize) {
+        let (core, out, clients) = (&mut *executor.core, &mut *executor.out, &mut *executor.clients);
+        core.take_work();
+        let (before, mut work, mut ordinary) = (core.last_index(), 0, 0);
+        let is_done = loop {
+            let is_done = match job {
+                Job::Commands(id, commands) => clients.run_next_command(*id, commands, executor.committed, core, out),
+                Job::DropChannel(id, channel) => {
+                    if clients.contains(*id) {
+                        core.handle(*id, *channel, Command::ChannelClose, out);
+                    }
+                    true
+                }
+                Job::End { id, answer } => clients.continue_end(*id, *answer, core, out),
+                // Dropping the reply tells the caller that the request may have been carried out in part.
+                Job::Administer(_) if executor.is_isolated => true,
+                Job::Administer(job) => job.step(executor.admin_replies, core, out),
+            };
+            work += 1 + core.take_work();
+            ordinary += ORDINARY_WORK;
+            if is_done || work >= limit {
+                break is_done;
+            }
+        };
+        if let Sender::Client(id) = job.sender() {
+            clients.note_held_back(id, core);
+        }
+        let last = core.last_index();
+        if last > before && work > ordinary {
+            self.uncommitted.push_back((last, work - ordinary));
+            self.uncommitted_work += work - ordinary;
+        }
+        (is_done, work)
+    }
+}

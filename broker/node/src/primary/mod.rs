@@ -1,0 +1,576 @@
+//! The primary role: all state that begins with a promotion and ends with a demotion, and the order in which its components run.
+
+mod administration;
+mod allowance;
+mod catch_ups;
+mod clients;
+mod jobs;
+mod lease_writer;
+mod loads;
+mod scrubber;
+mod streams;
+mod switchover;
+
+use std::time::Duration;
+
+use bytes::BytesMut;
+use understudy_core::{AdminCommand, Core, KEY_BYTES, Outputs, PartLoad};
+use understudy_election::{Lease, Version};
+use understudy_record::version::{ClusterVersion, VersionRange};
+use understudy_record::{Epoch, Frame, Index, Member, Position, QueueId, Record, ReplicaName};
+use understudy_replication::{
+    LeaseAnswer, LogReadError, OwnLog, Primary, PrimaryConfig, PrimaryOutput, StreamId, SyncId,
+};
+
+use self::administration::{AdminJob, AdminReplies};
+use self::allowance::Allowance;
+use self::catch_ups::CatchUps;
+use self::clients::Clients;
+pub use self::clients::cost;
+use self::jobs::{Executor, Job, Jobs};
+pub(crate) use self::lease_writer::Demotion;
+use self::lease_writer::LeaseWriter;
+use self::loads::{LoadedMessages, LoadedPart, Loads};
+use self::scrubber::Scrubber;
+use self::streams::Streams;
+use self::switchover::Switchover;
+use crate::context::{Context, Failure};
+use crate::divergence::{DamagedReads, Divergences};
+use crate::frames::{ARENA_BYTES, check_writable, reserve_arena};
+use crate::{AdminOutcomes, AdminReply, ClientEvent, Flow, FollowerEvent, Order, Outgoing, RoleStatus, Shared, Writer};
+
+/// Bytes of uncommitted records above which publishers pause. This bounds the memory that a slow disk or backup can cost.
+const UNCOMMITTED_BYTES: usize = 64 << 20;
+
+/// Memory per resident message beside its body and properties: names, bookkeeping and its share of the read buffer.
+const MESSAGE_OVERHEAD_BYTES: u64 = 512;
+
+pub(crate) struct PrimaryRole {
+    replication: Primary,
+    /// Outputs of the replication that have not been carried out yet.
+    outputs: Vec<PrimaryOutput>,
+    /// The same for the core.
+    out: Outputs,
+    arena: BytesMut,
+    lease_writer: LeaseWriter,
+    jobs: Jobs,
+    clients: Clients,
+    admin_replies: AdminReplies,
+    streams: Streams,
+    catch_ups: CatchUps,
+    loads: Loads,
+    scrubber: Scrubber,
+    allowance: Allowance,
+    switchover: Option<Switchover>,
+    since: Duration,
+    /// Clients are refused, because another primary may exist (rule 6).
+    is_isolated: bool,
+    has_committed: bool,
+    /// The version of the users that connections were given last.
+    login_version: Option<u64>,
+    more_to_deliver: bool,
+    more_to_evict: bool,
+}
+
+/// What the node must do after [`PrimaryRole::carry_out`], before the next output.
+pub(crate) enum FollowUp {
+    PublishStatus,
+    /// Write the pending records, then call [`PrimaryRole::begin_snapshot`].
+    BeginSnapshot(StreamId, SyncId),
+    Demote(Demotion),
+    Fail(Failure),
+}
+
+impl PrimaryRole {
+    /// Begins the term that `lease` grants. The core has applied all of `log`.
+    pub(crate) fn start(
+        lease: Lease,
+        version: Version,
+        mut log: OwnLog,
+        cluster_version: ClusterVersion,
+        cx: &mut Context,
+    ) -> Box<Self> {
+        let epoch = lease.epoch();
+        if log.history.log_id().is_none() {
+            let log_id = lease.continuity().log_id.unwrap_or_else(|| version.incarnation().log_id());
+            cx.io.order(Order::PersistLogId(log_id));
+            log.history = log.history.with_log_id(Some(log_id));
+        }
+        let config = PrimaryConfig {
+            me: cx.me.clone(),
+            min_in_sync: cx.config.settings.min_in_sync,
+            replicated_only: cx.config.replicated_only,
+            backup_timeout: cx.config.backup_timeout,
+            stall_timeout: cx.config.stall_timeout,
+            lease_duration: cx.config.lease_duration,
+            automatic_promotion: cx.config.automatic_promotion,
+            resume_records: cx.config.resume_records,
+            knows: VersionRange::OWN,
+            version: cluster_version,
+            max_catch_ups: cx.config.max_catch_ups,
+        };
+        let in_sync: Vec<_> = lease.in_sync().iter().cloned().collect();
+        // A forced promotion or a recovery without the Lease can pick a log that lacks committed records.
+        let first_continuous = log.history.starts().iter().find(|start| start.epoch >= lease.continuity().since);
+        let continuous_from = first_continuous.map_or(log.history.last().index.next(), |start| start.index);
+        let mut replication = Primary::new(cx.now, config, epoch, log, lease.in_sync().clone());
+        replication.set_continuity(lease.continuity());
+        if cx.shutdown.is_requested() {
+            replication.handle_own_leaving();
+        }
+        let mut role = Box::new(Self {
+            replication,
+            outputs: Vec::new(),
+            out: Outputs::default(),
+            arena: BytesMut::with_capacity(ARENA_BYTES),
+            lease_writer: LeaseWriter::new(lease, version, cluster_version, cx),
+            jobs: Jobs::default(),
+            clients: Clients::default(),
+            admin_replies: AdminReplies::default(),
+            streams: Streams::default(),
+            catch_ups: CatchUps::default(),
+            loads: Loads::default(),
+            scrubber: Scrubber::default(),
+            allowance: Allowance::default(),
+            switchover: None,
+            since: cx.now,
+            is_isolated: false,
+            has_committed: false,
+            login_version: None,
+            more_to_deliver: false,
+            more_to_evict: false,
+        });
+        tracing::info!(%epoch, %cluster_version, set = ?names(&in_sync), "became primary");
+        // No two terms share a seed for generated names, even without entropy.
+        let mut seed = cx.io.entropy();
+        let term = [cx.config.seed, epoch.0, cx.me.process.0].into_iter().flat_map(u64::to_le_bytes);
+        seed.iter_mut().zip(term).for_each(|(byte, term)| *byte ^= term);
+        cx.core.seed_names(seed);
+        cx.core.trust_delivery_marks_from(continuous_from);
+        cx.core.append(Record::EpochStart { primary: cx.me.clone(), in_sync }, &mut role.out);
+        role.adopt_version(cluster_version, &mut cx.core);
+        cx.core.promote(&mut role.out);
+        role
+    }
+
+    /// Closes the clients, and returns the switchover that this demotion completes.
+    pub(crate) fn step_down(&mut self, demotion: &Demotion, core: &mut Core) -> Option<Switchover> {
+        let successor = demotion.holder.as_ref().map_or("another replica", |holder| holder.name.as_str());
+        tracing::warn!(epoch = %demotion.epoch, %successor, "demoted: closing client connections");
+        self.clients.dispatch(core, &mut self.out); // replies that were committed in this batch
+        self.close_clients(&format!("{successor} is the primary now"));
+        self.switchover.take()
+    }
+
+    pub(crate) fn replication(&self) -> &Primary {
+        &self.replication
+    }
+
+    pub(crate) fn is_isolated(&self) -> bool {
+        self.is_isolated
+    }
+
+    pub(crate) fn is_overloaded(&self) -> bool {
+        self.jobs.is_full()
+    }
+
+    pub(crate) fn has_unwritten_records(&self) -> bool {
+        !self.out.records.is_empty()
+    }
+
+    pub(crate) fn has_work(&self, cx: &Context) -> bool {
+        self.more_to_deliver || self.more_to_evict || self.has_runnable_jobs(cx) || self.catch_ups.is_encoding()
+    }
+
+    pub(crate) fn status(&self, divergences: &Divergences, cx: &Context) -> RoleStatus {
+        let stats = cx.core.stats();
+        RoleStatus::Primary {
+            since: self.since,
+            held: self.replication.hold(cx.now).map(|hold| hold.to_string()),
+            blocked: match &*cx.shared.flow.borrow() {
+                Flow::Blocked(reason) => Some(reason.clone()),
+                Flow::Open | Flow::Paused => None,
+            },
+            isolated: self.is_isolated,
+            followers: self.replication.followers().collect(),
+            disagreed: divergences.backup_counts().clone(),
+            connections: stats.connections as u64,
+            queues: stats.queues as u64,
+            ready: stats.messages_ready as u64,
+            unacknowledged: stats.messages_unacked as u64,
+            resident_bytes: stats.resident_bytes,
+            remembered_keys: cx.core.remembered_keys(),
+        }
+    }
+
+    pub(crate) fn begin_turn(&mut self, cx: &mut Context) {
+        self.jobs.begin_turn();
+        self.catch_ups.encode_slice(&mut self.replication, &mut self.outputs, cx);
+    }
+
+    pub(crate) fn handle_client(&mut self, event: ClientEvent, cx: &mut Context) -> Result<(), Failure> {
+        let (clients, core, out) = (&mut self.clients, &mut cx.core, &mut self.out);
+        let job = match event {
+            ClientEvent::Opened { outbox, .. } if self.is_isolated => {
+                _ = outbox.sender.send(Outgoing::Force(cx.not_primary()));
+                None
+            }
+            ClientEvent::Opened { id, info, outbox, answer } => {
+                let opened = core.connection_opened(id, info);
+                if opened.is_ok() {
+                    clients.insert(id, outbox);
+                }
+                _ = answer.send(opened); // if the connection has gone, its end arrives as another event
+                None
+            }
+            ClientEvent::Commands { id, commands } => {
+                clients.accept_commands(id, &commands).then(|| Job::Commands(id, commands.into()))
+            }
+            ClientEvent::ChannelFailed { id, channel } => Some(Job::DropChannel(id, channel)),
+            ClientEvent::Unreadable { id, reason } if clients.contains(id) => return Err(Failure::DamagedLog(reason)),
+            // The client was closed meanwhile, and the log may have been replaced since.
+            ClientEvent::Unreadable { .. } => None,
+            ClientEvent::Writable { id } => {
+                clients.handle_writable(id, core, out);
+                None
+            }
+            ClientEvent::Closing { id } => clients.begin_end(id, core, out).then(|| Job::End { id, answer: true }),
+            ClientEvent::Closed { id } => clients.begin_end(id, core, out).then(|| Job::End { id, answer: false }),
+        };
+        if let Some(job) = job {
+            self.run_jobs(cx, |jobs, executor| jobs.submit(job, executor));
+        }
+        Ok(())
+    }
+
+    /// Runs the commands in order, even if some fail, and answers them together.
+    pub(crate) fn administer(
+        &mut self,
+        commands: Vec<AdminCommand>,
+        reply: AdminReply<AdminOutcomes>,
+        cx: &mut Context,
+    ) {
+        if self.is_isolated {
+            _ = reply.send(Err("another primary may exist, so nothing was changed: try again".into()));
+        } else if self.is_switching_over() {
+            _ = reply.send(Err("a switchover is in progress: try again".into()));
+        } else {
+            self.run_jobs(cx, |jobs, executor| jobs.submit(Job::Administer(AdminJob::new(commands, reply)), executor));
+        }
+    }
+
+    /// Closes every connection. Outstanding requests are not answered.
+    pub(crate) fn close_clients(&mut self, reason: &str) {
+        self.jobs.forget_clients();
+        self.clients.close_all(reason);
+    }
+
+    pub(crate) fn handle_stream(
+        &mut self,
+        stream: StreamId,
+        event: FollowerEvent,
+        divergences: &mut Divergences,
+        damaged_reads: &mut DamagedReads,
+        cx: &mut Context,
+    ) {
+        let (now, replication, outputs) = (cx.now, &mut self.replication, &mut self.outputs);
+        match event {
+            FollowerEvent::Hello(hello, sender) => {
+                let live_messages = cx.core.replicated_messages() + cx.core.parts();
+                tracing::info!(backup = %hello.follower, last = %hello.history.last(), clean = hello.clean, "a backup connected");
+                self.streams.open(stream, hello.follower.clone(), sender);
+                replication.handle_hello(now, stream, &hello, live_messages, outputs);
+            }
+            FollowerEvent::Acknowledge(ack) => replication.handle_acknowledge(now, stream, ack, outputs),
+            FollowerEvent::Alarms(alarms) => self.streams.set_alarms(stream, alarms),
+            FollowerEvent::Inconsistent { follower: backup, at, reason } => {
+                let replicas = &cx.config.settings.replicas;
+                if replicas.contains(&backup) {
+                    divergences.note_backup(&backup, at, &reason, replicas.len().saturating_sub(1));
+                }
+            }
+            FollowerEvent::CaughtUp(floor) => {
+                if let Some(backup) = self.streams.backup(stream) {
+                    divergences.resolve_backup(&backup.name);
+                }
+                replication.handle_caught_up(now, stream, floor, outputs);
+            }
+            FollowerEvent::Leaving(reason) => {
+                tracing::info!(?stream, "a backup is leaving: {reason}");
+                self.streams.close(stream);
+                replication.handle_leaving(now, stream, outputs);
+            }
+            FollowerEvent::LogRead { from, frames } => {
+                if let Err(LogReadError::Damaged(reason)) = &frames {
+                    damaged_reads.note(&format!("records that a backup lacks cannot be read back: {reason}"));
+                }
+                replication.handle_log_read(now, stream, from, frames, outputs);
+            }
+            FollowerEvent::Backlog { request, reply } => self.catch_ups.fetch(request, reply, replication, cx),
+            FollowerEvent::Backlogs(requests) => self.catch_ups.fetch_batch(requests, replication, cx),
+            FollowerEvent::Closed => {
+                if self.streams.close(stream) {
+                    tracing::info!(?stream, "a backup's stream ended");
+                }
+                replication.handle_stream_closed(now, stream, outputs);
+            }
+        }
+    }
+
+    pub(crate) fn handle_lease_seen(&mut self, now: Duration, lease: Option<&Lease>) -> Option<Demotion> {
+        let results = self.lease_writer.keeper.handle_seen(lease);
+        self.lease_writer.carry_out(now, results, &mut self.replication, &mut self.outputs)
+    }
+
+    pub(crate) fn handle_lease_answer(&mut self, epoch: Epoch, answer: LeaseAnswer, cx: &Context) -> Option<Demotion> {
+        if self.replication.epoch() != epoch {
+            return None;
+        }
+        let error = match &answer {
+            LeaseAnswer::Refused(reason) | LeaseAnswer::Unknown(reason) => Some(reason.clone()),
+            LeaseAnswer::Read(_) | LeaseAnswer::Written(_) | LeaseAnswer::Conflict => None,
+        };
+        let results = self.lease_writer.handle_answer(cx.now, answer);
+        let demotion = self.lease_writer.carry_out(cx.now, results, &mut self.replication, &mut self.outputs);
+        if let (None, Some(error)) = (&demotion, error) {
+            self.handle_lease_error(&error, cx);
+        }
+        demotion
+    }
+
+    pub(crate) fn handle_durable(&mut self, now: Duration, epoch: Epoch, index: Index) {
+        self.replication.handle_durable(now, epoch, index, &mut self.outputs);
+    }
+
+    pub(crate) fn handle_log_start(&mut self, first: Index) {
+        self.replication.handle_log_start(first);
+    }
+
+    pub(crate) fn handle_loaded(
+        &mut self,
+        queue: QueueId,
+        read: LoadedMessages,
+        core: &mut Core,
+    ) -> Result<(), Failure> {
+        loads::handle_messages(queue, read, core, &mut self.out)
+    }
+
+    pub(crate) fn handle_part_loaded(
+        &mut self,
+        load: PartLoad,
+        read: LoadedPart,
+        core: &mut Core,
+    ) -> Result<(), Failure> {
+        loads::handle_part(load, read, core, &mut self.out)
+    }
+
+    /// A lower value releases waiting confirms at once; a higher one holds those not yet sent.
+    pub(crate) fn set_min_in_sync(&mut self, now: Duration, min_in_sync: usize) {
+        self.replication.set_min_in_sync(now, min_in_sync, &mut self.outputs);
+    }
+
+    pub(crate) fn tick(&mut self, cx: &mut Context) {
+        let is_stalled = cx.is_journal_stalled();
+        self.replication.handle_lease_contact(self.lease_writer.keeper.answers(cx.now));
+        self.replication.handle_timeout(cx.now, &mut self.outputs);
+        self.replication.check_pace(cx.now, &mut self.outputs);
+        publish_slow_backups(&self.replication, &cx.shared);
+        self.tick_version(cx);
+        if is_stalled && !self.is_switching_over() {
+            self.switch_over_stalled(cx);
+        }
+        self.tick_switchover(cx);
+        if !self.is_isolated && !cx.shutdown.is_requested() {
+            self.scrubber.tick(self.replication.committed(), &mut self.out, cx);
+        }
+    }
+
+    pub(crate) fn begin_settle(&mut self, cx: &mut Context) {
+        cx.core.set_switchover(self.is_giving_up_role(cx));
+        cx.core.set_serving(self.has_committed && !self.is_isolated);
+        if self.has_runnable_jobs(cx) {
+            self.run_jobs(cx, Jobs::resume);
+        }
+        self.more_to_deliver = cx.core.deliver(&mut self.out);
+    }
+
+    pub(crate) fn request_loads(&mut self, cx: &mut Context) {
+        self.loads.request(&mut self.out, &self.replication, &mut *cx.io);
+    }
+
+    /// Encodes the core's new records for the journal and the backups. Returns the frames and their size in bytes.
+    pub(crate) fn write_records(&mut self, cx: &mut Context) -> Option<(Vec<Frame>, usize)> {
+        if self.out.records.is_empty() {
+            return None;
+        }
+        let (epoch, committed) = (self.replication.epoch(), self.replication.committed());
+        let encode = |(index, record)| {
+            reserve_arena(&mut self.arena);
+            Frame::record(Position { epoch, index }, committed, &record, &mut self.arena)
+        };
+        let frames: Vec<Frame> = self.out.records.drain(..).map(encode).collect();
+        check_writable(&frames, self.replication.cluster_version());
+        let bytes = frames.iter().map(Frame::len).sum();
+        self.allowance.note_written(bytes);
+        cx.io.order(Order::Append(Writer::Primary(epoch), frames.clone()));
+        self.replication.handle_appended(cx.now, &frames, &mut self.outputs);
+        Some((frames, bytes))
+    }
+
+    pub(crate) fn take_outputs(&mut self) -> Vec<PrimaryOutput> {
+        std::mem::take(&mut self.outputs)
+    }
+
+    pub(crate) fn carry_out(&mut self, output: PrimaryOutput, cx: &mut Context) -> Option<FollowUp> {
+        match output {
+            PrimaryOutput::Send(stream, message) => self.streams.send(stream, message),
+            PrimaryOutput::Close(stream, reason) => {
+                tracing::warn!(?stream, "closing a backup's stream: {reason}");
+                self.streams.close(stream);
+            }
+            PrimaryOutput::ReadLog(stream, from) => {
+                cx.io.read_log(stream, from, self.replication.reads_backlog(stream))
+            }
+            PrimaryOutput::TakeBase(stream, sync_id) => return Some(FollowUp::BeginSnapshot(stream, sync_id)),
+            PrimaryOutput::EndSync(sync_id) => self.catch_ups.end(sync_id, &mut cx.core),
+            PrimaryOutput::ProposeSet(set) => {
+                tracing::info!(set = ?names(set.iter()), "changing the in-sync set");
+                self.lease_writer.keeper.propose(set);
+            }
+            PrimaryOutput::SetInForce(set) => {
+                tracing::info!(set = ?names(set.iter()), "the in-sync set is");
+                cx.core.append(Record::InSyncSet { members: set.into_iter().collect() }, &mut self.out);
+                return Some(FollowUp::PublishStatus);
+            }
+            PrimaryOutput::Committed { committed, confirmable } => {
+                if !self.has_committed {
+                    self.has_committed = true;
+                    tracing::info!(%committed, "the epoch's start is committed");
+                }
+                cx.core.handle_committed(committed, confirmable, &mut self.out);
+                self.admin_replies.release(cx.core.confirmable());
+                self.clients.release_uploads(committed);
+                self.jobs.handle_committed(committed);
+            }
+            PrimaryOutput::Demote { epoch } => return Some(FollowUp::Demote(Demotion { epoch, holder: None })),
+            PrimaryOutput::GiveWay(reason) => return Some(FollowUp::Fail(Failure::DamagedLog(reason))),
+            PrimaryOutput::CloseClients(reason) => {
+                self.is_isolated = true;
+                tracing::error!("{reason}");
+                // The core outlives these connections, so it must forget them too.
+                let closed = self.clients.ids();
+                self.close_clients(&reason);
+                closed.into_iter().for_each(|id| cx.core.connection_closed(id, &mut self.out));
+                cx.core.keep_excess_messages();
+                return Some(FollowUp::PublishStatus);
+            }
+            PrimaryOutput::ServeClients => {
+                self.is_isolated = false;
+                return Some(FollowUp::PublishStatus);
+            }
+        }
+        None
+    }
+
+    pub(crate) fn begin_snapshot(&mut self, stream: StreamId, sync_id: SyncId, cx: &mut Context) {
+        self.catch_ups.begin(stream, sync_id, &mut self.replication, &mut self.outputs, cx);
+    }
+
+    /// Tells the connections whether they may publish.
+    pub(crate) fn publish_flow(&mut self, cx: &Context) {
+        let (mut reasons, alarms) = self.streams.member_alarms(&self.replication, cx);
+        let is_paused = self.replication.unsettled_bytes() > UNCOMMITTED_BYTES || self.pauses_for_switchover(cx.now);
+        let is_below_minimum = self.replication.is_below_min_in_sync();
+        cx.shared.set_workers_may_publish(self.allowance.review(&alarms) && !is_paused && !is_below_minimum);
+        if is_below_minimum {
+            let have = self.replication.in_force().len();
+            reasons.insert(0, format!("{have} replicas in sync, minInSync is {}", cx.config.settings.min_in_sync));
+        }
+        cx.shared.set_flow(match (reasons.is_empty(), is_paused) {
+            (false, _) => Flow::Blocked(reasons.join("; ")),
+            (true, true) => Flow::Paused,
+            (true, false) => Flow::Open,
+        });
+    }
+
+    /// Dispatching comes first, so that congested clients get no further deliveries.
+    pub(crate) fn dispatch_and_deliver(&mut self, core: &mut Core) {
+        self.clients.dispatch(core, &mut self.out);
+        self.more_to_deliver = core.deliver(&mut self.out);
+    }
+
+    pub(crate) fn end_settle(&mut self, cx: &mut Context) {
+        // Connections verify passwords outside the core thread.
+        if let Some((version, login)) = cx.core.login_since(self.login_version) {
+            self.login_version = Some(version);
+            cx.shared.login.send_replace(login.into());
+        }
+        self.drive_switchover(cx);
+        self.lease_writer.poll(&self.replication, &mut self.out, cx);
+        self.clients.dispatch(&mut cx.core, &mut self.out);
+        self.request_loads(cx);
+        let overhead = (cx.core.resident_messages().saturating_mul(MESSAGE_OVERHEAD_BYTES))
+            .saturating_add(cx.core.transaction_bytes())
+            .saturating_add(cx.core.remembered_keys().saturating_mul(KEY_BYTES));
+        let budget = cx.config.memory_budget.saturating_sub(overhead);
+        self.more_to_evict = cx.core.evict(self.replication.own_durable(), budget);
+    }
+
+    fn has_runnable_jobs(&self, cx: &Context) -> bool {
+        self.jobs.is_runnable(cx.slice_work) && !self.switchover.as_ref().is_some_and(|it| it.is_past_draining(cx.now))
+    }
+
+    fn run_jobs(&mut self, cx: &mut Context, run: impl FnOnce(&mut Jobs, &mut Executor)) {
+        let mut executor = Executor {
+            core: &mut cx.core,
+            out: &mut self.out,
+            clients: &mut self.clients,
+            admin_replies: &mut self.admin_replies,
+            committed: self.replication.committed(),
+            is_isolated: self.is_isolated,
+            slice_work: cx.slice_work,
+        };
+        run(&mut self.jobs, &mut executor);
+    }
+
+    /// Requests the next cluster version once every replica supports it, and adopts it once the Lease has it.
+    fn tick_version(&mut self, cx: &mut Context) {
+        if let Some(next) = self.replication.next_version(&cx.config.settings.replicas) {
+            self.lease_writer.keeper.raise(next);
+        }
+        let version = self.lease_writer.keeper.cluster_version();
+        if version > self.replication.cluster_version() {
+            tracing::info!(%version, "raised the cluster version: every replica supports it");
+            cx.io.order(Order::PersistVersion(version));
+            self.replication.handle_version(cx.now, version, &mut self.outputs);
+            self.adopt_version(version, &mut cx.core);
+        }
+    }
+
+    /// Records of `version` may be written from here on. The journal has already been told to store the version.
+    fn adopt_version(&mut self, version: ClusterVersion, core: &mut Core) {
+        core.set_cluster_version(version.0);
+        if let Some(record) = Record::once_an_epoch(self.replication.epoch(), version) {
+            core.append(record, &mut self.out);
+        }
+    }
+}
+
+fn publish_slow_backups(replication: &Primary, shared: &Shared) {
+    let slow: Vec<ReplicaName> = replication.slow_backups().map(|backup| backup.name.clone()).collect();
+    let before = shared.slow_backups();
+    for name in slow.iter().filter(|name| !before.contains(name)) {
+        tracing::warn!(
+            "backup {name} is slow and delays confirms; it leaves the in-sync set when minInSync allows: check its disk, CPU \
+             and network"
+        );
+    }
+    for name in before.iter().filter(|name| !slow.contains(name)) {
+        tracing::info!("backup {name} no longer counts as slow");
+    }
+    shared.set_slow_backups(slow);
+}
+
+fn names<'a>(members: impl IntoIterator<Item = &'a Member>) -> Vec<&'a str> {
+    members.into_iter().map(|member| member.name.as_str()).collect()
+}
