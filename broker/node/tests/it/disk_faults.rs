@@ -9,7 +9,7 @@ use understudy_replication::{LogReadError, StreamId};
 
 use crate::scene::{LOG_END, Scene, id};
 
-/// The member has all that was confirmed: the set must not go on with the damaged log alone.
+/// The other member has every confirmed message, so the set must not shrink to the damaged log.
 #[test]
 fn a_damaged_log_that_a_member_needs_ends_the_role() {
     let mut scene = Scene::of_primary(&[1, 2]);
@@ -23,7 +23,7 @@ fn a_damaged_log_that_a_member_needs_ends_the_role() {
     assert_eq!(scene.answer_lease(), [], "the set stays as it is");
 }
 
-/// The set goes on without the old primary, under one that has to write first of all.
+/// The old primary leaves the set, so its successor must be able to write.
 #[test]
 fn a_primary_whose_disk_hangs_switches_over_to_one_that_writes_or_to_nobody() {
     let mut scene = Scene::of_primary(&[1, 2, 3]);

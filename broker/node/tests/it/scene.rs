@@ -126,7 +126,7 @@ impl Scene {
         self.node.settle();
     }
 
-    /// Time goes on by so many milliseconds, and the clocks are looked at.
+    /// Advances the time and ticks.
     pub(crate) fn wait(&mut self, millis: u64) {
         self.now += Duration::from_millis(millis);
         self.begin_turn();
