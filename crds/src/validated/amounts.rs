@@ -79,12 +79,20 @@ pub(super) fn parse_memory_budget(
     Ok(Some(size.whole()))
 }
 
-pub(super) fn parse_catch_up_bandwidth(bandwidth: Option<&Amount>) -> Result<Option<u64>, InvalidCluster> {
+pub(super) fn parse_catch_up_bandwidth(
+    bandwidth: Option<&Amount>,
+    catch_ups: u8,
+) -> Result<Option<u64>, InvalidCluster> {
     const FIELD: &str = "spec.replication.catchUpBandwidth";
+    /// Bytes per second. The broker refuses to start with less, because catch-ups would appear to be stalled.
+    const MIN_PER_CATCH_UP: u64 = 1 << 20;
     let Some(bandwidth) = bandwidth else { return Ok(None) };
     let rate = parse_amount(FIELD, bandwidth)?;
     if rate.is_zero() {
         return Err(InvalidCluster::Zero(FIELD.into()));
+    }
+    if rate.whole() < MIN_PER_CATCH_UP * u64::from(catch_ups) {
+        return Err(InvalidCluster::CatchUpBandwidth { bandwidth: bandwidth.clone(), catch_ups });
     }
     Ok(Some(rate.whole()))
 }

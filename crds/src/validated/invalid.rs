@@ -52,6 +52,11 @@ pub enum InvalidCluster {
     BackupTimeoutAboveLease,
     #[error("spec.replication.maxCatchUps is {0}: choose 1 to {MAX_CATCH_UPS}")]
     MaxCatchUps(i32),
+    #[error(
+        "spec.replication.catchUpBandwidth is {bandwidth}, but brokers need 1Mi per concurrent catch-up to start and \
+         maxCatchUps is {catch_ups}: set at least {catch_ups}Mi, or remove the limit"
+    )]
+    CatchUpBandwidth { bandwidth: Amount, catch_ups: u8 },
     #[error("{field} is {value}: choose {least} to {most}")]
     Range { field: &'static str, value: String, least: u64, most: u64 },
     #[error(

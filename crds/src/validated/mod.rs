@@ -162,7 +162,7 @@ pub struct FailoverTimes {
 
 impl ValidatedCluster {
     /// # Errors
-    /// The first that is wrong with the spec; the schema refuses all of it in new objects.
+    /// Returns the first problem in the spec. The CRD schema rejects most of them earlier.
     pub fn parse(cluster: &BrokerCluster) -> Result<Self, InvalidCluster> {
         let spec = &cluster.spec;
         let name = ClusterName::parse(&cluster.name_any())?;
@@ -181,6 +181,7 @@ impl ValidatedCluster {
         }
         let resources = amounts::parse_resources(&spec.resources.requests, &spec.resources.limits)?;
         let memory_watermark = amounts::parse_memory_watermark(spec.memory.watermark_percent)?;
+        let max_catch_ups = amounts::parse_max_catch_ups(spec.replication.max_catch_ups)?;
         let valid = Self {
             name,
             namespace,
@@ -220,8 +221,11 @@ impl ValidatedCluster {
             switchover_to: None,
             forced_primary: None,
             mistakes,
-            catch_up_bandwidth: amounts::parse_catch_up_bandwidth(spec.replication.catch_up_bandwidth.as_ref())?,
-            max_catch_ups: amounts::parse_max_catch_ups(spec.replication.max_catch_ups)?,
+            catch_up_bandwidth: amounts::parse_catch_up_bandwidth(
+                spec.replication.catch_up_bandwidth.as_ref(),
+                max_catch_ups,
+            )?,
+            max_catch_ups,
             replicate: spec.replication.default,
         };
         Ok(valid.ordered_by(&cluster.metadata))

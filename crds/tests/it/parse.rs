@@ -341,6 +341,25 @@ fn replication_has_its_limits() {
     refused("replication: {maxCatchUps: 0}", expect![["spec.replication.maxCatchUps is 0: choose 1 to 8"]]);
 }
 
+/// A broker exits at startup if its limit is lower.
+#[test]
+fn each_catch_up_needs_a_mebibyte_per_second() {
+    assert_eq!(parse("replication: {catchUpBandwidth: 1Mi}").catch_up_bandwidth, Some(1 << 20));
+    assert_eq!(parse("replication: {catchUpBandwidth: 8Mi, maxCatchUps: 8}").catch_up_bandwidth, Some(8 << 20));
+    refused(
+        "replication: {catchUpBandwidth: 1M}",
+        expect![
+            "spec.replication.catchUpBandwidth is 1M, but brokers need 1Mi per concurrent catch-up to start and maxCatchUps is 1: set at least 1Mi, or remove the limit"
+        ],
+    );
+    refused(
+        "replication: {catchUpBandwidth: 2097151, maxCatchUps: 2}",
+        expect![
+            "spec.replication.catchUpBandwidth is 2097151, but brokers need 1Mi per concurrent catch-up to start and maxCatchUps is 2: set at least 2Mi, or remove the limit"
+        ],
+    );
+}
+
 #[test]
 fn what_clients_meet() {
     let parsed = parse(
