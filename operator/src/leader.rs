@@ -1,8 +1,11 @@
-//! Which of several operators works: the holder of a Lease in the operator's own namespace. Two at once would be safe, since each
-//! election is one compare-and-swap; this keeps them from writing the same objects twice.
+//! Leader election: only the holder of a Lease in the operator's namespace is active. Two active operators would be
+//! safe, because each election is one compare-and-swap, but they would duplicate each other's writes.
 //!
-//! A Lease counts as abandoned once it has not changed for its duration on this process's own clock: what time it says is for
-//! people. Who loses it ends, and its next process stands by.
+//! The Lease expires once it has not changed for its duration on this process's monotonic clock. Its timestamps are
+//! informational. An operator that loses the Lease exits, and restarts as a standby.
+//!
+//! kube-lease-manager (0.13) is not a substitute. It compares `renewTime` with the local wall clock, clears an expired
+//! holder without a compare-and-swap, and keeps reporting leadership for as long as its renewals fail.
 
 use std::time::Duration;
 
@@ -59,14 +62,14 @@ pub(crate) async fn stand(client: Client, namespace: &str, me: &str) -> Leadersh
             };
             match written {
                 Some(Ok(Ok(lease))) => {
-                    tracing::info!(me, "this operator leads");
+                    tracing::info!(me, "acquired the leader Lease; this operator is now active");
                     return Leadership { api, me: me.to_owned(), lease, renewed_at: Instant::now() };
                 }
-                Some(Ok(Err(error))) => tracing::info!(%error, "did not become the leader"),
-                Some(Err(_)) => tracing::info!("did not become the leader: the API server does not answer"),
+                Some(Ok(Err(error))) => tracing::info!(%error, "failed to acquire the leader Lease; retrying"),
+                Some(Err(_)) => tracing::info!("timed out acquiring the leader Lease; retrying"),
                 None if !is_told => {
                     let holder = live.and_then(|lease| lease.spec?.holder_identity).unwrap_or_default();
-                    tracing::info!(me, holder, "stands by");
+                    tracing::info!(me, holder, "another operator holds the leader Lease; standing by");
                     is_told = true;
                 }
                 None => {}
@@ -90,17 +93,17 @@ impl Leadership {
                     match timeout(REQUEST_TIMEOUT, self.api.get_opt(NAME)).await {
                         Ok(Ok(Some(live))) if holder(&live) == Some(self.me.as_str()) => self.lease = live,
                         Ok(Ok(live)) => {
-                            let other = live.as_ref().and_then(holder).unwrap_or("nobody").to_owned();
-                            return format!("the operator's Lease is held by {other}");
+                            let other = live.as_ref().and_then(holder).unwrap_or("none").to_owned();
+                            return format!("lost the leader Lease (current holder: {other})");
                         }
                         _ => {}
                     }
                 }
-                Ok(Err(error)) => tracing::warn!(%error, "the operator's Lease was not renewed"),
-                Err(_) => tracing::warn!("the operator's Lease was not renewed: the API server does not answer"),
+                Ok(Err(error)) => tracing::warn!(%error, "failed to renew the leader Lease"),
+                Err(_) => tracing::warn!("timed out renewing the leader Lease"),
             }
             if self.renewed_at.elapsed() >= DURATION {
-                return format!("the operator's Lease was not renewed for {} s", DURATION.as_secs());
+                return format!("could not renew the leader Lease for {} s", DURATION.as_secs());
             }
         }
     }
