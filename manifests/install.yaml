@@ -1,4 +1,4 @@
-# All of it: kubectl apply --server-side -f install.yaml
+# Installs the CRD and the operator: kubectl apply --server-side -f install.yaml
 # Generated from manifests/base by `make manifests`; do not edit.
 apiVersion: v1
 kind: Namespace

@@ -6,24 +6,25 @@ use std::num::NonZeroU32;
 use clap::Parser;
 
 #[derive(Clone, Debug, Parser)]
-#[command(name = "understudy-operator", about = "Makes broker clusters of BrokerCluster objects, and elects primaries")]
+#[command(name = "understudy-operator", about = "Manage BrokerCluster resources and elect their primaries")]
 pub struct Config {
-    /// Image of brokers whose spec names none.
+    /// Broker image for clusters that do not set spec.image. Changing it starts a rolling update of those clusters.
     #[arg(long, env = "UNDERSTUDY_BROKER_IMAGE", default_value = "understudy/broker:dev")]
     pub broker_image: String,
-    /// Look after this namespace only; all of them if absent.
+    /// Manage only this namespace. Nodes are then not watched, so a primary switches over when its pod is evicted, not
+    /// when its node is cordoned. Default: all namespaces.
     #[arg(long, env = "UNDERSTUDY_NAMESPACE")]
     pub namespace: Option<String>,
-    /// This operator's pod, as the holder of the operators' Lease.
+    /// Name of this operator's pod, used as its identity in leader election.
     #[arg(long, env = "POD_NAME", hide = true)]
     pub own_name: Option<String>,
-    /// The namespace that this operator runs in: its Lease is there, and NetworkPolicies let it through.
+    /// Namespace of this operator's pod. It contains the leader Lease, and NetworkPolicies allow gRPC from it.
     #[arg(long, env = "POD_NAMESPACE", hide = true)]
     pub own_namespace: Option<String>,
-    /// Where `/healthz` and `/metrics` are served.
+    /// IP address and port to listen on for HTTP requests to /healthz and /metrics.
     #[arg(long, env = "UNDERSTUDY_HTTP_LISTEN", default_value = "0.0.0.0:8080")]
     pub http_listen: SocketAddr,
-    /// For tests: this process ends right after so many writes to the API server, as if it were killed there.
+    /// For tests: simulate a crash by exiting after this many writes to the API server.
     #[arg(long, env = "UNDERSTUDY_STOP_AFTER_WRITES", hide = true)]
     pub stop_after_writes: Option<NonZeroU32>,
 }

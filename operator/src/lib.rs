@@ -45,7 +45,9 @@ use anyhow::Context as _;
 /// # Errors
 /// If there is no way to an API server, or the HTTP address cannot be listened on.
 pub async fn run(config: config::Config) -> anyhow::Result<()> {
-    let client = kube::Client::try_default().await.context("no way to an API server")?;
+    let client = kube::Client::try_default()
+        .await
+        .context("cannot configure the Kubernetes client: run in a pod, or set KUBECONFIG")?;
     tokio::select! {
         served = http::serve(config.http_listen) => served.with_context(|| format!("cannot listen on {}", config.http_listen)),
         ended = lead(client, &config) => ended,
@@ -69,7 +71,7 @@ async fn lead(client: kube::Client, config: &config::Config) -> anyhow::Result<(
     };
     metrics::LEADS.set(1);
     tokio::select! {
-        why = leadership.lost() => anyhow::bail!("{why}: this process ends, and the next one stands by"),
+        why = leadership.lost() => anyhow::bail!("{why}; exiting so that another operator can take over"),
         () = controller::run(working, config) => {}
     }
     leadership.release().await;

@@ -12,61 +12,70 @@ pub(crate) static RECONCILES: LazyLock<IntCounterVec> = LazyLock::new(|| {
 
 /// From 1 ms to 32 s.
 pub(crate) static RECONCILE_SECONDS: LazyLock<Histogram> = LazyLock::new(|| {
-    let options = HistogramOpts::new("understudy_operator_reconcile_seconds", "What a reconciliation took.");
+    let options =
+        HistogramOpts::new("understudy_operator_reconcile_seconds", "Duration of reconciliations, in seconds.");
     let buckets = prometheus::exponential_buckets(0.001, 2.0, 16).expect("constant buckets are valid");
     registered(Histogram::with_opts(options.buckets(buckets)).expect("a constant name is valid"))
 });
 
-pub(crate) static OBJECTS_WRITTEN: LazyLock<IntCounter> =
-    LazyLock::new(|| counter("understudy_operator_objects_written_total", "Writes to objects of clusters."));
+pub(crate) static OBJECTS_WRITTEN: LazyLock<IntCounter> = LazyLock::new(|| {
+    counter(
+        "understudy_operator_objects_written_total",
+        "Kubernetes objects created, updated or deleted by reconciliations.",
+    )
+});
 
 pub(crate) static STATUS_WRITTEN: LazyLock<IntCounter> =
-    LazyLock::new(|| counter("understudy_operator_status_written_total", "Writes of a BrokerCluster's status."));
+    LazyLock::new(|| counter("understudy_operator_status_written_total", "Updates of a BrokerCluster's status."));
 
 pub(crate) static CLUSTERS: LazyLock<IntGauge> = LazyLock::new(|| {
-    let gauge = IntGauge::new("understudy_operator_clusters", "Clusters whose brokers are watched.");
+    let gauge = IntGauge::new("understudy_operator_clusters", "Number of clusters that this operator supervises.");
     registered(gauge.expect("a constant name is valid"))
 });
 
 pub(crate) static ELECTIONS: LazyLock<IntCounterVec> = LazyLock::new(|| {
     counters(
         "understudy_operator_elections_total",
-        "Elections that this operator has tried, by outcome of the swap.",
+        "Elections that this operator attempted, by outcome of the Lease update (applied, conflict, refused, unknown).",
         "outcome",
     )
 });
 
 /// From 1 ms to 16 s.
 pub(crate) static ELECTION_SECONDS: LazyLock<Histogram> = LazyLock::new(|| {
-    let options = HistogramOpts::new("understudy_operator_election_seconds", "From the decision to the Lease written.");
+    let options = HistogramOpts::new(
+        "understudy_operator_election_seconds",
+        "Seconds from the decision to elect a primary until the Lease is updated.",
+    );
     let buckets = prometheus::exponential_buckets(0.001, 2.0, 15).expect("constant buckets are valid");
     registered(Histogram::with_opts(options.buckets(buckets)).expect("a constant name is valid"))
 });
 
 pub(crate) static LEADS: LazyLock<IntGauge> = LazyLock::new(|| {
-    let help = "1 if this operator works, 0 if it stands by.";
+    let help = "1 if this operator is the leader, 0 if it is on standby.";
     registered(IntGauge::new("understudy_operator_leader", help).expect("a constant name is valid"))
 });
 
 pub(crate) static SWITCHOVERS: LazyLock<IntCounterVec> = LazyLock::new(|| {
-    let help = "Hand-overs that this operator has asked for, by reason (requested, preferred, cordoned, fenced, scaled-down) and outcome (done, failed).";
+    let help = "Switchovers that this operator started, excluding those for rolling updates, by reason (requested, \
+        preferred, cordoned, fenced, scaled-down) and outcome (done, failed).";
     let counters = IntCounterVec::new(Opts::new("understudy_operator_switchovers_total", help), &["reason", "outcome"]);
     registered(counters.expect("a constant name is valid"))
 });
 
 pub(crate) static CATCH_UPS: LazyLock<IntCounter> =
-    LazyLock::new(|| counter("understudy_operator_catch_ups_total", "Catch-ups that this operator has seen begin."));
+    LazyLock::new(|| counter("understudy_operator_catch_ups_total", "Catch-ups that this operator has observed."));
 
 pub(crate) static CATCH_UP_BYTES_REMAINING: LazyLock<IntGaugeVec> = LazyLock::new(|| {
-    replica_gauges("understudy_operator_catch_up_bytes_remaining", "Bytes that a replica has yet to fetch.")
+    replica_gauges("understudy_operator_catch_up_bytes_remaining", "Bytes left to copy in a replica's catch-up.")
 });
 
 pub(crate) static CATCH_UP_MESSAGES_REMAINING: LazyLock<IntGaugeVec> = LazyLock::new(|| {
-    replica_gauges("understudy_operator_catch_up_messages_remaining", "Messages that a replica has yet to fetch.")
+    replica_gauges("understudy_operator_catch_up_messages_remaining", "Messages left to copy in a replica's catch-up.")
 });
 
 pub(crate) static CATCH_UP_RATE: LazyLock<IntGaugeVec> = LazyLock::new(|| {
-    replica_gauges("understudy_operator_catch_up_bytes_per_second", "How fast a replica fetches what it lacks.")
+    replica_gauges("understudy_operator_catch_up_bytes_per_second", "Catch-up rate of a replica, in bytes per second.")
 });
 
 pub(crate) static CLUSTER_CONDITION: LazyLock<IntGaugeVec> = LazyLock::new(|| {
@@ -75,26 +84,32 @@ pub(crate) static CLUSTER_CONDITION: LazyLock<IntGaugeVec> = LazyLock::new(|| {
 });
 
 pub(crate) static CLUSTER_EPOCH: LazyLock<IntGaugeVec> =
-    LazyLock::new(|| cluster_gauges("understudy_operator_cluster_epoch", "The cluster's epoch, as its Lease has it."));
+    LazyLock::new(|| cluster_gauges("understudy_operator_cluster_epoch", "Epoch in the cluster's Lease."));
 
 pub(crate) static CLUSTER_IN_SYNC: LazyLock<IntGaugeVec> =
-    LazyLock::new(|| cluster_gauges("understudy_operator_cluster_in_sync_replicas", "Members of the in-sync set."));
+    LazyLock::new(|| cluster_gauges("understudy_operator_cluster_in_sync_replicas", "Size of the in-sync set."));
 
-pub(crate) static CLUSTER_MIN_IN_SYNC: LazyLock<IntGaugeVec> =
-    LazyLock::new(|| cluster_gauges("understudy_operator_cluster_min_in_sync_replicas", "The cluster's minInSync."));
+pub(crate) static CLUSTER_MIN_IN_SYNC: LazyLock<IntGaugeVec> = LazyLock::new(|| {
+    cluster_gauges(
+        "understudy_operator_cluster_min_in_sync_replicas",
+        "Minimum size of the in-sync set for sending confirms (minInSync).",
+    )
+});
 
-pub(crate) static REPLICA_IN_SYNC: LazyLock<IntGaugeVec> =
-    LazyLock::new(|| replica_gauges("understudy_operator_replica_in_sync", "1 if a replica is in the in-sync set."));
+pub(crate) static REPLICA_IN_SYNC: LazyLock<IntGaugeVec> = LazyLock::new(|| {
+    replica_gauges("understudy_operator_replica_in_sync", "1 if the replica is in the in-sync set, else 0.")
+});
 
-pub(crate) static REPLICA_PRIMARY: LazyLock<IntGaugeVec> =
-    LazyLock::new(|| replica_gauges("understudy_operator_replica_primary", "1 if the Lease names this replica."));
+pub(crate) static REPLICA_PRIMARY: LazyLock<IntGaugeVec> = LazyLock::new(|| {
+    replica_gauges("understudy_operator_replica_primary", "1 if the Lease names the replica as primary, else 0.")
+});
 
 pub(crate) static REPLICA_LAG: LazyLock<IntGaugeVec> = LazyLock::new(|| {
-    replica_gauges("understudy_operator_replica_lag_records", "Records of the primary's log that a replica lacks.")
+    replica_gauges("understudy_operator_replica_lag_records", "Log records by which a replica lags behind the primary.")
 });
 
 pub(crate) static FAILOVERS: LazyLock<IntCounterVec> = LazyLock::new(|| {
-    let help = "Changes of primary that this operator has seen, hand-overs included, by reason.";
+    let help = "Changes of primary that this operator has observed, including switchovers, by reason.";
     let labels = ["namespace", "cluster", "reason"];
     let counters = IntCounterVec::new(Opts::new("understudy_operator_failovers_total", help), &labels);
     registered(counters.expect("a constant name is valid"))
@@ -103,7 +118,7 @@ pub(crate) static FAILOVERS: LazyLock<IntCounterVec> = LazyLock::new(|| {
 /// From 1 ms to 16 s.
 pub(crate) static FAILOVER_SECONDS: LazyLock<HistogramVec> = LazyLock::new(|| {
     let help =
-        "What a change of primary took, by part: detect, elect, promote, and route, which goes on beside promote.";
+        "Duration of each phase of a change of primary, in seconds: detect, elect, then promote and route in parallel.";
     let options = HistogramOpts::new("understudy_operator_failover_seconds", help);
     let buckets = prometheus::exponential_buckets(0.001, 2.0, 15).expect("constant buckets are valid");
     let histograms = HistogramVec::new(options.buckets(buckets), &["namespace", "cluster", "part"]);
@@ -111,7 +126,8 @@ pub(crate) static FAILOVER_SECONDS: LazyLock<HistogramVec> = LazyLock::new(|| {
 });
 
 pub(crate) static CERTIFICATE_EXPIRY: LazyLock<IntGaugeVec> = LazyLock::new(|| {
-    let help = "When a certificate of the operator's making ends, in seconds since 1970, by its Secret.";
+    let help = "Expiry of each certificate that the operator issued (ca, tls, client-ca, client-tls), as a Unix time \
+        in seconds.";
     gauges("understudy_operator_certificate_expiry_seconds", help, &["namespace", "cluster", "which"])
 });
 

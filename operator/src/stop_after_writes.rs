@@ -26,7 +26,7 @@ const EXIT_STATUS: i32 = 86;
 pub(crate) async fn client(writes: NonZeroU32) -> anyhow::Result<Client> {
     let config = Config::infer().await?;
     let layer = StopAfterWrites::new(writes, |write| {
-        tracing::warn!(write, "the last write of this process");
+        tracing::warn!(write, "reached the --stop-after-writes limit; exiting");
         // No destructor runs, no task is waited for.
         std::process::exit(EXIT_STATUS)
     });

@@ -67,7 +67,7 @@ pub(crate) async fn run(client: Client, config: &Config) {
         .run(reconcile, retry, context.clone())
         .for_each(|result| async move {
             if let Err(error) = result {
-                tracing::debug!(%error, "reconciliation");
+                tracing::debug!(%error, "reconciliation or watch failed");
             }
         });
     tokio::select! {
@@ -169,7 +169,7 @@ fn last_assigned(object: &ObjectMeta, context: &Context) -> Option<Assignment> {
 async fn report(cluster: &ObjectMeta, context: &Context, failures: &Failures) {
     let (namespace, name) = (cluster.namespace.clone().unwrap_or_default(), cluster.name.clone().unwrap_or_default());
     if context.complaints.note(cluster.uid.as_deref().unwrap_or_default(), failures, Instant::now()) {
-        tracing::warn!(cluster = name, namespace, error = %failures, "not reconciled");
+        tracing::warn!(cluster = name, namespace, error = %failures, "failed to reconcile the cluster; retrying");
     }
     let Some(problem) = failures.problem().filter(|_| last_assigned(cluster, context).is_none()) else { return };
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -177,7 +177,7 @@ async fn report(cluster: &ObjectMeta, context: &Context, failures: &Failures) {
     match status::write_problem(&context.client, cluster, &problem, &at).await {
         Ok(false) => {}
         Ok(true) => context.supervisors.announce(cluster, &problem),
-        Err(error) => tracing::warn!(cluster = name, namespace, %error, "status"),
+        Err(error) => tracing::warn!(cluster = name, namespace, %error, "failed to update the cluster's status"),
     }
 }
 

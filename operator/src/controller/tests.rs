@@ -235,7 +235,8 @@ async fn one_that_cannot_be_decoded_is_told_so() {
 #[tokio::test]
 async fn a_spec_that_is_wrong_leaves_the_last_good_one_and_the_orders_of_today() {
     let [unreadable, _] = unreadable();
-    for (wrong, why) in [(unreadable, "cannot read it"), (json!({"replicas": 0}), "spec.replicas is 0")] {
+    for (wrong, why) in [(unreadable, "cannot parse the BrokerCluster"), (json!({"replicas": 0}), "spec.replicas is 0")]
+    {
         let api = api();
         let operator = operator(&api);
         steps(&cluster("u-1", json!({}), json!({"image": "good"})), &operator).await.unwrap();

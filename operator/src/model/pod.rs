@@ -35,7 +35,7 @@ impl PodFacts {
             status.conditions.iter().flatten().find(|c| c.type_ == "PodScheduled" && c.status == "False");
         let unschedulable = unschedulable.map(|condition| {
             let reason = condition.reason.as_deref().unwrap_or("Unschedulable");
-            format!("{reason}: {}", condition.message.as_deref().unwrap_or("no node takes the pod"))
+            format!("{reason}: {}", condition.message.as_deref().unwrap_or("no node can run the pod"))
         });
         let finished_because = status.reason.clone().or_else(|| status.phase.clone()).filter(|_| finished);
         let waits_in_vain = container.is_some_and(|container| {

@@ -145,25 +145,26 @@ impl RolloutStep {
             Self::Wait { outdated: 0, reason } => Some(("PodsAbsent", format!("waiting for {reason}"))),
             Self::Wait { outdated, reason } => Some(("Rolling", format!("{outdated} outdated; waiting for {reason}"))),
             Self::Delete { pod, .. } => Some(("Rolling", format!("{pod} is being replaced"))),
-            Self::Switchover { from } => Some(("Rolling", format!("primary {from} hands over, then it is replaced"))),
+            Self::Switchover { from } => Some(("Rolling", format!("switching over from {from} before replacing it"))),
             Self::Hold(RolloutHold::AwaitsSwitchover { primary }) => Some((
                 "AwaitsSwitchover",
                 format!(
-                    "all but primary {primary} are replaced; updates are supervised: hand the role over (kubectl understudy switchover)"
+                    "only the primary, {primary}, is outdated and update.strategy is Supervised: run kubectl \
+                     understudy switchover to finish the update"
                 ),
             )),
             Self::Hold(RolloutHold::AwaitsRestart { pod }) => Some((
                 "AwaitsRestart",
                 format!(
-                    "{pod} is outdated; updates are supervised, and it is the only replica, so that clients wait for its \
-                     restart: delete the pod when it suits"
+                    "the only replica, {pod}, is outdated and update.strategy is Supervised: delete the pod to update \
+                     it. Clients cannot connect until it has restarted"
                 ),
             )),
             Self::Hold(RolloutHold::Suspended { outdated, suspension: Suspension::Paused }) => {
                 Some(("Paused", format!("{outdated} outdated; reconciliation is paused")))
             }
             Self::Hold(RolloutHold::Suspended { outdated, suspension: Suspension::Maintenance }) => {
-                Some(("Maintenance", format!("{outdated} outdated; nothing is rolled out during maintenance")))
+                Some(("Maintenance", format!("{outdated} outdated; rolling updates are suspended during maintenance")))
             }
             Self::Hold(RolloutHold::Suspended { outdated, suspension: Suspension::Window { next } }) => {
                 let next = Timestamp::from_unix_ms(next.saturating_mul(1000));
@@ -172,8 +173,8 @@ impl RolloutStep {
             Self::Hold(RolloutHold::MinInSync { in_sync, min_in_sync }) => Some((
                 "RollHeld",
                 format!(
-                    "no pod can be replaced: minInSync is {min_in_sync} and {in_sync} replicas are in sync, so confirms would \
-                     stop; lower minInSync, add a replica, take a fence off, or delete outdated pods by hand"
+                    "replacing a pod would stop confirms, because minInSync is {min_in_sync} and {in_sync} replicas \
+                     are in sync: lower minInSync, add or unfence a replica, or delete the outdated pods manually"
                 ),
             )),
         }
@@ -184,7 +185,7 @@ impl fmt::Display for RolloutWait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let list = |names: &[ReplicaName]| names.iter().map(ReplicaName::to_string).collect::<Vec<_>>().join(", ");
         match self {
-            Self::PodsAbsent(names) => write!(f, "{} to be made", list(names)),
+            Self::PodsAbsent(names) => write!(f, "{} to be created", list(names)),
             Self::NotInSync(names) => write!(f, "{} to be in sync", list(names)),
             Self::NoPrimary => f.write_str("a primary"),
         }
@@ -232,12 +233,12 @@ mod tests {
     fn a_roll_step_by_step() {
         check("P B B", 2, expect!["done"]);
         check("P! B! B!", 2, expect!["delete orders-1 u1"]);
-        check("P! - B!", 2, expect!["Rolling: 2 outdated; waiting for orders-1 to be made"]);
+        check("P! - B!", 2, expect!["Rolling: 2 outdated; waiting for orders-1 to be created"]);
         check("P! c B!", 2, expect!["Rolling: 2 outdated; waiting for orders-1 to be in sync"]);
         check("P! B B!", 2, expect!["delete orders-2 u2"]);
         check("P! B B", 2, expect!["hand over from orders-0"]);
         check("B! P B", 2, expect!["delete orders-0 u0"]);
-        check("- P B", 2, expect!["PodsAbsent: waiting for orders-0 to be made"]);
+        check("- P B", 2, expect!["PodsAbsent: waiting for orders-0 to be created"]);
     }
 
     /// A pod that never started is replaced though others are not in sync; the primary stays.
@@ -261,15 +262,15 @@ mod tests {
     fn who_asks_for_less_makes_room_for_those_that_are_refused() {
         check("s! s! x", 2, expect!["delete orders-0 u0"]);
         check("P! B! x", 1, expect!["delete orders-1 u1"]);
-        check("P! - x", 1, expect!["Rolling: 1 outdated; waiting for orders-1, orders-2 to be made"]);
+        check("P! - x", 1, expect!["Rolling: 1 outdated; waiting for orders-1, orders-2 to be created"]);
         check("P! B B", 1, expect!["hand over from orders-0"]);
         check("P! f x", 1, expect!["Rolling: 1 outdated; waiting for orders-1 to be in sync"]);
-        check("P B x", 1, expect!["PodsAbsent: waiting for orders-2 to be made"]);
+        check("P B x", 1, expect!["PodsAbsent: waiting for orders-2 to be created"]);
         check(
             "P! B! x",
             2,
             expect![
-                "RollHeld: no pod can be replaced: minInSync is 2 and 2 replicas are in sync, so confirms would stop; lower minInSync, add a replica, take a fence off, or delete outdated pods by hand"
+                "RollHeld: replacing a pod would stop confirms, because minInSync is 2 and 2 replicas are in sync: lower minInSync, add or unfence a replica, or delete the outdated pods manually"
             ],
         );
     }
@@ -294,7 +295,7 @@ mod tests {
             "P! B!",
             2,
             expect![
-                "RollHeld: no pod can be replaced: minInSync is 2 and 2 replicas are in sync, so confirms would stop; lower minInSync, add a replica, take a fence off, or delete outdated pods by hand"
+                "RollHeld: replacing a pod would stop confirms, because minInSync is 2 and 2 replicas are in sync: lower minInSync, add or unfence a replica, or delete the outdated pods manually"
             ],
         );
         check("P! B!", 1, expect!["delete orders-1 u1"]);
@@ -314,7 +315,7 @@ mod tests {
             "P! B B",
             rules,
             expect![
-                "AwaitsSwitchover: all but primary orders-0 are replaced; updates are supervised: hand the role over (kubectl understudy switchover)"
+                "AwaitsSwitchover: only the primary, orders-0, is outdated and update.strategy is Supervised: run kubectl understudy switchover to finish the update"
             ],
         );
         check_by("B! P B", rules, expect!["delete orders-0 u0"]);
@@ -324,7 +325,7 @@ mod tests {
         check_by(
             "P! B! B",
             suspended(Suspension::Maintenance),
-            expect!["Maintenance: 2 outdated; nothing is rolled out during maintenance"],
+            expect!["Maintenance: 2 outdated; rolling updates are suspended during maintenance"],
         );
         check_by("P B B", suspended(Suspension::Paused), expect!["done"]);
         let window = suspended(Suspension::Window { next: 1_795_996_800 });
@@ -349,7 +350,7 @@ mod tests {
             "P!",
             supervised,
             expect![
-                "AwaitsRestart: orders-0 is outdated; updates are supervised, and it is the only replica, so that clients wait for its restart: delete the pod when it suits"
+                "AwaitsRestart: the only replica, orders-0, is outdated and update.strategy is Supervised: delete the pod to update it. Clients cannot connect until it has restarted"
             ],
         );
         check_by("p!", supervised, expect!["delete orders-0 u0"]);
@@ -370,7 +371,7 @@ mod tests {
             "P!",
             rules,
             expect![
-                "RollHeld: no pod can be replaced: minInSync is 1 and 1 replicas are in sync, so confirms would stop; lower minInSync, add a replica, take a fence off, or delete outdated pods by hand"
+                "RollHeld: replacing a pod would stop confirms, because minInSync is 1 and 1 replicas are in sync: lower minInSync, add or unfence a replica, or delete the outdated pods manually"
             ],
         );
         check_by("p!", rules, expect!["Rolling: 1 outdated; waiting for orders-0 to be in sync"]);

@@ -49,13 +49,13 @@ pub(crate) enum HeldFor {
 impl fmt::Display for HeldFor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Role => f.write_str("the role is with one that the spec has"),
+            Self::Role => f.write_str("one of the remaining pods is the primary"),
             Self::InSync { needed, min_in_sync, lacking } => {
                 let lacking = lacking.iter().map(ReplicaName::to_string).collect::<Vec<_>>().join(", ");
                 write!(
                     f,
-                    "{needed} of those that the spec has are in sync (not in sync: {lacking}); one that is fenced is not waited \
-                     for, unless minInSync ({min_in_sync}) needs it"
+                    "{needed} of the remaining pods are in sync (not in sync: {lacking}); fenced pods are skipped \
+                     unless minInSync ({min_in_sync}) requires them"
                 )
             }
         }
@@ -144,7 +144,7 @@ mod tests {
             (keep, why.split(';').next().unwrap_or_default().to_owned())
         };
         let mut catching_up = pods(&[0, 1], 3, &[0, 2], Some(0));
-        let waits = "2 of those that the spec has are in sync (not in sync: orders-1)".to_owned();
+        let waits = "2 of the remaining pods are in sync (not in sync: orders-1)".to_owned();
         assert_eq!(of(&catching_up), (3, waits.clone()));
         assert_eq!(of(&pods(&[0, 1], 3, &[0, 1, 2], Some(0))), (2, String::new()));
         assert_eq!(of(&pods(&[0], 3, &[0, 2], Some(0))), (1, String::new()), "one is what was asked for");

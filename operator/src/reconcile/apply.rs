@@ -35,16 +35,19 @@ const PODS_NEED: [&str; 5] = ["ServiceAccount", "Role", "RoleBinding", "Secret",
 #[derive(Debug, thiserror::Error)]
 pub enum ApplyError {
     #[error(
-        "cannot {verb} {kind} {name}: this cluster has no such kind; install what defines it, or leave it out of the spec"
+        "cannot {verb} {kind} {name}: the API server has no such kind; install its CRD, or remove the setting from \
+         the spec"
     )]
     NoSuchKind { verb: &'static str, kind: String, name: String },
     #[error("cannot {verb} {kind} {name}: {source}")]
     Api { verb: &'static str, kind: String, name: String, source: Box<kube::Error> },
-    #[error("{kind} {name} exists and belongs to something else ({owner}): rename the cluster, or remove that object")]
+    #[error(
+        "{kind} {name} exists and does not belong to this cluster ({owner}): rename the cluster or remove that object"
+    )]
     Taken { kind: String, name: String, owner: String },
-    #[error("{kind} {name} is left from an earlier cluster of this name ({owner}): its end is waited for")]
+    #[error("{kind} {name} is left from an earlier cluster of this name ({owner}): waiting for it to terminate")]
     Earlier { kind: String, name: String, owner: String },
-    #[error("{kind} {name} as the API server has it cannot be read: {source}")]
+    #[error("cannot decode {kind} {name}: {source}")]
     Decode { kind: String, name: String, source: serde_json::Error },
 }
 
@@ -132,7 +135,8 @@ pub async fn apply(
         }
     }
     if written > 0 {
-        tracing::info!(cluster = %cluster.name, namespace = %cluster.namespace, written, "objects written");
+        tracing::info!(cluster = %cluster.name, namespace = %cluster.namespace, written,
+            "applied changes to the cluster's objects");
     }
     crate::metrics::OBJECTS_WRITTEN.inc_by(u64::from(written));
     workload = Workload { is_behind, growth_refused, resizing: built.resizing, ..workload };
@@ -221,7 +225,8 @@ async fn apply_one(
                 }
                 Err(kube::Error::Api(status)) if live_uid.is_some() && is_immutable(&status) => {
                     would_be_taken(&api, name, &desired).await.map_err(failed("replace"))?;
-                    tracing::info!(cluster = %cluster.name, why = status.message, "StatefulSet replaced, its pods and volumes kept");
+                    tracing::info!(cluster = %cluster.name, why = status.message,
+                        "recreating the StatefulSet to change an immutable field; pods and volumes are kept");
                     orphan(&api, name, live_uid).await.map_err(failed("replace"))?;
                     api.patch(name, &params, &Patch::Apply(&desired)).await.map_err(failed("apply"))?
                 }
@@ -280,7 +285,7 @@ async fn orphan(api: &Api<DynamicObject>, name: &str, uid: Option<String>) -> Re
 fn check_owner(cluster: &ValidatedCluster, prepared: &Prepared, live: &DynamicObject) -> Result<(), ApplyError> {
     let owner = match controller(&live.metadata) {
         Some(owner) if owner.uid == cluster.uid => return Ok(()),
-        Some(owner) => format!("{} {}, uid {}", owner.kind, owner.name, owner.uid),
+        Some(owner) => format!("owned by {} {}, uid {}", owner.kind, owner.name, owner.uid),
         // Brokers create the EndpointSlice without an owner if they are faster than we.
         None if prepared.mode == Mode::CreateOnly => return Ok(()),
         // What our Certificate, which is gone, had cert-manager make.
@@ -295,7 +300,8 @@ pub(crate) fn check_stateful_set(cluster: &ValidatedCluster, set: &StatefulSet) 
     if owner_uid(&set.metadata) == Some(cluster.uid.as_str()) {
         return Ok(());
     }
-    let owner = controller(&set.metadata).map(|owner| format!("{} {}, uid {}", owner.kind, owner.name, owner.uid));
+    let owner =
+        controller(&set.metadata).map(|owner| format!("owned by {} {}, uid {}", owner.kind, owner.name, owner.uid));
     let owner = owner.unwrap_or_else(|| "it has no owner".to_owned());
     Err(ApplyError::Taken { kind: "StatefulSet".into(), name: set.name_any(), owner })
 }

@@ -52,13 +52,13 @@ pub enum DereferenceError {
 /// What others keep, or make, and have not.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Missing {
-    #[error("{field} names the {kind} {name}, which is not there: make it, or name another")]
+    #[error("{field} names the {kind} {name}, which does not exist: create it or change the reference")]
     NotThere { field: &'static str, kind: &'static str, name: String },
-    #[error("{field} names the {kind} {name}, which has no {key}: add it, or name another")]
+    #[error("{field} names the {kind} {name}, which has no value for the key {key}: add one or change the reference")]
     NoKey { field: &'static str, kind: &'static str, name: String, key: String },
-    #[error("{field} names the ConfigMap {name}, whose {key} cannot be read: {why}")]
+    #[error("{field} names the ConfigMap {name}, whose key {key} cannot be read: {why}")]
     NotText { field: &'static str, name: String, key: String, why: String },
-    #[error("no pod is made or replaced before cert-manager has issued the Secret {name}: {why}")]
+    #[error("no pods are created or replaced until cert-manager has issued the Secret {name}: {why}")]
     NotIssued {
         name: String,
         /// The Certificate's words.
@@ -97,8 +97,8 @@ pub async fn dereference(client: &Client, cluster: &ValidatedCluster) -> Result<
     let tls = cluster.clients.tls.as_ref();
     let (client_tls_secret, client_authority_secret) = match tls {
         Some(tls) if tls.secret_name.is_none() => (
-            secrets.get_opt(&names.client_tls_secret()).await.map_err(read("the clients' certificate"))?,
-            secrets.get_opt(&names.client_authority_secret()).await.map_err(read("the clients' authority"))?,
+            secrets.get_opt(&names.client_tls_secret()).await.map_err(read("the AMQPS certificate Secret"))?,
+            secrets.get_opt(&names.client_authority_secret()).await.map_err(read("the AMQPS CA Secret"))?,
         ),
         _ => (None, None),
     };
@@ -143,14 +143,17 @@ pub async fn dereference(client: &Client, cluster: &ValidatedCluster) -> Result<
             _ => None,
         },
         stateful_set,
-        user_secret: secrets.get_opt(&names.user_secret()).await.map_err(read("the users' Secret"))?,
-        tls_secret: secrets.get_opt(&names.tls_secret()).await.map_err(read("the certificates' Secret"))?,
-        authority_secret: secrets.get_opt(&names.authority_secret()).await.map_err(read("the authority's Secret"))?,
+        user_secret: secrets.get_opt(&names.user_secret()).await.map_err(read("the user Secret"))?,
+        tls_secret: secrets.get_opt(&names.tls_secret()).await.map_err(read("the replication certificate Secret"))?,
+        authority_secret: secrets
+            .get_opt(&names.authority_secret())
+            .await
+            .map_err(read("the replication CA Secret"))?,
         client_tls_secret,
         client_authority_secret,
         given_user_secret,
         definitions,
-        claims: claims.list(&of_cluster).await.map_err(read("the volume claims"))?.items,
+        claims: claims.list(&of_cluster).await.map_err(read("the PersistentVolumeClaims"))?.items,
     })
 }
 
@@ -209,7 +212,7 @@ async fn not_issued(client: &Client, namespace: &str, name: String) -> Missing {
     // Only an attempt that came to nothing leaves it `False`: its words say more than those of `Ready`.
     let failed = condition("Issuing").filter(|condition| condition["status"] == "False");
     let why = failed.and_then(words).or_else(|| condition("Ready").and_then(words));
-    let why = why.unwrap_or_else(|| format!("the Certificate {name} says nothing yet"));
+    let why = why.unwrap_or_else(|| format!("the Certificate {name} has no status yet"));
     Missing::NotIssued { why, failed: failed.is_some(), name }
 }
 
@@ -230,7 +233,7 @@ async fn why_refused(client: &Client, namespace: &str, set: &StatefulSet) -> Opt
     let events: Api<Event> = Api::namespaced(client.clone(), namespace);
     let fields = format!("involvedObject.kind=StatefulSet,involvedObject.name={},reason=FailedCreate", set.name_any());
     let read = events.list(&ListParams::default().fields(&fields).limit(MAX_EVENTS)).await;
-    let log = |error: &kube::Error| tracing::debug!(cluster = set.name_any(), namespace, %error, "no events");
+    let log = |error: &kube::Error| tracing::debug!(cluster = set.name_any(), namespace, %error, "cannot list events");
     let of_this =
         read.inspect_err(log).ok()?.items.into_iter().filter(|event| event.involved_object.uid == set.metadata.uid);
     of_this.max_by_key(|event| event.last_timestamp.clone()).and_then(|event| event.message)

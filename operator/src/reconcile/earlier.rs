@@ -51,7 +51,8 @@ pub(crate) async fn leave_behind(client: &Client, cluster: &ValidatedCluster) ->
         Remains::Pod { name, owner } => Err(ApplyError::Earlier { kind: "Pod".into(), name, owner }),
         Remains::Foreign { owner } => Err(ApplyError::Taken { kind: "Lease".into(), name, owner }),
         Remains::Lease => {
-            tracing::info!(cluster = %cluster.name, namespace = cluster.namespace, "the Lease of an earlier cluster is removed");
+            tracing::info!(cluster = %cluster.name, namespace = cluster.namespace,
+                "deleting the Lease left by an earlier cluster of the same name");
             // As it was read: who writes it now is somebody else again.
             let (uid, resource_version) =
                 lease.map(|lease| (lease.uid(), lease.resource_version())).unwrap_or_default();
@@ -72,9 +73,10 @@ fn remains(cluster: &ValidatedCluster, lease: Option<&Lease>, pods: &[Pod]) -> R
     // One that nothing controls was orphaned, by a person or by `apply`, and is adopted by the next StatefulSet.
     let controlled = pods.iter().find_map(|pod| Some((pod.name_any(), controller(&pod.metadata)?)));
     match (controlled, lease) {
-        (Some((name, owner)), _) => {
-            Remains::Pod { name, owner: format!("{} {}, uid {}, which is gone", owner.kind, owner.name, owner.uid) }
-        }
+        (Some((name, owner)), _) => Remains::Pod {
+            name,
+            owner: format!("owned by the deleted {} {}, uid {}", owner.kind, owner.name, owner.uid),
+        },
         (None, Some(lease)) => match whose(lease) {
             Whose::Nobodys => Remains::Nothing,
             Whose::Clusters if pods.is_empty() => Remains::Lease,
@@ -105,7 +107,7 @@ fn whose(lease: &Lease) -> Whose {
         return Whose::Clusters;
     }
     if let Some(owner) = lease.owner_references().first() {
-        return Whose::Anothers { owner: format!("{} {}, uid {}", owner.kind, owner.name, owner.uid) };
+        return Whose::Anothers { owner: format!("owned by {} {}, uid {}", owner.kind, owner.name, owner.uid) };
     }
     let is_written =
         [IN_SYNC_ANNOTATION, GIVEN_EPOCH_ANNOTATION].iter().any(|name| lease.annotations().contains_key(*name));
@@ -114,8 +116,8 @@ fn whose(lease: &Lease) -> Whose {
     }
     let spec = lease.spec.clone().unwrap_or_default();
     match spec.holder_identity.filter(|holder| !holder.is_empty()) {
-        Some(holder) => Whose::Anothers { owner: format!("{holder} holds it") },
-        None if spec.lease_transitions.is_some() => Whose::Anothers { owner: "nobody holds it now".into() },
+        Some(holder) => Whose::Anothers { owner: format!("held by {holder}") },
+        None if spec.lease_transitions.is_some() => Whose::Anothers { owner: "currently not held".into() },
         None => Whose::Nobodys,
     }
 }

@@ -32,7 +32,7 @@ pub(crate) enum ReconcileError {
     Missing(#[from] Missing),
     #[error(transparent)]
     Invalid(#[from] InvalidCluster),
-    #[error("this operator cannot read it: {0}")]
+    #[error("this operator cannot parse the BrokerCluster; correct it or upgrade the operator: {0}")]
     Unreadable(Box<InvalidObject>),
     #[error(transparent)]
     Mistake(#[from] Mistake),

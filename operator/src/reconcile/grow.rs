@@ -35,11 +35,11 @@ impl Growth<'_> {
                 // It was deleted meanwhile; its pod's next one is made of the template.
                 Err(kube::Error::Api(status)) if status.code == 404 => {}
                 Err(error) if is_refusal(&error) => {
-                    grown.refused.get_or_insert_with(|| format!("{claim} cannot grow to {size}: {error}"));
+                    grown.refused.get_or_insert_with(|| format!("cannot expand {claim} to {size}: {error}"));
                 }
                 Err(source) => {
                     let (kind, name) = ("PersistentVolumeClaim".to_owned(), claim.clone());
-                    grown.failed = Some(ApplyError::Api { verb: "grow", kind, name, source: Box::new(source) });
+                    grown.failed = Some(ApplyError::Api { verb: "expand", kind, name, source: Box::new(source) });
                     break;
                 }
             }

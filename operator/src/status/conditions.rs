@@ -69,7 +69,7 @@ pub(super) fn standing(ready: &Verdict) -> Option<Verdict> {
 
 /// What only the brokers and the Lease show, where nobody looks.
 pub(super) fn unseen() -> Vec<Verdict> {
-    let message = "the operator looks at no broker before it can make something of the spec";
+    let message = "the operator does not monitor the brokers until the problem in the Ready condition is fixed";
     let kinds = ["Available", "Durable", "ControlPlaneReachable", RESOURCES_AVAILABLE];
     kinds.map(|kind| Verdict::new(kind, ConditionStatus::Unknown, "NotObserved", message.into())).into()
 }
@@ -84,20 +84,20 @@ fn control_plane_reachable(snapshot: &Snapshot<'_>) -> Verdict {
     use ConditionStatus::{False, True, Unknown};
     let verdict = |status, reason: &str, message| Verdict::new("ControlPlaneReachable", status, reason, message);
     let Register::Held(observed) = snapshot.register else {
-        return verdict(Unknown, "NoLease", "there is no Lease that anybody renews".into());
+        return verdict(Unknown, "NoLease", "the Lease is missing, blank or has not been read yet".into());
     };
     let Some(primary) = snapshot.serving() else {
-        return verdict(Unknown, "NoPrimary", "there is no primary that would renew its Lease".into());
+        return verdict(Unknown, "NoPrimary", "no primary is serving, so Lease renewals cannot be checked".into());
     };
     let since = snapshot.now.saturating_sub(observed.unchanged_since);
     if since <= observed.lease.duration() {
-        return verdict(True, "LeaseRenewed", "the primary renews its Lease".into());
+        return verdict(True, "LeaseRenewed", "the primary is renewing the Lease".into());
     }
     let name = primary.identity.as_ref().map(|identity| identity.name.clone()).unwrap_or_default();
     let seconds = observed.lease.duration().as_secs();
     let message = format!(
-        "{name} serves, and has not renewed its Lease for more than its {seconds} s: it goes on, and cannot take a replica that is \
-         lost out of the set"
+        "{name} has not renewed the Lease for more than {seconds} s. It keeps serving, but confirms stop if an \
+         in-sync backup fails: check its access to the API server"
     );
     verdict(False, "LeaseNotRenewed", message)
 }
@@ -107,15 +107,19 @@ fn available(snapshot: &Snapshot<'_>) -> Verdict {
     let verdict = |status, reason: &str, message| Verdict::new("Available", status, reason, message);
     if let (Some(lease), Some(_)) = (snapshot.lease(), snapshot.serving()) {
         let name = lease.holder().map(|holder| holder.name.to_string()).unwrap_or_default();
-        return verdict(True, "PrimaryServing", format!("{name} serves as primary of epoch {}", lease.epoch()));
+        return verdict(True, "PrimaryServing", format!("{name} is serving as primary of epoch {}", lease.epoch()));
     }
     if snapshot.cluster.orders.hibernated && snapshot.workload.pods == 0 {
-        return verdict(False, "Hibernated", "hibernation is on: there are no pods, and all data is kept".into());
+        return verdict(
+            False,
+            "Hibernated",
+            "the cluster is hibernated: it has no pods, and its volumes are kept".into(),
+        );
     }
     match snapshot.decision {
         Some(Decision::Blocked { reason }) => verdict(False, reason.kind(), blocked_text(reason, snapshot.epoch)),
         Some(Decision::Wait { reason: WaitReason::PrimaryHealthy { primary }, .. }) => {
-            verdict(False, "PrimaryStarting", format!("{} was elected and does not serve yet", primary.name))
+            verdict(False, "PrimaryStarting", format!("{} was elected and is not serving yet", primary.name))
         }
         Some(Decision::Wait { reason: reason @ WaitReason::LeaseUnread, .. }) => {
             verdict(Unknown, reason.kind(), reason.to_string())
@@ -124,7 +128,7 @@ fn available(snapshot: &Snapshot<'_>) -> Verdict {
         Some(Decision::Elect { .. } | Decision::Create { .. }) => {
             verdict(False, "Electing", "a primary is being elected".into())
         }
-        None => verdict(Unknown, "NotObserved", "the brokers have not been looked at yet".into()),
+        None => verdict(Unknown, "NotObserved", "the operator has not contacted the brokers yet".into()),
     }
 }
 
@@ -133,13 +137,15 @@ fn durable(snapshot: &Snapshot<'_>, available: &Verdict) -> Verdict {
     let verdict = |status, reason: &str, message| Verdict::new("Durable", status, reason, message);
     let (Some(lease), Some(primary)) = (snapshot.lease(), snapshot.serving()) else {
         let status = if available.status == Unknown { Unknown } else { False };
-        return verdict(status, "NoPrimary", "without a primary nothing is confirmed".into());
+        return verdict(status, "NoPrimary", "no primary is serving, so no messages are confirmed".into());
     };
     // What the primary goes by: it may not have taken up yet what the spec says now.
     let needed = primary.settings.as_ref().map_or(snapshot.cluster.min_in_sync.into(), |own| own.min_in_sync);
     let (in_sync, needed) = (lease.in_sync().len(), usize::try_from(needed).unwrap_or(usize::MAX));
     if in_sync < needed {
-        let message = format!("{in_sync} in sync, minInSync is {needed}: messages are taken and not confirmed");
+        let message = format!(
+            "{in_sync} in sync, minInSync is {needed}: publishers get no confirms until more replicas are in sync"
+        );
         return verdict(False, "BelowMinInSync", message);
     }
     if !primary.confirms_held.is_empty() {
@@ -158,12 +164,12 @@ fn ready(snapshot: &Snapshot<'_>, available: &Verdict) -> Verdict {
     }
     if cluster.orders.hibernated {
         return match snapshot.workload.pods {
-            0 => verdict(True, "Hibernated", "no pods, as ordered".into()),
+            0 => verdict(True, "Hibernated", "the cluster is hibernated and has no pods".into()),
             pods if cluster.orders.paused => {
-                let message = format!("hibernation is on, and reconciliation is paused: {pods} pods stay");
+                let message = format!("hibernation is requested, but reconciliation is paused: keeping {pods} pods");
                 verdict(False, "Paused", message)
             }
-            pods => verdict(False, "Scaling", format!("{pods} pods are on their way out")),
+            pods => verdict(False, "Scaling", format!("stopping {pods} pods for hibernation")),
         };
     }
     let wanted = i32::from(cluster.replicas);
@@ -184,14 +190,15 @@ fn ready(snapshot: &Snapshot<'_>, available: &Verdict) -> Verdict {
         return verdict(status, &available.reason, available.message.clone());
     }
     if cluster.orders.paused && snapshot.workload.is_behind {
-        return verdict(False, "Paused", "the spec has changed, and reconciliation is paused".into());
+        return verdict(False, "Paused", "spec changes are not applied while reconciliation is paused".into());
     }
     if snapshot.pods_held > cluster.replicas {
-        let message = format!("{} pods stay until {}", snapshot.pods_held, snapshot.held_for.unwrap_or(&HeldFor::Role));
+        let message =
+            format!("keeping {} pods until {}", snapshot.pods_held, snapshot.held_for.unwrap_or(&HeldFor::Role));
         return verdict(False, "Scaling", message);
     }
     if snapshot.workload.pods != wanted {
-        return verdict(False, "Scaling", format!("{} pods exist, {wanted} wanted", snapshot.workload.pods));
+        return verdict(False, "Scaling", format!("scaling from {} to {wanted} pods", snapshot.workload.pods));
     }
     let outdated = names.iter().find_map(|name| {
         let status = snapshot.seen(name)?.live_status(snapshot.now)?;
@@ -204,7 +211,11 @@ fn ready(snapshot: &Snapshot<'_>, available: &Verdict) -> Verdict {
         return verdict(False, reason, text);
     }
     if snapshot.workload.update_revision.is_none() {
-        return verdict(False, "Rolling", "the StatefulSet's controller has not seen the newest template yet".into());
+        return verdict(
+            False,
+            "Rolling",
+            "waiting for the StatefulSet controller to observe the latest pod template".into(),
+        );
     }
     let is_slow = |name: &String| snapshot.serving().is_some_and(|primary| primary.slow_backups.contains(name));
     let outside: Vec<String> = names
@@ -232,10 +243,10 @@ fn ready(snapshot: &Snapshot<'_>, available: &Verdict) -> Verdict {
         Some(format!("{name} still has {}", settings_difference(own, &wanted_settings)?))
     });
     if cluster.orders.paused && behind.is_some() {
-        return verdict(False, "Paused", "the spec has changed, and reconciliation is paused".into());
+        return verdict(False, "Paused", "spec changes are not applied while reconciliation is paused".into());
     }
     if let Some(behind) = behind {
-        let message = format!("{behind}; the kubelet brings a change to the pod within about a minute");
+        let message = format!("{behind}; the kubelet delivers new settings within about a minute");
         return verdict(False, "SettingsPending", message);
     }
     if !cluster.orders.fenced.is_empty() {
@@ -265,10 +276,10 @@ fn resources_available(snapshot: &Snapshot<'_>) -> Verdict {
         (true, true) => "MemoryAndDiskAlarm",
         (true, false) => "MemoryAlarm",
         (false, true) => "DiskAlarm",
-        (false, false) if heard == 0 => return verdict(Unknown, "NotObserved", "no broker is heard".into()),
+        (false, false) if heard == 0 => return verdict(Unknown, "NotObserved", "no broker is reachable".into()),
         (false, false) => return verdict(True, "NoAlarm", "no replica is low on memory or disk".into()),
     };
     let blocked = snapshot.serving().is_some_and(|primary| !primary.publishers_blocked.is_empty());
-    let consequence = if blocked { "; publishers wait" } else { "" };
+    let consequence = if blocked { "; publishers are blocked" } else { "" };
     verdict(False, reason, format!("{}{consequence}", texts.join("; ")))
 }

@@ -292,7 +292,7 @@ impl Snapshot<'_> {
 pub(crate) fn blocked_text(reason: &BlockedReason, epoch: u64) -> String {
     match reason {
         BlockedReason::NoMemberLeft { .. } | BlockedReason::RecoveryUnsafe { .. } => {
-            format!("{reason} to {epoch}, the epoch it is about")
+            format!("{reason}. The annotation's value must be the current epoch, {epoch}")
         }
         _ => reason.to_string(),
     }
@@ -311,7 +311,7 @@ fn replica_status(snapshot: &Snapshot<'_>, name: &str) -> ReplicaStatus {
     let own_words = status.map(|status| status.message.as_str()).filter(|message| !message.is_empty());
     let message = seen.and_then(|seen| seen.pod.as_ref()).and_then(|pod| pod.trouble.as_deref()).or(own_words);
     let message = message.or_else(|| seen.and_then(|seen| seen.refused.as_deref())).map(str::to_owned);
-    let alarms = status.and_then(|status| status.alarms).map(|alarms| alarms.describe("it").join("; "));
+    let alarms = status.and_then(|status| status.alarms).map(|alarms| alarms.describe("this replica").join("; "));
     ReplicaStatus {
         name: name.to_owned(),
         role,

@@ -88,11 +88,11 @@ fn a_replica_of_a_build_that_is_too_old_is_named_with_the_cure() {
     };
     case.scene.observed.handle_status(&name(2), status, true, case.scene.now).unwrap();
     case.check(expect![[r#"
-        Available True PrimaryServing: orders-0 serves as primary of epoch 1
+        Available True PrimaryServing: orders-0 is serving as primary of epoch 1
         Ready False UpgradeNeeded: orders-2: this build knows versions 1 to 2, the cluster is at version 3: upgrade it
         Durable True InSync: 3 replicas hold every confirmed message, minInSync is 2
         Progressing True UpgradeNeeded: orders-2: this build knows versions 1 to 2, the cluster is at version 3: upgrade it
-        ControlPlaneReachable True LeaseRenewed: the primary renews its Lease
+        ControlPlaneReachable True LeaseRenewed: the primary is renewing the Lease
         ResourcesAvailable True NoAlarm: no replica is low on memory or disk
         Reconciling True UpgradeNeeded: orders-2: this build knows versions 1 to 2, the cluster is at version 3: upgrade it
     "#]]);
@@ -110,13 +110,13 @@ fn settings_that_a_broker_has_not_taken_up_are_said() {
     };
     case.scene.observed.handle_status(&name(0), status, false, case.scene.now).unwrap();
     case.check(expect![[r#"
-        Available True PrimaryServing: orders-0 serves as primary of epoch 1
-        Ready False SettingsPending: orders-0 still has minInSync 1 instead of 2; the kubelet brings a change to the pod within about a minute
+        Available True PrimaryServing: orders-0 is serving as primary of epoch 1
+        Ready False SettingsPending: orders-0 still has minInSync 1 instead of 2; the kubelet delivers new settings within about a minute
         Durable True InSync: 3 replicas hold every confirmed message, minInSync is 1
-        Progressing True SettingsPending: orders-0 still has minInSync 1 instead of 2; the kubelet brings a change to the pod within about a minute
-        ControlPlaneReachable True LeaseRenewed: the primary renews its Lease
+        Progressing True SettingsPending: orders-0 still has minInSync 1 instead of 2; the kubelet delivers new settings within about a minute
+        ControlPlaneReachable True LeaseRenewed: the primary is renewing the Lease
         ResourcesAvailable True NoAlarm: no replica is low on memory or disk
-        Reconciling True SettingsPending: orders-0 still has minInSync 1 instead of 2; the kubelet brings a change to the pod within about a minute
+        Reconciling True SettingsPending: orders-0 still has minInSync 1 instead of 2; the kubelet delivers new settings within about a minute
     "#]]);
     case.cluster.orders.paused = true;
     let ready = case.assess(None, 0).conditions.into_iter().find(|condition| condition.kind == "Ready").unwrap();
@@ -127,11 +127,11 @@ fn settings_that_a_broker_has_not_taken_up_are_said() {
 fn all_is_well() {
     let case = Case::new();
     case.check(expect![[r#"
-        Available True PrimaryServing: orders-0 serves as primary of epoch 1
+        Available True PrimaryServing: orders-0 is serving as primary of epoch 1
         Ready True AsSpecified: 3 replicas, all in sync
         Durable True InSync: 3 replicas hold every confirmed message, minInSync is 2
         Progressing False AsSpecified: 3 replicas, all in sync
-        ControlPlaneReachable True LeaseRenewed: the primary renews its Lease
+        ControlPlaneReachable True LeaseRenewed: the primary is renewing the Lease
         ResourcesAvailable True NoAlarm: no replica is low on memory or disk
     "#]]);
     let status = case.assess(None, 0);
@@ -147,9 +147,9 @@ fn the_primary_is_lost() {
     case.check(expect![[r#"
         Available False PrimaryStillHeard: orders-1 still hears primary orders-0
         Ready False PrimaryStillHeard: orders-1 still hears primary orders-0
-        Durable False NoPrimary: without a primary nothing is confirmed
+        Durable False NoPrimary: no primary is serving, so no messages are confirmed
         Progressing True PrimaryStillHeard: orders-1 still hears primary orders-0
-        ControlPlaneReachable Unknown NoPrimary: there is no primary that would renew its Lease
+        ControlPlaneReachable Unknown NoPrimary: no primary is serving, so Lease renewals cannot be checked
         ResourcesAvailable True NoAlarm: no replica is low on memory or disk
         Reconciling True PrimaryStillHeard: orders-1 still hears primary orders-0
     "#]]);
@@ -160,13 +160,13 @@ fn an_elected_primary_that_does_not_serve_yet() {
     let mut case = Case::new();
     case.scene.hear(0, 1, wire::Role::Backup, None);
     case.check(expect![[r#"
-        Available False PrimaryStarting: orders-0 was elected and does not serve yet
-        Ready False PrimaryStarting: orders-0 was elected and does not serve yet
-        Durable False NoPrimary: without a primary nothing is confirmed
-        Progressing True PrimaryStarting: orders-0 was elected and does not serve yet
-        ControlPlaneReachable Unknown NoPrimary: there is no primary that would renew its Lease
+        Available False PrimaryStarting: orders-0 was elected and is not serving yet
+        Ready False PrimaryStarting: orders-0 was elected and is not serving yet
+        Durable False NoPrimary: no primary is serving, so no messages are confirmed
+        Progressing True PrimaryStarting: orders-0 was elected and is not serving yet
+        ControlPlaneReachable Unknown NoPrimary: no primary is serving, so Lease renewals cannot be checked
         ResourcesAvailable True NoAlarm: no replica is low on memory or disk
-        Reconciling True PrimaryStarting: orders-0 was elected and does not serve yet
+        Reconciling True PrimaryStarting: orders-0 was elected and is not serving yet
     "#]]);
 }
 
@@ -177,11 +177,11 @@ fn confirms_are_held() {
     held.confirms_held = "the API server does not answer, so lost orders-2 cannot leave the set".into();
     case.scene.observed.handle_status(&name(0), held, false, case.scene.now).unwrap();
     case.check(expect![[r#"
-        Available True PrimaryServing: orders-0 serves as primary of epoch 1
+        Available True PrimaryServing: orders-0 is serving as primary of epoch 1
         Ready True AsSpecified: 3 replicas, all in sync
         Durable False ConfirmsHeld: the API server does not answer, so lost orders-2 cannot leave the set
         Progressing False AsSpecified: 3 replicas, all in sync
-        ControlPlaneReachable True LeaseRenewed: the primary renews its Lease
+        ControlPlaneReachable True LeaseRenewed: the primary is renewing the Lease
         ResourcesAvailable True NoAlarm: no replica is low on memory or disk
     "#]]);
 }
@@ -191,11 +191,11 @@ fn below_min_in_sync() {
     let mut case = Case::new();
     case.cluster.min_in_sync = 4;
     case.check(expect![[r#"
-        Available True PrimaryServing: orders-0 serves as primary of epoch 1
+        Available True PrimaryServing: orders-0 is serving as primary of epoch 1
         Ready True AsSpecified: 3 replicas, all in sync
-        Durable False BelowMinInSync: 3 in sync, minInSync is 4: messages are taken and not confirmed
+        Durable False BelowMinInSync: 3 in sync, minInSync is 4: publishers get no confirms until more replicas are in sync
         Progressing False AsSpecified: 3 replicas, all in sync
-        ControlPlaneReachable True LeaseRenewed: the primary renews its Lease
+        ControlPlaneReachable True LeaseRenewed: the primary is renewing the Lease
         ResourcesAvailable True NoAlarm: no replica is low on memory or disk
     "#]]);
 }
@@ -219,15 +219,18 @@ fn a_backup_is_low_on_disk() {
     primary.publishers_blocked = "orders-1 is low on disk: 80 MB free, watermark 107 MB".into();
     case.scene.observed.handle_status(&name(0), primary, false, case.scene.now).unwrap();
     case.check(expect![[r#"
-        Available True PrimaryServing: orders-0 serves as primary of epoch 1
+        Available True PrimaryServing: orders-0 is serving as primary of epoch 1
         Ready True AsSpecified: 3 replicas, all in sync
         Durable True InSync: 3 replicas hold every confirmed message, minInSync is 2
         Progressing False AsSpecified: 3 replicas, all in sync
-        ControlPlaneReachable True LeaseRenewed: the primary renews its Lease
-        ResourcesAvailable False DiskAlarm: orders-1 is low on disk: 80 MB free, watermark 107 MB; publishers wait
+        ControlPlaneReachable True LeaseRenewed: the primary is renewing the Lease
+        ResourcesAvailable False DiskAlarm: orders-1 is low on disk: 80 MB free, watermark 107 MB; publishers are blocked
     "#]]);
     let short = case.assess(Some(&well), 0);
-    assert_eq!(short.replica_statuses[1].message.as_deref(), Some("it is low on disk: 80 MB free, watermark 107 MB"));
+    assert_eq!(
+        short.replica_statuses[1].message.as_deref(),
+        Some("this replica is low on disk: 80 MB free, watermark 107 MB")
+    );
     let message = &condition(&short, "ResourcesAvailable").message;
     assert_eq!(alarms_turned(Some(&well), &short), Some(Turned::On { reason: "DiskAlarm", message }));
     assert_eq!(alarms_turned(None, &short), Some(Turned::On { reason: "DiskAlarm", message }));
@@ -265,7 +268,7 @@ fn nobody_is_left_to_elect() {
     let status = case.assess(None, 0);
     let available = &status.conditions[0];
     assert_eq!(available.reason, "NoInSyncMemberLeft");
-    expect!["orders-0 came back with another store, so primary orders-0/00000000000000000000000000000001/0000000000000001 is no more; nobody is left who had every confirmed message: orders-0 lost store 00000000000000000000000000000001 and came back with 0000000000000000000000000000000f, orders-1 lost store 00000000000000000000000000000002 and came back with 0000000000000000000000000000000f, orders-2 lost store 00000000000000000000000000000003 and came back with 0000000000000000000000000000000f. Bring one back with its store, or, to go on with what the other replicas have, set the annotation understudy.dev/force-recovery to 1, the epoch it is about"].assert_eq(&available.message);
+    expect!["orders-0 came back with another store, so primary orders-0/00000000000000000000000000000001/0000000000000001 is no more; nobody is left who had every confirmed message: orders-0 lost store 00000000000000000000000000000001 and came back with 0000000000000000000000000000000f, orders-1 lost store 00000000000000000000000000000002 and came back with 0000000000000000000000000000000f, orders-2 lost store 00000000000000000000000000000003 and came back with 0000000000000000000000000000000f. Bring one back with its store, or, to go on with what the other replicas have, set the annotation understudy.dev/force-recovery. The annotation's value must be the current epoch, 1"].assert_eq(&available.message);
 }
 
 #[test]
@@ -274,11 +277,11 @@ fn a_quota_shows_with_its_own_words() {
     case.workload.pods = 2;
     case.workload.pods_refused = Some("pods \"orders-2\" is forbidden: exceeded quota: small".into());
     case.check(expect![[r#"
-        Available True PrimaryServing: orders-0 serves as primary of epoch 1
+        Available True PrimaryServing: orders-0 is serving as primary of epoch 1
         Ready False PodsRefused: 2 of 3 pods exist: pods "orders-2" is forbidden: exceeded quota: small
         Durable True InSync: 3 replicas hold every confirmed message, minInSync is 2
         Progressing False PodsRefused: 2 of 3 pods exist: pods "orders-2" is forbidden: exceeded quota: small
-        ControlPlaneReachable True LeaseRenewed: the primary renews its Lease
+        ControlPlaneReachable True LeaseRenewed: the primary is renewing the Lease
         ResourcesAvailable True NoAlarm: no replica is low on memory or disk
         Stalled True PodsRefused: 2 of 3 pods exist: pods "orders-2" is forbidden: exceeded quota: small
     "#]]);
@@ -291,11 +294,11 @@ fn a_bad_image_shows_and_the_primary_serves() {
     case.scene.observed.handle_pod(&name(2), PodFacts { trouble, ..pod("p2", "c2") });
     case.rollout = RolloutStep::Wait { outdated: 2, reason: RolloutWait::NotInSync(vec![name(2)]) };
     case.check(expect![[r#"
-        Available True PrimaryServing: orders-0 serves as primary of epoch 1
+        Available True PrimaryServing: orders-0 is serving as primary of epoch 1
         Ready False PodFailing: orders-2: ErrImagePull: no such image
         Durable True InSync: 3 replicas hold every confirmed message, minInSync is 2
         Progressing False PodFailing: orders-2: ErrImagePull: no such image
-        ControlPlaneReachable True LeaseRenewed: the primary renews its Lease
+        ControlPlaneReachable True LeaseRenewed: the primary is renewing the Lease
         ResourcesAvailable True NoAlarm: no replica is low on memory or disk
         Stalled True PodFailing: orders-2: ErrImagePull: no such image
     "#]]);
@@ -308,24 +311,24 @@ fn not_ready_while_rolling() {
     let mut case = Case::new();
     case.rollout = RolloutStep::Wait { outdated: 2, reason: RolloutWait::NotInSync(vec![name(2)]) };
     case.check(expect![[r#"
-        Available True PrimaryServing: orders-0 serves as primary of epoch 1
+        Available True PrimaryServing: orders-0 is serving as primary of epoch 1
         Ready False Rolling: 2 outdated; waiting for orders-2 to be in sync
         Durable True InSync: 3 replicas hold every confirmed message, minInSync is 2
         Progressing True Rolling: 2 outdated; waiting for orders-2 to be in sync
-        ControlPlaneReachable True LeaseRenewed: the primary renews its Lease
+        ControlPlaneReachable True LeaseRenewed: the primary is renewing the Lease
         ResourcesAvailable True NoAlarm: no replica is low on memory or disk
         Reconciling True Rolling: 2 outdated; waiting for orders-2 to be in sync
     "#]]);
     case.rollout = RolloutStep::Done;
     case.workload.update_revision = None;
     case.check(expect![[r#"
-        Available True PrimaryServing: orders-0 serves as primary of epoch 1
-        Ready False Rolling: the StatefulSet's controller has not seen the newest template yet
+        Available True PrimaryServing: orders-0 is serving as primary of epoch 1
+        Ready False Rolling: waiting for the StatefulSet controller to observe the latest pod template
         Durable True InSync: 3 replicas hold every confirmed message, minInSync is 2
-        Progressing True Rolling: the StatefulSet's controller has not seen the newest template yet
-        ControlPlaneReachable True LeaseRenewed: the primary renews its Lease
+        Progressing True Rolling: waiting for the StatefulSet controller to observe the latest pod template
+        ControlPlaneReachable True LeaseRenewed: the primary is renewing the Lease
         ResourcesAvailable True NoAlarm: no replica is low on memory or disk
-        Reconciling True Rolling: the StatefulSet's controller has not seen the newest template yet
+        Reconciling True Rolling: waiting for the StatefulSet controller to observe the latest pod template
     "#]]);
 }
 
@@ -362,11 +365,11 @@ fn a_backup_with_a_new_disk_catches_up() {
     fresh.durable = 40;
     case.scene.observed.handle_status(&name(2), fresh, true, case.scene.now).unwrap();
     case.check(expect![[r#"
-        Available True PrimaryServing: orders-0 serves as primary of epoch 1
+        Available True PrimaryServing: orders-0 is serving as primary of epoch 1
         Ready False NotInSync: not in sync: orders-2 (CatchingUp)
         Durable True InSync: 3 replicas hold every confirmed message, minInSync is 2
         Progressing True NotInSync: not in sync: orders-2 (CatchingUp)
-        ControlPlaneReachable True LeaseRenewed: the primary renews its Lease
+        ControlPlaneReachable True LeaseRenewed: the primary is renewing the Lease
         ResourcesAvailable True NoAlarm: no replica is low on memory or disk
         Reconciling True NotInSync: not in sync: orders-2 (CatchingUp)
     "#]]);
@@ -384,11 +387,11 @@ fn a_spec_that_cannot_be_brought_about_says_so_and_the_primary_serves() {
     let mut case = Case::new();
     case.problem = Some(Problem { reason: "InvalidSpec", message: "spec.replicas is 0: choose 1 to 9".into() });
     case.check(expect![[r#"
-        Available True PrimaryServing: orders-0 serves as primary of epoch 1
+        Available True PrimaryServing: orders-0 is serving as primary of epoch 1
         Ready False InvalidSpec: spec.replicas is 0: choose 1 to 9
         Durable True InSync: 3 replicas hold every confirmed message, minInSync is 2
         Progressing False InvalidSpec: spec.replicas is 0: choose 1 to 9
-        ControlPlaneReachable True LeaseRenewed: the primary renews its Lease
+        ControlPlaneReachable True LeaseRenewed: the primary is renewing the Lease
         ResourcesAvailable True NoAlarm: no replica is low on memory or disk
         Stalled True InvalidSpec: spec.replicas is 0: choose 1 to 9
     "#]]);
@@ -399,10 +402,10 @@ fn a_cluster_that_was_never_made_says_why_once() {
     let problem = Problem { reason: "InvalidSpec", message: "spec.replicas is 0".into() };
     let first = assess_problem(Some(4), None, &problem, &Timestamp::from_unix_ms(1));
     expect![[r#"
-        Available Unknown NotObserved: the operator looks at no broker before it can make something of the spec
-        Durable Unknown NotObserved: the operator looks at no broker before it can make something of the spec
-        ControlPlaneReachable Unknown NotObserved: the operator looks at no broker before it can make something of the spec
-        ResourcesAvailable Unknown NotObserved: the operator looks at no broker before it can make something of the spec
+        Available Unknown NotObserved: the operator does not monitor the brokers until the problem in the Ready condition is fixed
+        Durable Unknown NotObserved: the operator does not monitor the brokers until the problem in the Ready condition is fixed
+        ControlPlaneReachable Unknown NotObserved: the operator does not monitor the brokers until the problem in the Ready condition is fixed
+        ResourcesAvailable Unknown NotObserved: the operator does not monitor the brokers until the problem in the Ready condition is fixed
         Ready False InvalidSpec: spec.replicas is 0
         Stalled True InvalidSpec: spec.replicas is 0
     "#]].assert_eq(&conditions(&first));
@@ -502,13 +505,13 @@ fn orders_are_told() {
     case.cluster.orders.hibernated = true;
     (case.cluster.orders.paused, case.workload.is_behind) = (true, true);
     case.check(expect![[r#"
-        Available True PrimaryServing: orders-0 serves as primary of epoch 1
-        Ready False Paused: hibernation is on, and reconciliation is paused: 3 pods stay
+        Available True PrimaryServing: orders-0 is serving as primary of epoch 1
+        Ready False Paused: hibernation is requested, but reconciliation is paused: keeping 3 pods
         Durable True InSync: 3 replicas hold every confirmed message, minInSync is 2
-        Progressing True Paused: hibernation is on, and reconciliation is paused: 3 pods stay
-        ControlPlaneReachable True LeaseRenewed: the primary renews its Lease
+        Progressing True Paused: hibernation is requested, but reconciliation is paused: keeping 3 pods
+        ControlPlaneReachable True LeaseRenewed: the primary is renewing the Lease
         ResourcesAvailable True NoAlarm: no replica is low on memory or disk
-        Reconciling True Paused: hibernation is on, and reconciliation is paused: 3 pods stay
+        Reconciling True Paused: hibernation is requested, but reconciliation is paused: keeping 3 pods
     "#]]);
     case.cluster.orders.paused = false;
     case.workload.pods = 0;
@@ -516,22 +519,22 @@ fn orders_are_told() {
         case.scene.observed.handle_lost(&name(ordinal), Loss::Reset, case.scene.now);
     }
     case.check(expect![[r#"
-        Available False Hibernated: hibernation is on: there are no pods, and all data is kept
-        Ready True Hibernated: no pods, as ordered
-        Durable False NoPrimary: without a primary nothing is confirmed
-        Progressing False Hibernated: no pods, as ordered
-        ControlPlaneReachable Unknown NoPrimary: there is no primary that would renew its Lease
-        ResourcesAvailable Unknown NotObserved: no broker is heard
+        Available False Hibernated: the cluster is hibernated: it has no pods, and its volumes are kept
+        Ready True Hibernated: the cluster is hibernated and has no pods
+        Durable False NoPrimary: no primary is serving, so no messages are confirmed
+        Progressing False Hibernated: the cluster is hibernated and has no pods
+        ControlPlaneReachable Unknown NoPrimary: no primary is serving, so Lease renewals cannot be checked
+        ResourcesAvailable Unknown NotObserved: no broker is reachable
     "#]]);
     let mut case = Case::new();
     case.cluster.orders.fenced = ["orders-2".to_owned()].into();
     case.scene.observed.handle_pod_deleted(&name(2));
     case.check(expect![[r#"
-        Available True PrimaryServing: orders-0 serves as primary of epoch 1
+        Available True PrimaryServing: orders-0 is serving as primary of epoch 1
         Ready True Fenced: fenced: orders-2; all others are in sync
         Durable True InSync: 3 replicas hold every confirmed message, minInSync is 2
         Progressing False Fenced: fenced: orders-2; all others are in sync
-        ControlPlaneReachable True LeaseRenewed: the primary renews its Lease
+        ControlPlaneReachable True LeaseRenewed: the primary is renewing the Lease
         ResourcesAvailable True NoAlarm: no replica is low on memory or disk
     "#]]);
 }
@@ -545,11 +548,11 @@ fn a_primary_that_does_not_reach_the_api_server_is_told_of() {
     case.scene.hear(1, 1, wire::Role::Backup, hearing(None));
     case.scene.hear(2, 1, wire::Role::Backup, hearing(None));
     case.check(expect![[r#"
-        Available True PrimaryServing: orders-0 serves as primary of epoch 1
+        Available True PrimaryServing: orders-0 is serving as primary of epoch 1
         Ready True AsSpecified: 3 replicas, all in sync
         Durable True InSync: 3 replicas hold every confirmed message, minInSync is 2
         Progressing False AsSpecified: 3 replicas, all in sync
-        ControlPlaneReachable False LeaseNotRenewed: orders-0 serves, and has not renewed its Lease for more than its 5 s: it goes on, and cannot take a replica that is lost out of the set
+        ControlPlaneReachable False LeaseNotRenewed: orders-0 has not renewed the Lease for more than 5 s. It keeps serving, but confirms stop if an in-sync backup fails: check its access to the API server
         ResourcesAvailable True NoAlarm: no replica is low on memory or disk
     "#]]);
 }
@@ -602,10 +605,10 @@ fn a_held_scale_down_says_for_what() {
     let told = ready(&case);
     assert_eq!(
         (told.reason.as_str(), told.message.as_str()),
-        ("Scaling", "3 pods stay until the role is with one that the spec has")
+        ("Scaling", "keeping 3 pods until one of the remaining pods is the primary")
     );
     case.held_for = Some(HeldFor::InSync { needed: 2, min_in_sync: 1, lacking: vec![name(1)] });
     let told = ready(&case);
     assert_eq!(told.reason, "Scaling");
-    expect!["3 pods stay until 2 of those that the spec has are in sync (not in sync: orders-1); one that is fenced is not waited for, unless minInSync (1) needs it"].assert_eq(&told.message);
+    expect!["keeping 3 pods until 2 of the remaining pods are in sync (not in sync: orders-1); fenced pods are skipped unless minInSync (1) requires them"].assert_eq(&told.message);
 }

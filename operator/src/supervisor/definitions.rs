@@ -83,7 +83,7 @@ impl Definitions {
                 }
             }
             Err(error) => {
-                let text = format!("not a valid definitions file: {error}");
+                let text = format!("not a valid definitions file, so nothing was imported: {error}");
                 cx.events.warning("DefinitionsRefused", "Import", text.clone());
                 self.is_outdated = false;
                 self.last = Some(DefinitionsStatus {
@@ -115,7 +115,7 @@ impl Definitions {
                 (self.last, self.is_outdated) = (Some(summarize(hash, report)), false);
             }
             Err(why) => {
-                tracing::warn!(cluster = %cx.cluster().name, why, "definitions not imported");
+                tracing::warn!(cluster = %cx.cluster().name, why, "failed to import the definitions; retrying");
                 self.retry_at = cx.now() + RETRY_AFTER;
             }
         }

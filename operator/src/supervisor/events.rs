@@ -53,15 +53,21 @@ impl EventPublisher {
     }
 
     fn publish(&self, type_: EventType, reason: &str, action: &str, note: String) {
-        tracing::info!(cluster = self.cluster.name, namespace = self.cluster.namespace, reason, note, "event");
+        tracing::info!(
+            cluster = self.cluster.name,
+            namespace = self.cluster.namespace,
+            reason,
+            note,
+            "publishing an event"
+        );
         let note: String = note.chars().take(MAX_NOTE_CHARS).collect();
         let (recorder, cluster) = (self.recorder(&note), self.cluster.clone());
         let event = Event { type_, reason: reason.into(), note: Some(note), action: action.into(), secondary: None };
         tokio::spawn(async move {
             match timeout(PUBLISH_TIMEOUT, recorder.publish(&event, &cluster)).await {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::debug!(%error, "event not published"),
-                Err(_) => tracing::debug!("event not published: no answer"),
+                Ok(Err(error)) => tracing::debug!(%error, "failed to publish an event"),
+                Err(_) => tracing::debug!("timed out publishing an event"),
             }
         });
     }

@@ -40,8 +40,8 @@ impl Fencing {
             if !is_sent && peers.send(name, Command::Fence(wire::FenceRequest { fenced })) {
                 self.sent_at.insert(name.clone(), now);
                 let (reason, note) = match fenced {
-                    true => ("Fenced", format!("{name} is kept out: it leaves the set and takes part in nothing")),
-                    false => ("Unfenced", format!("{name} may take part again")),
+                    true => ("Fenced", format!("fencing {name}: it leaves the in-sync set and cannot be elected")),
+                    false => ("Unfenced", format!("unfencing {name}: it can rejoin the in-sync set")),
                 };
                 cx.events.normal(reason, "Fence", note);
             }
@@ -49,8 +49,8 @@ impl Fencing {
         let leaving = leaving(cx, observer);
         let is_refused = primary_waits && cx.replicas().all(|name| leaving.contains_key(&name));
         if is_refused && !self.is_refused {
-            let note =
-                "the primary stays: all replicas are fenced or on cordoned nodes, and nobody could take its role";
+            let note = "cannot fence the primary, because no other replica can take over: it keeps serving until you \
+                add or unfence a replica, or uncordon a node";
             cx.events.warning("FenceRefused", "Fence", note.into());
         }
         self.is_refused = is_refused;

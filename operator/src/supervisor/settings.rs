@@ -48,7 +48,8 @@ impl SettingsRefresh {
             let (api, cluster) = (cx.api::<Pod>(), cx.cluster().name.clone());
             jobs.push(async move {
                 if let Err(error) = api.patch(pod.as_str(), &PatchParams::default(), &Patch::Merge(patch)).await {
-                    tracing::debug!(%cluster, %pod, %error, "the kubelet takes its time with the settings");
+                    tracing::debug!(%cluster, %pod, %error,
+                        "failed to annotate the pod; new settings may take a minute to reach it");
                 }
             });
         }

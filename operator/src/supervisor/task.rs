@@ -131,7 +131,7 @@ impl Supervisor {
                 Some(event) = pods.next() => self.observer.handle_pod_event(&self.cx, event),
                 Some(done) = self.jobs.join_next() => match done {
                     Ok(done) => self.handle_done(done),
-                    Err(error) => tracing::error!(%error, "a job has failed"),
+                    Err(error) => tracing::error!(%error, "a background task panicked; please report this as a bug"),
                 },
                 changed = assignments.changed() => {
                     if changed.is_err() {
@@ -262,7 +262,8 @@ impl Supervisor {
         match kind {
             PeerEventKind::Status { status, first } => match self.observer.handle_status(&name, *status, first, at) {
                 Err(error) => {
-                    tracing::warn!(cluster = %cx.cluster().name, %name, %error, "a broker's status makes no sense");
+                    tracing::warn!(cluster = %cx.cluster().name, %name, %error,
+                        "ignoring an invalid status report from a broker");
                 }
                 Ok(changed) => {
                     if first {
@@ -272,7 +273,8 @@ impl Supervisor {
                 }
             },
             PeerEventKind::Lost { how, why } => {
-                tracing::debug!(cluster = %cx.cluster().name, %name, ?how, why, "stream lost");
+                tracing::debug!(cluster = %cx.cluster().name, %name, ?how, why,
+                    "lost a broker's status stream; reconnecting");
                 self.observer.handle_lost(&name, how, at);
             }
             PeerEventKind::HibernationPrepared => self.hibernation.handle_reply(name),
@@ -287,7 +289,7 @@ impl Supervisor {
         match stored {
             Ok(stored) => self.observer.handle_lease(cx.now(), stored),
             Err(error) => {
-                tracing::warn!(cluster = %cx.cluster().name, %error, "Lease");
+                tracing::warn!(cluster = %cx.cluster().name, %error, "failed to read the cluster's Lease");
                 return;
             }
         }

@@ -105,7 +105,8 @@ impl Stage {
     }
 
     fn expect_switchover(&mut self) {
-        let change = ExpectedChange { epoch: Epoch(2), reason: "Switchover", why: "asked for by a person".into() };
+        let change =
+            ExpectedChange { epoch: Epoch(2), reason: "Switchover", why: "requested by an administrator".into() };
         self.task.changes.expect_switchover(change);
     }
 

@@ -237,7 +237,7 @@ async fn what_belongs_to_another_cluster_of_the_name_is_left_alone() {
     reconcile(&api, "u-2", json!({})).await.unwrap();
     api.take_writes();
     let error = reconcile(&api, "u-1", json!({"replicas": 1})).await.unwrap_err();
-    expect!["ServiceAccount orders-broker exists and belongs to something else (BrokerCluster orders, uid u-2): rename the cluster, or remove that object"]
+    expect!["ServiceAccount orders-broker exists and does not belong to this cluster (owned by BrokerCluster orders, uid u-2): rename the cluster or remove that object"]
         .assert_eq(&error.to_string());
     assert_eq!(api.take_writes(), Vec::<String>::new());
 }
@@ -388,7 +388,10 @@ async fn back_from_an_issuer_to_a_certificate_of_ones_own() {
     // Anybody else's is left.
     api.put(secret, left(json!({"cert-manager.io/certificate-name": "theirs"})));
     let (_, failures) = reconcile_on(&api, json!({"clients": {"tls": {}}})).await;
-    assert!(failures[0].contains("Secret orders-client-tls exists and belongs to something else"), "{failures:?}");
+    assert!(
+        failures[0].contains("Secret orders-client-tls exists and does not belong to this cluster"),
+        "{failures:?}"
+    );
 }
 
 /// A pod that mounts a Secret which is not there yet says nothing; so none is made.

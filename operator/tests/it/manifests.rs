@@ -121,7 +121,7 @@ fn the_chart_has_the_crd_and_the_rules() {
 #[ignore = "needs kustomize"]
 fn the_one_file_is_what_kustomize_makes() {
     let text = format!(
-        "# All of it: kubectl apply --server-side -f install.yaml\n# Generated from manifests/base by `make manifests`; do not edit.\n{}",
+        "# Installs the CRD and the operator: kubectl apply --server-side -f install.yaml\n# Generated from manifests/base by `make manifests`; do not edit.\n{}",
         kustomized("base")
     );
     expect_file![manifests().join("install.yaml")].assert_eq(&text);

@@ -206,7 +206,10 @@ fn volumes_that_are_on_their_way_are_told() {
         built(serde_json::json!({"storage": {"size": "10Gi"}}), &observed).resizing
     };
     let text = resizing("8Gi");
-    assert_eq!(text.as_deref(), Some("data-orders-0 has 8Gi of 10Gi, FileSystemResizePending: waiting for the node"));
+    assert_eq!(
+        text.as_deref(),
+        Some("data-orders-0 is expanding from 8Gi to 10Gi, FileSystemResizePending: waiting for the node")
+    );
     assert_eq!(resizing("10Gi"), None);
 }
 

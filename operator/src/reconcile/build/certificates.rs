@@ -49,11 +49,11 @@ const KEY: &str = "tls.key";
 
 #[derive(Debug, thiserror::Error)]
 pub enum CertificateError {
-    #[error("cannot make a certificate: {0}")]
+    #[error("cannot generate a certificate: {0}")]
     Make(#[from] rcgen::Error),
-    #[error("Secret {secret}: {key} is absent or not text in PEM; delete the Secret to have new certificates made")]
+    #[error("Secret {secret}: {key} is missing or is not valid PEM; delete the Secret to have it regenerated")]
     Unreadable { secret: String, key: &'static str },
-    #[error("cannot write a date: {0}")]
+    #[error("cannot format a certificate's renewal time: {0}")]
     Date(#[from] time::error::Format),
 }
 
@@ -419,7 +419,7 @@ mod tests {
         let observed = Observed { authority_secret: Some(damaged), ..Observed::default() };
         let error = build(&cluster(), &observed, day(1)).err().unwrap();
         expect_test::expect![
-            "Secret orders-ca: ca.key is absent or not text in PEM; delete the Secret to have new certificates made"
+            "Secret orders-ca: ca.key is missing or is not valid PEM; delete the Secret to have it regenerated"
         ]
         .assert_eq(&error.to_string());
     }

@@ -21,10 +21,11 @@ const PASSWORD_CHARS: usize = 32;
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialError {
     #[error(
-        "Secret {secret}: {key} is absent, empty, neither UTF-8 nor UTF-16, or has several lines; set it, or delete the Secret to have a new one made"
+        "Secret {secret}: {key} must be one non-empty line of UTF-8 or UTF-16 text; correct it, or delete the Secret \
+         if the operator generated it"
     )]
     Unusable { secret: String, key: &'static str },
-    #[error("Secret {secret}: the user's name holds a ':', which ends a name in the users file; choose another")]
+    #[error("Secret {secret}: username contains ':', which is the separator in the users file; choose another name")]
     Colon { secret: String },
     #[error("cannot hash a password: {0}")]
     Hash(String),

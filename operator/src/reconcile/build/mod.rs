@@ -87,7 +87,7 @@ pub enum BuildError {
     Certificate(#[from] CertificateError),
     #[error(transparent)]
     Credential(#[from] CredentialError),
-    #[error("spec.podTemplate makes no pod template of what it is laid over: {source}")]
+    #[error("merging spec.podTemplate produces an invalid pod template: {source}")]
     PodTemplate { source: serde_json::Error },
     #[error("cannot encode {kind}: {source}")]
     Encode { kind: String, source: serde_json::Error },

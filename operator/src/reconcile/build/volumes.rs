@@ -43,7 +43,7 @@ fn under_way(claim: &PersistentVolumeClaim) -> Option<String> {
         }
     });
     let name = claim.metadata.name.clone().unwrap_or_default();
-    Some(format!("{name} has {has} of {wanted}{}", told.collect::<String>()))
+    Some(format!("{name} is expanding from {has} to {wanted}{}", told.collect::<String>()))
 }
 
 fn own_claims<'a>(

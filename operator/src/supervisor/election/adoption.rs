@@ -39,7 +39,7 @@ impl LeaseAdoption {
         self.job.finish();
         self.has_owner = result.is_ok();
         if let Err(error) = result {
-            tracing::debug!(cluster = %cx.cluster().name, error, "Lease not adopted");
+            tracing::debug!(cluster = %cx.cluster().name, error, "failed to set the Lease's owner reference; retrying");
             self.job.set_retry_at(cx.now() + RETRY_AFTER);
         }
     }

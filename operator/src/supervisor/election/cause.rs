@@ -28,10 +28,10 @@ impl Cause {
     fn why(&self) -> &str {
         match self {
             Self::Own { why, .. } => why,
-            Self::Meanwhile => "elected while no operator ran",
-            Self::HandedOver { pod_goes: true } => "the one before handed over, since its pod is being deleted",
-            Self::HandedOver { pod_goes: false } => "the one before handed over",
-            Self::Brokers => "elected by the brokers themselves",
+            Self::Meanwhile => "elected while no operator was running",
+            Self::HandedOver { pod_goes: true } => "the old primary switched over because its pod is being deleted",
+            Self::HandedOver { pod_goes: false } => "the old primary switched over",
+            Self::Brokers => "elected by the brokers",
         }
     }
 }
@@ -40,11 +40,12 @@ impl Cause {
 pub(super) fn events(from: Option<&str>, to: &str, epoch: Epoch, cause: &Cause) -> Vec<(&'static str, String)> {
     let mut events = Vec::new();
     if let (Some(from), Cause::HandedOver { pod_goes: true }) = (from, cause) {
-        events.push(("HandOver", format!("{from} hands over to {to}: its pod is being deleted")));
+        events
+            .push(("HandOver", format!("switching over from {from} to {to}: the old primary's pod is being deleted")));
     }
     let why = cause.why();
     let note = match from {
-        Some(from) if from != to => format!("{to} takes over from {from} as primary of epoch {epoch}: {why}"),
+        Some(from) if from != to => format!("{to} replaced {from} as primary of epoch {epoch}: {why}"),
         _ => format!("{to} is primary of epoch {epoch}: {why}"),
     };
     events.push((if from.is_some() { "PrimaryChanged" } else { "PrimaryElected" }, note));
@@ -70,7 +71,7 @@ mod tests {
             Some("orders-0"),
             &own,
             expect![[r"
-                PrimaryChanged: orders-1 takes over from orders-0 as primary of epoch 5: orders-0 is gone
+                PrimaryChanged: orders-1 replaced orders-0 as primary of epoch 5: orders-0 is gone
                 (PrimaryLost)
             "]],
         );
@@ -78,7 +79,7 @@ mod tests {
             None,
             &Cause::Brokers,
             expect![[r"
-                PrimaryElected: orders-1 is primary of epoch 5: elected by the brokers themselves
+                PrimaryElected: orders-1 is primary of epoch 5: elected by the brokers
                 (ElectedByBrokers)
             "]],
         );
@@ -86,7 +87,7 @@ mod tests {
             Some("orders-1"),
             &Cause::Meanwhile,
             expect![[r"
-                PrimaryChanged: orders-1 is primary of epoch 5: elected while no operator ran
+                PrimaryChanged: orders-1 is primary of epoch 5: elected while no operator was running
                 (ElectedMeanwhile)
             "]],
         );
@@ -98,8 +99,8 @@ mod tests {
             Some("orders-0"),
             &Cause::HandedOver { pod_goes: true },
             expect![[r"
-                HandOver: orders-0 hands over to orders-1: its pod is being deleted
-                PrimaryChanged: orders-1 takes over from orders-0 as primary of epoch 5: the one before handed over, since its pod is being deleted
+                HandOver: switching over from orders-0 to orders-1: the old primary's pod is being deleted
+                PrimaryChanged: orders-1 replaced orders-0 as primary of epoch 5: the old primary switched over because its pod is being deleted
                 (Switchover)
             "]],
         );
@@ -107,7 +108,7 @@ mod tests {
             Some("orders-0"),
             &Cause::HandedOver { pod_goes: false },
             expect![[r"
-                PrimaryChanged: orders-1 takes over from orders-0 as primary of epoch 5: the one before handed over
+                PrimaryChanged: orders-1 replaced orders-0 as primary of epoch 5: the old primary switched over
                 (Switchover)
             "]],
         );

@@ -98,7 +98,7 @@ impl Election {
         match decision {
             Decision::Wait { reason, until } => {
                 if changed {
-                    tracing::info!(cluster = %cx.cluster().name, %reason, "waits");
+                    tracing::info!(cluster = %cx.cluster().name, %reason, "not starting an election");
                 }
                 self.blocked = None;
                 wait(until)
@@ -131,7 +131,7 @@ impl Election {
                 let request = wire::PromoteRequest { epoch: lease.epoch().0, primary: Some(wire_identity(&candidate)) };
                 peers.send(&candidate.name, Command::Promote(request));
                 tracing::info!(cluster = %cx.cluster().name, primary = %candidate, epoch = %lease.epoch(), kind, why,
-                    took_ms = took.as_millis(), "elected");
+                    took_ms = took.as_millis(), "elected a primary");
                 if kind == FORCED {
                     cx.events.warning("PrimaryForced", "Elect", why);
                 }
@@ -139,7 +139,8 @@ impl Election {
             }
             Decision::Create { candidate, reason } => match self.store.create().await {
                 Ok(version) => {
-                    tracing::info!(cluster = %cx.cluster().name, %candidate, why = %reason, "a blank Lease created");
+                    tracing::info!(cluster = %cx.cluster().name, %candidate, why = %reason,
+                        "created a blank Lease for an election");
                     written(Stored::Blank(version))
                 }
                 Err(error) => self.handle_write_error(cx, &error, &reason).await,
@@ -155,7 +156,8 @@ impl Election {
         };
         crate::metrics::ELECTIONS.with_label_values(&[outcome]).inc();
         let kind = reason.kind();
-        tracing::warn!(cluster = %cx.cluster().name, %error, kind, why = %reason, "election not held");
+        tracing::warn!(cluster = %cx.cluster().name, %error, kind, why = %reason,
+            "failed to write the election to the Lease");
         self.retry_at = cx.now() + WRITE_RETRY_AFTER;
         let lease = if *error == SwapError::Conflict { Some(self.store.read().await) } else { None };
         Outcome { wakes_at: Some(self.retry_at), lease }

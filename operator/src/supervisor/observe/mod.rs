@@ -178,7 +178,9 @@ impl Observer {
                 self.pods_listed = true;
                 self.state.handle_pods_listed(&existing.into_iter().collect::<Vec<_>>());
             }
-            Err(error) => tracing::warn!(cluster = %cx.cluster().name, %error, "failed to watch the cluster's pods"),
+            Err(error) => {
+                tracing::warn!(cluster = %cx.cluster().name, %error, "failed to watch the cluster's pods; retrying")
+            }
         }
     }
 

@@ -45,7 +45,8 @@ pub(crate) fn watch_cordoned(client: Client) -> watch::Receiver<BTreeSet<String>
                     });
                 }
                 Err(error) if !is_refused => {
-                    tracing::warn!(%error, "nodes are not watched: no primary hands over before its node is drained");
+                    tracing::warn!(%error,
+                        "failed to watch nodes, so cordoning a node will not trigger a switchover; retrying");
                     is_refused = true;
                 }
                 Err(_) => {}

@@ -39,6 +39,7 @@ const CHANGES_PER_REQUEST: usize = 200;
 const ADMINISTER_TIMEOUT: Duration = Duration::from_secs(15);
 /// Queued commands per broker. A failover or switchover needs only one of each kind.
 pub(crate) const MAX_COMMANDS: usize = 8;
+const NO_REPLY: &str = "the broker did not reply in time";
 
 /// A broker's address and the credentials to connect to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -173,16 +174,16 @@ impl Peer {
         let mut stream = match watch {
             Ok(Ok(response)) => response.into_inner(),
             Ok(Err(status)) => return lost(&status),
-            Err(_) => return End::Lost { how: Loss::Silent, why: "no answer".into() },
+            Err(_) => return End::Lost { how: Loss::Silent, why: NO_REPLY.into() },
         };
         loop {
             tokio::select! {
                 message = timeout(GIVE_UP_AFTER, stream.message()) => {
                     let status = match message {
                         Ok(Ok(Some(status))) => Box::new(status),
-                        Ok(Ok(None)) => return End::Lost { how: Loss::Reset, why: "the broker ended the stream".into() },
+                        Ok(Ok(None)) => return End::Lost { how: Loss::Reset, why: "closed by the broker".into() },
                         Ok(Err(status)) => return lost(&status),
-                        Err(_) => return End::Lost { how: Loss::Silent, why: "nothing came".into() },
+                        Err(_) => return End::Lost { how: Loss::Silent, why: "the broker stopped reporting".into() },
                     };
                     let first = !std::mem::replace(heard, true);
                     if self.report(PeerEventKind::Status { status, first }).await.is_err() {
@@ -209,19 +210,19 @@ impl Peer {
                 // These two calls only speed up what the broker learns from the Lease anyway.
                 Command::Promote(request) => match timeout(CALL_TIMEOUT, client.promote(request)).await {
                     Ok(Ok(_)) => {}
-                    Ok(Err(status)) => tracing::debug!(%name, %status, "promote"),
-                    Err(_) => tracing::debug!(%name, "promote: no answer"),
+                    Ok(Err(status)) => tracing::debug!(%name, %status, "the Promote request failed"),
+                    Err(_) => tracing::debug!(%name, "the Promote request timed out"),
                 },
                 Command::Follow(request) => match timeout(CALL_TIMEOUT, client.follow(request)).await {
                     Ok(Ok(_)) => {}
-                    Ok(Err(status)) => tracing::debug!(%name, %status, "follow"),
-                    Err(_) => tracing::debug!(%name, "follow: no answer"),
+                    Ok(Err(status)) => tracing::debug!(%name, %status, "the Follow request failed"),
+                    Err(_) => tracing::debug!(%name, "the Follow request timed out"),
                 },
                 Command::HandOver(request) => {
                     let result = match timeout(HAND_OVER_TIMEOUT, client.hand_over(request)).await {
                         Ok(Ok(reply)) => Ok(reply.into_inner()),
                         Ok(Err(status)) => Err(status.message().to_owned()),
-                        Err(_) => Err("no answer".to_owned()),
+                        Err(_) => Err(NO_REPLY.to_owned()),
                     };
                     let kind = PeerEventKind::HandedOver(result);
                     let _ = events.send(PeerEvent { name, at: Instant::now(), kind }).await; // the supervisor has stopped
@@ -229,14 +230,16 @@ impl Peer {
                 Command::Fence(request) => match timeout(CALL_TIMEOUT, client.fence(request)).await {
                     Ok(Ok(_)) => {}
                     Ok(Err(status)) => tracing::warn!(%name, %status, "failed to change the broker's fencing"),
-                    Err(_) => tracing::warn!(%name, "fence: no answer"),
+                    Err(_) => tracing::warn!(%name, "timed out changing the broker's fencing"),
                 },
                 Command::PrepareHibernation => {
                     let mut client = HibernationClient::new(channel);
                     match timeout(CALL_TIMEOUT, client.prepare(wire::PrepareHibernationRequest {})).await {
                         Ok(Ok(_)) => {}
-                        Ok(Err(status)) => tracing::info!(%name, %status, "the hibernation notice was not accepted"),
-                        Err(_) => tracing::warn!(%name, "the hibernation notice was not answered"),
+                        Ok(Err(status)) => {
+                            tracing::info!(%name, %status, "failed to prepare the broker for hibernation")
+                        }
+                        Err(_) => tracing::warn!(%name, "timed out preparing the broker for hibernation"),
                     }
                     let kind = PeerEventKind::HibernationPrepared;
                     let _ = events.send(PeerEvent { name, at: Instant::now(), kind }).await; // the supervisor has stopped
@@ -262,7 +265,7 @@ async fn administer(
 ) -> Result<Vec<wire::AdminOutcome>, String> {
     if !passwords.is_empty() {
         let stored = timeout(ADMINISTER_TIMEOUT, stored_users(&mut client)).await;
-        let stored = stored.map_err(|_| "no answer")?.map_err(|status| status.message().to_owned())?;
+        let stored = stored.map_err(|_| NO_REPLY)?.map_err(|status| status.message().to_owned())?;
         let verified = tokio::task::spawn_blocking(move || {
             passwords.reuse_stored_hashes(&mut changes, &stored);
             changes
@@ -275,7 +278,7 @@ async fn administer(
         match timeout(ADMINISTER_TIMEOUT, client.administer(request)).await {
             Ok(Ok(reply)) => outcomes.extend(reply.into_inner().outcomes),
             Ok(Err(status)) => return Err(status.message().to_owned()),
-            Err(_) => return Err("no answer".to_owned()),
+            Err(_) => return Err(NO_REPLY.to_owned()),
         }
     }
     Ok(outcomes)
@@ -315,7 +318,7 @@ async fn connect(endpoint: &Endpoint) -> Result<Channel, End> {
             let how = if refused(&error) { Loss::Reset } else { Loss::Silent };
             Err(End::Lost { how, why: with_causes(&error) })
         }
-        Err(_) => Err(End::Lost { how: Loss::Silent, why: "no connection".into() }),
+        Err(_) => Err(End::Lost { how: Loss::Silent, why: "the connection attempt timed out".into() }),
     }
 }
 

@@ -39,15 +39,13 @@ impl CatchUps {
                     self.under_way.insert(name.clone(), now);
                     CATCH_UPS.inc();
                     let CatchUpProgress { queues, messages, bytes, .. } = progress;
-                    let message = format!("{name} catches up: {queues} queues, {messages} messages, {bytes} bytes");
+                    let message = format!("{name} is catching up: {queues} queues, {messages} messages, {bytes} bytes");
                     events.push(CatchUpEvent::Started { message });
                 }
             } else if *in_sync && let Some(since) = self.under_way.get(name) {
                 // A catch-up ends when the replica joins the set, not when the transfer ends.
                 let took = now.saturating_sub(*since).as_secs_f64();
-                events.push(CatchUpEvent::Done {
-                    message: format!("{name} has caught up after {took:.1} s, and is in sync"),
-                });
+                events.push(CatchUpEvent::Done { message: format!("{name} caught up in {took:.1} s and is in sync") });
                 self.forget(name);
             }
         }
@@ -114,13 +112,13 @@ mod tests {
             )
         };
         assert_eq!(observe(1, false, None), []);
-        let message = "once-2 catches up: 4 queues, 1000 messages, 100 bytes".to_owned();
+        let message = "once-2 is catching up: 4 queues, 1000 messages, 100 bytes".to_owned();
         assert_eq!(observe(2, false, Some(0)), [CatchUpEvent::Started { message }]);
         assert_eq!(observe(3, false, Some(60)), []);
         assert_eq!(CATCH_UP_BYTES_REMAINING.with_label_values(&labels).get(), 40);
         assert_eq!(CATCH_UP_RATE.with_label_values(&labels).get(), 20);
         assert_eq!(observe(4, false, None), [], "whole, and not in the set yet");
-        let message = "once-2 has caught up after 3.5 s, and is in sync".to_owned();
+        let message = "once-2 caught up in 3.5 s and is in sync".to_owned();
         let done = catch_ups.observe(Duration::from_millis(5_500), &[replica("once-2", true, None)]);
         assert_eq!(done, [CatchUpEvent::Done { message }]);
         assert!(!crate::metrics::render().contains("replica=\"once-2\""), "a gauge of what is over");

@@ -102,7 +102,7 @@ impl StatusWriter {
         self.job.finish();
         self.attempted_at = cx.now();
         if let Err(error) = result {
-            tracing::warn!(cluster = %cx.cluster().name, error, "status");
+            tracing::warn!(cluster = %cx.cluster().name, error, "failed to update the cluster's status; retrying");
             self.job.set_retry_at(self.attempted_at + CHANGES_EVERY);
             return;
         }

@@ -81,12 +81,12 @@ impl Rollout {
         match result {
             Ok(()) => {
                 self.deletions.note_deleted();
-                cx.events.normal("PodReplaced", "Roll", format!("{pod} is outdated and is replaced"));
+                cx.events.normal("PodReplaced", "Roll", format!("deleted outdated pod {pod} for a rolling update"));
             }
             Err(error) => {
-                tracing::warn!(cluster = %cx.cluster().name, %pod, error, "pod not deleted");
+                tracing::warn!(cluster = %cx.cluster().name, %pod, error, "failed to delete an outdated pod; retrying");
                 if self.deletions.note_refused(cx.now(), &uid) {
-                    let note = format!("{pod} is outdated and cannot be deleted: {error}");
+                    let note = format!("the rolling update is blocked: outdated pod {pod} cannot be deleted: {error}");
                     cx.events.warning("PodNotReplaced", "Roll", note);
                 }
             }

@@ -58,7 +58,8 @@ impl Routing {
         match result {
             Ok(()) => Some(self.published.insert(address).epoch),
             Err(error) => {
-                tracing::warn!(cluster = %cx.cluster().name, error, "failed to write the primary's EndpointSlice");
+                tracing::warn!(cluster = %cx.cluster().name, error,
+                    "failed to write the primary's EndpointSlice; retrying");
                 self.job.set_retry_at(cx.now() + RETRY_AFTER);
                 None
             }

@@ -62,7 +62,8 @@ impl Cleanup {
                 self.job.set_retry_at(cx.now() + RECHECK_AFTER);
             }
             Err(error) => {
-                tracing::warn!(cluster = %cx.cluster().name, error, "annotation not removed");
+                tracing::warn!(cluster = %cx.cluster().name, error,
+                    "failed to remove the switchover or force-primary annotation; retrying");
                 self.job.set_retry_at(cx.now() + RETRY_AFTER);
             }
         }

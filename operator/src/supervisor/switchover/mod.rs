@@ -117,7 +117,7 @@ impl Switchover {
                     self.planner.note_asked(now);
                     let epoch = Epoch(epoch.saturating_add(1));
                     changes.expect_switchover(ExpectedChange { epoch, reason: why.reason(), why: why.to_string() });
-                    cx.events.normal("HandOver", "Switchover", format!("{from} hands over to {to}: {why}"));
+                    cx.events.normal("HandOver", "Switchover", format!("switching over from {from} to {to}: {why}"));
                 }
             }
             Step::Answer(answer) => self.answer(cx, answer),
@@ -133,7 +133,7 @@ impl Switchover {
         let request = wire::HandOverRequest { epoch, to: String::new(), goes_away: true };
         if peers.send(from, Command::HandOver(request)) {
             self.busy_until = Some(cx.now() + REPLY_WITHIN);
-            cx.events.normal("HandOver", "Roll", format!("primary {from} is outdated and hands over"));
+            cx.events.normal("HandOver", "Roll", format!("switching over from {from} for a rolling update"));
         }
     }
 
@@ -160,13 +160,18 @@ impl Switchover {
             }
         }
         match result {
-            Ok(reply) => tracing::info!(primary = reply.primary, epoch = reply.epoch, "handed over"),
+            Ok(reply) => {
+                tracing::info!(cluster = %cx.cluster().name, primary = reply.primary, epoch = reply.epoch,
+                    "switchover completed")
+            }
             // A request is retried, and its failure is reported once, in the answer.
             Err(why) if reason == Some(Reason::Requested) => {
                 self.busy_until = Some(cx.now() + REQUEST_COOLDOWN);
-                tracing::info!(%name, why, "not handed over");
+                tracing::info!(cluster = %cx.cluster().name, %name, why, "the requested switchover failed");
             }
-            Err(why) => cx.events.warning("HandOverFailed", "HandOver", format!("{name}: {why}")),
+            Err(why) => {
+                cx.events.warning("HandOverFailed", "HandOver", format!("switchover from {name} failed: {why}"))
+            }
         }
     }
 

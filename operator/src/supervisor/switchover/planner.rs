@@ -99,11 +99,11 @@ impl Reason {
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Requested => "asked for by a person",
+            Self::Requested => "requested by an administrator",
             Self::Preferred => "it is the preferred primary",
             Self::Leaving(Leaving::NodeCordoned) => "the old primary's node is cordoned",
             Self::Leaving(Leaving::Fenced) => "the old primary is fenced",
-            Self::Leaving(Leaving::ScaledAway) => "the old primary is scaled away",
+            Self::Leaving(Leaving::ScaledAway) => "a scale-down removes the old primary",
         })
     }
 }
@@ -213,15 +213,15 @@ impl Planner {
     fn serve(&mut self, now: Duration, view: &ClusterView, request: Request) -> Step {
         let to = request.to.clone();
         if !view.pods.contains(&to) {
-            return self.answer(request, false, format!("{to} is none of the cluster's pods"), None);
+            return self.answer(request, false, format!("{to} is not a pod of this cluster"), None);
         }
         let holds = view.holder.as_ref() == Some(&to);
         if holds && view.serves {
             let gap = self.asked_at.map(|asked_at| now.saturating_sub(asked_at));
             let message = match gap {
-                Some(gap) => format!("{to} is the primary; publishers waited for {} ms at most", gap.as_millis()),
+                Some(gap) => format!("{to} is the primary; publishers waited at most {} ms", gap.as_millis()),
                 None if request.kind == RequestKind::Force => format!("{to} is the primary"),
-                None => format!("{to} is the primary already"),
+                None => format!("{to} is already the primary"),
             };
             return self.answer(request, true, message, gap);
         }
@@ -237,16 +237,17 @@ impl Planner {
             (Some(from), true, _) => Step::HandOver { from, to, why: Reason::Requested },
             (Some(_), false, RequestKind::Switchover) => {
                 let message = format!(
-                    "{to} is not in sync: it may lack confirmed messages. Wait until it is, or take the loss with {}",
+                    "{to} is not in sync and may lack confirmed messages: wait until it is in sync, or set the \
+                     annotation {} to promote it and lose those messages",
                     understudy_crds::FORCE_PRIMARY_ANNOTATION
                 );
                 self.answer(request, false, message, None)
             }
             (None, _, RequestKind::Switchover) if is_late => {
-                self.answer(request, false, "no primary serves that could hand over".into(), None)
+                self.answer(request, false, "no primary is serving: see the Available condition".into(), None)
             }
             (_, _, RequestKind::Force) if is_late => {
-                self.answer(request, false, format!("{to} does not serve: see the Available condition"), None)
+                self.answer(request, false, format!("{to} is not serving: see the Available condition"), None)
             }
             _ => Step::Nothing, // wait for the election
         }
@@ -324,25 +325,20 @@ mod tests {
     fn a_request_is_served_and_answered_once() {
         let mut switchover = asked(RequestKind::Switchover, "orders-1");
         let mut view = view();
-        check(&mut switchover, 100, &view, expect!["orders-0 hands over to orders-1: asked for by a person"]);
+        check(&mut switchover, 100, &view, expect!["orders-0 hands over to orders-1: requested by an administrator"]);
         switchover.note_asked(secs(100));
         view.is_handing_over = true;
         check(&mut switchover, 101, &view, expect!["nothing"]);
         (view.holder, view.serves, view.is_handing_over) = (Some(name(1)), false, false);
         check(&mut switchover, 101, &view, expect!["nothing"]);
         view.serves = true;
-        check(
-            &mut switchover,
-            102,
-            &view,
-            expect!["done: orders-1 is the primary; publishers waited for 2000 ms at most"],
-        );
+        check(&mut switchover, 102, &view, expect!["done: orders-1 is the primary; publishers waited at most 2000 ms"]);
         check(&mut switchover, 103, &view, expect!["nothing"]);
         // The annotation has gone, and comes again.
         switchover.note_request(secs(104), None);
         switchover
             .note_request(secs(105), Some(Request { kind: RequestKind::Switchover, to: ReplicaName::new("orders-1") }));
-        check(&mut switchover, 105, &view, expect!["done: orders-1 is the primary already"]);
+        check(&mut switchover, 105, &view, expect!["done: orders-1 is already the primary"]);
     }
 
     #[test]
@@ -354,19 +350,19 @@ mod tests {
             100,
             &without_2,
             expect![
-                "refused: orders-2 is not in sync: it may lack confirmed messages. Wait until it is, or take the loss with understudy.dev/force-primary"
+                "refused: orders-2 is not in sync and may lack confirmed messages: wait until it is in sync, or set the annotation understudy.dev/force-primary to promote it and lose those messages"
             ],
         );
         check(
             &mut asked(RequestKind::Switchover, "payments-0"),
             100,
             &view(),
-            expect!["refused: payments-0 is none of the cluster's pods"],
+            expect!["refused: payments-0 is not a pod of this cluster"],
         );
         let mut nobody = asked(RequestKind::Switchover, "orders-1");
         let failed_over = ClusterView { serves: false, ..view() };
         check(&mut nobody, 100, &failed_over, expect!["nothing"]);
-        check(&mut nobody, 130, &failed_over, expect!["refused: no primary serves that could hand over"]);
+        check(&mut nobody, 130, &failed_over, expect!["refused: no primary is serving: see the Available condition"]);
     }
 
     #[test]
@@ -384,7 +380,7 @@ mod tests {
     #[test]
     fn one_that_is_forced_is_handed_the_role_if_that_costs_nothing() {
         let mut switchover = asked(RequestKind::Force, "orders-2");
-        check(&mut switchover, 100, &view(), expect!["orders-0 hands over to orders-2: asked for by a person"]);
+        check(&mut switchover, 100, &view(), expect!["orders-0 hands over to orders-2: requested by an administrator"]);
         assert_eq!(switchover.forced(&view()), None);
         let mut stale = view();
         stale.in_sync.remove(&name(2));
@@ -396,7 +392,7 @@ mod tests {
         let gone = ClusterView { holder: Some(name(2)), serves: false, ..view() };
         let mut switchover = asked(RequestKind::Force, "orders-2");
         check(&mut switchover, 100, &gone, expect!["nothing"]);
-        check(&mut switchover, 130, &gone, expect!["refused: orders-2 does not serve: see the Available condition"]);
+        check(&mut switchover, 130, &gone, expect!["refused: orders-2 is not serving: see the Available condition"]);
     }
 
     #[test]
