@@ -1,4 +1,4 @@
-# What the operator may do. A test of the operator compares this with what its code calls.
+# The operator's RBAC permissions. A test compares them with the API calls in its code.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -9,40 +9,40 @@ kind: ClusterRole
 metadata:
   name: understudy-operator
 rules:
-  # Which nodes are cordoned: their primaries hand over before they are drained. It stands first: manifests/namespaced takes it away.
+  # To switch over from a cordoned node before it is drained. Keep this rule first: manifests/namespaced removes it.
   - apiGroups: [""]
     resources: [nodes]
     verbs: [list, watch]
   - apiGroups: [understudy.dev]
     resources: [brokerclusters]
-    # `get` and `patch`: to take an annotation off that asked for something and was answered.
+    # `get` and `patch`: to remove a switchover or force-primary annotation once it has been handled.
     verbs: [get, list, watch, patch]
   - apiGroups: [understudy.dev]
     resources: [brokerclusters/status]
     verbs: [patch]
-  # Owner references that block the owner's deletion ask for this where that is enforced.
+  # Required to set blockOwnerDeletion if the OwnerReferencesPermissionEnforcement admission plugin is enabled.
   - apiGroups: [understudy.dev]
     resources: [brokerclusters/finalizers]
     verbs: [update]
   - apiGroups: [apps]
     resources: [statefulsets]
-    # `delete`: alone, without its pods and volumes, where a field cannot be changed otherwise.
+    # `delete`: to recreate a StatefulSet when an immutable field changes. Its pods and volumes are kept.
     verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [""]
     resources: [services, serviceaccounts, secrets]
     verbs: [get, list, watch, create, patch]
-  # `patch`: so that the kubelet brings changed settings to a pod at once; and brokers are granted it for their own.
+  # `patch`: to make the kubelet deliver new settings immediately, and to grant brokers the same on their pods.
   - apiGroups: [""]
     resources: [pods]
     verbs: [list, watch, delete, patch]
-  # The brokers' settings, and definitions that a spec names.
+  # For the brokers' settings and spec.definitions.
   - apiGroups: [""]
     resources: [configmaps]
     verbs: [get, list, watch, create, patch]
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [list, patch]
-  # To say why a pod could not be made.
+  # To report why a pod could not be created.
   - apiGroups: [""]
     resources: [events]
     verbs: [list]
@@ -55,7 +55,7 @@ rules:
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [get, list, watch, create, patch, delete]
-  # Kinds of others, where they exist and a spec asks for them.
+  # For spec.clients.tls.issuer and spec.monitoring.podMonitor. These CRDs are optional.
   - apiGroups: [cert-manager.io]
     resources: [certificates]
     verbs: [get, create, patch, delete]

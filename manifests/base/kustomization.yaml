@@ -1,4 +1,4 @@
-# Everything the operator needs: `kubectl apply -k manifests/base`.
+# Installs the CRD and the operator: `kubectl apply -k manifests/base`.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: understudy-system

@@ -5,7 +5,7 @@ metadata:
   labels:
     app.kubernetes.io/name: understudy-operator
 spec:
-  # One works, the other stands by (a Lease says which). Failover needs neither.
+  # One pod is elected leader and the other stands by. Brokers can fail over without either.
   replicas: 2
   selector:
     matchLabels:
@@ -32,7 +32,7 @@ spec:
                 labelSelector:
                   matchLabels:
                     app.kubernetes.io/name: understudy-operator
-      # A failover without the operator waits for the Lease to run out, so it does not wait long for a lost node.
+      # Leave a lost node quickly: without the operator, a failover waits for the Lease to expire.
       tolerations:
         - key: node.kubernetes.io/unreachable
           operator: Exists
@@ -93,7 +93,7 @@ spec:
     matchLabels:
       app.kubernetes.io/name: understudy-operator
 ---
-# For Prometheus. Nothing else comes to the operator.
+# Used only to scrape metrics.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,4 +1,4 @@
-# All brokers' metrics, of all clusters, for the Prometheus operator: instead of `spec.monitoring.podMonitor` of each cluster.
+# Scrapes the brokers of all clusters. Use this or each cluster's `spec.monitoring.podMonitor`, not both.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
@@ -15,6 +15,6 @@ spec:
     - port: http
       path: /metrics
       relabelings:
-        # The alerts and the dashboard want the cluster's name.
+        # The alerts and the dashboard require the `cluster` label.
         - sourceLabels: [__meta_kubernetes_pod_label_app_kubernetes_io_instance]
           targetLabel: cluster

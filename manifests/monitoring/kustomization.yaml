@@ -1,4 +1,5 @@
-# For the Prometheus operator: kubectl apply -k manifests/monitoring. The dashboard, dashboard.json, is for Grafana to import.
+# Monitors and alerts for the Prometheus Operator: kubectl apply -k manifests/monitoring
+# Import dashboard.json into Grafana separately.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: understudy-system

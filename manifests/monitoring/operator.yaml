@@ -1,4 +1,4 @@
-# The operator's metrics, for the Prometheus operator.
+# Scrapes the operator's metrics. Requires the Prometheus Operator.
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
@@ -12,5 +12,5 @@ spec:
   endpoints:
     - port: http
       path: /metrics
-      # The metrics have labels `namespace` and so on of their own.
+      # Keep the metrics' own labels: `namespace` is the cluster's, not the operator's.
       honorLabels: true

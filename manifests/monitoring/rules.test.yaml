@@ -1,5 +1,5 @@
-# promtool test rules: each alert once firing, and the cases in which it must not. rules.yaml is the spec of the PrometheusRule of
-# that name, as manifests/monitoring/check writes it out.
+# Unit tests for `promtool test rules`: when each alert must fire, and when it must not. Here rules.yaml is the
+# PrometheusRule's spec, which manifests/monitoring/check extracts.
 rule_files: [rules.yaml]
 evaluation_interval: 30s
 tests:
@@ -173,7 +173,7 @@ tests:
   - name: an issuer of short lives
     interval: 1m
     input_series:
-      # Time begins in 1970 here. One hour each: one is renewed after two thirds of it, the other one is not.
+      # The test clock starts at Unix time 0. Both certificates last one hour. Only b-0 renews, after 40 minutes.
       - { series: 'understudy_amqps_certificate_not_after_seconds{namespace="a", cluster="b", pod="b-0"}', values: "3600x39 6000x20" }
       - { series: 'understudy_amqps_certificate_not_after_seconds{namespace="a", cluster="b", pod="b-1"}', values: "3600x59" }
     alert_rule_test:
@@ -189,13 +189,13 @@ tests:
   - name: certificates, the operator
     interval: 1m
     input_series:
-      # Time begins in 1970 here.
+      # The test clock starts at Unix time 0.
       - { series: 'understudy_operator_certificate_expiry_seconds{namespace="a", cluster="b", which="tls"}', values: "868200x30" }
       - { series: 'understudy_operator_certificate_expiry_seconds{namespace="a", cluster="b", which="ca"}', values: "86400000x30" }
       - { series: 'understudy_operator_leader{namespace="sys", pod="x"}', values: "1x9 0x7" }
       - { series: 'understudy_operator_leader{namespace="sys", pod="y"}', values: "0x17" }
       - { series: 'understudy_operator_reconciles_total{outcome="failed", pod="x"}', values: "0+2x30" }
-      # Of one cluster an operator speaks until the fifth minute, of the other for ever.
+      # The operator stops reporting one cluster after five minutes and keeps reporting the other.
       - { series: 'understudy_confirms_held{namespace="a", cluster="b", pod="b-0"}', values: "0x30" }
       - { series: 'understudy_confirms_held{namespace="a", cluster="b", pod="b-1"}', values: "0x30" }
       - { series: 'understudy_confirms_held{namespace="c", cluster="b", pod="b-0"}', values: "0x30" }
@@ -220,7 +220,7 @@ tests:
               description: Renewal is overdue. Check the operator or the certificate's issuer, because TLS connections fail once it expires.
               runbook_url: https://understudy.dev/docs/troubleshooting.md#certificate
       - { eval_time: 9m, alertname: UnderstudyOperatorDown, exp_alerts: [] }
-      # None leads.
+      # No operator is the leader.
       - eval_time: 12m
         alertname: UnderstudyOperatorDown
         exp_alerts:
@@ -229,7 +229,7 @@ tests:
               summary: No Understudy operator is active
               description: Brokers still fail over by themselves, but only after the Lease expires. Spec changes, rolling updates and certificate renewals are not applied.
               runbook_url: https://understudy.dev/docs/troubleshooting.md#operator-down
-      # There is none.
+      # No operator is running.
       - eval_time: 26m
         alertname: UnderstudyOperatorDown
         exp_alerts:

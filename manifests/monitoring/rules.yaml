@@ -1,5 +1,5 @@
-# Alerts, for the Prometheus operator. Those about clusters come from the operator's metrics, those about brokers from theirs.
-# Each has its section in docs/troubleshooting.md. `make monitoring-check` tests them by rules.test.yaml.
+# Alerts for the Prometheus Operator. Cluster alerts use the operator's metrics, and broker alerts use the brokers'.
+# Each alert has a section in docs/troubleshooting.md. `make monitoring-check` runs the tests in rules.test.yaml.
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
@@ -11,7 +11,7 @@ spec:
     - name: understudy-clusters
       rules:
         - alert: UnderstudyNoPrimary
-          # A cluster that is hibernated is ready, and has none.
+          # Excludes hibernated clusters, which are Ready without a primary.
           expr: |
             max by (namespace, cluster) (understudy_operator_cluster_condition{condition="Available"}) == 0
             unless on (namespace, cluster) understudy_operator_cluster_condition{condition="Ready"} == 1
@@ -129,8 +129,8 @@ spec:
     - name: understudy-certificates
       rules:
         - alert: UnderstudyCertificateExpires
-          # The operator renews when a third of the life is left, and so does cert-manager. Of an issuer's certificates nobody
-          # tells how long they live: the most that was left lately is next to it.
+          # The operator and cert-manager renew when a third of the lifetime remains. The lifetime of a served
+          # certificate is unknown, so it is estimated as the recent maximum of the time remaining.
           expr: |
             understudy_operator_certificate_expiry_seconds - time() < 14 * 86400
             or (
@@ -163,7 +163,7 @@ spec:
             description: Brokers still fail over by themselves, but only after the Lease expires. Spec changes, rolling updates and certificate renewals are not applied.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#operator-down
         - alert: UnderstudyClusterUnattended
-          # Brokers are scraped, and no operator speaks of their cluster: that of their namespace is gone, where each has its own.
+          # Brokers are scraped but no operator reports their cluster, for example if a namespaced operator is down.
           expr: |
             count by (namespace, cluster) (understudy_confirms_held)
             unless on (namespace, cluster) understudy_operator_cluster_condition{condition="Ready"}

@@ -1,9 +1,10 @@
-# An operator that looks after its own namespace alone: a Role instead of the ClusterRole, and no look at nodes, so that no
-# primary hands over before its node is drained (an eviction makes it). The CRD and the namespace are for an administrator to make.
+# Installs an operator that manages only its own namespace, with a Role instead of a ClusterRole. It cannot watch
+# nodes, so a primary switches over when its pod is evicted, not when its node is cordoned. An administrator must
+# create the CRD and the namespace first.
 #
 #   kubectl apply -k manifests/namespaced
 #
-# For another namespace: an overlay of this with `namespace:` of its own.
+# To use another namespace, create an overlay that sets `namespace:`.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: understudy-system

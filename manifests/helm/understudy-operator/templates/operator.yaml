@@ -54,7 +54,7 @@ spec:
                   matchLabels:
                     {{- include "understudy.labels" . | nindent 20 }}
         {{- end }}
-      # A failover without the operator waits for the Lease to run out, so it does not wait long for a lost node.
+      # Leave a lost node quickly: without the operator, a failover waits for the Lease to expire.
       tolerations:
         - key: node.kubernetes.io/unreachable
           operator: Exists

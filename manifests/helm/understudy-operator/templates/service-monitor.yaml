@@ -17,7 +17,7 @@ spec:
   endpoints:
     - port: http
       path: /metrics
-      # The metrics have labels `namespace` and so on of their own.
+      # Keep the metrics' own labels: `namespace` is the cluster's, not the operator's.
       honorLabels: true
       {{- with .interval }}
       interval: {{ . }}
