@@ -1,47 +1,27 @@
-//! For tests: an API server of a few lines. It keeps objects by path, knows read, list, create, merge patch (with a version to
-//! meet) and delete, answers some paths with plain text, and lets a test play the operator after each write.
+//! Test fixtures on top of the fake API server: a healthy cluster, and a check of requests against the documented Role.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
-use std::sync::{Arc, Mutex};
+use std::collections::BTreeSet;
+use std::ops::Deref;
 
-use http::{Method, Request, Response, StatusCode};
+use http::{Method, StatusCode};
 use k8s_openapi::api::rbac::v1::Role;
-use kube::Client;
-use kube::client::Body;
 use serde_json::{Value, json};
-use tower::service_fn;
 
 use crate::kubernetes::Kubernetes;
 
 pub(crate) const NAMESPACE: &str = "shop";
 
-/// Group, resource (with its subresource), verb.
+/// API group, resource with its subresource, and verb.
 type Grant = (String, String, String);
-type Reaction = Box<dyn FnMut(&str, &mut Value) + Send>;
 
 #[derive(Clone, Default)]
-pub(crate) struct FakeApi {
-    state: Arc<Mutex<State>>,
-}
-
-#[derive(Default)]
-struct State {
-    objects: BTreeMap<String, Value>,
-    texts: BTreeMap<String, String>,
-    refused: BTreeMap<String, StatusCode>,
-    /// Of a list, if it is not as many as are asked for.
-    page_objects: Option<usize>,
-    requests: Vec<String>,
-    version: u64,
-    reaction: Option<Reaction>,
-}
+pub(crate) struct FakeApi(understudy_testkit::FakeApi);
 
 pub(crate) fn cluster_path(name: &str) -> String {
     format!("/apis/understudy.dev/v1alpha1/namespaces/{NAMESPACE}/brokerclusters/{name}")
 }
 
-/// Three replicas, all in sync, NAME-0 the primary.
+/// A cluster of three in-sync replicas whose primary is `NAME-0`.
 pub(crate) fn cluster(name: &str) -> Value {
     let pod = |ordinal: u8| format!("{name}-{ordinal}");
     let condition = |kind: &str, status: &str, reason: &str, message: &str| {
@@ -75,162 +55,34 @@ impl FakeApi {
     }
 
     pub(crate) fn kubernetes(&self) -> Kubernetes {
-        let state = self.state.clone();
-        let service = service_fn(move |request: Request<Body>| {
-            let state = state.clone();
-            async move {
-                let (parts, body) = request.into_parts();
-                let bytes = body.collect_bytes().await.unwrap();
-                let (path, query) = (parts.uri.path(), parts.uri.query().unwrap_or_default());
-                let (code, answer) = state.lock().unwrap().answer(&parts.method, path, query, &bytes);
-                Ok::<_, Infallible>(Response::builder().status(code).body(Body::from(answer)).unwrap())
-            }
-        });
-        Kubernetes { client: Client::new(service, NAMESPACE), namespace: NAMESPACE.into() }
-    }
-
-    pub(crate) fn put(&self, path: &str, object: Value) {
-        self.state.lock().unwrap().objects.insert(path.to_owned(), object);
-    }
-
-    /// What a path says that is no object: a log, metrics.
-    pub(crate) fn put_text(&self, path: &str, text: &str) {
-        self.state.lock().unwrap().texts.insert(path.to_owned(), text.to_owned());
-    }
-
-    /// No list has more objects in one answer.
-    pub(crate) fn limit_pages(&self, objects: usize) {
-        self.state.lock().unwrap().page_objects = Some(objects);
-    }
-
-    /// Whoever asks for it from now on is refused.
-    pub(crate) fn refuse(&self, path: &str, code: StatusCode) {
-        self.state.lock().unwrap().refused.insert(path.to_owned(), code);
-    }
-
-    pub(crate) fn remove(&self, path: &str) {
-        self.state.lock().unwrap().objects.remove(path);
+        Kubernetes { client: self.client(), namespace: NAMESPACE.into() }
     }
 
     pub(crate) fn object(&self, path: &str) -> Option<Value> {
-        self.state.lock().unwrap().objects.get(path).cloned()
+        self.get(path)
     }
 
-    pub(crate) fn change(&self, path: &str, change: impl FnOnce(&mut Value)) {
-        change(self.state.lock().unwrap().objects.get_mut(path).unwrap());
+    /// Refuses reads of `path` from now on.
+    pub(crate) fn refuse(&self, path: &str, code: StatusCode) {
+        self.0.refuse(&Method::GET, path, code.as_u16(), code.canonical_reason().unwrap());
     }
 
-    /// After each write, with the path and the object that was written: what an operator or a kubelet would make of it.
-    pub(crate) fn react(&self, reaction: impl FnMut(&str, &mut Value) + Send + 'static) {
-        self.state.lock().unwrap().reaction = Some(Box::new(reaction));
-    }
-
-    /// What was asked since this was last asked: method, path, query.
-    pub(crate) fn take_requests(&self) -> Vec<String> {
-        std::mem::take(&mut self.state.lock().unwrap().requests)
-    }
-
-    /// The first thing that was asked and that the Role of the documentation does not allow; things outside the namespace apart.
+    /// The first recorded request in the namespace that the documented Role does not allow.
     pub(crate) fn first_not_granted(&self) -> Option<String> {
-        let granted = granted();
-        let requests = self.state.lock().unwrap().requests.clone();
-        let here = format!("/namespaces/{NAMESPACE}/");
-        requests
-            .into_iter()
-            .filter(|request| request.contains(&here))
-            .find(|request| !granted.contains(&grant(request)))
-    }
-
-    /// The writes among those.
-    pub(crate) fn take_writes(&self) -> Vec<String> {
-        self.take_requests().into_iter().filter(|request| !request.starts_with("GET")).collect()
+        let (granted, here) = (granted(), format!("/namespaces/{NAMESPACE}/"));
+        self.requests().into_iter().find(|request| request.contains(&here) && !granted.contains(&grant(request)))
     }
 }
 
-impl State {
-    fn answer(&mut self, method: &Method, path: &str, query: &str, body: &[u8]) -> (StatusCode, Vec<u8>) {
-        let asked = if query.is_empty() { format!("{method} {path}") } else { format!("{method} {path}?{query}") };
-        self.requests.push(asked);
-        if let Some(code) = self.refused.get(path) {
-            let (code, answer) = failure(*code, code.canonical_reason().unwrap_or_default());
-            return (code, serde_json::to_vec(&answer).unwrap());
-        }
-        let is_dry = query.contains("dryRun=All");
-        let sent = || serde_json::from_slice::<Value>(body).unwrap();
-        let (code, answer) = match *method {
-            Method::GET => match (self.texts.get(path), self.objects.get(path)) {
-                (Some(text), _) => return (StatusCode::OK, text.clone().into_bytes()),
-                (None, Some(object)) => (StatusCode::OK, object.clone()),
-                (None, None) if is_collection(path) => self.list(path, query),
-                (None, None) => failure(StatusCode::NOT_FOUND, "NotFound"),
-            },
-            Method::PATCH => match self.objects.get(path).cloned() {
-                None => failure(StatusCode::NOT_FOUND, "NotFound"),
-                Some(object) => {
-                    let patch = sent();
-                    let wanted = &patch["metadata"]["resourceVersion"];
-                    if !wanted.is_null() && *wanted != object["metadata"]["resourceVersion"] {
-                        failure(StatusCode::CONFLICT, "Conflict")
-                    } else {
-                        let mut object = object;
-                        merge(&mut object, &patch);
-                        self.store(path, object, is_dry)
-                    }
-                }
-            },
-            Method::POST => {
-                let object = sent();
-                let path = format!("{path}/{}", object["metadata"]["name"].as_str().unwrap());
-                self.store(&path, object, is_dry)
-            }
-            Method::DELETE => match self.objects.remove(path) {
-                Some(_) => {
-                    (StatusCode::OK, json!({"kind": "Status", "apiVersion": "v1", "status": "Success", "metadata": {}}))
-                }
-                None => failure(StatusCode::NOT_FOUND, "NotFound"),
-            },
-            _ => failure(StatusCode::METHOD_NOT_ALLOWED, "MethodNotAllowed"),
-        };
-        (code, serde_json::to_vec(&answer).unwrap())
-    }
+impl Deref for FakeApi {
+    type Target = understudy_testkit::FakeApi;
 
-    /// With a token for what is behind `limit` or a page, in which there is something to be encoded.
-    fn list(&self, path: &str, query: &str) -> (StatusCode, Value) {
-        let under = format!("{path}/");
-        let all =
-            self.objects.iter().filter(|(key, _)| key.strip_prefix(&under).is_some_and(|rest| !rest.contains('/')));
-        let parameter = |name: &str| query.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
-        let begin = match parameter("continue") {
-            None => Some(0),
-            Some(token) => token.strip_prefix("%2Bbehind%3D").and_then(|number| number.parse::<usize>().ok()),
-        };
-        let Some(begin) = begin else { return failure(StatusCode::GONE, "Expired") };
-        let limit = parameter("limit").and_then(|limit| limit.parse().ok()).unwrap_or(usize::MAX);
-        let limit = limit.min(self.page_objects.unwrap_or(usize::MAX));
-        let rest: Vec<&Value> = all.skip(begin).map(|(_, object)| object).collect();
-        let items = &rest[..rest.len().min(limit)];
-        let metadata = match rest.len() > items.len() {
-            true => json!({"continue": format!("+behind={}", begin + items.len())}),
-            false => json!({}),
-        };
-        (StatusCode::OK, json!({"kind": "List", "apiVersion": "v1", "metadata": metadata, "items": items}))
-    }
-
-    fn store(&mut self, path: &str, mut object: Value, is_dry: bool) -> (StatusCode, Value) {
-        self.version += 1;
-        object["metadata"]["resourceVersion"] = format!("v{}", self.version).into();
-        let answer = object.clone();
-        if !is_dry {
-            if let Some(reaction) = &mut self.reaction {
-                reaction(path, &mut object);
-            }
-            self.objects.insert(path.to_owned(), object);
-        }
-        (StatusCode::OK, answer)
+    fn deref(&self) -> &Self::Target {
+        &self.0
     }
 }
 
-/// What the Role in the documentation allows.
+/// The permissions of the Role in `docs/kubectl.md`.
 fn granted() -> BTreeSet<Grant> {
     let text = include_str!("../../docs/kubectl.md");
     let role = text.split("```yaml\n").nth(1).unwrap().split("```").next().unwrap();
@@ -246,7 +98,7 @@ fn granted() -> BTreeSet<Grant> {
     granted
 }
 
-/// What a request needs.
+/// The permission that a request needs.
 fn grant(request: &str) -> Grant {
     let (method, path) = request.split_once(' ').unwrap();
     let path = path.split('?').next().unwrap();
@@ -265,36 +117,4 @@ fn grant(request: &str) -> Grant {
     };
     let resource = part.map_or_else(|| resource.to_owned(), |part| format!("{resource}/{part}"));
     (group.to_owned(), resource, verb.to_owned())
-}
-
-/// Paths of objects have an even number of parts after the group and version; `/api/v1/namespaces/shop/pods` is none.
-fn is_collection(path: &str) -> bool {
-    let parts: Vec<&str> = path.trim_matches('/').split('/').collect();
-    let after = if parts[0] == "api" { 2 } else { 3 };
-    // A log is a part of a pod, not a collection.
-    parts.len().saturating_sub(after) % 2 == 1 && parts.last() != Some(&"log")
-}
-
-/// RFC 7386.
-fn merge(object: &mut Value, patch: &Value) {
-    let Value::Object(fields) = patch else {
-        *object = patch.clone();
-        return;
-    };
-    if !object.is_object() {
-        *object = json!({});
-    }
-    for (field, value) in fields {
-        if value.is_null() {
-            object.as_object_mut().unwrap().remove(field);
-        } else {
-            merge(&mut object[field], value);
-        }
-    }
-}
-
-fn failure(code: StatusCode, reason: &str) -> (StatusCode, Value) {
-    let status = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
-        "message": reason, "reason": reason, "code": code.as_u16()});
-    (code, status)
 }

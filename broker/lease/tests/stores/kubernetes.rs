@@ -11,9 +11,13 @@ use serde_json::{Value, json};
 use understudy_election::{Incarnation, Stored, Version};
 use understudy_lease::{KubernetesLease, LeaseError, LeaseStore, SwapError};
 use understudy_record::version::ClusterVersion;
+use understudy_testkit::{Access, FakeApi, Fault};
 
-use super::fake_api::{FakeApi, Fault, NAME, NAMESPACE};
 use super::{begin, contract, elected, first_lease, held, identity, set, within};
+
+const NAMESPACE: &str = "messaging";
+const NAME: &str = "orders";
+const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/messaging/leases/orders";
 
 /// What a request may take here; only requests that are never answered take it.
 const TIMEOUT: Duration = Duration::from_millis(300);
@@ -48,7 +52,7 @@ async fn writes_the_fields_that_people_and_tools_know() {
     let owner = OwnerReference { name: "orders".into(), uid: "u-1".into(), ..OwnerReference::default() };
     let labels = BTreeMap::from([("app.kubernetes.io/instance".to_owned(), "orders".to_owned())]);
     begin(&store(&api).with_create_metadata(labels, Some(owner)), &first_lease()).await;
-    let object = api.object().unwrap();
+    let object = api.get(LEASE).unwrap();
     assert_eq!(object["metadata"]["labels"], json!({ "app.kubernetes.io/instance": "orders" }));
     assert_eq!(object["metadata"]["ownerReferences"][0]["uid"], "u-1");
     let annotations = &object["metadata"]["annotations"];
@@ -77,13 +81,13 @@ async fn keeps_what_others_have_put_on_the_object() {
             json!([{ "apiVersion": "v1", "kind": "Pod", "name": "x", "uid": "u-2" }]);
         object["spec"]["acquireTime"] = json!("2026-01-01T00:00:00.000000Z");
     };
-    api.edit(others);
+    api.change(LEASE, others);
     let (lease, version) = held(&store).await;
     store.swap(&version, &elected(&lease, "b")).await.unwrap();
-    let mut expected = api.object().unwrap();
+    let mut expected = api.get(LEASE).unwrap();
     others(&mut expected);
-    assert_eq!(api.object().unwrap(), expected);
-    assert_eq!(api.object().unwrap()["spec"]["leaseTransitions"], 2);
+    assert_eq!(api.get(LEASE).unwrap(), expected);
+    assert_eq!(api.get(LEASE).unwrap()["spec"]["leaseTransitions"], 2);
 }
 
 #[tokio::test]
@@ -102,11 +106,10 @@ async fn a_swap_is_one_request_if_the_version_was_seen_and_two_if_not() {
     two.swap(&version, &first_lease()).await.unwrap();
     api.take_requests();
     assert_eq!(one.swap(&version, &first_lease()).await, Err(SwapError::Conflict));
-    let path = format!("/apis/coordination.k8s.io/v1/namespaces/{NAMESPACE}/leases/{NAME}");
-    assert_eq!(api.take_requests(), [format!("GET {path}")]);
+    assert_eq!(api.take_requests(), [format!("GET {LEASE}")]);
 }
 
-/// Case K6. What is certain after each answer to a swap, and whether it was applied.
+/// What is certain after each answer to a swap, and whether it was applied.
 #[tokio::test]
 async fn an_answer_is_taken_for_no_more_than_it_says() {
     for (fault, expected, applied) in [
@@ -130,7 +133,7 @@ async fn an_answer_is_taken_for_no_more_than_it_says() {
         let api = FakeApi::default();
         let store = store(&api);
         let version = begin(&store, &first_lease()).await;
-        api.fail_write(fault);
+        api.fail_next(Access::Write, fault);
         let smaller = first_lease().with_set(&identity("a"), set(&["a", "b"])).unwrap();
         let error = within(store.swap(&version, &smaller)).await.unwrap_err();
         assert_eq!(kind(&error), expected, "{fault:?}: {error}");
@@ -151,7 +154,7 @@ async fn a_create_conflicts_with_a_lease_and_is_refused_without_a_namespace() {
         (Fault::Status(500), "unknown"),
     ] {
         let api = FakeApi::default();
-        api.fail_write(fault);
+        api.fail_next(Access::Write, fault);
         let error = within(store(&api).create()).await.unwrap_err();
         assert_eq!(kind(&error), expected, "{fault:?}: {error}");
     }
@@ -162,7 +165,7 @@ async fn a_swap_of_a_deleted_lease_is_a_conflict() {
     let api = FakeApi::default();
     let store = store(&api);
     let version = begin(&store, &first_lease()).await;
-    api.delete();
+    api.remove(LEASE);
     assert_eq!(store.swap(&version, &first_lease()).await, Err(SwapError::Conflict));
     assert_eq!(store.read().await, Ok(Stored::Absent));
 }
@@ -173,7 +176,7 @@ async fn a_swap_that_cannot_read_first_has_written_nothing() {
     let version = begin(&store(&api), &first_lease()).await;
     for fault in [Fault::Status(500), Fault::Silence, Fault::Reset] {
         let fresh = store(&api);
-        api.fail_read(fault);
+        api.fail_next(Access::Read, fault);
         let error = within(fresh.swap(&version, &first_lease())).await.unwrap_err();
         assert_eq!(kind(&error), "refused", "{fault:?}: {error}");
     }
@@ -183,7 +186,7 @@ async fn a_swap_that_cannot_read_first_has_written_nothing() {
 async fn an_epoch_that_kubernetes_cannot_hold_is_refused() {
     let api = FakeApi::default();
     begin(&store(&api), &first_lease()).await;
-    api.edit(|object| object["spec"]["leaseTransitions"] = json!(i32::MAX));
+    api.change(LEASE, |object| object["spec"]["leaseTransitions"] = json!(i32::MAX));
     let store = store(&api);
     let (lease, version) = held(&store).await;
     let error = store.swap(&version, &elected(&lease, "b")).await.unwrap_err();
@@ -231,7 +234,7 @@ async fn what_is_no_lease_of_ours_is_an_error_that_names_the_field() {
         let api = FakeApi::default();
         let store = store(&api);
         begin(&store, &first_lease()).await;
-        api.edit(edit);
+        api.change(LEASE, edit);
         match store.read().await {
             Err(LeaseError::Malformed { field, .. }) => assert_eq!(field, expected),
             other => panic!("{expected}: {other:?}"),
@@ -257,13 +260,13 @@ async fn a_lease_without_our_fields_is_blank_and_what_else_it_has_stays() {
         let store = store(&api);
         let created = store.create().await.unwrap();
         assert_eq!(store.read().await, Ok(Stored::Blank(created.clone())));
-        api.edit(edit);
+        api.change(LEASE, edit);
         let seen = store.read().await.unwrap();
         assert_eq!(seen.blank(), Some(created.incarnation()), "{seen:?}");
-        let note = api.object().unwrap()["metadata"]["annotations"]["example.com/note"].clone();
+        let note = api.get(LEASE).unwrap()["metadata"]["annotations"]["example.com/note"].clone();
         store.swap(seen.version().unwrap(), &first_lease()).await.unwrap();
         assert!(held(&store).await.0.same_configuration(&first_lease()));
-        assert_eq!(api.object().unwrap()["metadata"]["annotations"]["example.com/note"], note);
+        assert_eq!(api.get(LEASE).unwrap()["metadata"]["annotations"]["example.com/note"], note);
     }
 }
 
@@ -273,10 +276,10 @@ async fn the_incarnation_is_the_objects_uid() {
     let api = FakeApi::default();
     let store = store(&api);
     let first = begin(&store, &first_lease()).await;
-    assert_eq!(first.incarnation(), &Incarnation::new(api.object().unwrap()["metadata"]["uid"].as_str().unwrap()));
+    assert_eq!(first.incarnation(), &Incarnation::new(api.get(LEASE).unwrap()["metadata"]["uid"].as_str().unwrap()));
     let other = Version::new(Incarnation::new("another"), first.revision());
     assert_eq!(store.swap(&other, &first_lease()).await, Err(SwapError::Conflict));
-    api.delete();
+    api.remove(LEASE);
     assert_ne!(store.create().await.unwrap().incarnation(), first.incarnation());
 }
 
@@ -285,7 +288,7 @@ async fn reads_a_duration_in_seconds_where_no_annotation_says_more() {
     let api = FakeApi::default();
     let store = store(&api);
     begin(&store, &first_lease()).await;
-    api.edit(|object| {
+    api.change(LEASE, |object| {
         _ = object["metadata"]["annotations"].as_object_mut().unwrap().remove("understudy.dev/lease-duration-ms");
     });
     let (lease, _) = held(&store).await;
@@ -298,7 +301,9 @@ async fn a_lease_of_before_there_were_versions_is_of_the_first() {
     let store = store(&api);
     begin(&store, &first_lease().raised(&identity("a"), ClusterVersion(3)).unwrap()).await;
     assert_eq!(held(&store).await.0.cluster_version(), ClusterVersion(3));
-    api.edit(|object| _ = object["metadata"]["annotations"].as_object_mut().unwrap().remove("understudy.dev/version"));
+    api.change(LEASE, |object| {
+        _ = object["metadata"]["annotations"].as_object_mut().unwrap().remove("understudy.dev/version")
+    });
     assert_eq!(held(&store).await.0.cluster_version(), ClusterVersion::FIRST);
 }
 
@@ -309,15 +314,15 @@ async fn a_watch_reports_errors_and_goes_on() {
     let version = begin(&store, &first_lease()).await;
     let mut watch = store.watch();
     assert_eq!(within(watch.next()).await.unwrap().unwrap().into_held().unwrap().1, version);
-    api.fail_watch(Fault::Status(500));
-    api.fail_watch(Fault::Reset);
+    api.fail_next(Access::Watch, Fault::Status(500));
+    api.fail_next(Access::Watch, Fault::Reset);
     let version = store.swap(&version, &elected(&first_lease(), "b")).await.unwrap();
     let mut failures = 0;
     assert_eq!(after_failures(&mut watch, &mut failures).await.unwrap().into_held().unwrap().1, version);
-    api.edit(|object| object["spec"]["leaseTransitions"] = json!(-1));
+    api.change(LEASE, |object| object["spec"]["leaseTransitions"] = json!(-1));
     let malformed = after_failures(&mut watch, &mut failures).await;
     assert!(matches!(malformed, Err(LeaseError::Malformed { .. })), "{malformed:?}");
-    api.delete();
+    api.remove(LEASE);
     assert_eq!(after_failures(&mut watch, &mut failures).await, Ok(Stored::Absent));
     assert_eq!(failures, 2, "each failed watch is reported, once");
 }
@@ -340,7 +345,7 @@ async fn a_watch_that_has_gone_quiet_is_noticed() {
     let api = FakeApi::default();
     let store = store(&api);
     let version = begin(&store, &first_lease()).await;
-    api.fail_watch(Fault::Silence);
+    api.fail_next(Access::Watch, Fault::Silence);
     let mut watch = store.watch();
     assert_eq!(within(watch.next()).await.unwrap().unwrap().into_held().unwrap().1, version);
     let version = store.swap(&version, &elected(&first_lease(), "b")).await.unwrap();

@@ -4,7 +4,6 @@
 #![allow(clippy::unwrap_used, reason = "the helpers of a test fail as the test itself does")]
 
 mod contract;
-mod fake_api;
 mod kubernetes;
 mod local;
 
