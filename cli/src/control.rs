@@ -1,16 +1,16 @@
-//! A connection to one broker's `Control` service: mutual TLS with the certificates of a local cluster's directory, or others. It
-//! dials and authenticates; what is said over it belongs to the callers.
+//! Connects to a broker's `Control` service over mutual TLS.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
+use understudy_proto::Role;
 use understudy_proto::control_client::ControlClient;
 
-/// The name in every local broker's certificate, whatever address it is dialled by.
+/// The name that a broker's certificate must contain, regardless of the address used.
 const CERTIFICATE_NAME: &str = "localhost";
-/// Loopback answers or refuses at once; a process that is stopped does neither.
+/// A loopback connection succeeds or fails immediately, unless the broker is frozen.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1000);
 
 #[derive(Clone)]
@@ -20,10 +20,10 @@ pub(crate) struct Tls(ClientTlsConfig);
 pub(crate) enum ControlError {
     #[error("cannot read {}: {source}", path.display())]
     Read { path: PathBuf, source: std::io::Error },
-    #[error("cannot dial {address} with these certificates: {source}")]
+    #[error("cannot set up TLS for {address}: {source}")]
     Certificates { address: SocketAddr, source: tonic::transport::Error },
-    #[error("no broker answers at {address}: {source}")]
-    Silent { address: SocketAddr, source: tonic::transport::Error },
+    #[error("cannot connect to the broker at {address}: {source}")]
+    Unreachable { address: SocketAddr, source: tonic::transport::Error },
 }
 
 impl Tls {
@@ -32,25 +32,36 @@ impl Tls {
             let path = dir.join(file);
             std::fs::read(&path).map_err(|source| ControlError::Read { path, source })
         };
-        Ok(Self::of(&read("ca.crt")?, &read("tls.crt")?, &read("tls.key")?))
+        Ok(Self::from_pem(&read("ca.crt")?, &read("tls.crt")?, &read("tls.key")?))
     }
 
-    /// The authority's certificate, and the caller's own with its key, in PEM form.
-    pub(crate) fn of(authority: &[u8], certificate: &[u8], key: &[u8]) -> Self {
-        let (authority, identity) = (Certificate::from_pem(authority), Identity::from_pem(certificate, key));
-        Self(ClientTlsConfig::new().ca_certificate(authority).identity(identity).domain_name(CERTIFICATE_NAME))
+    pub(crate) fn from_pem(ca: &[u8], certificate: &[u8], key: &[u8]) -> Self {
+        let (ca, identity) = (Certificate::from_pem(ca), Identity::from_pem(certificate, key));
+        Self(ClientTlsConfig::new().ca_certificate(ca).identity(identity).domain_name(CERTIFICATE_NAME))
     }
 }
 
-/// Nothing is dialled before the first call; the channel dials anew after a loss.
+/// Returns a client that connects on first use and reconnects after a failure.
 pub(crate) fn client(address: SocketAddr, tls: &Tls) -> Result<ControlClient<Channel>, ControlError> {
     Ok(ControlClient::new(endpoint(address, tls)?.connect_lazy()))
 }
 
-/// Somebody with the cluster's certificates is there: what is said from now on may have been heard.
+/// Connects now, so that a failure to connect can be told apart from a request that may have been received.
 pub(crate) async fn connected(address: SocketAddr, tls: &Tls) -> Result<ControlClient<Channel>, ControlError> {
     let dialled = endpoint(address, tls)?.connect().await;
-    Ok(ControlClient::new(dialled.map_err(|source| ControlError::Silent { address, source })?))
+    Ok(ControlClient::new(dialled.map_err(|source| ControlError::Unreachable { address, source })?))
+}
+
+pub(crate) fn role_name(role: Role) -> &'static str {
+    match role {
+        Role::Unspecified => "unknown",
+        Role::Recovering => "recovering",
+        Role::Idle => "idle",
+        Role::CatchingUp => "catching-up",
+        Role::Backup => "backup",
+        Role::Primary => "primary",
+        Role::Ended => "ended",
+    }
 }
 
 fn endpoint(address: SocketAddr, tls: &Tls) -> Result<Endpoint, ControlError> {

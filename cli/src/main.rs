@@ -1,37 +1,64 @@
-//! `understudy`, the command line. Reads the arguments, hands them to one subcommand, turns its outcome into an exit code.
-//! Installed under the name `kubectl-understudy` it is also `kubectl understudy`.
+//! The `understudy` command, which is also `kubectl understudy` when installed as `kubectl-understudy`.
+//!
+//! This file dispatches: `arguments` parses the command line, `commands` implements each command, and the other modules
+//! are shared by the commands. `tests/it/structure.rs` checks the direction of the imports.
 
-mod admin;
 mod arguments;
-mod cluster_file;
-mod completion;
-mod consent;
+mod commands;
 mod control;
-mod demo;
-mod dev;
 #[cfg(test)]
 mod fake_api;
 mod kubernetes;
-mod logs;
-mod orders;
+mod local;
 mod output;
-mod perf;
 mod private_file;
-mod report;
-mod status;
-mod switchover;
+mod prompt;
+mod summary;
 
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::{CommandFactory, Parser};
 use understudy_text::escape;
 
+use arguments::{Arguments, Command};
+use commands::{admin, completion, demo, dev, logs, overrides, perf, report, status, switchover};
+
 fn main() -> ExitCode {
-    match arguments::Arguments::parse().run() {
-        Ok(code) => code,
-        Err(error) => {
-            eprintln!("{}: {}", arguments::bin_name(), escape(&format!("{error:#}")));
-            ExitCode::FAILURE
-        }
+    run(Arguments::parse().command).unwrap_or_else(|error| {
+        eprintln!("{}: {}", arguments::bin_name(), escape(&format!("{error:#}")));
+        ExitCode::FAILURE
+    })
+}
+
+fn run(command: Command) -> anyhow::Result<ExitCode> {
+    tracing_subscriber::fmt()
+        .with_writer(std::io::stderr)
+        .with_env_filter(tracing_subscriber::EnvFilter::from_default_env())
+        .init();
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    match command {
+        Command::Dev(options) => runtime.block_on(dev::run(options)),
+        Command::Status(options) => runtime.block_on(status::run(options)),
+        Command::Switchover(options) => runtime.block_on(switchover::switchover(options)),
+        Command::Force(options) => runtime.block_on(switchover::force(options)),
+        Command::Vhost(options) => runtime.block_on(admin::vhost(options)),
+        Command::User(options) => runtime.block_on(admin::user(options)),
+        Command::Permission(options) => runtime.block_on(admin::permission(options)),
+        Command::Limit(options) => runtime.block_on(admin::limit(options)),
+        Command::Policy(options) => runtime.block_on(admin::policy(options)),
+        Command::Definitions(options) => runtime.block_on(admin::definitions(options)),
+        Command::Demo(options) => runtime.block_on(demo::run(options)),
+        Command::Fence(options) => runtime.block_on(overrides::fence(options)),
+        Command::Unfence(options) => runtime.block_on(overrides::unfence(options)),
+        Command::Hibernate(options) => runtime.block_on(overrides::hibernate(options)),
+        Command::Wake(options) => runtime.block_on(overrides::wake(options)),
+        Command::Maintenance(options) => runtime.block_on(overrides::maintenance(options)),
+        Command::Pause(options) => runtime.block_on(overrides::pause(options)),
+        Command::Resume(options) => runtime.block_on(overrides::resume(options)),
+        Command::Logs(options) => runtime.block_on(logs::run(options)),
+        Command::Report(options) => runtime.block_on(report::run(options)),
+        Command::Perf(options) => runtime.block_on(perf::run(options)),
+        Command::Completion(options) => completion::script(Arguments::command(), options.shell),
+        Command::Complete(options) => completion::candidates(Arguments::command(), &options.words),
     }
 }

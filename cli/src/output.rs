@@ -1,22 +1,31 @@
-//! What goes to standard output. Who reads it may have seen enough and gone (`| head`): that is no failure. It knows no formats.
+//! Writes to standard output and formats tables. A closed pipe, as with `| head`, is not an error.
 
 use std::fmt::Display;
 use std::io::{self, ErrorKind, Write};
 
-/// As it is.
-///
-/// # Errors
-/// If it cannot be written for another reason than that nobody reads any more.
+use understudy_text::escape;
+
 pub(crate) fn print(text: &str) -> io::Result<()> {
     print_to(&mut io::stdout().lock(), text)
 }
 
-/// With a line break behind it.
-///
-/// # Errors
-/// As [`print()`].
 pub(crate) fn print_line(line: impl Display) -> io::Result<()> {
     print(&format!("{line}\n"))
+}
+
+/// Formats a table. Cells are escaped, and each column is as wide as its widest cell.
+pub(crate) fn columns(rows: &[Vec<String>]) -> String {
+    let rows: Vec<Vec<_>> = rows.iter().map(|row| row.iter().map(|cell| escape(cell)).collect()).collect();
+    let count = rows.iter().map(Vec::len).max().unwrap_or(0);
+    let width = |column: usize| rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max();
+    let widths: Vec<_> = (0..count).map(|column| width(column).unwrap_or(0)).collect();
+    let mut text = String::new();
+    for row in &rows {
+        let cells: Vec<_> = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}")).collect();
+        text.push_str(cells.join("  ").trim_end());
+        text.push('\n');
+    }
+    text
 }
 
 fn print_to(out: &mut impl Write, text: &str) -> io::Result<()> {
@@ -43,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_has_gone_is_no_failure_and_a_full_disk_is() {
+    fn a_closed_pipe_is_ignored_but_a_full_disk_is_an_error() {
         assert!(print_to(&mut Failing(ErrorKind::BrokenPipe), "x").is_ok());
         assert_eq!(print_to(&mut Failing(ErrorKind::StorageFull), "x").unwrap_err().kind(), ErrorKind::StorageFull);
         let mut out = Vec::new();

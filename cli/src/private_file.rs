@@ -1,4 +1,4 @@
-//! Files that hold keys or password hashes: their owner's alone, and whole or not there.
+//! Writes files that hold keys or password hashes.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -7,25 +7,25 @@ use std::path::Path;
 
 const OWNER_ONLY: u32 = 0o600;
 
-/// Under another name first: the file is never there half-written, nor for a moment readable by others, and one that was there
-/// stays if this fails. What is no file (a pipe, a device) is written to as it is.
+/// Replaces the file atomically. It is never readable by others, and a failure leaves the old file intact. Pipes and
+/// devices are written to directly.
 pub(crate) fn write(path: &Path, text: &str) -> io::Result<()> {
     if fs::metadata(path).is_ok_and(|there| !there.is_file() && !there.is_dir()) {
         return OpenOptions::new().write(true).open(path)?.write_all(text.as_bytes());
     }
-    // A link goes on leading to the file.
+    // Replace a symbolic link's target, not the link.
     let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_path_buf());
-    let name = path.file_name().ok_or_else(|| io::Error::new(ErrorKind::InvalidInput, "it names no file"))?;
-    let unfinished = path.with_file_name(format!(".{}.new", name.to_string_lossy()));
-    match fs::remove_file(&unfinished) {
+    let name = path.file_name().ok_or_else(|| io::Error::new(ErrorKind::InvalidInput, "the path has no file name"))?;
+    let temporary = path.with_file_name(format!(".{}.new", name.to_string_lossy()));
+    match fs::remove_file(&temporary) {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    let written = OpenOptions::new().write(true).create_new(true).mode(OWNER_ONLY).open(&unfinished);
+    let written = OpenOptions::new().write(true).create_new(true).mode(OWNER_ONLY).open(&temporary);
     let written = written.and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()));
-    let replaced = written.and_then(|()| fs::rename(&unfinished, &path));
+    let replaced = written.and_then(|()| fs::rename(&temporary, &path));
     if replaced.is_err() {
-        _ = fs::remove_file(&unfinished); // it says less than the error
+        _ = fs::remove_file(&temporary); // the first error is the one to report
     }
     replaced
 }
@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_its_owners_alone_also_where_a_file_was() {
+    fn new_and_replaced_files_are_readable_only_by_the_owner() {
         let dir = tempfile::tempdir().unwrap();
         let [new, old, link] = ["new", "old", "link"].map(|name| dir.path().join(name));
         fs::write(&old, "a longer text than comes").unwrap();
@@ -55,11 +55,11 @@ mod tests {
     }
 
     #[test]
-    fn what_was_there_stays_where_it_cannot_be_replaced() {
+    fn a_failed_write_keeps_the_old_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("earlier");
         fs::write(&path, "earlier").unwrap();
-        // Something in the way that is no file.
+        // A directory occupies the temporary file's name.
         fs::create_dir(dir.path().join(".earlier.new")).unwrap();
         write(&path, "later").unwrap_err();
         assert_eq!(fs::read_to_string(&path).unwrap(), "earlier");

@@ -1,22 +1,22 @@
-//! What may be said of virtual hosts, users, permissions, limits, policies and definitions.
+//! Arguments of the commands that manage virtual hosts, users, permissions, limits, policies and definitions.
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::ReachOptions;
+use super::kubernetes::KubeOptions;
 
 /// Selects the cluster to administer.
 #[derive(Debug, Args)]
-pub(crate) struct PlaceOptions {
+pub(crate) struct TargetOptions {
     /// Name of the BrokerCluster; required unless --dir is set
     #[arg(long, short, value_name = "NAME", required_unless_present = "dir", conflicts_with = "dir")]
     pub(crate) cluster: Option<String>,
     /// Use the local cluster in this `understudy dev` directory instead of Kubernetes
-    #[arg(long, value_name = "DIR", conflicts_with = "ReachOptions")]
+    #[arg(long, value_name = "DIR", conflicts_with = "KubeOptions")]
     pub(crate) dir: Option<PathBuf>,
     #[command(flatten)]
-    pub(crate) reach: ReachOptions,
+    pub(crate) kube_options: KubeOptions,
 }
 
 #[derive(Debug, Args)]
@@ -38,7 +38,7 @@ pub(crate) enum VhostCommand {
         #[arg(long = "tag", value_name = "TAG")]
         tags: Vec<String>,
         #[command(flatten)]
-        place: PlaceOptions,
+        target: TargetOptions,
     },
     /// Set the type of durable queues that are declared without x-queue-type; existing queues keep their type
     DefaultQueueType {
@@ -48,14 +48,14 @@ pub(crate) enum VhostCommand {
         #[arg(value_name = "TYPE", value_parser = ["classic", "quorum"])]
         queue_type: String,
         #[command(flatten)]
-        place: PlaceOptions,
+        target: TargetOptions,
     },
     /// Delete a virtual host with its queues, messages, exchanges and bindings, and close its connections
     Delete {
         /// Name of the virtual host
         name: String,
         #[command(flatten)]
-        place: PlaceOptions,
+        target: TargetOptions,
     },
     /// List virtual hosts
     List {
@@ -63,7 +63,7 @@ pub(crate) enum VhostCommand {
         #[arg(long)]
         json: bool,
         #[command(flatten)]
-        place: PlaceOptions,
+        target: TargetOptions,
     },
 }
 
@@ -85,14 +85,14 @@ pub(crate) enum UserCommand {
         #[arg(long = "tag", value_name = "TAG")]
         tags: Vec<String>,
         #[command(flatten)]
-        place: PlaceOptions,
+        target: TargetOptions,
     },
     /// Delete a user and close its connections
     Delete {
         /// Name of the user
         name: String,
         #[command(flatten)]
-        place: PlaceOptions,
+        target: TargetOptions,
     },
     /// Change a user's password; existing connections stay open
     Password {
@@ -101,7 +101,7 @@ pub(crate) enum UserCommand {
         /// New password (default: read one line from standard input)
         password: Option<String>,
         #[command(flatten)]
-        place: PlaceOptions,
+        target: TargetOptions,
     },
     /// Replace a user's tags
     Tags {
@@ -110,7 +110,7 @@ pub(crate) enum UserCommand {
         /// New tags; omit them to remove all tags
         tags: Vec<String>,
         #[command(flatten)]
-        place: PlaceOptions,
+        target: TargetOptions,
     },
     /// List users, except those in the brokers' users file
     List {
@@ -118,7 +118,7 @@ pub(crate) enum UserCommand {
         #[arg(long)]
         json: bool,
         #[command(flatten)]
-        place: PlaceOptions,
+        target: TargetOptions,
     },
 }
 
@@ -145,7 +145,7 @@ pub(crate) enum PermissionCommand {
         #[arg(long, value_name = "EXCHANGE")]
         topic: Option<String>,
         #[command(flatten)]
-        place: PlaceOptions,
+        target: TargetOptions,
     },
     /// Revoke a user's access to a virtual host, or remove its topic permissions
     Clear {
@@ -161,7 +161,7 @@ pub(crate) enum PermissionCommand {
         #[arg(long, conflicts_with = "topic")]
         all_topics: bool,
         #[command(flatten)]
-        place: PlaceOptions,
+        target: TargetOptions,
     },
     /// List permissions
     List {
@@ -178,7 +178,7 @@ pub(crate) enum PermissionCommand {
         #[arg(long)]
         json: bool,
         #[command(flatten)]
-        place: PlaceOptions,
+        target: TargetOptions,
     },
 }
 
@@ -197,18 +197,18 @@ pub(crate) enum LimitCommand {
         /// Maximum number allowed
         value: u64,
         #[command(flatten)]
-        of: LimitOf,
+        scope: LimitScope,
         #[command(flatten)]
-        place: PlaceOptions,
+        target: TargetOptions,
     },
     /// Remove a limit
     Clear {
         /// Limit to remove
         name: LimitName,
         #[command(flatten)]
-        of: LimitOf,
+        scope: LimitScope,
         #[command(flatten)]
-        place: PlaceOptions,
+        target: TargetOptions,
     },
     /// List the limits of virtual hosts and users
     List {
@@ -216,7 +216,7 @@ pub(crate) enum LimitCommand {
         #[arg(long)]
         json: bool,
         #[command(flatten)]
-        place: PlaceOptions,
+        target: TargetOptions,
     },
 }
 
@@ -245,7 +245,7 @@ impl std::fmt::Display for LimitName {
 
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
-pub(crate) struct LimitOf {
+pub(crate) struct LimitScope {
     /// Virtual host that the limit applies to
     #[arg(long, value_name = "VHOST")]
     pub(crate) vhost: Option<String>,
@@ -254,7 +254,7 @@ pub(crate) struct LimitOf {
     pub(crate) user: Option<String>,
 }
 
-impl LimitOf {
+impl LimitScope {
     pub(crate) fn describe(&self) -> String {
         match (&self.vhost, &self.user) {
             (Some(vhost), _) => format!("virtual host '{vhost}'"),
@@ -286,18 +286,18 @@ pub(crate) enum PolicyCommand {
         #[arg(long, value_name = "WHAT", default_value = "all")]
         apply_to: String,
         #[command(flatten)]
-        of: PolicyOf,
+        scope: PolicyScope,
         #[command(flatten)]
-        place: PlaceOptions,
+        target: TargetOptions,
     },
     /// Delete a policy; its settings stop applying
     Clear {
         /// Name of the policy
         name: String,
         #[command(flatten)]
-        of: PolicyOf,
+        scope: PolicyScope,
         #[command(flatten)]
-        place: PlaceOptions,
+        target: TargetOptions,
     },
     /// List policies in order of precedence
     List {
@@ -311,12 +311,12 @@ pub(crate) enum PolicyCommand {
         #[arg(long)]
         json: bool,
         #[command(flatten)]
-        place: PlaceOptions,
+        target: TargetOptions,
     },
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct PolicyOf {
+pub(crate) struct PolicyScope {
     /// Virtual host of the policy
     #[arg(long, value_name = "VHOST", default_value = "/")]
     pub(crate) vhost: String,
@@ -325,7 +325,7 @@ pub(crate) struct PolicyOf {
     pub(crate) operator: bool,
 }
 
-impl PolicyOf {
+impl PolicyScope {
     pub(crate) fn describe(&self, name: &str) -> String {
         let kind = if self.operator { "operator policy" } else { "policy" };
         format!("{kind} '{name}' in virtual host '{}'", self.vhost)
@@ -345,7 +345,7 @@ pub(crate) enum DefinitionsCommand {
         /// File to write (default: standard output)
         file: Option<PathBuf>,
         #[command(flatten)]
-        place: PlaceOptions,
+        target: TargetOptions,
     },
     /// Import definitions and report conflicting or rejected entries; repeating an import changes nothing
     Import {
@@ -358,6 +358,6 @@ pub(crate) enum DefinitionsCommand {
         #[arg(long)]
         json: bool,
         #[command(flatten)]
-        place: PlaceOptions,
+        target: TargetOptions,
     },
 }

@@ -1,4 +1,4 @@
-//! What may be said of a cluster that runs, above all of one in Kubernetes, and how its API server is reached.
+//! Arguments of the commands that operate a running cluster, and the Kubernetes connection flags.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use clap_complete::Shell;
 
 /// The connection flags of kubectl.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
-pub(crate) struct ReachOptions {
+pub(crate) struct KubeOptions {
     /// Kubernetes namespace (default: the namespace of the kubeconfig context)
     #[arg(long, short, value_name = "NS")]
     pub(crate) namespace: Option<String>,
@@ -33,9 +33,9 @@ pub(crate) struct StatusOptions {
     #[arg(value_name = "NAME", conflicts_with = "dir")]
     pub(crate) name: Option<String>,
     #[command(flatten)]
-    pub(crate) reach: ReachOptions,
+    pub(crate) kube_options: KubeOptions,
     /// Use the local cluster in this `understudy dev` directory instead of Kubernetes
-    #[arg(long, value_name = "DIR", conflicts_with = "ReachOptions")]
+    #[arg(long, value_name = "DIR", conflicts_with = "KubeOptions")]
     pub(crate) dir: Option<PathBuf>,
     /// Output format
     #[arg(long, short, value_enum, default_value_t = Output::Text)]
@@ -67,9 +67,9 @@ pub(crate) struct SwitchoverOptions {
     #[arg(long, value_name = "POD")]
     pub(crate) to: Option<String>,
     #[command(flatten)]
-    pub(crate) reach: ReachOptions,
+    pub(crate) kube_options: KubeOptions,
     /// Use the local cluster in this `understudy dev` directory instead of Kubernetes
-    #[arg(long, value_name = "DIR", conflicts_with = "ReachOptions")]
+    #[arg(long, value_name = "DIR", conflicts_with = "KubeOptions")]
     pub(crate) dir: Option<PathBuf>,
     /// Promote the replica even if it is not in sync; confirmed messages that it lacks are lost
     #[arg(long)]
@@ -88,9 +88,9 @@ pub(crate) struct ForceOptions {
     #[arg(value_name = "NAME] [TO", num_args = 1..=2, required = true)]
     pub(crate) words: Vec<String>,
     #[command(flatten)]
-    pub(crate) reach: ReachOptions,
+    pub(crate) kube_options: KubeOptions,
     /// Use the local cluster in this `understudy dev` directory instead of Kubernetes
-    #[arg(long, value_name = "DIR", conflicts_with = "ReachOptions")]
+    #[arg(long, value_name = "DIR", conflicts_with = "KubeOptions")]
     pub(crate) dir: Option<PathBuf>,
     /// Accept the data loss without a confirmation prompt
     #[arg(long)]
@@ -102,9 +102,9 @@ pub(crate) struct ForceOptions {
 
 /// Flags of the commands that set an annotation on the BrokerCluster.
 #[derive(Clone, Debug, Args)]
-pub(crate) struct OrderOptions {
+pub(crate) struct OverrideOptions {
     #[command(flatten)]
-    pub(crate) reach: ReachOptions,
+    pub(crate) kube_options: KubeOptions,
     /// Wait until the status shows the change; maintenance, pause and resume never wait
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) wait: bool,
@@ -125,7 +125,7 @@ pub(crate) struct FenceOptions {
     #[arg(long)]
     pub(crate) yes: bool,
     #[command(flatten)]
-    pub(crate) order: OrderOptions,
+    pub(crate) flags: OverrideOptions,
 }
 
 #[derive(Debug, Args)]
@@ -134,7 +134,7 @@ pub(crate) struct UnfenceOptions {
     #[arg(value_name = "POD", required = true)]
     pub(crate) pods: Vec<String>,
     #[command(flatten)]
-    pub(crate) order: OrderOptions,
+    pub(crate) flags: OverrideOptions,
 }
 
 #[derive(Debug, Args)]
@@ -146,16 +146,16 @@ pub(crate) struct HibernateOptions {
     #[arg(long)]
     pub(crate) yes: bool,
     #[command(flatten)]
-    pub(crate) order: OrderOptions,
+    pub(crate) flags: OverrideOptions,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct NamedOrderOptions {
+pub(crate) struct ClusterOverrideOptions {
     /// Name of the BrokerCluster (default: the only one in the namespace)
     #[arg(value_name = "NAME")]
     pub(crate) name: Option<String>,
     #[command(flatten)]
-    pub(crate) order: OrderOptions,
+    pub(crate) flags: OverrideOptions,
 }
 
 #[derive(Debug, Args)]
@@ -167,13 +167,13 @@ pub(crate) struct MaintenanceOptions {
 #[derive(Debug, Subcommand)]
 pub(crate) enum MaintenanceCommand {
     /// Suspend rolling updates and switchovers to the preferred primary, for example during node maintenance
-    On(NamedOrderOptions),
+    On(ClusterOverrideOptions),
     /// Resume rolling updates and switchovers to the preferred primary
-    Off(NamedOrderOptions),
+    Off(ClusterOverrideOptions),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum RoleChoice {
+pub(crate) enum RoleFilter {
     /// The current primary
     Primary,
     /// All brokers except the primary
@@ -191,8 +191,8 @@ pub(crate) struct LogsOptions {
     #[arg(long, short)]
     pub(crate) follow: bool,
     /// Brokers whose logs to print
-    #[arg(long, value_enum, default_value_t = RoleChoice::Primary)]
-    pub(crate) role: RoleChoice,
+    #[arg(long, value_enum, default_value_t = RoleFilter::Primary)]
+    pub(crate) role: RoleFilter,
     /// Number of recent lines to print per pod (default: all, or 10 with --follow and more than one pod)
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(0..))]
     pub(crate) tail: Option<i64>,
@@ -203,7 +203,7 @@ pub(crate) struct LogsOptions {
     #[arg(long, conflicts_with = "follow")]
     pub(crate) previous: bool,
     #[command(flatten)]
-    pub(crate) reach: ReachOptions,
+    pub(crate) kube_options: KubeOptions,
 }
 
 #[derive(Debug, Args)]
@@ -218,7 +218,7 @@ pub(crate) struct ReportOptions {
     #[arg(long, value_name = "NS", default_value = "understudy-system")]
     pub(crate) operator_namespace: String,
     #[command(flatten)]
-    pub(crate) reach: ReachOptions,
+    pub(crate) kube_options: KubeOptions,
 }
 
 #[derive(Debug, Args)]
@@ -254,7 +254,7 @@ pub(crate) struct PerfOptions {
     #[arg(long)]
     pub(crate) dry_run: bool,
     #[command(flatten)]
-    pub(crate) reach: ReachOptions,
+    pub(crate) kube_options: KubeOptions,
 }
 
 #[derive(Debug, Args)]

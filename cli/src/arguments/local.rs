@@ -1,4 +1,4 @@
-//! What `understudy dev` and `understudy demo` may be told.
+//! Arguments of `understudy dev` and `understudy demo`.
 
 use std::path::PathBuf;
 

@@ -1,10 +1,8 @@
-//! What may be typed: the subcommands and their options, and which module each belongs to. Options are only read here;
-//! what they must satisfy is checked where they become a configuration (`dev::Config`).
+//! The command line's syntax. This module only parses; the commands validate the values.
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{Parser, Subcommand};
 
 mod administration;
 mod kubernetes;
@@ -18,11 +16,11 @@ pub(crate) use local::*;
 #[command(name = "understudy", bin_name = bin_name(), version, about = "Understudy: a hot-standby AMQP broker")]
 pub(crate) struct Arguments {
     #[command(subcommand)]
-    command: Command,
+    pub(crate) command: Command,
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
+pub(crate) enum Command {
     /// Run a local cluster on loopback addresses, with user guest and password guest
     Dev(DevOptions),
     /// Show the primary, the in-sync set and each replica's position
@@ -38,13 +36,13 @@ enum Command {
     /// Stop all pods of a cluster and keep its volumes
     Hibernate(HibernateOptions),
     /// Start the pods of a hibernated cluster
-    Wake(NamedOrderOptions),
+    Wake(ClusterOverrideOptions),
     /// Turn maintenance mode on or off; it suspends rolling updates
     Maintenance(MaintenanceOptions),
     /// Pause reconciliation of a cluster's Kubernetes objects; failover keeps working
-    Pause(NamedOrderOptions),
+    Pause(ClusterOverrideOptions),
     /// Resume reconciliation of a paused cluster
-    Resume(NamedOrderOptions),
+    Resume(ClusterOverrideOptions),
     /// Print broker logs, by default those of the current primary
     Logs(LogsOptions),
     /// Write a support bundle with status, objects, logs and metrics, with secrets redacted
@@ -72,41 +70,6 @@ enum Command {
     Complete(CompleteOptions),
 }
 
-impl Arguments {
-    pub(crate) fn run(self) -> anyhow::Result<ExitCode> {
-        tracing_subscriber::fmt()
-            .with_writer(std::io::stderr)
-            .with_env_filter(tracing_subscriber::EnvFilter::from_default_env())
-            .init();
-        let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-        match self.command {
-            Command::Dev(options) => runtime.block_on(crate::dev::run(options)),
-            Command::Status(options) => runtime.block_on(crate::status::run(options)),
-            Command::Switchover(options) => runtime.block_on(crate::switchover::switchover(options)),
-            Command::Force(options) => runtime.block_on(crate::switchover::force(options)),
-            Command::Vhost(options) => runtime.block_on(crate::admin::vhost(options)),
-            Command::User(options) => runtime.block_on(crate::admin::user(options)),
-            Command::Permission(options) => runtime.block_on(crate::admin::permission(options)),
-            Command::Limit(options) => runtime.block_on(crate::admin::limit(options)),
-            Command::Policy(options) => runtime.block_on(crate::admin::policy(options)),
-            Command::Definitions(options) => runtime.block_on(crate::admin::definitions(options)),
-            Command::Demo(options) => runtime.block_on(crate::demo::run(options)),
-            Command::Fence(options) => runtime.block_on(crate::orders::fence(options)),
-            Command::Unfence(options) => runtime.block_on(crate::orders::unfence(options)),
-            Command::Hibernate(options) => runtime.block_on(crate::orders::hibernate(options)),
-            Command::Wake(options) => runtime.block_on(crate::orders::wake(options)),
-            Command::Maintenance(options) => runtime.block_on(crate::orders::maintenance(options)),
-            Command::Pause(options) => runtime.block_on(crate::orders::pause(options)),
-            Command::Resume(options) => runtime.block_on(crate::orders::resume(options)),
-            Command::Logs(options) => runtime.block_on(crate::logs::run(options)),
-            Command::Report(options) => runtime.block_on(crate::report::run(options)),
-            Command::Perf(options) => runtime.block_on(crate::perf::run(options)),
-            Command::Completion(options) => crate::completion::script(Self::command(), options.shell),
-            Command::Complete(options) => crate::completion::candidates(Self::command(), &options.words),
-        }
-    }
-}
-
 /// kubectl runs plugins under their file's name: then usage lines say `kubectl understudy`.
 pub(crate) fn bin_name() -> &'static str {
     let called_as = std::env::args_os().next().map(PathBuf::from);
@@ -118,10 +81,12 @@ pub(crate) fn bin_name() -> &'static str {
 
 #[cfg(test)]
 mod tests {
+    use clap::CommandFactory;
+
     use super::*;
 
     #[test]
-    fn the_options_do_not_contradict_each_other() {
+    fn the_argument_definitions_are_consistent() {
         Arguments::command().debug_assert();
     }
 
@@ -151,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn administration_wants_to_know_where_and_limits_of_what() {
+    fn administration_requires_a_cluster_and_limits_require_a_scope() {
         let parse = |line: &str| Arguments::try_parse_from(line.split(' '));
         assert!(parse("understudy vhost add shop").is_err());
         assert!(parse("understudy vhost add shop --dir x --cluster y").is_err());
@@ -171,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn chaos_has_its_own_measure_and_pace() {
+    fn chaos_has_its_own_options_and_default_rate() {
         let parse = |line: &str| Arguments::try_parse_from(line.split(' '));
         let demo = |line: &str| match parse(line).unwrap().command {
             Command::Demo(options) => options,
@@ -185,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_switchover_takes_a_loss_only_where_it_is_forced() {
+    fn switchover_accepts_yes_only_with_force() {
         let parse = |line: &str| Arguments::try_parse_from(line.split(' '));
         assert!(parse("understudy switchover --dir x dev-1").is_ok());
         assert!(parse("understudy switchover -n shop orders orders-1").is_ok());

@@ -1,7 +1,6 @@
-//! The way to a cluster in Kubernetes: a client as kubectl would have it, the namespace, and the BrokerCluster that is meant.
-//! What is read is read leniently ([`Seen`]): a newer or older operator may write more or less of it.
+//! Access to the Kubernetes API, configured as kubectl is, and the selection of a BrokerCluster.
 
-mod seen;
+mod observed;
 
 use anyhow::{Context, bail};
 use kube::api::{Api, DynamicObject, ListParams};
@@ -9,18 +8,18 @@ use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::core::{ApiResource, GroupVersionKind, NamespaceResourceScope};
 use kube::{Client, Config, Resource};
 
-use crate::arguments::ReachOptions;
-pub(crate) use seen::Seen;
+use crate::arguments::KubeOptions;
+pub(crate) use observed::ObservedCluster;
 
 pub(crate) const GROUP: &str = "understudy.dev";
 pub(crate) const VERSION: &str = "v1alpha1";
 pub(crate) const KIND: &str = "BrokerCluster";
 const PLURAL: &str = "brokerclusters";
 
-/// More than anybody has in one namespace; a list is only read to name what there is.
+/// Clusters are listed only to pick the only one or to name them in an error.
 const MAX_LISTED: u32 = 50;
 
-/// A client, and the namespace that is meant.
+/// A client and the selected namespace.
 #[derive(Clone)]
 pub(crate) struct Kubernetes {
     pub(crate) client: Client,
@@ -28,19 +27,19 @@ pub(crate) struct Kubernetes {
 }
 
 impl Kubernetes {
-    /// # Errors
-    /// If no kubeconfig names an API server, or the context is unknown.
-    pub(crate) async fn reach(options: &ReachOptions) -> anyhow::Result<Self> {
-        let ReachOptions { namespace, context, kubeconfig } = options;
+    pub(crate) async fn connect(options: &KubeOptions) -> anyhow::Result<Self> {
+        let KubeOptions { namespace, context, kubeconfig } = options;
         let wanted = KubeConfigOptions { context: context.clone(), ..KubeConfigOptions::default() };
         let config = match kubeconfig {
             Some(path) => {
                 let read = Kubeconfig::read_from(path)
-                    .with_context(|| format!("the kubeconfig {} cannot be read", path.display()))?;
+                    .with_context(|| format!("cannot read the kubeconfig {}", path.display()))?;
                 Config::from_custom_kubeconfig(read, &wanted).await?
             }
             None if context.is_some() => Config::from_kubeconfig(&wanted).await?,
-            None => Config::infer().await.context("no way to a Kubernetes API server: is a kubeconfig there?")?,
+            None => Config::infer()
+                .await
+                .context("cannot load a Kubernetes configuration; set KUBECONFIG or pass --kubeconfig")?,
         };
         let namespace = namespace.clone().unwrap_or_else(|| config.default_namespace.clone());
         Ok(Self { client: Client::try_from(config)?, namespace })
@@ -58,34 +57,31 @@ impl Kubernetes {
         Api::namespaced(self.client.clone(), &self.namespace)
     }
 
-    /// The BrokerCluster of that name, or without a name the only one of the namespace.
-    ///
-    /// # Errors
-    /// If there is none, or several to choose from, or the API server does not tell.
-    pub(crate) async fn cluster(&self, name: Option<&str>) -> anyhow::Result<Seen> {
+    /// Reads the named BrokerCluster or, without a name, the only one in the namespace.
+    pub(crate) async fn cluster(&self, name: Option<&str>) -> anyhow::Result<ObservedCluster> {
         let namespace = &self.namespace;
         let Some(name) = name else {
             let few = ListParams::default().limit(MAX_LISTED);
-            let listed = self.clusters().list(&few).await.map_err(said);
-            let listed = listed.with_context(|| format!("the {KIND}s of namespace {namespace} cannot be listed"))?;
+            let listed = self.clusters().list(&few).await.map_err(api_error);
+            let listed = listed.with_context(|| format!("cannot list {KIND}s in namespace {namespace}"))?;
             let names = || {
                 let names: Vec<_> = listed.items.iter().filter_map(|object| object.metadata.name.clone()).collect();
                 names.join(", ")
             };
             return match listed.items.as_slice() {
-                [] => bail!("there is no {KIND} in namespace {namespace}: give another with --namespace"),
-                [only] => Ok(Seen::of(only.clone())),
-                _ => bail!("there are several {KIND}s in namespace {namespace}: say which of {}", names()),
+                [] => bail!("there is no {KIND} in namespace {namespace}; select another namespace with --namespace"),
+                [only] => Ok(ObservedCluster::new(only.clone())),
+                _ => bail!("there are several {KIND}s in namespace {namespace}; specify one of {}", names()),
             };
         };
-        let found = self.clusters().get_opt(name).await.map_err(said);
-        let found = found.with_context(|| format!("{KIND} {namespace}/{name} cannot be read"))?;
-        found.map(Seen::of).with_context(|| format!("there is no {KIND} {name} in namespace {namespace}"))
+        let found = self.clusters().get_opt(name).await.map_err(api_error);
+        let found = found.with_context(|| format!("cannot read {KIND} {namespace}/{name}"))?;
+        found.map(ObservedCluster::new).with_context(|| format!("there is no {KIND} {name} in namespace {namespace}"))
     }
 }
 
-/// An API server's refusal in its own words; whatever else went wrong as the client has it.
-pub(crate) fn said(error: kube::Error) -> anyhow::Error {
+/// Reduces an API error to the server's message and status code.
+pub(crate) fn api_error(error: kube::Error) -> anyhow::Error {
     match error {
         kube::Error::Api(refusal) => anyhow::anyhow!("{} ({})", refusal.message, refusal.code),
         other => other.into(),
@@ -102,7 +98,7 @@ mod tests {
     use crate::fake_api::{FakeApi, cluster_path};
 
     #[tokio::test]
-    async fn context_and_namespace_as_kubectl_has_them() {
+    async fn context_and_namespace_are_selected_as_in_kubectl() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("config");
         let config = r#"{"apiVersion": "v1", "kind": "Config", "current-context": "a", "users": [{"name": "u", "user": {}}],
@@ -110,22 +106,22 @@ mod tests {
             "contexts": [{"name": "a", "context": {"cluster": "c", "user": "u", "namespace": "of-a"}},
                          {"name": "b", "context": {"cluster": "c", "user": "u"}}]}"#;
         std::fs::write(&path, config).unwrap();
-        let reach = async |context: Option<&str>, namespace: Option<&str>| {
+        let connect = async |context: Option<&str>, namespace: Option<&str>| {
             let (context, namespace) = (context.map(str::to_owned), namespace.map(str::to_owned));
-            let options = ReachOptions { namespace, context, kubeconfig: Some(path.clone()) };
-            Kubernetes::reach(&options).await.map(|reached| reached.namespace).map_err(|error| format!("{error:#}"))
+            let options = KubeOptions { namespace, context, kubeconfig: Some(path.clone()) };
+            Kubernetes::connect(&options).await.map(|reached| reached.namespace).map_err(|error| format!("{error:#}"))
         };
-        assert_eq!(reach(None, None).await, Ok("of-a".into()));
-        assert_eq!(reach(Some("b"), None).await, Ok("default".into()));
-        assert_eq!(reach(Some("b"), Some("shop")).await, Ok("shop".into()));
-        assert!(reach(Some("c"), None).await.is_err());
-        let absent = ReachOptions { kubeconfig: Some(dir.path().join("absent")), ..ReachOptions::default() };
-        let error = Kubernetes::reach(&absent).await.err().map(|error| format!("{error:#}")).unwrap();
-        assert!(error.contains("absent cannot be read"), "{error}");
+        assert_eq!(connect(None, None).await, Ok("of-a".into()));
+        assert_eq!(connect(Some("b"), None).await, Ok("default".into()));
+        assert_eq!(connect(Some("b"), Some("shop")).await, Ok("shop".into()));
+        assert!(connect(Some("c"), None).await.is_err());
+        let absent = KubeOptions { kubeconfig: Some(dir.path().join("absent")), ..KubeOptions::default() };
+        let error = Kubernetes::connect(&absent).await.err().map(|error| format!("{error:#}")).unwrap();
+        assert!(error.contains("cannot read the kubeconfig"), "{error}");
     }
 
     #[tokio::test]
-    async fn a_name_may_be_left_out_where_there_is_only_one() {
+    async fn the_name_is_optional_with_only_one_cluster() {
         let api = FakeApi::default();
         let kubernetes = api.kubernetes();
         let error = async |name| kubernetes.cluster(name).await.err().map(|error| format!("{error:#}")).unwrap();
@@ -135,6 +131,6 @@ mod tests {
         assert_eq!(kubernetes.cluster(Some("orders")).await.unwrap().name(), "orders");
         assert!(error(Some("other")).await.contains("no BrokerCluster other in namespace shop"));
         api.put(&cluster_path("payments"), crate::fake_api::cluster("payments"));
-        assert!(error(None).await.contains("say which of orders, payments"));
+        assert!(error(None).await.contains("specify one of orders, payments"));
     }
 }

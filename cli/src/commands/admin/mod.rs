@@ -1,0 +1,217 @@
+//! `understudy vhost`, `user`, `permission`, `limit`, `policy` and `definitions`. The primary applies every change.
+
+mod changes;
+mod client;
+mod lists;
+mod port_forward;
+mod retry;
+
+use std::io::{IsTerminal, Read};
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::{Context, bail, ensure};
+use understudy_proto::{AdminChange, AdminOutcome, admin_change::Change, admin_outcome::Kind};
+use understudy_text::escape;
+
+use crate::arguments::{
+    DefinitionsCommand, DefinitionsOptions, LimitCommand, LimitOptions, PermissionCommand, PermissionOptions,
+    PolicyCommand, PolicyOptions, TargetOptions, UserCommand, UserOptions, VhostCommand, VhostOptions,
+};
+use crate::{output, private_file};
+use client::{BatchResult, Target};
+
+/// The definitions of ten thousand queues take a few MiB.
+const MAX_FILE_BYTES: u64 = 1 << 30;
+
+pub(crate) async fn vhost(options: VhostOptions) -> anyhow::Result<ExitCode> {
+    match options.command {
+        VhostCommand::Add { name, description, tags, target } => {
+            let what = format!("virtual host '{name}'");
+            let change = changes::add_vhost(name, description.unwrap_or_default(), tags);
+            apply(target, change, &format!("created {what}"), &format!("{what} already exists")).await
+        }
+        VhostCommand::DefaultQueueType { name, queue_type, target } => {
+            let done = format!("set the default queue type of virtual host '{name}' to {queue_type}");
+            let change = understudy_proto::DefaultQueueType { vhost: name, queue_type };
+            apply(target, Change::SetDefaultQueueType(change), &done, &done).await
+        }
+        VhostCommand::Delete { name, target } => {
+            let done = format!("deleted virtual host '{name}' with its queues, messages, exchanges and bindings");
+            apply(target, Change::DeleteVhost(name), &done, &done).await
+        }
+        VhostCommand::List { json, target } => {
+            let definitions = Target::try_from(target)?.definitions(false).await?;
+            lists::print(json, &lists::vhosts(&definitions))
+        }
+    }
+}
+
+pub(crate) async fn user(options: UserOptions) -> anyhow::Result<ExitCode> {
+    match options.command {
+        UserCommand::Add { name, password, tags, target } => {
+            let done = format!("created user '{name}'; it has no access until you run `understudy permission set`");
+            let user = changes::user(name, &read_password(password)?, tags)?;
+            apply(target, Change::AddUser(user), &done, &done).await
+        }
+        UserCommand::Delete { name, target } => {
+            let done = format!("deleted user '{name}' and closed its connections");
+            apply(target, Change::DeleteUser(name), &done, &done).await
+        }
+        UserCommand::Password { name, password, target } => {
+            let done = format!("changed the password of user '{name}'; existing connections stay open");
+            let user = changes::user(name, &read_password(password)?, Vec::new())?;
+            apply(target, Change::SetPassword(user), &done, &done).await
+        }
+        UserCommand::Tags { name, tags, target } => {
+            let done = format!("set the tags of user '{name}' to [{}]", tags.join(", "));
+            apply(target, changes::set_tags(name, tags), &done, &done).await
+        }
+        UserCommand::List { json, target } => {
+            let definitions = Target::try_from(target)?.definitions(false).await?;
+            lists::print(json, &lists::users(&definitions))
+        }
+    }
+}
+
+pub(crate) async fn permission(options: PermissionOptions) -> anyhow::Result<ExitCode> {
+    match options.command {
+        PermissionCommand::Set { user, patterns, vhost, topic, target } => {
+            let done = format!("set the permissions of user '{user}' in virtual host '{vhost}'");
+            let change = changes::set_permission(user, vhost, topic, patterns)?;
+            apply(target, change, &done, "the permissions are unchanged").await
+        }
+        PermissionCommand::Clear { user, vhost, topic, all_topics, target } => {
+            let done = format!("cleared the permissions of user '{user}' in virtual host '{vhost}'");
+            let topic = if all_topics { Some(String::new()) } else { topic };
+            apply(
+                target,
+                changes::clear_permission(user, vhost, topic),
+                &done,
+                "there are no such permissions to clear",
+            )
+            .await
+        }
+        PermissionCommand::List { user, vhost, topics, json, target } => {
+            let definitions = Target::try_from(target)?.definitions(false).await?;
+            lists::print(json, &lists::permissions(&definitions, user.as_deref(), vhost.as_deref(), topics))
+        }
+    }
+}
+
+pub(crate) async fn limit(options: LimitOptions) -> anyhow::Result<ExitCode> {
+    match options.command {
+        LimitCommand::Set { name, value, scope, target } => {
+            let done = format!("set {name} of {} to {value}", scope.describe());
+            apply(target, changes::set_limit(&scope, name, Some(value)), &done, &done).await
+        }
+        LimitCommand::Clear { name, scope, target } => {
+            let done = format!("cleared {name} of {}", scope.describe());
+            apply(target, changes::set_limit(&scope, name, None), &done, "there is no such limit to clear").await
+        }
+        LimitCommand::List { json, target } => {
+            let definitions = Target::try_from(target)?.definitions(false).await?;
+            lists::print(json, &lists::limits(&definitions))
+        }
+    }
+}
+
+pub(crate) async fn policy(options: PolicyOptions) -> anyhow::Result<ExitCode> {
+    match options.command {
+        PolicyCommand::Set { name, pattern, definition, priority, apply_to, scope, target } => {
+            let what = scope.describe(&name);
+            let change = changes::set_policy(scope, name, pattern, &definition, priority, apply_to)?;
+            apply(target, change, &format!("set {what}"), &format!("{what} is unchanged")).await
+        }
+        PolicyCommand::Clear { name, scope, target } => {
+            let done = format!("cleared {}", scope.describe(&name));
+            apply(target, changes::clear_policy(scope, name), &done, &done).await
+        }
+        PolicyCommand::List { vhost, operator, json, target } => {
+            let definitions = Target::try_from(target)?.definitions(false).await?;
+            lists::print(json, &lists::policies(&definitions, vhost.as_deref(), operator))
+        }
+    }
+}
+
+pub(crate) async fn definitions(options: DefinitionsOptions) -> anyhow::Result<ExitCode> {
+    match options.command {
+        DefinitionsCommand::Export { file, target } => {
+            let definitions = Target::try_from(target)?.definitions(true).await?;
+            let text = serde_json::to_string_pretty(&understudy_definitions::export(definitions))?;
+            match file {
+                Some(file) => {
+                    let written = private_file::write(&file, &(text + "\n"));
+                    written.with_context(|| format!("cannot write {}", file.display()))?;
+                }
+                None => output::print_line(text)?,
+            }
+            Ok(ExitCode::SUCCESS)
+        }
+        DefinitionsCommand::Import { file, vhost, json, target } => {
+            let text = read_file(&file)?;
+            let target = Target::try_from(target)?;
+            let current = target.definitions(false).await?;
+            let plan = understudy_definitions::plan(&text, &vhost, current.open_guest);
+            let plan = plan.with_context(|| format!("{} is not a valid definitions file", file.display()))?;
+            let mut changes = plan.changes();
+            plan.plain_passwords().reuse_stored_hashes(&mut changes, &current.users);
+            let BatchResult { outcomes, sent, failure } = target.administer(&changes).await;
+            let report = plan.report_of(outcomes, sent);
+            if json {
+                output::print_line(serde_json::to_string_pretty(&report)?)?;
+            } else {
+                output::print(&report.to_string())?;
+            }
+            if let Some(failure) = failure {
+                return Err(failure.context("the import is incomplete; it is safe to run it again"));
+            }
+            Ok(if report.is_clean() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        }
+    }
+}
+
+fn read_file(file: &PathBuf) -> anyhow::Result<Vec<u8>> {
+    let unreadable = || format!("cannot read {}", file.display());
+    let mut text = Vec::new();
+    let opened = std::fs::File::open(file).with_context(unreadable)?;
+    opened.take(MAX_FILE_BYTES + 1).read_to_end(&mut text).with_context(unreadable)?;
+    ensure!(text.len() as u64 <= MAX_FILE_BYTES, "{} is larger than 1 GiB", file.display());
+    Ok(text)
+}
+
+/// Applies one change and prints `done`, or `unchanged` if it had no effect.
+async fn apply(target: TargetOptions, change: Change, done: &str, unchanged: &str) -> anyhow::Result<ExitCode> {
+    let BatchResult { outcomes, failure, .. } =
+        Target::try_from(target)?.administer(&[AdminChange { change: Some(change) }]).await;
+    if let Some(failure) = failure {
+        return Err(failure);
+    }
+    let AdminOutcome { kind, why } =
+        outcomes.into_iter().next().context("the broker returned no result; the change may have been applied")?;
+    match Kind::try_from(kind) {
+        Ok(Kind::Changed) => output::print_line(escape(done))?,
+        Ok(Kind::Unchanged) => output::print_line(escape(unchanged))?,
+        _ => bail!("{why}"),
+    }
+    if !why.is_empty() {
+        eprintln!("warning: {}", escape(&why));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the argument, or else one line of standard input.
+fn read_password(argument: Option<String>) -> anyhow::Result<String> {
+    let password = match argument {
+        Some(password) => password,
+        None => {
+            if std::io::stdin().is_terminal() {
+                eprintln!("Password (visible as you type):");
+            }
+            let line = understudy_text::read_line(std::io::stdin().lock());
+            line.context("cannot read the password from standard input")?
+        }
+    };
+    ensure!(!password.is_empty(), "the password is empty; pass it as an argument or on standard input");
+    Ok(password)
+}

@@ -1,0 +1,88 @@
+//! A cluster of broker processes on this machine. It uses the same election code and timeouts as on Kubernetes, with
+//! the Lease in a file.
+//!
+//! [`LocalCluster`] runs it for `dev` and `demo`. Other commands find it through [`cluster_file`] and [`query`].
+
+pub(crate) mod cluster_file;
+mod config;
+mod elector;
+mod events;
+mod observed;
+pub(crate) mod pki;
+mod ports;
+pub(crate) mod query;
+mod supervisor;
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use anyhow::Context;
+use rustix::process::Signal;
+use time::OffsetDateTime;
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+use understudy_lease::{LeaseStore, LocalLease};
+
+pub(crate) use config::{Config, Directory};
+pub(crate) use events::Event;
+
+use crate::arguments::Durability;
+use crate::control::Tls;
+use elector::{Elector, Plan};
+use events::Events;
+use supervisor::{ClusterFileWriter, Listeners, Supervisor};
+
+/// A running cluster. Dropping it kills the brokers; [`LocalCluster::stop`] shuts them down gracefully.
+pub(crate) struct LocalCluster {
+    supervisor: Supervisor,
+    elector: JoinHandle<()>,
+    /// Declared last, so that a temporary directory is deleted after the brokers are stopped.
+    config: Config,
+}
+
+impl LocalCluster {
+    /// Starts the brokers, and returns the cluster and its events.
+    pub(crate) async fn start(config: Config) -> anyhow::Result<(Self, mpsc::Receiver<Event>)> {
+        pki::ensure(&config.dir.tls(), pki::Use::Peers, OffsetDateTime::now_utc())?;
+        if config.brokers.iter().any(|broker| broker.amqps.is_some()) {
+            pki::ensure(&config.dir.amqps(), pki::Use::Clients, OffsetDateTime::now_utc())?;
+        }
+        let (events, reported) = Events::channel();
+        let store = LocalLease::new(config.dir.lease());
+        let before = store.read().await.context("cannot read the Lease in the cluster's directory")?;
+        let plan = Plan {
+            cluster: config::CLUSTER.into(),
+            brokers: config.brokers.clone(),
+            processes_in_set: config.durability == Durability::Replicated,
+            timings: config.timings,
+            tls: Tls::read(&config.dir.tls())?,
+        };
+        let (elector, inputs) = Elector::new(plan, store, before, events.clone());
+        let cluster_file = Arc::new(ClusterFileWriter::new(config.dir.path(), config.cluster_file()));
+        let supervisor = Supervisor::start(config.launches(), &Listeners { elector: inputs, events, cluster_file });
+        let elector = tokio::spawn(elector.run());
+        Ok((Self { supervisor, elector, config }, reported))
+    }
+
+    /// See [`Supervisor::signal`].
+    pub(crate) async fn signal(&self, name: &str, signal: Signal) -> Option<Instant> {
+        self.supervisor.signal(name, signal).await
+    }
+
+    pub(crate) fn names(&self) -> Vec<String> {
+        self.config.brokers.iter().map(|broker| broker.name.to_string()).collect()
+    }
+
+    pub(crate) fn amqp_addresses(&self) -> Vec<String> {
+        self.config.brokers.iter().map(|broker| broker.amqp.to_string()).collect()
+    }
+
+    /// Stops elections and then the brokers. Dropping the result deletes a temporary directory.
+    pub(crate) async fn stop(self) -> Directory {
+        self.elector.abort();
+        let lease = LocalLease::new(self.config.dir.lease()).read().await;
+        let primary = lease.ok().and_then(|seen| seen.lease()?.holder().map(|holder| holder.name.clone()));
+        self.supervisor.stop(primary).await;
+        self.config.dir
+    }
+}

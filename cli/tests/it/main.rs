@@ -1,0 +1,8 @@
+//! Integration tests of the `understudy` command.
+
+#![allow(clippy::unwrap_used, reason = "a failed setup step fails the test")]
+
+mod dev;
+#[path = "../../../operator/tests/it/imports.rs"]
+mod imports;
+mod structure;
