@@ -8,14 +8,12 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
+use understudy_loadgen::{
+    Account, Consumer, ConsumerPlan, Ledger, LinkError, LoadPlan, LoadReport, Publisher, PublisherPlan, QueuePlan,
+    Target, create_queue, delete_queue, run_load,
+};
 
-use crate::consumer::{Consumer, ConsumerPlan};
-use crate::ledger::{Account, Ledger};
-use crate::link::LinkError;
-use crate::load::{LoadPlan, LoadReport, create_queue, delete_queue, run_load};
 use crate::peers::{DevCluster, DevPlan, PeerError, RabbitCluster};
-use crate::publisher::{Publisher, PublisherPlan};
-use crate::target::{QueuePlan, Target};
 
 pub use table::render;
 

@@ -19,10 +19,10 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use serde::Serialize;
 use understudy_journal::{DirError, DirStorage, Journal, JournalError, OpenError, Options};
+use understudy_loadgen::Latencies;
 use understudy_record::{Epoch, Frame, Index, Message, Position, QueueId, Record, ShortStr, StoreId};
 
 use crate::figures::median;
-use crate::latency::Latencies;
 
 pub use plot::plot;
 pub use svg::svg;

@@ -14,11 +14,9 @@ pub mod steady;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::ledger::Ledger;
-use crate::link::LinkError;
+use understudy_loadgen::{Ledger, LinkError, Publisher, PublisherPlan, PublisherReport, QueuePlan, Target};
+
 use crate::peers::{DevCluster, PeerError};
-use crate::publisher::{Publisher, PublisherPlan, PublisherReport};
-use crate::target::{QueuePlan, Target};
 
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {

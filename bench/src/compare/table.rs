@@ -78,10 +78,10 @@ fn line(text: &mut String, first: &str, ours: &str, theirs: &str, ratio: &str) {
 
 #[cfg(test)]
 mod tests {
+    use understudy_loadgen::{Account, LoadReport};
+
     use super::*;
     use crate::compare::Failover;
-    use crate::ledger::Account;
-    use crate::load::LoadReport;
 
     fn round(rate: f64, gap_ms: Option<f64>) -> Round {
         let load = LoadReport { confirmed_rate: rate, ..LoadReport::default() };

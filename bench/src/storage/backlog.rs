@@ -6,16 +6,14 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
+use understudy_loadgen::{
+    Account, Consumer, ConsumerPlan, Ledger, Publisher, PublisherPlan, QueuePlan, create_queue, delete_queue,
+};
 
 use super::{OURS, StorageError, highest, on_cluster, ours, ours_failed, publish_all, target_of, time_for};
-use crate::consumer::{Consumer, ConsumerPlan};
 use crate::figures::{count, mebibytes, number};
-use crate::ledger::{Account, Ledger};
-use crate::load::{create_queue, delete_queue};
 use crate::peers::{DevCluster, DevPlan};
-use crate::publisher::{Publisher, PublisherPlan};
 use crate::sampler::{Peaks, resident_bytes};
-use crate::target::QueuePlan;
 
 /// What a broker may use beside its budget.
 pub const ALLOWANCE_BYTES: u64 = 128 << 20;

@@ -8,17 +8,16 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
+use understudy_loadgen::{
+    Account, Consumer, ConsumerPlan, Ledger, LoadPlan, Publisher, PublisherPlan, PublisherReport, QueuePlan, Silence,
+    create_queue, run_load,
+};
 
 use super::{
     DRAIN_LIMIT, OURS, SILENCE_LIMIT, StorageError, fill, on_cluster, ours, ours_failed, queues, ready, target_of,
 };
-use crate::consumer::{Consumer, ConsumerPlan};
 use crate::figures::{count, mebibytes, number};
-use crate::ledger::{Account, Ledger};
-use crate::load::{LoadPlan, create_queue, run_load};
 use crate::peers::{DevCluster, DevPlan, signal};
-use crate::publisher::{Publisher, PublisherPlan, PublisherReport, Silence};
-use crate::target::QueuePlan;
 
 /// The share of its throughput that a publisher keeps.
 pub const THROUGHPUT_GOAL: f64 = 0.85;

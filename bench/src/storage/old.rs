@@ -8,22 +8,18 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use tokio::task::JoinSet;
+use understudy_loadgen::{
+    Account, Consumer, ConsumerPlan, Ledger, Link, LinkError, Publisher, PublisherPlan, QueuePlan, Target, create_queue,
+};
 use understudy_protocol::{ClientEvent, basic};
 
 use super::{
     DRAIN_LIMIT, OURS, StorageError, highest, on_cluster, ours, ours_failed, publish_all, queues, ready, restart,
     target_of, time_for,
 };
-use crate::consumer::{Consumer, ConsumerPlan};
 use crate::figures::{count, mebibytes};
-use crate::ledger::{Account, Ledger};
-use crate::link::{Link, LinkError};
-use crate::load::create_queue;
 use crate::peers::{DevCluster, DevPlan};
-use crate::publisher::{Publisher, PublisherPlan};
 use crate::sampler::{Peaks, disk_bytes};
-use crate::stamp::Stamp;
-use crate::target::{QueuePlan, Target};
 
 /// As the broker's own.
 pub const SEGMENT_BYTES: u64 = 64 << 20;
@@ -117,8 +113,7 @@ async fn measure(
         Ok(message)
     };
     let message = tokio::time::timeout(HELD_LIMIT, getting).await.unwrap_or(Err(LinkError::TimedOut(HELD_LIMIT)));
-    let stamp = message.map_err(load)?.and_then(|message| Stamp::decode(&message.body));
-    report.old_message_is_there = stamp.is_some_and(|stamp| stamp.run == old_ledger.run());
+    report.old_message_is_there = message.map_err(load)?.is_some_and(|message| old_ledger.owns(&message.body));
     Ok(report)
 }
 

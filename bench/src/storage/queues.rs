@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
+use understudy_loadgen::{Link, LinkError, QueuePlan, Target};
 use understudy_protocol::{Method, queue};
-
-use crate::link::{Link, LinkError};
-use crate::target::{QueuePlan, Target};
 
 /// Ten thousand durable queues on a slow disk are declared within it.
 const LIMIT: Duration = Duration::from_secs(600);

@@ -5,11 +5,10 @@ use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use understudy_loadgen::{LinkError, QueuePlan, Target};
 use understudy_protocol::queue;
 
 use super::queues::{open, passive};
-use crate::link::LinkError;
-use crate::target::{QueuePlan, Target};
 
 /// Between two tries. A try at a port where nobody listens costs next to nothing.
 const PAUSE: Duration = Duration::from_millis(5);

@@ -7,12 +7,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
+use understudy_loadgen::{PublisherPlan, QueuePlan, Target};
 
 use super::{OURS, StorageError, fill, queues, ready, target_of};
 use crate::figures::{count, median, number, spread};
 use crate::peers::{DevCluster, DevPlan, PeerError, RabbitCluster};
-use crate::publisher::PublisherPlan;
-use crate::target::{QueuePlan, Target};
 
 const RABBITMQ: &str = "rabbitmq";
 const QUEUE_NAME: &str = "restart";

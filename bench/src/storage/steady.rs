@@ -9,14 +9,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use serde::Serialize;
+use understudy_loadgen::{LoadPlan, LoadReport, PublisherPlan, QueuePlan, run_load};
 
 use super::{OURS, StorageError, fill, ours, queues, target_of};
 use crate::figures::{count, median, spread};
-use crate::load::{LoadPlan, LoadReport, run_load};
 use crate::peers::{DevCluster, DevPlan};
-use crate::publisher::PublisherPlan;
 use crate::sampler::Sampler;
-use crate::target::QueuePlan;
 
 /// The share of the throughput that must be left with the work in the background.
 pub const GOAL: f64 = 0.9;
@@ -232,8 +230,9 @@ impl fmt::Display for SteadyReport {
 
 #[cfg(test)]
 mod tests {
+    use understudy_loadgen::Account;
+
     use super::*;
-    use crate::ledger::Account;
 
     fn turn(rate: f64, checkpoints: u64) -> Turn {
         Turn { load: LoadReport { confirmed_rate: rate, ..LoadReport::default() }, checkpoints }

@@ -7,13 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
+use understudy_loadgen::{Link, LinkError, Target};
 use understudy_protocol::basic;
 
 use super::Measurement;
-use crate::link::{Link, LinkError};
 use crate::peers::DevCluster;
 use crate::storage::{StorageError, ours_failed, queues, target_of};
-use crate::target::Target;
 
 /// Between two requests of the other client.
 const PROBE_PAUSE: Duration = Duration::from_millis(5);

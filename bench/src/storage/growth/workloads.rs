@@ -4,17 +4,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::{Value, json};
+use understudy_loadgen::{Link, LinkError, Target};
 use understudy_protocol::{ClientEvent, FieldTable, FieldValue, Method, PublishRef, basic, exchange, queue};
 use understudy_record::{Body, ShortStr};
 
 use super::meter::{Meter, round_trip};
 use super::report::{CATCH_UP, IDLE};
 use super::{Measurement, Workload};
-use crate::link::{Link, LinkError};
 use crate::peers::{DevCluster, DevPlan, output_of};
 use crate::sampler::resident_bytes;
 use crate::storage::{OURS, PATIENCE, StorageError, catch_up, ours, ours_failed, queues, ready, target_of};
-use crate::target::Target;
 
 const BURST_MESSAGES: usize = 1000;
 const POLICIES: usize = 200;

@@ -129,7 +129,7 @@ where
 }
 
 /// Before the load, so that an error here is told at once instead of being tried again for ever.
-pub(crate) async fn create_queue(target: &Target, queue: &QueuePlan) -> Result<(), LinkError> {
+pub async fn create_queue(target: &Target, queue: &QueuePlan) -> Result<(), LinkError> {
     let mut failure = LinkError::NoAddress;
     for address in &target.addresses {
         match Link::open(target, address, queue).await {
@@ -143,7 +143,7 @@ pub(crate) async fn create_queue(target: &Target, queue: &QueuePlan) -> Result<(
     Err(failure)
 }
 
-pub(crate) async fn delete_queue(target: &Target, plan: &QueuePlan) -> Result<(), LinkError> {
+pub async fn delete_queue(target: &Target, plan: &QueuePlan) -> Result<(), LinkError> {
     let mut failure = LinkError::NoAddress;
     for address in &target.addresses {
         let deleting = async {

@@ -52,7 +52,8 @@ pub enum LinkError {
     HeaderTooLarge(#[from] HeaderTooLarge),
 }
 
-pub(crate) struct Link {
+/// An AMQP client connection with one open channel.
+pub struct Link {
     transport: Transport,
     connection: ClientConnection,
     input: BytesMut,
@@ -78,7 +79,7 @@ impl Link {
     }
 
     /// Without a queue, and without a limit.
-    pub(crate) async fn connect(target: &Target, address: &str) -> Result<Self, LinkError> {
+    pub async fn connect(target: &Target, address: &str) -> Result<Self, LinkError> {
         let transport = Transport::connect(address, target.tls.as_ref()).await?;
         let config = ClientConfig {
             user: target.user.clone(),
@@ -104,7 +105,7 @@ impl Link {
 
     /// Sends a method and waits for its answer. Other events that come meanwhile are dropped, so this is for the time
     /// before messages flow.
-    pub(crate) async fn request(&mut self, method: Method, answer: MethodId) -> Result<Method, LinkError> {
+    pub async fn request(&mut self, method: Method, answer: MethodId) -> Result<Method, LinkError> {
         self.connection.send_method(CHANNEL, &method);
         self.await_event(|event| match event {
             ClientEvent::Method(_, method) if method.id() == answer => Some(method),
@@ -114,7 +115,7 @@ impl Link {
     }
 
     /// Sends methods, some at once, and hands over their answers in order.
-    pub(crate) async fn request_all(
+    pub async fn request_all(
         &mut self,
         methods: impl IntoIterator<Item = Method>,
         answer: MethodId,
@@ -140,7 +141,7 @@ impl Link {
     }
 
     /// Takes one message of a queue and acknowledges it; `None` if it is empty.
-    pub(crate) async fn get(&mut self, queue: ShortStr) -> Result<Option<GotMessage>, LinkError> {
+    pub async fn get(&mut self, queue: ShortStr) -> Result<Option<GotMessage>, LinkError> {
         self.connection.send_method(CHANNEL, &basic::Get { queue, no_ack: true }.into());
         self.await_event(|event| match event {
             ClientEvent::GotMessage(_, message) => Some(Some(message)),
@@ -169,7 +170,7 @@ impl Link {
     }
 
     /// Writes and reads what can be, and returns after a read or a tick.
-    pub(crate) async fn turn(&mut self) -> Result<(), LinkError> {
+    pub async fn turn(&mut self) -> Result<(), LinkError> {
         tokio::task::consume_budget().await;
         loop {
             self.write()?;
@@ -216,7 +217,8 @@ impl Link {
     }
 
     /// The next event; those that end the link come as errors.
-    pub(crate) fn poll_event(&mut self) -> Result<Option<ClientEvent>, LinkError> {
+    #[inline]
+    pub fn poll_event(&mut self) -> Result<Option<ClientEvent>, LinkError> {
         let event = self.connection.poll_event();
         match event.as_ref().and_then(failure_in) {
             Some(failure) => Err(failure),
@@ -224,15 +226,17 @@ impl Link {
         }
     }
 
-    pub(crate) fn send_method(&mut self, method: &Method) {
+    pub fn send_method(&mut self, method: &Method) {
         self.connection.send_method(CHANNEL, method);
     }
 
-    pub(crate) fn publish(&mut self, message: &PublishRef<'_>) -> Result<(), HeaderTooLarge> {
+    #[inline]
+    pub fn publish(&mut self, message: &PublishRef<'_>) -> Result<(), HeaderTooLarge> {
         self.connection.publish(CHANNEL, message)
     }
 
-    pub(crate) fn acknowledge(&mut self, tag: DeliveryTag, multiple: bool) {
+    #[inline]
+    pub fn acknowledge(&mut self, tag: DeliveryTag, multiple: bool) {
         self.connection.send_ack(CHANNEL, tag, multiple);
     }
 
@@ -242,7 +246,7 @@ impl Link {
     }
 
     /// Closes in good order: everything sent before is taken by the broker. `false` if it did not answer in time.
-    pub(crate) async fn close(mut self) -> bool {
+    pub async fn close(mut self) -> bool {
         self.connection.close(self.origin.elapsed(), "done");
         let closing = async {
             while !self.connection.is_closed() {

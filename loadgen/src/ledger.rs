@@ -9,7 +9,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
+use understudy_record::Body;
 
+use crate::stamp::Stamp;
 use book::Book;
 pub use book::MAX_MESSAGES;
 pub(crate) use book::{Arrival, Fate};
@@ -97,12 +99,18 @@ impl Ledger {
         self.book().account()
     }
 
+    /// Whether a publisher of this run created the message.
+    pub fn owns(&self, body: &Body) -> bool {
+        Stamp::decode(body).is_some_and(|stamp| stamp.run == self.run())
+    }
+
     pub(crate) fn run(&self) -> u64 {
         self.0.run
     }
 
     /// Since the run's origin: the time of all stamps and reports.
-    pub(crate) fn now(&self) -> Duration {
+    #[inline]
+    pub fn now(&self) -> Duration {
         self.0.origin.elapsed()
     }
 

@@ -19,7 +19,8 @@ impl Default for Latencies {
 }
 
 impl Latencies {
-    pub(crate) fn record(&mut self, time: Duration) {
+    #[inline]
+    pub fn record(&mut self, time: Duration) {
         self.0.saturating_record(u64::try_from(time.as_micros()).unwrap_or(MAX_MICROS));
     }
 

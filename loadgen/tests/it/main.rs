@@ -13,7 +13,7 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::ServerConfig;
 use rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::TlsAcceptor;
-use understudy_bench::{
+use understudy_loadgen::{
     Account, AckPolicy, Consumer, ConsumerPlan, Ledger, LoadPlan, Publisher, PublisherPlan, PublisherReport, QueuePlan,
     Target, Tls, run_load,
 };

@@ -60,11 +60,11 @@ impl QueuePlan {
     }
 
     /// `None` if the name is longer than AMQP allows.
-    pub(crate) fn short_name(&self) -> Option<ShortStr> {
+    pub fn short_name(&self) -> Option<ShortStr> {
         ShortStr::try_from(self.name.as_str()).ok()
     }
 
-    pub(crate) fn declare(&self) -> Option<queue::Declare> {
+    pub fn declare(&self) -> Option<queue::Declare> {
         let mut arguments = FieldTable::new();
         if let Some(queue_type) = &self.queue_type {
             arguments.insert(
