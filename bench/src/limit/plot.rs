@@ -60,7 +60,7 @@ pub(super) fn top_of(limit: &Limit) -> f64 {
 }
 
 /// Where a size lies on the logarithmic axis, from 0 to 1.
-pub(super) fn place_of(limit: &Limit, batch: usize) -> f64 {
+fn place_of(limit: &Limit, batch: usize) -> f64 {
     let log = |batch: usize| (batch.max(1) as f64).log2();
     let (first, last) = match limit.points.as_slice() {
         [first, .., last] => (log(first.batch), log(last.batch)),
