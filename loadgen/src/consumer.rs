@@ -1,39 +1,39 @@
-//! A consumer with acknowledgements: enters every delivery into the ledger, follows the cluster to another address when
-//! its connection is lost. It keeps nothing of a message but its stamp.
+//! A consumer that records every delivery in the ledger, acknowledges it, and reconnects to the next address after a
+//! connection failure.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::task::JoinSet;
 use understudy_protocol::{ClientEvent, Delivery, DeliveryTag, basic};
 
 use crate::latency::Latencies;
 use crate::ledger::{Arrival, ConnectionId, Ledger};
-use crate::link::{Finder, Link, LinkError};
+use crate::link::{Dialer, Link, LinkError};
 use crate::stamp::Stamp;
 use crate::target::{QueuePlan, Target};
+use crate::wait;
 
-/// Errors kept, the first ones.
+/// Later errors are dropped from the report.
 const MAX_ERRORS: usize = 100;
-/// How often a waiting caller looks again.
-const LOOK_AGAIN: Duration = Duration::from_millis(1);
-const UNPOISONED: &str = "nobody panics while holding this lock";
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+const UNPOISONED: &str = "no task panics while holding this lock";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AckPolicy {
-    /// One acknowledgement a message, as most applications do.
+    /// Acknowledge each message separately, as most applications do.
     Each,
-    /// One for all that a read of the socket brought.
+    /// Acknowledge all messages from one socket read together.
     PerRead,
 }
 
 #[derive(Clone, Debug)]
 pub struct ConsumerPlan {
-    /// Unacknowledged deliveries, at most.
+    /// Maximum number of unacknowledged deliveries.
     pub prefetch: u16,
     pub ack: AckPolicy,
-    /// Warm-up: what happens earlier than this after the first connection is not in the figures.
+    /// Length of the warm-up, which starts at the first connection and is not measured.
     pub measure_from: Duration,
 }
 
@@ -43,31 +43,30 @@ impl Default for ConsumerPlan {
     }
 }
 
-/// A consumer at work. Dropping it ends it at once, with what it has not acknowledged.
+/// A running consumer. Dropping it aborts the connection without sending pending acknowledgements.
 #[derive(Debug)]
 pub struct Consumer {
-    live: Arc<Live>,
-    /// One task, aborted when this is dropped.
+    shared: Arc<Shared>,
+    /// Holds one task and aborts it on drop.
     task: JoinSet<ConsumerReport>,
 }
 
 #[derive(Clone, Debug, Default)]
 pub struct ConsumerReport {
-    /// Deliveries, second ones included.
+    /// Includes repeated deliveries.
     pub delivered: u64,
-    /// Delivered between the end of the warm-up and the stop, in `measured_for`.
+    /// Deliveries during `measured_for`, which starts after the warm-up.
     pub measured_delivered: u64,
     pub measured_for: Duration,
-    /// From when a message was made to its arrival here.
+    /// Time from creation to delivery.
     pub latency: Latencies,
     pub reconnects: u64,
     pub errors: Vec<String>,
 }
 
 #[derive(Debug, Default)]
-struct Live {
+struct Shared {
     stop: AtomicBool,
-    /// Figures end here; the consumer itself goes on.
     measured: AtomicBool,
     ready: AtomicBool,
     delivered: AtomicU64,
@@ -76,61 +75,53 @@ struct Live {
 
 impl Consumer {
     pub fn start(ledger: &Ledger, target: Target, queue: QueuePlan, plan: ConsumerPlan) -> Self {
-        let live = Arc::new(Live::default());
-        let work = Work {
+        let shared = Arc::new(Shared::default());
+        let state = Task {
             ledger: ledger.clone(),
-            live: live.clone(),
-            finder: Finder::new(target, queue.clone()),
+            shared: shared.clone(),
+            dialer: Dialer::new(target, queue.clone()),
             queue,
             plan,
             measure_from: None,
             report: ConsumerReport::default(),
         };
         let mut task = JoinSet::new();
-        task.spawn(work.run());
-        Self { live, task }
+        task.spawn(state.run());
+        Self { shared, task }
     }
 
-    /// Deliveries so far, second ones included.
+    /// Deliveries so far, including repeated ones.
     pub fn delivered(&self) -> u64 {
-        self.live.delivered.load(Ordering::Acquire)
+        self.shared.delivered.load(Ordering::Acquire)
     }
 
-    /// Where it is connected, if it is.
+    /// The broker's address, while connected.
     pub fn address(&self) -> Option<String> {
-        self.live.address.lock().expect(UNPOISONED).clone()
+        self.shared.address.lock().expect(UNPOISONED).clone()
     }
 
-    /// Waits until the broker has accepted the consumer; `false` if that took too long.
+    /// Waits until the broker has accepted the consumer. Returns `false` on timeout.
     pub async fn wait_ready(&self, within: Duration) -> bool {
-        let deadline = Instant::now() + within;
-        while !self.live.ready.load(Ordering::Acquire) {
-            if Instant::now() >= deadline {
-                return false;
-            }
-            tokio::time::sleep(LOOK_AGAIN).await;
-        }
-        true
+        wait::until(within, POLL_INTERVAL, || self.shared.ready.load(Ordering::Acquire)).await
     }
 
-    /// The figures end here, while it goes on consuming what is left in the queue.
+    /// Ends the measurement. The consumer continues to drain the queue.
     pub fn end_measure(&self) {
-        self.live.measured.store(true, Ordering::Release);
+        self.shared.measured.store(true, Ordering::Release);
     }
 
-    /// Acknowledges what has come, closes in good order, and ends.
+    /// Sends pending acknowledgements and closes the connection gracefully.
     pub async fn stop(mut self) -> ConsumerReport {
-        self.live.stop.store(true, Ordering::Release);
+        self.shared.stop.store(true, Ordering::Release);
         let ended = self.task.join_next().await.expect("one task was spawned, and is joined here only");
         ended.expect("a consumer's task neither panics nor is aborted")
     }
 }
 
-/// The task.
-struct Work {
+struct Task {
     ledger: Ledger,
-    live: Arc<Live>,
-    finder: Finder,
+    shared: Arc<Shared>,
+    dialer: Dialer,
     queue: QueuePlan,
     plan: ConsumerPlan,
     /// Set at the first connection.
@@ -138,11 +129,11 @@ struct Work {
     report: ConsumerReport,
 }
 
-impl Work {
+impl Task {
     async fn run(mut self) -> ConsumerReport {
         let mut connected_before = false;
-        while !self.live.stop.load(Ordering::Acquire) {
-            let (link, address) = match self.finder.attempt().await {
+        while !self.shared.stop.load(Ordering::Acquire) {
+            let (link, address) = match self.dialer.attempt().await {
                 Ok(found) => found,
                 Err((address, error)) => {
                     self.note_error(&address, &error);
@@ -150,12 +141,12 @@ impl Work {
                 }
             };
             self.report.reconnects += u64::from(std::mem::replace(&mut connected_before, true));
-            *self.live.address.lock().expect(UNPOISONED) = Some(address.clone());
+            *self.shared.address.lock().expect(UNPOISONED) = Some(address.clone());
             if let Err(error) = self.serve(link).await {
                 self.note_error(&address, &error);
             }
-            *self.live.address.lock().expect(UNPOISONED) = None;
-            self.live.ready.store(false, Ordering::Release);
+            *self.shared.address.lock().expect(UNPOISONED) = None;
+            self.shared.ready.store(false, Ordering::Release);
         }
         self.report
     }
@@ -177,10 +168,10 @@ impl Work {
         let qos = basic::Qos { prefetch_count: self.plan.prefetch, ..basic::Qos::default() };
         link.request(qos.into(), basic::QosOk::ID).await?;
         let queue = self.queue.short_name().ok_or(LinkError::QueueName)?;
-        // Not a request: deliveries may follow the answer in the same read.
+        // `request` would drop deliveries that arrive in the same read as the reply.
         link.send_method(&basic::Consume { queue, ..basic::Consume::default() }.into());
         let mut arrivals = Vec::new();
-        while !self.live.stop.load(Ordering::Acquire) {
+        while !self.shared.stop.load(Ordering::Acquire) {
             link.turn().await?;
             let outcome = self.take_events(link, connection, &mut arrivals);
             arrivals.clear();
@@ -189,7 +180,7 @@ impl Work {
         Ok(())
     }
 
-    /// Enters what has come and acknowledges it, also if the connection ended behind it.
+    /// Records and acknowledges the received deliveries, even if a connection error follows them.
     fn take_events(
         &mut self,
         link: &mut Link,
@@ -215,7 +206,7 @@ impl Work {
                     }
                 }
                 Ok(Some(ClientEvent::Method(_, method))) if method.id() == basic::ConsumeOk::ID => {
-                    self.live.ready.store(true, Ordering::Release);
+                    self.shared.ready.store(true, Ordering::Release);
                 }
                 Ok(Some(_)) => {}
             }
@@ -225,7 +216,7 @@ impl Work {
         {
             link.acknowledge(tag, true);
         }
-        self.enter(connection, now, arrivals, latest, foreign, link.was_heard());
+        self.enter(connection, now, arrivals, latest, foreign, link.saw_traffic());
         outcome
     }
 
@@ -236,24 +227,25 @@ impl Work {
         arrivals: &[Arrival],
         latest: Option<DeliveryTag>,
         foreign: u64,
-        was_heard: bool,
+        saw_traffic: bool,
     ) {
-        if !was_heard {
+        if !saw_traffic {
             return;
         }
         let mut book = self.ledger.book();
-        book.hear(connection, now);
+        book.note_traffic(connection, now);
         book.note_foreign(foreign);
         if let Some(tag) = latest {
             book.deliver(connection, arrivals);
             book.acknowledge(connection, now, tag.0);
-            self.live.delivered.store(self.report.delivered, Ordering::Release);
+            self.shared.delivered.store(self.report.delivered, Ordering::Release);
         }
     }
 
     fn arrival(&mut self, delivery: &Delivery, now: Duration) -> Option<Arrival> {
         let stamp = Stamp::decode(&delivery.body).filter(|stamp| stamp.run == self.ledger.run())?;
-        if let Some(from) = self.measure_from.filter(|from| now >= *from && !self.live.measured.load(Ordering::Acquire))
+        if let Some(from) =
+            self.measure_from.filter(|from| now >= *from && !self.shared.measured.load(Ordering::Acquire))
         {
             self.report.measured_delivered += 1;
             self.report.measured_for = now - from;

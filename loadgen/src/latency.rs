@@ -1,4 +1,4 @@
-//! Times of many messages, as percentiles. Kept in microseconds, up to two minutes, three digits exact.
+//! Latency histograms in microseconds, with three significant digits.
 
 use std::fmt;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-/// Beyond this a run has failed anyway; longer times count as this long.
+/// Longer latencies are clamped to this, because such a run has failed anyway.
 const MAX_MICROS: u64 = 120_000_000;
 
 #[derive(Clone, Debug)]
@@ -32,7 +32,7 @@ impl Latencies {
         self.0.len()
     }
 
-    /// `quantile` between 0 and 1; zero if nothing was recorded.
+    /// `quantile` is between 0 and 1. Returns zero if nothing was recorded.
     pub fn quantile(&self, quantile: f64) -> Duration {
         Duration::from_micros(self.0.value_at_quantile(quantile))
     }
@@ -87,6 +87,6 @@ mod tests {
         assert!((summary.p50_ms - 500.0).abs() < 1.0, "{summary}");
         assert!((summary.p99_ms - 990.0).abs() < 2.0, "{summary}");
         latencies.record(Duration::from_secs(3600));
-        assert!((latencies.max().as_secs_f64() - 120.0).abs() < 0.2, "longer than the bound counts as the bound");
+        assert!((latencies.max().as_secs_f64() - 120.0).abs() < 0.2, "longer latencies are clamped");
     }
 }

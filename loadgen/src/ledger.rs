@@ -1,5 +1,5 @@
-//! What became of every message of a run: the handle that publishers, consumers and whoever kills brokers share. The
-//! bookkeeping itself is in [`book`]; here are the clock, the lock and the waiting.
+//! The ledger of a run, shared by publishers, consumers and fault injectors. This module adds the clock and the lock to
+//! the accounting in [`book`].
 
 mod book;
 
@@ -12,15 +12,16 @@ use serde::Serialize;
 use understudy_record::Body;
 
 use crate::stamp::Stamp;
+use crate::wait;
 use book::Book;
 pub use book::MAX_MESSAGES;
-pub(crate) use book::{Arrival, Fate};
+pub(crate) use book::{Arrival, Outcome};
 
-/// A publisher, for the whole run.
+/// Identifies a publisher across reconnections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub struct ProducerId(pub u32);
 
-/// A message of a producer, counted from 0 in transmissions: what is sent again is another message.
+/// A producer's message number, starting at 0. A republished message gets a new number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub struct Sequence(pub u64);
 
@@ -28,13 +29,11 @@ pub struct Sequence(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId(pub u32);
 
-/// By default an acknowledgement counts as processed once the broker was heard so long after it. Acknowledgements have
-/// no reply; a broker answers for what is older than this.
+/// AMQP does not reply to acknowledgements. One counts as processed if the broker still sent data this long after it.
 const ACK_GRACE: Duration = Duration::from_millis(250);
-/// How often a waiting caller looks again.
-const LOOK_AGAIN: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Cloning gives another handle of the same ledger.
+/// Tracks every message of a run. Clones share the same ledger.
 #[derive(Clone, Debug)]
 pub struct Ledger(Arc<Shared>);
 
@@ -42,7 +41,7 @@ pub struct Ledger(Arc<Shared>);
 struct Shared {
     run: u64,
     origin: Instant,
-    /// Length of the book's list of failures, readable without the lock.
+    /// The number of failures in the book, readable without the lock.
     failures: AtomicUsize,
     book: Mutex<Book>,
 }
@@ -58,7 +57,7 @@ impl Ledger {
         Self::with_ack_grace(ACK_GRACE)
     }
 
-    /// `grace`: how long after an acknowledgement a broker must still have been heard for it to count as processed.
+    /// An acknowledgement counts as processed if the broker still sent data `grace` after it.
     pub fn with_ack_grace(grace: Duration) -> Self {
         Self(Arc::new(Shared {
             run: rand::random(),
@@ -68,8 +67,8 @@ impl Ledger {
         }))
     }
 
-    /// To be called right after a kill, a freeze or a cut: publishers measure their recovery from `at`, and what was
-    /// acknowledged after it (or shortly before) on a connection that was then lost may come again.
+    /// Call this immediately after a kill, freeze or partition. Publishers measure their recovery from `at`. Messages
+    /// acknowledged after `at`, or shortly before, may be redelivered if their connection is then lost.
     pub fn note_failure(&self, at: Instant) {
         let at = at.saturating_duration_since(self.0.origin);
         let mut book = self.book();
@@ -77,24 +76,17 @@ impl Ledger {
         self.0.failures.store(book.failures().len(), Ordering::Release);
     }
 
-    /// Confirmed, and not delivered yet.
+    /// The number of confirmed messages that have not been delivered yet.
     pub fn undelivered(&self) -> u64 {
         self.book().undelivered()
     }
 
-    /// Waits until everything that was confirmed is delivered; `false` if that took too long.
+    /// Waits until every confirmed message is delivered. Returns `false` on timeout.
     pub async fn drained(&self, within: Duration) -> bool {
-        let deadline = Instant::now() + within;
-        while self.undelivered() > 0 {
-            if Instant::now() >= deadline {
-                return false;
-            }
-            tokio::time::sleep(LOOK_AGAIN).await;
-        }
-        true
+        wait::until(within, POLL_INTERVAL, || self.undelivered() == 0).await
     }
 
-    /// The closing table. Sensible once publishers have stopped and the queue is drained.
+    /// The totals. They are final once the publishers have stopped and the queue is drained.
     pub fn account(&self) -> Account {
         self.book().account()
     }
@@ -108,13 +100,13 @@ impl Ledger {
         self.0.run
     }
 
-    /// Since the run's origin: the time of all stamps and reports.
+    /// Time since the start of the run. All stamps and reports use this clock.
     #[inline]
     pub fn now(&self) -> Duration {
         self.0.origin.elapsed()
     }
 
-    /// As the reports' times are given.
+    /// Converts `at` to the clock of [`Self::now`].
     pub fn time_of(&self, at: Instant) -> Duration {
         at.saturating_duration_since(self.0.origin)
     }
@@ -127,9 +119,9 @@ impl Ledger {
         self.book().failures().get(first..).unwrap_or_default().to_vec()
     }
 
-    /// One lock for a batch of entries.
+    /// Callers record a whole batch under one lock.
     pub(crate) fn book(&self) -> MutexGuard<'_, Book> {
-        self.0.book.lock().expect("nobody panics while writing the ledger")
+        self.0.book.lock().expect("no task panics while writing the ledger")
     }
 }
 
@@ -138,21 +130,21 @@ impl Ledger {
 pub struct Account {
     pub sent: u64,
     pub confirmed: u64,
-    /// Refused by the broker, and sent again as another message.
+    /// Nacked by the broker and republished as new messages.
     pub nacked: u64,
-    /// Neither confirmed nor refused when their connection was lost, and sent again as other messages.
+    /// Unconfirmed when their connection was lost, and republished as new messages.
     pub abandoned: u64,
     /// Delivered at least once.
     pub delivered: u64,
     /// Confirmed and never delivered.
     pub lost: u64,
-    /// Deliveries of a message whose earlier acknowledgement the broker had certainly taken, or which it still had out.
+    /// Repeated deliveries after a processed acknowledgement, or while the earlier delivery was still outstanding.
     pub duplicated: u64,
-    /// Second deliveries of messages whose acknowledgement may not have been taken before a failure.
+    /// Repeated deliveries whose earlier acknowledgement may have been lost in a failure.
     pub redelivered: u64,
-    /// Sent again by the publisher because no confirm had come, although they had arrived.
+    /// Nacked or abandoned messages that were delivered nevertheless.
     pub resent: u64,
-    /// Second deliveries that did not say `redelivered`.
+    /// Repeated deliveries without the `redelivered` flag.
     pub unflagged: u64,
     /// Deliveries of messages that no publisher of this run sent.
     pub foreign: u64,
@@ -161,7 +153,7 @@ pub struct Account {
 }
 
 impl Account {
-    /// What was confirmed is there, once.
+    /// Whether no message was lost or duplicated.
     pub fn is_clean(&self) -> bool {
         self.lost == 0 && self.duplicated == 0
     }
@@ -174,16 +166,16 @@ impl fmt::Display for Account {
         row("confirmed", self.confirmed, "")?;
         row("delivered", self.delivered, "")?;
         row("lost", self.lost, "confirmed, never delivered")?;
-        row("duplicated", self.duplicated, "delivered again after an acknowledgement that was taken")?;
+        row("duplicated", self.duplicated, "delivered again with no failure to explain it")?;
         row("redelivered", self.redelivered, "delivered again, unacknowledged at a failure")?;
-        row("abandoned", self.abandoned, "unconfirmed at a failure, sent again as new messages")?;
-        row("resent", self.resent, "of these, had arrived all the same")?;
+        row("abandoned", self.abandoned, "unconfirmed at a failure, republished as new messages")?;
+        row("resent", self.resent, "republished, but the original was also delivered")?;
         if self.nacked > 0 {
-            row("nacked", self.nacked, "refused, sent again as new messages")?;
+            row("nacked", self.nacked, "rejected by the broker, republished as new messages")?;
         }
-        row("unflagged", self.unflagged, "second deliveries that did not say so")?;
+        row("unflagged", self.unflagged, "delivered again without the redelivered flag")?;
         if self.foreign > 0 {
-            row("foreign", self.foreign, "delivered, but not of this run")?;
+            row("foreign", self.foreign, "delivered, but not published by this run")?;
         }
         Ok(())
     }

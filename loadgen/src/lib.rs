@@ -14,6 +14,7 @@ mod publisher;
 mod stamp;
 mod target;
 mod transport;
+mod wait;
 
 pub use consumer::{AckPolicy, Consumer, ConsumerPlan, ConsumerReport};
 pub use latency::{Latencies, LatencySummary};

@@ -1,7 +1,4 @@
-//! One connection with one channel: a transport and the client's side of the protocol, driven by a single task. It decides
-//! nothing about messages; it connects, declares the queue, moves octets, and says when the connection is over.
-//!
-//! A turn writes what can be written, reads what is there in one call, and waits only when there was nothing to read.
+//! An AMQP client connection with one channel, driven by a single task. It does not track messages.
 
 use std::io;
 use std::pin::Pin;
@@ -19,24 +16,24 @@ use crate::target::{QueuePlan, Target};
 use crate::transport::Transport;
 
 const CHANNEL: ChannelId = ChannelId(1);
-/// A read takes this much at once: some sixty messages of 1 KiB, so that reads stay few at any rate.
+/// About sixty messages of 1 KiB, which keeps the number of reads low at any rate.
 const READ_BYTES: usize = 64 * 1024;
-/// Requests without an answer, at most: enough that the way there and back costs nothing.
+/// Maximum number of outstanding requests; enough to hide the round-trip time.
 const PIPELINE: usize = 64;
-/// How often a waiting task looks at things that are not events: a stop, a silence, a heartbeat.
+/// How often an idle task checks for a stop request, a confirm timeout or a due heartbeat.
 const TICK: Duration = Duration::from_millis(5);
-/// A good-order close is given so long before the socket is dropped.
-const CLOSE_LIMIT: Duration = Duration::from_secs(2);
+/// The socket is dropped if a graceful close takes longer.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, thiserror::Error)]
 pub enum LinkError {
     #[error("no address to connect to")]
     NoAddress,
-    #[error("the queue's name is longer than 255 bytes")]
+    #[error("the queue name is longer than 255 bytes")]
     QueueName,
     #[error("{0}")]
     Io(#[from] io::Error),
-    #[error("no answer within {} ms", .0.as_millis())]
+    #[error("the broker did not respond within {} ms", .0.as_millis())]
     TimedOut(Duration),
     #[error("no confirm for {} ms", .0.as_millis())]
     Silent(Duration),
@@ -57,7 +54,7 @@ pub struct Link {
     transport: Transport,
     connection: ClientConnection,
     input: BytesMut,
-    /// Zero of the connection's own time.
+    /// The protocol state machine counts time from here.
     origin: Instant,
     tick: Pin<Box<Sleep>>,
     tick_every: Duration,
@@ -65,7 +62,7 @@ pub struct Link {
 }
 
 impl Link {
-    /// Connects, shakes hands, opens the channel and declares the queue, all within the target's limit for one attempt.
+    /// Connects and declares the queue within [`Target::attempt_limit`].
     pub(crate) async fn open(target: &Target, address: &str, queue: &QueuePlan) -> Result<Self, LinkError> {
         let opening = async {
             let mut link = Self::connect(target, address).await?;
@@ -78,7 +75,7 @@ impl Link {
             .unwrap_or(Err(LinkError::TimedOut(target.attempt_limit)))
     }
 
-    /// Without a queue, and without a limit.
+    /// Connects and opens the channel. The caller must apply a timeout.
     pub async fn connect(target: &Target, address: &str) -> Result<Self, LinkError> {
         let transport = Transport::connect(address, target.tls.as_ref()).await?;
         let config = ClientConfig {
@@ -103,8 +100,8 @@ impl Link {
         Ok(link)
     }
 
-    /// Sends a method and waits for its answer. Other events that come meanwhile are dropped, so this is for the time
-    /// before messages flow.
+    /// Sends a method and waits for its reply. Other events are dropped meanwhile, so use this only while no messages
+    /// flow.
     pub async fn request(&mut self, method: Method, answer: MethodId) -> Result<Method, LinkError> {
         self.connection.send_method(CHANNEL, &method);
         self.await_event(|event| match event {
@@ -114,7 +111,7 @@ impl Link {
         .await
     }
 
-    /// Sends methods, some at once, and hands over their answers in order.
+    /// Pipelines the methods and passes their replies to `take` in order.
     pub async fn request_all(
         &mut self,
         methods: impl IntoIterator<Item = Method>,
@@ -140,7 +137,7 @@ impl Link {
         }
     }
 
-    /// Takes one message of a queue and acknowledges it; `None` if it is empty.
+    /// Gets one message with automatic acknowledgement. Returns `None` if the queue is empty.
     pub async fn get(&mut self, queue: ShortStr) -> Result<Option<GotMessage>, LinkError> {
         self.connection.send_method(CHANNEL, &basic::Get { queue, no_ack: true }.into());
         self.await_event(|event| match event {
@@ -169,7 +166,7 @@ impl Link {
         self.tick_every = period;
     }
 
-    /// Writes and reads what can be, and returns after a read or a tick.
+    /// Writes pending output and reads once. If there is no input, waits for input or the next tick.
     pub async fn turn(&mut self) -> Result<(), LinkError> {
         tokio::task::consume_budget().await;
         loop {
@@ -197,7 +194,7 @@ impl Link {
         self.transport.write(self.connection.output())
     }
 
-    /// Whether anything came.
+    /// Returns whether data or the end of the stream arrived.
     fn read(&mut self) -> io::Result<bool> {
         self.input.reserve(self.connection.wanted_bytes(&self.input).max(READ_BYTES));
         match self.transport.read(&mut self.input)? {
@@ -211,12 +208,12 @@ impl Link {
         Ok(true)
     }
 
-    /// Whether the broker was heard since the last time this was asked.
-    pub(crate) fn was_heard(&mut self) -> bool {
+    /// Whether data has arrived since the last call.
+    pub(crate) fn saw_traffic(&mut self) -> bool {
         std::mem::take(&mut self.has_read)
     }
 
-    /// The next event; those that end the link come as errors.
+    /// The next buffered event. Events that end the link are returned as errors.
     #[inline]
     pub fn poll_event(&mut self) -> Result<Option<ClientEvent>, LinkError> {
         let event = self.connection.poll_event();
@@ -240,12 +237,12 @@ impl Link {
         self.connection.send_ack(CHANNEL, tag, multiple);
     }
 
-    /// Octets that wait for the socket.
-    pub(crate) fn waiting_bytes(&mut self) -> usize {
+    /// Bytes not yet written to the socket.
+    pub(crate) fn pending_bytes(&mut self) -> usize {
         self.connection.output().len()
     }
 
-    /// Closes in good order: everything sent before is taken by the broker. `false` if it did not answer in time.
+    /// Closes gracefully. Returns `true` if the broker replied in time, and so has processed everything sent before.
     pub async fn close(mut self) -> bool {
         self.connection.close(self.origin.elapsed(), "done");
         let closing = async {
@@ -261,7 +258,7 @@ impl Link {
             }
             true
         };
-        tokio::time::timeout(CLOSE_LIMIT, closing).await.unwrap_or(false)
+        tokio::time::timeout(CLOSE_TIMEOUT, closing).await.unwrap_or(false)
     }
 }
 
@@ -279,22 +276,22 @@ fn failure_in(event: &ClientEvent) -> Option<LinkError> {
     }
 }
 
-/// Finds the next broker that answers, beginning behind the last one.
-pub(crate) struct Finder {
+/// Connects to the target's addresses in rotation.
+pub(crate) struct Dialer {
     target: Target,
     queue: QueuePlan,
     next: usize,
 }
 
-/// Between two rounds over all addresses: long enough not to burden the brokers, short against any failover.
+/// The pause after the last address fails: long enough to spare the brokers, and short compared with a failover.
 const ROUND_PAUSE: Duration = Duration::from_millis(10);
 
-impl Finder {
+impl Dialer {
     pub(crate) fn new(target: Target, queue: QueuePlan) -> Self {
         Self { target, queue, next: 0 }
     }
 
-    /// One attempt at the next address, with a pause after each round of failures.
+    /// Tries the next address, and returns that address with the result.
     pub(crate) async fn attempt(&mut self) -> Result<(Link, String), (String, LinkError)> {
         let Some(address) = self.target.addresses.get(self.next).cloned() else {
             return Err((String::new(), LinkError::NoAddress));

@@ -1,4 +1,4 @@
-//! One load: some publishers and consumers on one queue for a while, and what they saw. It does not start brokers.
+//! Runs publishers and consumers on one queue for a fixed time and combines their reports.
 
 use std::fmt;
 use std::time::Duration;
@@ -13,47 +13,47 @@ use crate::link::{Link, LinkError};
 use crate::publisher::{Publisher, PublisherPlan};
 use crate::target::{QueuePlan, Target};
 
-/// What is left unconfirmed or undelivered after so long counts as it stands.
-const DRAIN_LIMIT: Duration = Duration::from_secs(20);
-/// A consumer that is not accepted by then will not be.
-const READY_LIMIT: Duration = Duration::from_secs(15);
+/// Messages still unconfirmed or undelivered after this time are reported as such.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
+/// Publishing starts after this time even if a consumer is not ready.
+const READY_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Debug)]
 pub struct LoadPlan {
     pub queue: QueuePlan,
     pub publishers: usize,
     pub consumers: usize,
-    /// With the warm-up.
+    /// Includes the warm-up.
     pub duration: Duration,
-    /// Warm-up is `measure_from` of these two.
+    /// `measure_from` here and in `consumer` sets the warm-up.
     pub publisher: PublisherPlan,
     pub consumer: ConsumerPlan,
     /// Deletes the queue at the end.
     pub delete_queue: bool,
 }
 
-/// Rates in messages a second, over the time after the warm-up.
+/// Rates are in messages per second and exclude the warm-up.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct LoadReport {
     pub confirmed_rate: f64,
     pub delivered_rate: f64,
     pub confirm: LatencySummary,
     pub end_to_end: LatencySummary,
-    /// Longest time that messages of one publisher waited without any confirm.
+    /// The longest time that any publisher waited for a confirm.
     pub longest_silence_ms: f64,
     pub reconnects: u64,
     pub returned: u64,
     pub unconfirmed: u64,
-    /// The generator's own share of the machine, in CPU seconds a second; 0 where /proc does not tell.
+    /// CPU seconds per second used by this process; 0 without `/proc`.
     pub generator_cpus: f64,
     pub account: Account,
     pub errors: Vec<String>,
 }
 
-/// Runs the load and takes at most its duration and the limits of draining.
+/// Runs the load for its duration, then drains the queue.
 ///
 /// # Errors
-/// If no broker answers at the beginning. What happens later is in the report.
+/// If the queue cannot be declared at any address. Later errors are listed in the report.
 pub async fn run_load(target: &Target, plan: &LoadPlan) -> Result<LoadReport, LinkError> {
     create_queue(target, &plan.queue).await?;
     let ledger = Ledger::new();
@@ -61,7 +61,7 @@ pub async fn run_load(target: &Target, plan: &LoadPlan) -> Result<LoadReport, Li
         .map(|_| Consumer::start(&ledger, target.clone(), plan.queue.clone(), plan.consumer.clone()))
         .collect();
     for consumer in &consumers {
-        consumer.wait_ready(READY_LIMIT).await;
+        consumer.wait_ready(READY_TIMEOUT).await;
     }
     let cpu_before = cpu_time();
     let publishers: Vec<Publisher> = (0..plan.publishers)
@@ -74,7 +74,7 @@ pub async fn run_load(target: &Target, plan: &LoadPlan) -> Result<LoadReport, Li
     let mut report = LoadReport::default();
     collect_publishers(publishers, &mut report).await;
     if plan.consumers > 0 {
-        ledger.drained(DRAIN_LIMIT).await;
+        ledger.drained(DRAIN_TIMEOUT).await;
     }
     collect_consumers(consumers, &mut report).await;
     report.account = ledger.account();
@@ -84,15 +84,15 @@ pub async fn run_load(target: &Target, plan: &LoadPlan) -> Result<LoadReport, Li
     if plan.delete_queue
         && let Err(error) = delete_queue(target, &plan.queue).await
     {
-        report.errors.push(format!("queue not deleted: {error}"));
+        report.errors.push(format!("cannot delete the queue: {error}"));
     }
     Ok(report)
 }
 
 async fn collect_publishers(publishers: Vec<Publisher>, report: &mut LoadReport) {
     let mut latency = Latencies::default();
-    // All stop at once; each takes its own time to hear the last confirms.
-    for ended in join_all(publishers.into_iter().map(|publisher| publisher.stop(DRAIN_LIMIT))).await {
+    // Stop them concurrently, because each waits for its last confirms.
+    for ended in join_all(publishers.into_iter().map(|publisher| publisher.stop(DRAIN_TIMEOUT))).await {
         report.confirmed_rate += rate(ended.measured_confirmed, ended.measured_for);
         report.longest_silence_ms = report.longest_silence_ms.max(ended.longest_silence.as_secs_f64() * 1e3);
         report.reconnects += ended.reconnects;
@@ -128,7 +128,7 @@ where
     outputs
 }
 
-/// Before the load, so that an error here is told at once instead of being tried again for ever.
+/// Declares the queue at the first address that works. Unlike publishers and consumers, it does not retry.
 pub async fn create_queue(target: &Target, queue: &QueuePlan) -> Result<(), LinkError> {
     let mut failure = LinkError::NoAddress;
     for address in &target.addresses {
@@ -143,6 +143,7 @@ pub async fn create_queue(target: &Target, queue: &QueuePlan) -> Result<(), Link
     Err(failure)
 }
 
+/// Deletes the queue at the first address that works.
 pub async fn delete_queue(target: &Target, plan: &QueuePlan) -> Result<(), LinkError> {
     let mut failure = LinkError::NoAddress;
     for address in &target.addresses {
@@ -154,10 +155,10 @@ pub async fn delete_queue(target: &Target, plan: &QueuePlan) -> Result<(), LinkE
             link.close().await;
             Ok(())
         };
-        match tokio::time::timeout(DRAIN_LIMIT, deleting).await {
+        match tokio::time::timeout(DRAIN_TIMEOUT, deleting).await {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(error)) => failure = error,
-            Err(_) => failure = LinkError::TimedOut(DRAIN_LIMIT),
+            Err(_) => failure = LinkError::TimedOut(DRAIN_TIMEOUT),
         }
     }
     Err(failure)
@@ -167,7 +168,7 @@ fn rate(count: u64, time: Duration) -> f64 {
     if time.is_zero() { 0.0 } else { count as f64 / time.as_secs_f64() }
 }
 
-/// CPU time of this process so far: utime and stime of /proc/self/stat, in hundredths of a second on every Linux.
+/// The process's user and system CPU time. Linux reports both in hundredths of a second.
 fn cpu_time() -> Option<Duration> {
     let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
     let mut fields = stat.rsplit_once(')')?.1.split_ascii_whitespace().skip(11);
@@ -177,7 +178,7 @@ fn cpu_time() -> Option<Duration> {
 }
 
 impl LoadPlan {
-    /// One publisher and one consumer, 1 KiB persistent, 500 unconfirmed, with a second of warm-up.
+    /// One publisher and one consumer, persistent 1 KiB messages, a window of 500, and up to one second of warm-up.
     pub fn new(queue: QueuePlan, duration: Duration) -> Self {
         let warm_up = Duration::from_secs(1).min(duration / 4);
         Self {

@@ -1,6 +1,5 @@
-//! A publisher with confirms: keeps a window of unconfirmed messages full, follows the cluster to another address when
-//! its connection is lost, and sends again what was not confirmed. The window is in [`window`]; here are the task, the
-//! connection and what callers see of it.
+//! A publisher that keeps a [`window`] of unconfirmed messages full. After a connection failure it reconnects to the
+//! next address and republishes the unconfirmed messages.
 
 mod window;
 
@@ -15,45 +14,44 @@ use understudy_protocol::{BasicProperties, ClientEvent, Method, PublishRef, conf
 use understudy_record::{Body, ShortStr};
 
 use crate::latency::Latencies;
-use crate::ledger::{Fate, Ledger, ProducerId, Sequence};
-use crate::link::{Finder, Link, LinkError};
+use crate::ledger::{Ledger, Outcome, ProducerId, Sequence};
+use crate::link::{Dialer, Link, LinkError};
 use crate::stamp::{MIN_MESSAGE_BYTES, Stamp};
 use crate::target::{QueuePlan, Target};
+use crate::wait;
 use window::{Sent, Window};
 
-/// Octets that may wait for the socket before no more messages are made: a window of large messages stays in the making
-/// while the broker reads slowly.
-const MAX_WAITING_BYTES: usize = 512 * 1024;
-/// Silences kept, the longest ones: a run with more of them has a mean that says it better.
+/// Publishing pauses at this much unwritten output, so that a window of large messages is not buffered all at once.
+const MAX_PENDING_BYTES: usize = 512 * 1024;
+/// Beyond this number, each new silence replaces the shortest one in the report.
 const MAX_SILENCES: usize = 1000;
-/// Shorter pauses between confirms are ordinary.
+/// Shorter pauses between confirms are normal and are not listed.
 const SILENCE: Duration = Duration::from_millis(20);
-/// Errors kept, the first ones.
+/// Later errors are dropped from the report.
 const MAX_ERRORS: usize = 100;
-/// With a rate, messages are made this often.
+/// The interval at which a rate-limited publisher creates messages.
 const PACE: Duration = Duration::from_millis(1);
-/// How often a waiting caller looks again.
-const LOOK_AGAIN: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-const UNPOISONED: &str = "nobody panics while holding this lock";
+const UNPOISONED: &str = "no task panics while holding this lock";
 
 #[derive(Clone, Debug)]
 pub struct PublisherPlan {
     /// At least [`MIN_MESSAGE_BYTES`].
     pub message_bytes: usize,
-    /// Messages sent and not yet confirmed, at most.
+    /// Maximum number of unconfirmed messages.
     pub window: usize,
-    /// Messages a second; absent: as many as the window allows.
+    /// Messages per second; `None` publishes as fast as the window allows.
     pub rate: Option<u64>,
-    /// Messages in total, without those sent again; absent: until it is stopped.
+    /// Total number of messages, excluding republished ones; `None` publishes until stopped.
     pub limit: Option<u64>,
-    /// Queues that the messages go to in turns; none: the one it was started with.
+    /// Queues to publish to in rotation. If empty, the queue passed to [`Publisher::start`] is used.
     pub spread_over: Vec<QueuePlan>,
     pub persistent: bool,
-    /// With messages unconfirmed and no confirm for so long, the publisher goes to the next address, unless the broker
-    /// said that it is blocked.
+    /// After waiting this long for a confirm, the publisher reconnects to the next address, unless the broker has
+    /// blocked it.
     pub silence_limit: Duration,
-    /// Warm-up: what happens earlier than this after the first connection is not in the figures.
+    /// Length of the warm-up, which starts at the first connection and is not measured.
     pub measure_from: Duration,
 }
 
@@ -72,16 +70,16 @@ impl Default for PublisherPlan {
     }
 }
 
-/// A publisher at work. Dropping it stops it without waiting for the last confirms.
+/// A running publisher. Dropping it stops it without waiting for confirms.
 #[derive(Debug)]
 pub struct Publisher {
-    live: Arc<Live>,
+    shared: Arc<Shared>,
     ledger: Ledger,
-    /// One task, aborted when this is dropped.
+    /// Holds one task and aborts it on drop.
     task: JoinSet<PublisherReport>,
 }
 
-/// A time without confirms while messages waited for them. Times since the run's origin.
+/// A period in which messages were outstanding and no confirm arrived. Times are relative to the start of the run.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Silence {
     pub from: Duration,
@@ -94,12 +92,12 @@ impl Silence {
     }
 }
 
-/// A noted failure, and when the first message sent after it was confirmed.
+/// The time from a noted failure to the first confirm of a message sent after it.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Recovery {
-    /// Since the run's origin.
+    /// Relative to the start of the run.
     pub failed_at: Duration,
-    /// `None`: no message sent after it was confirmed.
+    /// `None` if no later message was confirmed.
     pub after: Option<Duration>,
 }
 
@@ -107,10 +105,10 @@ pub struct Recovery {
 pub struct PublisherReport {
     pub sent: u64,
     pub confirmed: u64,
-    /// Confirmed between the end of the warm-up and the stop, in `measured_for`.
+    /// Confirms during `measured_for`, which lasts from the end of the warm-up to the stop.
     pub measured_confirmed: u64,
     pub measured_for: Duration,
-    /// From when a message was made (for the first time, if it was sent again) to its confirm.
+    /// Time from creation to confirm. A republished message keeps its original creation time.
     pub latency: Latencies,
     pub silences: Vec<Silence>,
     pub longest_silence: Duration,
@@ -118,15 +116,15 @@ pub struct PublisherReport {
     pub reconnects: u64,
     /// Messages returned as unroutable.
     pub returned: u64,
-    /// Left without an answer at the end.
+    /// Messages still unconfirmed at the end.
     pub unconfirmed: u64,
     pub errors: Vec<String>,
 }
 
-/// What callers see of a running publisher.
+/// State shared between the task and its handle.
 #[derive(Debug, Default)]
-struct Live {
-    /// Nanoseconds since the origin at which the drain ends; 0 while nobody asked to stop.
+struct Shared {
+    /// The drain deadline in nanoseconds since the start of the run; 0 until a stop is requested.
     stop_by: AtomicU64,
     confirmed: AtomicU64,
     reconnects: AtomicU64,
@@ -137,108 +135,88 @@ struct Live {
 
 impl Publisher {
     pub fn start(ledger: &Ledger, target: Target, queue: QueuePlan, plan: PublisherPlan) -> Self {
-        let live = Arc::new(Live::default());
-        let work = Work::new(ledger.clone(), live.clone(), target, queue, plan);
+        let shared = Arc::new(Shared::default());
+        let state = Task::new(ledger.clone(), shared.clone(), target, queue, plan);
         let mut task = JoinSet::new();
-        task.spawn(work.run());
-        Self { live, ledger: ledger.clone(), task }
+        task.spawn(state.run());
+        Self { shared, ledger: ledger.clone(), task }
     }
 
     pub fn confirmed(&self) -> u64 {
-        self.live.confirmed.load(Ordering::Acquire)
+        self.shared.confirmed.load(Ordering::Acquire)
     }
 
     pub fn reconnects(&self) -> u64 {
-        self.live.reconnects.load(Ordering::Acquire)
+        self.shared.reconnects.load(Ordering::Acquire)
     }
 
-    /// Whether the broker said `connection.blocked`.
+    /// Whether the broker has blocked the connection.
     pub fn blocked(&self) -> bool {
-        self.live.blocked.load(Ordering::Acquire)
+        self.shared.blocked.load(Ordering::Acquire)
     }
 
-    /// Where it is connected, if it is.
+    /// The broker's address, while connected.
     pub fn address(&self) -> Option<String> {
-        self.live.address.lock().expect(UNPOISONED).clone()
+        self.shared.address.lock().expect(UNPOISONED).clone()
     }
 
-    /// Waits until `count` messages are confirmed in total; `false` if that took too long.
+    /// Waits until `count` messages are confirmed in total. Returns `false` on timeout.
     pub async fn wait_confirmed(&self, count: u64, within: Duration) -> bool {
-        let deadline = Instant::now() + within;
-        while self.confirmed() < count {
-            if Instant::now() >= deadline {
-                return false;
-            }
-            tokio::time::sleep(LOOK_AGAIN).await;
-        }
-        true
+        wait::until(within, POLL_INTERVAL, || self.confirmed() >= count).await
     }
 
-    /// From a failure noted in the ledger to the first confirm of a message sent after it; `None` if there is none
-    /// within `within` from now.
+    /// Waits for the [`Recovery`] from a failure noted in the ledger and returns its duration, or `None` on timeout.
     pub async fn recovery(&self, failed_at: Instant, within: Duration) -> Option<Duration> {
         let failed_at = self.ledger.time_of(failed_at);
-        let deadline = Instant::now() + within;
-        loop {
-            let found =
-                self.live.recoveries.lock().expect(UNPOISONED).iter().find(|r| r.failed_at == failed_at).copied();
-            match found {
-                Some(recovery) => return recovery.after,
-                None if Instant::now() >= deadline => return None,
-                None => tokio::time::sleep(LOOK_AGAIN).await,
-            }
-        }
+        let find =
+            || self.shared.recoveries.lock().expect(UNPOISONED).iter().find(|r| r.failed_at == failed_at).copied();
+        wait::until(within, POLL_INTERVAL, || find().is_some()).await;
+        find()?.after
     }
 
-    /// No new messages; waits at most `drain` for the confirms of those that were sent.
+    /// Stops creating messages and waits up to `drain` for outstanding confirms.
     pub async fn stop(mut self, drain: Duration) -> PublisherReport {
         let stop_by = self.ledger.now() + drain;
-        self.live.stop_by.store(u64::try_from(stop_by.as_nanos()).unwrap_or(u64::MAX).max(1), Ordering::Release);
+        self.shared.stop_by.store(u64::try_from(stop_by.as_nanos()).unwrap_or(u64::MAX).max(1), Ordering::Release);
         let ended = self.task.join_next().await.expect("one task was spawned, and is joined here only");
         ended.expect("a publisher's task neither panics nor is aborted")
     }
 }
 
-/// The task.
-struct Work {
+struct Task {
     ledger: Ledger,
-    live: Arc<Live>,
-    finder: Finder,
+    shared: Arc<Shared>,
+    dialer: Dialer,
     queue: QueuePlan,
     plan: PublisherPlan,
     producer: ProducerId,
     window: Window,
     properties: Bytes,
-    /// Where message bodies are made; most are copied out of it at once, so that it is reused.
+    /// Buffer for message bodies. Most are copied out immediately, so its memory is reused.
     arena: BytesMut,
     filler: Vec<u8>,
-    /// Since when messages wait without a confirm; `None` while none waits.
+    /// Start of the current wait for a confirm; `None` if no message is outstanding.
     quiet_since: Option<Duration>,
     /// Set at the first connection.
     measure_from: Option<Duration>,
     rate_from: Option<Duration>,
-    /// Messages made, without those sent again.
-    made: u64,
+    /// Excludes republished messages.
+    created: u64,
     failures_seen: usize,
     unrecovered: Vec<Duration>,
     report: PublisherReport,
 }
 
-enum Outcome {
-    Finished,
-    Lost(LinkError),
-}
-
-impl Work {
-    fn new(ledger: Ledger, live: Arc<Live>, target: Target, queue: QueuePlan, plan: PublisherPlan) -> Self {
+impl Task {
+    fn new(ledger: Ledger, shared: Arc<Shared>, target: Target, queue: QueuePlan, plan: PublisherPlan) -> Self {
         let producer = ledger.book().open_producer();
         let delivery_mode = if plan.persistent { 2 } else { 1 };
         let properties = BasicProperties { delivery_mode: Some(delivery_mode), ..BasicProperties::default() }.encode();
         Self {
             failures_seen: ledger.failures_noted(),
             ledger,
-            live,
-            finder: Finder::new(target, queue.clone()),
+            shared,
+            dialer: Dialer::new(target, queue.clone()),
             queue,
             producer,
             window: Window::new(plan.window),
@@ -249,7 +227,7 @@ impl Work {
             quiet_since: None,
             measure_from: None,
             rate_from: None,
-            made: 0,
+            created: 0,
             unrecovered: Vec::new(),
             report: PublisherReport::default(),
         }
@@ -258,9 +236,9 @@ impl Work {
     async fn run(mut self) -> PublisherReport {
         let mut connected_before = false;
         while !self.is_finished() {
-            let link = match self.finder.attempt().await {
+            let link = match self.dialer.attempt().await {
                 Ok((link, address)) => {
-                    *self.live.address.lock().expect(UNPOISONED) = Some(address);
+                    *self.shared.address.lock().expect(UNPOISONED) = Some(address);
                     link
                 }
                 Err((address, error)) => {
@@ -270,36 +248,26 @@ impl Work {
             };
             if std::mem::replace(&mut connected_before, true) {
                 self.report.reconnects += 1;
-                self.live.reconnects.store(self.report.reconnects, Ordering::Release);
+                self.shared.reconnects.store(self.report.reconnects, Ordering::Release);
             }
             let outcome = self.serve(link).await;
-            let address = self.live.address.lock().expect(UNPOISONED).take().unwrap_or_default();
-            self.live.blocked.store(false, Ordering::Release);
+            let address = self.shared.address.lock().expect(UNPOISONED).take().unwrap_or_default();
+            self.shared.blocked.store(false, Ordering::Release);
             match outcome {
-                Outcome::Finished => break,
-                Outcome::Lost(error) => self.note_error(&address, &error),
+                Ok(()) => break,
+                Err(error) => self.note_error(&address, &error),
             }
             let abandoned = self.window.lose();
-            self.ledger.book().settle(self.producer, &abandoned, Fate::Abandoned);
+            self.ledger.book().settle(self.producer, &abandoned, Outcome::Abandoned);
         }
         self.report.unconfirmed = self.window.unconfirmed() as u64;
-        self.report.recoveries = std::mem::take(&mut *self.live.recoveries.lock().expect(UNPOISONED));
+        self.report.recoveries = std::mem::take(&mut *self.shared.recoveries.lock().expect(UNPOISONED));
         let unrecovered = self.unrecovered.iter().map(|failed_at| Recovery { failed_at: *failed_at, after: None });
         self.report.recoveries.extend(unrecovered);
         self.report
     }
 
-    async fn serve(&mut self, mut link: Link) -> Outcome {
-        match self.work_on(&mut link).await {
-            Ok(()) => {
-                link.close().await;
-                Outcome::Finished
-            }
-            Err(error) => Outcome::Lost(error),
-        }
-    }
-
-    async fn work_on(&mut self, link: &mut Link) -> Result<(), LinkError> {
+    async fn serve(&mut self, mut link: Link) -> Result<(), LinkError> {
         if self.plan.rate.is_some() {
             link.tick_every(PACE);
         }
@@ -315,15 +283,16 @@ impl Work {
         let routing_keys =
             queues.iter().map(QueuePlan::short_name).collect::<Option<Vec<_>>>().ok_or(LinkError::QueueName)?;
         while !self.is_finished() {
-            self.fill(link, &routing_keys)?;
+            self.fill(&mut link, &routing_keys)?;
             link.turn().await?;
-            self.take_events(link)?;
+            self.take_events(&mut link)?;
             self.check_silence(now)?;
         }
+        link.close().await;
         Ok(())
     }
 
-    /// Sends as many messages as the window, the rate and the socket allow: first those to be sent again.
+    /// Publishes as many messages as the window, the rate and the socket allow. Retries go first.
     fn fill(&mut self, link: &mut Link, routing_keys: &[ShortStr]) -> Result<(), LinkError> {
         let now = self.ledger.now();
         let mut room = self.window.room();
@@ -333,12 +302,12 @@ impl Work {
         }
         let ledger = self.ledger.clone();
         let mut book = ledger.book();
-        while room > 0 && link.waiting_bytes() < MAX_WAITING_BYTES {
-            let created = match self.window.next_again() {
+        while room > 0 && link.pending_bytes() < MAX_PENDING_BYTES {
+            let created = match self.window.next_retry() {
                 Some(created) => created,
                 None if new > 0 => {
                     new -= 1;
-                    self.made += 1;
+                    self.created += 1;
                     now
                 }
                 None => break,
@@ -365,7 +334,7 @@ impl Work {
     }
 
     fn new_messages_due(&self, now: Duration) -> u64 {
-        let left = self.plan.limit.map_or(u64::MAX, |limit| limit.saturating_sub(self.made));
+        let left = self.plan.limit.map_or(u64::MAX, |limit| limit.saturating_sub(self.created));
         left.min(self.new_messages_allowed(now))
     }
 
@@ -374,7 +343,7 @@ impl Work {
             (true, ..) => 0,
             (false, Some(rate), Some(from)) => {
                 let due = now.saturating_sub(from).as_secs_f64() * rate as f64;
-                (due as u64).saturating_sub(self.made)
+                (due as u64).saturating_sub(self.created)
             }
             (false, ..) => u64::MAX,
         }
@@ -382,66 +351,66 @@ impl Work {
 
     fn take_events(&mut self, link: &mut Link) -> Result<(), LinkError> {
         let now = self.ledger.now();
-        let mut answers = Answers::default();
+        let mut confirms = Confirms::default();
         let outcome = loop {
             match link.poll_event() {
                 Ok(None) => break Ok(()),
-                Ok(Some(event)) => self.take_event(event, now, &mut answers),
+                Ok(Some(event)) => self.take_event(event, now, &mut confirms),
                 Err(error) => break Err(error),
             }
         };
-        self.note_answers(now, &answers);
+        self.note_confirms(now, &confirms);
         outcome
     }
 
-    fn take_event(&mut self, event: ClientEvent, now: Duration, answers: &mut Answers) {
+    fn take_event(&mut self, event: ClientEvent, now: Duration, confirms: &mut Confirms) {
         match event {
             ClientEvent::Method(_, Method::BasicAck(ack)) => {
                 let measure_from = self.measure_from.filter(|_| !self.is_stopping()).unwrap_or(Duration::MAX);
                 self.window.settle(ack.delivery_tag.0, ack.multiple, |sent| {
-                    answers.confirmed.push(sent.sequence);
-                    answers.latest_sent = answers.latest_sent.max(sent.sent);
+                    confirms.confirmed.push(sent.sequence);
+                    confirms.latest_sent = confirms.latest_sent.max(sent.sent);
                     if sent.created >= measure_from {
                         self.report.latency.record(now.saturating_sub(sent.created));
                     }
                 });
             }
             ClientEvent::Method(_, Method::BasicNack(nack)) => {
-                let mut again = Vec::new();
+                let mut retries = Vec::new();
                 self.window.settle(nack.delivery_tag.0, nack.multiple, |sent| {
-                    answers.nacked.push(sent.sequence);
-                    again.push(sent.created);
+                    confirms.nacked.push(sent.sequence);
+                    retries.push(sent.created);
                 });
-                again.into_iter().for_each(|created| self.window.send_again(created));
+                retries.into_iter().for_each(|created| self.window.retry(created));
             }
             ClientEvent::Return(..) => self.report.returned += 1,
-            ClientEvent::Blocked { .. } => self.live.blocked.store(true, Ordering::Release),
-            ClientEvent::Unblocked => self.live.blocked.store(false, Ordering::Release),
+            ClientEvent::Blocked { .. } => self.shared.blocked.store(true, Ordering::Release),
+            ClientEvent::Unblocked => self.shared.blocked.store(false, Ordering::Release),
             _ => {}
         }
     }
 
-    fn note_answers(&mut self, now: Duration, answers: &Answers) {
-        if answers.confirmed.is_empty() && answers.nacked.is_empty() {
+    fn note_confirms(&mut self, now: Duration, confirms: &Confirms) {
+        if confirms.confirmed.is_empty() && confirms.nacked.is_empty() {
             return;
         }
         {
             let mut book = self.ledger.book();
-            book.settle(self.producer, &answers.confirmed, Fate::Confirmed);
-            book.settle(self.producer, &answers.nacked, Fate::Nacked);
+            book.settle(self.producer, &confirms.confirmed, Outcome::Confirmed);
+            book.settle(self.producer, &confirms.nacked, Outcome::Nacked);
         }
-        if answers.confirmed.is_empty() {
+        if confirms.confirmed.is_empty() {
             return;
         }
-        let count = answers.confirmed.len() as u64;
+        let count = confirms.confirmed.len() as u64;
         self.report.confirmed += count;
-        self.live.confirmed.store(self.report.confirmed, Ordering::Release);
+        self.shared.confirmed.store(self.report.confirmed, Ordering::Release);
         if let Some(from) = self.measure_from.filter(|from| now >= *from && !self.is_stopping()) {
             self.report.measured_confirmed += count;
             self.report.measured_for = now - from;
         }
         self.note_silence(now);
-        self.note_recoveries(now, answers.latest_sent);
+        self.note_recoveries(now, confirms.latest_sent);
     }
 
     fn note_silence(&mut self, now: Duration) {
@@ -458,12 +427,12 @@ impl Work {
             self.failures_seen += new.len();
             self.unrecovered.extend(new);
         }
-        let live = &self.live;
+        let shared = &self.shared;
         self.unrecovered.retain(|failed_at| {
             let is_over = latest_sent > *failed_at;
             if is_over {
                 let after = Some(now.saturating_sub(*failed_at));
-                live.recoveries.lock().expect(UNPOISONED).push(Recovery { failed_at: *failed_at, after });
+                shared.recoveries.lock().expect(UNPOISONED).push(Recovery { failed_at: *failed_at, after });
             }
             !is_over
         });
@@ -472,16 +441,16 @@ impl Work {
     fn check_silence(&self, connected_at: Duration) -> Result<(), LinkError> {
         let Some(quiet_since) = self.quiet_since else { return Ok(()) };
         let silence = self.ledger.now().saturating_sub(quiet_since.max(connected_at));
-        let is_blocked = self.live.blocked.load(Ordering::Acquire);
+        let is_blocked = self.shared.blocked.load(Ordering::Acquire);
         if silence > self.plan.silence_limit && !is_blocked { Err(LinkError::Silent(silence)) } else { Ok(()) }
     }
 
     fn is_stopping(&self) -> bool {
-        self.live.stop_by.load(Ordering::Acquire) != 0
+        self.shared.stop_by.load(Ordering::Acquire) != 0
     }
 
     fn is_finished(&self) -> bool {
-        let stop_by = self.live.stop_by.load(Ordering::Acquire);
+        let stop_by = self.shared.stop_by.load(Ordering::Acquire);
         stop_by != 0 && (self.window.is_idle() || self.ledger.now() >= Duration::from_nanos(stop_by))
     }
 
@@ -492,9 +461,9 @@ impl Work {
     }
 }
 
-/// What one turn brought.
+/// The confirms and nacks from one read.
 #[derive(Debug, Default)]
-struct Answers {
+struct Confirms {
     confirmed: Vec<Sequence>,
     nacked: Vec<Sequence>,
     latest_sent: Duration,

@@ -1,5 +1,5 @@
-//! The first bytes of every message of a load: which run, which producer, which message, and when it was made. The rest
-//! of a message is filler. The stamp is this crate's own and means nothing to a broker.
+//! The header of every generated message body: run, producer, sequence number and creation time. The rest of the body
+//! is filler. Brokers do not interpret it.
 
 use std::time::Duration;
 
@@ -7,17 +7,17 @@ use understudy_record::Body;
 
 use crate::ledger::{ProducerId, Sequence};
 
-/// Length of a stamp, and so of the smallest message.
+/// The length of a stamp, and therefore the minimum message size.
 pub const MIN_MESSAGE_BYTES: usize = 32;
 const MAGIC: [u8; 4] = *b"USB1";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stamp {
-    /// Messages that an earlier run left in a queue carry another number.
+    /// Distinguishes messages that an earlier run left in the queue.
     pub(crate) run: u64,
     pub(crate) producer: ProducerId,
     pub(crate) sequence: Sequence,
-    /// Since the run's origin: when the application first wanted this message sent.
+    /// When the message was first created, relative to the start of the run.
     pub(crate) created: Duration,
 }
 
@@ -33,7 +33,7 @@ impl Stamp {
         bytes
     }
 
-    /// `None` if the message is not of a load.
+    /// Returns `None` if the body does not start with a stamp.
     pub(crate) fn decode(body: &Body) -> Option<Self> {
         let mut bytes = [0; MIN_MESSAGE_BYTES];
         let mut filled = 0;

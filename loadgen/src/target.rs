@@ -1,4 +1,4 @@
-//! Where to send a load: addresses, credentials, and the queue it goes through. Nothing here connects.
+//! Connection settings and the queue to use.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use understudy_record::ShortStr;
 
 use crate::transport::Tls;
 
-/// A broker or a cluster of them. The addresses are tried in order, the next one after each loss.
+/// A broker or cluster. Addresses are tried in order, moving to the next after each failure.
 #[derive(Clone, Debug)]
 pub struct Target {
     pub addresses: Vec<String>,
@@ -16,14 +16,14 @@ pub struct Target {
     pub password: String,
     pub virtual_host: String,
     pub heartbeat_seconds: u16,
-    /// How long one address may take to connect, to shake hands and to declare the queue, before the next is tried.
+    /// Timeout per address for connecting, the handshake and declaring the queue.
     pub attempt_limit: Duration,
-    /// Absent: connections are not encrypted.
+    /// `None` disables TLS.
     pub tls: Option<Tls>,
 }
 
 impl Target {
-    /// guest/guest and "/", as every client's defaults, without TLS.
+    /// Uses the usual client defaults: guest/guest, virtual host `/` and no TLS.
     pub fn local(addresses: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self {
             addresses: addresses.into_iter().map(Into::into).collect(),
@@ -36,7 +36,7 @@ impl Target {
         }
     }
 
-    /// The same target, with another address tried first.
+    /// Rotates the addresses so that index `first` is tried first.
     #[must_use]
     pub fn starting_at(mut self, first: usize) -> Self {
         let count = self.addresses.len().max(1);
@@ -45,12 +45,12 @@ impl Target {
     }
 }
 
-/// The queue of a run, declared anew at each connection, as clients with automatic recovery do.
+/// A queue that is redeclared on every connection, as clients with automatic recovery do.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct QueuePlan {
     pub name: String,
     pub durable: bool,
-    /// `x-queue-type`; absent: the broker's default.
+    /// `x-queue-type`; `None` uses the broker's default.
     pub queue_type: Option<String>,
 }
 

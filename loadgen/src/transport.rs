@@ -1,4 +1,4 @@
-//! The socket under a connection, encrypted or not: octets out, octets in, as far as goes without waiting. It knows no AMQP.
+//! Non-blocking reads and writes on a TCP socket, with or without TLS. This module knows no AMQP.
 
 use std::io::{self, BufRead as _, ErrorKind, IoSlice, Read, Write};
 use std::sync::Arc;
@@ -10,29 +10,29 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
-/// Slices of one vectored write; more do not make it cheaper.
+/// Slices per vectored write; more bring no gain.
 const WRITE_SLICES: usize = 64;
-/// Of encrypted octets: so much is decrypted in one call, as much as a read of a plain socket takes at once.
+/// Bytes decrypted per call, which matches the read size of a plain socket.
 const READ_BYTES: usize = 64 * 1024;
 
-/// Whom to take for a broker when connections are encrypted.
+/// TLS settings for verifying brokers.
 #[derive(Clone, Debug)]
 pub struct Tls(Arc<ClientConfig>);
 
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    #[error("no certificate in PEM form: {0}")]
+    #[error("cannot read PEM certificates: {0}")]
     Unreadable(String),
-    #[error("no certificate of an authority: {0}")]
+    #[error("invalid CA certificate: {0}")]
     Unusable(#[from] rustls::Error),
 }
 
 impl Tls {
-    /// `authorities`: certificates in PEM form, by which those of the brokers are to be. A broker's has to have the name, or the
-    /// address, that it is dialled by.
+    /// Trusts the PEM-encoded CA certificates in `authorities`. A broker's certificate must match the host name or IP
+    /// address used to connect.
     ///
     /// # Errors
-    /// If there is none among them, or one makes no sense.
+    /// If there is no certificate, or one is invalid.
     pub fn trusting(authorities: &[u8]) -> Result<Self, TlsError> {
         let mut roots = RootCertStore::empty();
         let pem =
@@ -41,7 +41,7 @@ impl Tls {
             roots.add(certificate.map_err(|error| TlsError::Unreadable(error.to_string()))?)?;
         }
         if roots.is_empty() {
-            return Err(TlsError::Unreadable("nothing that is one".to_owned()));
+            return Err(TlsError::Unreadable("no CERTIFICATE block found".to_owned()));
         }
         let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()?
@@ -56,7 +56,7 @@ pub(crate) enum Transport {
     Encrypted(Box<Encrypted>),
 }
 
-/// The handshake goes along with the first writes and reads.
+/// The first reads and writes also perform the handshake.
 pub(crate) struct Encrypted {
     stream: TcpStream,
     session: ClientConnection,
@@ -78,7 +78,7 @@ impl Transport {
         })
     }
 
-    /// Takes of `output` what goes out now.
+    /// Writes as much of `output` as possible without blocking.
     pub(crate) fn write(&mut self, output: &mut impl Buf) -> io::Result<()> {
         match self {
             Self::Plain(stream) => write_plain(stream, output),
@@ -86,19 +86,19 @@ impl Transport {
         }
     }
 
-    /// How many octets came; `None`: there is nothing now, 0: there will be no more.
+    /// Returns the number of bytes read: 0 at the end of the stream, `None` if the read would block.
     pub(crate) fn read(&mut self, input: &mut BytesMut) -> io::Result<Option<usize>> {
         match self {
-            Self::Plain(stream) => unless_waiting(stream.try_read_buf(input)),
+            Self::Plain(stream) => unless_blocking(stream.try_read_buf(input)),
             Self::Encrypted(encrypted) => encrypted.read(input),
         }
     }
 
-    /// Waits until a read, or a write for which something is there, may go on.
+    /// Waits until the socket is readable, or writable while there is output.
     pub(crate) async fn ready(&self, output: &impl Buf) -> io::Result<()> {
         let (stream, writes) = match self {
             Self::Plain(stream) => (stream, output.has_remaining()),
-            // What the session has not taken yet waits for the broker's part of the handshake.
+            // Output that the session has not accepted is waiting for the handshake, not for the socket.
             Self::Encrypted(encrypted) => (&encrypted.stream, encrypted.session.wants_write()),
         };
         let interest = if writes { Interest::READABLE | Interest::WRITABLE } else { Interest::READABLE };
@@ -111,14 +111,14 @@ impl Encrypted {
         loop {
             while output.has_remaining() {
                 match self.session.writer().write(output.chunk())? {
-                    0 => break, // it holds as much as it may
+                    0 => break, // the session's buffer is full
                     taken => output.advance(taken),
                 }
             }
             if !self.session.wants_write() {
                 return Ok(());
             }
-            if unless_waiting(self.session.write_tls(&mut Socket(&self.stream)))?.is_none() {
+            if unless_blocking(self.session.write_tls(&mut Socket(&self.stream)))?.is_none() {
                 return Ok(());
             }
         }
@@ -127,9 +127,9 @@ impl Encrypted {
     fn read(&mut self, input: &mut BytesMut) -> io::Result<Option<usize>> {
         let before = input.len();
         while input.len() - before < READ_BYTES {
-            let Some(came) = unless_waiting(self.session.read_tls(&mut Socket(&self.stream)))? else { break };
+            let Some(came) = unless_blocking(self.session.read_tls(&mut Socket(&self.stream)))? else { break };
             if let Err(error) = self.session.process_new_packets() {
-                // The broker is told why, if that goes; it ends here in any case.
+                // Try to send the TLS alert. The connection ends either way.
                 let _ = self.session.write_tls(&mut Socket(&self.stream));
                 return Err(io::Error::new(ErrorKind::InvalidData, error));
             }
@@ -147,12 +147,12 @@ impl Encrypted {
         loop {
             match reader.fill_buf() {
                 Ok([]) => return Ok(()),
-                Ok(octets) => {
-                    let taken = octets.len();
-                    input.extend_from_slice(octets);
+                Ok(bytes) => {
+                    let taken = bytes.len();
+                    input.extend_from_slice(bytes);
                     reader.consume(taken);
                 }
-                // A broker that was killed says no good-bye: the end is seen by who reads the socket.
+                // A killed broker sends no close_notify. The caller detects the end of the stream.
                 Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::UnexpectedEof) => return Ok(()),
                 Err(error) => return Err(error),
             }
@@ -164,7 +164,7 @@ fn write_plain(stream: &TcpStream, output: &mut impl Buf) -> io::Result<()> {
     while output.has_remaining() {
         let mut slices = [IoSlice::new(&[]); WRITE_SLICES];
         let filled = output.chunks_vectored(&mut slices);
-        match unless_waiting(stream.try_write_vectored(&slices[..filled]))? {
+        match unless_blocking(stream.try_write_vectored(&slices[..filled]))? {
             Some(written) => output.advance(written),
             None => return Ok(()),
         }
@@ -172,22 +172,22 @@ fn write_plain(stream: &TcpStream, output: &mut impl Buf) -> io::Result<()> {
     Ok(())
 }
 
-/// `None`: it would have to wait.
-fn unless_waiting(outcome: io::Result<usize>) -> io::Result<Option<usize>> {
+/// Maps `WouldBlock` to `None`.
+fn unless_blocking(outcome: io::Result<usize>) -> io::Result<Option<usize>> {
     match outcome {
-        Ok(octets) => Ok(Some(octets)),
+        Ok(bytes) => Ok(Some(bytes)),
         Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(None),
         Err(error) => Err(error),
     }
 }
 
-/// Of `host:port`, without the brackets of an IPv6 address.
+/// The host of `host:port`, without the brackets of an IPv6 address.
 fn host_of(address: &str) -> &str {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
 }
 
-/// A socket as rustls wants one.
+/// Adapts a Tokio socket to the `Read` and `Write` traits that rustls needs.
 struct Socket<'a>(&'a TcpStream);
 
 impl Read for Socket<'_> {
@@ -197,8 +197,8 @@ impl Read for Socket<'_> {
 }
 
 impl Write for Socket<'_> {
-    fn write(&mut self, octets: &[u8]) -> io::Result<usize> {
-        self.0.try_write(octets)
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.try_write(bytes)
     }
 
     fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
@@ -226,9 +226,9 @@ mod tests {
     #[test]
     fn what_is_no_authority_is_named() {
         let refused = |text: &str| Tls::trusting(text.as_bytes()).unwrap_err().to_string();
-        assert_eq!(refused(""), "no certificate in PEM form: nothing that is one");
+        assert_eq!(refused(""), "cannot read PEM certificates: no CERTIFICATE block found");
         let nonsense = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
-        assert!(refused(nonsense).starts_with("no certificate of an authority: "), "{}", refused(nonsense));
+        assert!(refused(nonsense).starts_with("invalid CA certificate: "), "{}", refused(nonsense));
     }
 
     #[test]

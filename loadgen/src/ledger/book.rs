@@ -1,26 +1,29 @@
-//! The ledger's entries and its verdicts. Pure: time comes as an argument, counted since the run's origin.
+//! The ledger's accounting. It reads no clock: times are arguments, relative to the start of the run.
 //!
-//! A message delivered twice is *excused* only where the broker cannot be known to have taken the first delivery's
-//! acknowledgement: it was never sent before its connection ended; or the connection was lost, and the broker was not
-//! heard on it long enough after the acknowledgement; or the acknowledgement fell into a failure that someone noted (a
-//! node that is cut off from its peers goes on talking to its clients). Everything else is a duplicate. Verdicts wait
-//! until the account is asked for, because a redelivery may arrive before the loss that explains it is noticed.
+//! A repeated delivery is *excused* only if the broker may have missed the earlier acknowledgement:
+//!
+//! - the connection ended before the acknowledgement was sent;
+//! - the connection was lost, and the broker fell silent within the grace period after the acknowledgement;
+//! - or it overlapped a noted failure, because a broker partitioned from its peers still talks to its clients.
+//!
+//! Any other repeat is a duplicate. Repeats are classified only in [`Book::account`], because a redelivery can arrive
+//! before the connection failure that explains it is detected.
 
 use std::time::Duration;
 
 use super::{Account, ConnectionId, ProducerId, Sequence};
 
-/// Most messages of one producer: 12 bytes each make 400 MB, more than an hour at 9,000 a second. A publisher stops there.
+/// A publisher stops after this many messages. At 12 bytes each they take 400 MB, and last an hour at 9,000 per second.
 pub const MAX_MESSAGES: u64 = 1 << 25;
-/// Second deliveries remembered one by one; a run with more has failed, and the rest counts as duplicated.
+/// A run with more repeated deliveries has failed, so further ones count as duplicates without being stored.
 const MAX_REPEATS: usize = 1 << 20;
-/// Examples in an account: enough to look for them in a log.
+/// Enough message numbers to search a log for.
 const MAX_EXAMPLES: usize = 10;
-/// Acknowledgements so close together share one entry, with the later time: a minute of them makes at most 60,000.
+/// Acknowledgements closer than this share one entry with the later time, so a minute adds at most 60,000 entries.
 const ACK_STEP: Duration = Duration::from_millis(1);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum Outcome {
     #[default]
     Unknown,
     Confirmed,
@@ -52,11 +55,11 @@ pub(crate) struct Book {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Entry {
-    fate: Fate,
+    outcome: Outcome,
     latest: Option<Receipt>,
 }
 
-/// Where a message was delivered. Small, because there is one for each message.
+/// Identifies a delivery. It is kept small because every message has one.
 #[derive(Clone, Copy, Debug)]
 struct Receipt {
     connection: std::num::NonZeroU32,
@@ -65,15 +68,15 @@ struct Receipt {
 
 #[derive(Debug, Default)]
 struct Connection {
-    /// (highest tag acknowledged, when): in order, since a consumer acknowledges in order.
+    /// The highest acknowledged tag and its time. Sorted, because a consumer acknowledges in order.
     acks: Vec<(u64, Duration)>,
-    heard: Duration,
+    last_traffic: Duration,
     end: Option<End>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
-    /// In good order, so that everything sent on it was taken.
+    /// Closed gracefully, so the broker processed every acknowledgement.
     Closed,
     Lost(Duration),
 }
@@ -106,29 +109,29 @@ impl Book {
         ProducerId(u32::try_from(self.producers.len() - 1).expect("a run has few producers"))
     }
 
-    /// The next message is about to be sent, if the producer's bound allows another.
+    /// Allocates the next sequence number, or returns `None` at [`MAX_MESSAGES`].
     pub(crate) fn send(&mut self, producer: ProducerId) -> Option<Sequence> {
         let entries = &mut self.producers[producer.0 as usize];
         let sequence = entries.len() as u64;
         (sequence < MAX_MESSAGES).then(|| entries.push(Entry::default())).map(|()| Sequence(sequence))
     }
 
-    /// What a publisher learned of messages it sent. The first word stands.
-    pub(crate) fn settle(&mut self, producer: ProducerId, sequences: &[Sequence], fate: Fate) {
+    /// Records the outcome of publishes. Only the first outcome of each message counts.
+    pub(crate) fn settle(&mut self, producer: ProducerId, sequences: &[Sequence], outcome: Outcome) {
         for sequence in sequences {
             let entry = self.entry(producer, *sequence).expect("a publisher settles what it sent");
-            if entry.fate != Fate::Unknown {
+            if entry.outcome != Outcome::Unknown {
                 continue;
             }
-            entry.fate = fate;
-            if fate == Fate::Confirmed && entry.latest.is_none() {
+            entry.outcome = outcome;
+            if outcome == Outcome::Confirmed && entry.latest.is_none() {
                 self.undelivered += 1;
             }
         }
     }
 
     pub(crate) fn open_connection(&mut self, now: Duration) -> ConnectionId {
-        self.connections.push(Connection { heard: now, ..Connection::default() });
+        self.connections.push(Connection { last_traffic: now, ..Connection::default() });
         ConnectionId(u32::try_from(self.connections.len()).expect("fewer connections than 2^32")) // from 1
     }
 
@@ -140,9 +143,9 @@ impl Book {
                 self.foreign += 1;
                 continue;
             };
-            let fate = entry.fate;
+            let outcome = entry.outcome;
             match entry.latest.replace(receipt) {
-                None => self.undelivered -= u64::from(fate == Fate::Confirmed),
+                None => self.undelivered -= u64::from(outcome == Outcome::Confirmed),
                 Some(earlier) => self.repeat(arrival, earlier),
             }
         }
@@ -152,9 +155,9 @@ impl Book {
         self.foreign += count;
     }
 
-    /// The broker sent something, be it a heartbeat.
-    pub(crate) fn hear(&mut self, connection: ConnectionId, now: Duration) {
-        self.connection(connection).heard = now;
+    /// Records that the broker sent data, which may be a heartbeat.
+    pub(crate) fn note_traffic(&mut self, connection: ConnectionId, now: Duration) {
+        self.connection(connection).last_traffic = now;
     }
 
     /// All deliveries up to `tag` are acknowledged.
@@ -221,10 +224,10 @@ impl Book {
     fn is_excused(&self, earlier: Receipt) -> bool {
         let connection = &self.connections[earlier.connection.get() as usize - 1];
         let Some(acknowledged) = connection.acknowledged(earlier.tag) else {
-            return connection.end.is_some(); // never acknowledged: owed to someone else once the connection is gone
+            return connection.end.is_some(); // an unacknowledged message is requeued when its connection ends
         };
         let Some(End::Lost(lost)) = connection.end else { return false };
-        let taken = connection.heard >= acknowledged + self.ack_grace;
+        let taken = connection.last_traffic >= acknowledged + self.ack_grace;
         !taken || self.failures.iter().any(|failure| acknowledged + self.ack_grace >= *failure && lost >= *failure)
     }
 
@@ -249,20 +252,20 @@ impl Account {
         let delivered = entry.latest.is_some();
         self.sent += 1;
         self.delivered += u64::from(delivered);
-        match entry.fate {
-            Fate::Unknown => {}
-            Fate::Confirmed => {
+        match entry.outcome {
+            Outcome::Unknown => {}
+            Outcome::Confirmed => {
                 self.confirmed += 1;
                 if !delivered {
                     self.lost += 1;
                     keep_example(&mut self.lost_examples, producer, sequence);
                 }
             }
-            Fate::Nacked => {
+            Outcome::Nacked => {
                 self.nacked += 1;
                 self.resent += u64::from(delivered);
             }
-            Fate::Abandoned => {
+            Outcome::Abandoned => {
                 self.abandoned += 1;
                 self.resent += u64::from(delivered);
             }
@@ -291,7 +294,7 @@ mod tests {
         let mut book = Book::new(GRACE);
         let producer = book.open_producer();
         let sequences = std::array::from_fn(|_| book.send(producer).unwrap());
-        book.settle(producer, &sequences, Fate::Confirmed);
+        book.settle(producer, &sequences, Outcome::Confirmed);
         (book, producer, sequences)
     }
 
@@ -318,7 +321,7 @@ mod tests {
         let sequence = book.send(producer).unwrap();
         let connection = book.open_connection(ms(0));
         book.deliver(connection, &[arrival(0, 1, false)]);
-        book.settle(producer, &[sequence], Fate::Confirmed);
+        book.settle(producer, &[sequence], Outcome::Confirmed);
         assert_eq!(book.undelivered(), 0);
         assert!(book.account().is_clean());
     }
@@ -328,9 +331,9 @@ mod tests {
         let mut book = Book::new(GRACE);
         let producer = book.open_producer();
         let first = book.send(producer).unwrap();
-        book.settle(producer, &[first], Fate::Abandoned);
+        book.settle(producer, &[first], Outcome::Abandoned);
         let second = book.send(producer).unwrap();
-        book.settle(producer, &[second], Fate::Confirmed);
+        book.settle(producer, &[second], Outcome::Confirmed);
         let connection = book.open_connection(ms(0));
         book.deliver(connection, &[arrival(0, 1, false), arrival(1, 2, false)]);
         let account = book.account();
@@ -386,15 +389,15 @@ mod tests {
 
     #[test]
     fn acknowledged_just_before_the_loss_is_excused_and_long_before_is_not() {
-        let heard_until = |heard| {
+        let traffic_until = |last_traffic| {
             verdict(move |book, connection| {
                 book.acknowledge(connection, ms(20), 1);
-                book.hear(connection, ms(heard));
-                book.lose(connection, ms(900)); // a frozen broker: the loss is noticed long after it was last heard
+                book.note_traffic(connection, ms(last_traffic));
+                book.lose(connection, ms(900)); // a frozen broker is detected long after its last data
             })
         };
-        assert_eq!(heard_until(119), EXCUSED);
-        assert_eq!(heard_until(120), DUPLICATED);
+        assert_eq!(traffic_until(119), EXCUSED);
+        assert_eq!(traffic_until(120), DUPLICATED);
     }
 
     #[test]
@@ -403,7 +406,7 @@ mod tests {
             verdict(move |book, connection| {
                 book.acknowledge(connection, ms(300), 1);
                 book.note_failure(ms(cut));
-                book.hear(connection, ms(800)); // it goes on talking to its client
+                book.note_traffic(connection, ms(800)); // a partitioned broker still talks to its client
                 book.lose(connection, ms(900));
             })
         };

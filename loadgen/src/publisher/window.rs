@@ -1,20 +1,19 @@
-//! The messages of one publisher that wait for a confirm, by delivery tag, and those to be sent again. Pure; tags are
-//! checked, since they come from the wire.
+//! A publisher's unconfirmed messages by delivery tag, and its retry queue. Tags come from the network and are checked.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::ledger::Sequence;
 
-/// The window may span so many times its size when the broker answers out of order; then it waits for the oldest.
+/// With out-of-order confirms, the window may span this many times its size before it waits for the oldest message.
 const MAX_SPAN: usize = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Sent {
     pub(super) sequence: Sequence,
-    /// When the application first wanted it sent.
+    /// When the message was first created.
     pub(super) created: Duration,
-    /// When this transmission was made.
+    /// When this attempt was published.
     pub(super) sent: Duration,
 }
 
@@ -23,16 +22,16 @@ pub(super) struct Window {
     size: usize,
     /// Delivery tag of the first entry.
     first_tag: u64,
-    /// `None`: answered, behind one that is not. The first entry is never `None`.
+    /// `None` marks a settled message behind an unsettled one. The first entry is never `None`.
     entries: VecDeque<Option<Sent>>,
     open: usize,
-    /// Creation times of messages to send again, oldest first; at most `size`.
-    again: VecDeque<Duration>,
+    /// Creation times of the messages to republish, oldest first; at most `size`.
+    retries: VecDeque<Duration>,
 }
 
 impl Window {
     pub(super) fn new(size: usize) -> Self {
-        Self { size: size.max(1), first_tag: 1, entries: VecDeque::new(), open: 0, again: VecDeque::new() }
+        Self { size: size.max(1), first_tag: 1, entries: VecDeque::new(), open: 0, retries: VecDeque::new() }
     }
 
     /// How many more messages may be sent now.
@@ -45,14 +44,14 @@ impl Window {
         self.open
     }
 
-    /// Nothing waits for a confirm or to be sent again.
+    /// Whether no message awaits a confirm or a retry.
     pub(super) fn is_idle(&self) -> bool {
-        self.open == 0 && self.again.is_empty()
+        self.open == 0 && self.retries.is_empty()
     }
 
-    /// The creation time of the next message to be sent again.
-    pub(super) fn next_again(&mut self) -> Option<Duration> {
-        self.again.pop_front()
+    /// Takes the creation time of the next message to republish.
+    pub(super) fn next_retry(&mut self) -> Option<Duration> {
+        self.retries.pop_front()
     }
 
     pub(super) fn push(&mut self, sent: Sent) {
@@ -60,11 +59,11 @@ impl Window {
         self.open += 1;
     }
 
-    pub(super) fn send_again(&mut self, created: Duration) {
-        self.again.push_back(created);
+    pub(super) fn retry(&mut self, created: Duration) {
+        self.retries.push_back(created);
     }
 
-    /// The broker answered for `tag`, or for all up to it. Calls `each` for every message that this settles.
+    /// Settles `tag`, or all tags up to it, and calls `each` for every newly settled message.
     pub(super) fn settle(&mut self, tag: u64, multiple: bool, mut each: impl FnMut(Sent)) {
         let Some(offset) = tag.checked_sub(self.first_tag).and_then(|offset| usize::try_from(offset).ok()) else {
             return;
@@ -85,10 +84,11 @@ impl Window {
         }
     }
 
-    /// The connection is gone: what waited goes to be sent again, before what already did. Returns what was abandoned.
+    /// After a connection failure, moves the unconfirmed messages to the front of the retry queue and returns their
+    /// numbers.
     pub(super) fn lose(&mut self) -> Vec<Sequence> {
         let lost: Vec<Sent> = self.entries.drain(..).flatten().collect();
-        lost.iter().rev().for_each(|sent| self.again.push_front(sent.created));
+        lost.iter().rev().for_each(|sent| self.retries.push_front(sent.created));
         self.first_tag = 1;
         self.open = 0;
         lost.into_iter().map(|sent| sent.sequence).collect()
@@ -155,10 +155,10 @@ mod tests {
     fn a_loss_sends_again_in_the_old_order() {
         let mut window = window(5, 3);
         window.settle(2, false, |_| ());
-        window.send_again(at(9));
+        window.retry(at(9));
         assert_eq!(window.lose(), [Sequence(0), Sequence(2)]);
-        assert_eq!([window.next_again(), window.next_again(), window.next_again()], [0, 2, 9].map(|ms| Some(at(ms))));
+        assert_eq!([window.next_retry(), window.next_retry(), window.next_retry()], [0, 2, 9].map(|ms| Some(at(ms))));
         window.push(Sent { sequence: Sequence(3), created: at(3), sent: at(3) });
-        assert_eq!(settled(&mut window, 1, false), [3], "tags begin anew on the next connection");
+        assert_eq!(settled(&mut window, 1, false), [3], "tags restart on the next connection");
     }
 }

@@ -1,5 +1,4 @@
-//! A broker in memory that does what a test asks of it: right or wrong. One queue; several brokers may share it, as a
-//! cluster would. A killed broker drops its connections at once, and what they had out goes back to the queue.
+//! An in-memory broker with selectable faults. It has one queue, which several brokers can share like a cluster.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -20,13 +19,13 @@ use understudy_record::{Body, ShortStr};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Behaviour {
     Right,
-    /// Confirms every tenth message and does not keep it.
+    /// Confirms but discards every tenth message.
     Forgets,
     /// Puts every tenth message back into the queue after it was acknowledged.
     Repeats,
-    /// Refuses every tenth message.
+    /// Nacks every tenth message.
     Refuses,
-    /// Takes messages and never answers.
+    /// Never replies to a publish.
     NeverConfirms,
 }
 
@@ -74,7 +73,7 @@ impl FakeBroker {
         Self::serve_at(address, shared, behaviour, None).await
     }
 
-    /// Takes clients over TLS alone.
+    /// Accepts only TLS connections.
     pub(crate) async fn start_with_tls(shared: &Shared, behaviour: Behaviour, acceptor: TlsAcceptor) -> Self {
         Self::serve_at("127.0.0.1:0", shared, behaviour, Some(acceptor)).await
     }
@@ -100,13 +99,13 @@ impl FakeBroker {
         Self { address, task }
     }
 
-    /// As a killed process: sockets close, and nobody listens.
+    /// Closes the listener and all connections, as if the process were killed.
     pub(crate) async fn kill(mut self) {
         self.task.shutdown().await;
     }
 }
 
-/// One connection's state; what is out goes back when it ends, however it ends.
+/// One connection's state. Dropping it requeues the unacknowledged messages.
 struct Session {
     shared: Shared,
     behaviour: Behaviour,
@@ -138,7 +137,7 @@ async fn serve(mut stream: impl AsyncRead + AsyncWrite + Unpin, mut session: Ses
                 return;
             }
         }
-        // An encrypted stream may hold something back.
+        // A TLS stream may buffer output.
         if stream.flush().await.is_err() {
             return;
         }

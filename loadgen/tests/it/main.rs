@@ -1,7 +1,7 @@
-//! Publishers, consumers and the ledger against brokers in memory, right ones and wrong ones: a ledger that never finds
-//! anything proves nothing.
+//! Tests publishers, consumers and the ledger against in-memory brokers. Faulty brokers show that the ledger detects
+//! faults.
 
-#![allow(clippy::unwrap_used, reason = "the broker of these tests is a test's part as well")]
+#![allow(clippy::unwrap_used, reason = "the fake broker is test code too")]
 
 mod fake;
 
@@ -18,7 +18,7 @@ use understudy_loadgen::{
     Target, Tls, run_load,
 };
 
-/// No step takes nearly so long, unless it never ends.
+/// Only a hung step reaches this timeout.
 const LIMIT: Duration = Duration::from_secs(30);
 
 struct Pair {
@@ -41,7 +41,7 @@ fn start_on(target: Target, plan: PublisherPlan, ack: AckPolicy) -> Pair {
 }
 
 impl Pair {
-    /// Stops the publisher, waits for `is_done` of the ledger or for everything to be delivered, stops the consumer.
+    /// Stops the publisher, checks whether the queue drains, and stops the consumer.
     async fn finish(self, expect_drained: bool) -> (PublisherReport, Account) {
         let report = self.publisher.stop(LIMIT).await;
         let within = if expect_drained { LIMIT } else { Duration::from_millis(100) };
@@ -116,7 +116,7 @@ async fn a_killed_broker_is_left_for_the_next_and_nothing_is_lost() {
         let gap = pair.publisher.recovery(at, LIMIT).await.expect("the second broker answers");
         assert!(gap > Duration::ZERO);
         assert_eq!(pair.publisher.reconnects(), kill);
-        // The next one to be killed is the one in use; its successor takes the address that is free now.
+        // Kill the active broker next, and start its replacement on the freed address.
         first = second;
         second = FakeBroker::start_at(&address, &shared, Behaviour::Right).await;
     }
@@ -163,7 +163,7 @@ async fn a_rate_is_kept_and_a_load_reports() {
     plan.consumers = 2;
     plan.publisher.rate = Some(100);
     let report = run_load(&Target::local([broker.address.clone()]), &plan).await.unwrap();
-    // Never more than the rate; how much less depends on the machine.
+    // The rate is an upper bound; a slow machine sends fewer.
     assert!((1..=202).contains(&report.account.sent), "{}", report.account);
     assert!(report.account.is_clean(), "{}", report.account);
     assert_eq!(report.errors, [] as [&str; 0]);
@@ -193,7 +193,7 @@ async fn without_a_broker_a_load_says_so() {
     assert_eq!(none.to_string(), "no address to connect to");
 }
 
-/// A broker's certificate for 127.0.0.1, and the authority's that issued it, in PEM form.
+/// Returns an acceptor with a certificate for 127.0.0.1, and the issuing CA as PEM.
 fn certified() -> (TlsAcceptor, String) {
     let mut authority = CertificateParams::new([]).unwrap();
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
