@@ -359,11 +359,11 @@ const BATCHES: [u32; 7] = [1, 4, 16, 64, 256, 1024, 4096];
 const MAX_SIZE: usize = 64 << 20;
 
 fn parse_size(text: &str) -> Result<usize, String> {
-    let size: usize = text.parse().map_err(|_| format!("not a number: {text}"))?;
+    let size: usize = text.parse().map_err(|_| format!("expected a number of bytes, found {text:?}"))?;
     if (MIN_MESSAGE_BYTES..=MAX_SIZE).contains(&size) {
         Ok(size)
     } else {
-        Err(format!("from {MIN_MESSAGE_BYTES} (each message carries a stamp) to {MAX_SIZE}"))
+        Err(format!("the message size must be between {MIN_MESSAGE_BYTES} and {MAX_SIZE} bytes"))
     }
 }
 
@@ -403,12 +403,12 @@ fn parse_bytes(text: &str) -> Result<u64, String> {
         "KiB" => 10,
         "MiB" => 20,
         "GiB" => 30,
-        unit => return Err(format!("{unit} is none of B, KiB, MiB and GiB")),
+        unit => return Err(format!("unknown unit {unit:?}: use B, KiB, MiB or GiB")),
     };
-    let number: u64 = number.parse().map_err(|_| format!("not a number: {number}"))?;
+    let number: u64 = number.parse().map_err(|_| format!("expected a size such as 256MiB, found {text:?}"))?;
     // A TiB is more than any measure writes.
     let bytes = number.checked_mul(1 << shift).filter(|bytes| (1..=1 << 40).contains(bytes));
-    bytes.ok_or_else(|| format!("{text} is not between a byte and 1024 GiB"))
+    bytes.ok_or_else(|| format!("the size must be between 1 B and 1024 GiB, found {text:?}"))
 }
 
 impl OursArgs {

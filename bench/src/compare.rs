@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 use understudy_loadgen::{
     Account, Consumer, ConsumerPlan, Ledger, LinkError, LoadPlan, LoadReport, Publisher, PublisherPlan, QueuePlan,
-    Target, create_queue, delete_queue, run_load,
+    create_queue, delete_queue, run_load,
 };
 
-use crate::peers::{DevCluster, DevPlan, PeerError, RabbitCluster};
+use crate::peers::{DevCluster, DevPlan, Peer, PeerError, RABBITMQ, UNDERSTUDY};
 
 pub use table::render;
 
@@ -101,12 +101,7 @@ pub async fn compare(plan: &ComparePlan, mut progress: impl FnMut(String)) -> Re
         outcome = compare_peers(plan, &mut peers, &mut progress) => outcome,
         _ = tokio::signal::ctrl_c() => Err(CompareError::Interrupted),
     };
-    for peer in peers {
-        let name = peer.name();
-        if let Err(error) = peer.stop().await {
-            progress(format!("{name} did not stop: {error}"));
-        }
-    }
+    Peer::stop_all(peers, progress).await;
     outcome
 }
 
@@ -116,20 +111,15 @@ async fn compare_peers(
     progress: &mut impl FnMut(String),
 ) -> Result<Comparison, CompareError> {
     start_peers(plan, peers, progress).await?;
-    let mut rabbitmq_version = None;
-    for peer in &*peers {
-        if let Peer::RabbitMq(cluster) = peer {
-            let version = cluster.version().await;
-            rabbitmq_version = Some(version.map_err(|source| CompareError::Peer { peer: RABBITMQ, source })?);
-        }
-    }
+    let version = Peer::rabbitmq_version(peers).await;
+    let rabbitmq_version = version.map_err(|source| CompareError::Peer { peer: RABBITMQ, source })?;
     let mut comparison =
         Comparison { peers: peers.iter().map(|peer| (peer.name(), Vec::new())).collect(), rabbitmq_version };
     for number in 1..=plan.rounds {
         let mut rounds = vec![Round::default(); peers.len()];
         for shape in SHAPES {
             for (peer, round) in peers.iter().zip(&mut rounds) {
-                let report = run_load(&peer.target(), &peer.load(shape, plan.duration))
+                let report = run_load(&peer.target(), &load_plan(peer, shape, plan.duration))
                     .await
                     .map_err(|source| CompareError::Load { peer: peer.name(), source })?;
                 progress(format!(
@@ -144,9 +134,11 @@ async fn compare_peers(
         }
         if plan.failover {
             for (peer, round) in peers.iter().zip(&mut rounds) {
-                let failover = peer.fail_over().await?;
-                let gap = failover.gap_ms.map_or("none within the limit".to_owned(), |ms| format!("{ms:.0} ms"));
-                progress(format!("round {number}, {:<11} leader killed: first confirm after {gap}", peer.name()));
+                let failover = fail_over(peer).await?;
+                let gap = failover
+                    .gap_ms
+                    .map_or("no confirm before the timeout".to_owned(), |ms| format!("first confirm after {ms:.0} ms"));
+                progress(format!("round {number}, {:<11} leader killed: {gap}", peer.name()));
                 round.failover = Some(failover);
             }
         }
@@ -174,117 +166,73 @@ async fn start_peers(
     }
     if let Some(script) = &plan.rabbitmq_script {
         progress("starting three RabbitMQ nodes (the first run installs RabbitMQ)".to_owned());
-        let started = RabbitCluster::start(
-            script,
-            &plan.dir.join(format!("understudy-bench-rabbitmq-{:016x}", rand::random::<u64>())),
-            plan.rabbitmq_port,
-            REPLICAS,
-        )
-        .await;
-        peers.push(Peer::RabbitMq(started.map_err(|source| CompareError::Peer { peer: RABBITMQ, source })?));
+        let started = Peer::start_rabbitmq(script, &plan.dir, plan.rabbitmq_port, REPLICAS).await;
+        peers.push(started.map_err(|source| CompareError::Peer { peer: RABBITMQ, source })?);
     }
     Ok(())
 }
 
-const UNDERSTUDY: &str = "understudy";
-const RABBITMQ: &str = "rabbitmq";
-
-enum Peer {
-    Understudy(DevCluster),
-    RabbitMq(RabbitCluster),
+fn new_queue(peer: &Peer) -> QueuePlan {
+    let queue_type = match peer {
+        Peer::Understudy(_) => None, // every durable queue is replicated
+        Peer::RabbitMq(_) => Some("quorum".to_owned()),
+    };
+    QueuePlan { queue_type, ..QueuePlan::durable(format!("bench-{:016x}", rand::random::<u64>())) }
 }
 
-impl Peer {
-    fn name(&self) -> &'static str {
-        match self {
-            Self::Understudy(_) => UNDERSTUDY,
-            Self::RabbitMq(_) => RABBITMQ,
+fn load_plan(peer: &Peer, shape: Shape, duration: Duration) -> LoadPlan {
+    let mut plan = LoadPlan::new(new_queue(peer), duration);
+    plan.publisher.message_bytes = shape.message_bytes;
+    plan.publisher.window = shape.window;
+    plan
+}
+
+/// A publisher and a consumer on nodes that do not lead; the leader is killed under them, and started again.
+async fn fail_over(peer: &Peer) -> Result<Failover, CompareError> {
+    let failed = |source| CompareError::Peer { peer: peer.name(), source };
+    let (target, queue) = (peer.target(), new_queue(peer));
+    create_queue(&target, &queue).await.map_err(|source| CompareError::Load { peer: peer.name(), source })?;
+    let ledger = Ledger::new();
+    // The first address is the leader's, see `target`; its neighbours are not.
+    let consumer = Consumer::start(&ledger, target.clone().starting_at(2), queue.clone(), ConsumerPlan::default());
+    let plan = PublisherPlan { rate: Some(FAILOVER_RATE), ..PublisherPlan::default() };
+    let publisher = Publisher::start(&ledger, target.starting_at(1), queue.clone(), plan);
+    publisher.wait_confirmed(BEFORE_KILL, RECOVERY_LIMIT).await;
+    let killed = kill_leader(peer, &queue.name).await.map_err(failed)?;
+    ledger.note_failure(killed.at);
+    let gap = publisher.recovery(killed.at, RECOVERY_LIMIT).await;
+    publisher.stop(DRAIN_LIMIT).await;
+    ledger.drained(DRAIN_LIMIT).await;
+    consumer.stop().await;
+    repair(peer, &killed).await.map_err(failed)?;
+    delete_queue(&peer.target(), &queue).await.ok(); // a leftover queue does not affect later rounds
+    Ok(Failover { gap_ms: gap.map(|gap| gap.as_secs_f64() * 1e3), account: ledger.account() })
+}
+
+async fn kill_leader(peer: &Peer, queue: &str) -> Result<Killed, PeerError> {
+    match peer {
+        Peer::Understudy(cluster) => {
+            let (node, _) = cluster.primary().ok_or(PeerError::NoPrimary)?;
+            let pid = cluster.pid_of(&node).ok_or(PeerError::NoPrimary)?;
+            let at = cluster.kill(pid).await?;
+            Ok(Killed { node, pid, at })
+        }
+        Peer::RabbitMq(cluster) => {
+            let (node, pid) = cluster.leader(queue).await?;
+            let at = cluster.kill(pid).await?;
+            Ok(Killed { node, pid, at })
         }
     }
+}
 
-    /// The leader first: RabbitMQ puts a new queue's leader on the node that declares it, which is the first address; ours
-    /// is wherever the primary is. Neither pays for a hop in throughput and latency.
-    fn target(&self) -> Target {
-        match self {
-            Self::Understudy(cluster) => {
-                let addresses = cluster.addresses();
-                let primary = cluster.primary().map(|(_, address)| address);
-                let first = addresses.iter().position(|address| Some(address) == primary.as_ref()).unwrap_or(0);
-                Target::local(addresses).starting_at(first)
-            }
-            Self::RabbitMq(cluster) => Target::local(cluster.addresses()),
-        }
+/// `understudy dev` starts a dead broker by itself.
+async fn repair(peer: &Peer, killed: &Killed) -> Result<(), PeerError> {
+    match peer {
+        Peer::Understudy(cluster) => cluster.await_restart(&killed.node, killed.pid).await?,
+        Peer::RabbitMq(cluster) => cluster.start_again(&killed.node).await?,
     }
-
-    fn queue(&self) -> QueuePlan {
-        let queue_type = match self {
-            Self::Understudy(_) => None, // every durable queue is replicated
-            Self::RabbitMq(_) => Some("quorum".to_owned()),
-        };
-        QueuePlan { queue_type, ..QueuePlan::durable(format!("bench-{:016x}", rand::random::<u64>())) }
-    }
-
-    fn load(&self, shape: Shape, duration: Duration) -> LoadPlan {
-        let mut plan = LoadPlan::new(self.queue(), duration);
-        plan.publisher.message_bytes = shape.message_bytes;
-        plan.publisher.window = shape.window;
-        plan
-    }
-
-    /// A publisher and a consumer on nodes that do not lead; the leader is killed under them, and started again.
-    async fn fail_over(&self) -> Result<Failover, CompareError> {
-        let failed = |source| CompareError::Peer { peer: self.name(), source };
-        let (target, queue) = (self.target(), self.queue());
-        create_queue(&target, &queue).await.map_err(|source| CompareError::Load { peer: self.name(), source })?;
-        let ledger = Ledger::new();
-        // The first address is the leader's, see `target`; its neighbours are not.
-        let consumer = Consumer::start(&ledger, target.clone().starting_at(2), queue.clone(), ConsumerPlan::default());
-        let plan = PublisherPlan { rate: Some(FAILOVER_RATE), ..PublisherPlan::default() };
-        let publisher = Publisher::start(&ledger, target.starting_at(1), queue.clone(), plan);
-        publisher.wait_confirmed(BEFORE_KILL, RECOVERY_LIMIT).await;
-        let killed = self.kill_leader(&queue.name).await.map_err(failed)?;
-        ledger.note_failure(killed.at);
-        let gap = publisher.recovery(killed.at, RECOVERY_LIMIT).await;
-        publisher.stop(DRAIN_LIMIT).await;
-        ledger.drained(DRAIN_LIMIT).await;
-        consumer.stop().await;
-        self.repair(&killed).await.map_err(failed)?;
-        delete_queue(&self.target(), &queue).await.ok(); // what is left of it is in nobody's way
-        Ok(Failover { gap_ms: gap.map(|gap| gap.as_secs_f64() * 1e3), account: ledger.account() })
-    }
-
-    async fn kill_leader(&self, queue: &str) -> Result<Killed, PeerError> {
-        match self {
-            Self::Understudy(cluster) => {
-                let (node, _) = cluster.primary().ok_or(PeerError::NoPrimary)?;
-                let pid = cluster.pid_of(&node).ok_or(PeerError::NoPrimary)?;
-                let at = cluster.kill(pid).await?;
-                Ok(Killed { node, pid, at })
-            }
-            Self::RabbitMq(cluster) => {
-                let (node, pid) = cluster.leader(queue).await?;
-                let at = cluster.kill(pid).await?;
-                Ok(Killed { node, pid, at })
-            }
-        }
-    }
-
-    /// `understudy dev` starts a dead broker by itself.
-    async fn repair(&self, killed: &Killed) -> Result<(), PeerError> {
-        match self {
-            Self::Understudy(cluster) => cluster.await_restart(&killed.node, killed.pid).await?,
-            Self::RabbitMq(cluster) => cluster.start_again(&killed.node).await?,
-        }
-        tokio::time::sleep(SETTLE).await;
-        Ok(())
-    }
-
-    async fn stop(self) -> Result<(), PeerError> {
-        match self {
-            Self::Understudy(cluster) => cluster.stop().await,
-            Self::RabbitMq(cluster) => cluster.stop().await,
-        }
-    }
+    tokio::time::sleep(SETTLE).await;
+    Ok(())
 }
 
 struct Killed {

@@ -1,4 +1,4 @@
-//! The command line of the load generator. What it does is in the library.
+//! Runs the load generator or a benchmark and prints its report.
 
 mod arguments;
 
@@ -20,30 +20,22 @@ use understudy_bench::storage::restart::restart;
 use understudy_bench::storage::steady::steady;
 use understudy_bench::{Target, Tls, run_load};
 
-use arguments::{
-    BacklogArgs, CatchUpArgs, Cli, Command, CompareArgs, GrowthArgs, LimitArgs, OldArgs, RestartArgs, RunArgs,
-    SteadyArgs,
-};
+use arguments::{Cli, Command, LimitArgs, RunArgs};
 
 fn main() -> ExitCode {
-    let outcome = match Cli::parse().command {
-        Command::Run(args) => runtime(args.threads).and_then(|runtime| runtime.block_on(run(args))),
-        Command::Compare(args) => runtime(1).and_then(|runtime| runtime.block_on(compare_clusters(args))),
-        Command::Restart(args) => runtime(1).and_then(|runtime| runtime.block_on(measure_restart(args))),
-        Command::Backlog(args) => runtime(1).and_then(|runtime| runtime.block_on(measure_backlog(args))),
-        Command::Old(args) => runtime(1).and_then(|runtime| runtime.block_on(measure_old(args))),
-        Command::Steady(args) => runtime(1).and_then(|runtime| runtime.block_on(measure_steady(args))),
-        Command::CatchUp(args) => runtime(1).and_then(|runtime| runtime.block_on(measure_catch_up(args))),
-        Command::Growth(args) => runtime(1).and_then(|runtime| runtime.block_on(measure_growth(args))),
-        Command::Limit(args) => runtime(1).and_then(|runtime| runtime.block_on(measure_limit(args))),
-    };
-    outcome.unwrap_or_else(|error| {
-        eprintln!("error: {error:#}");
-        ExitCode::from(2)
-    })
+    let command = Cli::parse().command;
+    // One thread by default, because the generator shares the machine with the brokers that it measures.
+    let threads = if let Command::Run(args) = &command { args.threads } else { 1 };
+    match runtime(threads).and_then(|runtime| runtime.block_on(dispatch(command))) {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
+        Err(error) => {
+            eprintln!("error: {error:#}");
+            ExitCode::from(2)
+        }
+    }
 }
 
-/// One thread by default: the generator shares the machine with the brokers it measures.
 fn runtime(threads: u16) -> anyhow::Result<tokio::runtime::Runtime> {
     let mut builder = match threads {
         0 | 1 => tokio::runtime::Builder::new_current_thread(),
@@ -52,44 +44,63 @@ fn runtime(threads: u16) -> anyhow::Result<tokio::runtime::Runtime> {
     if threads > 1 {
         builder.worker_threads(usize::from(threads));
     }
-    builder.enable_all().build().context("no runtime")
+    builder.enable_all().build().context("cannot start the async runtime")
 }
 
-async fn run(args: RunArgs) -> anyhow::Result<ExitCode> {
+/// Returns whether the results pass the subcommand's checks.
+async fn dispatch(command: Command) -> anyhow::Result<bool> {
+    Ok(match command {
+        Command::Run(args) => run(args).await?,
+        Command::Compare(args) => {
+            let comparison = compare(&args.plan(), progress).await?;
+            print(&comparison, render(&comparison), args.json)?;
+            true
+        }
+        Command::Limit(args) => {
+            measure_limit(args).await?;
+            true
+        }
+        Command::Restart(args) => printed(restart(&args.plan(), progress).await?, args.ours.json)?.is_complete(),
+        Command::Backlog(args) => {
+            let report = printed(backlog(&args.plan(), progress).await?, args.ours.json)?;
+            report.is_within_bound() && report.account.is_clean()
+        }
+        Command::Old(args) => {
+            let report = printed(old(&args.plan(), progress).await?, args.ours.json)?;
+            report.is_within_bound() && report.old_message_is_there && report.account.is_clean()
+        }
+        Command::Steady(args) => {
+            printed(steady(&args.plan(), progress).await?, args.ours.json)?;
+            true
+        }
+        Command::CatchUp(args) => {
+            let report = printed(catch_up(&args.plan(), progress).await?, args.ours.json)?;
+            report.is_good() && report.account.is_clean()
+        }
+        Command::Growth(args) => printed(growth(&args.plan(), progress).await?, args.ours.json)?.meets_goals(),
+    })
+}
+
+async fn run(args: RunArgs) -> anyhow::Result<bool> {
     let tls = args.tls_ca.as_ref().map(|authorities| Tls::trusting(authorities.as_bytes()));
     let target = Target {
-        tls: tls.transpose().context("--tls-ca")?,
+        tls: tls.transpose().context("invalid --tls-ca")?,
         user: args.user.clone(),
         password: args.password.clone(),
         heartbeat_seconds: args.heartbeat,
         ..Target::local(args.addresses.clone())
     };
-    let report = run_load(&target, &args.plan()).await.context("the load could not begin")?;
-    if args.json {
-        println!("{}", serde_json::to_string(&report)?);
-    } else {
-        print!("{report}");
-    }
-    let is_clean = report.unconfirmed == 0 && (args.consumers == 0 || report.account.is_clean());
-    Ok(if is_clean { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let report = run_load(&target, &args.plan()).await.context("cannot start the load")?;
+    print(&report, &report, args.json)?;
+    Ok(report.unconfirmed == 0 && (args.consumers == 0 || report.account.is_clean()))
 }
 
-async fn compare_clusters(args: CompareArgs) -> anyhow::Result<ExitCode> {
-    let comparison = compare(&args.plan(), |line| eprintln!("{line}")).await?;
-    if args.json {
-        println!("{}", serde_json::to_string(&comparison)?);
-    } else {
-        print!("{}", render(&comparison));
-    }
-    Ok(ExitCode::SUCCESS)
-}
-
-async fn measure_limit(args: LimitArgs) -> anyhow::Result<ExitCode> {
+async fn measure_limit(args: LimitArgs) -> anyhow::Result<()> {
     let plan = args.plan();
     let stop = Arc::new(AtomicBool::new(false));
     let stopped = stop.clone();
-    // It blocks on the disk all the time.
-    let mut measuring = tokio::task::spawn_blocking(move || limit(&plan, &stopped, |line| eprintln!("{line}")));
+    // The measurement uses blocking disk I/O.
+    let mut measuring = tokio::task::spawn_blocking(move || limit(&plan, &stopped, progress));
     let measured = tokio::select! {
         measured = &mut measuring => measured,
         _ = tokio::signal::ctrl_c() => {
@@ -97,62 +108,28 @@ async fn measure_limit(args: LimitArgs) -> anyhow::Result<ExitCode> {
             measuring.await
         }
     };
-    let measured = measured.context("the measuring thread ended")??;
+    let measured = measured.context("the measurement thread failed")??;
     if let Some(path) = &args.svg {
-        std::fs::write(path, svg(&measured)).with_context(|| format!("{} not written", path.display()))?;
+        std::fs::write(path, svg(&measured))
+            .with_context(|| format!("cannot write the chart to {}", path.display()))?;
     }
-    if args.json {
-        println!("{}", serde_json::to_string(&measured)?);
-    } else {
-        print!("{}\n{}", table(&measured), plot(&measured));
-    }
-    Ok(ExitCode::SUCCESS)
+    print(&measured, format!("{}\n{}", table(&measured), plot(&measured)), args.json)
 }
 
-async fn measure_restart(args: RestartArgs) -> anyhow::Result<ExitCode> {
-    let report = restart(&args.plan(), |line| eprintln!("{line}")).await?;
-    print_report(&report, args.ours.json)?;
-    Ok(if report.is_complete() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+fn progress(line: String) {
+    eprintln!("{line}");
 }
 
-async fn measure_backlog(args: BacklogArgs) -> anyhow::Result<ExitCode> {
-    let report = backlog(&args.plan(), |line| eprintln!("{line}")).await?;
-    print_report(&report, args.ours.json)?;
-    let is_good = report.is_within_bound() && report.account.is_clean();
-    Ok(if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+fn printed<R: Display + Serialize>(report: R, as_json: bool) -> anyhow::Result<R> {
+    print(&report, &report, as_json)?;
+    Ok(report)
 }
 
-async fn measure_catch_up(args: CatchUpArgs) -> anyhow::Result<ExitCode> {
-    let report = catch_up(&args.plan(), |line| eprintln!("{line}")).await?;
-    print_report(&report, args.ours.json)?;
-    let is_good = report.is_good() && report.account.is_clean();
-    Ok(if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-}
-
-async fn measure_growth(args: GrowthArgs) -> anyhow::Result<ExitCode> {
-    let report = growth(&args.plan(), |line| eprintln!("{line}")).await?;
-    print_report(&report, args.ours.json)?;
-    Ok(if report.meets_goals() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-}
-
-async fn measure_old(args: OldArgs) -> anyhow::Result<ExitCode> {
-    let report = old(&args.plan(), |line| eprintln!("{line}")).await?;
-    print_report(&report, args.ours.json)?;
-    let is_good = report.is_within_bound() && report.old_message_is_there && report.account.is_clean();
-    Ok(if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-}
-
-async fn measure_steady(args: SteadyArgs) -> anyhow::Result<ExitCode> {
-    let report = steady(&args.plan(), |line| eprintln!("{line}")).await?;
-    print_report(&report, args.ours.json)?;
-    Ok(ExitCode::SUCCESS)
-}
-
-fn print_report(report: &(impl Display + Serialize), as_json: bool) -> anyhow::Result<()> {
+fn print(report: &impl Serialize, text: impl Display, as_json: bool) -> anyhow::Result<()> {
     if as_json {
         println!("{}", serde_json::to_string(report)?);
     } else {
-        print!("{report}");
+        print!("{text}");
     }
     Ok(())
 }

@@ -4,29 +4,88 @@
 mod dev;
 mod rabbitmq;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
+
+use understudy_loadgen::Target;
 
 pub use dev::{DevCluster, DevPlan};
 pub use rabbitmq::RabbitCluster;
 
+pub(crate) const UNDERSTUDY: &str = "understudy";
+pub(crate) const RABBITMQ: &str = "rabbitmq";
+
 #[derive(Debug, thiserror::Error)]
 pub enum PeerError {
-    #[error("{command} could not be started: {source}")]
+    #[error("cannot start {command}: {source}")]
     Spawn { command: PathBuf, source: std::io::Error },
     #[error("{command} failed ({status}): {stderr}")]
     Failed { command: String, status: std::process::ExitStatus, stderr: String },
-    #[error("{what}: nothing within {} s", .limit.as_secs())]
+    #[error("timed out after {} s waiting for {what}", .limit.as_secs())]
     TimedOut { what: String, limit: Duration },
-    #[error("{0} ended before it was ready")]
+    #[error("{0} exited before it was ready")]
     Ended(String),
-    #[error("unexpected output: {0}")]
+    #[error("unexpected output from the RabbitMQ script: {0}")]
     Output(String),
-    #[error("no primary is known")]
+    #[error("the cluster has no primary")]
     NoPrimary,
     #[error(transparent)]
     Io(#[from] std::io::Error),
+}
+
+/// One side of a comparison.
+pub(crate) enum Peer {
+    Understudy(DevCluster),
+    RabbitMq(RabbitCluster),
+}
+
+impl Peer {
+    /// Starts RabbitMQ in a new directory under `parent`.
+    pub(crate) async fn start_rabbitmq(script: &Path, parent: &Path, port: u16, nodes: u16) -> Result<Self, PeerError> {
+        let dir = parent.join(format!("understudy-bench-rabbitmq-{:016x}", rand::random::<u64>()));
+        RabbitCluster::start(script, &dir, port, nodes).await.map(Self::RabbitMq)
+    }
+
+    pub(crate) fn name(&self) -> &'static str {
+        match self {
+            Self::Understudy(_) => UNDERSTUDY,
+            Self::RabbitMq(_) => RABBITMQ,
+        }
+    }
+
+    /// Lists the leader first, so that neither side pays for a proxy hop. RabbitMQ puts a new queue's leader on the
+    /// node that declares it, which is the first address.
+    pub(crate) fn target(&self) -> Target {
+        match self {
+            Self::Understudy(cluster) => cluster.target(),
+            Self::RabbitMq(cluster) => Target::local(cluster.addresses()),
+        }
+    }
+
+    /// `None` if RabbitMQ is not among `peers`.
+    pub(crate) async fn rabbitmq_version(peers: &[Self]) -> Result<Option<String>, PeerError> {
+        for peer in peers {
+            if let Self::RabbitMq(cluster) = peer {
+                return cluster.version().await.map(Some);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reports failures to `progress` and continues with the next peer.
+    pub(crate) async fn stop_all(peers: Vec<Self>, mut progress: impl FnMut(String)) {
+        for peer in peers {
+            let name = peer.name();
+            let stopped = match peer {
+                Self::Understudy(cluster) => cluster.stop().await,
+                Self::RabbitMq(cluster) => cluster.stop().await,
+            };
+            if let Err(error) = stopped {
+                progress(format!("cannot stop {name}; its processes or files may remain: {error}"));
+            }
+        }
+    }
 }
 
 /// Runs a command to its end and gives its standard output.

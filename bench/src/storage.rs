@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use understudy_loadgen::{Ledger, LinkError, Publisher, PublisherPlan, PublisherReport, QueuePlan, Target};
 
-use crate::peers::{DevCluster, PeerError};
+use crate::peers::{DevCluster, PeerError, UNDERSTUDY};
 
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
@@ -30,34 +30,24 @@ pub enum StorageError {
     Interrupted,
 }
 
-const OURS: &str = "understudy";
-
 /// A broker that fsyncs thousands of queues may well be silent for so long.
 const SILENCE_LIMIT: Duration = Duration::from_secs(60);
 const DRAIN_LIMIT: Duration = Duration::from_secs(60);
 /// A broker that is slower than this many messages a second is not measured to its end.
 const SLOWEST_RATE: u64 = 500;
-/// What is added to that for a start and an end.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// The timeout for one step, in addition to the time that its messages need.
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 fn ours(source: PeerError) -> StorageError {
-    StorageError::Peer { peer: OURS, source }
+    StorageError::Peer { peer: UNDERSTUDY, source }
 }
 
 fn ours_failed(what: impl Into<String>) -> StorageError {
-    StorageError::Failed { peer: OURS, what: what.into() }
-}
-
-/// The primary first.
-fn target_of(cluster: &DevCluster) -> Target {
-    let addresses = cluster.addresses();
-    let primary = cluster.primary().map(|(_, address)| address);
-    let first = addresses.iter().position(|address| Some(address) == primary.as_ref()).unwrap_or(0);
-    Target::local(addresses).starting_at(first)
+    StorageError::Failed { peer: UNDERSTUDY, what: what.into() }
 }
 
 fn time_for(messages: u64) -> Duration {
-    Duration::from_secs(messages / SLOWEST_RATE) + PATIENCE
+    Duration::from_secs(messages / SLOWEST_RATE) + TIMEOUT
 }
 
 /// Sends so many messages in turns to the queues and waits for every confirm.
@@ -87,7 +77,7 @@ async fn publish_all(peer: &'static str, publisher: Publisher, messages: u64) ->
     let report = publisher.stop(Duration::ZERO).await;
     let errors = report.errors.first().map(|error| format!("; {error}")).unwrap_or_default();
     let limit = limit.as_secs();
-    let what = format!("{confirmed} of {messages} messages were confirmed within {limit} s{state}{errors}");
+    let what = format!("only {confirmed} of {messages} messages were confirmed within {limit} s{state}{errors}");
     Err(StorageError::Failed { peer, what })
 }
 

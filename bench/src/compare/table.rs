@@ -22,7 +22,7 @@ const ROWS: [(&str, Figure); 10] = [
     ("kill to confirm, ms", |round| round.failover.as_ref()?.gap_ms),
 ];
 /// Rows before which a heading stands.
-const HEADINGS: [(usize, &str); 3] = [(0, SHAPES[0].name), (5, SHAPES[1].name), (9, "leader killed with -9")];
+const HEADINGS: [(usize, &str); 3] = [(0, SHAPES[0].name), (5, SHAPES[1].name), (9, "leader killed with SIGKILL")];
 
 pub fn render(comparison: &Comparison) -> String {
     let mut text = String::new();

@@ -33,7 +33,7 @@ pub fn plot(limit: &Limit) -> String {
     }
     writeln!(text, "{:>MARGIN$} +{}", "", "-".repeat(COLUMNS)).expect(STRINGS_TAKE_ALL);
     writeln!(text, "{:>MARGIN$}  {}", "", size_axis(limit)).expect(STRINGS_TAKE_ALL);
-    writeln!(text, "{:>MARGIN$}  messages in a batch, each batch synced", "").expect(STRINGS_TAKE_ALL);
+    writeln!(text, "{:>MARGIN$}  messages per synced batch", "").expect(STRINGS_TAKE_ALL);
     text
 }
 
@@ -115,6 +115,6 @@ mod tests {
     fn one_size_alone_is_drawn_too() {
         let mut limit = example();
         limit.points.truncate(1);
-        assert!(plot(&limit).contains("messages in a batch"));
+        assert!(plot(&limit).contains("messages per synced batch"));
     }
 }

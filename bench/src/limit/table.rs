@@ -8,8 +8,8 @@ use crate::figures::{STRINGS_TAKE_ALL, count, number, spread};
 pub fn table(limit: &Limit) -> String {
     let mut text = String::new();
     let rounds = limit.points.first().map_or(0, |point| point.rounds.len());
-    row(&mut text, ["batch", "journal", "bare", "journal", "bare", "ratio", "with frames", "batch p50", "bare p50"]);
-    row(&mut text, ["messages", "msg/s", "msg/s", "MiB/s", "MiB/s", "journal/bare", "made in it", "ms", "ms"]);
+    row(&mut text, ["batch", "journal", "bare", "journal", "bare", "ratio", "ratio with", "batch p50", "bare p50"]);
+    row(&mut text, ["messages", "msg/s", "msg/s", "MiB/s", "MiB/s", "journal/bare", "encoding", "ms", "ms"]);
     for point in &limit.points {
         let making = |round: &Round| round.journal.rate_with_making / round.bare.rate;
         row(
@@ -28,10 +28,10 @@ pub fn table(limit: &Limit) -> String {
         );
     }
     let worst = limit.worst_ratio();
-    let verdict = if worst >= GOAL { "reached" } else { "missed" };
+    let verdict = if worst >= GOAL { "met" } else { "missed" };
     writeln!(
         text,
-        "{} byte messages, medians of {rounds} rounds; the lowest ratio is {}, the goal of {GOAL} is {verdict}",
+        "{}-byte messages, medians of {rounds} rounds; lowest ratio {}, goal {GOAL}: {verdict}",
         limit.message_bytes,
         number(worst)
     )
@@ -63,6 +63,6 @@ mod tests {
         let rows: Vec<_> = text.lines().map(words).collect();
         assert_eq!(rows[2], ["1", "900", "1,000", "0.90", "1.00", "0.90", "0.81", "1.00", "1.00"]);
         assert_eq!(rows[5][..6], ["4,096", "350,000", "500,000", "350", "500", "0.70"]);
-        assert!(text.ends_with("the lowest ratio is 0.70, the goal of 0.8 is missed\n"), "{text}");
+        assert!(text.ends_with("lowest ratio 0.70, goal 0.8: missed\n"), "{text}");
     }
 }

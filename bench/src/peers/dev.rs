@@ -9,12 +9,13 @@ use std::time::{Duration, Instant};
 use serde::Deserialize;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, ChildStdout, Command};
+use understudy_loadgen::Target;
 
 use super::{PeerError, signal};
 
 const READY_LIMIT: Duration = Duration::from_secs(60);
 const STOP_LIMIT: Duration = Duration::from_secs(10);
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const UNPOISONED: &str = "nobody panics while holding this lock";
 
 /// Ends when dropped; [`DevCluster::stop`] lets it end in good order and removes its directory.
@@ -121,6 +122,14 @@ impl DevCluster {
         self.view.lock().expect(UNPOISONED).brokers.values().map(|broker| broker.address.clone()).collect()
     }
 
+    /// Connection settings that list the primary first.
+    pub(crate) fn target(&self) -> Target {
+        let addresses = self.addresses();
+        let primary = self.primary().map(|(_, address)| address);
+        let first = addresses.iter().position(|address| Some(address) == primary.as_ref()).unwrap_or(0);
+        Target::local(addresses).starting_at(first)
+    }
+
     /// The primary's name and AMQP address.
     pub fn primary(&self) -> Option<(String, String)> {
         let view = self.view.lock().expect(UNPOISONED);
@@ -215,7 +224,7 @@ impl DevCluster {
             if Instant::now() >= deadline {
                 return Err(PeerError::TimedOut { what: what.to_owned(), limit });
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

@@ -10,7 +10,7 @@ use understudy_loadgen::{
     Account, Consumer, ConsumerPlan, Ledger, Publisher, PublisherPlan, QueuePlan, create_queue, delete_queue,
 };
 
-use super::{OURS, StorageError, highest, on_cluster, ours, ours_failed, publish_all, target_of, time_for};
+use super::{StorageError, UNDERSTUDY, highest, on_cluster, ours, ours_failed, publish_all, time_for};
 use crate::figures::{count, mebibytes, number};
 use crate::peers::{DevCluster, DevPlan};
 use crate::sampler::{Peaks, resident_bytes};
@@ -80,8 +80,8 @@ async fn measure(
     progress: &mut impl FnMut(String),
 ) -> Result<BacklogReport, StorageError> {
     let messages = plan.bytes.div_ceil(plan.message_bytes as u64);
-    let (target, queue) = (target_of(cluster), QueuePlan::durable(QUEUE_NAME));
-    let load = |source| StorageError::Load { peer: OURS, source };
+    let (target, queue) = (cluster.target(), QueuePlan::durable(QUEUE_NAME));
+    let load = |source| StorageError::Load { peer: UNDERSTUDY, source };
     create_queue(&target, &queue).await.map_err(load)?;
     let processes = cluster.processes();
     let peaks = Peaks::start(SAMPLE_EVERY, move || {
@@ -99,7 +99,7 @@ async fn measure(
     };
     let begun = Instant::now();
     let publisher = Publisher::start(&ledger, target.clone(), queue.clone(), publishing);
-    publish_all(OURS, publisher, messages).await?;
+    publish_all(UNDERSTUDY, publisher, messages).await?;
     let publish_seconds = begun.elapsed().as_secs_f64();
     let resident_publishing = peaks.lap();
     progress(format!("published in {publish_seconds:.1} s, peak {:.0} MiB", mebibytes(highest(&resident_publishing))));
@@ -114,7 +114,7 @@ async fn measure(
     consumer.stop().await;
     let account = ledger.account();
     if !is_drained {
-        return Err(ours_failed(format!("not drained within {drain_seconds:.0} s\n{account}")));
+        return Err(ours_failed(format!("the backlog was not consumed within {drain_seconds:.0} s\n{account}")));
     }
     progress(format!("drained in {drain_seconds:.1} s, peak {:.0} MiB", mebibytes(highest(&resident_draining))));
     delete_queue(&target, &queue).await.map_err(load)?;
@@ -138,7 +138,7 @@ impl fmt::Display for BacklogReport {
         let (messages, size) = (count(self.messages), self.message_bytes);
         let mib = |bytes: u64| format!("{:.0}", mebibytes(bytes));
         writeln!(f, "{messages} persistent messages of {size} bytes, {} MiB", mib(bytes))?;
-        writeln!(f, "highest resident set size, MiB")?;
+        writeln!(f, "peak resident memory, MiB")?;
         writeln!(f, "  {:<24}{:>10}{:>14}{:>12}", "", "before", "publishing", "draining")?;
         for (name, before) in &self.resident_before {
             let of = |peaks: &BTreeMap<String, u64>| peaks.get(name).map_or_else(|| "-".to_owned(), |peak| mib(*peak));
@@ -152,11 +152,11 @@ impl fmt::Display for BacklogReport {
         };
         writeln!(f, "published {}", rate(self.publish_seconds))?;
         writeln!(f, "drained   {}", rate(self.drain_seconds))?;
-        let verdict = if self.is_within_bound() { "held" } else { "BROKEN" };
+        let verdict = if self.is_within_bound() { "met" } else { "EXCEEDED" };
         let (peak, allowed, budget) = (mib(self.peak_bytes()), mib(self.allowed_bytes()), mib(self.memory_budget));
         writeln!(
             f,
-            "peak {peak} MiB; budget {budget} MiB + {} MiB = {allowed} MiB is {verdict}",
+            "peak {peak} MiB; limit {allowed} MiB (budget {budget} MiB + {} MiB): {verdict}",
             mib(ALLOWANCE_BYTES)
         )?;
         write!(f, "{}", self.account)
@@ -187,7 +187,7 @@ mod tests {
     fn the_highest_broker_in_either_phase_counts() {
         assert!(report(384).is_within_bound() && !report(385).is_within_bound());
         let text = report(385).to_string();
-        assert!(text.contains("peak 385 MiB; budget 256 MiB + 128 MiB = 384 MiB is BROKEN"), "{text}");
+        assert!(text.contains("peak 385 MiB; limit 384 MiB (budget 256 MiB + 128 MiB): EXCEEDED"), "{text}");
         assert!(text.contains("published 1,024 msg/s, 1.00 MiB/s") && text.contains("drained   4,096 msg/s"), "{text}");
         let row: Vec<_> = text.lines().find(|line| line.contains("dev-0")).unwrap().split_ascii_whitespace().collect();
         assert_eq!(row, ["dev-0,", "primary", "20", "300", "385"]);

@@ -13,9 +13,7 @@ use understudy_loadgen::{
     create_queue, run_load,
 };
 
-use super::{
-    DRAIN_LIMIT, OURS, SILENCE_LIMIT, StorageError, fill, on_cluster, ours, ours_failed, queues, ready, target_of,
-};
+use super::{DRAIN_LIMIT, SILENCE_LIMIT, StorageError, UNDERSTUDY, fill, on_cluster, ours, ours_failed, queues, ready};
 use crate::figures::{count, mebibytes, number};
 use crate::peers::{DevCluster, DevPlan, signal};
 
@@ -30,7 +28,7 @@ const MAX_COPY_BYTES: u64 = 1 << 30;
 const WATCHED_AFTER: Duration = Duration::from_secs(60);
 const READY_LIMIT: Duration = Duration::from_secs(1800);
 const SHRINK_LIMIT: Duration = Duration::from_secs(60);
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Debug)]
 pub struct CatchUpPlan {
@@ -118,7 +116,8 @@ pub async fn catch_up(plan: &CatchUpPlan, mut progress: impl FnMut(String)) -> R
     let (parent, bytes) = (plan.dev.parent.clone(), plan.bytes.min(MAX_COPY_BYTES));
     let copied = tokio::task::spawn_blocking(move || copy::rate(&parent, bytes)).await;
     let copied = copied.map_err(|error| ours_failed(error.to_string()))?;
-    let copy_rate = copied.map_err(|error| ours_failed(format!("the bare copy failed: {error}")))?;
+    let copy_rate =
+        copied.map_err(|error| ours_failed(format!("cannot measure the loopback-to-disk rate: {error}")))?;
     progress(format!("loopback to disk: {} MiB/s", number(copy_rate / f64::from(1 << 20))));
     let cluster = DevCluster::start(&plan.dev).await.map_err(ours)?;
     let report = on_cluster(cluster, async |cluster| measure(plan, cluster, &mut progress).await).await?;
@@ -130,22 +129,22 @@ async fn measure(
     cluster: &DevCluster,
     progress: &mut impl FnMut(String),
 ) -> Result<CatchUpReport, StorageError> {
-    let load = |source| StorageError::Load { peer: OURS, source };
-    let target = target_of(cluster);
+    let load = |source| StorageError::Load { peer: UNDERSTUDY, source };
+    let target = cluster.target();
     let standing = queues::numbered("standing", plan.queues);
     queues::declare(&target, &standing).await.map_err(load)?;
     let backlog_messages = plan.bytes / plan.backlog_message_bytes as u64;
     let publishing =
         PublisherPlan { message_bytes: plan.backlog_message_bytes, window: plan.window, ..PublisherPlan::default() };
-    fill(OURS, &target, &standing, backlog_messages, publishing.clone()).await?;
-    progress(format!("{} messages stand in {} queues", count(backlog_messages), plan.queues));
+    fill(UNDERSTUDY, &target, &standing, backlog_messages, publishing.clone()).await?;
+    progress(format!("queued {} messages in {} queues", count(backlog_messages), plan.queues));
 
     let mut full = LoadPlan::new(QueuePlan::durable("full-speed"), plan.duration);
     full.publisher.message_bytes = plan.message_bytes;
     full.publisher.window = plan.window;
     let full_rate = run_load(&target, &full).await.map_err(load)?.confirmed_rate;
     let asked_rate = (full_rate / 2.0) as u64;
-    progress(format!("full speed: {full_rate:.0} msg/s; going on at {asked_rate}"));
+    progress(format!("maximum throughput {full_rate:.0} msg/s; continuing at {asked_rate} msg/s"));
 
     let queue = QueuePlan::durable("live");
     create_queue(&target, &queue).await.map_err(load)?;
@@ -165,21 +164,21 @@ async fn measure(
     let mut marks = vec![mark()];
     tokio::time::sleep(plan.duration).await;
     marks.push(mark());
-    let (primary, _) = cluster.primary().ok_or_else(|| ours_failed("no broker is primary"))?;
+    let (primary, _) = cluster.primary().ok_or_else(|| ours_failed("the cluster has no primary"))?;
     let backup = cluster.names().into_iter().find(|name| *name != primary);
-    let backup = backup.ok_or_else(|| ours_failed("there is no backup"))?;
+    let backup = backup.ok_or_else(|| ours_failed("the cluster has no backup"))?;
     let started = empty(cluster, &backup).await?;
-    let http = |name: &str| cluster.http_of(name).ok_or_else(|| ours_failed(format!("{name} has no health address")));
+    let http = |name: &str| cluster.http_of(name).ok_or_else(|| ours_failed(format!("{name} has no health endpoint")));
     let (primary_http, backup_http) = (http(&primary)?, http(&backup)?);
     let left = cluster.names().len() as u64 - 1;
     await_value(&primary_http, "understudy_in_sync_replicas", SHRINK_LIMIT, |value| value <= left).await?;
     marks.push(mark());
-    progress(format!("{backup} starts over"));
+    progress(format!("{backup} restarted with an empty data directory"));
     let ready = ready::health(&backup_http, READY_LIMIT).await;
-    let ready = ready.ok_or_else(|| ours_failed(format!("{backup} did not catch up")))?;
+    let ready = ready.ok_or_else(|| ours_failed(format!("timed out waiting for {backup} to catch up")))?;
     marks.push(mark());
     let catch_up_seconds = ready.saturating_duration_since(started).as_secs_f64();
-    progress(format!("{backup} is in the set after {catch_up_seconds:.1} s"));
+    progress(format!("{backup} rejoined the in-sync set after {catch_up_seconds:.1} s"));
     let metrics = ready::get(&backup_http, "/metrics").await.unwrap_or_default();
     let received =
         |kind: &str| value_of(&metrics, &format!("understudy_replication_received_bytes_total{{kind=\"{kind}\"}}"));
@@ -191,7 +190,7 @@ async fn measure(
     let metrics = ready::get(&primary_http, "/metrics").await.unwrap_or_default();
     if value_of(&metrics, "understudy_publishers_blocked").is_some_and(|blocked| blocked > 0) {
         return Err(ours_failed(
-            "publishers are blocked, so the figures say nothing: the disk is nearly full (the backlog takes five times its size), or memory is",
+            "the results are invalid because a disk or memory alarm blocked publishers; reduce --bytes or free space (the backlog needs five times its size on disk)",
         ));
     }
 
@@ -219,12 +218,12 @@ async fn measure(
 
 /// The backup ends, and its next process finds an empty directory. Returns when that was started.
 pub(super) async fn empty(cluster: &DevCluster, backup: &str) -> Result<Instant, StorageError> {
-    let pid = cluster.pid_of(backup).ok_or_else(|| ours_failed(format!("{backup} does not run")))?;
+    let pid = cluster.pid_of(backup).ok_or_else(|| ours_failed(format!("{backup} is not running")))?;
     let data = cluster.data_of(backup);
     let aside = data.with_extension("emptied");
     // It stands still, so that it does not meet a directory that is going away.
     signal("STOP", pid).await.map_err(ours)?;
-    std::fs::rename(&data, &aside).map_err(|error| ours_failed(format!("{}: {error}", data.display())))?;
+    std::fs::rename(&data, &aside).map_err(|error| ours_failed(format!("cannot move {}: {error}", data.display())))?;
     cluster.kill(pid).await.map_err(ours)?;
     cluster.await_restart(backup, pid).await.map_err(ours)?;
     let started = cluster.started(backup).unwrap_or_else(Instant::now);
@@ -243,9 +242,12 @@ pub(super) async fn await_value(
         if ready::get(address, "/metrics").await.is_ok_and(|text| value_of(&text, name).is_some_and(&wanted)) {
             return Ok(());
         }
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    Err(ours_failed(format!("{name} at {address} is not what it should be after {} s", limit.as_secs())))
+    Err(ours_failed(format!(
+        "metric {name} at {address} did not reach the expected value within {} s",
+        limit.as_secs()
+    )))
 }
 
 /// Of a series in the exposition format.
@@ -291,7 +293,7 @@ impl fmt::Display for CatchUpReport {
         let mib = |bytes: f64| number(bytes / f64::from(1 << 20));
         writeln!(
             f,
-            "{} messages, {:.0} MiB, in {} queues; full speed {:.0} msg/s, load {} msg/s",
+            "{} messages, {:.0} MiB, in {} queues; maximum {:.0} msg/s, load {} msg/s",
             count(self.backlog_messages),
             mebibytes(self.backlog_bytes),
             self.queues,
@@ -306,15 +308,11 @@ impl fmt::Display for CatchUpReport {
             "confirmed msg/s",
             "delivered msg/s",
             "longest pause ms",
-            "it began s",
+            "pause at s",
             format!("over {PAUSE_GOAL_MS} ms")
         )?;
-        let rows = [
-            ("before", self.before),
-            ("a backup dies", self.death),
-            ("it catches up", self.during),
-            ("after", self.after),
-        ];
+        let rows =
+            [("before", self.before), ("backup killed", self.death), ("catch-up", self.during), ("after", self.after)];
         for (name, phase) in rows {
             let (pause, at) = if phase.longest_pause_ms > 0.0 {
                 (number(phase.longest_pause_ms), format!("{:.1}", phase.longest_pause_at_seconds))
@@ -337,11 +335,11 @@ impl fmt::Display for CatchUpReport {
             mib(self.copy_rate),
             self.limit_ratio()
         )?;
-        let verdict = |reached| if reached { "reached" } else { "MISSED" };
+        let verdict = |met| if met { "met" } else { "MISSED" };
         let (ratio, pause) = (self.throughput_ratio(), self.during.longest_pause_ms);
         writeln!(
             f,
-            "throughput during to before {ratio:.2}: the goal of {THROUGHPUT_GOAL} is {}; no pause above {} ms ({PAUSE_GOAL_MS}, or what was seen without a catch-up) is {}",
+            "throughput ratio during / before {ratio:.2}, goal {THROUGHPUT_GOAL}: {}\npause limit {} ms ({PAUSE_GOAL_MS} ms, or the longest pause without a catch-up): {}",
             verdict(ratio >= THROUGHPUT_GOAL),
             number(self.allowed_pause_ms()),
             verdict(pause <= self.allowed_pause_ms())
@@ -394,8 +392,8 @@ mod tests {
         report.during.longest_pause_ms = 60.0;
         assert!(!report.is_good());
         let text = report.to_string();
-        assert!(text.contains("0.90: the goal of 0.85 is reached; no pause above 50.0 ms"), "{text}");
-        assert!(text.contains("is MISSED"), "{text}");
+        assert!(text.contains("0.90, goal 0.85: met\npause limit 50.0 ms"), "{text}");
+        assert!(text.contains("): MISSED"), "{text}");
         report.after.longest_pause_ms = 61.0;
         assert!(report.is_good(), "the machine pauses as long without it");
     }

@@ -14,8 +14,8 @@ use understudy_loadgen::{
 use understudy_protocol::{ClientEvent, basic};
 
 use super::{
-    DRAIN_LIMIT, OURS, StorageError, highest, on_cluster, ours, ours_failed, publish_all, queues, ready, restart,
-    target_of, time_for,
+    DRAIN_LIMIT, StorageError, UNDERSTUDY, highest, on_cluster, ours, ours_failed, publish_all, queues, ready, restart,
+    time_for,
 };
 use crate::figures::{count, mebibytes};
 use crate::peers::{DevCluster, DevPlan};
@@ -89,25 +89,25 @@ async fn measure(
     cluster: &DevCluster,
     progress: &mut impl FnMut(String),
 ) -> Result<OldReport, StorageError> {
-    let target = target_of(cluster);
+    let target = cluster.target();
     let old_queue = QueuePlan::durable(OLD_QUEUE);
-    let load = |source| StorageError::Load { peer: OURS, source };
+    let load = |source| StorageError::Load { peer: UNDERSTUDY, source };
     create_queue(&target, &old_queue).await.map_err(load)?;
     let old_ledger = Ledger::new();
     let one = PublisherPlan { message_bytes: plan.message_bytes, limit: Some(1), ..PublisherPlan::default() };
-    publish_all(OURS, Publisher::start(&old_ledger, target.clone(), old_queue.clone(), one), 1).await?;
+    publish_all(UNDERSTUDY, Publisher::start(&old_ledger, target.clone(), old_queue.clone(), one), 1).await?;
     let holder = hold(&target, &old_queue).await.map_err(load)?;
-    progress("one message is delivered and not acknowledged".to_owned());
+    progress("holding one unacknowledged message".to_owned());
 
     let mut report = pass_by(plan, cluster, &target).await?;
     let (seconds, peak) = (report.traffic_seconds, mebibytes(highest(&report.disk_peak)));
-    progress(format!("the traffic took {seconds:.0} s, the largest data directory {peak:.0} MiB"));
+    progress(format!("the traffic took {seconds:.0} s; the largest data directory peaked at {peak:.0} MiB"));
     drop(holder);
 
     (report.restart_ms, report.all_ready_ms) = restart_all(cluster, &old_queue).await?;
-    progress(format!("all killed: answered again after {:.0} ms", report.restart_ms));
+    progress(format!("killed all brokers; first AMQP response after {:.0} ms", report.restart_ms));
     let getting = async {
-        let mut link = queues::open(&target_of(cluster)).await?;
+        let mut link = queues::open(&cluster.target()).await?;
         let message = link.get(old_queue.short_name().ok_or(LinkError::QueueName)?).await?;
         link.close().await;
         Ok(message)
@@ -145,7 +145,7 @@ async fn take_delivery(link: &mut Link) -> Result<bool, LinkError> {
 async fn pass_by(plan: &OldPlan, cluster: &DevCluster, target: &Target) -> Result<OldReport, StorageError> {
     let messages = plan.bytes.div_ceil(plan.message_bytes as u64);
     let queue = QueuePlan::durable(TRAFFIC_QUEUE);
-    create_queue(target, &queue).await.map_err(|source| StorageError::Load { peer: OURS, source })?;
+    create_queue(target, &queue).await.map_err(|source| StorageError::Load { peer: UNDERSTUDY, source })?;
     let ledger = Ledger::new();
     let directories: Vec<_> = cluster.names().into_iter().map(|name| (cluster.data_of(&name), name)).collect();
     let disk = move || -> BTreeMap<String, u64> {
@@ -167,13 +167,13 @@ async fn pass_by(plan: &OldPlan, cluster: &DevCluster, target: &Target) -> Resul
     let begun = Instant::now();
     let consumer = Consumer::start(&ledger, target.clone(), queue.clone(), ConsumerPlan::default());
     let publisher = Publisher::start(&ledger, target.clone(), queue.clone(), publishing);
-    publish_all(OURS, publisher, messages).await?;
+    publish_all(UNDERSTUDY, publisher, messages).await?;
     let is_drained = ledger.drained(time_for(messages)).await;
     let traffic_seconds = begun.elapsed().as_secs_f64();
     consumer.stop().await;
     let account = ledger.account();
     if !is_drained {
-        return Err(ours_failed(format!("the traffic was not consumed\n{account}")));
+        return Err(ours_failed(format!("timed out waiting for the traffic to be consumed\n{account}")));
     }
     let mut disk_peak = peaks.lap();
     let live_peak = disk_peak.remove(LIVE).unwrap_or(frame_bytes);
@@ -201,12 +201,12 @@ async fn restart_all(cluster: &DevCluster, queue: &QueuePlan) -> Result<(f64, f6
         cluster.await_restart(name, *pid).await.map_err(ours)?;
     }
     let started = killed.iter().filter_map(|(name, _)| cluster.started(name)).min();
-    let started = started.ok_or_else(|| ours_failed("no broker"))?;
+    let started = started.ok_or_else(|| ours_failed("the cluster has no brokers"))?;
     let answered = ready::amqp(&Target::local(cluster.addresses()), queue, READY_LIMIT).await;
-    let answered = answered.ok_or_else(|| ours_failed("no answer after the restart"))?;
+    let answered = answered.ok_or_else(|| ours_failed("timed out waiting for an AMQP response after the restart"))?;
     let mut all_ready = answered;
     for name in &names {
-        let http = cluster.http_of(name).ok_or_else(|| ours_failed("no health endpoint"))?;
+        let http = cluster.http_of(name).ok_or_else(|| ours_failed(format!("{name} has no health endpoint")))?;
         let ready = ready::health(&http, READY_LIMIT + DRAIN_LIMIT).await;
         all_ready = all_ready.max(ready.ok_or_else(|| ours_failed(format!("{name} is not ready after the restart")))?);
     }
@@ -220,21 +220,21 @@ impl fmt::Display for OldReport {
         let traffic = mib(self.messages * self.message_bytes as u64);
         let rate = count((self.messages as f64 / self.traffic_seconds) as u64);
         writeln!(f, "one unacknowledged message, then {traffic} MiB published and acknowledged, {rate} msg/s")?;
-        writeln!(f, "  {:<24}{:>16}{:>16}", "data directory, MiB", "highest", "after it")?;
+        writeln!(f, "  {:<24}{:>16}{:>16}", "data directory, MiB", "peak", "at the end")?;
         for (name, peak) in &self.disk_peak {
             let after = self.disk_after.get(name).map_or_else(|| "-".to_owned(), |bytes| mib(*bytes));
             writeln!(f, "  {name:<24}{:>16}{after:>16}", mib(*peak))?;
         }
-        let verdict = if self.is_within_bound() { "held" } else { "BROKEN" };
+        let verdict = if self.is_within_bound() { "met" } else { "EXCEEDED" };
         let (bound, live) = (mib(self.bound()), mib(self.live_peak));
-        writeln!(f, "bound 2 x {live} MiB of live data + 4 segments = {bound} MiB is {verdict}")?;
+        writeln!(f, "limit {bound} MiB (2 x {live} MiB of live data + 4 segments): {verdict}")?;
         writeln!(
             f,
-            "all killed with -9: answers after {:.0} ms, all in sync after {:.0} ms",
+            "SIGKILL of all brokers: first AMQP response after {:.0} ms, all in sync after {:.0} ms",
             self.restart_ms, self.all_ready_ms
         )?;
-        let there = if self.old_message_is_there { "there" } else { "LOST" };
-        writeln!(f, "the old message is {there}")?;
+        let outcome = if self.old_message_is_there { "preserved" } else { "LOST" };
+        writeln!(f, "the old message was {outcome}")?;
         write!(f, "{}", self.account)
     }
 }
@@ -256,8 +256,8 @@ mod tests {
         assert!(report.is_within_bound());
         let text = report.to_string();
         assert!(text.contains("then 1024 MiB published"), "{text}");
-        assert!(text.contains("bound 2 x 5 MiB of live data + 4 segments = 266 MiB is held"), "{text}");
-        assert!(text.contains("the old message is LOST"), "{text}");
+        assert!(text.contains("limit 266 MiB (2 x 5 MiB of live data + 4 segments): met"), "{text}");
+        assert!(text.contains("the old message was LOST"), "{text}");
         report.live_peak -= 1;
         assert!(!report.is_within_bound());
     }

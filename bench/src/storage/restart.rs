@@ -3,17 +3,16 @@
 //! first, since much of what RabbitMQ takes is its own start.
 
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
-use understudy_loadgen::{PublisherPlan, QueuePlan, Target};
+use understudy_loadgen::{PublisherPlan, QueuePlan};
 
-use super::{OURS, StorageError, fill, queues, ready, target_of};
+use super::{StorageError, UNDERSTUDY, fill, queues, ready};
 use crate::figures::{count, median, number, spread};
-use crate::peers::{DevCluster, DevPlan, PeerError, RabbitCluster};
+use crate::peers::{DevCluster, DevPlan, Peer, PeerError, RABBITMQ};
 
-const RABBITMQ: &str = "rabbitmq";
 const QUEUE_NAME: &str = "restart";
 /// The share of RabbitMQ's time that ours is to need at most.
 pub const GOAL: f64 = 0.2;
@@ -23,7 +22,7 @@ const READY_LIMIT: Duration = Duration::from_secs(900);
 const SETTLE: Duration = Duration::from_secs(3);
 /// The process is gone soon after its signal, but its memory has to be given back first.
 const GONE_LIMIT: Duration = Duration::from_secs(30);
-const LOOK_AGAIN: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 #[derive(Clone, Debug)]
 pub struct RestartPlan {
@@ -88,26 +87,21 @@ impl RestartReport {
     /// Ours to RabbitMQ's, round by round.
     pub fn ratios(&self) -> Vec<f64> {
         let of = |name| self.peers.iter().find(|peer| peer.name == name).map_or(&[] as &[_], |peer| &peer.full);
-        of(OURS).iter().zip(of(RABBITMQ)).map(|(ours, theirs)| ours.ready_ms() / theirs.ready_ms()).collect()
+        of(UNDERSTUDY).iter().zip(of(RABBITMQ)).map(|(ours, theirs)| ours.ready_ms() / theirs.ready_ms()).collect()
     }
 }
 
 /// Runs it; `progress` gets a line for each step. The brokers are stopped in any case.
 ///
 /// # Errors
-/// If a broker does not start, does not take the messages, or is not ready again within a quarter of an hour.
+/// If a broker does not start, does not take the messages, or is no AMQP response within 15 minutes of the restart.
 pub async fn restart(plan: &RestartPlan, mut progress: impl FnMut(String)) -> Result<RestartReport, StorageError> {
     let mut peers = Vec::new();
     let outcome = tokio::select! {
         outcome = measure(plan, &mut peers, &mut progress) => outcome,
         _ = tokio::signal::ctrl_c() => Err(StorageError::Interrupted),
     };
-    for peer in peers {
-        let name = peer.name();
-        if let Err(error) = peer.stop().await {
-            progress(format!("{name} did not stop: {error}"));
-        }
-    }
+    Peer::stop_all(peers, progress).await;
     outcome
 }
 
@@ -122,23 +116,19 @@ async fn measure(
     }
     if let Some(script) = &plan.rabbitmq_script {
         progress("starting one RabbitMQ node (the first run installs RabbitMQ)".to_owned());
-        peers.push(Peer::start_rabbitmq(script, plan).await?);
+        let started = Peer::start_rabbitmq(script, &plan.dir, plan.rabbitmq_port, 1).await;
+        peers.push(started.map_err(|source| StorageError::Peer { peer: RABBITMQ, source })?);
     }
-    let mut rabbitmq_version = None;
-    for peer in &*peers {
-        if let Peer::RabbitMq(cluster) = peer {
-            let version = cluster.version().await;
-            rabbitmq_version = Some(version.map_err(|source| StorageError::Peer { peer: RABBITMQ, source })?);
-        }
-    }
+    let version = Peer::rabbitmq_version(peers).await;
+    let rabbitmq_version = version.map_err(|source| StorageError::Peer { peer: RABBITMQ, source })?;
     let queues = queues::numbered(QUEUE_NAME, plan.queues);
     let mut measured = Vec::new();
     for peer in &*peers {
-        measured.push(peer.prepare(plan, &queues, progress).await?);
+        measured.push(prepare(peer, plan, &queues, progress).await?);
     }
     for round in 1..=plan.rounds {
         for (peer, measured) in peers.iter().zip(&mut measured) {
-            let restart = peer.restart(&queues).await?;
+            let restart = restart_peer(peer, &queues).await?;
             let name = peer.name();
             let found = count(restart.found);
             progress(format!("round {round}, {name}: ready after {:.0} ms, {found} messages", restart.ready_ms()));
@@ -149,110 +139,77 @@ async fn measure(
     Ok(RestartReport { messages, queues: plan.queues, message_bytes, peers: measured, rabbitmq_version })
 }
 
-enum Peer {
-    Understudy(DevCluster),
-    RabbitMq(RabbitCluster),
+async fn prepare(
+    peer: &Peer,
+    plan: &RestartPlan,
+    queues: &[QueuePlan],
+    progress: &mut impl FnMut(String),
+) -> Result<PeerRestarts, StorageError> {
+    let (name, target) = (peer.name(), peer.target());
+    let load = |source| StorageError::Load { peer: name, source };
+    queues::declare(&target, &queues[..1]).await.map_err(load)?;
+    let empty = restart_peer(peer, &queues[..1]).await?;
+    progress(format!("{name}: ready after {:.0} ms with no messages", empty.ready_ms()));
+    let target = peer.target(); // its roles may have changed
+    queues::declare(&target, queues).await.map_err(load)?;
+    let publishing =
+        PublisherPlan { message_bytes: plan.message_bytes, window: plan.window, ..PublisherPlan::default() };
+    let begun = Instant::now();
+    fill(name, &target, queues, plan.messages, publishing).await?;
+    let fill_seconds = begun.elapsed().as_secs_f64();
+    let rate = plan.messages as f64 / fill_seconds;
+    progress(format!("{name}: published {} messages to {} queues at {rate:.0} msg/s", plan.messages, plan.queues));
+    Ok(PeerRestarts { name, empty, fill_seconds, full: Vec::new() })
 }
 
-impl Peer {
-    async fn start_rabbitmq(script: &Path, plan: &RestartPlan) -> Result<Self, StorageError> {
-        let dir = plan.dir.join(format!("understudy-bench-rabbitmq-{:016x}", rand::random::<u64>()));
-        let started = RabbitCluster::start(script, &dir, plan.rabbitmq_port, 1).await;
-        started.map(Self::RabbitMq).map_err(|source| StorageError::Peer { peer: RABBITMQ, source })
-    }
-
-    fn name(&self) -> &'static str {
-        match self {
-            Self::Understudy(_) => OURS,
-            Self::RabbitMq(_) => RABBITMQ,
+/// Kills it, starts it, waits until it is ready, and counts.
+async fn restart_peer(peer: &Peer, queues: &[QueuePlan]) -> Result<Restart, StorageError> {
+    tokio::time::sleep(SETTLE).await;
+    let name = peer.name();
+    let target = peer.target();
+    let failed = |what: &str| StorageError::Failed { peer: name, what: what.to_owned() };
+    let wrong = |source| StorageError::Peer { peer: name, source };
+    let (first, http) =
+        (queues.first().ok_or_else(|| failed("the benchmark needs at least one queue"))?, http_address(peer));
+    let (amqp, health) = match peer {
+        Peer::Understudy(cluster) => {
+            let broker = cluster.names().into_iter().next().ok_or_else(|| failed("the cluster has no brokers"))?;
+            let pid = cluster.pid_of(&broker).ok_or_else(|| failed("the broker is not running"))?;
+            cluster.kill(pid).await.map_err(wrong)?;
+            // `understudy dev` starts it again by itself, maybe before this is polled again.
+            let ready = async { tokio::join!(ready::amqp(&target, first, READY_LIMIT), await_health(http)) };
+            let restarted = async { cluster.await_restart(&broker, pid).await.map(|()| cluster.started(&broker)) };
+            await_gone(pid).await.map_err(wrong)?;
+            let (restarted, (amqp, health)) = tokio::join!(restarted, ready);
+            let started = restarted.map_err(wrong)?.ok_or_else(|| failed("the broker is not running"))?;
+            (since(started, amqp), health.map(|health| since(started, Some(health))))
         }
-    }
-
-    fn target(&self) -> Target {
-        match self {
-            Self::Understudy(cluster) => target_of(cluster),
-            Self::RabbitMq(cluster) => Target::local(cluster.addresses()),
+        Peer::RabbitMq(cluster) => {
+            let address = cluster.addresses().into_iter().next().ok_or_else(|| failed("the cluster has no nodes"))?;
+            let pid = cluster.pid_at(&address).await.map_err(wrong)?;
+            cluster.kill(pid).await.map_err(wrong)?;
+            await_gone(pid).await.map_err(wrong)?;
+            let started = Instant::now();
+            let ready = ready::amqp(&target, first, READY_LIMIT);
+            let (launched, amqp) = tokio::join!(cluster.launch(&address), ready);
+            launched.map_err(wrong)?;
+            (since(started, amqp), None)
         }
-    }
+    };
+    let amqp_ms = amqp.ok_or_else(|| failed("no AMQP response within 15 minutes of the restart"))?;
+    let health_ms = match health {
+        Some(ms) => Some(ms.ok_or_else(|| failed("/readyz did not succeed within 15 minutes of the restart"))?),
+        None => None,
+    };
+    let counted = queues::count(&peer.target(), queues).await;
+    let found = counted.map_err(|source| StorageError::Load { peer: name, source })?;
+    Ok(Restart { amqp_ms, health_ms, found })
+}
 
-    async fn prepare(
-        &self,
-        plan: &RestartPlan,
-        queues: &[QueuePlan],
-        progress: &mut impl FnMut(String),
-    ) -> Result<PeerRestarts, StorageError> {
-        let (peer, target) = (self.name(), self.target());
-        let load = |source| StorageError::Load { peer, source };
-        queues::declare(&target, &queues[..1]).await.map_err(load)?;
-        let empty = self.restart(&queues[..1]).await?;
-        progress(format!("{peer}: ready after {:.0} ms with nothing in it", empty.ready_ms()));
-        let target = self.target(); // its roles may have changed
-        queues::declare(&target, queues).await.map_err(load)?;
-        let publishing =
-            PublisherPlan { message_bytes: plan.message_bytes, window: plan.window, ..PublisherPlan::default() };
-        let begun = Instant::now();
-        fill(peer, &target, queues, plan.messages, publishing).await?;
-        let fill_seconds = begun.elapsed().as_secs_f64();
-        let rate = plan.messages as f64 / fill_seconds;
-        progress(format!("{peer}: {} messages in {} queues, {rate:.0} a second", plan.messages, plan.queues));
-        Ok(PeerRestarts { name: peer, empty, fill_seconds, full: Vec::new() })
-    }
-
-    /// Kills it, starts it, waits until it is ready, and counts.
-    async fn restart(&self, queues: &[QueuePlan]) -> Result<Restart, StorageError> {
-        tokio::time::sleep(SETTLE).await;
-        let peer = self.name();
-        let target = self.target();
-        let failed = |what: &str| StorageError::Failed { peer, what: what.to_owned() };
-        let wrong = |source| StorageError::Peer { peer, source };
-        let (first, http) = (queues.first().ok_or_else(|| failed("no queue"))?, self.http());
-        let (amqp, health) = match self {
-            Self::Understudy(cluster) => {
-                let name = cluster.names().into_iter().next().ok_or_else(|| failed("no broker"))?;
-                let pid = cluster.pid_of(&name).ok_or_else(|| failed("no process"))?;
-                cluster.kill(pid).await.map_err(wrong)?;
-                // `understudy dev` starts it again by itself, maybe before this is polled again.
-                let ready = async { tokio::join!(ready::amqp(&target, first, READY_LIMIT), await_health(http)) };
-                let restarted = async { cluster.await_restart(&name, pid).await.map(|()| cluster.started(&name)) };
-                await_gone(pid).await.map_err(wrong)?;
-                let (restarted, (amqp, health)) = tokio::join!(restarted, ready);
-                let started = restarted.map_err(wrong)?.ok_or_else(|| failed("no process"))?;
-                (since(started, amqp), health.map(|health| since(started, Some(health))))
-            }
-            Self::RabbitMq(cluster) => {
-                let address = cluster.addresses().into_iter().next().ok_or_else(|| failed("no node"))?;
-                let pid = cluster.pid_at(&address).await.map_err(wrong)?;
-                cluster.kill(pid).await.map_err(wrong)?;
-                await_gone(pid).await.map_err(wrong)?;
-                let started = Instant::now();
-                let ready = ready::amqp(&target, first, READY_LIMIT);
-                let (launched, amqp) = tokio::join!(cluster.launch(&address), ready);
-                launched.map_err(wrong)?;
-                (since(started, amqp), None)
-            }
-        };
-        let amqp_ms = amqp.ok_or_else(|| failed("not ready again within a quarter of an hour"))?;
-        let health_ms = match health {
-            Some(ms) => Some(ms.ok_or_else(|| failed("never healthy again"))?),
-            None => None,
-        };
-        let counted = queues::count(&self.target(), queues).await;
-        let found = counted.map_err(|source| StorageError::Load { peer, source })?;
-        Ok(Restart { amqp_ms, health_ms, found })
-    }
-
-    fn http(&self) -> Option<String> {
-        match self {
-            Self::Understudy(cluster) => cluster.names().first().and_then(|name| cluster.http_of(name)),
-            Self::RabbitMq(_) => None,
-        }
-    }
-
-    async fn stop(self) -> Result<(), PeerError> {
-        match self {
-            Self::Understudy(cluster) => cluster.stop().await,
-            Self::RabbitMq(cluster) => cluster.stop().await,
-        }
+fn http_address(peer: &Peer) -> Option<String> {
+    match peer {
+        Peer::Understudy(cluster) => cluster.names().first().and_then(|name| cluster.http_of(name)),
+        Peer::RabbitMq(_) => None,
     }
 }
 
@@ -269,9 +226,9 @@ pub(super) async fn await_gone(pid: u32) -> Result<(), PeerError> {
     let deadline = Instant::now() + GONE_LIMIT;
     while runs(pid) {
         if Instant::now() >= deadline {
-            return Err(PeerError::TimedOut { what: format!("the end of process {pid}"), limit: GONE_LIMIT });
+            return Err(PeerError::TimedOut { what: format!("process {pid} to exit"), limit: GONE_LIMIT });
         }
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
@@ -287,7 +244,7 @@ impl fmt::Display for RestartReport {
         let rounds = self.peers.iter().map(|peer| peer.full.len()).max().unwrap_or(0);
         let (messages, queues) = (count(self.messages), count(self.queues as u64));
         writeln!(f, "{messages} persistent messages of {} bytes in {queues} durable queues", self.message_bytes)?;
-        writeln!(f, "kill -9, then from the start of the process until it is ready, median of {rounds} rounds")?;
+        writeln!(f, "time from process start to ready after SIGKILL, median of {rounds} rounds")?;
         writeln!(f, "{:<12}{:>24}{:>12}{:>12}{:>14}", "", "ready, ms", "AMQP, ms", "empty, ms", "found")?;
         for peer in &self.peers {
             let of = |figure: fn(&Restart) -> f64| peer.full.iter().map(figure).collect::<Vec<_>>();
@@ -297,14 +254,14 @@ impl fmt::Display for RestartReport {
             writeln!(f, "{:<12}{:>24}{amqp:>12}{empty:>12}{found:>14}", peer.name, spread(of(Restart::ready_ms)))?;
         }
         if let Some(ratio) = median(self.ratios()) {
-            let verdict = if ratio <= GOAL { "reached" } else { "missed" };
-            writeln!(f, "ratio {}, the goal of {GOAL} is {verdict}", spread(self.ratios()))?;
+            let verdict = if ratio <= GOAL { "met" } else { "missed" };
+            writeln!(f, "ratio {}, goal {GOAL}: {verdict}", spread(self.ratios()))?;
         }
         if let Some(version) = &self.rabbitmq_version {
             writeln!(f, "RabbitMQ version: {version}")?;
         }
         if !self.is_complete() {
-            writeln!(f, "MESSAGES ARE MISSING OR TOO MANY")?;
+            writeln!(f, "FAILED: messages were lost or duplicated in a restart")?;
         }
         Ok(())
     }
@@ -321,7 +278,7 @@ mod tests {
     }
 
     fn report(found: u64) -> RestartReport {
-        let peers = vec![peer(OURS, &[99.0, 199.0], found), peer(RABBITMQ, &[999.0, 999.0], 1000)];
+        let peers = vec![peer(UNDERSTUDY, &[99.0, 199.0], found), peer(RABBITMQ, &[999.0, 999.0], 1000)];
         RestartReport {
             messages: 1000,
             queues: 10,
@@ -334,16 +291,16 @@ mod tests {
     #[test]
     fn ready_is_the_later_of_both_and_the_ratio_is_of_rounds() {
         let text = report(1000).to_string();
-        assert!(text.contains("ratio 0.15 (0.10 to 0.20), the goal of 0.2 is reached\n"), "{text}");
+        assert!(text.contains("ratio 0.15 (0.10 to 0.20), goal 0.2: met\n"), "{text}");
         assert!(text.contains("RabbitMQ version: 4.2.5\n"), "{text}");
         assert!(text.contains("150 (100 to 200)"), "{text}");
-        assert!(report(1000).is_complete() && !text.contains("MISSING"));
+        assert!(report(1000).is_complete() && !text.contains("FAILED"));
     }
 
     #[test]
     fn a_missing_message_is_shouted() {
         assert!(!report(999).is_complete());
-        assert!(report(999).to_string().contains("MESSAGES ARE MISSING"));
+        assert!(report(999).to_string().contains("FAILED: messages were lost"));
     }
 
     #[tokio::test]

@@ -11,7 +11,7 @@ use std::time::Duration;
 use serde::Serialize;
 use understudy_loadgen::{LoadPlan, LoadReport, PublisherPlan, QueuePlan, run_load};
 
-use super::{OURS, StorageError, fill, ours, queues, target_of};
+use super::{StorageError, UNDERSTUDY, fill, ours, queues};
 use crate::figures::{count, median, spread};
 use crate::peers::{DevCluster, DevPlan};
 use crate::sampler::Sampler;
@@ -94,7 +94,7 @@ pub async fn steady(plan: &SteadyPlan, mut progress: impl FnMut(String)) -> Resu
     };
     for cluster in clusters {
         if let Err(error) = cluster.stop().await {
-            progress(format!("a cluster did not stop: {error}"));
+            progress(format!("cannot stop a cluster; its processes or files may remain: {error}"));
         }
     }
     outcome
@@ -113,8 +113,8 @@ async fn measure(
         stand(plan, &cluster).await?;
         clusters.push(cluster);
     }
-    progress(format!("{} messages stand in each of two clusters", count(plan.backlog)));
-    let [with, without] = &clusters[..] else { return Err(super::ours_failed("two clusters were started")) };
+    progress(format!("queued {} messages in each of the two clusters", count(plan.backlog)));
+    let [with, without] = &clusters[..] else { return Err(super::ours_failed("expected two running clusters")) };
     let mut report = SteadyReport { backlog: plan.backlog, message_bytes: plan.message_bytes, rounds: Vec::new() };
     for number in 1..=plan.rounds {
         // Who goes first changes, so that neither is favoured by what the disk still does for the other.
@@ -125,7 +125,7 @@ async fn measure(
             let without = turn(plan, without).await?;
             (turn(plan, with).await?, without)
         };
-        for (name, turn) in [("with checkpoints", &with), ("without", &without)] {
+        for (name, turn) in [("with checkpoints", &with), ("without checkpoints", &without)] {
             let Turn { load, checkpoints } = turn;
             let (rate, p99) = (load.confirmed_rate, load.confirm.p99_ms);
             progress(format!("round {number}, {name}: {rate:.0} msg/s, p99 {p99:.2} ms, {checkpoints} checkpoints"));
@@ -137,12 +137,12 @@ async fn measure(
 
 /// The backlog that checkpoints have to write.
 async fn stand(plan: &SteadyPlan, cluster: &DevCluster) -> Result<(), StorageError> {
-    let target = target_of(cluster);
+    let target = cluster.target();
     let queues = queues::numbered("standing", plan.backlog_queues);
-    queues::declare(&target, &queues).await.map_err(|source| StorageError::Load { peer: OURS, source })?;
+    queues::declare(&target, &queues).await.map_err(|source| StorageError::Load { peer: UNDERSTUDY, source })?;
     let publishing =
         PublisherPlan { message_bytes: plan.backlog_message_bytes, window: plan.window, ..PublisherPlan::default() };
-    fill(OURS, &target, &queues, plan.backlog, publishing).await.map(drop)
+    fill(UNDERSTUDY, &target, &queues, plan.backlog, publishing).await.map(drop)
 }
 
 async fn turn(plan: &SteadyPlan, cluster: &DevCluster) -> Result<Turn, StorageError> {
@@ -152,8 +152,8 @@ async fn turn(plan: &SteadyPlan, cluster: &DevCluster) -> Result<Turn, StorageEr
     load.publisher.window = plan.window;
     let files = cluster.names().iter().map(|name| cluster.data_of(name).join(CHECKPOINT)).collect();
     let checkpoints = Checkpoints::watch(files);
-    let load = run_load(&target_of(cluster), &load).await;
-    let load = load.map_err(|source| StorageError::Load { peer: OURS, source })?;
+    let load = run_load(&cluster.target(), &load).await;
+    let load = load.map_err(|source| StorageError::Load { peer: UNDERSTUDY, source })?;
     Ok(Turn { load, checkpoints: checkpoints.seen.load(Ordering::Relaxed) })
 }
 
@@ -192,7 +192,7 @@ impl fmt::Display for SteadyReport {
         let (rounds, backlog) = (self.rounds.len(), count(self.backlog));
         writeln!(
             f,
-            "{} byte messages beside {backlog} that stand; median (lowest to highest) of {rounds} rounds",
+            "{}-byte messages with a backlog of {backlog}; median (lowest to highest) of {rounds} rounds",
             self.message_bytes
         )?;
         writeln!(f, "{:<20}{:>28}{:>28}{:>24}", "checkpoints", "with", "without", "ratio")?;
@@ -209,20 +209,20 @@ impl fmt::Display for SteadyReport {
         }
         let seen = spread(self.rounds.iter().map(|round| round.with.checkpoints as f64).collect());
         let unseen = spread(self.rounds.iter().map(|round| round.without.checkpoints as f64).collect());
-        writeln!(f, "{:<20}{seen:>28}{unseen:>28}", "checkpoints a turn")?;
+        writeln!(f, "{:<20}{seen:>28}{unseen:>28}", "checkpoints per load")?;
         if self.fewest_checkpoints() == 0 {
             writeln!(
                 f,
-                "A TURN SAW NO CHECKPOINT, so nothing is proved: make it longer, or --checkpoint-bytes smaller"
+                "INCONCLUSIVE: a load ran without any checkpoint; increase --duration or reduce --checkpoint-bytes"
             )?;
         } else if let Some(ratio) = median(self.throughput_ratios()) {
-            let verdict = if ratio >= GOAL { "reached" } else { "missed" };
-            writeln!(f, "the goal of {GOAL} for the throughput is {verdict}")?;
+            let verdict = if ratio >= GOAL { "met" } else { "missed" };
+            writeln!(f, "throughput ratio goal {GOAL}: {verdict}")?;
         }
         let unclean = |turn: &Turn| !turn.load.account.is_clean() || turn.load.unconfirmed > 0;
         let unclean = self.rounds.iter().filter(|round| unclean(&round.with) || unclean(&round.without)).count();
         if unclean > 0 {
-            writeln!(f, "{unclean} ROUNDS LOST, DUPLICATED OR LEFT MESSAGES UNCONFIRMED")?;
+            writeln!(f, "FAILED: messages were lost, duplicated or unconfirmed in {unclean} of {rounds} rounds")?;
         }
         Ok(())
     }
@@ -246,13 +246,13 @@ mod tests {
         ];
         let mut report = SteadyReport { backlog: 1000, message_bytes: 1024, rounds };
         let text = report.to_string();
-        assert!(text.contains("0.88 (0.80 to 0.95)") && !text.contains("the goal"), "{text}");
-        assert!(text.contains("A TURN SAW NO CHECKPOINT") && !text.contains("ROUNDS LOST"), "{text}");
+        assert!(text.contains("0.88 (0.80 to 0.95)") && !text.contains("goal"), "{text}");
+        assert!(text.contains("INCONCLUSIVE") && !text.contains("FAILED"), "{text}");
         report.rounds[1].with.checkpoints = 1;
         report.rounds[0].without.load.account = Account { lost: 1, ..Account::default() };
         let text = report.to_string();
-        assert!(text.contains("the goal of 0.9 for the throughput is missed"), "{text}");
-        assert!(!text.contains("A TURN SAW NO CHECKPOINT") && text.contains("1 ROUNDS LOST"), "{text}");
+        assert!(text.contains("throughput ratio goal 0.9: missed"), "{text}");
+        assert!(!text.contains("INCONCLUSIVE") && text.contains("unconfirmed in 1 of 2 rounds"), "{text}");
     }
 
     #[test]

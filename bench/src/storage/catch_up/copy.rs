@@ -43,9 +43,9 @@ pub(super) fn rate(dir: &Path, bytes: u64) -> io::Result<f64> {
     }
     file.sync_data()?;
     let took = begun.elapsed();
-    sending.join().map_err(|_| io::Error::other("the sending thread ended"))??;
+    sending.join().map_err(|_| io::Error::other("the sending thread panicked"))??;
     if received != bytes {
-        return Err(io::Error::other(format!("{received} of {bytes} bytes came")));
+        return Err(io::Error::other(format!("received only {received} of {bytes} bytes")));
     }
     Ok(bytes as f64 / took.as_secs_f64())
 }

@@ -12,7 +12,7 @@ use understudy_protocol::basic;
 
 use super::Measurement;
 use crate::peers::DevCluster;
-use crate::storage::{StorageError, ours_failed, queues, target_of};
+use crate::storage::{StorageError, ours_failed, queues};
 
 /// Between two requests of the other client.
 const PROBE_PAUSE: Duration = Duration::from_millis(5);
@@ -29,12 +29,13 @@ pub(super) struct Meter<'a> {
 
 impl<'a> Meter<'a> {
     pub(super) fn new(cluster: &'a DevCluster, size: usize) -> Result<Self, StorageError> {
-        let (primary, _) = cluster.primary().ok_or_else(|| ours_failed("no broker is primary"))?;
-        let pid = cluster.pid_of(&primary).ok_or_else(|| ours_failed("the primary does not run"))?;
+        let (primary, _) = cluster.primary().ok_or_else(|| ours_failed("the cluster has no primary"))?;
+        let pid = cluster.pid_of(&primary).ok_or_else(|| ours_failed("the primary is not running"))?;
         let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
         let is_core = |path: &PathBuf| std::fs::read_to_string(path.join("comm")).is_ok_and(|name| name == "core\n");
         let core = threads.map(|thread| thread.path()).find(is_core);
-        let schedstat = core.ok_or_else(|| ours_failed("the core thread is not in /proc"))?.join("schedstat");
+        let schedstat =
+            core.ok_or_else(|| ours_failed("cannot find the primary's core thread in /proc"))?.join("schedstat");
         cpu_time(&schedstat)?;
         Ok(Self { cluster, size, primary, pid, schedstat, measurements: Vec::new() })
     }
@@ -50,7 +51,7 @@ impl<'a> Meter<'a> {
         operation: impl Future<Output = Result<(), StorageError>>,
     ) -> Result<&mut Measurement, StorageError> {
         let (stop, (connected, is_connected)) = (Arc::new(AtomicBool::new(false)), oneshot::channel());
-        let (target, schedstat, stopped) = (target_of(self.cluster), self.schedstat.clone(), stop.clone());
+        let (target, schedstat, stopped) = (self.cluster.target(), self.schedstat.clone(), stop.clone());
         // On a thread of its own, so that the operation's client does not delay it.
         let probe = tokio::task::spawn_blocking(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -131,7 +132,9 @@ pub(super) async fn round_trip(link: &mut Link) -> Result<(), LinkError> {
 fn cpu_time(schedstat: &Path) -> Result<Duration, StorageError> {
     let text = std::fs::read_to_string(schedstat).unwrap_or_default();
     let nanoseconds = text.split(' ').next().and_then(|field| field.parse().ok());
-    nanoseconds.map(Duration::from_nanos).ok_or_else(|| ours_failed(format!("{} has no CPU time", schedstat.display())))
+    nanoseconds
+        .map(Duration::from_nanos)
+        .ok_or_else(|| ours_failed(format!("cannot read the CPU time from {}", schedstat.display())))
 }
 
 fn milliseconds(duration: Duration) -> f64 {

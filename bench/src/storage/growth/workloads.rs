@@ -13,7 +13,7 @@ use super::report::{CATCH_UP, IDLE};
 use super::{Measurement, Workload};
 use crate::peers::{DevCluster, DevPlan, output_of};
 use crate::sampler::resident_bytes;
-use crate::storage::{OURS, PATIENCE, StorageError, catch_up, ours, ours_failed, queues, ready, target_of};
+use crate::storage::{StorageError, TIMEOUT, UNDERSTUDY, catch_up, ours, ours_failed, queues, ready};
 
 const BURST_MESSAGES: usize = 1000;
 const POLICIES: usize = 200;
@@ -41,7 +41,7 @@ pub(super) async fn run(
     dev: &DevPlan,
     cluster: &DevCluster,
 ) -> Result<Vec<Measurement>, StorageError> {
-    let target = Target { heartbeat_seconds: 0, ..target_of(cluster) };
+    let target = Target { heartbeat_seconds: 0, ..cluster.target() };
     let mut run = Run { dev, cluster, target, size, meter: Meter::new(cluster, size)? };
     let link = queues::open(&run.target).await.map_err(failed)?;
     let outcome = match workload {
@@ -93,7 +93,7 @@ impl Run<'_> {
         let http = self.http_of(self.meter.primary().0)?;
         let close = async {
             link.close().await;
-            catch_up::await_value(&http, "understudy_queues", PATIENCE, |queues| queues == 0).await
+            catch_up::await_value(&http, "understudy_queues", TIMEOUT, |queues| queues == 0).await
         };
         self.meter.measure("close exclusive queues", close).await.map(drop)
     }
@@ -123,12 +123,15 @@ impl Run<'_> {
         }
         await_commit(&mut link).await?;
         let backup = self.cluster.names().into_iter().find(|name| name != self.meter.primary().0);
-        let backup = backup.ok_or_else(|| ours_failed("there is no backup"))?;
+        let backup = backup.ok_or_else(|| ours_failed("the cluster has no backup"))?;
         let http = self.http_of(&backup)?;
         catch_up::empty(self.cluster, &backup).await?;
         let in_sync = async {
-            let limit = 5 * PATIENCE;
-            ready::health(&http, limit).await.map(drop).ok_or_else(|| ours_failed(format!("{backup} did not catch up")))
+            let limit = 5 * TIMEOUT;
+            ready::health(&http, limit)
+                .await
+                .map(drop)
+                .ok_or_else(|| ours_failed(format!("timed out waiting for {backup} to catch up")))
         };
         self.meter.measure(CATCH_UP, in_sync).await.map(drop)
     }
@@ -161,7 +164,7 @@ impl Run<'_> {
 
     async fn connections(&mut self) -> Result<(), StorageError> {
         let pid = self.meter.primary().1;
-        let resident = || resident_bytes(pid).ok_or_else(|| ours_failed("the primary has ended"));
+        let resident = || resident_bytes(pid).ok_or_else(|| ours_failed("the primary has exited"));
         let (before, mut links) = (resident()?, Vec::new());
         let body = Body::new(Bytes::from(vec![0; CONNECTION_MESSAGE_BYTES]));
         let publish_once = async {
@@ -179,12 +182,12 @@ impl Run<'_> {
     }
 
     fn http_of(&self, broker: &str) -> Result<String, StorageError> {
-        self.cluster.http_of(broker).ok_or_else(|| ours_failed(format!("{broker} has no health address")))
+        self.cluster.http_of(broker).ok_or_else(|| ours_failed(format!("{broker} has no health endpoint")))
     }
 }
 
 pub(super) fn failed(source: LinkError) -> StorageError {
-    StorageError::Load { peer: OURS, source }
+    StorageError::Load { peer: UNDERSTUDY, source }
 }
 
 /// Each policy matches the names of one group.
@@ -247,5 +250,5 @@ async fn import(dev: &DevPlan, cluster: &DevCluster, definitions: &Value) -> Res
     std::fs::write(&file, definitions.to_string()).map_err(|error| ours(error.into()))?;
     let mut command = tokio::process::Command::new(&dev.binary);
     command.args(["definitions", "import"]).arg(&file).arg("--dir").arg(cluster.data_of(""));
-    output_of(&mut command, 5 * PATIENCE).await.map(drop).map_err(ours)
+    output_of(&mut command, 5 * TIMEOUT).await.map(drop).map_err(ours)
 }
