@@ -7,6 +7,7 @@ use tokio::sync::oneshot;
 use understudy_core::{Load, PartLoad};
 use understudy_journal::Flaw;
 use understudy_node::{BacklogReply, CheckpointId, CheckpointOrder, ChunkToSend, Order, Surroundings, Target};
+use understudy_record::version::VersionRange;
 use understudy_record::{Epoch, Index, ProcessId, ReplicaName};
 use understudy_replication::{LeaseRequest, StreamId};
 
@@ -36,6 +37,7 @@ pub(crate) struct Shelf {
     pub(crate) given_up: u64,
     pub(crate) flaw: Option<Flaw>,
     pub(crate) stopped: Vec<ProcessId>,
+    pub(crate) build: VersionRange,
     next_link: u64,
 }
 
@@ -63,6 +65,10 @@ impl Surroundings for SimAround {
 
     fn stopped(&self) -> Vec<ProcessId> {
         self.shelf().stopped.clone()
+    }
+
+    fn supported_versions(&self) -> VersionRange {
+        self.shelf().build
     }
 
     fn checkpoint(&mut self, id: CheckpointId, order: CheckpointOrder) {

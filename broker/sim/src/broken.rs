@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use understudy_record::variant::{Variant, break_rule};
-use understudy_sim::{Failure, run_seed};
+use understudy_sim::{Failure, Scenario, run_scenario};
 
 pub(crate) fn variant(name: &str) -> Option<Variant> {
     Variant::ALL.into_iter().find(|variant| format!("{variant:?}") == name)
@@ -29,6 +29,17 @@ pub(crate) fn run_all(from: u64, to: u64) -> ExitCode {
     if caught == all { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
+/// The scenario that must catch `variant`.
+fn scenario_for(variant: Variant) -> Scenario {
+    match variant {
+        Variant::CompleteSnapshotEarly => Scenario::Elections,
+        Variant::RaiseVersionEarly | Variant::LowerVersion | Variant::ForgetVersion | Variant::AcceptUnknownVersion => {
+            Scenario::Upgrade
+        }
+        _ => Scenario::Standard,
+    }
+}
+
 fn first_failure(variant: Variant, from: u64, to: u64) -> Option<Failure> {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let next = AtomicU64::new(from);
@@ -44,7 +55,7 @@ fn first_failure(variant: Variant, from: u64, to: u64) -> Option<Failure> {
                     if seed >= known.unwrap_or(to) {
                         break;
                     }
-                    if let Some(failure) = run_seed(seed, false).failure
+                    if let Some(failure) = run_scenario(scenario_for(variant), seed, false).failure
                         && let Ok(mut first) = first.lock()
                         && first.as_ref().is_none_or(|first| failure.seed < first.seed)
                     {

@@ -7,6 +7,7 @@ use understudy_node::{Brakes, Event, JournalEvent};
 
 use crate::faults::POWER_IS_BACK;
 use crate::network::Place;
+use crate::scenario::Scenario;
 use crate::world::{ForProcess, Happening, World};
 
 /// One sync of a slow disk: below the backup timeout, and long enough for the backup to count as slow.
@@ -51,7 +52,13 @@ impl World {
                 self.counts.checkpoints += u64::from(installed.outcome.is_some());
             }
         }
+        if events.iter().any(|event| matches!(event, JournalEvent::BaseCompleted(_))) {
+            self.recheck_members("a snapshot")?;
+        }
         if let Err(reason) = outcome {
+            if self.plan.scenario != Scenario::Standard {
+                return Err(format!("the journal of {who} fails on a working disk: {reason}"));
+            }
             events.push(JournalEvent::Failed(reason));
         }
         for event in events {

@@ -67,7 +67,7 @@ impl Sight {
 }
 
 /// What a replica says of itself to an elector; `None`: it reads its log still, or is done.
-pub(crate) fn report(status: &NodeStatus, now: Duration) -> Option<Report> {
+pub(crate) fn report(status: &NodeStatus, build: VersionRange, now: Duration) -> Option<Report> {
     let role = match &status.role {
         RoleStatus::Recovering | RoleStatus::Ended | RoleStatus::Outdated | RoleStatus::Fenced => return None,
         RoleStatus::Primary { .. } => Role::Primary { epoch: status.epoch },
@@ -90,7 +90,7 @@ pub(crate) fn report(status: &NodeStatus, now: Duration) -> Option<Report> {
         stalled_for: Duration::from_millis(status.journal_stalled_ms),
         blank_seen: status.blank_seen.clone(),
         cluster_version: status.cluster_version,
-        knows: VersionRange::OWN,
+        knows: build,
     })
 }
 

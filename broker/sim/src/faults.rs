@@ -23,6 +23,7 @@ pub(crate) enum FaultStep {
     PowerBack(usize),
     DiskMended(usize),
     ApiBack,
+    BreakLink(u64),
     /// As a watch does that has been quiet: nothing that came late is the last that is seen.
     WatchersList,
 }
@@ -74,10 +75,11 @@ impl World {
                 }
             }
             Fault::Isolate => self.isolate(machine),
-            Fault::LoseDisk if self.may_lose_disk(machine) => {
-                self.end_process(machine, true);
-                self.lose_disk(machine);
-                self.plan_start(machine, 50..1000);
+            Fault::LoseDisk => self.restart_with_empty_disk(machine, 50..1000),
+            Fault::LoseBackupDisks => {
+                let Some(primary) = self.primary() else { return };
+                let backups = (0..self.machines.len()).filter(|backup| *backup != primary);
+                backups.for_each(|backup| self.restart_with_empty_disk(backup, 200..202));
             }
             // They strike later, when nobody may be left whose memory has what this one's has.
             Fault::FailWrite | Fault::FailSync | Fault::FullDisk if !self.plan.replicated_only => {
@@ -102,9 +104,7 @@ impl World {
             Fault::ApiCutFromOne => {
                 let span = self.span(200..6000);
                 let operator = self.rng.random_bool(0.2);
-                self.api.cut_from = Some(if operator { OPERATOR } else { machine });
-                self.api.cut_until = now + span;
-                self.schedule.after(span, Happening::FaultEnds(FaultStep::ApiBack));
+                self.cut_from_api(if operator { OPERATOR } else { machine }, span);
             }
             Fault::DeleteLease if self.api.is_there() => {
                 self.delete_lease();
@@ -114,10 +114,11 @@ impl World {
             Fault::HandOver => self.hand_over(machine),
             Fault::ShutDown => self.control(machine, ControlEvent::Shutdown),
             Fault::ShutDownAll => self.shut_down_all(),
-            Fault::BreakLink => {
+            Fault::Elect => self.elect_arbitrarily(machine),
+            Fault::BreakLink | Fault::ResetOneEnd => {
                 let links: Vec<u64> = self.network.links.keys().copied().collect();
                 if let Some(link) = links.choose(&mut self.rng) {
-                    self.break_link(*link);
+                    self.break_link(*link, fault == Fault::ResetOneEnd);
                 }
             }
             Fault::Retell => {
@@ -143,11 +144,14 @@ impl World {
             self.network.cut(other, machine, until);
         }
         if with_api {
-            self.api.cut_from = Some(machine);
-            self.api.cut_until = until;
-            let span = until - self.schedule.now;
-            self.schedule.after(span, Happening::FaultEnds(FaultStep::ApiBack));
+            self.cut_from_api(machine, until - self.schedule.now);
         }
+    }
+
+    pub(crate) fn cut_from_api(&mut self, machine: usize, span: Duration) {
+        self.api.cut_from = Some(machine);
+        self.api.cut_until = self.schedule.now + span;
+        self.schedule.after(span, Happening::FaultEnds(FaultStep::ApiBack));
     }
 
     fn hand_over(&mut self, to: usize) {
@@ -178,6 +182,15 @@ impl World {
         let seed = self.rng.random();
         self.machines[machine].disk.crash(seed);
         self.machines[machine].has_power = false;
+    }
+
+    /// Does nothing if the disk may be the last one that has every confirmed message.
+    pub(crate) fn restart_with_empty_disk(&mut self, machine: usize, back_in: std::ops::Range<u64>) {
+        if self.may_lose_disk(machine) {
+            self.end_process(machine, true);
+            self.lose_disk(machine);
+            self.plan_start(machine, back_in);
+        }
     }
 
     /// No process is on it.
@@ -225,6 +238,7 @@ impl World {
             }
             FaultStep::DiskMended(machine) => self.machines[machine].disk.set_faults(Faults::default()),
             FaultStep::ApiBack => self.spread_lease(),
+            FaultStep::BreakLink(link) => self.break_link(link, false),
             FaultStep::WatchersList => {
                 self.spread_lease();
                 self.schedule.after(QUIET_WATCH, Happening::FaultEnds(FaultStep::WatchersList));

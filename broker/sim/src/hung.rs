@@ -78,7 +78,7 @@ impl World {
     }
 
     /// Whom the Lease names, if it serves.
-    fn primary(&self) -> Option<usize> {
+    pub(crate) fn primary(&self) -> Option<usize> {
         let lease = self.api.lease()?;
         self.machines.iter().position(|machine| {
             machine.process.as_ref().is_some_and(|process| {

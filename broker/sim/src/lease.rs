@@ -8,6 +8,8 @@ use understudy_node::{Event, LeaseEvent};
 use understudy_replication::{LeaseAnswer, LeaseRequest};
 
 use crate::network::{OPERATOR, Place};
+use crate::report::Situation;
+use crate::scenario::Scenario;
 use crate::world::{Asker, ForProcess, Happening, World};
 
 /// An answer of the API server that takes longer is not waited for.
@@ -72,8 +74,15 @@ impl World {
             self.spread_lease();
             return Ok(());
         };
+        self.versions.check_lease(before, &lease)?;
+        if before.is_some_and(|before| before.cluster_version() < lease.cluster_version()) {
+            self.counts.situations.note(Situation::VersionRaised);
+        }
         match before {
-            Some(before) if before.epoch() < lease.epoch() => self.counts.elections += 1,
+            Some(before) if before.epoch() < lease.epoch() => {
+                self.counts.elections += 1;
+                self.note_if_mixed(Situation::MixedElection);
+            }
             Some(before) if before.in_sync().len() > lease.in_sync().len() => self.counts.shrinks += 1,
             Some(before) if before.in_sync().len() < lease.in_sync().len() => self.counts.grows += 1,
             None if self.counts.leases_deleted > 0 => self.counts.leases_recreated += 1,
@@ -87,6 +96,13 @@ impl World {
         }
         self.spread_lease();
         Ok(())
+    }
+
+    /// Repeats the check of the in-sync set after an `event` that can remove records from a log. Only the additional scenarios
+    /// do this, because it goes through every confirmed message.
+    pub(crate) fn recheck_members(&self, event: &str) -> Result<(), String> {
+        let Some(lease) = self.api.lease().filter(|_| self.plan.scenario != Scenario::Standard) else { return Ok(()) };
+        self.witness.lease_changed(lease, &self.standings()).map_err(|why| format!("after {event}, {why}"))
     }
 
     /// Every watcher sees the Lease as it is now, sooner or later.

@@ -6,7 +6,8 @@
 //! across connections), disks (slow, hanging, failing, full, power lost in the middle of a batch, lost for good, restored, cloned, foreign), the API server
 //! (down, slow, answers lost before or after the write took effect, watches that lag), the Lease (deleted, also while those who hold everything are away), clients that
 //! publish, consume, return, purge and delete, also in transactions, with large messages, on several channels and with bounded
-//! queues (`workload`). The checks are in `ledger`, `transactions` and `bodies` (clients), `bounds` (queues) and `witness` (logs).
+//! queues (`workload`). The checks are in `ledger`, `transactions` and `bodies` (clients), `bounds` (queues), `witness` (logs)
+//! and `versions`. Separate [`Scenario`]s add arbitrary elections and upgrades.
 //!
 //! Not simulated: sockets, TLS, the AMQP codec, Kubernetes' objects other than the Lease, threads of one process running at
 //! the same moment.
@@ -18,6 +19,7 @@ mod bodies;
 mod bounds;
 mod client;
 mod disk;
+mod elections;
 mod elector;
 mod faults;
 mod graceful_stop;
@@ -30,16 +32,20 @@ mod network;
 mod plan;
 mod report;
 mod run;
+mod scenario;
 mod schedule;
 mod streams;
 mod torn_send;
 mod transactions;
 mod turn;
+mod upgrade;
+mod versions;
 mod volumes;
 mod witness;
 mod workload;
 mod world;
 
 pub use plan::Plan;
-pub use report::{ClientCounts, Counts};
-pub use run::{Failure, Outcome, run_seed};
+pub use report::{ClientCounts, Counts, Situations};
+pub use run::{Failure, Outcome, run_scenario, run_seed};
+pub use scenario::Scenario;

@@ -38,7 +38,7 @@ impl World {
                 && now > self.machines[machine].ended_at + Duration::from_millis(150);
             let sight = self.operator.sights.entry(name).or_default();
             match said {
-                Ok(Some(status)) => sight.hear(now, report(&status, now)),
+                Ok(Some(status)) => sight.hear(now, report(&status, self.machines[machine].build, now)),
                 Ok(None) => {}
                 Err(how) => {
                     sight.lose(now, how);
@@ -76,11 +76,11 @@ impl World {
         for machine in 0..self.machines.len() {
             let said =
                 if machine == place.machine { Ok(Some(status.clone())) } else { self.ask(place.machine, machine) };
-            let name = self.machines[machine].name.clone();
+            let (name, build) = (self.machines[machine].name.clone(), self.machines[machine].build);
             let Some(process) = self.process_at(place) else { return };
             let sight = process.sights.entry(name).or_default();
             match said {
-                Ok(Some(status)) => match report(&status, clock) {
+                Ok(Some(status)) => match report(&status, build, clock) {
                     Some(report) => sight.hear(clock, Some(report)),
                     None => sight.lose(clock, Loss::Reset),
                 },

@@ -14,6 +14,7 @@ use understudy_node::{
     BacklogReply, CheckpointId, CheckpointOrder, CheckpointWorker, JournalWorker, Node, NodeConfig, Order, Outgoing,
     Rebuild, Shared,
 };
+use understudy_record::version::{ClusterVersion, VersionRange};
 use understudy_record::{Frame, Identity, Index, ProcessId, ReplicaName, Replicate, StoreId};
 
 use crate::around::SimAround;
@@ -52,6 +53,10 @@ pub(crate) struct Machine {
     pub(crate) ended_at: Duration,
     /// Counts starts that were planned, so that one plan does not start two processes.
     pub(crate) starts: u64,
+    /// The cluster versions that the last build to start here supports.
+    pub(crate) build: VersionRange,
+    /// The same for the next start.
+    pub(crate) next_build: VersionRange,
 }
 
 pub(crate) struct Process {
@@ -92,10 +97,11 @@ pub(crate) struct Found {
     pub(crate) frames: Vec<Frame>,
     pub(crate) first: Index,
     pub(crate) last: Index,
+    pub(crate) version: ClusterVersion,
 }
 
 impl Machine {
-    pub(crate) fn new(name: &str) -> Self {
+    pub(crate) fn new(name: &str, build: VersionRange) -> Self {
         Self {
             name: ReplicaName::new(name),
             disk: SimStorage::new(),
@@ -110,6 +116,8 @@ impl Machine {
             clock_rate: 1.0,
             ended_at: Duration::ZERO,
             starts: 0,
+            build,
+            next_build: build,
         }
     }
 
@@ -133,7 +141,11 @@ impl Machine {
         now < self.frozen_until
     }
 
-    /// A process begins and reads its log.
+    pub(crate) fn is_changing_build(&self) -> bool {
+        self.build != self.next_build
+    }
+
+    /// A process begins and reads its log. `None` if the build refuses the store's cluster version.
     ///
     /// # Errors
     /// If the log cannot be opened: in words.
@@ -144,7 +156,8 @@ impl Machine {
         fresh: StoreId,
         seed: u64,
         plan: &Plan,
-    ) -> Result<Found, String> {
+    ) -> Result<Option<Found>, String> {
+        self.build = self.next_build;
         let options = Options {
             segment_bytes: SEGMENT_BYTES,
             retain_bytes: SEGMENT_BYTES,
@@ -157,6 +170,10 @@ impl Machine {
             rebuild.take(frame)
         });
         let (journal, _) = opened.map_err(|error| error.to_string())?;
+        let version = journal.cluster_version();
+        if !self.build.contains(version) {
+            return Ok(None);
+        }
         let recovered = rebuild.finish(&journal)?;
         let (first, last) = (journal.first(), journal.last().index);
         let identity = Identity { name: self.name.clone(), store: journal.store_id(), process: ProcessId(key) };
@@ -182,6 +199,7 @@ impl Machine {
         let shared = Arc::new(Shared::new(identity.clone()));
         let around = SimAround::default();
         around.shelf().stopped = journal.stopped();
+        around.shelf().build = self.build;
         let mut node = Node::new(
             self.clock(now),
             config,
@@ -214,6 +232,6 @@ impl Machine {
             replies: BTreeMap::new(),
             works: false,
         });
-        Ok(Found { frames, first, last })
+        Ok(Some(Found { frames, first, last, version }))
     }
 }

@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use clap::Parser;
 use understudy_allocator as _;
-use understudy_sim::{Counts, Failure, run_seed};
+use understudy_sim::{Counts, Failure, Scenario, run_scenario};
 
 /// Seeds between progress lines: about ten seconds on two cores.
 const PROGRESS_EVERY: u64 = 250;
 
-/// Every situation of the optional workloads occurs dozens of times in so many seeds.
+/// Every situation that the report requires occurs many times in so many seeds.
 const COVERED_WITHIN: u64 = 500;
 
 #[derive(Debug, Parser)]
@@ -21,6 +21,9 @@ struct Arguments {
     /// Seeds, `FROM..TO` (TO is left out) or one number.
     #[arg(default_value = "0..2000")]
     seeds: String,
+    /// Runs only this scenario. By default every seed runs `standard`, and every eighth seed also runs the others.
+    #[arg(long)]
+    scenario: Option<Scenario>,
     /// Prints what happened, line by line, of a seed that fails.
     #[arg(long)]
     story: bool,
@@ -69,7 +72,8 @@ fn main() -> ExitCode {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let next = AtomicU64::new(from);
     let stop = AtomicBool::new(false);
-    let sum = Mutex::new((Counts::default(), Vec::<Failure>::new()));
+    let sum = Mutex::new((Counts::default(), Vec::<(Scenario, Failure)>::new()));
+    let scenarios = |seed| arguments.scenario.as_ref().map_or(Scenario::of(seed), std::slice::from_ref);
     std::thread::scope(|scope| {
         for _ in 0..arguments.threads.unwrap_or(cores) {
             scope.spawn(|| {
@@ -80,39 +84,43 @@ fn main() -> ExitCode {
                     if seed >= to {
                         break;
                     }
-                    let outcome = run_seed(seed, arguments.story);
-                    let mut failure = outcome.failure;
-                    if failure.is_none() && arguments.twice && run_seed(seed, false).trace != outcome.trace {
-                        let reason = "a second run went another way".to_owned();
-                        failure = Some(Failure { seed, reason, story: Vec::new() });
+                    for &scenario in scenarios(seed) {
+                        let outcome = run_scenario(scenario, seed, arguments.story);
+                        let mut failure = outcome.failure;
+                        let differs = || run_scenario(scenario, seed, false).trace != outcome.trace;
+                        if failure.is_none() && arguments.twice && differs() {
+                            let reason = "a second run went another way".to_owned();
+                            failure = Some(Failure { seed, reason, story: Vec::new() });
+                        }
+                        let mut sum = sum.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+                        sum.0 += &outcome.counts;
+                        if let Some(failure) = failure {
+                            if arguments.all {
+                                eprintln!("sim: seed {seed} failed; continuing");
+                            }
+                            sum.1.push((scenario, failure));
+                            stop.store(!arguments.all, Ordering::Relaxed);
+                        }
                     }
-                    let mut sum = sum.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-                    sum.0 += &outcome.counts;
                     if (seed - from + 1).is_multiple_of(PROGRESS_EVERY) {
                         eprintln!("sim: seed {} of {}", seed - from + 1, to - from);
-                    }
-                    if let Some(failure) = failure {
-                        if arguments.all {
-                            eprintln!("sim: seed {seed} failed; continuing");
-                        }
-                        sum.1.push(failure);
-                        stop.store(!arguments.all, Ordering::Relaxed);
                     }
                 }
             });
         }
     });
     let (counts, mut failures) = sum.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
-    failures.sort_by_key(|failure| failure.seed);
-    for Failure { seed, reason, story } in &failures {
+    failures.sort_by_key(|(_, failure)| failure.seed);
+    for (scenario, Failure { seed, reason, story }) in &failures {
         story.iter().for_each(|line| println!("{line}"));
         println!("seed {seed} failed {reason}");
-        println!("  replay: make sim SEEDS={seed}");
+        println!("  replay: make sim SEEDS={seed} SIM_ARGS=--scenario={scenario}");
     }
     println!("sim: {counts}; {} failed", failures.len());
-    let missing = if counts.seeds >= COVERED_WITHIN { counts.clients.missing() } else { Vec::new() };
+    let is_long = to.saturating_sub(from) >= COVERED_WITHIN && !stop.into_inner();
+    let missing = if is_long { counts.missing(scenarios(0)) } else { Vec::new() };
     if !missing.is_empty() {
-        println!("sim: a workload did not run; these never occurred: {}", missing.join(", "));
+        println!("sim: a workload or scenario did not run; these never occurred: {}", missing.join(", "));
     }
     if failures.is_empty() && missing.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

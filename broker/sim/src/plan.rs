@@ -9,6 +9,8 @@ use rand::seq::IndexedRandom;
 use understudy_node::Settings;
 use understudy_record::ReplicaName;
 
+use crate::scenario::Scenario;
+use crate::upgrade::Upgrade;
 use crate::volumes::Replacement;
 use crate::workload::Workload;
 
@@ -40,6 +42,12 @@ pub(crate) enum Fault {
     /// Every sync of one disk takes long, for a while.
     SlowDisk,
     ShutDownAll,
+    /// Any member of the in-sync set is elected: see `elections`.
+    Elect,
+    /// One end of a connection learns long before the other that it is broken.
+    ResetOneEnd,
+    /// All backups lose their disks and return together, so that they compete for snapshots.
+    LoseBackupDisks,
 }
 
 pub(crate) const FAULTS: [Fault; 21] = [
@@ -66,8 +74,20 @@ pub(crate) const FAULTS: [Fault; 21] = [
     Fault::Retell,
 ];
 
+/// The faults of the additional scenarios. None makes a disk return an error, so there the journal must never fail.
+const REPLICATION_FAULTS: [Fault; 7] = [
+    Fault::Kill,
+    Fault::PowerLoss,
+    Fault::LoseDisk,
+    Fault::LoseBackupDisks,
+    Fault::BreakLink,
+    Fault::ResetOneEnd,
+    Fault::HandOver,
+];
+
 #[derive(Clone, Debug)]
 pub struct Plan {
+    pub(crate) scenario: Scenario,
     pub(crate) replicas: usize,
     pub(crate) min_in_sync: usize,
     pub(crate) replicated_only: bool,
@@ -98,6 +118,9 @@ pub struct Plan {
     pub(crate) hung: bool,
     /// One replica's volume is replaced by a copy: see `volumes`.
     pub(crate) volume: Option<Replacement>,
+    /// A backup's connection may reach another primary than the one it dialled, and break or lag during a snapshot: see `elections`.
+    pub(crate) disturbs_connections: bool,
+    pub(crate) upgrade: Option<Upgrade>,
 }
 
 pub(crate) const LEASE_DURATION: Duration = Duration::from_millis(2000);
@@ -105,7 +128,50 @@ pub(crate) const BACKUP_TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_millis(1500);
 
 impl Plan {
-    pub(crate) fn of(rng: &mut StdRng) -> Self {
+    pub(crate) fn of(scenario: Scenario, rng: &mut StdRng) -> Self {
+        match scenario {
+            Scenario::Standard => Self::standard(rng),
+            Scenario::Elections => Self::elections(rng),
+            Scenario::Upgrade => Self::upgrade(rng),
+        }
+    }
+
+    fn elections(rng: &mut StdRng) -> Self {
+        let kinds = rng.random_range(1..=4);
+        Self {
+            scenario: Scenario::Elections,
+            replicas: 3,
+            min_in_sync: 2,
+            replicated_only: rng.random_bool(0.3),
+            faults: REPLICATION_FAULTS.choose_multiple(rng, kinds).copied().chain([Fault::Elect]).collect(),
+            pause: Duration::from_millis(rng.random_range(50..500)),
+            stormy: Duration::from_secs(8),
+            publish_every: Duration::from_millis(rng.random_range(5..40)),
+            lost_answers: *[0, 0, 1, 3, 5].choose(rng).unwrap_or(&0),
+            absence: false,
+            hung: false,
+            volume: None,
+            disturbs_connections: true,
+            max_catch_ups: 1,
+            ..Self::standard(rng)
+        }
+    }
+
+    fn upgrade(rng: &mut StdRng) -> Self {
+        let mut plan = Self::elections(rng);
+        plan.scenario = Scenario::Upgrade;
+        plan.upgrade = Some(Upgrade { is_rolling: rng.random_bool(0.5), is_partial: rng.random_bool(0.15) });
+        // Few enough faults that most upgrades finish among them.
+        plan.pause *= 4;
+        plan.lost_answers = plan.lost_answers.min(1);
+        // Deliveries write records that only the newest version has.
+        plan.consumers = plan.consumers.max(1);
+        // The checks of these workloads expect guarantees that cluster version 4 introduced.
+        (plan.workload.transactions, plan.workload.retains_letters) = (false, false);
+        plan
+    }
+
+    fn standard(rng: &mut StdRng) -> Self {
         let kinds = match rng.random_range(0..10) {
             0 => 0,
             n => 1 + n / 2,
@@ -147,6 +213,7 @@ impl Plan {
             stormy += millis(3_000);
         }
         Self {
+            scenario: Scenario::Standard,
             replicas,
             min_in_sync: rng.random_range(1..=2.min(replicas)),
             replicated_only,
@@ -170,6 +237,8 @@ impl Plan {
             absence,
             hung,
             volume,
+            disturbs_connections: false,
+            upgrade: None,
         }
     }
 

@@ -3,8 +3,11 @@
 use std::fmt;
 use std::ops::AddAssign;
 
+use crate::scenario::Scenario;
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
+    /// Runs: a seed counts once for each of its scenarios.
     pub seeds: u64,
     pub events: u64,
     pub elections: u64,
@@ -32,6 +35,69 @@ pub struct Counts {
     /// Runs that ended with no member of the set left: a person's to judge.
     pub given_up: u64,
     pub clients: ClientCounts,
+    pub situations: Situations,
+}
+
+impl Counts {
+    /// What never occurred, although runs of `scenarios` must produce it.
+    pub fn missing(&self, scenarios: &[Scenario]) -> Vec<&'static str> {
+        let always = [
+            (self.confirmed, "confirms"),
+            (self.elections, "elections"),
+            (self.hand_overs, "switchovers"),
+            (self.catch_ups, "snapshots"),
+            (self.checkpoints, "checkpoints"),
+        ];
+        let situations = SITUATIONS.iter().filter(|(_, scenario, _)| scenarios.contains(scenario));
+        let situations = situations.map(|(situation, _, name)| (self.situations.0[*situation as usize], *name));
+        let missing = always.into_iter().chain(situations).filter(|(count, _)| *count == 0).map(|(_, name)| name);
+        let clients = scenarios.contains(&Scenario::Standard).then(|| self.clients.missing());
+        missing.chain(clients.into_iter().flatten()).collect()
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Situation {
+    SnapshotQueued,
+    SnapshotResumed,
+    ElectionAgainstPrimary,
+    Misrouted,
+    HalfOpen,
+    RollingRestart,
+    Rollback,
+    MixedConfirm,
+    MixedElection,
+    VersionRaised,
+    PartialUpgrade,
+    OutdatedReplica,
+    StoreRefused,
+}
+
+/// Each situation, the scenario that must produce it, and its name in the report.
+const SITUATIONS: [(Situation, Scenario, &str); 13] = [
+    (Situation::SnapshotQueued, Scenario::Elections, "waits for another backup's snapshot"),
+    (Situation::SnapshotResumed, Scenario::Elections, "snapshots resumed"),
+    (Situation::ElectionAgainstPrimary, Scenario::Elections, "elections requested against a running primary"),
+    (Situation::Misrouted, Scenario::Elections, "connections to the wrong primary"),
+    (Situation::HalfOpen, Scenario::Elections, "half-open connections"),
+    (Situation::RollingRestart, Scenario::Upgrade, "rolling restarts"),
+    (Situation::Rollback, Scenario::Upgrade, "rollbacks"),
+    (Situation::MixedConfirm, Scenario::Upgrade, "confirms with mixed builds"),
+    (Situation::MixedElection, Scenario::Upgrade, "elections with mixed builds"),
+    (Situation::VersionRaised, Scenario::Upgrade, "cluster versions raised"),
+    (Situation::PartialUpgrade, Scenario::Upgrade, "runs that ended with mixed builds"),
+    (Situation::OutdatedReplica, Scenario::Upgrade, "observations of a replica too old for its cluster"),
+    (Situation::StoreRefused, Scenario::Upgrade, "stores refused by an old build"),
+];
+
+/// How often the situations of replication and upgrades occurred.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Situations([u64; SITUATIONS.len()]);
+
+impl Situations {
+    pub(crate) fn note(&mut self, situation: Situation) {
+        self.0[situation as usize] += 1;
+    }
 }
 
 /// How often the situations of the optional workloads occurred.
@@ -134,6 +200,7 @@ impl AddAssign<&Self> for Counts {
         self.sent_again += sent_again;
         self.given_up += given_up;
         self.clients += &other.clients;
+        self.situations.0.iter_mut().zip(other.situations.0).for_each(|(sum, count)| *sum += count);
     }
 }
 
@@ -146,12 +213,13 @@ impl fmt::Display for Counts {
         let volumes_replaced = self.volumes_replaced;
         write!(
             f,
-            "{seeds} seeds: {events} events; {elections} elections and {hand_overs} hand-overs, {shrinks} shrinks, \
+            "{seeds} runs: {events} events; {elections} elections and {hand_overs} hand-overs, {shrinks} shrinks, \
              {grows} grows, {catch_ups} catch-ups, {resumes} resumes, {tails_cut} tails cut, {checkpoints} checkpoints; \
              {crashes} crashes, {power_losses} power losses, {disks_lost} disks lost, {volumes_replaced} volumes replaced, {leases_deleted} Leases deleted \
              and {leases_recreated} made anew; {published} messages published, {confirmed} confirmed, {delivered} \
              delivered ({redelivered} again), {settled} settled for good, {died} rejected and {expired} expired and dead-lettered, {sent_again} sent again by key; {given_up} left to a person"
         )?;
-        write!(f, "; {}", self.clients)
+        let situations = SITUATIONS.map(|(it, _, name)| format!("{} {name}", self.situations.0[it as usize]));
+        write!(f, "; {}; {}", self.clients, situations.join(", "))
     }
 }

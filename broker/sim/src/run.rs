@@ -6,7 +6,8 @@ use std::time::Duration;
 use understudy_node::{Door, NodeStatus, RoleStatus};
 use understudy_record::Member;
 
-use crate::report::Counts;
+use crate::report::{Counts, Situation};
+use crate::scenario::Scenario;
 use crate::world::World;
 
 /// Service must be back, with every replica in the set, so long after the last fault.
@@ -34,9 +35,14 @@ pub struct Outcome {
     pub failure: Option<Failure>,
 }
 
-/// Runs one seed. `tells`: with the story.
+/// Runs the standard scenario of one seed. `tells`: with the story.
 pub fn run_seed(seed: u64, tells: bool) -> Outcome {
-    let mut world = World::new(seed, tells);
+    run_scenario(Scenario::Standard, seed, tells)
+}
+
+/// Runs one scenario of one seed. `tells`: with the story.
+pub fn run_scenario(scenario: Scenario, seed: u64, tells: bool) -> Outcome {
+    let mut world = World::new(scenario, seed, tells);
     let outcome = catch_unwind(AssertUnwindSafe(|| run(&mut world)));
     let reason = match outcome {
         Ok(Ok(())) => None,
@@ -69,13 +75,14 @@ fn run(world: &mut World) -> Result<(), String> {
     }
     world.calm_down();
     let returned = run_until(world, RETURNS_WITHIN, "service has not returned", |world| {
-        is_whole(world) && world.publishers_are_served()
+        is_whole(world) && world.publishers_are_served() && world.is_upgraded()
     });
     if returned.is_err() && no_member_is_left(world) {
         world.counts.given_up += 1;
         return Ok(());
     }
     returned?;
+    world.note_if_mixed(Situation::PartialUpgrade);
     world.stop_clients();
     let closed_at = world.schedule.now + CLOSES_WITHIN;
     run_until(world, SETTLES_WITHIN, "backups do not get what the primary has", |world| {
@@ -143,7 +150,8 @@ fn brief(status: Option<NodeStatus>) -> String {
         }
         other => format!("{other:?}"),
     };
-    format!("{} epoch {} last {last} committed {committed}: {role} {failure:?}", status.me, status.epoch)
+    let (me, epoch, version) = (status.me, status.epoch, status.cluster_version);
+    format!("{me} version {version} epoch {epoch} last {last} committed {committed}: {role} {failure:?}")
 }
 
 /// One serves, and everybody is in its set.
@@ -186,6 +194,25 @@ fn compare_states(world: &World) -> Result<(), String> {
         Some(place) => {
             let different = texts[place].lines().zip(texts[place + 1].lines()).find(|(one, other)| one != other);
             Err(format!("replicas {place} and {} differ at the same record: {different:?}", place + 1))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_seed_replays_in_every_scenario() {
+        let trace = |scenario, seed| {
+            let outcome = run_scenario(scenario, seed, false);
+            assert!(outcome.failure.is_none(), "{scenario}: {:?}", outcome.failure);
+            outcome.trace
+        };
+        for &scenario in Scenario::of(0) {
+            let first = trace(scenario, 7);
+            assert_eq!(first, trace(scenario, 7), "{scenario}");
+            assert_ne!(first, trace(scenario, 8), "{scenario}");
         }
     }
 }

@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use rand::Rng;
 use tokio::sync::mpsc::error::TryRecvError;
 use understudy_node::{BacklogReply, BacklogRequest, Event, FollowerEvent, Target, ToPrimary, UpstreamEvent};
 use understudy_record::Index;
 use understudy_replication::{Backlog, PrimaryMessage, Resume, StreamId};
 
 use crate::network::{Fetch, Link, Place};
+use crate::report::Situation;
 use crate::world::{ForProcess, Happening, World};
 
 /// A connection that cannot be made is given up.
@@ -16,6 +18,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(1000);
 impl World {
     pub(crate) fn dial(&mut self, place: Place, number: u64, target: &Target) {
         let Some(to) = self.place_of(&target.name) else { return };
+        let to = self.route(place.machine, to);
         let (now, delay, id) = (self.schedule.now, self.delay(), self.network.number());
         self.network.links.insert(
             id,
@@ -85,11 +88,17 @@ impl World {
         self.forget_link(id);
     }
 
-    /// Something between the two ends it; both hear of it.
-    pub(crate) fn break_link(&mut self, id: u64) {
+    /// Something between the two ends it; both hear of it, one of them late if `is_one_sided`.
+    pub(crate) fn break_link(&mut self, id: u64, is_one_sided: bool) {
         let Some(link) = self.network.links.get(&id) else { return };
-        for place in std::iter::once(link.follower).chain(link.primary) {
-            self.schedule.after(Duration::ZERO, Happening::To(place, ForProcess::LinkEnded(id)));
+        let ends = std::iter::once(link.follower).chain(link.primary);
+        let mut delays = [Duration::ZERO; 2];
+        if is_one_sided && link.follower_open && link.primary_open {
+            self.counts.situations.note(Situation::HalfOpen);
+            delays[self.rng.random_range(0..2)] = self.span(10..1500);
+        }
+        for (place, delay) in ends.zip(delays) {
+            self.schedule.after(delay, Happening::To(place, ForProcess::LinkEnded(id)));
         }
     }
 
@@ -221,8 +230,15 @@ impl World {
         let Some(link) = self.network.links.get(&id).filter(|link| link.follower_open) else { return Ok(()) };
         let number = link.number;
         match &message {
-            PrimaryMessage::Base(_) => self.counts.catch_ups += 1,
+            PrimaryMessage::Base(_) => {
+                self.counts.catch_ups += 1;
+                self.disturb_snapshot(id);
+            }
+            PrimaryMessage::Waiting(_) => self.counts.situations.note(Situation::SnapshotQueued),
             PrimaryMessage::Welcome(welcome) => {
+                if matches!(welcome.resume, Resume::SameBase(_)) {
+                    self.counts.situations.note(Situation::SnapshotResumed);
+                }
                 self.counts.resumes += u64::from(matches!(welcome.resume, Resume::After(_)));
                 self.replaced_volume_welcomed(place.machine)?;
             }

@@ -73,14 +73,16 @@ impl World {
             Act::Order(order) => {
                 let Some(process) = self.process_at(place) else { return Ok(()) };
                 let identity = process.identity.clone();
-                if let Order::Truncate(_) = &order {
-                    self.counts.tails_cut += 1;
-                }
                 if let Order::Append(Writer::Primary(epoch), frames) = &order {
                     self.check_records(place, *epoch, frames)?;
                 }
                 self.volumes.check_order(place.machine, &order)?;
+                self.versions.check_order(place.machine, &order)?;
                 self.witness.ordered(place.machine, &identity, &order)?;
+                if let Order::Truncate(_) = &order {
+                    self.counts.tails_cut += 1;
+                    self.recheck_members("a truncation")?;
+                }
                 let Some(process) = self.process_at(place) else { return Ok(()) };
                 process.orders.push_back(order);
                 if process.batch_since.is_none() {

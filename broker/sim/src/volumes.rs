@@ -14,6 +14,7 @@ use understudy_record::{Index, Position};
 use crate::elector::{Sight, report, view};
 use crate::network::Place;
 use crate::run::is_whole;
+use crate::scenario::Scenario;
 use crate::world::{Asker, Happening, World};
 
 const STEP: Duration = Duration::from_millis(50);
@@ -237,9 +238,8 @@ impl World {
         tracker.observe(now, self.api.seen());
         let mut sights = BTreeMap::new();
         for machine in &self.machines {
-            let Some(said) = machine.process.as_ref().and_then(|it| report(&it.shared.status.borrow(), now)) else {
-                return;
-            };
+            let Some(process) = &machine.process else { return };
+            let Some(said) = report(&process.shared.status.borrow(), machine.build, now) else { return };
             let mut sight = Sight::default();
             sight.hear(now, Some(said));
             sights.insert(machine.name.clone(), sight);
@@ -257,7 +257,7 @@ impl World {
 
 /// Runs another cluster for a while and copies a volume that holds records.
 fn foreign_volume(seed: u64) -> Result<Option<SimStorage>, String> {
-    let mut other = World::new(seed, false);
+    let mut other = World::new(Scenario::Standard, seed, false);
     other.plan.volume = None;
     while other.schedule.now < FOREIGN_FOR {
         other.step().map_err(|why| format!("in the other cluster: {why}"))?;

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use rand::Rng;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
 use understudy_election::Stored;
 use understudy_node::{
     BacklogReply, ChunkToSend, ClientEvent, Event, FollowerEvent, LeaseEvent, ToPrimary, UpstreamEvent, read_log,
     read_messages, read_part,
 };
+use understudy_record::version::VersionRange;
 use understudy_record::{Epoch, Index, ReplicaName, StoreId};
 use understudy_replication::{Backlog, LeaseAnswer, LeaseRequest, PrimaryMessage, StreamId};
 
@@ -23,9 +24,12 @@ use crate::ledger::Ledger;
 use crate::machine::{Machine, Process};
 use crate::network::{Link, Network, Place};
 use crate::plan::Plan;
-use crate::report::Counts;
+use crate::report::{Counts, Situation};
+use crate::scenario::Scenario;
 use crate::schedule::Schedule;
 use crate::transactions::Transactions;
+use crate::upgrade::{PREVIOUS_BUILD, Upgrade};
+use crate::versions::Versions;
 use crate::volumes::Volumes;
 use crate::witness::{Standing, Witness};
 
@@ -85,6 +89,7 @@ pub(crate) enum Happening {
     Absence(Absence),
     Hung(Hung),
     Volume,
+    Upgrade(Upgrade),
     OperatorLooks,
     Request(Asker, LeaseRequest, bool),
     Answer(Asker, LeaseRequest, LeaseAnswer),
@@ -106,6 +111,7 @@ pub(crate) struct World {
     /// The primary that is taking its turn dies after sending this record: see `torn_send`.
     pub(crate) last_to_send: Option<Index>,
     pub(crate) witness: Witness,
+    pub(crate) versions: Versions,
     pub(crate) volumes: Volumes,
     pub(crate) counts: Counts,
     pub(crate) is_calm: bool,
@@ -119,10 +125,11 @@ pub(crate) struct World {
 }
 
 impl World {
-    pub(crate) fn new(seed: u64, tells: bool) -> Self {
-        let mut rng = StdRng::seed_from_u64(seed);
-        let plan = Plan::of(&mut rng);
-        let machines = (0..plan.replicas).map(|place| Machine::new(&format!("orders-{place}"))).collect();
+    pub(crate) fn new(scenario: Scenario, seed: u64, tells: bool) -> Self {
+        let mut rng = scenario.generator(seed);
+        let plan = Plan::of(scenario, &mut rng);
+        let build = if plan.upgrade.is_some() { PREVIOUS_BUILD } else { VersionRange::OWN };
+        let machines = (0..plan.replicas).map(|place| Machine::new(&format!("orders-{place}"), build)).collect();
         let mut world = Self {
             rng,
             schedule: Schedule::new(),
@@ -136,6 +143,7 @@ impl World {
             bounds: Bounds::default(),
             last_to_send: None,
             witness: Witness::default(),
+            versions: Versions::default(),
             volumes: Volumes::default(),
             counts: Counts { seeds: 1, ..Counts::default() },
             is_calm: false,
@@ -174,6 +182,9 @@ impl World {
         if self.plan.volume.is_some() {
             self.schedule.after(Duration::from_millis(1000), Happening::Volume);
         }
+        if let Some(upgrade) = self.plan.upgrade {
+            self.schedule.after(Duration::from_millis(1000), Happening::Upgrade(upgrade));
+        }
     }
 
     /// Takes the next step.
@@ -202,6 +213,10 @@ impl World {
             }
             Happening::Hung(step) => self.hung(step),
             Happening::Volume => self.volume_step(),
+            Happening::Upgrade(upgrade) => {
+                self.upgrade_step(upgrade);
+                Ok(())
+            }
             Happening::OperatorLooks => {
                 self.operator_looks();
                 Ok(())
@@ -244,6 +259,7 @@ impl World {
             | Happening::FaultEnds(_)
             | Happening::Absence(_)
             | Happening::Hung(_)
+            | Happening::Upgrade(_)
             | Happening::Volume => 3 << 48,
             Happening::OperatorLooks | Happening::OperatorSees(_) => 4 << 48,
             Happening::Request(..) | Happening::Answer(..) => 5 << 48,
@@ -258,6 +274,7 @@ impl World {
                 | Happening::Absence(_)
                 | Happening::Hung(_)
                 | Happening::Volume
+                | Happening::Upgrade(_)
                 | Happening::Client(..)
                 | Happening::To(_, ForProcess::Client(_) | ForProcess::Checkpoint) => return,
                 Happening::To(place, ForProcess::Message(link, PrimaryMessage::Records(records))) => {
@@ -344,7 +361,11 @@ impl World {
         let fresh = StoreId(u128::from(self.made) << 64 | u128::from(self.seed));
         let machine = &mut self.machines[place];
         let found = match machine.start(now, key, fresh, self.seed, &self.plan) {
-            Ok(found) => found,
+            Ok(Some(found)) => found,
+            Ok(None) => {
+                self.counts.situations.note(Situation::StoreRefused);
+                return Ok(()); // until it gets another build
+            }
             Err(_) if machine.disk.is_dead() => {
                 self.lose_power(place, POWER_IS_BACK); // while it read its log
                 return Ok(());
@@ -359,6 +380,8 @@ impl World {
         };
         self.tell(|_| format!("machine {place} starts process {key}: log {}..{}", found.first, found.last));
         self.witness.found(place, &found.frames, found.last);
+        self.versions.note_start(place, self.machines[place].build, found.version);
+        self.recheck_members("a restart")?;
         let place = Place { machine: place, process: key };
         self.schedule.after(TICK, Happening::To(place, ForProcess::Tick));
         self.schedule.after(BACKUP_LOOKS, Happening::To(place, ForProcess::Look));

@@ -11,6 +11,7 @@ use super::topology::{expiring, keyed, persistent, replace_queue};
 use super::{Action, SessionKey};
 use crate::bodies::Label;
 use crate::ledger::{FANOUT, MessageId, ONCE, ONCE_EXCHANGE, PILE, REFUSING, RING, TIMED, WORK};
+use crate::report::Situation;
 use crate::world::World;
 
 /// A publisher with this many unconfirmed messages waits.
@@ -145,6 +146,7 @@ impl World {
             session.unconfirmed.remove(&tag);
             let settled = session.marks.remove(&tag).unwrap_or_default();
             self.ledger.confirm(message);
+            self.note_if_mixed(Situation::MixedConfirm);
             settled.into_iter().for_each(|message| self.ledger.settle(message, queue));
         }
     }

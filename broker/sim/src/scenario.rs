@@ -1,0 +1,37 @@
+//! The kinds of run. Each draws from its own generator, so adding one does not change what a seed does in another.
+
+use std::fmt;
+
+use clap::ValueEnum;
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+
+/// One seed in so many also runs each of the additional scenarios.
+const ADDITIONAL_EVERY: u64 = 8;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Scenario {
+    /// Faults of processes, disks, the network and the API server.
+    Standard,
+    /// Elections of arbitrary members of the in-sync set, and connections that reach the wrong primary.
+    Elections,
+    /// Replicas change between the previous build and the current one.
+    Upgrade,
+}
+
+impl Scenario {
+    /// The scenarios that `seed` runs by default.
+    pub fn of(seed: u64) -> &'static [Self] {
+        if seed.is_multiple_of(ADDITIONAL_EVERY) { Self::value_variants() } else { &[Self::Standard] }
+    }
+
+    pub(crate) fn generator(self, seed: u64) -> StdRng {
+        StdRng::seed_from_u64(seed ^ (self as u64) << 56)
+    }
+}
+
+impl fmt::Display for Scenario {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&format!("{self:?}").to_lowercase())
+    }
+}
