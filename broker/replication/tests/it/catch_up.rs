@@ -13,7 +13,7 @@ use understudy_record::version::{ClusterVersion, VersionRange};
 use understudy_record::*;
 use understudy_replication::*;
 
-use crate::store::{Order, Report, Store, Writer};
+use crate::store::{Order, Report, Store};
 
 const EPOCH: Epoch = Epoch(1);
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -141,7 +141,7 @@ impl World {
             syncs: Vec::new(),
             backup: backup(Duration::ZERO),
             copy: Core::new(seed),
-            store: Store::new(2),
+            store: Store::default(),
             orders: VecDeque::new(),
             link: None,
             links: 0,
@@ -310,14 +310,11 @@ impl World {
         assert_eq!(outcome, Ok(()));
         for output in out {
             match output {
-                BackupOutput::PersistEpoch(epoch) => self.orders.push_back(Order::PersistEpoch(epoch)),
                 BackupOutput::PersistLogId(_) => unreachable!("these logs have no ID"),
-                BackupOutput::PersistVersion(_) => {} // nothing here is of a later one
+                BackupOutput::PersistEpoch(_) | BackupOutput::PersistVersion(_) => {} // neither changes here
                 BackupOutput::Truncate(after) => self.orders.push_back(Order::Truncate(after)),
-                BackupOutput::Append(session, frames) => {
-                    self.orders.push_back(Order::Append(Writer::Backup(session), frames));
-                }
-                BackupOutput::Barrier(session) => self.orders.push_back(Order::Barrier(Writer::Backup(session))),
+                BackupOutput::Append(session, frames) => self.orders.push_back(Order::Append(session, frames)),
+                BackupOutput::Barrier(session) => self.orders.push_back(Order::Barrier(session)),
                 BackupOutput::BeginBase => {
                     self.copy = Core::new(0);
                     self.store.crash();
@@ -373,9 +370,8 @@ impl World {
         for report in self.store.carry_out(orders.into_iter()) {
             self.backup(|backup, out| {
                 match report {
-                    Report::Durable(Writer::Backup(session), index) => backup.handle_durable(session, index, out),
+                    Report::Durable(session, index) => backup.handle_durable(session, index, out),
                     Report::BaseCompleted(session) => backup.handle_base_completed(session, out),
-                    Report::Durable(writer, _) => panic!("{writer:?}"),
                 }
                 Ok(())
             });

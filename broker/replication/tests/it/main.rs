@@ -1,7 +1,6 @@
-//! Replication under a hostile world: real primaries, backups and keepers of the Lease; simulated journals, streams and
-//! Lease store that crash, break, delay and lose answers. A seed replays a run: `SEED=17 cargo test -p understudy-replication`.
+//! Tests of `Primary`, `Backup` and `LeaseKeeper`, driven step by step. Whole clusters run in `broker/sim`.
 
-#![allow(clippy::unwrap_used, reason = "the simulation makes the frames it reads")]
+#![allow(clippy::unwrap_used, reason = "the tests make the frames that they read")]
 
 mod batches;
 mod catch_up;
@@ -10,11 +9,8 @@ mod durable;
 mod forced;
 mod in_sync;
 mod mended;
-mod node;
 mod pair;
-mod scenarios;
 mod slow;
 mod store;
 mod turns;
 mod versions;
-mod world;

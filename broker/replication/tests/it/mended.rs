@@ -1,13 +1,16 @@
 //! Interleavings that once lost something or stood still, each as one short story.
 
 use bytes::BytesMut;
-use understudy_election::Lease;
+use understudy_election::{Incarnation, Lease, Version};
 use understudy_record::version::{ClusterVersion, VersionRange};
 use understudy_record::*;
 use understudy_replication::*;
 
 use crate::pair::{ack, at, frame, hello, id, pair, set};
-use crate::world::version;
+
+fn version(number: u64) -> Version {
+    Version::new(Incarnation::new("1"), number.to_string())
+}
 
 fn backup_config(replicated_only: bool) -> BackupConfig {
     BackupConfig { me: id(2, 2), replicated_only, backup_timeout: at(2000), knows: VersionRange::OWN }
