@@ -200,7 +200,7 @@ def a_frame_above_frame_max(b):
     size = b.either(5000, 9000)
     channel.connection.send_frame(HEADER, channel.number, encode_header(size, {}))
     channel.connection.send_frame(BODY, channel.number, b"x" * size)
-    with b.fatal(501, b.either("FRAME_ERROR - a frame with 5000 octets of payload on channel 1, 4096 are negotiated", "FRAME_ERROR - type 3, …")):
+    with b.fatal(501, b.either("FRAME_ERROR - frame payload of 5000 octets on channel 1 exceeds the negotiated maximum of 4096", "FRAME_ERROR - type 3, …")):
         channel.connection.await_closed()
 
 

@@ -13,8 +13,8 @@ use kube::core::NamespaceResourceScope;
 use kube::{Client, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 use serde_json::json;
-use understudy_bench::Target;
 use understudy_crds::{BrokerCluster, BrokerClusterStatus, ConditionStatus, LastSwitchover};
+use understudy_loadgen::Target;
 use understudy_record::{Identity, Member};
 
 use crate::space::Space;

@@ -27,7 +27,7 @@ use crate::operator::{DEPLOYMENT, NAMESPACE};
 /// The operator's executable; `e2e/run` sets it.
 const PROGRAM_VARIABLE: &str = "UNDERSTUDY_OPERATOR";
 /// What the operator says, and exits with, after its last write.
-const LAST_WORD: &str = "the last write of this process";
+const LAST_WORD: &str = "reached the --stop-after-writes limit";
 const EXIT_STATUS: i32 = 86;
 /// To hand the operators' Lease back.
 const LEAVES_WITHIN: Duration = Duration::from_secs(10);

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use understudy_bench::{
+use understudy_loadgen::{
     Account, Consumer, ConsumerPlan, Ledger, Publisher, PublisherPlan, PublisherReport, QueuePlan, Target,
 };
 

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
 use k8s_openapi::jiff;
-use understudy_bench::Account;
 use understudy_crds::{BrokerClusterStatus, Timestamp};
+use understudy_loadgen::Account;
 
 /// Where rows are appended; `e2e/run` prints them at the end.
 const FILE_VARIABLE: &str = "UNDERSTUDY_E2E_REPORT";

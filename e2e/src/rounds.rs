@@ -6,8 +6,8 @@ use std::io::Write as _;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use understudy_bench::Account;
 use understudy_crds::{BrokerClusterStatus, FailoverRecord};
+use understudy_loadgen::Account;
 
 use crate::report::Goal;
 

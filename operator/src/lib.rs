@@ -33,11 +33,6 @@ pub mod failover {
     pub use crate::supervisor::Supervisors as Failovers;
 }
 
-#[cfg(test)]
-#[path = "../tests/it/fake/mod.rs"]
-#[allow(dead_code, reason = "other tests need the rest of it")]
-mod fake;
-
 use anyhow::Context as _;
 
 /// Runs until the process is told to end.

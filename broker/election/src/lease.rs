@@ -242,7 +242,8 @@ impl Lease {
         }
         let stays = |member: &&Member| member.is(candidate) || reachable.iter().any(|identity| member.is(identity));
         let in_sync = self.in_sync.iter().filter(stays).cloned().collect();
-        let elected = Self::held_by(candidate, self.next_epoch()?, in_sync, self.duration, self.cluster_version)?;
+        let version = if is_broken(Variant::LowerVersion) { ClusterVersion::FIRST } else { self.cluster_version };
+        let elected = Self::held_by(candidate, self.next_epoch()?, in_sync, self.duration, version)?;
         Ok(elected.with_continuity(self.continuity()))
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use understudy_core::{Load, PartLoad};
 use understudy_journal::Flaw;
+use understudy_record::version::VersionRange;
 use understudy_record::{Epoch, Index, ProcessId, ReplicaName};
 use understudy_replication::{LeaseRequest, StreamId};
 
@@ -81,5 +82,10 @@ pub trait Surroundings: Send {
     /// [`NodeConfig::seed`](crate::NodeConfig), which lets a simulation replay them.
     fn entropy(&mut self) -> [u8; 32] {
         [0; 32]
+    }
+
+    /// The cluster versions that this build supports. A simulation narrows the range to stand in for an older build.
+    fn supported_versions(&self) -> VersionRange {
+        VersionRange::OWN
     }
 }

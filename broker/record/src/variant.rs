@@ -66,10 +66,20 @@ pub enum Variant {
     RejoinAfterStop,
     /// In a catch-up request for several queues, a queue is reported as done without its oldest message.
     FinishBatchEarly,
+    /// A backup completes a snapshot before its log has the records whose effects the snapshot shows.
+    CompleteSnapshotEarly,
+    /// The primary raises the cluster version although a replica's build does not support it.
+    RaiseVersionEarly,
+    /// An election resets the cluster version in the Lease.
+    LowerVersion,
+    /// A backup does not store a raised cluster version.
+    ForgetVersion,
+    /// A build takes part in a cluster whose version it does not support.
+    AcceptUnknownVersion,
 }
 
 impl Variant {
-    pub const ALL: [Self; 31] = [
+    pub const ALL: [Self; 36] = [
         Self::ElectOutsider,
         Self::AcknowledgeAtOnce,
         Self::UnknownIsRefused,
@@ -101,6 +111,11 @@ impl Variant {
         Self::EvictWithoutLease,
         Self::RejoinAfterStop,
         Self::FinishBatchEarly,
+        Self::CompleteSnapshotEarly,
+        Self::RaiseVersionEarly,
+        Self::LowerVersion,
+        Self::ForgetVersion,
+        Self::AcceptUnknownVersion,
     ];
 }
 

@@ -19,6 +19,7 @@
 
 use std::fmt;
 
+use crate::variant::{Variant, is_broken};
 use crate::{BasePiece, Record};
 
 /// What every replica of a cluster knows. Only grows. Where nothing says it (a Lease, a hello, a store of before there were
@@ -71,7 +72,8 @@ impl VersionRange {
     /// # Errors
     /// If a build that knows these has no place in a cluster of that version.
     pub fn check(self, cluster: ClusterVersion) -> Result<(), UnknownVersion> {
-        if self.contains(cluster) { Ok(()) } else { Err(UnknownVersion { knows: self, cluster }) }
+        let is_known = self.contains(cluster) || is_broken(Variant::AcceptUnknownVersion);
+        if is_known { Ok(()) } else { Err(UnknownVersion { knows: self, cluster }) }
     }
 
     /// The newest version that all of them know; `None` if there is none, or they are none.

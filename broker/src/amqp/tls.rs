@@ -272,7 +272,7 @@ impl Acceptor {
 
 #[cfg(test)]
 mod tests {
-    use rcgen::{CertificateParams, KeyPair};
+    use understudy_testkit::Authority;
 
     use super::*;
     use crate::config::LoginFrom;
@@ -293,10 +293,9 @@ mod tests {
 
         /// Another certificate with its key.
         fn renew(&self) {
-            let key = KeyPair::generate().unwrap();
-            let certificate = CertificateParams::new(["localhost".to_owned()]).unwrap().self_signed(&key).unwrap();
-            self.write("tls.crt", &certificate.pem());
-            self.write("tls.key", &key.serialize_pem());
+            let pair = Authority::new().issue("broker", 30);
+            self.write("tls.crt", &pair.certificate);
+            self.write("tls.key", &pair.key);
         }
 
         fn settings(&self) -> ClientTls {

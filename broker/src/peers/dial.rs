@@ -185,11 +185,7 @@ mod tests {
     #[tokio::test]
     async fn an_address_is_dialled_and_retried_while_dns_is_silent() {
         let directory = tempfile::tempdir().unwrap();
-        let rcgen::CertifiedKey { cert, signing_key } =
-            rcgen::generate_simple_self_signed(["localhost".into()]).unwrap();
-        for (file, pem) in [("ca.crt", cert.pem()), ("tls.crt", cert.pem()), ("tls.key", signing_key.serialize_pem())] {
-            std::fs::write(directory.path().join(file), pem).unwrap();
-        }
+        understudy_testkit::write_certificates(directory.path());
         let (name, book) = (ReplicaName::new("orders-1"), AddressBook::new(ReplicaName::new("orders-0"), None));
         let dialer = Dialer::new("orders".into(), String::new(), Tls::read(directory.path()).unwrap(), book.clone());
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();

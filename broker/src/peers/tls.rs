@@ -252,35 +252,9 @@ pub(crate) fn server_builder() -> tonic::transport::Server {
 
 #[cfg(test)]
 mod tests {
-    use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
+    use understudy_testkit::Authority;
 
     use super::*;
-
-    struct Authority {
-        params: CertificateParams,
-        key: KeyPair,
-    }
-
-    impl Authority {
-        fn new() -> Self {
-            let mut params = CertificateParams::default();
-            params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-            Self { params, key: KeyPair::generate().unwrap() }
-        }
-
-        fn pem(&self) -> String {
-            self.params.self_signed(&self.key).unwrap().pem()
-        }
-
-        fn issue(&self, into: &Path, trusted: &str) {
-            let key = KeyPair::generate().unwrap();
-            let params = CertificateParams::new(["localhost".to_owned()]).unwrap();
-            let certificate = params.signed_by(&key, &Issuer::from_params(&self.params, &self.key)).unwrap();
-            std::fs::write(into.join("ca.crt"), trusted).unwrap();
-            std::fs::write(into.join("tls.crt"), certificate.pem()).unwrap();
-            std::fs::write(into.join("tls.key"), key.serialize_pem()).unwrap();
-        }
-    }
 
     async fn is_let_in(client: &Tls, server: &Tls) -> bool {
         use tokio_stream::StreamExt;
@@ -299,24 +273,24 @@ mod tests {
     async fn a_new_authority_is_taken_up_as_it_comes() {
         let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
         let (old, new) = (Authority::new(), Authority::new());
-        dirs.iter().for_each(|dir| old.issue(dir.path(), &old.pem()));
+        dirs.iter().for_each(|dir| old.write_files(dir.path(), &old.certificate));
         let [a, b] = dirs.each_ref().map(|dir| Tls::read(dir.path()).unwrap());
         assert!(is_let_in(&a, &b).await);
 
         // One has what comes next already, the other not yet.
-        let both = format!("{}{}", old.pem(), new.pem());
-        old.issue(dirs[0].path(), &both);
+        let both = format!("{}{}", old.certificate, new.certificate);
+        old.write_files(dirs[0].path(), &both);
         assert!(a.look(|| {}).unwrap() && !b.look(|| {}).unwrap());
         assert!(is_let_in(&a, &b).await && is_let_in(&b, &a).await);
-        old.issue(dirs[1].path(), &both);
+        old.write_files(dirs[1].path(), &both);
         assert!(b.look(|| {}).unwrap());
-        new.issue(dirs[0].path(), &both);
+        new.write_files(dirs[0].path(), &both);
         assert!(a.look(|| {}).unwrap());
         assert!(is_let_in(&a, &b).await && is_let_in(&b, &a).await);
-        new.issue(dirs[1].path(), &new.pem());
+        new.write_files(dirs[1].path(), &new.certificate);
         assert!(b.look(|| {}).unwrap());
         assert!(is_let_in(&a, &b).await && is_let_in(&b, &a).await);
-        old.issue(dirs[0].path(), &old.pem());
+        old.write_files(dirs[0].path(), &old.certificate);
         assert!(a.look(|| {}).unwrap());
         assert!(!is_let_in(&a, &b).await && !is_let_in(&b, &a).await);
     }
@@ -325,16 +299,16 @@ mod tests {
     fn what_makes_no_sense_changes_nothing() {
         let dir = tempfile::tempdir().unwrap();
         let authority = Authority::new();
-        authority.issue(dir.path(), &authority.pem());
+        authority.write_files(dir.path(), &authority.certificate);
         let tls = Tls::read(dir.path()).unwrap();
         let before = tls.current.borrow().clone();
         std::fs::write(dir.path().join("tls.key"), "no key").unwrap();
         assert!(tls.look(|| {}).unwrap_err().to_string().contains("tls.key contains no private key"));
         assert!(Arc::ptr_eq(&before, &tls.current.borrow()));
         // Written in two steps: the second is waited for.
-        authority.issue(dir.path(), &authority.pem());
+        authority.write_files(dir.path(), &authority.certificate);
         let path = dir.path().to_owned();
-        assert!(!tls.look(|| authority.issue(&path, &authority.pem())).unwrap());
+        assert!(!tls.look(|| authority.write_files(&path, &authority.certificate)).unwrap());
         assert!(tls.look(|| {}).unwrap());
     }
 }

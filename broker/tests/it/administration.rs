@@ -165,7 +165,7 @@ fn all_of_it_survives_the_primary_a_catch_up_and_a_restart_of_all() {
     std::fs::remove_dir_all(&cluster.brokers[backup].settings.data).unwrap();
     cluster.brokers[backup].restart();
     cluster.await_all_in_sync();
-    let bases = "a follower catches up from a sync point";
+    let bases = "sending a snapshot to a backup";
     assert!(cluster.brokers[primary].log().contains(bases), "it was sent the log");
     cluster.brokers[other].kill();
     cluster.await_set(&[primary, backup]);
@@ -257,7 +257,7 @@ fn policies_hold_at_once_and_survive_the_primary() {
     let bound = ["policy", "set", "bound", "^(?!amq\\.)", r#"{"max-length": 2}"#, "--operator"];
     let said = cluster.understudy(&bound).unwrap();
     assert_eq!(said, "operator policy 'bound' in virtual host '/' is set\n");
-    assert!(cluster.understudy(&bound).unwrap().contains("was so already"));
+    assert!(cluster.understudy(&bound).unwrap().contains("is unchanged"));
     let length = |client: &mut Client, queue: &str| client.declare(queue).unwrap().message_count;
     await_true("both queues are as short as they may be", || {
         (length(&mut client, "a"), length(&mut client, "b")) == (2, 2)

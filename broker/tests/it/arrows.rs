@@ -62,6 +62,8 @@ const ARROWS: &[(&str, &[&str], bool)] = &[
         false,
     ),
     ("understudy-crds", &[], false),
+    // No crate lists it, so it can only be a dev-dependency.
+    ("understudy-testkit", &[], false),
     (
         "understudy-operator",
         &[
@@ -78,19 +80,24 @@ const ARROWS: &[(&str, &[&str], bool)] = &[
     (
         "understudy",
         &[
-            "understudy-bench",
             "understudy-crds",
             "understudy-definitions",
             "understudy-election",
             "understudy-lease",
+            "understudy-loadgen",
             "understudy-proto",
             "understudy-record",
             "understudy-text",
         ],
         false,
     ),
-    ("understudy-bench", &["understudy-journal", "understudy-protocol", "understudy-record", "understudy-text"], false),
-    ("understudy-e2e", &["understudy-bench", "understudy-crds", "understudy-proto", "understudy-record"], false),
+    ("understudy-loadgen", &["understudy-protocol", "understudy-record", "understudy-text"], false),
+    (
+        "understudy-bench",
+        &["understudy-journal", "understudy-loadgen", "understudy-protocol", "understudy-record"],
+        false,
+    ),
+    ("understudy-e2e", &["understudy-crds", "understudy-loadgen", "understudy-proto", "understudy-record"], false),
 ];
 
 /// What a pure crate must not know.

@@ -167,7 +167,7 @@ fn a_catch_up_that_was_interrupted_goes_on_where_it_was() {
         cluster.brokers[backup].metric("catch_up_messages_done").is_some_and(|n| n > 0)
     });
     cluster.brokers[backup].freeze();
-    cluster.brokers[primary].await_log("closing a follower's stream: no response for");
+    cluster.brokers[primary].await_log("closing a backup's stream: no response for");
 
     // Meanwhile: what was fetched is consumed, what was not is purged, a queue goes and another comes.
     let mut client = cluster.client();
@@ -182,7 +182,7 @@ fn a_catch_up_that_was_interrupted_goes_on_where_it_was() {
     cluster.await_all_in_sync();
     let log = cluster.brokers[backup].log();
     assert!(log.contains("resume=SameBase"), "it started over:\n{log}");
-    let bases = cluster.brokers[primary].log().matches("a follower catches up from a sync point").count();
+    let bases = cluster.brokers[primary].log().matches("sending a snapshot to a backup").count();
     assert_eq!(bases, 1, "it was given another base:\n{log}");
 
     cluster.brokers[other].kill();

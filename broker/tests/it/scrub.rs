@@ -120,7 +120,7 @@ fn a_log_that_leads_elsewhere_is_found_when_it_is_read() {
     forge(&last_acknowledgement(&cluster.brokers[forged].settings.data));
     cluster.brokers[forged].restart();
 
-    cluster.brokers[forged].await_log("so everything is fetched anew: as of record ");
+    cluster.brokers[forged].await_log("so a full resync follows: as of record ");
     cluster.await_all_in_sync();
     let broker = &cluster.brokers[forged];
     assert!(broker.log().contains("in queue \"work\", the primary has 18 messages from 0 on in queue "));
@@ -142,14 +142,14 @@ fn a_state_that_differs_is_served_only_when_told() {
     broker.kill();
     forge(&last_acknowledgement(&broker.settings.data));
     broker.restart();
-    broker.await_log("so everything is fetched anew: as of record ");
+    broker.await_log("so a full resync follows: as of record ");
     broker.await_log("solo-0 has a damaged or incomplete store");
     assert!(!broker.is_ready());
 
     broker.settings.extra.push("--accept-differences".into());
     broker.restart();
     broker.await_ready();
-    assert!(broker.log().contains("accepted as told: as of record "));
+    assert!(broker.log().contains("--accept-differences is set: as of record "));
     let mut client = Client::guest(broker.amqp());
     let first = client.get("work", true).unwrap();
     assert_eq!(*first.body.to_contiguous(), 0_u64.to_be_bytes(), "the log says that message 1 was taken");
@@ -181,15 +181,15 @@ fn a_backup_whose_state_differs_leaves_the_set_and_comes_back_whole() {
     let status = cluster.brokers[forged].await_end();
     let log = cluster.brokers[forged].log();
     assert!(!status.success(), "{log}");
-    assert!(log.contains("leaving, to fetch everything anew"), "{log}");
+    assert!(log.contains("stopping for a full resync"), "{log}");
     cluster.await_set(&[primary, other]);
     client.publish_confirmed("elsewhere", Vec::new()).unwrap(); // nobody waits for the one that left
-    cluster.brokers[primary].await_log("fetches everything anew: the state is not what the primary has: as of record ");
+    cluster.brokers[primary].await_log("full resync: the state has diverged from the primary's: as of record ");
 
     cluster.brokers[forged].restart();
     cluster.await_all_in_sync();
     let broker = &cluster.brokers[forged];
-    assert!(broker.log().contains("found to differ from the primary's at record "), "{}", broker.log());
+    assert!(broker.log().contains("found a divergence at record "), "{}", broker.log());
     assert_eq!(broker.metric("inconsistencies_total"), Some(1));
     assert_eq!(disagreements(&cluster, forged), Some(1));
     drop(client);

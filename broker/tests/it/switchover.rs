@@ -172,13 +172,13 @@ fn a_backup_that_is_elected_on_its_way_out_takes_the_role_and_hands_it_over() {
 
     cluster.brokers[primary].freeze();
     cluster.brokers[leaving].terminate();
-    cluster.brokers[leaving].await_log("leaving: the primary has been told");
+    cluster.brokers[leaving].await_log("asked the primary to remove this backup");
     cluster.brokers[primary].kill();
     cluster.brokers[leaving].await_log("primary epoch=2");
     cluster.brokers[other].restart();
     assert!(cluster.brokers[leaving].await_end().success());
     let log = cluster.brokers[leaving].log();
-    assert!(log.contains("primary no longer") && !log.contains("nobody took over"), "{log}");
+    assert!(log.contains("demoted: ") && !log.contains("graceful stop timed out"), "{log}");
     assert_eq!(cluster.await_other_primary(leaving), other);
     assert_eq!(drain_numbers(&mut cluster.client(), "work"), [1].into());
 }

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use clap::Parser;
 use tokio::sync::mpsc;
-use understudy_bench::{Consumer, ConsumerPlan, Ledger, Publisher, PublisherPlan, QueuePlan, Target};
 use understudy_e2e::{InsideAccount, InsideState};
+use understudy_loadgen::{Consumer, ConsumerPlan, Ledger, Publisher, PublisherPlan, QueuePlan, Target};
 
 const RATE: u64 = 100;
 const MESSAGE_BYTES: usize = 256;

@@ -53,8 +53,7 @@ async fn kubectl_understudy() {
 async fn shows(cluster: &Cluster) -> Result<()> {
     let primary = cluster.primary().await?.name.to_string();
     let text = succeeds(cluster, &["status"]).await?;
-    for part in [&format!("primary {primary}"), "3 of 3 in sync", "└── orders-2", "As they should be: Available"]
-    {
+    for part in [&format!("primary {primary}"), "3 of 3 in sync", "└── orders-2", "Conditions OK: Available"] {
         ensure!(text.contains(part), "{part:?} is not in {text}");
     }
     let json: Value = serde_json::from_str(&succeeds(cluster, &["status", &cluster.name, "-o", "json"]).await?)?;

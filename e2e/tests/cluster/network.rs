@@ -151,7 +151,7 @@ async fn a_backup_is_lost_while_the_api_server_is_away() {
         let status = cluster.ready().await?;
         let aftermath = load.finish().await?;
         ensure!(
-            aftermath.errors.iter().any(|error| error.contains("the Lease cannot be changed")),
+            aftermath.errors.iter().any(|error| error.contains("the Lease cannot be updated")),
             "the publisher was not told why it was closed: {:?}",
             aftermath.errors
         );

@@ -3,9 +3,9 @@
 use kube::core::ObjectList;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
+use understudy_testkit::FakeApi;
 
 use super::*;
-use crate::fake::FakeApi;
 use crate::reconcile::apply::{Applied, apply};
 use crate::reconcile::build::build;
 use crate::reconcile::dereference::dereference;

@@ -34,14 +34,16 @@ fn a_healthy_primary_is_left_alone() {
 fn broken_streams_are_enough() {
     let mut scene = Scene::new();
     scene.observed.handle_lost(&name(0), Loss::Reset, scene.now);
-    check(&scene, expect!["wait: orders-1 still hears primary orders-0"]);
+    check(&scene, expect!["wait: orders-1 can still reach primary orders-0"]);
     scene.after(3);
     scene.hear_of_loss(1, 1, true);
-    check(&scene, expect!["wait: orders-2 still hears primary orders-0"]);
+    check(&scene, expect!["wait: orders-2 can still reach primary orders-0"]);
     scene.hear_of_loss(2, 1, true);
     check(
         &scene,
-        expect!["elect orders-2 at 2 with orders-1 orders-2: the elector and orders-1 have both lost primary orders-0"],
+        expect![
+            "elect orders-2 at 2 with orders-1 orders-2: neither the elector nor orders-1 can reach primary orders-0"
+        ],
     );
 }
 
@@ -52,7 +54,7 @@ fn the_kubelets_word_ends_a_process_once_no_backup_hears_it() {
     scene.observed.handle_pod(&name(0), PodFacts { exited: true, ..pod("p0", "c0") });
     scene.hear(1, 1, wire::Role::Backup, None);
     scene.hear(2, 1, wire::Role::Backup, None);
-    check(&scene, expect!["elect orders-2 at 2 with orders-1 orders-2: the process of primary orders-0 has ended"]);
+    check(&scene, expect!["elect orders-2 at 2 with orders-1 orders-2: the process of primary orders-0 has exited"]);
 }
 
 /// A pod that is deleted while its process lives on is no reason to act.
@@ -88,7 +90,7 @@ fn one_that_reads_its_journal_is_not_counted() {
     scene.hear(2, 2, wire::Role::Recovering, None);
     check(
         &scene,
-        expect!["elect orders-1 at 2 with orders-1: the elector and orders-1 have both lost primary orders-0"],
+        expect!["elect orders-1 at 2 with orders-1: neither the elector nor orders-1 can reach primary orders-0"],
     );
 }
 
@@ -99,13 +101,15 @@ fn silence_counts_from_the_last_word_and_after_the_timeout() {
     scene.after(1_500);
     scene.hear_of_loss(1, 1_400, false);
     scene.hear(2, 1, wire::Role::Backup, hearing(None));
-    check(&scene, expect!["wait: orders-2 still hears primary orders-0"]);
+    check(&scene, expect!["wait: orders-2 can still reach primary orders-0"]);
     scene.after(700);
     scene.hear_of_loss(1, 2_100, false);
     scene.hear_of_loss(2, 2_100, false);
     check(
         &scene,
-        expect!["elect orders-2 at 2 with orders-1 orders-2: the elector and orders-1 have both lost primary orders-0"],
+        expect![
+            "elect orders-2 at 2 with orders-1 orders-2: neither the elector nor orders-1 can reach primary orders-0"
+        ],
     );
 }
 
@@ -125,7 +129,7 @@ fn a_lost_disk_is_another_store() {
     check(
         &scene,
         expect![
-            "elect orders-2 at 2 with orders-1 orders-2: orders-0 came back with another store, so primary orders-0/00000000000000000000000000000001/0000000000000001 is no more"
+            "elect orders-2 at 2 with orders-1 orders-2: orders-0 restarted with a different store, so primary orders-0/00000000000000000000000000000001/0000000000000001 no longer exists"
         ],
     );
 }
@@ -136,7 +140,7 @@ fn a_broker_that_says_it_is_done_is_done() {
     scene.hear(0, 1, wire::Role::Ended, None);
     scene.hear(1, 1, wire::Role::Backup, None);
     scene.hear(2, 1, wire::Role::Backup, None);
-    check(&scene, expect!["elect orders-2 at 2 with orders-1 orders-2: the process of primary orders-0 has ended"]);
+    check(&scene, expect!["elect orders-2 at 2 with orders-1 orders-2: the process of primary orders-0 has exited"]);
 }
 
 #[test]
@@ -156,15 +160,18 @@ fn nonsense_is_refused() {
         assert!(scene.observed.replica(&name(1)).unwrap().refused.is_some());
         error.to_string()
     };
-    expect!["the status carries no identity"].assert_eq(&refused(&mut scene, |status| status.identity = None));
+    expect!["the status has no identity"].assert_eq(&refused(&mut scene, |status| status.identity = None));
     expect![[r#"it belongs to cluster "other""#]]
         .assert_eq(&refused(&mut scene, |status| status.cluster = "other".into()));
-    expect![[r#"it calls itself "orders-2" and was asked as orders-1"#]].assert_eq(&refused(&mut scene, |status| {
-        status.identity.as_mut().unwrap().name = "orders-2".into();
-    }));
-    expect![[r#"not a in-sync member (name/store or name/store/process): "x""#]]
+    expect![[r#"expected replica orders-1, but it identifies itself as "orders-2""#]].assert_eq(&refused(
+        &mut scene,
+        |status| {
+            status.identity.as_mut().unwrap().name = "orders-2".into();
+        },
+    ));
+    expect![[r#"invalid in-sync member (name/store or name/store/process): "x""#]]
         .assert_eq(&refused(&mut scene, |status| status.in_sync = vec!["x".into()]));
-    expect!["an in-sync set of 1000 members"].assert_eq(&refused(&mut scene, |status| {
+    expect!["the in-sync set is too large: 1000 members"].assert_eq(&refused(&mut scene, |status| {
         status.in_sync = vec!["x".into(); 1000];
     }));
     check(&scene, expect!["wait: primary orders-0 is heard"]);

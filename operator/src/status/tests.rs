@@ -145,13 +145,13 @@ fn the_primary_is_lost() {
     let mut case = Case::new();
     case.scene.observed.handle_lost(&name(0), Loss::Reset, case.scene.now);
     case.check(expect![[r#"
-        Available False PrimaryStillHeard: orders-1 still hears primary orders-0
-        Ready False PrimaryStillHeard: orders-1 still hears primary orders-0
+        Available False PrimaryStillHeard: orders-1 can still reach primary orders-0
+        Ready False PrimaryStillHeard: orders-1 can still reach primary orders-0
         Durable False NoPrimary: no primary is serving, so no messages are confirmed
-        Progressing True PrimaryStillHeard: orders-1 still hears primary orders-0
+        Progressing True PrimaryStillHeard: orders-1 can still reach primary orders-0
         ControlPlaneReachable Unknown NoPrimary: no primary is serving, so Lease renewals cannot be checked
         ResourcesAvailable True NoAlarm: no replica is low on memory or disk
-        Reconciling True PrimaryStillHeard: orders-1 still hears primary orders-0
+        Reconciling True PrimaryStillHeard: orders-1 can still reach primary orders-0
     "#]]);
 }
 
@@ -268,7 +268,7 @@ fn nobody_is_left_to_elect() {
     let status = case.assess(None, 0);
     let available = &status.conditions[0];
     assert_eq!(available.reason, "NoInSyncMemberLeft");
-    expect!["orders-0 came back with another store, so primary orders-0/00000000000000000000000000000001/0000000000000001 is no more; nobody is left who had every confirmed message: orders-0 lost store 00000000000000000000000000000001 and came back with 0000000000000000000000000000000f, orders-1 lost store 00000000000000000000000000000002 and came back with 0000000000000000000000000000000f, orders-2 lost store 00000000000000000000000000000003 and came back with 0000000000000000000000000000000f. Bring one back with its store, or, to go on with what the other replicas have, set the annotation understudy.dev/force-recovery. The annotation's value must be the current epoch, 1"].assert_eq(&available.message);
+    expect!["orders-0 restarted with a different store, so primary orders-0/00000000000000000000000000000001/0000000000000001 no longer exists; no remaining replica is known to have every confirmed message: orders-0 lost store 00000000000000000000000000000001 and restarted with store 0000000000000000000000000000000f, orders-1 lost store 00000000000000000000000000000002 and restarted with store 0000000000000000000000000000000f, orders-2 lost store 00000000000000000000000000000003 and restarted with store 0000000000000000000000000000000f. Bring an in-sync replica back with its volume, or accept the loss of any confirmed messages that the remaining replicas lack by setting the annotation understudy.dev/force-recovery. The annotation's value must be the current epoch, 1"].assert_eq(&available.message);
 }
 
 #[test]

@@ -9,9 +9,9 @@ use tokio::time::Instant;
 use understudy_election::{Decision, Incarnation, Loss, Version};
 use understudy_proto as wire;
 use understudy_record::Epoch;
+use understudy_testkit::FakeApi;
 
 use super::*;
-use crate::fake::FakeApi;
 use crate::model::assignment::{Applied, TlsMaterial, Workload};
 use crate::model::pod::PodFacts;
 use crate::model::scene::{Scene, hearing, identity, name, pod, status};
@@ -63,6 +63,7 @@ impl Stage {
         let (api, object) = (FakeApi::default(), cluster(annotations, spec));
         api.put(CLUSTER, object.clone());
         api.put(LEASE, lease(1, 0));
+        api.refuse(&Method::PUT, LEASE, 405, "the Lease is read-only");
         let (reconcile, reconciles) = mpsc::channel(8);
         let (stop_sender, may_stop) = watch::channel(false);
         let channels = Channels {

@@ -159,7 +159,7 @@ async fn a_volume_that_grows_makes_another_stateful_set() {
 async fn by_lives(api: &FakeApi, spec: Value, mut after_each: impl FnMut(&str)) -> Vec<String> {
     let mut writes = Vec::new();
     for _ in 0..50 {
-        let outcome = reconcile_with(&api.client_of_a_life(1), "u-1", spec.clone()).await;
+        let outcome = reconcile_with(&api.client_killed_after(1), "u-1", spec.clone()).await;
         let written = api.take_writes();
         if written.is_empty() {
             outcome.unwrap();

@@ -5,11 +5,10 @@ use std::path::Path;
 use crate::imports::{imported_modules, violations};
 
 /// All top-level modules. Each may import only those listed before it.
-const LAYERS: [&str; 12] = [
+const LAYERS: [&str; 11] = [
     "model",
     "metrics",
     "watch_retry",
-    "fake",
     "reconcile",
     "status",
     "supervisor",

@@ -5,7 +5,7 @@ use std::time::Duration;
 use understudy_core::Core;
 use understudy_journal::Flaw;
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::version::{UnknownVersion, VersionRange};
+use understudy_record::version::UnknownVersion;
 use understudy_record::{Epoch, Frame, ReplicaName};
 use understudy_replication::{Backup, BackupConfig, BackupOutput, FollowError, LeaseRequest, PrimaryMessage};
 
@@ -25,7 +25,7 @@ impl Node {
             me: self.cx.me.clone(),
             replicated_only: self.cx.config.replicated_only,
             backup_timeout: self.cx.config.backup_timeout,
-            knows: VersionRange::OWN,
+            knows: self.cx.io.supported_versions(),
         };
         let Recovered { core, log, recorded_sets, inconsistency } = recovered;
         tracing::info!(last = %log.history.last(), applied = %log.applied, epoch = %log.known_epoch, "log read");
@@ -46,7 +46,7 @@ impl Node {
         let cx = &mut self.cx;
         let Role::Backup(backup, upstream) = &mut self.role else { return };
         let Some((lease, version)) = self.lease.held() else { return };
-        if let Err(why) = VersionRange::OWN.check(lease.cluster_version()) {
+        if let Err(why) = cx.io.supported_versions().check(lease.cluster_version()) {
             return self.suspend_for_upgrade(why);
         }
         self.needs_upgrade = None;

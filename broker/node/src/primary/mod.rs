@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use understudy_core::{AdminCommand, Core, KEY_BYTES, Outputs, PartLoad};
 use understudy_election::{Lease, Version};
-use understudy_record::version::{ClusterVersion, VersionRange};
+use understudy_record::version::ClusterVersion;
 use understudy_record::{Epoch, Frame, Index, Member, Position, QueueId, Record, ReplicaName};
 use understudy_replication::{
     LeaseAnswer, LogReadError, OwnLog, Primary, PrimaryConfig, PrimaryOutput, StreamId, SyncId,
@@ -105,7 +105,7 @@ impl PrimaryRole {
             lease_duration: cx.config.lease_duration,
             automatic_promotion: cx.config.automatic_promotion,
             resume_records: cx.config.resume_records,
-            knows: VersionRange::OWN,
+            knows: cx.io.supported_versions(),
             version: cluster_version,
             max_catch_ups: cx.config.max_catch_ups,
         };

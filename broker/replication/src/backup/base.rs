@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::version::ClusterVersion;
 use understudy_record::{BasePiece, Epoch, Frame, Index};
 
@@ -136,6 +137,7 @@ impl Backup {
             out.push(fetch(epoch, sync_id, request));
         }
         let reached = self.history.last().index >= self.floor; // what the base shows effects of
+        let reached = reached || is_broken(Variant::CompleteSnapshotEarly);
         if catch_up.has_all() && catch_up.completing().is_none() && reached {
             catch_up.complete_under(self.session);
             let piece = BasePiece::End { floor: self.floor };

@@ -433,7 +433,7 @@ impl Backup {
 
     fn admit_version(&mut self, version: ClusterVersion, out: &mut Vec<BackupOutput>) -> Result<(), FollowError> {
         self.config.knows.check(version)?;
-        if version > self.cluster_version {
+        if version > self.cluster_version && !is_broken(Variant::ForgetVersion) {
             self.cluster_version = version;
             out.push(BackupOutput::PersistVersion(version));
         }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use understudy_record::ReplicaName;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::version::{ClusterVersion, VersionRange};
 
 use super::{Primary, PrimaryOutput, StreamId};
@@ -22,6 +23,9 @@ impl Primary {
         for name in replicas.iter().chain(members).filter(|name| **name != self.config.me.name) {
             let follower = self.followers.values().find(|follower| follower.identity.name == *name)?;
             known = VersionRange { newest: known.newest.min(follower.knows.newest), ..known };
+        }
+        if is_broken(Variant::RaiseVersionEarly) {
+            known = self.config.knows;
         }
         Some(known.newest).filter(|newest| *newest > self.version)
     }

@@ -140,8 +140,8 @@ fn a_build_that_does_not_know_the_version_is_refused_with_the_cure() {
     greet(&mut p, 3, knows(3));
     p.handle_version(at(2), ClusterVersion(3), &mut Vec::new());
     let out = greet(&mut p, 3, knows(2));
-    let reason = "the build of r3 knows versions 1 to 2, the cluster is at version 3: upgrade it to one that knows \
-                  version 3; a cluster does not go back to an earlier version";
+    let reason = "the build of r3 supports versions 1 to 2, but the cluster is at version 3: upgrade to a build that supports \
+                  version 3; the cluster version cannot be lowered";
     let refusal = Refusal { epoch: Epoch(1), reason: reason.into() };
     assert!(out.contains(&PrimaryOutput::Send(StreamId(3), PrimaryMessage::Refusal(refusal))), "{out:?}");
     let mut out = Vec::new();
@@ -186,8 +186,8 @@ fn a_backup_follows_no_cluster_of_a_version_that_it_does_not_know() {
     let refused = b.handle_welcome(at(1), welcome(4), &mut out).unwrap_err();
     assert_eq!(
         refused.to_string(),
-        "this build knows versions 1 to 3, the cluster is at version 4: upgrade it to one that knows version 4; a cluster \
-         does not go back to an earlier version"
+        "this build supports versions 1 to 3, but the cluster is at version 4: upgrade to a build that supports version 4; \
+         the cluster version cannot be lowered"
     );
     assert!(b.primary().is_none());
 }

@@ -304,7 +304,7 @@ impl Drop for Broker {
         } else {
             let log = self.log();
             assert!(!log.contains("panicked at"), "{} panicked:\n{log}", self.settings.name);
-            let differs = log.contains("the state is not what the primary ha");
+            let differs = log.contains("the state has diverged from the primary's");
             assert!(!differs || self.settings.may_differ, "{} differs from its primary:\n{log}", self.settings.name);
         }
     }

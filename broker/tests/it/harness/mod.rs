@@ -7,7 +7,6 @@ mod cluster;
 mod command_line;
 mod control;
 mod ledger;
-mod pki;
 mod ports;
 pub(crate) mod raw;
 mod silent_door;
@@ -21,11 +20,11 @@ pub(crate) use broker::{Broker, Settings, Single, loopback};
 pub(crate) use client::{CHANNEL, Client, Refused, short};
 pub(crate) use cluster::Cluster;
 pub(crate) use ledger::{Consumer, Load, drain_numbers};
-pub(crate) use pki::write_certificates;
 pub(crate) use ports::free_ports;
 pub(crate) use silent_door::SilentDoor;
 pub(crate) use small_disk::SmallDisk;
 pub(crate) use tls::Stream;
+pub(crate) use understudy_testkit::write_certificates;
 
 /// Every wait ends within this, well or badly. Far above what anything here takes, for machines that are busy.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);

@@ -5,13 +5,10 @@ use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
-};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
-use time::{Duration, OffsetDateTime};
+pub(crate) use understudy_testkit::{Authority, Pair};
 
 use super::{Settings, free_ports, loopback};
 
@@ -36,44 +33,6 @@ type Encrypted = StreamOwned<ClientConnection, TcpStream>;
 impl Stream for Encrypted {
     fn socket(&self) -> &TcpStream {
         &self.sock
-    }
-}
-
-/// Issues certificates. Its key never reaches a disk.
-pub(crate) struct Authority {
-    issuer: Issuer<'static, KeyPair>,
-    pub(crate) certificate: String,
-}
-
-#[derive(Clone)]
-pub(crate) struct Pair {
-    pub(crate) certificate: String,
-    pub(crate) key: String,
-    /// Seconds since 1970.
-    pub(crate) not_after: i64,
-}
-
-impl Authority {
-    pub(crate) fn new() -> Self {
-        let mut params = CertificateParams::new([]).unwrap();
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-        let key = KeyPair::generate().unwrap();
-        let certificate = params.self_signed(&key).unwrap().pem();
-        Self { issuer: Issuer::new(params, key), certificate }
-    }
-
-    /// For `localhost`, from a day ago for `days` days.
-    pub(crate) fn issue(&self, common_name: &str, days: i64) -> Pair {
-        let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
-        params.distinguished_name.push(DnType::CommonName, common_name);
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        params.not_before = OffsetDateTime::now_utc() - Duration::days(1);
-        params.not_after = params.not_before + Duration::days(days);
-        let not_after = params.not_after.unix_timestamp();
-        let key = KeyPair::generate().unwrap();
-        let certificate = params.signed_by(&key, &self.issuer).unwrap().pem();
-        Pair { certificate, key: key.serialize_pem(), not_after }
     }
 }
 

@@ -133,7 +133,7 @@ fn a_follower_that_lacks_what_the_primary_cannot_read_back_gets_a_base_instead()
     assert_eq!(resumptions(&cluster.brokers[away]).last().map(String::as_str), Some("Base"));
     let name = segment.file_name().unwrap().to_str().unwrap();
     cluster.brokers[primary]
-        .await_log(&format!("records that a follower lacks cannot be read back: the log is damaged: {name} at byte "));
+        .await_log(&format!("records that a backup lacks cannot be read back: the log is damaged: {name} at byte "));
     assert!(cluster.brokers[primary].metric("unreadable_reads_total").unwrap() >= 1);
     cluster.brokers[other].kill();
     cluster.await_set(&[primary, away]);
@@ -168,7 +168,7 @@ fn a_primary_that_cannot_read_back_what_a_catch_up_needs_says_so_and_gives_way_t
     assert!(!cluster.brokers[damaged].await_end().success());
     let log = cluster.brokers[damaged].log();
     let said = log.lines().last().unwrap_or_default();
-    assert!(said.contains("messages that a follower fetches cannot be read back: the log is damaged: "), "{said}");
+    assert!(said.contains("messages that a backup fetches cannot be read back: the log is damaged: "), "{said}");
     assert_eq!(cluster.await_other_primary(damaged), other);
     cluster.brokers[damaged].restart();
     cluster.await_all_in_sync();

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use rustix::process::Signal;
 use serde::Serialize;
-use understudy_bench::{Ledger, Publisher};
+use understudy_loadgen::{Ledger, Publisher};
 use understudy_record::Epoch;
 
 use super::observer::{IN_SYNC_TIMEOUT, Observer};

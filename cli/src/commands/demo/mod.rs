@@ -13,7 +13,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::ensure;
 use tokio::signal::unix::{SignalKind, signal};
-use understudy_bench::{Consumer, ConsumerPlan, Ledger, Publisher, PublisherPlan, QueuePlan, Target};
+use understudy_loadgen::{Consumer, ConsumerPlan, Ledger, Publisher, PublisherPlan, QueuePlan, Target};
 
 use crate::arguments::{DemoOptions, DevOptions};
 use crate::local::{Config, LocalCluster};
@@ -75,7 +75,7 @@ fn check(options: &DemoOptions) -> anyhow::Result<()> {
             minutes > 0.0 && minutes <= MAX_MINUTES,
             "--minutes is {minutes}; it must be more than 0 and at most {MAX_MINUTES}"
         );
-        let max = understudy_bench::MAX_MESSAGES as f64 / f64::from(options.rate.max(1)) / 60.0;
+        let max = understudy_loadgen::MAX_MESSAGES as f64 / f64::from(options.rate.max(1)) / 60.0;
         ensure!(
             minutes < max,
             "--minutes is {minutes}, but at --rate {} the message ledger is full after {max:.0} minutes; lower one \

@@ -1,7 +1,7 @@
 //! The demo's final report, as text and as JSON.
 
 use serde::Serialize;
-use understudy_bench::Account;
+use understudy_loadgen::Account;
 
 use super::chaos::{self, InjectedFault};
 use super::kills::{self, Failover};
@@ -118,11 +118,11 @@ mod tests {
               confirmed           1000  
               delivered           1003  
               lost                   0  confirmed, never delivered
-              duplicated             0  delivered again after an acknowledgement that was taken
+              duplicated             0  delivered again with no failure to explain it
               redelivered            0  delivered again, unacknowledged at a failure
-              abandoned              0  unconfirmed at a failure, sent again as new messages
-              resent                 0  of these, had arrived all the same
-              unflagged              0  second deliveries that did not say so
+              abandoned              0  unconfirmed at a failure, republished as new messages
+              resent                 0  republished, but the original was also delivered
+              unflagged              0  delivered again without the redelivered flag
 
             Every confirmed message was delivered exactly once.
         "#]]

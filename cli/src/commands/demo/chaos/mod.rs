@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
-use understudy_bench::{Ledger, Publisher, Recovery};
+use understudy_loadgen::{Ledger, Publisher, Recovery};
 
 use super::observer::{IN_SYNC_TIMEOUT, Observer};
 use crate::local::LocalCluster;
