@@ -33,11 +33,6 @@ pub mod failover {
     pub use crate::supervisor::Supervisors as Failovers;
 }
 
-#[cfg(test)]
-#[path = "../tests/it/fake/mod.rs"]
-#[allow(dead_code, reason = "other tests need the rest of it")]
-mod fake;
-
 use anyhow::Context as _;
 
 /// Runs until the process is told to end.
@@ -45,7 +40,9 @@ use anyhow::Context as _;
 /// # Errors
 /// If there is no way to an API server, or the HTTP address cannot be listened on.
 pub async fn run(config: config::Config) -> anyhow::Result<()> {
-    let client = kube::Client::try_default().await.context("no way to an API server")?;
+    let client = kube::Client::try_default()
+        .await
+        .context("cannot configure the Kubernetes client: run in a pod, or set KUBECONFIG")?;
     tokio::select! {
         served = http::serve(config.http_listen) => served.with_context(|| format!("cannot listen on {}", config.http_listen)),
         ended = lead(client, &config) => ended,
@@ -69,7 +66,7 @@ async fn lead(client: kube::Client, config: &config::Config) -> anyhow::Result<(
     };
     metrics::LEADS.set(1);
     tokio::select! {
-        why = leadership.lost() => anyhow::bail!("{why}: this process ends, and the next one stands by"),
+        why = leadership.lost() => anyhow::bail!("{why}; exiting so that another operator can take over"),
         () = controller::run(working, config) => {}
     }
     leadership.release().await;

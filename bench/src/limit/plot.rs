@@ -33,7 +33,7 @@ pub fn plot(limit: &Limit) -> String {
     }
     writeln!(text, "{:>MARGIN$} +{}", "", "-".repeat(COLUMNS)).expect(STRINGS_TAKE_ALL);
     writeln!(text, "{:>MARGIN$}  {}", "", size_axis(limit)).expect(STRINGS_TAKE_ALL);
-    writeln!(text, "{:>MARGIN$}  messages in a batch, each batch synced", "").expect(STRINGS_TAKE_ALL);
+    writeln!(text, "{:>MARGIN$}  messages per synced batch", "").expect(STRINGS_TAKE_ALL);
     text
 }
 
@@ -60,7 +60,7 @@ pub(super) fn top_of(limit: &Limit) -> f64 {
 }
 
 /// Where a size lies on the logarithmic axis, from 0 to 1.
-pub(super) fn place_of(limit: &Limit, batch: usize) -> f64 {
+fn place_of(limit: &Limit, batch: usize) -> f64 {
     let log = |batch: usize| (batch.max(1) as f64).log2();
     let (first, last) = match limit.points.as_slice() {
         [first, .., last] => (log(first.batch), log(last.batch)),
@@ -115,6 +115,6 @@ mod tests {
     fn one_size_alone_is_drawn_too() {
         let mut limit = example();
         limit.points.truncate(1);
-        assert!(plot(&limit).contains("messages in a batch"));
+        assert!(plot(&limit).contains("messages per synced batch"));
     }
 }

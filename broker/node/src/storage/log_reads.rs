@@ -1,0 +1,159 @@
+//! Blocking reads of the log: records for lagging backups, evicted messages for queues, and backlogs for full resyncs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use tokio::sync::oneshot;
+use understudy_core::{BacklogChunk, BacklogItem, BacklogMessage};
+use understudy_journal::{LogReader, ReadError};
+use understudy_record::{BasePiece, Body, Frame, Index, Message, PartRef, Position, QueueId};
+use understudy_replication::LogReadError;
+
+use crate::{BacklogReply, BacklogSender, Event};
+
+/// A lagging backup gets the log in pieces of this size.
+const READ_BYTES: usize = 1 << 20;
+
+/// The pause before retrying a read that failed for lack of a system resource.
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// Part of a queue's backlog, to be sent to a backup.
+#[derive(Debug)]
+pub struct ChunkToSend {
+    pub queue: QueueId,
+    pub sync_point: Position,
+    pub committed: Index,
+    pub as_of: Index,
+    pub chunk: BacklogChunk,
+}
+
+impl ChunkToSend {
+    /// Reads and encodes the chunk, and sends the reply. Returns an event for the node if the log is damaged.
+    #[must_use]
+    pub fn answer(self, reader: &mut LogReader, reply: oneshot::Sender<Result<BacklogReply, String>>) -> Option<Event> {
+        let epoch = self.sync_point.epoch;
+        let filled = self.fill(reader);
+        let event = match &filled {
+            Err(LogReadError::Damaged(reason)) => Some(Event::BacklogDamaged(epoch, reason.clone())),
+            _ => None,
+        };
+        _ = reply.send(filled.map_err(|error| error.to_string())); // the caller may have gone
+        event
+    }
+
+    /// The same for several chunks. Their messages are read in one pass over the log, not with one seek per queue.
+    #[must_use]
+    pub fn answer_all(chunks: Vec<(Self, BacklogSender)>, reader: &mut LogReader) -> Option<Event> {
+        let mut stored: Vec<Index> = chunks.iter().flat_map(|(chunk, _)| chunk.stored()).collect();
+        stored.sort_unstable();
+        stored.dedup();
+        // After an error each chunk reads for itself, and the one that is affected reports it.
+        let read = read_messages(reader, &stored).unwrap_or_default().into_iter();
+        let read: BTreeMap<_, _> = read.filter_map(|(index, message)| Some((index, Arc::new(message?)))).collect();
+        let mut event = None;
+        for (mut chunk, reply) in chunks {
+            for item in &mut chunk.chunk.items {
+                if let BacklogItem::Message(BacklogMessage { index, message: message @ None, .. }) = item {
+                    *message = read.get(index).cloned();
+                }
+            }
+            event = event.or(chunk.answer(reader, reply));
+        }
+        event
+    }
+
+    /// The messages that are not in memory, oldest first.
+    fn stored(&self) -> impl Iterator<Item = Index> {
+        self.chunk.items.iter().rev().filter_map(|item| match item {
+            BacklogItem::Message(BacklogMessage { index, message: None, .. }) => Some(*index),
+            BacklogItem::Message(_) | BacklogItem::Part(_) => None,
+        })
+    }
+
+    /// # Errors
+    /// If a message or part cannot be read from the log.
+    fn fill(mut self, reader: &mut LogReader) -> Result<BacklogReply, LogReadError> {
+        let stored: Vec<Index> = self.stored().collect();
+        // Newest first, as they are used.
+        let mut read = read_messages(reader, &stored)?.into_iter().rev();
+        let gone = |index| {
+            let what = format!("message {index} has left the log since it was counted: the catch-up restarts");
+            LogReadError::Passing(what)
+        };
+        let mut arena = BytesMut::new();
+        let mut frames = Vec::with_capacity(self.chunk.items.len());
+        let (mut messages, mut bytes) = (0, 0);
+        for item in std::mem::take(&mut self.chunk.items) {
+            let piece = match item {
+                BacklogItem::Part(PartRef { index, bytes: part_bytes }) => {
+                    bytes += u64::from(part_bytes);
+                    let body = read_part(reader, index)?.ok_or_else(|| gone(index))?;
+                    BasePiece::Part { index, body }
+                }
+                BacklogItem::Message(BacklogMessage { index, delivery_count, expires_ms, message, .. }) => {
+                    let message = match message {
+                        Some(message) => (*message).clone(),
+                        None => read.next().and_then(|(_, message)| message).ok_or_else(|| gone(index))?,
+                    };
+                    messages += 1;
+                    bytes += message.body.len() as u64 + message.properties.len() as u64; // its parts came before it
+                    BasePiece::Message { queue: self.queue, index, delivery_count, expires_ms, message }
+                }
+            };
+            frames.push(Frame::base(self.sync_point, self.committed, &piece, &mut arena));
+        }
+        let Self { as_of, chunk: BacklogChunk { next, done, .. }, .. } = self;
+        Ok(BacklogReply { as_of, frames, messages, bytes, next, done })
+    }
+}
+
+/// Reads the first records from `from` on, for a lagging backup.
+///
+/// # Errors
+/// If the first one cannot be read.
+pub fn read_log(reader: &mut LogReader, from: Index) -> Result<Vec<Frame>, LogReadError> {
+    reader.read_from(from, READ_BYTES).map_err(classify)
+}
+
+/// A failed read counts as damage, unless the system only lacked a resource.
+fn classify(error: ReadError) -> LogReadError {
+    let text = error.to_string();
+    match error {
+        ReadError::Failed(failure) if failure.is_passing() => LogReadError::Passing(text),
+        ReadError::Failed(_) | ReadError::Damaged { .. } => LogReadError::Damaged(text),
+        ReadError::Gone { .. } | ReadError::Changed | ReadError::Refused(_) => LogReadError::Passing(text),
+    }
+}
+
+/// # Errors
+/// If it cannot be read.
+pub fn read_part(reader: &mut LogReader, index: Index) -> Result<Option<Body>, LogReadError> {
+    let found = read_with_retry(reader, &[index]).map_err(classify)?;
+    Ok(found.into_iter().flatten().find_map(|frame| frame.part().cloned()))
+}
+
+/// Retries transient errors, such as too many open files, which do not indicate a faulty disk.
+fn read_with_retry(reader: &mut LogReader, indexes: &[Index]) -> Result<Vec<Option<Frame>>, ReadError> {
+    loop {
+        match reader.messages_if_there(indexes) {
+            Err(ReadError::Failed(failure)) if failure.is_passing() => std::thread::sleep(PAUSE),
+            found => return found,
+        }
+    }
+}
+
+/// In the order of `indexes`, which ascend.
+///
+/// # Errors
+/// If they cannot be read.
+pub fn read_messages(reader: &mut LogReader, indexes: &[Index]) -> Result<Vec<(Index, Option<Message>)>, LogReadError> {
+    let frames = read_with_retry(reader, indexes).map_err(classify)?;
+    let message = |(index, frame): (&Index, Option<Frame>)| {
+        let message = frame.map(|frame| frame.detached_message()).transpose();
+        let broken = |error| LogReadError::Damaged(format!("message {index}: {error}"));
+        message.map(|message| (*index, message.flatten())).map_err(broken)
+    };
+    indexes.iter().zip(frames).map(message).collect()
+}
