@@ -1,7 +1,7 @@
 //! The `understudy` command, which is also `kubectl understudy` when installed as `kubectl-understudy`.
 //!
 //! This file dispatches: `arguments` parses the command line, `commands` implements each command, and the other modules
-//! are shared by the commands. `tests/it/structure.rs` checks the direction of the imports.
+//! are shared by the commands. `testkit/tests/it/layers.rs` checks the direction of the imports.
 
 mod arguments;
 mod commands;

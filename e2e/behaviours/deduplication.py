@@ -224,7 +224,7 @@ def arguments_that_mean_nothing_are_refused(b):
     )
     declares(
         "queue.declare",
-        "'x-cache-ttl' for {} in vhost '/': without x-cache-size a key is remembered as long as its message; set both or none",
+        "'x-cache-ttl' for {} in vhost '/': without x-cache-size a key is remembered as long as its message; set both or neither",
         arguments=knows | {"x-cache-ttl": 100},
     )
 

@@ -175,7 +175,7 @@ pub(crate) fn transaction_too_wide(copies: usize) -> Failure {
 
 pub(crate) fn too_many_transactions(bytes: u64) -> Failure {
     precondition_failed(format!(
-        "the transactions of all channels hold {} MiB that wait for their commits, the most there may be; try again, and \
+        "the open transactions of all channels have reached their limit of {} MiB; try again, and \
          commit more often",
         bytes >> 20
     ))

@@ -3,6 +3,3 @@
 #![allow(clippy::unwrap_used, reason = "a failed setup step fails the test")]
 
 mod dev;
-#[path = "../../../operator/tests/it/imports.rs"]
-mod imports;
-mod structure;

@@ -5,8 +5,6 @@
 mod access;
 mod apply;
 mod fake;
-mod imports;
-mod layers;
 mod manifests;
 mod monitoring;
 mod objects;

@@ -28,7 +28,7 @@ pub(crate) fn of(properties: &Properties, keep_blind: bool) -> Result<(Vec<Short
     if all.len() > MAX_COPIES {
         let count = all.len();
         return Err(precondition_failed(format!(
-            "invalid message: {count} routing keys in the headers CC and BCC, {MAX_COPIES} are the most there may be"
+            "invalid message: {count} routing keys in the headers CC and BCC, the limit is {MAX_COPIES}"
         )));
     }
     if !headers.contains(BCC) {

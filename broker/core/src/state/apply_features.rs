@@ -128,7 +128,7 @@ impl State {
                 exchange.and_then(|exchange| exchange.keys.as_deref_mut())
             }
         };
-        let keys = keys.ok_or(ApplyError::Base { what: "keys of what drops no duplicates" })?;
+        let keys = keys.ok_or(ApplyError::Base { what: "keys of a queue or exchange without deduplication" })?;
         let before = keys.len();
         held.iter().for_each(|held| keys.put(*held));
         self.remembered = self.remembered + keys.len() - before;

@@ -45,7 +45,7 @@ impl State {
                     return Err(ApplyError::Exists { index: sync_point, name: spec.name });
                 }
                 if id.0 > sync_point {
-                    return Err(ApplyError::Base { what: "a queue declared after the sync point" });
+                    return Err(ApplyError::Base { what: "a queue declared after the snapshot position" });
                 }
                 self.add_queue(Queue::awaiting_backlog(vhost, id, detached_queue(&spec), sync_point));
                 Ok(())
@@ -165,7 +165,9 @@ impl State {
                 }
             }
             Arrival::AlreadyGone => {}
-            Arrival::OutOfPlace => return Err(ApplyError::Base { what: "a message not older than those here" }),
+            Arrival::OutOfPlace => {
+                return Err(ApplyError::Base { what: "a message that is not older than those already received" });
+            }
         }
         Ok(())
     }

@@ -25,8 +25,8 @@ impl fmt::Display for Difference {
         }
         f.write_str(" the primary has ")?;
         describe(primary, f)?;
-        let Some(here) = here else { return f.write_str("; here is no such queue") };
-        f.write_str("; here are ")?;
+        let Some(here) = here else { return f.write_str("; this replica has no such queue") };
+        f.write_str("; this replica has ")?;
         describe(here, f)
     }
 }

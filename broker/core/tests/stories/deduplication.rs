@@ -505,7 +505,7 @@ fn declares_that_mean_nothing_are_refused_with_the_cure() {
         1/1 > channel.close 406 PRECONDITION_FAILED - invalid arg 'x-cache-ttl' for exchange 'x' in vhost '/': set how many milliseconds a key is remembered, an integer from 1 to 315360000000 (40,10)
         1/1 > channel.close 406 PRECONDITION_FAILED - invalid arg 'x-cache-persistence' for exchange 'x' in vhost '/': set 'disk' or 'memory', which are the same here (40,10)
         1/1 > channel.close 406 PRECONDITION_FAILED - invalid arg 'x-cache-size' for exchange 'x' in vhost '/': it is missing; set how many keys are remembered, an integer from 1 to 1000000 (40,10)
-        1/1 > channel.close 406 PRECONDITION_FAILED - invalid arg 'x-cache-ttl' for queue 'q' in vhost '/': without x-cache-size a key is remembered as long as its message; set both or none (50,10)
+        1/1 > channel.close 406 PRECONDITION_FAILED - invalid arg 'x-cache-ttl' for queue 'q' in vhost '/': without x-cache-size a key is remembered as long as its message; set both or neither (50,10)
         1/1 > channel.close 406 PRECONDITION_FAILED - invalid arg 'x-deduplication-header' for queue 'q' in vhost '/': set the name of a header (50,10)
         1/1 > channel.close 406 PRECONDITION_FAILED - invalid arg 'x-message-deduplication' for queue 'q' in vhost '/': it is a signedint; set it to true or false (50,10)
         1/1 > channel.close 406 PRECONDITION_FAILED - inequivalent arg 'x-cache-size' for queue 'there' in vhost '/': received '6' but current is '5' (50,10)
@@ -547,9 +547,9 @@ fn a_cluster_in_the_midst_of_an_upgrade_refuses() {
     story.say(1, 1, [knowing("a", &[])]).say(1, 1, [remembering(5, &[])]);
     story.say(1, 1, [exchange_with("y", "topic", "", arguments(&[KNOWS, number("x-cache-size", 5)]))]);
     story.expect(expect![[r#"
-        1/1 > channel.close 406 PRECONDITION_FAILED - invalid arg 'x-message-deduplication' for queue 'a' in vhost '/': not every replica of this cluster has a version that knows it; upgrade them all (50,10)
-        1/1 > channel.close 406 PRECONDITION_FAILED - invalid arg 'type' for exchange 'x' in vhost '/': not every replica of this cluster has a version that knows it; upgrade them all (40,10)
-        1/1 > channel.close 406 PRECONDITION_FAILED - invalid arg 'x-message-deduplication' for exchange 'y' in vhost '/': not every replica of this cluster has a version that knows it; upgrade them all (40,10)
+        1/1 > channel.close 406 PRECONDITION_FAILED - invalid arg 'x-message-deduplication' for queue 'a' in vhost '/': deduplication needs cluster version 3; upgrade all replicas first (50,10)
+        1/1 > channel.close 406 PRECONDITION_FAILED - invalid arg 'type' for exchange 'x' in vhost '/': deduplication needs cluster version 3; upgrade all replicas first (40,10)
+        1/1 > channel.close 406 PRECONDITION_FAILED - invalid arg 'x-message-deduplication' for exchange 'y' in vhost '/': deduplication needs cluster version 3; upgrade all replicas first (40,10)
     "#]]);
     // What an earlier version took, and did nothing about, stays what it was.
     let old = arguments(&[KNOWS]);
@@ -566,6 +566,6 @@ fn a_cluster_in_the_midst_of_an_upgrade_refuses() {
         log 2 publish '1' to #1
         log 3 publish '2' to #1
         committed 3, confirmable 3
-        1/1 > channel.close 406 PRECONDITION_FAILED - inequivalent arg 'x-message-deduplication' for queue 'a' in vhost '/': received 'true' but current is 'false'; it was declared when not every replica knew the argument: delete it and declare it again (50,10)
+        1/1 > channel.close 406 PRECONDITION_FAILED - inequivalent arg 'x-message-deduplication' for queue 'a' in vhost '/': received 'true' but current is 'false'; it was declared before all replicas supported the argument: delete it and declare it again (50,10)
     "#]]);
 }

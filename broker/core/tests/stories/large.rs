@@ -122,11 +122,11 @@ fn a_replica_that_has_not_the_parts_a_message_claims_has_diverged() {
         let error = core.apply(core.last_index().next(), &record).unwrap_err();
         assert_eq!((error.to_string().as_str(), core.replicated_text()), (expected, before));
     };
-    check(&[0, 1], "record 3 names part 3, which is not here, is claimed, or has another length");
-    check(&[0], "record 2 names part 2, which is not here, is claimed, or has another length");
+    check(&[0, 1], "record 3 names part 3, which is missing, is already claimed, or has another length");
+    check(&[0], "record 2 names part 2, which is missing, is already claimed, or has another length");
     let mut core = story.replica();
     let error = core.apply(Index(5), &Record::Discard { parts: vec![Index(3)] }).unwrap_err();
-    assert_eq!(error.to_string(), "record 5 names part 3, which is not here, is claimed, or has another length");
+    assert_eq!(error.to_string(), "record 5 names part 3, which is missing, is already claimed, or has another length");
 }
 
 #[test]

@@ -299,9 +299,9 @@ fn what_makes_no_sense_is_refused_and_what_is_so_already_is_not_written() {
         differs: user 'anna' exists already
         refused: there is no virtual host 'none'
         refused: there is no user 'bob'
-        refused: '(' is no pattern: unclosed group
+        refused: '(' is not a valid pattern: unclosed group
         as it was
-        refused: '{' is no pattern: repetition operator missing expression
+        refused: '{' is not a valid pattern: repetition operator missing expression
         log 8 user anna ["monitoring"]
         as it was
         refused: there is no user 'bob'

@@ -149,15 +149,15 @@ fn pieces_out_of_place_are_refused() {
     assert!(!core.base_complete());
     let BasePiece::Queue { spec, .. } = queue.clone() else { panic!("{queue:?}") };
     let late = BasePiece::Queue { id: QueueId(Index(11)), spec };
-    assert_eq!(core.apply_base(late), base("a queue declared after the sync point"));
+    assert_eq!(core.apply_base(late), base("a queue declared after the snapshot position"));
     assert_eq!(core.apply_base(message(5)), base("backlog before the end of the topology"));
     core.apply_base(queue.clone()).unwrap();
     assert!(matches!(core.apply_base(queue.clone()), Err(ApplyError::Exists { .. })));
     core.apply_base(BasePiece::TopologyEnd).unwrap();
     assert_eq!(core.apply_base(queue), base("topology after its end"));
-    assert_eq!(core.apply_base(message(11)), base("a message not older than those here"));
+    assert_eq!(core.apply_base(message(11)), base("a message that is not older than those already received"));
     core.apply_base(message(5)).unwrap();
-    assert_eq!(core.apply_base(message(5)), base("a message not older than those here"));
+    assert_eq!(core.apply_base(message(5)), base("a message that is not older than those already received"));
     assert_eq!(core.apply_base(BasePiece::End { floor: Index(10) }), base("the end before every queue was done"));
     core.apply_base(BasePiece::QueueDone { queue: QueueId(Index(1)) }).unwrap();
     core.apply_base(BasePiece::End { floor: Index(10) }).unwrap();

@@ -117,7 +117,7 @@ fn a_replica_compares_only_once_it_shows_nothing_of_later_records() {
     let mut replica = recovered(&base);
     early.iter().for_each(|(index, record)| replica.apply(*index, record).unwrap());
     expect![[r#"
-        as of record 12, in queue "a", the primary has 2 messages from 0 on in queue 1, digest f0fd096c60893566; here are 1 messages from 0 on in queue 1, digest 051ab77915fc4100
+        as of record 12, in queue "a", the primary has 2 messages from 0 on in queue 1, digest f0fd096c60893566; this replica has 1 messages from 0 on in queue 1, digest 051ab77915fc4100
     "#]].assert_eq(&(replica.take_difference().unwrap().to_string() + "\n"));
 }
 
@@ -135,8 +135,8 @@ fn a_queue_that_a_replica_lacks_is_named() {
         replica.take_difference().map(|difference| difference.to_string() + "\n")
     });
     expect![[r#"
-        as of record 11 the primary has 1 exchanges and 2 queues, digest b555fe1755f92c1d; here are 1 exchanges and 1 queues, digest b555fe1755f92c1d
-        as of record 12 the primary has 2 messages from 0 on in queue 1, digest f0fd096c60893566; here is no such queue
+        as of record 11 the primary has 1 exchanges and 2 queues, digest b555fe1755f92c1d; this replica has 1 exchanges and 1 queues, digest b555fe1755f92c1d
+        as of record 12 the primary has 2 messages from 0 on in queue 1, digest f0fd096c60893566; this replica has no such queue
     "#]].assert_eq(&found.collect::<String>());
 }
 

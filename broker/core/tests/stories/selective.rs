@@ -323,8 +323,8 @@ fn nothing_of_it_is_written_before_every_replica_knows_it() {
         1/1 > queue.declare-ok mine, 0 messages, 0 consumers
         1/1 > queue.declare-ok a, 0 messages, 0 consumers
         1/1 > queue.declare-ok b, 0 messages, 0 consumers
-        1/1 > channel.close 406 PRECONDITION_FAILED - invalid arg 'x-understudy-replicate' for queue 'c' in vhost '/': not every replica of this cluster has a version that knows it; upgrade them all (50,10)
-        1/2 > channel.close 406 PRECONDITION_FAILED - invalid arg 'x-understudy-replicate' for exchange 'x' in vhost '/': not every replica of this cluster has a version that knows it; upgrade them all (40,10)
+        1/1 > channel.close 406 PRECONDITION_FAILED - invalid arg 'x-understudy-replicate' for queue 'c' in vhost '/': selective replication needs cluster version 2; upgrade all replicas first (50,10)
+        1/2 > channel.close 406 PRECONDITION_FAILED - invalid arg 'x-understudy-replicate' for exchange 'x' in vhost '/': selective replication needs cluster version 2; upgrade all replicas first (40,10)
     "#]]);
     assert_eq!(story.core.writer(), None);
 }

@@ -459,7 +459,7 @@ fn copies_go_where_their_keys_lead_and_nobody_sees_the_blind_ones() {
         .expect(expect![[r#"
             log 8 publish '1' to #1 #2 #3
             log 9 publish '2' to #3 #4
-            2/1 > channel.close 406 PRECONDITION_FAILED - invalid message: 1025 routing keys in the headers CC and BCC, 1024 are the most there may be (60,40)
+            2/1 > channel.close 406 PRECONDITION_FAILED - invalid message: 1025 routing keys in the headers CC and BCC, the limit is 1024 (60,40)
             1/1 > channel.close 406 PRECONDITION_FAILED - invalid message: {unacceptable_type_in_header,"CC",longstr} (60,40)
         "#]]);
     let headers = story.log.iter().filter_map(|(_, record)| match record {

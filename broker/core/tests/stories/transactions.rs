@@ -215,7 +215,7 @@ fn no_transaction_is_written_before_every_replica_knows_them() {
     core.promote(&mut Outputs::default());
     let mut story = Story::with(core);
     story.say(1, 1, [TxSelect]).expect(expect![[r#"
-        1/1 > connection.close 540 NOT_IMPLEMENTED - transactions need a version of the broker that not every replica of this cluster has yet; upgrade them all (90,10)
+        1/1 > connection.close 540 NOT_IMPLEMENTED - transactions need cluster version 2; upgrade all replicas first (90,10)
     "#]]);
     story.core.set_cluster_version(2);
     story.core.set_cluster_version(1);
@@ -254,7 +254,7 @@ fn a_transaction_is_bounded_in_messages_and_bytes_and_so_are_all_together() {
     }
     story.skip().say(3, 1, [TxSelect]).say(3, 1, std::iter::repeat_n(publish_bytes("b", &body), 3)).expect(expect![[r#"
         3/1 > tx.select-ok
-        3/1 > channel.close 406 PRECONDITION_FAILED - the transactions of all channels hold 128 MiB that wait for their commits, the most there may be; try again, and commit more often (60,40)
+        3/1 > channel.close 406 PRECONDITION_FAILED - the open transactions of all channels have reached their limit of 128 MiB; try again, and commit more often (60,40)
     "#]]);
     (1..=fit).for_each(|channel| _ = story.say(2, channel, [TxCommit]));
     assert_eq!(story.core.transaction_bytes(), 0);
@@ -358,10 +358,13 @@ fn a_transaction_that_does_not_fit_is_refused_and_changes_nothing() {
     let unknown = Settled { queue: QueueId(Index(99)), dequeued: vec![], requeued: vec![] };
     for (record, error) in [
         (Record::Transaction { staged: 2, settled: vec![] }, "decides over 2 staged messages where 1 are"),
-        (Record::Transaction { staged: 1, settled: vec![unknown] }, "names queue 99, which does not exist here"),
-        (Record::Part { body: Body::default() }, "stands between a transaction's messages and its decision"),
+        (
+            Record::Transaction { staged: 1, settled: vec![unknown] },
+            "names queue 99, which does not exist on this replica",
+        ),
+        (Record::Part { body: Body::default() }, "is between a transaction's messages and its decision"),
         // The part that the first message has set aside.
-        (story.log[first].1.clone(), "names part 7, which is not here, is claimed, or has another length"),
+        (story.log[first].1.clone(), "names part 7, which is missing, is already claimed, or has another length"),
     ] {
         let refused = core.apply(next, &record).unwrap_err().to_string();
         assert_eq!(refused, format!("record {next} {error}"));

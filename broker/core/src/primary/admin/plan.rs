@@ -270,10 +270,10 @@ impl Planner<'_> {
 
     fn check_version(&self) -> Result<(), Refusal> {
         if self.cluster_version < ADMINISTRATION_SINCE {
-            return refused(
-                "virtual hosts, users, permissions, limits and policies need a version of the broker that not every replica \
-                 of this cluster has yet; upgrade them all",
-            );
+            return refused(format!(
+                "virtual hosts, users, permissions, limits and policies need cluster version {ADMINISTRATION_SINCE}; upgrade \
+                 all replicas first"
+            ));
         }
         Ok(())
     }

@@ -53,8 +53,8 @@ pub(crate) fn deduplicates(
     }
     if cx.cluster_version < DEDUPLICATION_SINCE {
         let what = if by_kind { "type" } else { MESSAGE_DEDUPLICATION };
-        let why = "not every replica of this cluster has a version that knows it; upgrade them all";
-        return Err(invalid(what, why.to_owned()));
+        let why = format!("deduplication needs cluster version {DEDUPLICATION_SINCE}; upgrade all replicas first");
+        return Err(invalid(what, why));
     }
     let number = |name, most: u64, what: &str| match table.get(name) {
         None => Ok(None),
@@ -70,7 +70,7 @@ pub(crate) fn deduplicates(
         return Err(invalid(CACHE_SIZE, format!("it is missing; set {keys}, an integer from 1 to {MAX_CACHE_SIZE}")));
     }
     if size.is_none() && ttl.is_some() {
-        let why = format!("without {CACHE_SIZE} a key is remembered as long as its message; set both or none");
+        let why = format!("without {CACHE_SIZE} a key is remembered as long as its message; set both or neither");
         return Err(invalid(CACHE_TTL, why));
     }
     if let Some(value) = table.get(CACHE_PERSISTENCE)
@@ -95,7 +95,7 @@ pub(crate) fn assert_same_deduplication(
     if received != current {
         let declared_before = received && current_table.get(MESSAGE_DEDUPLICATION) == Some(&FieldValue::Bool(true));
         let cure = match declared_before {
-            true => "; it was declared when not every replica knew the argument: delete it and declare it again",
+            true => "; it was declared before all replicas supported the argument: delete it and declare it again",
             false => "",
         };
         return Err(precondition_failed(format!(

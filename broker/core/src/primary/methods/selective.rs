@@ -48,7 +48,9 @@ pub(crate) fn replication(
         }
     };
     if wanted != Replicate::All && !known {
-        return Err(invalid("not every replica of this cluster has a version that knows it; upgrade them all".into()));
+        return Err(invalid(format!(
+            "selective replication needs cluster version {SELECTIVE_REPLICATION_SINCE}; upgrade all replicas first"
+        )));
     }
     Ok(wanted)
 }

@@ -41,9 +41,9 @@ struct Outcome {
 impl Primary {
     pub(super) fn select_transactions(&mut self, origin: Origin, out: &mut Outputs) -> Result<(), Failure> {
         if self.cx.cluster_version < TRANSACTIONS_SINCE {
-            return Err(error::not_implemented(
-                "transactions need a version of the broker that not every replica of this cluster has yet; upgrade them all",
-            ));
+            return Err(error::not_implemented(format!(
+                "transactions need cluster version {TRANSACTIONS_SINCE}; upgrade all replicas first"
+            )));
         }
         self.transactions.select(self.sessions.channel(origin))?;
         self.reply_after(Index(0), origin, EffectKind::TxSelectOk, out);

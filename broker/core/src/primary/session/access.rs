@@ -111,7 +111,8 @@ pub(crate) fn check_pattern(text: &str, cluster_version: u32) -> Result<(), Stri
 
 /// Errors quote `text`.
 fn check_expanded(text: &str, expanded: &str, cluster_version: u32) -> Result<(), String> {
-    let regex = Regex::new(expanded).map_err(|why| format!("'{text}' is no pattern: {}", pattern_error(&why)))?;
+    let regex =
+        Regex::new(expanded).map_err(|why| format!("'{text}' is not a valid pattern: {}", pattern_error(&why)))?;
     regex.check_version(cluster_version).map_err(|why| format!("pattern '{text}': {why}"))
 }
 

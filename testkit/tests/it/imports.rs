@@ -1,28 +1,29 @@
 //! Finds dependencies between a crate's top-level modules by scanning its source for `crate::` and `super::` paths.
-//!
-//! It uses only `std` and knows nothing about the operator: any crate can call [`violations`] with its own layers.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Reports each file under `src` that is in no layer or imports a later one. Names that the crate root re-exports
-/// belong to no layer, so they cannot be used to bypass the order.
-pub(crate) fn violations(src: &Path, layers: &[&str]) -> Vec<String> {
-    let mut found = Vec::new();
-    for file in rust_files(src) {
-        let relative = file.strip_prefix(src).unwrap();
+/// belong to no layer, so they cannot be used to bypass the order. With a `folder`, this checks the imports within it.
+pub(crate) fn violations(src: &Path, folder: Option<&str>, layers: &[&str]) -> Vec<String> {
+    let (src, mut found) = (src.join(folder.unwrap_or_default()), Vec::new());
+    for file in rust_files(&src) {
+        let relative = file.strip_prefix(&src).unwrap();
         let module = relative.with_extension("");
         let module: Vec<&str> =
             module.iter().map(|part| part.to_str().unwrap()).filter(|part| *part != "mod").collect();
-        if matches!(module[..], ["lib" | "main"]) {
+        if matches!(module[..], [] | ["lib" | "main"]) {
             continue;
         }
         let Some(layer) = layers.iter().position(|layer| *layer == module[0]) else {
             found.push(format!("{} is in no layer", relative.display()));
             continue;
         };
-        let source = fs::read_to_string(&file).unwrap();
+        let mut source = fs::read_to_string(&file).unwrap();
+        if let Some(folder) = folder {
+            source = source.replace("crate::", "outside::").replace(&format!("outside::{folder}::"), "crate::");
+        }
         let forbidden =
             imported_modules(&source, module.len()).into_iter().filter(|name| !layers[..=layer].contains(name));
         found.extend(forbidden.map(|name| format!("{} imports {name}", relative.display())));
