@@ -51,7 +51,7 @@ impl<T> ArcSet<T> {
         }
     }
 
-    /// `item` is not in the set.
+    /// `item` must not be in the set already.
     pub(crate) fn insert(&mut self, item: Arc<T>) {
         match &mut self.0 {
             Items::Few(items) if items.len() < MAX_FEW => items.push(item),

@@ -1,4 +1,4 @@
-//! Data structures that know nothing of AMQP.
+//! Data structures that are independent of AMQP.
 
 pub(crate) mod arc_set;
 pub(crate) mod runs;

@@ -1,22 +1,23 @@
-//! Where in a queue resident messages may be: ranges of indexes, apart from each other. Outside of them every message is
-//! stored; inside, most are resident, some may be stored or gone. So whoever looks for resident messages passes over the
-//! millions of a stored backlog in one step.
+//! Disjoint index ranges that cover the resident messages of a lane. No message outside them is in memory. Inside them
+//! most messages are resident, but some may be evicted or removed. A search for resident messages can therefore skip a
+//! backlog of millions in one step.
 //!
-//! Each range was made for at least one resident message, so there are never more ranges than messages were in memory.
+//! Each range was created for at least one resident message, so there are never more ranges than messages were in
+//! memory.
 
 use std::collections::BTreeMap;
 
-/// A queue that was never above its memory has one range.
+/// A lane that has never had a message evicted has one range.
 #[derive(Debug, Default)]
 pub(crate) struct Runs {
-    /// The highest, apart from the others, since every publish extends it: first and last index.
+    /// The highest range, as (first, last). It is kept separately because every publish extends it.
     back: Option<(u64, u64)>,
-    /// By their first index; none reaches to the next.
+    /// The lower ranges, keyed by first index. They do not overlap.
     others: BTreeMap<u64, u64>,
 }
 
 impl Runs {
-    /// `key` is above all there is. `last`: the queue's last message before.
+    /// `key` must be above all ranges. `last` is the key of the lane's last message before this one.
     pub(crate) fn push_back(&mut self, key: u64, last: Option<u64>) {
         match (&mut self.back, last) {
             (Some((_, end)), Some(last)) if last <= *end => *end = key,
@@ -62,12 +63,12 @@ impl Runs {
         });
     }
 
-    /// The highest that begins at or below `key`.
+    /// The highest range that starts at or below `key`.
     pub(crate) fn down_from(&self, key: u64) -> Option<(u64, u64)> {
         self.back.filter(|(start, _)| *start <= key).or_else(|| self.others.range(..=key).next_back().map(copied))
     }
 
-    /// The lowest that ends at or above `key`.
+    /// The lowest range that ends at or above `key`.
     pub(crate) fn up_from(&self, key: u64) -> Option<(u64, u64)> {
         let around = self.others.range(..=key).next_back().map(copied).filter(|(_, end)| *end >= key);
         let above = || self.others.range(key..).next().map(copied);

@@ -1,24 +1,25 @@
-//! A sequence in key order from which items leave anywhere: the messages of a queue by index, the unacknowledged deliveries
-//! of a channel by tag. Items leave mostly at the front and in order, so it is a chain of short rings with tombstones, not a
-//! tree: a push and a removal at the front are a few instructions, any other removal two short binary searches.
+//! A sequence ordered by key, with removal at any position. It holds a queue's messages by index, and a channel's
+//! unacknowledged deliveries by tag. Most removals are at the front, so it is a chain of short ring buffers with
+//! tombstones instead of a tree. A push or a removal at the front takes a few instructions, and any other removal takes
+//! two short binary searches.
 //!
-//! It knows nothing of messages. No operation but a scan costs more than one ring's length, however long the sequence is, and
-//! growing copies nothing. One item that stays for ever does not keep the places of those that went around it.
+//! Except for scans, no operation costs more than the length of one ring, however long the sequence is. Growing does
+//! not copy the sequence. A long-lived item does not pin the slots of the removed items around it.
 
 use std::collections::VecDeque;
 
-/// Slots of one ring: short enough to be tidied between two messages, long enough that the chain is a hundredth of a per cent.
+/// Slots per ring: few enough to compact between two messages, and enough to keep the chain's overhead below 1%.
 const RING_SLOTS: usize = 512;
 
 /// Below this many tombstones compacting a ring costs more than it frees.
 const SPARE_TOMBSTONES: usize = 16;
 
-/// Places that a ring may keep whatever is in it: a queue that is empty between two messages does not allocate for each.
+/// Spare capacity that a ring may always keep, so that a queue that often runs empty does not allocate per message.
 const SPARE_PLACES: usize = 64;
 
 #[derive(Debug)]
 pub(crate) struct Slots<T> {
-    /// Keys ascend over all of them. Each has a live item, but for a ring that is alone.
+    /// Keys ascend across all rings. Every ring has a live item, unless it is the only ring.
     rings: VecDeque<Ring<T>>,
     live: usize,
 }
@@ -49,7 +50,7 @@ impl<T> Slots<T> {
         self.rings.back()?.last_key()
     }
 
-    /// `key` is above every key here.
+    /// `key` must be above all existing keys.
     pub(crate) fn push_back(&mut self, key: u64, item: T) {
         debug_assert!(self.last_key().is_none_or(|last| last < key), "{key} after {:?}", self.last_key());
         if self.rings.back().is_none_or(Ring::is_full) {
@@ -61,7 +62,7 @@ impl<T> Slots<T> {
         self.live += 1;
     }
 
-    /// `key` is below every key here.
+    /// `key` must be below all existing keys.
     pub(crate) fn push_front(&mut self, key: u64, item: T) {
         debug_assert!(self.first_key().is_none_or(|first| key < first), "{key} before {:?}", self.first_key());
         if self.rings.front().is_none_or(Ring::is_full) {
@@ -73,7 +74,7 @@ impl<T> Slots<T> {
         self.live += 1;
     }
 
-    /// `key` was here before, and is not now. It may be anywhere.
+    /// Reinserts a removed key, at any position.
     pub(crate) fn put_back(&mut self, key: u64, item: T) {
         debug_assert!(!self.contains(key), "{key} is there");
         if self.last_key().is_none_or(|last| last < key) {
@@ -137,7 +138,7 @@ impl<T> Slots<T> {
         first.chain(rest).filter_map(|(key, item)| item.as_ref().map(|item| (*key, item)))
     }
 
-    /// Live items with keys from `from` to `to`, both included, in order.
+    /// Live items with keys in `from..=to`, in order.
     pub(crate) fn range_mut(&mut self, from: u64, to: u64) -> impl DoubleEndedIterator<Item = (u64, &mut T)> {
         let start = self.ring_of(from).unwrap_or(0);
         let end = self.ring_of(to).map_or(start, |at| at + 1).max(start).min(self.rings.len());
@@ -171,7 +172,7 @@ impl<T> Slots<T> {
         taken
     }
 
-    /// The same, one by one: of a long sequence there is no second copy.
+    /// Like [`Self::take_up_to`], but passes each item to `taken`, which avoids copying a long sequence.
     pub(crate) fn drain_up_to(
         &mut self,
         up_to: u64,
@@ -193,16 +194,16 @@ impl<T> Slots<T> {
         self.rings.retain(|ring| ring.live > 0);
     }
 
-    /// Removes and returns the first items, one ring of them.
+    /// Removes the first ring and returns its items.
     pub(crate) fn take_first_ring(&mut self) -> impl Iterator<Item = (u64, T)> + use<T> {
         let ring = self.rings.pop_front();
         self.live -= ring.as_ref().map_or(0, |ring| ring.live);
         ring.into_iter().flat_map(|ring| ring.slots).filter_map(|(key, item)| item.map(|item| (key, item)))
     }
 
-    /// The ring that has `key` if any has: the last that does not begin above it.
+    /// The only ring that can contain `key`: the last one that does not start above it.
     fn ring_of(&self, key: u64) -> Option<usize> {
-        // Most of what is asked for is at one of the ends.
+        // Most lookups are at one of the ends.
         let last = self.rings.len().checked_sub(1)?;
         if last == 0 || self.rings[1].first_key().is_some_and(|first| key < first) {
             return Some(0);
@@ -222,12 +223,12 @@ impl<T> Slots<T> {
 }
 
 impl<T> Ring<T> {
-    /// `whole`: it is one of a long sequence, and will be filled.
+    /// `whole` allocates the full capacity, for a ring of a long sequence that is expected to fill.
     fn new(whole: bool) -> Self {
         Self { slots: VecDeque::with_capacity(if whole { RING_SLOTS } else { 0 }), live: 0 }
     }
 
-    /// Its upper half is another ring from now on.
+    /// Splits off the upper half as a new ring.
     fn split(&mut self) -> Self {
         self.slots.retain(|slot| slot.1.is_some());
         let slots = self.slots.split_off(self.slots.len() / 2);
@@ -249,7 +250,8 @@ impl<T> Ring<T> {
     }
 
     fn place(&self, key: u64) -> Option<usize> {
-        // Keys are dense where one queue or one channel has the traffic: then the distance to the first is the place.
+        // Keys are dense if one queue or channel has all the traffic. The position is then the offset from the first
+        // key.
         let distance = usize::try_from(key.checked_sub(self.first_key()?)?).ok()?;
         match self.slots.get(distance) {
             Some(slot) if slot.0 == key => Some(distance),
@@ -312,7 +314,7 @@ mod tests {
         assert_eq!(keys(&slots), [0]);
     }
 
-    /// What is held on to, in slots.
+    /// The allocated capacity, in slots.
     fn places<T>(slots: &Slots<T>) -> usize {
         slots.rings.iter().map(|ring| ring.slots.capacity()).sum()
     }
@@ -328,7 +330,7 @@ mod tests {
         }
     }
 
-    /// Every 300th stays: the rings around them shrink to what they hold.
+    /// Every 300th item stays, and the rings shrink to fit.
     #[test]
     fn items_that_stay_here_and_there_keep_little_around_them() {
         let mut slots = Slots::default();
@@ -351,7 +353,7 @@ mod tests {
         assert_eq!((slots.len(), slots.first_key()), (5000, Some(5000)));
     }
 
-    /// Against a map, over many lengths and at the edges of rings.
+    /// Compares with a `BTreeMap`, at many lengths and across ring boundaries.
     #[test]
     fn it_does_what_a_sorted_map_does() {
         let mut seed = 7_u64;

@@ -18,7 +18,7 @@ pub(crate) const MESSAGE_TTL: &str = "message-ttl";
 pub(crate) const OVERFLOW: &str = "overflow";
 pub(crate) const LEADER_LOCATOR: &str = "queue-leader-locator";
 
-/// With the least value, and what a wrong one is called.
+/// Numeric keys, each with its minimum and its name in error messages.
 const NUMBERS: [(&str, i64, &str); 9] = [
     (CONSUMER_TIMEOUT, 0, "consumer timeout"),
     (DELIVERY_LIMIT, i64::MIN, "delivery limit"),
@@ -37,8 +37,8 @@ const TEXTS: [(&str, &str); 3] = [
     (DEAD_LETTER_ROUTING_KEY, "dead letter routing key"),
 ];
 
-/// Taken, kept and shown, with whatever value; as the numbers that have no constant of their own they have no effect: every
-/// queue is replicated, pages by itself, and is served by the primary.
+/// Keys that are accepted with any value, stored and listed, but have no effect: every queue is replicated, pages
+/// automatically and is served by the primary.
 const WITHOUT_EFFECT: [&str; 17] = [
     "federation-upstream",
     "federation-upstream-pattern",
@@ -59,7 +59,7 @@ const WITHOUT_EFFECT: [&str; 17] = [
     "target-group-size",
 ];
 
-/// Numbers that are validated as in RabbitMQ but have no effect either.
+/// Numeric keys that are validated as in RabbitMQ but have no effect.
 const NUMBERS_WITHOUT_EFFECT: [&str; 3] = ["initial-cluster-size", "max-in-memory-bytes", "max-in-memory-length"];
 
 /// The keys that an operator policy may set: those of RabbitMQ 4, and the mirroring keys of RabbitMQ 3.
@@ -85,7 +85,7 @@ pub(crate) fn keys_without_effect(definition: &FieldTable) -> Vec<&'static str> 
 }
 
 /// # Errors
-/// In RabbitMQ's words, what a policy cannot set.
+/// RabbitMQ's error text, if the definition is empty or has an unknown key or an invalid value.
 pub(crate) fn check_definition(definition: &FieldTable, operator: bool) -> Result<(), String> {
     if definition.is_empty() {
         return Err("no policy provided".to_owned());
@@ -127,7 +127,7 @@ pub(crate) fn check_definition(definition: &FieldTable, operator: bool) -> Resul
     }
 }
 
-/// As Erlang shows it.
+/// Formats a value as an Erlang term.
 fn term(value: &FieldValue) -> String {
     let list = |items: Vec<String>| format!("[{}]", items.join(","));
     if let Some(number) = value.as_int() {
@@ -145,7 +145,7 @@ fn term(value: &FieldValue) -> String {
     }
 }
 
-/// The argument's name without the `x-`.
+/// The policy key for [`REPLICATE`]: the argument's name without `x-`.
 pub(crate) fn replicate_key() -> &'static str {
     REPLICATE.trim_start_matches("x-")
 }

@@ -1,4 +1,4 @@
-//! Policies: which one applies to a queue or an exchange, and what it may set.
+//! Policies: their keys, their patterns, and the choice of policy for a queue or an exchange.
 
 pub(crate) mod keys;
 pub(crate) mod name_prefix;

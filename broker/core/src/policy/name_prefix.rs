@@ -1,4 +1,5 @@
-//! Finds the queues that a policy's pattern may match without visiting the others, if the pattern starts with `^` and literal text.
+//! Finds the queues that a policy's pattern may match without visiting the others, if the pattern starts with `^` and
+//! literal text.
 
 use std::collections::BTreeMap;
 
@@ -18,13 +19,13 @@ impl SortedNames {
     }
 
     pub(crate) fn starting_with<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a ShortStr, &'a QueueId)> {
-        // No name has a prefix that is longer than a name can be.
+        // A prefix longer than the maximum name length matches nothing.
         let from = ShortStr::try_from(prefix).ok().into_iter().flat_map(|first| self.0.range(first..));
         from.take_while(|(name, _)| name.as_bytes().starts_with(prefix.as_bytes()))
     }
 }
 
-/// ASCII text that every match of the pattern starts with. Empty where that is not obvious.
+/// The ASCII text that every match of the pattern starts with. Empty if there is no obvious prefix.
 pub(crate) fn literal_prefix(pattern: &str) -> String {
     let mut prefix = String::new();
     let Some(rest) = pattern.strip_prefix('^').filter(|rest| !rest.contains('|')) else { return prefix };
@@ -34,7 +35,7 @@ pub(crate) fn literal_prefix(pattern: &str) -> String {
             'a'..='z' | 'A'..='Z' | '0'..='9' | '_' | '-' | ':' | '/' => prefix.push(character),
             '\\' if characters.as_str().starts_with(['.', '-']) => prefix.extend(characters.next()),
             '.' | '$' | '[' => break,
-            // A repetition, or something that may hide one, such as a comment: the last character may be optional.
+            // A repetition, or syntax that may hide one, such as a comment. The last character may be optional.
             _ => {
                 prefix.pop();
                 break;

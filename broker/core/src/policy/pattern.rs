@@ -1,15 +1,16 @@
 //! Regular expressions of permissions and policies, matched against the bytes of a name.
 //!
-//! A pattern runs on the linear-time engine if that accepts it. Look-around and back-references need the backtracking engine,
-//! which gives up after a fixed number of steps. The name then does not match: a permission is denied and a policy does not
-//! apply. Steps are counted, not timed, so all replicas agree.
+//! A pattern runs on the linear-time engine if possible. Look-around and back-references need the backtracking engine,
+//! which gives up after a fixed number of steps. The name then does not match: a permission is denied and a policy does
+//! not apply. Steps are counted, not timed, so all replicas agree.
 
 use crate::bounds::LOOK_AROUND_SINCE;
 
-/// Memory of one compiled pattern: enough for thousands of alternatives.
+/// The memory limit for one compiled pattern: enough for thousands of alternatives.
 const MAX_COMPILED_BYTES: usize = 1 << 20;
 
-/// Backtracking steps for one name: a few milliseconds, and three times what a quadratic pattern needs for the longest name.
+/// Backtracking steps per name: a few milliseconds, and three times the cost of a quadratic pattern on the longest
+/// name.
 const MAX_BACKTRACKING_STEPS: usize = 100_000;
 
 #[derive(Clone, Debug)]
@@ -25,7 +26,7 @@ impl Regex {
             |unicode| regex::bytes::RegexBuilder::new(text).unicode(unicode).size_limit(MAX_COMPILED_BYTES).build();
         match build(false).or_else(|_| build(true)) {
             Ok(regex) => Ok(Self::Linear(regex)),
-            // How the linear engine refuses look-around and back-references. It has no error codes.
+            // The linear engine has no error codes. It rejects look-around and back-references with this text.
             Err(error) if error.to_string().ends_with("not supported") => Self::backtracking(text),
             Err(error) => Err(error.to_string()),
         }
@@ -63,7 +64,7 @@ impl Regex {
     }
 }
 
-/// The cause of a regular expression's error. The lines before it draw the pattern, which a one-line message cannot show.
+/// Extracts the cause from a regex error. The preceding lines draw the pattern, which does not fit a one-line message.
 pub(crate) fn pattern_error(error: &str) -> &str {
     error.rsplit_once("\nerror: ").map_or(error, |(_, cause)| cause)
 }

@@ -1,15 +1,17 @@
-//! Policies: what administrators set for many queues and exchanges at once, by their names, besides the arguments with which
-//! these were declared; and operator policies, which bound what the others may set. They are the virtual host's.
+//! Stores a virtual host's policies and selects those that apply to a queue or an exchange. Administrators use policies
+//! to configure many queues and exchanges by name, in addition to their declared arguments. Operator policies limit the
+//! values that ordinary policies can set.
 //!
-//! Of each kind at most one counts for a queue or exchange: of those that match its name, apply to what it is, and set nothing
-//! that its type does not have, the one of the highest priority; among equals, where RabbitMQ does not say, the one whose name
-//! comes first. Where policy and operator policy set the same number, the smaller counts; where both set `overflow`, the
-//! operator policy's. `docs/compatibility.md` says how each key combines with an argument.
+//! At most one policy of each kind applies. A candidate must match the name and the target kind, and must set no key
+//! that the queue type lacks. The highest priority wins. RabbitMQ leaves ties unspecified; here the first name in sort
+//! order wins. If the policy and the operator policy set the same numeric key, the smaller value applies. If both set
+//! `overflow`, the operator policy wins. `docs/compatibility.md` describes how each key combines with an argument.
 //!
-//! A change holds from its record on, the same on every replica. Deadlines that messages have stay.
+//! A change takes effect at its record, identically on every replica. Existing messages keep their deadlines.
 //!
-//! Patterns are those of permissions: regular expressions that match anywhere unless they are anchored (see `pattern`).
-//! A leading `^(?!…)` is split into two plain expressions, so it also works below cluster version 4.
+//! Patterns are regular expressions, as in permissions, and match anywhere unless anchored (see
+//! [`crate::policy::pattern`]). A leading `^(?!…)` is split into two plain expressions, so it also works below cluster
+//! version 4.
 
 use std::sync::Arc;
 
@@ -22,7 +24,7 @@ use crate::policy::keys::{self, LEADER_LOCATOR, replicate_key};
 use crate::policy::name_prefix::literal_prefix;
 use crate::policy::pattern::{Regex, pattern_error};
 
-/// A policy with one of these does not apply to a classic queue, as in RabbitMQ.
+/// A policy with one of these keys does not apply to a classic queue, as in RabbitMQ.
 const NOT_OF_CLASSIC: [&str; 5] = [
     keys::DEAD_LETTER_STRATEGY,
     keys::DELIVERY_LIMIT,
@@ -31,7 +33,7 @@ const NOT_OF_CLASSIC: [&str; 5] = [
     "stream-max-segment-size-bytes",
 ];
 
-/// The same for a quorum queue.
+/// A policy with one of these keys does not apply to a quorum queue.
 const NOT_OF_QUORUM: [&str; 10] = [
     "ha-mode",
     "ha-params",
@@ -45,7 +47,7 @@ const NOT_OF_QUORUM: [&str; 10] = [
     "stream-max-segment-size-bytes",
 ];
 
-/// What a policy applies to, or not.
+/// The kind of object that a policy is matched against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Target {
     Exchange,
@@ -54,7 +56,7 @@ pub(crate) enum Target {
 }
 
 impl Target {
-    /// `arguments`: of a queue, checked.
+    /// `arguments` must have been validated.
     pub(crate) fn of_queue(arguments: &FieldTable) -> Self {
         match arguments.get(QUEUE_TYPE).and_then(FieldValue::as_str) {
             Some("quorum") => Self::Quorum,
@@ -63,10 +65,10 @@ impl Target {
     }
 }
 
-/// Of one virtual host.
+/// The policies of one virtual host.
 #[derive(Debug, Default)]
 pub(crate) struct Policies {
-    /// Those of users, and those of operators, each the highest priority first.
+    /// Ordinary policies, then operator policies. Each list has the highest priority first.
     lists: [Vec<Policy>; 2],
     /// Below cluster version 4, a policy with [`LEADER_LOCATOR`] does not apply to classic queues.
     is_version_4: bool,
@@ -79,16 +81,15 @@ struct Policy {
     definition: FieldTable,
 }
 
-/// Those that count for one queue or exchange.
+/// The policy and the operator policy that apply to one queue or exchange.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Settings<'a>([Option<&'a Policy>; 2]);
 
-/// Regular expressions on octets.
 #[derive(Clone, Debug)]
 struct NamePattern {
-    /// `None`: nothing matches.
+    /// `None` matches nothing.
     matches: Option<Arc<Regex>>,
-    /// Of what these match nothing is.
+    /// Names that match this expression are excluded.
     except: Option<Arc<Regex>>,
     /// Every match starts with this ASCII text.
     prefix: String,
@@ -107,7 +108,8 @@ impl NamePattern {
         split.map_or_else(whole, Ok)
     }
 
-    /// One that was accepted once, by another build perhaps: what this one does not understand matches nothing.
+    /// Compiles a pattern that was already accepted, possibly by another build. If this build rejects it, it matches
+    /// nothing.
     fn known(text: &str) -> Self {
         Self::new(text).unwrap_or(Self { matches: None, except: None, prefix: String::new() })
     }
@@ -120,7 +122,7 @@ impl NamePattern {
     }
 }
 
-/// Of `^(?!a)b` the `a` and the `b`, unless the `^(?!a)` is of a part only.
+/// Splits `^(?!a)b` into `a` and `b`. `None` if the look-ahead covers only part of the pattern, as in `^(?!a)b|c`.
 fn without_lookahead(text: &str) -> Option<(&str, &str)> {
     let inside = text.strip_prefix("^(?!")?;
     let (mut depth, mut in_class, mut escaped, mut end) = (1_u32, false, false, None);
@@ -176,12 +178,12 @@ impl Policy {
     }
 }
 
-/// The names that a change of policies may concern.
+/// The names that a policy change may affect.
 #[derive(Debug)]
 pub(crate) struct AffectedNames(Vec<NamePattern>);
 
 impl AffectedNames {
-    /// All the names start with this.
+    /// A prefix of all affected names.
     pub(crate) fn common_prefix(&self) -> &str {
         let common = self.0.iter().map(|pattern| pattern.prefix.as_str()).reduce(|one, other| {
             &one[..one.bytes().zip(other.bytes()).take_while(|(one, other)| one == other).count()]
@@ -205,7 +207,7 @@ impl Policies {
         (!patterns.is_empty()).then_some(AffectedNames(patterns))
     }
 
-    /// It takes the place of the one of its name.
+    /// Adds a policy, replacing any of the same name and kind.
     pub(crate) fn put(&mut self, operator: bool, spec: &PolicySpec) -> AffectedNames {
         let before = self.take(operator, &spec.name);
         let policy = Policy::new(PolicySpec {
@@ -221,7 +223,7 @@ impl Policies {
         AffectedNames(affected)
     }
 
-    /// `None`: there is none of this name.
+    /// Returns `None` if there is no such policy.
     pub(crate) fn delete(&mut self, operator: bool, name: &ShortStr) -> Option<AffectedNames> {
         self.take(operator, name).map(|policy| AffectedNames(vec![policy.pattern]))
     }
@@ -236,14 +238,14 @@ impl Policies {
         self.lists.iter().all(Vec::is_empty)
     }
 
-    /// Each with whether it is an operator's, the highest priority of users' first.
+    /// Ordinary policies, then operator policies (flagged `true`), each by descending priority.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (bool, &PolicySpec)> {
         let [users, operators] = &self.lists;
         let users = users.iter().map(|policy| (false, &policy.spec));
         users.chain(operators.iter().map(|policy| (true, &policy.spec)))
     }
 
-    /// As the changes that make them, in a fixed order.
+    /// The changes that recreate these policies, in a deterministic order.
     pub(crate) fn changes(&self, vhost: VhostId) -> impl Iterator<Item = Admin> {
         self.iter().map(move |(operator, spec)| Admin::PolicyPut { vhost, operator, policy: spec.clone() })
     }

@@ -1,28 +1,29 @@
-//! When the messages of a lane leave it by themselves. Every message that ever does has its deadline here, on every replica;
-//! which of those that are ready is the first is asked by the primary.
+//! The expiry deadlines of a lane's messages. Every replica stores them, and the primary asks which ready message
+//! expires first.
 //!
-//! Mostly all messages of a queue live equally long, so deadlines ascend with the indexes: these form a *chain*, of which the
-//! next is the first that is ready. Those that are due before an earlier message are kept by themselves, in order of time, and so
-//! are those that came back. A message of the chain takes 16 bytes, another one about 80.
+//! Usually all messages of a queue have the same TTL, so deadlines ascend with the indexes. These messages form a
+//! *chain*, in which the first ready message expires next. Messages that expire before an earlier message are kept
+//! separately in deadline order, and so are requeued messages. A message takes 16 bytes in the chain, and about 80
+//! outside it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 
 use crate::collections::slots::Slots;
 
-/// By index; deadlines in milliseconds since 1970.
+/// Maps message indexes to deadlines, in Unix milliseconds.
 #[derive(Debug, Default)]
 pub(crate) struct Deadlines {
     /// Deadlines ascend with the indexes.
     chain: Slots<NonZeroU64>,
-    /// The others.
+    /// Deadlines that do not fit the order of the chain.
     early: BTreeMap<u64, NonZeroU64>,
-    /// With their deadlines: of those others the ready ones, and of the chain those that came back.
+    /// The ready messages of `early` and the requeued messages of `chain`, as (deadline, index).
     due: BTreeSet<(NonZeroU64, u64)>,
 }
 
 impl Deadlines {
-    /// `index` is above all that are here.
+    /// `index` must be above all existing indexes.
     pub(crate) fn push_back(&mut self, index: u64, deadline: NonZeroU64) {
         let last = self.chain.last_key().and_then(|last| self.chain.get(last));
         if last.is_none_or(|last| *last <= deadline) {
@@ -32,7 +33,7 @@ impl Deadlines {
         }
     }
 
-    /// `index` is below all that are here.
+    /// `index` must be below all existing indexes.
     pub(crate) fn push_front(&mut self, index: u64, deadline: NonZeroU64) {
         let first = self.chain.first_key().and_then(|first| self.chain.get(first));
         if first.is_none_or(|first| deadline <= *first) {
@@ -51,7 +52,6 @@ impl Deadlines {
         self.chain.get(index).or_else(|| self.early.get(&index)).copied()
     }
 
-    /// The message has left.
     pub(crate) fn remove(&mut self, index: u64) {
         if let Some(deadline) = self.chain.remove(index).or_else(|| self.early.remove(&index)) {
             self.due.remove(&(deadline, index));
@@ -72,23 +72,23 @@ impl Deadlines {
         }
     }
 
-    /// All are ready, and none has been handed out.
+    /// Resets to the state in which all messages are ready and none has been handed out.
     pub(crate) fn start_over(&mut self) {
         self.due = self.early.iter().map(|(index, deadline)| (*deadline, *index)).collect();
     }
 
-    /// The first deadline of a ready message. What is above `cursor` is ready.
+    /// The earliest deadline of a ready message. All messages above `cursor` are ready.
     pub(crate) fn first(&self, cursor: u64) -> Option<NonZeroU64> {
         let chain = self.chain.next_after(cursor).map(|(_, deadline)| *deadline);
         let due = self.due.first().map(|(deadline, _)| *deadline);
         chain.into_iter().chain(due).min()
     }
 
-    /// Ready ones that are due at `now`, in no order.
+    /// The ready messages that have expired at `now`, in no particular order.
     pub(crate) fn due(&self, cursor: u64, now: u64) -> impl Iterator<Item = u64> {
         let chain = self.chain.iter_after(cursor).take_while(move |(_, deadline)| deadline.get() <= now);
         let due = self.due.iter().take_while(move |(deadline, _)| deadline.get() <= now);
-        // One of the chain that came back is below the cursor.
+        // A requeued message of the chain is not above the cursor, so it is not returned twice.
         chain.map(|(index, _)| index).chain(due.map(|(_, index)| *index))
     }
 
@@ -96,7 +96,7 @@ impl Deadlines {
         self.chain.len() == 0 && self.early.is_empty()
     }
 
-    /// `holds`: whether the lane has the message; `is_ready`: and nobody else.
+    /// `holds` tells whether the lane contains a message, and `is_ready` whether that message is ready.
     pub(crate) fn assert_consistent(&self, holds: impl Fn(u64) -> bool, cursor: u64, is_ready: impl Fn(u64) -> bool) {
         assert!(self.chain.iter().is_sorted_by_key(|(_, deadline)| deadline), "the chain of deadlines");
         let all = self.chain.iter().map(|(index, _)| index).chain(self.early.keys().copied());
@@ -130,7 +130,7 @@ mod tests {
         due
     }
 
-    /// Case T1: what is due before the messages ahead of it leaves before them.
+    /// Case T1: a message expires on time even if it is not at the head.
     #[test]
     fn whatever_is_due_is_found_wherever_it_is() {
         let mut deadlines = with(&[(1, 50), (2, 20), (3, 60), (4, 20), (5, 60)]);

@@ -1,9 +1,9 @@
-//! A message's place in a queue. What it says is either in memory (*resident*) or only in the log (*stored*); the index
-//! alone is enough to read it back.
+//! A message's entry in a queue. The content is either in memory (*resident*) or only in the log (*stored*). The index
+//! is enough to read it back.
 //!
-//! A queue keeps its entries in a ring of 24-byte places (the index, 16 bytes of entry), so a stored backlog costs 24 bytes
-//! a message, and up to 48 while the ring has just grown. A message published to several queues costs one more entry of a
-//! hash map, about 40 bytes, for all of them together.
+//! A queue keeps its entries in rings of 24-byte slots (the index and a 16-byte entry), so a stored backlog costs 24
+//! bytes per message, and up to 48 in a ring that has just grown. A message published to several queues also costs one
+//! hash map entry of about 40 bytes, shared by all of them.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -15,16 +15,16 @@ use crate::bounds::LARGE_RESIDENT_BYTES;
 #[derive(Debug)]
 pub(crate) struct Entry {
     message: Option<Arc<Message>>,
-    /// Plus one: so there is a value that no entry has, which an empty place in the ring takes. The top bit: it is large.
+    /// The size in bytes plus one, which leaves zero to represent an empty slot. The top bit is [`LARGE`].
     weight: NonZeroU32,
-    /// How often it was delivered and came back.
+    /// The number of times the message was requeued.
     pub(crate) delivery_count: u32,
 }
 
-/// Of an entry's weight: the message's body has parts.
+/// The bit of `weight` that marks a message whose body has parts.
 const LARGE: u32 = 1 << 31;
 
-/// The heaviest weight; no message comes near it.
+/// The largest size that an entry can represent. No message comes near it.
 const MAX_WEIGHT: u32 = LARGE - 2;
 
 impl Entry {
@@ -33,29 +33,29 @@ impl Entry {
         Self { message: Some(message), ..Self::stored(bytes, 0, large) }
     }
 
-    /// `bytes`: what the message weighs. `large`: its body has parts.
+    /// `bytes` is the message's size, and `large` whether its body has parts.
     pub(crate) fn stored(bytes: u32, delivery_count: u32, large: bool) -> Self {
         let weight = NonZeroU32::MIN.saturating_add(bytes.min(MAX_WEIGHT));
         let weight = if large { weight | LARGE } else { weight };
         Self { message: None, weight, delivery_count }
     }
 
-    /// What the message weighs: body and properties, in bytes.
+    /// The size of body and properties.
     pub(crate) fn bytes(&self) -> u32 {
         (self.weight.get() & !LARGE) - 1
     }
 
-    /// Its body has parts.
+    /// Whether the body has parts.
     pub(crate) fn is_large(&self) -> bool {
         self.weight.get() & LARGE != 0
     }
 
-    /// What the message counts for in memory, if it is or were there, in bytes: of a large one its parts never are.
+    /// The bytes that the message counts for when resident. The parts of a large message are never in memory.
     pub(crate) fn memory_bytes(&self) -> u32 {
         if self.is_large() { self.bytes().min(LARGE_RESIDENT_BYTES) } else { self.bytes() }
     }
 
-    /// `None`: it is stored.
+    /// `None` if the message is not resident.
     pub(crate) fn message(&self) -> Option<&Arc<Message>> {
         self.message.as_ref()
     }
@@ -68,13 +68,13 @@ impl Entry {
         self.message = Some(message);
     }
 
-    /// Stored from here on. `false` if it was.
+    /// Returns `false` if the message was not resident.
     pub(crate) fn evict_message(&mut self) -> bool {
         self.message.take().is_some()
     }
 }
 
-/// What a message weighs: body and properties, in bytes. One that does not fit the number is refused long before.
+/// The size of body and properties. A message too large for the result is rejected long before this point.
 pub(crate) fn message_bytes(message: &Message) -> u32 {
     let bytes = message.body_bytes() + message.properties.len() as u64;
     u32::try_from(bytes).map_or(MAX_WEIGHT, |bytes| bytes.min(MAX_WEIGHT))

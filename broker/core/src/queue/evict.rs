@@ -1,9 +1,10 @@
-//! Which messages leave memory when there are too many: those that nobody will ask for soon. First what is handed out and
-//! unacknowledged, then each queue's tail, from the end toward the head; only when all queues are down to their heads the
-//! heads too, those that nobody consumes first.
+//! Evicts messages when memory is over budget, starting with those that will be needed last. Unacknowledged messages go
+//! first, then each queue's tail, from the end toward the head. Heads are evicted only when all queues are down to
+//! their heads, and those of queues without consumers go first.
 //!
-//! Queues take turns, and only those that have something in memory are looked at. What may leave at all, because the log
-//! has it, is told by the caller; so is the budget. What has left is read back by `load`.
+//! Queues take turns, and only those with resident messages are visited. The caller gives the budget and the index up
+//! to which the log has the messages; later ones cannot be evicted. `primary::features::loads` reads evicted messages
+//! back.
 
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};
@@ -20,12 +21,12 @@ use crate::queue::tally::Tally;
 
 const LEVELS: [Level; 3] = [Level::Body, Level::Head, Level::ConsumedHead];
 
-/// Queues that have something in memory. A queue that has nothing may be here until its next turn.
+/// Queues with resident messages. A queue that no longer has any may stay listed until its next turn.
 #[derive(Debug, Default)]
 pub(crate) struct Evictable {
     levels: [BTreeSet<QueueId>; 3],
     unwritten: BTreeSet<(Index, QueueId)>,
-    /// Whose turn was the last.
+    /// The queue that had the last turn.
     last: Option<QueueId>,
 }
 
@@ -48,7 +49,7 @@ impl Evictable {
         }
     }
 
-    /// Something of the queue is in memory, or less needed than before.
+    /// Called when a queue gains resident messages, or its resident messages become less urgent.
     pub(crate) fn note(&mut self, queue: &mut Queue) {
         match queue.listed {
             Listed::At(Level::Body) | Listed::Unwritten(_) => {}
@@ -82,20 +83,20 @@ impl Evictable {
 /// One queue's turn.
 struct Sweep<'a> {
     tally: &'a mut Tally,
-    /// What is above is not in the log yet.
+    /// Messages above this index are not in the log yet.
     stored: u64,
     budget: u64,
-    /// Messages that may still be looked at.
+    /// The number of messages that may still be visited.
     work: usize,
 }
 
 impl Sweep<'_> {
-    /// Another message may be looked at, and should be.
+    /// Whether the turn has work left and memory is still over budget.
     fn continues(&self) -> bool {
         self.work > 0 && self.tally.resident_bytes() > self.budget
     }
 
-    /// `true` if it was in memory.
+    /// Returns `true` if the message was resident.
     fn evict_message(&mut self, key: u64, entry: &mut Entry) -> bool {
         let freed = entry.evict_message();
         if freed {
@@ -131,7 +132,7 @@ impl Evictable {
                 let share = EVICTIONS_PER_TURN.min(work);
                 let mut sweep = Sweep { tally, stored: stored.0, budget, work: share };
                 let next = queue.evict(level, has_consumers(id), &mut sweep);
-                // A queue that has nothing costs a look too.
+                // Visiting a queue with nothing to evict also counts as work.
                 work -= (share - sweep.work).max(1);
                 if let Some(listed) = next {
                     self.insert(queue, listed);
@@ -143,10 +144,10 @@ impl Evictable {
 }
 
 impl Queue {
-    /// Where the queue stands once nothing is left on this level; `None`: something may be.
+    /// Returns the queue's new listing once this level is exhausted, or `None` if there may be more to evict.
     fn evict(&mut self, level: Level, consumed: bool, sweep: &mut Sweep<'_>) -> Option<Listed> {
         let reach = self.reach;
-        // What is handed out last goes first.
+        // Evict the lowest priority first, because it is delivered last.
         let done = match level {
             Level::Body => self.lanes_mut().rev().all(|lane| lane.evict_body(reach, sweep)),
             Level::Head if consumed => true,
@@ -176,7 +177,7 @@ impl Queue {
 }
 
 impl Lane {
-    /// `false`: there may be more to free on this level.
+    /// Evicts everything but the head. Returns `false` if there may be more to evict.
     fn evict_body(&mut self, reach: ReadAheadDepth, sweep: &mut Sweep<'_>) -> bool {
         let passed = if self.sees_enough_ahead(reach) { 0 } else { self.look_ahead(reach, Index(u64::MAX), None) };
         sweep.work = sweep.work.saturating_sub(passed);
@@ -185,13 +186,13 @@ impl Lane {
             && self.evict_down(self.cursor, self.returned_ahead.to, None, sweep)
     }
 
-    /// The same. `next` is spared.
+    /// Evicts everything but `next`. Returns `false` if there may be more to evict.
     fn evict_head(&mut self, next: Option<u64>, sweep: &mut Sweep<'_>) -> bool {
         self.forget_ahead();
         self.evict_down(u64::MAX, 0, next, sweep)
     }
 
-    /// Frees what is handed out and unacknowledged. `false`: there may be more of it.
+    /// Evicts unacknowledged messages. Returns `false` if there may be more of them.
     fn evict_handed_out(&mut self, sweep: &mut Sweep<'_>) -> bool {
         let limit = self.cursor.min(sweep.stored);
         while let Some((start, end)) = self.runs.up_from(self.handed_out_from) {
@@ -199,7 +200,7 @@ impl Lane {
             if from > to {
                 break;
             }
-            // Stretches without a returned message between: nothing is in memory there any more.
+            // The ranges between requeued messages, which end up with no resident message.
             let (mut freed, mut stretch) = (Vec::new(), (from, from));
             let mut end = to + 1;
             for (key, entry) in self.entries.range_mut(from, to) {
@@ -226,7 +227,8 @@ impl Lane {
         true
     }
 
-    /// Frees everything up to `from` and above `floor`, but `spared`, from the end. `false`: there may be more of it.
+    /// Evicts the messages from `from` down to just above `floor`, except `spared`. Returns `false` if there may be
+    /// more.
     fn evict_down(&mut self, from: u64, floor: u64, spared: Option<u64>, sweep: &mut Sweep<'_>) -> bool {
         let mut from = from.min(sweep.stored);
         while let Some((start, end)) = self.runs.down_from(from).filter(|_| from > floor) {

@@ -1,4 +1,4 @@
-//! What a snapshot's topology says about one queue: its declaration and the state that is not part of its messages.
+//! One queue's part of a snapshot's topology: its declaration, and its state other than the messages.
 
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{BasePiece, DeliveryMark, KeyedBy, QueueId, Rejection};
@@ -6,10 +6,10 @@ use understudy_record::{BasePiece, DeliveryMark, KeyedBy, QueueId, Rejection};
 use crate::bounds::MARKS_PER_RECORD;
 use crate::queue::Queue;
 
-/// Who reads a snapshot.
+/// The reader that a snapshot is made for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotScope {
-    /// Another replica. It learns nothing about the messages of unreplicated queues.
+    /// Another replica. The messages of unreplicated queues are omitted.
     Replicated,
     /// This replica, from a checkpoint.
     Local,
@@ -20,7 +20,7 @@ pub(crate) struct QueueImage {
     backlog: (QueueId, u64, u64),
     declaration: BasePiece,
     marks: Vec<DeliveryMark>,
-    /// Most queues have none.
+    /// Additional pieces. Most queues have none.
     further: Vec<BasePiece>,
 }
 
@@ -38,7 +38,7 @@ impl QueueImage {
         Self { backlog, declaration, marks: queue.marks().collect(), further }
     }
 
-    /// The queue, with the number and bytes of the messages that the snapshot's reader is to fetch.
+    /// The queue's ID, and the number and bytes of the messages that the snapshot's reader must fetch.
     pub(crate) fn backlog(&self) -> (QueueId, u64, u64) {
         self.backlog
     }
@@ -56,27 +56,26 @@ impl QueueImage {
     }
 }
 
-/// Messages in one snapshot piece: 36 KiB, far below a frame's bound.
+/// Retained dead letters in one snapshot piece: 36 KiB, far below the frame size limit.
 const RETAINED_PER_PIECE: usize = 4096;
 
-/// Rejections in one snapshot piece: 68 KiB, far below a frame's bound.
+/// Rejections in one snapshot piece: 68 KiB, far below the frame size limit.
 const REJECTIONS_PER_PIECE: usize = 4096;
 
 impl Queue {
-    /// For a snapshot: the keys that are remembered whatever becomes of their messages.
+    /// Snapshot pieces for the deduplication keys that outlive their messages.
     pub(crate) fn key_pieces(&self) -> impl Iterator<Item = BasePiece> {
         let keys = self.keys.as_deref().filter(|keys| keys.outlive_messages());
         keys.into_iter().flat_map(|keys| keys.pieces(KeyedBy::Queue(self.id)))
     }
 
-    /// For a snapshot.
     pub(crate) fn rejection_pieces(&self) -> Vec<BasePiece> {
         let all: Vec<Rejection> = self.rejected.values().copied().collect();
         let piece = |rejections: &[Rejection]| BasePiece::Rejections { rejections: rejections.to_vec() };
         all.chunks(REJECTIONS_PER_PIECE).map(piece).collect()
     }
 
-    /// For a snapshot. Visits every retained message.
+    /// Visits every retained message.
     fn retained_pieces(&self) -> Vec<BasePiece> {
         if is_broken(Variant::ForgetRetained) {
             return Vec::new();

@@ -1,10 +1,11 @@
-//! The messages of a queue in index order, and which of them are handed out: all of them or, in a queue with priorities, those
-//! of one priority.
+//! A lane holds a queue's messages of one priority in index order, and tracks which of them are handed out. A queue
+//! without priorities has one lane.
 //!
-//! The messages and their delivery counts are replicated state, changed by records alone. What is handed out (the cursor,
-//! the returned ones) is the primary's own: a backup's cursor stays before the first message, so there everything is ready.
+//! The messages and their delivery counts are replicated state, changed only by records. The cursor and the set of
+//! requeued messages are local to the primary. A backup's cursor stays before the first message, so all its messages
+//! are ready.
 //!
-//! Which messages are read back before they are handed out is in `ahead`, which leave memory in `evict`.
+//! See [`crate::queue::read_ahead`] for loading messages before delivery, and [`crate::queue::evict`] for eviction.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
@@ -24,28 +25,27 @@ use crate::queue::residency::Window;
 #[derive(Debug)]
 pub(crate) struct Lane {
     pub(super) entries: Slots<Entry>,
-    /// Of the bodies and properties, in bytes.
+    /// The total size of bodies and properties.
     bytes: u64,
-    /// The highest index handed out so far; what is above it is ready.
+    /// The highest index handed out so far. All messages above it are ready.
     pub(super) cursor: u64,
     pub(super) mark: LaneMark,
-    /// Handed out and come back: below the cursor, and ready.
+    /// Ready messages at or below the cursor: requeued, or overtaken by [`Self::hand_out_early`].
     pub(super) returned: BTreeSet<u64>,
-    /// Handed out and neither settled nor come back.
+    /// The number of messages that are handed out and neither settled nor requeued.
     unacked: usize,
-    /// Of those, in bytes.
     unacked_bytes: u64,
-    /// Messages that are in memory.
+    /// The number of messages in memory.
     pub(super) resident: usize,
-    /// Where they are.
+    /// Index ranges that cover the resident messages.
     pub(super) runs: Runs,
-    /// What comes next of the returned ones.
+    /// The read-ahead window over `returned`.
     pub(super) returned_ahead: Window,
-    /// What comes next above the cursor.
+    /// The read-ahead window above the cursor.
     pub(super) ahead: Window,
-    /// No message below this index is handed out and resident.
+    /// No message below this index is both handed out and resident.
     pub(super) handed_out_from: u64,
-    /// Of those that expire; mostly none does.
+    /// `None` if no message has a deadline, which is the usual case.
     deadlines: Option<Box<Deadlines>>,
     /// Only in a queue that has, or had, a byte limit.
     property_sizes: Option<Box<PropertySizes>>,
@@ -85,7 +85,7 @@ impl Lane {
         self.unacked
     }
 
-    /// Of the ready messages, without the properties whose size is recorded.
+    /// The size of the ready messages, excluding properties whose size is recorded.
     pub(crate) fn ready_bytes(&self) -> u64 {
         self.bytes - self.unacked_bytes - self.property_sizes.as_ref().map_or(0, |sizes| sizes.ready_bytes())
     }
@@ -102,7 +102,7 @@ impl Lane {
         }
     }
 
-    /// `expires`: when it leaves by itself, in milliseconds since 1970.
+    /// `expires` is the message's deadline, in Unix milliseconds.
     pub(crate) fn push(&mut self, index: Index, entry: Entry, expires: Option<NonZeroU64>) {
         self.bytes += u64::from(entry.bytes());
         if entry.is_resident() {
@@ -115,7 +115,7 @@ impl Lane {
         }
     }
 
-    /// A stored message that is older than all that are here; `false`: it is not.
+    /// Prepends a stored message. Returns `false` if it is not older than all others in the lane.
     pub(crate) fn push_front(&mut self, index: Index, entry: Entry, expires: Option<NonZeroU64>) -> bool {
         if self.entries.first_key().is_some_and(|lowest| lowest <= index.0) {
             return false;
@@ -128,19 +128,18 @@ impl Lane {
         true
     }
 
-    /// What was removed; `None` if it left before.
     pub(crate) fn remove(&mut self, index: Index) -> Option<Entry> {
         let entry = self.entries.remove(index.0)?;
         self.forget(index, &entry);
         Some(entry)
     }
 
-    /// The message is stored and becomes resident; `message` gives it, told its weight.
+    /// Makes a stored message resident. `message` is called with the entry's [`Entry::memory_bytes`].
     pub(crate) fn load(&mut self, index: Index, message: impl FnOnce(u32) -> Arc<Message>) {
         let Some(entry) = self.entries.get_mut(index.0) else { return };
         entry.load(message(entry.memory_bytes()));
         self.resident += 1;
-        // One range for all that is read back in a row, and none for what was before the first message.
+        // Consecutively loaded messages share one range, which does not extend below the first of them.
         let before = self.runs.down_from(index.0).filter(|(_, end)| *end < index.0);
         let next = before.and_then(|(_, end)| self.entries.next_after(end));
         let from = match (before, next) {
@@ -150,7 +149,7 @@ impl Lane {
         self.runs.add(from, index.0);
     }
 
-    /// The message was delivered and came back: ready again, at its old place. `false`: it is not here.
+    /// Requeues a delivered message at its original position. Returns `false` if it is not in this lane.
     pub(crate) fn give_back(&mut self, index: Index) -> bool {
         let Some(entry) = self.entries.get_mut(index.0) else { return false };
         entry.delivery_count = entry.delivery_count.saturating_add(1);
@@ -202,7 +201,7 @@ impl Lane {
 
     // ---- handing out, on the primary
 
-    /// Everything is ready again, for a new primary.
+    /// Makes all messages ready again, for a new primary.
     pub(crate) fn hand_out_from_start(&mut self) {
         self.cursor = 0;
         self.returned.clear();
@@ -220,7 +219,7 @@ impl Lane {
         self.entries.next_after(self.cursor).map(|(key, entry)| (Index(key), entry))
     }
 
-    /// Hands out `index`, which is what [`Self::peek`] gave.
+    /// `index` must be the result of [`Self::peek`].
     pub(crate) fn hand_out(&mut self, index: Index) {
         let entry = self.entries.get(index.0);
         let (bytes, in_memory) = entry.map_or((0, 0), |entry| (entry.bytes(), entry.memory_bytes()));
@@ -238,7 +237,7 @@ impl Lane {
         self.property_sizes.iter_mut().for_each(|sizes| sizes.handed_out(index));
     }
 
-    /// Hands out a message above the cursor, before anything was read ahead. The messages that it overtakes stay ready.
+    /// Hands out a message above the cursor. Call it before any read-ahead. The messages that it overtakes stay ready.
     pub(crate) fn hand_out_early(&mut self, index: Index) {
         for (key, _) in self.entries.iter_after(self.cursor).take_while(|(key, _)| *key < index.0) {
             self.returned.insert(key);
@@ -247,7 +246,7 @@ impl Lane {
         self.hand_out(index);
     }
 
-    /// Ready: not handed out, or come back.
+    /// A message is ready if it was never handed out, or was requeued.
     pub(crate) fn is_ready(&self, index: Index) -> bool {
         index.0 > self.cursor || self.returned.contains(&index.0)
     }
@@ -258,17 +257,16 @@ impl Lane {
         self.deadlines.as_ref()?.get(index.0)
     }
 
-    /// When the first of the ready ones leaves by itself.
+    /// The earliest deadline of a ready message.
     pub(crate) fn first_deadline(&self) -> Option<NonZeroU64> {
         self.deadlines.as_ref()?.first(self.cursor)
     }
 
-    /// Ready ones that are due at `now`, in no order.
+    /// The ready messages that have expired at `now`, in no particular order.
     pub(crate) fn due(&self, now: u64) -> impl Iterator<Item = Index> {
         self.deadlines.iter().flat_map(move |deadlines| deadlines.due(self.cursor, now)).map(Index)
     }
 
-    /// The counts agree with the messages.
     pub(crate) fn assert_consistent(&self) {
         let handed_out = || self.entries.iter().filter(|(key, _)| !self.is_ready(Index(*key)));
         assert_eq!(self.unacked, handed_out().count(), "unacked");

@@ -1,6 +1,6 @@
 //! The delivery mark of one lane: its logged value and, on the primary, how much of it is committed.
 //!
-//! This module does not decide where the mark goes; see `marks`.
+//! `primary::consumers::marks` decides when the mark moves.
 
 use std::collections::VecDeque;
 
@@ -14,7 +14,7 @@ pub(crate) struct LaneMark {
     inherited: Index,
     /// Every possible successor has a mark at least this high.
     committed: Index,
-    /// Raises that may be uncommitted, oldest first, as (record, value). One per step at most, plus one per `basic.get`.
+    /// Possibly uncommitted raises as (record, value), oldest first. At most one per step, plus one per `basic.get`.
     pending: VecDeque<(Index, Index)>,
 }
 
@@ -32,12 +32,12 @@ impl LaneMark {
         self.logged = up_to;
     }
 
-    /// This replica becomes the primary.
+    /// Called when this replica becomes the primary.
     pub(crate) fn inherit(&mut self) {
         (self.inherited, self.committed) = (self.logged, self.logged);
     }
 
-    /// The primary has written the current value in `record`.
+    /// Called when the primary has written the current value in `record`.
     pub(crate) fn note_written(&mut self, record: Index, committed: Index) {
         while let Some((_, up_to)) = self.pending.pop_front_if(|(record, _)| *record <= committed) {
             self.committed = up_to;

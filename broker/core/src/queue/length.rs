@@ -5,7 +5,7 @@ use crate::queue::Queue;
 use crate::queue::rules::Limits;
 
 impl Queue {
-    /// One that refuses has taken what is in it, and may be beyond its limit by what came back to it: nothing of that goes.
+    /// A queue that rejects publishes never drops accepted messages, even if requeues take it over its limit.
     pub(crate) fn drops_oldest(&self) -> bool {
         self.rules.limits.is_some_and(|limits| limits.overflow == Overflow::DropHead)
     }
@@ -15,12 +15,12 @@ impl Queue {
         self.drops_oldest() && self.rules.limits.is_some_and(passed)
     }
 
-    /// A publish of so many messages more would be refused.
+    /// Whether the queue would reject a publish of this many more messages and bytes.
     pub(crate) fn refuses(&self, messages: u64, bytes: u64) -> bool {
         self.refuses_beyond(0, messages, bytes)
     }
 
-    /// The same if consumers take `credit` messages, assumed to be of average size.
+    /// Like [`Self::refuses`], after consumers take `credit` messages, assumed to be of average size.
     pub(crate) fn refuses_beyond(&self, credit: u64, messages: u64, bytes: u64) -> bool {
         let Some(limits) = self.rules.limits.filter(|_| self.rejects_publishes()) else { return false };
         let (messages, bytes) = (self.ready() as u64 + messages, self.ready_bytes() + bytes);

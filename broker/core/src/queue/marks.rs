@@ -34,8 +34,8 @@ impl Queue {
         self.peek().is_some_and(|(index, _)| self.mark_of(index).logged() < index)
     }
 
-    /// Adds the changes after which the marks cover all that was delivered and the next `look_ahead` messages. Returns
-    /// how many undelivered messages they cover.
+    /// Adds the changes that make the marks cover all delivered messages and the next `look_ahead`. Returns the number
+    /// of undelivered messages covered.
     pub(crate) fn plan_marks(&self, look_ahead: usize, changes: &mut Vec<DeliveryMark>) -> usize {
         let mut room = look_ahead;
         for (priority, lane) in self.lanes_by_priority() {
@@ -58,7 +58,7 @@ impl Queue {
         look_ahead - room
     }
 
-    /// Adds the changes after which the marks cover every message that was handed out.
+    /// Adds the changes that make the marks cover every message that was handed out.
     pub(crate) fn plan_marks_to_cursor(&self, changes: &mut Vec<DeliveryMark>) {
         let behind = self.lanes_by_priority().filter(|(_, lane)| lane.mark.logged().0 < lane.cursor);
         changes.extend(behind.map(|(priority, lane)| DeliveryMark {

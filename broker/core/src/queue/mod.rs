@@ -1,6 +1,6 @@
-//! One queue: its lanes of messages, one for each priority, and what the primary knows of it.
+//! A queue: one lane of messages per priority, its retained dead letters, and its state during a snapshot transfer.
 //!
-//! It does not know who consumes; see the `delivery` module. What is handed out of a lane, and in which order, is in `lane`.
+//! [`lane`] defines the delivery order. Consumers are tracked in `primary::consumers`.
 
 pub(crate) mod deadlines;
 pub(crate) mod entry;
@@ -44,28 +44,28 @@ pub(crate) struct Queue {
     pub(crate) vhost: VhostId,
     pub(crate) spec: QueueSpec,
     pub(crate) rules: QueueRules,
-    /// What it knows, if it drops duplicates.
+    /// The deduplication keys, if deduplication is enabled.
     pub(crate) keys: Option<Box<Keys>>,
     /// Logged for auto-delete queues only.
     pub(crate) had_consumer: bool,
     /// Messages that a transaction has rejected and that are not dead-lettered yet.
     pub(crate) rejected: BTreeMap<Index, Rejection>,
-    /// Of the lowest priority; mostly there is no other.
+    /// The lane for priority 0, usually the only one.
     lane: Lane,
-    /// Of the priorities from 1 on, as far as there were messages.
+    /// The lanes for priorities from 1 up, created on demand.
     upper_lanes: Vec<Lane>,
     /// Dead letters that wait for a target. They are in no lane.
     pub(crate) retained: Retained,
-    /// The backlog of a sync point that is still arriving.
+    /// Set while this queue's messages from a snapshot are still arriving.
     backlog: Option<Backlog>,
-    /// How often each message came back after each sync point that is being sent, so that the backlog can tell its delivery
-    /// count as of the sync point: the receiver counts the later ones itself.
+    /// Requeues since each snapshot that is being sent, by (snapshot position, message). The snapshot must carry the
+    /// delivery count as of its position, because the receiver applies later requeues itself.
     returns_since_sync: HashMap<(Index, Index), u32>,
     reach: ReadAheadDepth,
     listed: Listed,
 }
 
-/// What arrived early: records about messages that are still to come.
+/// The effects of records that refer to snapshot messages which have not arrived yet.
 #[derive(Debug, Default)]
 struct Backlog {
     sync_point: Index,
@@ -75,19 +75,19 @@ struct Backlog {
     retained: HashMap<Index, Reason>,
 }
 
-/// What a piece of backlog led to.
+/// The outcome of adding a message from a snapshot.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Arrival {
-    /// With its weight in bytes.
+    /// Holds the message's size in bytes.
     Added(u32),
-    /// It was settled or purged since the sync point.
+    /// The message was settled or purged after the snapshot position.
     AlreadyGone,
-    /// Above the sync point, or not below what is here, or the backlog is done.
+    /// The message is above the snapshot position or not older than the lane's messages, or the backlog is complete.
     OutOfPlace,
 }
 
 impl Queue {
-    /// As its arguments alone make it.
+    /// Creates a queue from its arguments, without applying policies.
     pub(crate) fn new(vhost: VhostId, id: QueueId, spec: QueueSpec) -> Self {
         Self {
             id,
@@ -107,34 +107,34 @@ impl Queue {
         }
     }
 
-    /// A queue whose backlog up to `sync_point` is still to come.
+    /// Creates a queue whose messages up to the snapshot position `sync_point` have yet to arrive.
     pub(crate) fn awaiting_backlog(vhost: VhostId, id: QueueId, spec: QueueSpec, sync_point: Index) -> Self {
         Self { backlog: Some(Backlog { sync_point, ..Backlog::default() }), ..Self::new(vhost, id, spec) }
     }
 
-    /// Its messages are on every replica.
+    /// Whether the queue's messages are replicated.
     pub(crate) fn is_replicated(&self) -> bool {
         self.spec.replicate == Replicate::All
     }
 
     // ---- lanes
 
-    /// The highest priority first.
+    /// Highest priority first.
     fn lanes(&self) -> impl DoubleEndedIterator<Item = &Lane> {
         self.upper_lanes.iter().rev().chain(std::iter::once(&self.lane))
     }
 
-    /// The same.
+    /// Highest priority first.
     fn lanes_mut(&mut self) -> impl DoubleEndedIterator<Item = &mut Lane> {
         self.upper_lanes.iter_mut().rev().chain(std::iter::once(&mut self.lane))
     }
 
-    /// The same, each with its priority.
+    /// Highest priority first.
     fn lanes_by_priority(&self) -> impl Iterator<Item = (u8, &Lane)> {
         (0..=u8::try_from(self.upper_lanes.len()).unwrap_or(u8::MAX)).rev().zip(self.lanes())
     }
 
-    /// In which the message is, if it is here.
+    /// The lane that contains the message, or the lowest lane if none does.
     fn lane_of(&self, index: Index) -> &Lane {
         self.upper_lanes.iter().find(|lane| lane.entries.contains(index.0)).unwrap_or(&self.lane)
     }
@@ -143,7 +143,7 @@ impl Queue {
         self.upper_lanes.iter_mut().find(|lane| lane.entries.contains(index.0)).unwrap_or(&mut self.lane)
     }
 
-    /// For messages of this priority, or the highest that the queue has.
+    /// The lane for `priority`, capped at the queue's maximum. Creates it if necessary.
     fn lane_for(&mut self, priority: u8) -> &mut Lane {
         match usize::from(priority.min(self.rules.max_priority)) {
             0 => &mut self.lane,
@@ -155,7 +155,7 @@ impl Queue {
         }
     }
 
-    /// By which the message is handed out.
+    /// The message's effective priority, which is that of its lane.
     pub(crate) fn priority_of(&self, index: Index) -> u8 {
         let place = self.upper_lanes.iter().position(|lane| lane.entries.contains(index.0));
         place.and_then(|place| u8::try_from(place + 1).ok()).unwrap_or(0)
@@ -194,7 +194,7 @@ impl Queue {
         self.lanes().map(Lane::unacked).sum()
     }
 
-    /// Keys that it remembers.
+    /// The number of deduplication keys.
     pub(crate) fn remembered(&self) -> usize {
         self.keys.as_ref().map_or(0, |keys| keys.len())
     }
@@ -207,7 +207,7 @@ impl Queue {
         self.lanes().map(Lane::bytes).sum::<u64>() + self.retained.bytes()
     }
 
-    /// Messages that are in memory.
+    /// The number of messages in memory.
     pub(crate) fn resident(&self) -> usize {
         self.lanes().map(|lane| lane.resident).sum()
     }
@@ -217,21 +217,21 @@ impl Queue {
         self.entries_from(Index(0))
     }
 
-    /// With `from` and above, oldest first.
+    /// The entries at or above `from`, oldest first.
     pub(crate) fn entries_from(&self, from: Index) -> impl Iterator<Item = (Index, &Entry)> {
         let lanes = self.lanes().map(|lane| lane.entries.iter_after(from.0.saturating_sub(1)));
         let before = |key: u64, best: u64| key < best;
         interleaved(merged(lanes.collect(), before), self.retained.range(from..), before)
     }
 
-    /// Below `before`, newest first.
+    /// The entries below `before`, newest first.
     pub(crate) fn entries_down_from(&self, before: Index) -> impl Iterator<Item = (Index, &Entry)> {
         let lanes = self.lanes().map(|lane| lane.entries.iter_down_from(before.0));
         let is_newer = |key: u64, best: u64| key > best;
         interleaved(merged(lanes.collect(), is_newer), self.retained.range(..before).rev(), is_newer)
     }
 
-    /// The entries of each lane that has any, and the retained ones.
+    /// The entries of each non-empty lane, then the retained dead letters.
     pub(crate) fn into_entries(self) -> impl Iterator<Item = Slots<Entry>> {
         let lanes = self.upper_lanes.into_iter().chain(std::iter::once(self.lane));
         let mut retained = Slots::default();
@@ -239,12 +239,11 @@ impl Queue {
         lanes.map(|lane| lane.entries).chain([retained]).filter(|entries| entries.len() > 0)
     }
 
-    /// `expires`: when it leaves by itself, in milliseconds since 1970.
+    /// `expires` is the message's deadline, in Unix milliseconds.
     pub(crate) fn push(&mut self, index: Index, entry: Entry, priority: u8, expires: Option<NonZeroU64>) {
         self.lane_for(priority).push(index, entry, expires);
     }
 
-    /// What was removed; `None` if it left before.
     pub(crate) fn remove(&mut self, index: Index) -> Option<Entry> {
         let removed = self.remove_from_lane(index).or_else(|| self.retained.remove(index));
         self.rejected.remove(&index);
@@ -260,24 +259,24 @@ impl Queue {
         removed
     }
 
-    /// The first half of retaining a message: it keeps its deduplication key.
+    /// The first step of retaining a message. Unlike [`Self::remove`], it keeps the deduplication key.
     pub(crate) fn remove_from_lane(&mut self, index: Index) -> Option<Entry> {
         self.lane_of_mut(index).remove(index)
     }
 
-    /// Remembers that a message which the backlog has yet to bring is retained.
+    /// Records that a snapshot message which has not arrived yet is retained.
     pub(crate) fn retain_on_arrival(&mut self, index: Index, reason: Reason) {
         if let Some(backlog) = self.backlog.as_mut().filter(|backlog| index <= backlog.sync_point) {
             backlog.retained.insert(index, reason);
         }
     }
 
-    /// The message is stored and becomes resident; `message` gives it, told its weight.
+    /// Makes a stored message resident. `message` is called with the entry's [`Entry::memory_bytes`].
     pub(crate) fn load(&mut self, index: Index, message: impl FnOnce(u32) -> Arc<Message>) {
         self.lane_of_mut(index).load(index, message);
     }
 
-    /// The message was delivered and came back: ready again, at its old place.
+    /// Requeues a delivered message at its original position. `syncs` has the positions of the snapshots being sent.
     pub(crate) fn give_back(&mut self, index: Index, syncs: &BTreeMap<Index, usize>) {
         if self.lane_of_mut(index).give_back(index) || self.retained.count_return(index) {
             for sync_point in syncs.range(index..).map(|(sync_point, _)| sync_point) {
@@ -306,7 +305,7 @@ impl Queue {
 
     // ---- handing out, on the primary
 
-    /// Everything is ready again, for a new primary.
+    /// Makes all messages ready again, for a new primary.
     pub(crate) fn hand_out_from_start(&mut self) {
         self.lanes_mut().for_each(Lane::hand_out_from_start);
     }
@@ -319,17 +318,17 @@ impl Queue {
         self.lanes().find_map(Lane::peek)
     }
 
-    /// The first to go from a queue that is too long: the oldest of the lowest priority.
+    /// The next message to drop from a queue that is over its limit: the oldest of the lowest priority.
     pub(crate) fn peek_least(&self) -> Option<(Index, &Entry)> {
         self.lanes().rev().find_map(Lane::peek)
     }
 
-    /// Hands out `index`, which is what [`Self::peek`] or [`Self::peek_least`] gave.
+    /// `index` must be the result of [`Self::peek`] or [`Self::peek_least`].
     pub(crate) fn hand_out(&mut self, index: Index) {
         self.lane_of_mut(index).hand_out(index);
     }
 
-    /// Hands out any message, before anything was read ahead. Returns `false` if it is in no lane.
+    /// Hands out a message out of order. Call it before any read-ahead. Returns `false` if the message is in no lane.
     pub(crate) fn hand_out_early(&mut self, index: Index) -> bool {
         let lane = self.lanes_mut().find(|lane| lane.entries.contains(index.0));
         lane.map(|lane| lane.hand_out_early(index)).is_some()
@@ -339,7 +338,7 @@ impl Queue {
         !self.upper_lanes.is_empty()
     }
 
-    /// Ready: not handed out, or come back.
+    /// A message is ready if it was never handed out or was requeued, and is not retained.
     pub(crate) fn is_ready(&self, index: Index) -> bool {
         self.lane_of(index).is_ready(index) && self.retained.entry(index).is_none()
     }
@@ -362,24 +361,24 @@ impl Queue {
 
     // ---- expiry
 
-    /// When the message leaves by itself, in milliseconds since 1970.
+    /// The message's deadline, in Unix milliseconds.
     pub(crate) fn expires(&self, index: Index) -> Option<NonZeroU64> {
         self.lane_of(index).expires(index)
     }
 
-    /// When the first of the ready ones leaves by itself.
+    /// The earliest deadline of a ready message.
     pub(crate) fn first_deadline(&self) -> Option<NonZeroU64> {
         self.lanes().filter_map(Lane::first_deadline).min()
     }
 
-    /// Ready ones that are due at `now`, in no order.
+    /// The ready messages that have expired at `now`, in no particular order.
     pub(crate) fn due(&self, now: u64) -> impl Iterator<Item = Index> {
         self.lanes().flat_map(move |lane| lane.due(now))
     }
 
-    // ---- sync points
+    // ---- snapshots
 
-    /// The delivery count the message had at `sync_point`, while that sync point is being sent.
+    /// The message's delivery count at the snapshot position `sync_point`. Valid while that snapshot is being sent.
     pub(crate) fn delivery_count_at(&self, sync_point: Index, index: Index, entry: &Entry) -> u32 {
         if self.returns_since_sync.is_empty() {
             return entry.delivery_count;
@@ -396,7 +395,7 @@ impl Queue {
         self.returns_since_sync.retain(|(other, _), _| *other != sync_point);
     }
 
-    /// A message of the backlog: older than all that are here, of its priority. It is stored.
+    /// Adds a message from a snapshot, as a stored entry. It must be older than all messages of its priority.
     pub(crate) fn arrive(&mut self, message: HeldMessage, key: Option<MessageKey>, large: bool) -> Arrival {
         let HeldMessage { index, bytes, priority, expires_ms, .. } = message;
         let Some(backlog) = &mut self.backlog else { return Arrival::OutOfPlace };
@@ -431,7 +430,7 @@ impl Queue {
         }
     }
 
-    /// The backlog is here in full; what was kept aside for messages that never came is dropped.
+    /// Ends the backlog transfer, and drops the changes recorded for messages that never arrived.
     pub(crate) fn backlog_done(&mut self) {
         self.backlog = None;
     }
@@ -440,7 +439,6 @@ impl Queue {
         self.backlog.is_some()
     }
 
-    /// The counts agree with the messages.
     pub(crate) fn assert_consistent(&self) {
         self.lanes().for_each(Lane::assert_consistent);
         self.keys.iter().for_each(|keys| keys.assert_consistent(|index| self.contains(index)));
@@ -461,7 +459,7 @@ fn interleaved<'a>(
     })
 }
 
-/// One sequence of several, of each the next that is `before` the others' next.
+/// Merges the lanes' sequences, which are each ordered by `before`.
 fn merged<'a, I: Iterator<Item = (u64, &'a Entry)>>(
     lanes: Vec<I>,
     before: fn(u64, u64) -> bool,
@@ -527,7 +525,7 @@ mod tests {
         Some(index.0)
     }
 
-    /// Case T8: a message that came back takes its old place.
+    /// Case T8: a requeued message returns to its original position.
     #[test]
     fn what_comes_back_goes_to_its_old_place() {
         let mut queue = queue([2, 3, 5]);
@@ -560,7 +558,7 @@ mod tests {
         queue.arrive(message, None, false)
     }
 
-    /// Records about messages that the backlog has not brought yet hold when it brings them.
+    /// A record about a snapshot message that has not arrived yet takes effect when the message arrives.
     #[test]
     fn early_records_wait_for_their_messages() {
         let spec = queue([]).spec;
@@ -582,7 +580,7 @@ mod tests {
         queue.assert_consistent();
     }
 
-    /// Case T7: what came back keeps its place among those of its priority.
+    /// Case T7: a requeued message keeps its position within its priority.
     #[test]
     fn the_highest_priority_comes_first() {
         let mut spec = queue([]).spec;

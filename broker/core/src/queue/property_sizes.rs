@@ -1,14 +1,15 @@
-//! `x-max-length-bytes` counts bodies only, as in RabbitMQ, but a queue entry knows only the size of body and properties
-//! together. A queue with a byte limit therefore records each message's property size, at about 30 bytes per message.
+//! The property sizes of a lane's messages, for byte limits.
 //!
-//! A message without a recorded size counts with its properties. That is the case if it was in the queue before the limit was
-//! set, or comes from a checkpoint written below cluster version 4. Replicas do not compare these sizes.
+//! `x-max-length-bytes` counts bodies only, as in RabbitMQ, but a queue entry has only the combined size of body and
+//! properties. A queue with a byte limit therefore records each message's property size, at about 30 bytes per message.
+//!
+//! A message without a recorded size counts with its properties. This happens if it was in the queue before the limit
+//! was set, or comes from a checkpoint written below cluster version 4. Replicas do not compare these sizes.
 
 use std::collections::BTreeMap;
 
 use understudy_record::Index;
 
-/// Of one lane.
 #[derive(Debug, Default)]
 pub(crate) struct PropertySizes {
     sizes: BTreeMap<Index, u32>,
@@ -26,7 +27,7 @@ impl PropertySizes {
         self.ready_bytes
     }
 
-    /// The message is ready.
+    /// The message must be ready.
     pub(crate) fn insert(&mut self, index: Index, bytes: u32) {
         self.remove(index, true);
         self.sizes.insert(index, bytes);
@@ -50,7 +51,7 @@ impl PropertySizes {
         self.ready_bytes += u64::from(self.get(index));
     }
 
-    /// All messages are ready again.
+    /// Counts all messages as ready again.
     pub(crate) fn start_over(&mut self) {
         self.ready_bytes = self.all_bytes;
     }

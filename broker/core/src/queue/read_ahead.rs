@@ -1,8 +1,9 @@
-//! What a queue reads back from the log, ahead of its consumers: batches in delivery order (what came back first, then what
-//! is above the cursor), asked for while enough is still in memory to hand out meanwhile.
+//! Selects the messages that a queue loads from the log ahead of its consumers. Batches follow delivery order: requeued
+//! messages first, then those above the cursor. A batch is requested while enough messages are still resident to
+//! deliver in the meantime.
 //!
-//! How far a queue has looked is remembered, so each message is passed over once: see [`Window`]. Who reads is not known
-//! here; see `load` for when a queue asks.
+//! A [`Window`] records how far the queue has scanned, so each message is visited once. `primary::features::loads`
+//! decides when to request a batch.
 
 use understudy_record::{Index, QueueId};
 
@@ -12,7 +13,7 @@ use crate::queue::entry::Entry;
 use crate::queue::lane::Lane;
 use crate::queue::residency::{ReadAheadDepth, Window};
 
-/// Messages to be read back in one go.
+/// Messages to load in one request.
 #[derive(Debug)]
 pub(crate) struct LoadBatch {
     pub(crate) indexes: Vec<Index>,
@@ -21,7 +22,7 @@ pub(crate) struct LoadBatch {
 }
 
 impl LoadBatch {
-    /// `false`: it is full. A message heavier than a batch is one by itself.
+    /// Returns `false` if the batch is full. An empty batch accepts a message of any size.
     pub(crate) fn add(&mut self, index: Index, bytes: u32) -> bool {
         let bytes = u64::from(bytes);
         let fits = self.bytes + bytes <= LOAD_BYTES && self.indexes.len() < self.most;
@@ -62,7 +63,7 @@ impl Scanner<'_> {
 }
 
 impl Queue {
-    /// An empty batch, as large as the queue's reach allows.
+    /// An empty batch, limited by the queue's read-ahead depth.
     pub(crate) fn new_batch(&self) -> LoadBatch {
         LoadBatch { indexes: Vec::new(), bytes: 0, most: self.reach.batch_messages() }
     }
@@ -72,37 +73,39 @@ impl Queue {
         self.reach.grow();
     }
 
-    /// Nothing more need be read back now: everything is in memory, or enough of what comes next.
+    /// Whether no load is needed now, because all messages, or enough of the next ones, are resident.
     pub(crate) fn has_enough_ahead(&self, has_ready_consumer: bool) -> bool {
         let next = self.lanes().find(|lane| lane.resident < lane.entries.len());
         next.is_none_or(|lane| lane.sees_enough_ahead(self.reach) || !has_ready_consumer && self.waits_for_room())
     }
 
-    /// What is read beyond the next message would leave again before anybody has room for it, and be asked for once more.
+    /// Whether memory is short and the next message is resident. Further messages would be evicted before a consumer
+    /// has room for them, and then loaded again.
     fn waits_for_room(&self) -> bool {
         let next_is_there = || self.peek().is_some_and(|(_, entry)| entry.is_resident());
         self.reach.is_short() && next_is_there()
     }
 
-    /// Looks on, over what is in memory, until there is enough ahead or `up_to` is reached. Stored messages go into `batch`
-    /// until it is full; without one they end the look. Returns how many messages were passed.
+    /// Extends the read-ahead windows until they are large enough or reach `up_to`. Stored messages are added to
+    /// `batch` until it is full. Without a batch, the first stored message ends the scan. Returns the number of
+    /// messages passed.
     pub(crate) fn look_ahead(&mut self, up_to: Index, mut batch: Option<&mut LoadBatch>) -> usize {
         let (reach, mut passed) = (self.reach, 0);
         for lane in self.lanes_mut() {
             passed += lane.look_ahead(reach, up_to, batch.as_deref_mut());
             if !lane.sees_all() {
-                break; // those below come later
+                break; // lower priorities are delivered later
             }
         }
         passed
     }
 
-    /// To be looked at anew: what was ahead has left memory, or did not come.
+    /// Resets the read-ahead windows, after messages in them were evicted or did not arrive.
     pub(crate) fn forget_ahead(&mut self) {
         self.lanes_mut().for_each(Lane::forget_ahead);
     }
 
-    /// It is stored, and somebody will ask for it.
+    /// Whether the message is ready but not resident.
     pub(crate) fn is_wanted(&self, index: Index) -> bool {
         self.is_ready(index) && self.entry(index).is_some_and(|entry| !entry.is_resident())
     }
@@ -113,7 +116,7 @@ impl Queue {
 }
 
 impl Lane {
-    /// Nothing need be looked at to know what comes next.
+    /// Whether the read-ahead windows are large enough without further scanning.
     pub(crate) fn sees_enough_ahead(&self, reach: ReadAheadDepth) -> bool {
         let seen = self.sees_returned();
         self.returned_ahead.is_enough_with(seen.then_some(&self.ahead), reach)

@@ -1,17 +1,19 @@
-//! What a queue and its lanes record about their messages in memory. `read_ahead` and `evict` maintain it.
+//! Bookkeeping for the resident messages of a queue and its lanes. [`crate::queue::read_ahead`] and
+//! [`crate::queue::evict`] maintain it.
 
 use understudy_record::Index;
 
 use crate::bounds::{HEAD_BYTES, LEAST_REACH, LOAD_MESSAGES, MAX_DELIVERIES_PER_STEP};
 
-/// How many messages are enough ahead; twice as many are asked for in one go, up to a batch's bounds. It falls back to a few
-/// where memory is so short that what was ahead had to leave before somebody took it, and doubles with each batch: such a
-/// queue would else read the same messages again for each one that it hands out.
+/// The number of messages to keep loaded ahead. A batch requests twice as many, within the batch limits.
+///
+/// The depth falls to [`LEAST_REACH`] when messages that were read ahead are evicted before delivery, and doubles with
+/// each batch. Otherwise a queue that is short of memory would reload the same messages for every delivery.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadAheadDepth(usize);
 
 impl Default for ReadAheadDepth {
-    /// More messages than one step hands out need not lie there, however light they are.
+    /// There is no need to load more messages than one step delivers, however small they are.
     fn default() -> Self {
         Self(MAX_DELIVERIES_PER_STEP)
     }
@@ -35,10 +37,10 @@ impl ReadAheadDepth {
     }
 }
 
-/// A stretch of ready messages, from the next one to hand out: all of them are in memory or asked for.
+/// A range of ready messages that starts at the next one to hand out. All of them are resident or requested.
 #[derive(Debug, Default)]
 pub(crate) struct Window {
-    /// The index of the last; 0: none.
+    /// The index of the last message, or 0 if there is none.
     pub(crate) to: u64,
     pub(super) bytes: u64,
     pub(super) messages: usize,
@@ -49,7 +51,7 @@ impl Window {
         key <= self.to
     }
 
-    /// The message was handed out, or is gone.
+    /// Called when a message is handed out or removed.
     pub(crate) fn leave(&mut self, key: u64, bytes: u32) {
         if self.covers(key) {
             self.bytes -= u64::from(bytes);
@@ -57,7 +59,7 @@ impl Window {
         }
     }
 
-    /// The message is ready again. If it is stored the queue must look anew.
+    /// Called when a message is requeued. A stored message inside the window resets it, so the queue scans again.
     pub(crate) fn come_back(&mut self, key: u64, bytes: u32, resident: bool) {
         if !self.covers(key) {
         } else if resident {
@@ -67,7 +69,7 @@ impl Window {
         }
     }
 
-    /// Half a batch, so that the next is there before the last one is used up.
+    /// The threshold is half a batch, so that the next batch arrives before the current one is used up.
     pub(super) fn is_enough_with(&self, next: Option<&Self>, reach: ReadAheadDepth) -> bool {
         let (bytes, messages) = next.map_or((0, 0), |next| (next.bytes, next.messages));
         self.bytes + bytes >= HEAD_BYTES || self.messages + messages >= reach.0
@@ -80,22 +82,22 @@ impl Window {
     }
 }
 
-/// Where a queue stands among those that have something in memory.
+/// A queue's position in the eviction lists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Listed {
     No,
     At(Level),
-    /// What it has in memory is not in the log yet, from this message on; the rest has left.
+    /// The remaining resident messages, from this index on, are not in the log yet.
     Unwritten(Index),
 }
 
-/// In the order in which memory is freed.
+/// Eviction levels, in the order in which they are evicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Level {
-    /// More than its head may be in memory.
+    /// Messages beyond the queue's head may be resident.
     Body,
-    /// Only its head is.
+    /// Only the head is resident.
     Head,
-    /// Only its head is, and it has consumers.
+    /// Only the head is resident, and the queue has consumers.
     ConsumedHead,
 }

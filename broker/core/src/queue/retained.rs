@@ -1,8 +1,9 @@
 //! Retained dead letters: the replicated state behind at-least-once dead-lettering.
 //!
-//! A dead letter that no queue can take stays in its source queue. [`Record::Retain`] moves it out of its lane on every replica,
-//! so no primary delivers, expires or purges it. It counts against the queue's length limit until it is forwarded. Its body is
-//! kept in the log only. `letter_routing` decides what is retained, and `letter_retry` when it is tried again.
+//! A dead letter that no queue can take stays in its source queue. [`Record::Retain`] moves it out of its lane on every
+//! replica, so no primary delivers, expires or purges it. It counts against the queue's length limit until it is
+//! forwarded. Its body is kept in the log only. `primary::features::router` decides which letters are retained, and
+//! `primary::features::retries` when they are retried.
 //!
 //! [`Record::Retain`]: understudy_record::Record::Retain
 
@@ -17,7 +18,7 @@ use crate::queue::entry::Entry;
 #[derive(Debug, Default)]
 pub(crate) struct Retained {
     letters: BTreeMap<Index, RetainedLetter>,
-    /// Bodies and properties.
+    /// The total size of bodies and properties.
     bytes: u64,
     /// The part of `bytes` that is known to be properties.
     property_bytes: u64,
@@ -73,7 +74,7 @@ impl Retained {
         self.letters.into_iter().map(|(index, letter)| (index, letter.entry))
     }
 
-    /// `entry` is not in memory.
+    /// `entry` must not be resident.
     pub(crate) fn insert(&mut self, index: Index, entry: Entry, reason: Reason) {
         self.remove(index);
         self.bytes += u64::from(entry.bytes());
@@ -87,7 +88,8 @@ impl Retained {
         self.property_bytes += u64::from(letter.property_bytes);
     }
 
-    /// Counts a requeue, as a replica does that has not received the message yet. `false`: it is not retained.
+    /// Counts a requeue, to match a replica that has not received the message yet. Returns `false` if it is not
+    /// retained.
     pub(crate) fn count_return(&mut self, index: Index) -> bool {
         let Some(letter) = self.letters.get_mut(&index) else { return false };
         letter.entry.delivery_count = letter.entry.delivery_count.saturating_add(1);

@@ -1,4 +1,4 @@
-//! What a queue's arguments and policies make of it, read from them once, and again when policies change.
+//! A queue's effective settings, derived from its arguments and policies. They are recomputed when policies change.
 
 use bytes::Bytes;
 use understudy_protocol::{FieldTable, FieldValue};
@@ -16,36 +16,36 @@ use crate::policy::selection::{Settings, Target};
 pub(crate) struct QueueRules {
     pub(crate) limits: Option<Limits>,
     pub(crate) dead_letter: Option<Box<DeadLetterTo>>,
-    /// The dead-letter strategy is `at-least-once`. See [`Self::dead_letters_at_least_once`] for whether it takes effect.
+    /// The dead-letter strategy is `at-least-once`. [`Self::dead_letters_at_least_once`] tells whether it takes effect.
     pub(crate) asks_at_least_once: bool,
-    /// Also where there is no limit.
+    /// Set even if the queue has no length limit.
     overflow: Overflow,
-    /// A message that came back more often leaves the queue. `None` unless somebody asks for a limit, as before RabbitMQ 4.
+    /// A message requeued more often than this leaves the queue. There is no default limit, as before RabbitMQ 4.
     pub(crate) delivery_limit: Option<u32>,
-    /// Of its consumers one gets messages, until it goes.
+    /// Only one consumer receives messages, until it is cancelled.
     pub(crate) single_active_consumer: bool,
-    /// How long a message stays, in milliseconds, unless it says less.
+    /// In milliseconds. A message can set a shorter TTL.
     pub(crate) message_ttl: Option<u64>,
-    /// The highest priority that messages have here; 0: they have none.
+    /// 0: the queue has no priorities.
     pub(crate) max_priority: u8,
-    /// How long a channel may hold a delivery, in milliseconds.
+    /// How long a delivery may stay unacknowledged, in milliseconds.
     pub(crate) consumer_timeout: Option<u64>,
-    /// How long the queue is there without being used, in milliseconds.
+    /// How long the queue may stay unused before it is deleted, in milliseconds.
     pub(crate) expires: Option<u64>,
     /// Declared as a quorum queue.
     pub(crate) is_quorum: bool,
 }
 
-/// Where messages go that leave a queue without having been consumed.
+/// The destination of a queue's dead letters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DeadLetterTo {
     pub(crate) exchange: ShortStr,
-    /// `None`: the message's own keys.
+    /// `None`: use the message's own routing keys.
     pub(crate) routing_key: Option<ShortStr>,
 }
 
 impl QueueRules {
-    /// `arguments`: of a queue, checked. See [`crate::policy`] for what counts where both say something.
+    /// `arguments` must have been validated. `docs/compatibility.md` gives the precedence of arguments and policies.
     pub(crate) fn of(arguments: &Bytes, settings: Settings<'_>) -> Self {
         if arguments.is_empty() && settings.is_empty() {
             return Self::default();
@@ -61,7 +61,7 @@ impl QueueRules {
         let exchange = text(&table, DEAD_LETTER_EXCHANGE).or_else(|| kept(settings, keys::DEAD_LETTER_EXCHANGE));
         let routing_key =
             text(&table, DEAD_LETTER_ROUTING_KEY).or_else(|| kept(settings, keys::DEAD_LETTER_ROUTING_KEY));
-        // Negative ones say that there is none, and are not among these.
+        // A negative value means no limit, and has been filtered out.
         let delivery_limit = least(DELIVERY_LIMIT, keys::DELIVERY_LIMIT);
         let (length, bytes) = (least(MAX_LENGTH, keys::MAX_LENGTH), least(MAX_LENGTH_BYTES, keys::MAX_LENGTH_BYTES));
         let timeouts = number(CONSUMER_TIMEOUT).into_iter().chain(settings.number(keys::CONSUMER_TIMEOUT));
@@ -82,7 +82,7 @@ impl QueueRules {
         }
     }
 
-    /// As in RabbitMQ, not with `drop-head`: retained letters could then grow beyond any length limit.
+    /// As in RabbitMQ, `drop-head` disables it, because retained letters could then grow beyond any length limit.
     pub(crate) fn dead_letters_at_least_once(&self) -> bool {
         self.asks_at_least_once && self.dead_letter.is_some() && self.overflow != Overflow::DropHead
     }
@@ -92,29 +92,29 @@ fn kept(settings: Settings<'_>, key: &str) -> Option<ShortStr> {
     settings.text(key).and_then(|text| ShortStr::try_from(text).ok())
 }
 
-/// It is kept as long as the queue: not with the buffer that the arguments came in.
+/// Copies the value, so that the queue does not keep the arguments' buffer alive.
 fn text(table: &FieldTable, name: &str) -> Option<ShortStr> {
     table.get(name).and_then(FieldValue::as_str).and_then(|text| ShortStr::try_from(text).ok())
 }
 
-/// Of one queue.
+/// The length limits of one queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Limits {
-    /// Messages that are ready.
+    /// The maximum number of ready messages.
     messages: u64,
-    /// Their bodies, in bytes.
+    /// The maximum total size of their bodies.
     pub(super) bytes: u64,
     pub(super) overflow: Overflow,
 }
 
 impl Limits {
-    /// `None`: there is no limit.
+    /// Returns `None` if neither limit is set.
     pub(crate) fn new(messages: Option<u64>, bytes: Option<u64>, overflow: Overflow) -> Option<Self> {
         messages.or(bytes)?;
         Some(Self { messages: messages.unwrap_or(u64::MAX), bytes: bytes.unwrap_or(u64::MAX), overflow })
     }
 
-    /// What is refused goes where dead letters go.
+    /// Whether rejected publishes are dead-lettered.
     pub(crate) fn dead_letters_refused(self) -> bool {
         self.overflow == Overflow::RejectPublishAndDeadLetter
     }

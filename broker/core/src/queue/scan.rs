@@ -1,5 +1,5 @@
-//! A pass over all queues that shows each as it was when the pass began. A queue that is about to change before the pass reaches
-//! it is copied first.
+//! A scan reads all queues as they were when it began. A queue that is about to change before the scan reaches it is
+//! copied first.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
@@ -10,7 +10,7 @@ use understudy_record::variant::{Variant, is_broken};
 use crate::queue::Queue;
 use crate::queue::image::{QueueImage, SnapshotScope};
 
-/// Names a scan. Dropping it cancels the scan.
+/// Identifies a scan. Dropping it cancels the scan.
 #[derive(Debug)]
 pub(crate) struct ScanHandle(Arc<()>);
 
@@ -32,7 +32,7 @@ impl Scans {
         self.0.is_empty()
     }
 
-    /// `queues`: all that exist, ascending.
+    /// `queues` must list all existing queues, in ascending order.
     pub(crate) fn begin(&mut self, queues: Vec<QueueId>, scope: SnapshotScope) -> ScanHandle {
         self.drop_cancelled();
         let handle = Arc::new(());
@@ -40,7 +40,7 @@ impl Scans {
         ScanHandle(handle)
     }
 
-    /// To be called before the queue changes or is deleted.
+    /// Must be called before the queue changes or is deleted.
     #[cold]
     pub(crate) fn preserve(&mut self, queue: &Queue) {
         self.drop_cancelled();
@@ -52,7 +52,7 @@ impl Scans {
         }
     }
 
-    /// Returns the next `count` queues at most, and whether they were the last. After that the handle is spent.
+    /// Returns up to `count` more queues, and whether they were the last. The handle must not be used after the last.
     pub(crate) fn read<'a>(
         &mut self,
         handle: &ScanHandle,

@@ -1,7 +1,8 @@
 //! All queues by ID, with the totals of their messages.
 //!
-//! A queue that is borrowed mutably is counted again by the next [`Queues::recount`], so idle queues cost nothing and no code
-//! that changes a queue has to maintain the totals. In the same way, it is first copied for the scans that have not read it yet.
+//! The next [`Queues::recount`] recounts each queue that was borrowed mutably, so idle queues cost nothing and code
+//! that changes a queue need not maintain the totals. A mutable borrow also copies the queue for scans that have not
+//! read it yet.
 
 use hashbrown::HashMap;
 use understudy_record::QueueId;
@@ -14,7 +15,7 @@ use crate::queue::scan::{ScanHandle, Scans};
 pub(crate) struct Queues {
     /// Boxed, so that growing the table moves pointers only.
     by_id: HashMap<QueueId, Box<Slot>>,
-    /// Borrowed mutably since they were counted; includes deleted ones.
+    /// Queues borrowed mutably since they were last counted, including deleted ones.
     changed: Vec<QueueId>,
     /// The sum of the slots' counts.
     counted: Depth,
@@ -108,12 +109,12 @@ impl Queues {
         self.scans.begin(self.ids(), scope)
     }
 
-    /// Returns the scan's next `count` queues at most, as they were when it began, and whether they were the last.
+    /// Returns up to `count` more queues, as they were when the scan began, and whether they were the last.
     pub(crate) fn scan(&mut self, handle: &ScanHandle, count: usize) -> (Vec<QueueImage>, bool) {
         self.scans.read(handle, count, |id| self.by_id.get(&id).map(|slot| &slot.queue))
     }
 
-    /// The queue's ID is new.
+    /// The queue's ID must be new.
     pub(crate) fn insert(&mut self, queue: Queue) {
         let counted = Depth::of(&queue);
         self.counted = self.counted.replacing(Depth::default(), counted);
@@ -130,7 +131,7 @@ impl Queues {
         Some(slot.queue)
     }
 
-    /// Of all queues. Visits those that have changed since the last [`Self::recount`].
+    /// The totals over all queues. Visits only those changed since the last [`Self::recount`].
     pub(crate) fn depth(&self) -> Depth {
         let changed = self.changed.iter().filter_map(|id| self.by_id.get(id));
         changed.fold(self.counted, |total, slot| total.replacing(slot.counted, Depth::of(&slot.queue)))

@@ -1,6 +1,6 @@
-//! What all messages weigh, and those of them that are in memory: each counted once, however many queues hold it.
+//! The total size of all messages and of the resident ones. A message counts once, however many queues hold it.
 //!
-//! A message of a sync point's backlog counts for each queue by itself: its queues do not share it.
+//! A message that arrived in a snapshot counts once per queue, because its queues do not share it.
 
 use std::sync::{Arc, Weak};
 
@@ -11,7 +11,7 @@ use crate::queue::entry::Entry;
 
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
-    /// Messages that were published to several queues and are still in one; those published to one queue are not here.
+    /// Messages that were published to several queues and are still in at least one.
     copies: HashMap<Index, Copies>,
     bytes: u64,
     resident_bytes: u64,
@@ -20,21 +20,19 @@ pub(crate) struct Tally {
 
 #[derive(Debug)]
 struct Copies {
-    /// Queues that hold the message.
+    /// The number of queues that hold the message.
     held: u32,
-    /// Those of them in which it is resident.
+    /// The number of queues in which it is resident.
     resident: u32,
-    /// What these share.
+    /// The content that the resident copies share.
     message: Weak<Message>,
 }
 
 impl Tally {
-    /// Of all messages, in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Of those in memory, in bytes.
     pub(crate) fn resident_bytes(&self) -> u64 {
         self.resident_bytes
     }
@@ -43,7 +41,8 @@ impl Tally {
         self.resident_messages
     }
 
-    /// A message came into `queues`, resident in all of them if `message` is given, with its bytes in memory.
+    /// Counts a message published to `queues` queues. If it is resident, `message` has its content and its size in
+    /// memory.
     pub(crate) fn publish(&mut self, index: Index, queues: usize, bytes: u32, message: Option<&(Arc<Message>, u32)>) {
         if queues == 0 {
             return;
@@ -60,12 +59,12 @@ impl Tally {
         }
     }
 
-    /// A stored message came into one queue, with its backlog.
+    /// Counts a stored message that arrived in one queue from a snapshot.
     pub(crate) fn arrive(&mut self, bytes: u32) {
         self.bytes += u64::from(bytes);
     }
 
-    /// A queue gave up its copy.
+    /// Called when a queue removes its copy.
     pub(crate) fn release(&mut self, index: Index, entry: &Entry) {
         if entry.is_resident() {
             self.evict_message(index, entry.memory_bytes());
@@ -80,7 +79,7 @@ impl Tally {
         self.bytes -= u64::from(entry.bytes());
     }
 
-    /// A queue's copy is no longer in memory, where it counted for `bytes`.
+    /// Called when a queue's copy leaves memory. `bytes` is its size in memory.
     pub(crate) fn evict_message(&mut self, index: Index, bytes: u32) {
         if let Some(copies) = self.copies.get_mut(&index) {
             copies.resident -= 1;
@@ -93,7 +92,8 @@ impl Tally {
         self.resident_messages -= 1;
     }
 
-    /// A queue's copy is read back; returns what it is to hold: what other queues hold already, if any does.
+    /// Counts a copy loaded from the log. Returns the content to hold, shared with other queues if it is resident
+    /// there.
     pub(crate) fn load(&mut self, index: Index, bytes: u32, message: Message) -> Arc<Message> {
         if let Some(copies) = self.copies.get_mut(&index) {
             copies.resident += 1;
@@ -111,7 +111,7 @@ impl Tally {
         Arc::new(message)
     }
 
-    /// The books agree with these, which are all entries of all queues.
+    /// `entries` must be all entries of all queues.
     pub(crate) fn assert_consistent<'a>(&self, entries: impl Iterator<Item = (Index, &'a Entry)>) {
         let mut seen: HashMap<Index, (u32, u32)> = HashMap::new();
         let (mut bytes, mut resident_bytes, mut resident_messages) = (0, 0, 0);

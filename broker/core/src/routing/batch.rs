@@ -1,6 +1,6 @@
 //! Messages that are routed together before any of them is written: those of a transaction, or one turn's dead letters.
 //!
-//! Deduplication and length limits must see the effect of the batch's earlier messages, which the state does not show yet.
+//! Deduplication and length limits must see the effect of the batch's earlier messages, which is not in the state yet.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +10,7 @@ use understudy_record::{Index, Message, MessageKey, QueueId, SeenKey, ShortStr, 
 
 use crate::routing::dedup_keys::Keys;
 
-/// Messages that are decided about in one go. Mostly there is nothing to say of them, and nothing to allocate.
+/// Most batches record no changes, and then allocate nothing.
 #[derive(Debug, Default)]
 pub(crate) struct RoutingBatch {
     now_ms: u64,
@@ -21,13 +21,13 @@ pub(crate) struct RoutingBatch {
 struct BatchChanges {
     exchanges: RefCell<BTreeSet<(VhostId, ShortStr, MessageKey)>>,
     queues: RefCell<BTreeSet<(QueueId, MessageKey)>>,
-    /// Messages that leave their queues.
+    /// Messages that this batch removes from their queues.
     leaving: RefCell<BTreeSet<(QueueId, Index)>>,
-    /// Of the message that is being routed.
+    /// The deduplication keys that the current message adds to exchanges.
     seen: RefCell<Vec<SeenKey>>,
-    /// An exchange has dropped that one.
+    /// An exchange has dropped the current message as a duplicate.
     is_duplicate: Cell<bool>,
-    /// Of messages that have reached no queue.
+    /// The deduplication keys of messages that reached no queue.
     orphans: RefCell<Vec<SeenKey>>,
     /// Messages and body bytes on their way into queues that reject publishes when full.
     incoming: RefCell<BTreeMap<QueueId, (u64, u64)>>,
@@ -36,7 +36,7 @@ struct BatchChanges {
 }
 
 impl RoutingBatch {
-    /// `now_ms`: since 1970, by the primary's clock.
+    /// `now_ms` is the primary's Unix time.
     pub(crate) fn at(now_ms: u64) -> Self {
         Self { now_ms, changes: OnceCell::new() }
     }
@@ -45,17 +45,17 @@ impl RoutingBatch {
         self.changes.get_or_init(Box::default)
     }
 
-    /// The message leaves its queue with those that come.
+    /// Records that the batch removes this message from its queue.
     pub(crate) fn leave(&self, queue: QueueId, index: Index) {
         self.changes().leaving.borrow_mut().insert((queue, index));
     }
 
-    /// It does not.
+    /// Undoes [`Self::leave`].
     pub(crate) fn stay(&self, queue: QueueId, index: Index) {
         self.changes().leaving.borrow_mut().remove(&(queue, index));
     }
 
-    /// The exchange has a say, and lets the message pass.
+    /// Runs an exchange's deduplication check. Returns `true` if the message passes.
     pub(crate) fn pass(&self, vhost: VhostId, exchange: &ShortStr, keys: &Keys, headers: &FieldTable) -> bool {
         let Some(key) = keys.key_of(headers) else { return true };
         let is_known = keys.find(key, self.now_ms).next().is_some();
@@ -69,7 +69,8 @@ impl RoutingBatch {
         true
     }
 
-    /// The queue has a say, and takes the message. `leaves`: whether that other message is as good as gone.
+    /// Runs a queue's deduplication check. Returns `true` if the queue accepts the message. `leaves` tells whether an
+    /// existing message with the same key is about to be removed.
     pub(crate) fn enter(
         &self,
         queue: QueueId,
@@ -84,12 +85,12 @@ impl RoutingBatch {
         !is_known && changes.queues.borrow_mut().insert((queue, key))
     }
 
-    /// What the message that was routed leaves at exchanges, and whether one of them has dropped it.
+    /// Takes the keys that the current message adds to exchanges, and whether an exchange dropped it as a duplicate.
     pub(crate) fn passed(&self) -> (Vec<SeenKey>, bool) {
         self.changes.get().map_or((Vec::new(), false), |changes| (changes.seen.take(), changes.is_duplicate.take()))
     }
 
-    /// Whether an exchange has dropped the message that is being routed.
+    /// Whether an exchange has dropped the current message as a duplicate.
     pub(crate) fn is_duplicate(&self) -> bool {
         self.changes.get().is_some_and(|changes| changes.is_duplicate.get())
     }
@@ -111,7 +112,7 @@ impl RoutingBatch {
         self.changes.get().map_or_else(BTreeSet::new, |changes| changes.dropped_by.take())
     }
 
-    /// A message has reached no queue.
+    /// Keeps the deduplication keys of a message that reached no queue.
     pub(crate) fn orphan(&self, seen: Vec<SeenKey>) {
         if !seen.is_empty() {
             self.changes().orphans.borrow_mut().extend(seen);
@@ -128,6 +129,6 @@ impl RoutingBatch {
 pub(crate) struct RoutedMessage {
     pub(crate) message: Message,
     pub(crate) targets: Vec<QueueId>,
-    /// The deduplication keys that it leaves at exchanges.
+    /// The deduplication keys that it adds to exchanges.
     pub(crate) seen: Vec<SeenKey>,
 }

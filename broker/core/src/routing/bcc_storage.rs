@@ -1,8 +1,8 @@
 //! Stores a message's `BCC` keys, which route its dead letters, and hides them from clients.
 //!
-//! The keys follow the encoded properties: each after its length in one byte, then the size of all that in four bytes. A property
-//! flag that AMQP does not assign, and that the codec refuses from clients, marks their presence. The log and the replicas treat
-//! properties as opaque, and readers of single properties ignore both the flag and the keys.
+//! The keys follow the encoded properties. Each has a one-byte length prefix, and their total size follows in four
+//! bytes. A property flag marks their presence; AMQP does not assign it, and the codec rejects it from clients. The log
+//! and the replicas treat properties as opaque, and readers of single properties ignore both the flag and the keys.
 
 use std::sync::Arc;
 
@@ -12,10 +12,10 @@ use understudy_record::{Message, ShortStr};
 /// The cluster version from which the keys are stored. An older primary would send them to consumers.
 pub(crate) const STORED_SINCE: u32 = 4;
 
-/// In the second byte of the property flags.
+/// A bit in the second byte of the property flags.
 const FLAG: u8 = 0b10;
 
-/// `properties` has no keys yet.
+/// `properties` must not have keys attached already.
 pub(crate) fn attach(properties: &Bytes, keys: &[ShortStr]) -> Bytes {
     let ([high, low, list @ ..], false) = (&properties[..], keys.is_empty()) else { return properties.clone() };
     let mut stored = [&[*high, low | FLAG][..], list].concat();

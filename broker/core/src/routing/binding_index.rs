@@ -1,7 +1,7 @@
-//! Keeps the indexes of a virtual host's bindings in step: by source (in each exchange), by destination, and by age.
+//! Keeps the indexes of a virtual host's bindings consistent: by source (in each exchange), by destination, and by age.
 //!
-//! Deleting a queue or an exchange takes effect at once, but many bindings are only hidden and then freed in slices. Readers of
-//! an exchange's bindings must therefore ask [`BindingIndex::is_live`].
+//! Deleting a queue or an exchange takes effect at once. If it has many bindings, they are only hidden, and then freed
+//! in slices. Readers of an exchange's bindings must therefore check [`BindingIndex::is_live`].
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -27,12 +27,12 @@ pub(crate) struct BindingIndex {
 #[derive(Debug)]
 struct Deleted {
     bindings: Vec<Arc<Bound>>,
-    /// Their source, if that was deleted. Dropping it with its routes would take as long as freeing them all.
+    /// The source exchange, if it was deleted. Dropping it with its routes would take as long as freeing all bindings.
     source: Option<Exchange>,
 }
 
 impl BindingIndex {
-    /// The binding's source is in `exchanges`, and has no live binding that equals it.
+    /// The binding's source must be in `exchanges` and must have no equal live binding.
     pub(crate) fn insert(&mut self, exchanges: &mut Exchanges, binding: Binding) {
         let Some(source) = exchanges.get_mut(&binding.source) else { return };
         let bound = self.list.push(binding);
@@ -40,7 +40,7 @@ impl BindingIndex {
         self.by_destination.entry(bound.destination.clone()).or_default().insert(bound);
     }
 
-    /// Does nothing if it was removed before.
+    /// Does nothing if the binding is already removed.
     pub(crate) fn remove(&mut self, exchanges: &mut Exchanges, bound: &Arc<Bound>) {
         self.list.remove(bound);
         remove_from(&mut self.by_destination, &bound.destination, bound);
@@ -49,13 +49,14 @@ impl BindingIndex {
         }
     }
 
-    /// Removes the bindings of an exchange that has been taken out of `exchanges`. Frees them if they are `at_once` at most.
+    /// Removes the bindings of an exchange that has been taken out of `exchanges`. Frees them immediately if there are
+    /// at most `at_once`, and hides them otherwise.
     pub(crate) fn delete_source(&mut self, exchanges: &mut Exchanges, mut source: Exchange, at_once: usize) {
         let end = End::Source(source.spec.name.clone());
         self.delete(exchanges, end, Deleted { bindings: source.take_bindings(), source: Some(source) }, at_once);
     }
 
-    /// The same for the bindings that lead to a deleted queue or exchange.
+    /// Like [`Self::delete_source`], for the bindings that lead to a deleted queue or exchange.
     pub(crate) fn delete_destination(&mut self, exchanges: &mut Exchanges, destination: Destination, at_once: usize) {
         let Some(bindings) = self.by_destination.remove(&destination) else { return };
         let deleted = Deleted { bindings: bindings.into_vec(), source: None };
@@ -91,7 +92,7 @@ impl BindingIndex {
         self.list.is_live(bound)
     }
 
-    /// In no particular order.
+    /// The live bindings to `destination`, in no particular order.
     pub(crate) fn to(&self, destination: &Destination) -> impl Iterator<Item = &Binding> + use<'_> {
         let all = self.by_destination.get(destination).into_iter().flat_map(ArcSet::iter);
         all.filter(|bound| self.is_live(bound)).map(|bound| &***bound)

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use hashbrown::{Equivalent, HashMap};
 use understudy_record::{Binding, Destination, ShortStr};
 
-/// Consecutive numbers in one chunk. A removal moves at most 2 KiB.
+/// The range of binding numbers per chunk. A removal moves at most 2 KiB.
 const CHUNK_NUMBERS: u64 = 128;
 
 /// A binding with its number in the list. Equality and hash ignore the number.
@@ -24,7 +24,7 @@ pub(crate) struct Bound {
 #[derive(Hash)]
 pub(crate) struct Like<'a>(pub(crate) &'a Binding);
 
-/// A deleted exchange or queue, as the end of its bindings.
+/// A deleted exchange or queue, as the source or destination of its bindings.
 #[derive(Clone, Debug)]
 pub(crate) enum End {
     Source(ShortStr),
@@ -48,7 +48,8 @@ pub(crate) struct BindingList {
 /// Numbers ascend, and are repeated here so that a search does not follow pointers.
 type Chunk = Vec<(u64, Arc<Bound>)>;
 
-/// For each deleted end, the first number that belongs to a later exchange of the same name.
+/// For each deleted source or destination, the number below which its bindings are hidden. Later bindings belong to a
+/// new exchange of the same name.
 #[derive(Clone, Debug, Default)]
 struct HiddenEnds {
     sources: HashMap<ShortStr, u64>,
@@ -64,7 +65,7 @@ impl BindingList {
         bound
     }
 
-    /// Does nothing if it was removed before.
+    /// Does nothing if the binding is already removed.
     pub(crate) fn remove(&mut self, bound: &Bound) {
         let key = bound.number / CHUNK_NUMBERS;
         let Some(chunk) = self.chunks.get_mut(&key) else { return };
@@ -78,7 +79,7 @@ impl BindingList {
         }
     }
 
-    /// The bindings that `end` has now count as removed.
+    /// Hides the current bindings of `end`, so that they count as removed.
     pub(crate) fn hide(&mut self, end: End) -> Hidden {
         let below = self.next_number;
         match end.clone() {
@@ -88,7 +89,7 @@ impl BindingList {
         Hidden { end, below }
     }
 
-    /// The hidden bindings, and all that were hidden before them, have been removed.
+    /// Call once these hidden bindings, and all that were hidden before them, have been removed.
     pub(crate) fn forget(&mut self, Hidden { end, below }: Hidden) {
         let HiddenEnds { sources, destinations } = &mut self.hidden;
         match end {
@@ -103,7 +104,7 @@ impl BindingList {
         !self.hidden.contains(bound)
     }
 
-    /// Oldest first.
+    /// The live bindings, oldest first.
     pub(crate) fn into_live(self) -> impl Iterator<Item = Binding> {
         let Self { chunks, hidden, .. } = self;
         let all = chunks.into_values().flat_map(Arc::unwrap_or_clone);

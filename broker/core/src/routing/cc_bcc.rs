@@ -1,5 +1,5 @@
-//! The headers `CC` and `BCC`: further routing keys of a message. `BCC` is removed from the headers; `bcc_storage` keeps
-//! its keys.
+//! The `CC` and `BCC` headers, which give a message additional routing keys. `BCC` is removed from the headers, and
+//! [`bcc_storage`] stores its keys.
 
 use bytes::Bytes;
 use understudy_protocol::{BasicProperties, FieldTable, FieldValue, Properties};
@@ -12,12 +12,12 @@ use crate::routing::bcc_storage;
 pub(crate) const CC: &str = "CC";
 const BCC: &str = "BCC";
 
-/// The further routing keys, in no order, and the properties as they go on if they do not go on as they came. `keep_blind`:
-/// these properties store the `BCC` keys.
+/// Returns the additional routing keys, in no particular order, and the rewritten properties if `BCC` was removed. With
+/// `keep_blind`, those properties store the `BCC` keys.
 ///
 /// # Errors
-/// If one of the headers is not a list, or they name too many. What is in a list and is no text, or too long for a routing key,
-/// counts for nothing.
+/// If either header is not an array, or they have more than [`MAX_COPIES`] keys together. Elements that are not
+/// strings, or are too long for a routing key, are ignored.
 pub(crate) fn of(properties: &Properties, keep_blind: bool) -> Result<(Vec<ShortStr>, Option<Bytes>), Failure> {
     if !properties.has_headers() || !may_be_in(properties.as_bytes()) {
         return Ok((Vec::new(), None));
@@ -39,10 +39,10 @@ pub(crate) fn of(properties: &Properties, keep_blind: bool) -> Result<(Vec<Short
     Ok((all, Some(bcc_storage::attach(stripped.as_bytes(), if keep_blind { &blind } else { &[] }))))
 }
 
-/// The routing keys in one header, however many there are.
+/// The routing keys in one header, without a limit on their number.
 ///
 /// # Errors
-/// If the header is not a list.
+/// If the header is not an array.
 pub(crate) fn keys(headers: &FieldTable, header: &str) -> Result<Vec<ShortStr>, Failure> {
     let Some(value) = headers.get(header) else { return Ok(Vec::new()) };
     let listed = value.as_array().ok_or_else(|| {
@@ -53,8 +53,8 @@ pub(crate) fn keys(headers: &FieldTable, header: &str) -> Result<Vec<ShortStr>, 
     Ok(texts.filter_map(|text| ShortStr::new(text.clone())).collect())
 }
 
-/// Nearly no message has them, and a look at its octets is much less than decoding its headers: a name stands behind its
-/// length.
+/// Searches the raw bytes for a length-prefixed header name. Few messages have these headers, and the search is much
+/// cheaper than decoding.
 fn may_be_in(properties: &[u8]) -> bool {
     properties.windows(3).any(|octets| matches!(octets, b"\x02CC" | b"\x03BC"))
 }

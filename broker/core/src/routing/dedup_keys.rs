@@ -1,14 +1,15 @@
-//! What a queue or an exchange remembers so that it knows a message again: the keys of messages, and for how long.
+//! The deduplication keys of a queue or an exchange, and their lifetimes.
 //!
-//! Without a size, in queues alone, a key is there as long as its message: what is known follows from what is in the queue, where
-//! for a while two messages can have one key, when the first is about to leave. With a size the last so many keys are known, each
-//! for its time to live at most, whatever becomes of the messages. This is replicated state: it changes by records alone, and what time
-//! it is the last [`Record::Time`] has said. Whether a message is a duplicate only the primary asks, by its own clock; see
-//! [`crate::deduplication`].
+//! Without a cache size (queues only), a key lives as long as its message, so the keys follow from the queue's
+//! contents. Two messages can briefly share a key while the first is about to be removed. With a cache size, that many
+//! of the latest keys are kept, each for at most its TTL, regardless of their messages.
 //!
-//! A key is the first half of a SHA-256 of a header's value. Values can be long and are chosen by publishers, so they are not
-//! kept; nobody finds two values with one key by less than 2^64 attempts, and by chance, among a thousand million keys, two are
-//! the same with a probability of 10^-21. The hash has no secret: every replica must make the same of a value, for ever.
+//! The keys are replicated state: only records change them, and the time comes from the last [`Record::Time`]. Only the
+//! primary checks for duplicates, using its own clock; see `primary::methods::deduplication`.
+//!
+//! A key is the first half of the SHA-256 of a header value. The values are not stored, because publishers choose them
+//! and they can be long. Finding a collision takes 2^64 attempts, and the probability of an accidental one among a
+//! billion keys is 10^-21. The hash is unkeyed, because every replica must always derive the same key from a value.
 //!
 //! [`Record::Time`]: understudy_record::Record::Time
 
@@ -22,20 +23,20 @@ use understudy_record::{BasePiece, HeldKey, Index, KeyedBy, MessageKey, ShortStr
 use crate::arguments::{self, CACHE_SIZE, CACHE_TTL, DEDUPLICATION_HEADER};
 use crate::bounds::SEEN_PER_RECORD;
 
-/// Which header has the value, unless the arguments say.
+/// The header that is hashed, unless the arguments name another.
 const DEFAULT_HEADER: &str = "x-deduplication-header";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct KeyRules {
     header: ShortStr,
-    /// `None`: each key as long as its message.
+    /// The cache size. `None`: each key lives as long as its message.
     size: Option<usize>,
-    /// In milliseconds, unless the message says.
+    /// In milliseconds. A message can override it.
     ttl: Option<u64>,
 }
 
 impl KeyRules {
-    /// `arguments`: checked.
+    /// `arguments` must have been validated.
     pub(crate) fn of(arguments: &bytes::Bytes) -> Self {
         let table = arguments::decode(arguments).unwrap_or_default();
         let number = |name| table.get(name).and_then(arguments::whole_or_text);
@@ -50,18 +51,18 @@ impl KeyRules {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct StoredKey {
     key: MessageKey,
-    /// 0: not by itself.
+    /// 0: never expires.
     expires_ms: u64,
 }
 
 #[derive(Debug)]
 pub(crate) struct Keys {
     rules: KeyRules,
-    /// By the message's index, or a number that counts up: the oldest first.
+    /// Keyed by *place*, oldest first: the message's index in a queue, or a counter in an exchange.
     kept: BTreeMap<u64, StoredKey>,
-    /// The same by key.
+    /// The same entries, ordered by key.
     places: BTreeSet<(MessageKey, u64)>,
-    /// The sum of what each of them is as a number: the same on every replica.
+    /// A checksum of the entries, equal on every replica: the wrapping sum of [`number_of`].
     sum: u64,
 }
 
@@ -78,18 +79,17 @@ impl Keys {
         self.sum
     }
 
-    /// Keys stay without their messages.
     pub(crate) fn outlive_messages(&self) -> bool {
         self.rules.size.is_some()
     }
 
-    /// Of a message with these headers; `None`: it is nobody's duplicate.
+    /// The key of a message with these headers. `None`: the message is never a duplicate.
     pub(crate) fn key_of(&self, headers: &FieldTable) -> Option<MessageKey> {
-        // A name that is no text is nobody's header.
+        // The configured name is valid UTF-8, so it never matches a header name that is not.
         headers.get(&self.rules.header.to_text()).and_then(key_of)
     }
 
-    /// When the key of such a message, which comes now, is forgotten; 0: not by itself.
+    /// The expiry time for the key of a message that arrives now. 0: never expires.
     pub(crate) fn expiry(&self, headers: &FieldTable, now_ms: u64) -> u64 {
         if !self.outlive_messages() {
             return 0;
@@ -98,7 +98,7 @@ impl Keys {
         own.or(self.rules.ttl).map_or(0, |ttl| now_ms.saturating_add(ttl))
     }
 
-    /// Where the key is, as far as it is remembered at that time.
+    /// The places that hold `key` and have not expired at `now_ms`.
     pub(crate) fn find(&self, key: MessageKey, now_ms: u64) -> impl Iterator<Item = u64> {
         let places = self.places.range((key, 0)..=(key, u64::MAX)).map(|(_, place)| *place);
         places.filter(move |place| {
@@ -106,20 +106,21 @@ impl Keys {
         })
     }
 
-    /// A message has come into the queue, by a record from whose time `now_ms` is.
+    /// Adds the key of an enqueued message. `now_ms` is the log's time at its record.
     pub(crate) fn note(&mut self, index: Index, headers: &FieldTable, now_ms: u64) {
         if let Some(key) = self.key_of(headers) {
             self.add(HeldKey { place: index.0, key, expires_ms: self.expiry(headers, now_ms) }, now_ms);
         }
     }
 
-    /// A message has passed the exchange.
+    /// Adds the key of a message that passed the exchange.
     pub(crate) fn pass(&mut self, key: MessageKey, expires_ms: u64, now_ms: u64) {
         let place = self.kept.last_key_value().map_or(1, |(last, _)| last.saturating_add(1));
         self.add(HeldKey { place, key, expires_ms }, now_ms);
     }
 
-    /// `held`: above all that are here. The oldest go as far as there are too many, or they are due.
+    /// `held.place` must be above all existing places. Drops the oldest keys while the cache is full or they have
+    /// expired.
     fn add(&mut self, held: HeldKey, now_ms: u64) {
         if let Some(size) = self.rules.size {
             let former = self.find(held.key, 0).next();
@@ -134,7 +135,7 @@ impl Keys {
         self.put(held);
     }
 
-    /// One that somebody else's state had.
+    /// Inserts a key as given, for example from a snapshot, without dropping older keys.
     pub(crate) fn put(&mut self, HeldKey { place, key, expires_ms }: HeldKey) {
         self.forget(place);
         self.places.insert((key, place));
@@ -143,7 +144,7 @@ impl Keys {
         self.sum = self.sum.wrapping_add(number_of(place, kept));
     }
 
-    /// Of a message of the queue's backlog.
+    /// Adds the key of a message from a snapshot's backlog.
     pub(crate) fn arrive(&mut self, index: Index, key: MessageKey) {
         if !self.outlive_messages() {
             self.put(HeldKey { place: index.0, key, expires_ms: 0 });
@@ -156,7 +157,7 @@ impl Keys {
         self.places.remove(&(kept.key, place));
     }
 
-    /// The message has left the queue.
+    /// Called when a message is removed from the queue.
     pub(crate) fn left(&mut self, index: Index) {
         if !self.outlive_messages() {
             self.forget(index.0);
@@ -185,7 +186,7 @@ impl Keys {
         self.kept.get(&index.0).map(|kept| kept.key)
     }
 
-    /// `holds`: whether the queue has that message.
+    /// `holds` tells whether the queue contains a message.
     pub(crate) fn assert_consistent(&self, holds: impl Fn(Index) -> bool) {
         assert_eq!(self.kept.len(), self.places.len(), "each key is where it is");
         let is_twice = self.places.iter().zip(self.places.iter().skip(1)).any(|((one, _), (next, _))| one == next);
@@ -201,7 +202,7 @@ impl Keys {
     }
 }
 
-/// Splitmix's finalizer over what is to be the same. It stands in logs: it never changes.
+/// Hashes an entry with the SplitMix finalizer. The result is part of the log format and must never change.
 fn number_of(place: u64, kept: StoredKey) -> u64 {
     let mix = |value: u64| {
         let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -213,8 +214,8 @@ fn number_of(place: u64, kept: StoredKey) -> u64 {
     mix(mix(mix(mix(place.wrapping_add(0x9e37_79b9_7f4a_7c15)) ^ low) ^ high) ^ kept.expires_ms)
 }
 
-/// Numbers are the same whatever their width, and so are texts and octets; `1`, `"1"` and `1.0` are three. `None`: it is no
-/// value by which a message is known.
+/// Numbers hash alike regardless of width, and so do strings and byte arrays. `1`, `"1"` and `1.0` are three different
+/// keys. `None`: the value's type cannot be a key.
 fn key_of(value: &FieldValue) -> Option<MessageKey> {
     let mut hash = Sha256::new();
     match value {
@@ -284,12 +285,12 @@ mod tests {
         for none in [FieldValue::Void, FieldValue::Array(Vec::new()), FieldValue::Table(FieldTable::new())] {
             assert_eq!(key_of(&none), None, "{none:?}");
         }
-        // It stands in logs.
+        // Keys are part of the log format.
         assert_eq!(key_of(&text("a")), Some(MessageKey(KEY_OF_A.to_be_bytes())));
         assert_eq!(key_of(&FieldValue::I8(-1)), Some(MessageKey(KEY_OF_MINUS_ONE.to_be_bytes())));
     }
 
-    /// The first halves of the SHA-256 of `sa`, and of `i` and sixteen octets 255.
+    /// The first halves of the SHA-256 of `sa`, and of `i` followed by sixteen 0xff bytes.
     const KEY_OF_A: u128 = 0x4cf6_829a_a937_28e8_f3c9_7df9_13fb_1bfa;
     const KEY_OF_MINUS_ONE: u128 = 0xaed0_645b_a34f_c953_8e66_23c5_c6f2_9871;
 
@@ -302,7 +303,7 @@ mod tests {
         assert_eq!(keys.len(), 2);
         keys.left(Index(3));
         assert!(!has(&keys, 1, 0) && has(&keys, 2, 0));
-        // Whichever of two goes first.
+        // Either of two messages with the same key may be removed first.
         for (first, second) in [(6, 7), (7, 6)] {
             note(&mut keys, 6, 1, 0);
             note(&mut keys, 7, 1, 0);

@@ -1,5 +1,5 @@
-//! Exchanges and how each kind finds the bindings a message takes. It does not follow bindings from exchange to exchange;
-//! that is the `vhost` module.
+//! Exchanges, and how each kind finds the bindings that match a message. [`crate::state::vhost`] follows
+//! exchange-to-exchange bindings.
 
 use std::cell::OnceCell;
 use std::sync::Arc;
@@ -19,8 +19,8 @@ use crate::routing::dedup_keys::{KeyRules, Keys, headers_of};
 use crate::routing::header_index::HeaderIndex;
 use crate::routing::topic::TopicTrie;
 
-/// Exchanges that exist without a record. The default exchange, `""`, is none of them: it has no bindings, only the names
-/// of all queues.
+/// Exchanges that exist without a record. The default exchange, `""`, is not listed: it has no bindings and routes by
+/// queue name.
 pub(crate) const BUILT_IN: [(&str, ExchangeKind); 5] = [
     ("amq.direct", ExchangeKind::Direct),
     ("amq.fanout", ExchangeKind::Fanout),
@@ -32,30 +32,30 @@ pub(crate) const BUILT_IN: [(&str, ExchangeKind); 5] = [
 #[derive(Debug)]
 pub(crate) struct Exchange {
     pub(crate) spec: ExchangeSpec,
-    /// Of the record that declared it, or a later one: whoever saw that commit saw this exchange.
+    /// The index of the declaring record, or a later one. Once it is committed, so is the exchange.
     pub(crate) declared: Index,
-    /// Those of which this is the source, including hidden ones: see `binding_index`.
+    /// The bindings with this source, including hidden ones; see [`crate::routing::binding_index`].
     bindings: HashSet<Arc<Bound>>,
     routes: Routes,
-    /// Where a message goes that none of the bindings takes.
+    /// The exchange for messages that match no binding.
     alternate: Option<ShortStr>,
-    /// What it has seen, if it drops duplicates.
+    /// The deduplication keys, if deduplication is enabled.
     pub(crate) keys: Option<Box<Keys>>,
 }
 
 #[derive(Debug)]
 enum Routes {
     Direct(HashMap<ShortStr, ArcSet<Bound>>),
-    /// All bindings.
+    /// Every binding matches.
     Fanout,
     Topic(TopicTrie),
     Headers(Box<HeaderIndex>),
 }
 
-/// What routing looks at. The headers are decoded when the first exchange asks for them.
+/// A message being routed. Its headers are decoded when an exchange first needs them.
 pub(crate) struct Routed<'a> {
     pub(crate) routing_key: &'a ShortStr,
-    /// The message is routed by each of these, too: all others than that one, each once.
+    /// Additional routing keys, without duplicates and without `routing_key`.
     more_keys: Vec<&'a ShortStr>,
     pub(crate) properties: &'a Bytes,
     pub(crate) headers: OnceCell<FieldTable>,
@@ -63,14 +63,13 @@ pub(crate) struct Routed<'a> {
 }
 
 impl<'a> Routed<'a> {
-    /// `batch`: with which others it is routed.
     pub(crate) fn new(
         routing_key: &'a ShortStr,
         more_keys: &'a [ShortStr],
         properties: &'a Bytes,
         batch: &'a RoutingBatch,
     ) -> Self {
-        // Nearly always there are none.
+        // Almost always empty.
         let mut more_keys: Vec<_> = more_keys.iter().filter(|key| *key != routing_key).collect();
         more_keys.sort_unstable();
         more_keys.dedup();
@@ -81,7 +80,7 @@ impl<'a> Routed<'a> {
         self.more_keys.is_empty()
     }
 
-    /// Each once.
+    /// All routing keys, without duplicates.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &'a ShortStr> {
         std::iter::once(self.routing_key).chain(self.more_keys.iter().copied())
     }
@@ -104,7 +103,7 @@ impl Exchange {
         Self { spec, declared, bindings: HashSet::new(), routes, alternate, keys }
     }
 
-    /// Those of a virtual host that was created by that record.
+    /// The built-in exchanges of the virtual host that record `created` added.
     pub(crate) fn built_in(created: Index) -> impl Iterator<Item = Self> {
         BUILT_IN.iter().map(move |(name, kind)| {
             let (name, arguments) = (ShortStr::from_static(name), Bytes::new());
@@ -130,7 +129,7 @@ impl Exchange {
         self.bindings.iter()
     }
 
-    /// By its policies, if its arguments do not say.
+    /// Recomputes the alternate exchange. The argument takes precedence over policies.
     pub(crate) fn renew_alternate(&mut self, settings: Settings<'_>) {
         let by_policy = || settings.text(keys::ALTERNATE_EXCHANGE).and_then(|name| ShortStr::try_from(name).ok());
         self.alternate = own_alternate(&self.spec).or_else(by_policy);
@@ -144,7 +143,7 @@ impl Exchange {
         self.bindings.get(&Like(binding))
     }
 
-    /// Their routes stay until [`Self::unbind`].
+    /// The bindings keep their routes until [`Self::unbind`].
     pub(crate) fn take_bindings(&mut self) -> Vec<Arc<Bound>> {
         self.bindings.drain().collect()
     }
@@ -160,7 +159,7 @@ impl Exchange {
         }
     }
 
-    /// Removes this very binding, not an equal one.
+    /// Removes the binding by identity, not by equality.
     pub(crate) fn unbind(&mut self, binding: &Arc<Bound>) {
         if let Some(other) = self.bindings.take(binding).filter(|found| !Arc::ptr_eq(found, binding)) {
             self.bindings.insert(other);
@@ -173,7 +172,7 @@ impl Exchange {
         }
     }
 
-    /// It knows the message already, and drops it.
+    /// Whether the exchange drops the message as a duplicate. Records the outcome in the message's batch.
     pub(crate) fn drops(&self, vhost: VhostId, message: &Routed<'_>) -> bool {
         let Some(keys) = &self.keys else { return false };
         !message.batch.pass(vhost, &self.spec.name, keys, message.headers())
@@ -186,7 +185,7 @@ impl Exchange {
         }
     }
 
-    /// Calls `found` with every binding that `message` takes, once for each. Returns the steps of the search beyond those.
+    /// Calls `found` once for each binding that matches `message`. Returns the search steps, not counting those calls.
     pub(crate) fn for_each_match<'a>(&'a self, message: &Routed<'_>, found: impl FnMut(&'a Arc<Bound>)) -> usize {
         match &self.routes {
             Routes::Direct(by_key) => {

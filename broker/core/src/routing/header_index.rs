@@ -1,5 +1,5 @@
-//! Finds the bindings of a headers exchange that a message may match, without visiting the others. `headers` decides whether
-//! they do.
+//! Finds the bindings of a headers exchange that a message may match, without visiting the others. [`HeaderMatch`] then
+//! tests each candidate.
 //!
 //! A binding with `x-match: all` is listed under one of its terms, the one with the fewest bindings. A binding with
 //! `x-match: any` is listed under each. Terms are hashes, so a collision only adds a candidate.
@@ -34,7 +34,7 @@ struct Listed {
 /// Values that match each other have equal terms.
 #[derive(Hash)]
 enum Term<'a> {
-    /// Of bindings without conditions.
+    /// The term of bindings without conditions.
     Unconditional,
     Present(&'a [u8]),
     Number(&'a [u8], u64),
@@ -114,7 +114,7 @@ impl HeaderIndex {
         self.hashed(terms.chain(matcher.conditions().is_empty().then_some(Term::Unconditional)))
     }
 
-    /// Without duplicates.
+    /// The hashes of the terms, without duplicates.
     fn hashed<'a>(&self, terms: impl Iterator<Item = Term<'a>>) -> Vec<u64> {
         let mut hashes: Vec<u64> = terms.map(|term| self.hasher.hash_one(term)).collect();
         hashes.sort_unstable();

@@ -1,6 +1,6 @@
-//! Matching of the headers exchange: a binding's arguments against a message's headers. `x-match` is `all` (the default),
-//! `any`, `all-with-x` or `any-with-x`; the first two leave out arguments whose names start with `x-`. An argument without a
-//! value asks only that the header be there.
+//! Matches the arguments of a headers exchange's binding against a message's headers. `x-match` is `all` (the default),
+//! `any`, `all-with-x` or `any-with-x`. The first two ignore arguments whose names start with `x-`. An argument without
+//! a value only requires the header to be present.
 
 use bytes::Bytes;
 use understudy_protocol::FieldValue;
@@ -16,7 +16,7 @@ pub(crate) struct HeaderMatch {
 }
 
 impl HeaderMatch {
-    /// `arguments`: an encoded table that was checked when the binding was made.
+    /// `arguments` is an encoded table that was validated when the binding was created.
     pub(crate) fn parse(arguments: &Bytes) -> Self {
         let table = arguments::decode(arguments).unwrap_or_default();
         let mode = table.get(X_MATCH).and_then(FieldValue::as_bytes).map(|mode| mode.to_vec()).unwrap_or_default();
@@ -38,7 +38,8 @@ impl HeaderMatch {
         &self.wanted
     }
 
-    /// `header` looks up a header of the message. Without conditions, `all` matches everything and `any` nothing, as in RabbitMQ.
+    /// `header` looks up a header of the message. Without conditions, `all` matches everything and `any` nothing, as in
+    /// RabbitMQ.
     pub(crate) fn matches<'a>(&self, header: impl Fn(&str) -> Option<&'a FieldValue>) -> bool {
         let mut held = self.wanted.iter().map(|(name, wanted)| match header(name) {
             Some(found) => matches!(wanted, FieldValue::Void) || same(wanted, found),
@@ -48,7 +49,7 @@ impl HeaderMatch {
     }
 }
 
-/// By value: clients differ in the type they give a number, and in how they send text.
+/// Compares by value, because clients use different field types for numbers and strings.
 fn same(wanted: &FieldValue, found: &FieldValue) -> bool {
     let is_whole = |value, float: f64| arguments::whole(value).is_some_and(|whole| whole as f64 == float);
     match (float(wanted), float(found)) {
@@ -59,7 +60,7 @@ fn same(wanted: &FieldValue, found: &FieldValue) -> bool {
     }
 }
 
-/// Equal for numbers that match, whatever their types.
+/// Converts to `f64`, so that matching numbers of different types are equal.
 pub(crate) fn number(value: &FieldValue) -> Option<f64> {
     float(value).or_else(|| arguments::whole(value).map(|whole| whole as f64))
 }

@@ -1,4 +1,4 @@
-//! Exchanges and their bindings: which destinations a message matches. Queues are known by ID only.
+//! Exchanges, bindings and deduplication keys, which determine a message's destinations. Queues are known by ID only.
 
 pub(crate) mod batch;
 pub(crate) mod bcc_storage;

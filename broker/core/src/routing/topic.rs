@@ -1,7 +1,7 @@
-//! Topic patterns: `*` is exactly one word, `#` any number of words, none included; words are separated by dots.
+//! Topic patterns: `*` matches exactly one word and `#` zero or more. Words are separated by dots.
 //!
-//! Patterns share their beginnings in a trie. A routing key is matched word by word against the set of all nodes reached so
-//! far, so the work is bounded by words times nodes, whatever a client binds (`#.#.#…` costs no more than `#.a.#`).
+//! Patterns share their prefixes in a trie. A routing key is matched word by word against the set of nodes reached so
+//! far, so the work is bounded by words times nodes for any pattern (`#.#.#…` costs no more than `#.a.#`).
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ const ROOT: NodeId = 0;
 #[derive(Debug)]
 pub(crate) struct TopicTrie {
     nodes: Vec<Node>,
-    /// Places in `nodes` of nodes that were removed.
+    /// Unused positions in `nodes`.
     free: Vec<NodeId>,
 }
 
@@ -26,7 +26,7 @@ struct Node {
     words: HashMap<Bytes, NodeId>,
     star: Option<NodeId>,
     hash: Option<NodeId>,
-    /// This node is the `#` of its parent: it also stays where it is on any word.
+    /// This node is its parent's `#` child, so it also loops to itself on any word.
     is_hash: bool,
     bindings: ArcSet<Bound>,
 }
@@ -68,14 +68,14 @@ impl TopicTrie {
         }
     }
 
-    /// Calls `found` with the bindings of each pattern that matches `key`; once for each. Returns the nodes visited.
+    /// Calls `found` once for each binding whose pattern matches `key`. Returns the number of nodes visited.
     pub(crate) fn for_each_match<'a>(&'a self, key: &[u8], found: impl FnMut(&'a Arc<Bound>)) -> usize {
         let mut visited = 0;
         self.matching(key, &mut visited).iter().flat_map(|at| self.node(*at).bindings.iter()).for_each(found);
         visited
     }
 
-    /// The same for each pattern that matches at least one of the keys.
+    /// Like [`Self::for_each_match`], for patterns that match at least one of the keys.
     pub(crate) fn for_each_match_of_any<'a, 'k>(
         &'a self,
         keys: impl Iterator<Item = &'k [u8]>,
@@ -89,7 +89,7 @@ impl TopicTrie {
         visited
     }
 
-    /// The nodes at which the key ends, each once.
+    /// The nodes at which the key ends, without duplicates.
     fn matching(&self, key: &[u8], visited: &mut usize) -> Vec<NodeId> {
         let (mut here, mut next) = (Vec::with_capacity(8), Vec::with_capacity(8));
         self.reach(ROOT, &mut here);
@@ -104,7 +104,7 @@ impl TopicTrie {
                 let followed = [node.words.get(word).copied(), node.star];
                 followed.into_iter().flatten().for_each(|child| self.reach(child, &mut next));
             }
-            // A node reached by two ways is one place to go on from.
+            // Continue only once from a node that was reached by two paths.
             next.sort_unstable();
             next.dedup();
             std::mem::swap(&mut here, &mut next);
@@ -117,7 +117,7 @@ impl TopicTrie {
         here
     }
 
-    /// A node, and those that follow by `#` standing for no word.
+    /// Adds a node, and the nodes reached from it when `#` matches zero words.
     fn reach(&self, mut at: NodeId, into: &mut Vec<NodeId>) {
         into.push(at);
         while let Some(hash) = self.node(at).hash {
@@ -208,7 +208,7 @@ mod tests {
         found
     }
 
-    /// Case P15, and the corners beside it.
+    /// Case P15, and related edge cases.
     #[test]
     fn patterns_match_as_amqp_says() {
         let table = [
@@ -252,7 +252,7 @@ mod tests {
         assert_eq!(found, ["#", "*.b", "a.*"]);
     }
 
-    /// With backtracking this would take longer than anybody waits.
+    /// With backtracking, this test would not finish in practice.
     #[test]
     fn many_hashes_do_not_multiply_the_work() {
         let mut trie = TopicTrie::default();
@@ -263,7 +263,7 @@ mod tests {
         assert_eq!(matches(&trie, &(words + "c")), [pattern]);
     }
 
-    /// What the words mean, written the plain way.
+    /// A naive reference implementation.
     fn plain_match(pattern: &[&str], key: &[&str]) -> bool {
         match (pattern.split_first(), key.split_first()) {
             (None, None) => true,
