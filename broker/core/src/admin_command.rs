@@ -12,14 +12,15 @@ use crate::unenforced::{ENFORCED_ON_EXCHANGES, ENFORCED_ON_QUEUES, arguments_wit
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AdminCommand {
-    /// One that is there is left as it is. It is as it should be if its description and tags are these, or none are given.
+    /// An existing virtual host is left unchanged. It counts as a match if its description and tags equal these, or if
+    /// none are given.
     AddVhost(VhostSpec),
     DeleteVhost {
         name: ShortStr,
     },
-    /// One that is not there yet.
+    /// Refused if the user exists.
     AddUser(UserSpec),
-    /// As it is from here on, whether it is there or not.
+    /// Creates or replaces the user.
     PutUser(UserSpec),
     SetPassword {
         user: ShortStr,
@@ -47,19 +48,19 @@ pub enum AdminCommand {
         exchange: ShortStr,
         permission: TopicPermission,
     },
-    /// Without an exchange: all of the user's in that virtual host.
+    /// Without an exchange, clears all of the user's topic permissions in the virtual host.
     ClearTopicPermission {
         user: ShortStr,
         vhost: ShortStr,
         exchange: Option<ShortStr>,
     },
-    /// `value` `None`: no limit any more.
+    /// A `value` of `None` removes the limit.
     SetLimit {
         of: LimitOf,
         limit: Limit,
         value: Option<u64>,
     },
-    /// In the place of the one of this name, if there is one; here and below of operators' policies, or of the others.
+    /// Replaces any policy of the same name. `operator`, here and in `ClearPolicy`, selects the operator policies.
     SetPolicy {
         vhost: ShortStr,
         operator: bool,
@@ -107,18 +108,18 @@ pub enum LimitOf {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Limit {
-    /// Of either.
+    /// Applies to a virtual host or a user.
     MaxConnections,
-    /// Of a virtual host.
+    /// Applies to a virtual host.
     MaxQueues,
-    /// Of a user.
+    /// Applies to a user.
     MaxChannels,
 }
 
-/// Why nothing was changed.
+/// The reason a command was refused. Nothing has changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// It is there, and is not what is asked for.
+    /// The object exists and does not match the request.
     #[error("{0}")]
     Differs(String),
     #[error("{0}")]

@@ -1,5 +1,5 @@
-//! Argument tables of declares, binds and consumes: which are valid, and whether two declares mean the same object. Values
-//! are checked as RabbitMQ checks them, also where the broker does not act on them yet (see `warnings`).
+//! Validates the argument tables of declares, binds and consumes, and compares those of repeated declarations. Values
+//! are checked as in RabbitMQ, even for arguments that have no effect here (see [`crate::unenforced`]).
 
 use bytes::{BufMut, Bytes, BytesMut};
 use understudy_protocol::{FieldTable, FieldValue};
@@ -31,7 +31,7 @@ const QUEUE_ARGUMENTS: [(&str, Check); 18] = [
     ("x-queue-master-locator", check_text),
     (SINGLE_ACTIVE_CONSUMER, check_bool),
     (QUEUE_TYPE, check_queue_type),
-    (DELIVERY_LIMIT, check_int), // a negative one is none, as in RabbitMQ 4
+    (DELIVERY_LIMIT, check_int), // a negative value means no limit, as in RabbitMQ 4
     (CONSUMER_TIMEOUT, check_not_negative),
 ];
 
@@ -58,15 +58,15 @@ pub(crate) const EXPIRES: &str = "x-expires";
 pub(crate) const MESSAGE_TTL: &str = "x-message-ttl";
 pub(crate) const MAX_PRIORITY: &str = "x-max-priority";
 pub(crate) const DELIVERY_LIMIT: &str = "x-delivery-limit";
-/// Of queues and exchanges, checked in [`crate::deduplication`]; and the type of an exchange.
+/// A queue and exchange argument, checked in [`crate::primary::methods::deduplication`]. Also an exchange type.
 pub(crate) const MESSAGE_DEDUPLICATION: &str = "x-message-deduplication";
 pub(crate) const CACHE_SIZE: &str = "x-cache-size";
-/// A header, too.
+/// Also a message header.
 pub(crate) const CACHE_TTL: &str = "x-cache-ttl";
 pub(crate) const CACHE_PERSISTENCE: &str = "x-cache-persistence";
 pub(crate) const DEDUPLICATION_HEADER: &str = "x-deduplication-header";
 
-/// `arguments`: an encoded table without its length. `None` if it is malformed.
+/// Decodes a table that has no length prefix. `None` if it is malformed.
 pub(crate) fn decode(arguments: &Bytes) -> Option<FieldTable> {
     let mut whole = BytesMut::with_capacity(4 + arguments.len());
     whole.put_u32(u32::try_from(arguments.len()).ok()?);
@@ -79,7 +79,7 @@ pub(crate) fn encode(table: &FieldTable) -> Bytes {
     table.to_bytes().slice(4..)
 }
 
-/// The same arguments in the order of their names: many clients keep them in maps, and write them in another order each time.
+/// Sorts the arguments by name. Many clients keep them in maps and send them in a different order each time.
 pub(crate) fn sorted(arguments: &Bytes) -> Result<Bytes, Failure> {
     let table = decode(arguments).ok_or_else(malformed_table)?;
     if table.iter().is_sorted_by_key(|(name, _)| name.as_bytes()) {
@@ -90,7 +90,7 @@ pub(crate) fn sorted(arguments: &Bytes) -> Result<Bytes, Failure> {
     Ok(encode(&fields.into_iter().collect()))
 }
 
-/// `object`: `queue 'q' in vhost '/'`.
+/// `object` names the queue in errors, such as `queue 'q' in vhost '/'`.
 pub(crate) fn check_queue(table: &FieldTable, object: &str) -> Result<(), Failure> {
     check_exchange_name(DEAD_LETTER_EXCHANGE, table, object)?;
     check(&QUEUE_ARGUMENTS, table, object)
@@ -100,7 +100,7 @@ pub(crate) fn check_consumer(table: &FieldTable, object: &str) -> Result<(), Fai
     check(&CONSUMER_ARGUMENTS, table, object)
 }
 
-/// An argument that names an exchange.
+/// Checks the type of an argument that names an exchange.
 pub(crate) fn check_exchange_name(name: &str, table: &FieldTable, object: &str) -> Result<(), Failure> {
     match table.get(name) {
         Some(value) if value.as_str().is_none() => {
@@ -111,7 +111,6 @@ pub(crate) fn check_exchange_name(name: &str, table: &FieldTable, object: &str) 
     }
 }
 
-/// 0 if it says nothing.
 pub(crate) fn consumer_priority(table: &FieldTable) -> i64 {
     table.get(PRIORITY).and_then(FieldValue::as_int).unwrap_or(0)
 }
@@ -126,7 +125,7 @@ fn check(known: &[(&str, Check)], table: &FieldTable, object: &str) -> Result<()
     Ok(())
 }
 
-/// A declare of a queue that exists: the arguments the broker knows must have the same values.
+/// Checks a redeclaration: known arguments must have the same values, except those in [`NOT_COMPARED`].
 pub(crate) fn assert_queue_equivalent(
     received: &FieldTable,
     current: &FieldTable,
@@ -163,7 +162,7 @@ pub(crate) fn assert_equivalent(
     )))
 }
 
-/// Whether two arguments say the same: clients differ in the width they give an integer, and in how they send text.
+/// Compares two values, ignoring integer width and string type, which vary between clients.
 pub(crate) fn same_value(one: &FieldValue, other: &FieldValue) -> bool {
     match (whole(one), whole(other)) {
         (Some(one), Some(other)) => return one == other,
@@ -176,7 +175,7 @@ pub(crate) fn same_value(one: &FieldValue, other: &FieldValue) -> bool {
     }
 }
 
-/// Integers and timestamps.
+/// The value of an integer or a timestamp.
 pub(crate) fn whole(value: &FieldValue) -> Option<i64> {
     match value {
         FieldValue::Timestamp(seconds) => i64::try_from(*seconds).ok(),
@@ -184,7 +183,7 @@ pub(crate) fn whole(value: &FieldValue) -> Option<i64> {
     }
 }
 
-/// A number that may be written as text.
+/// A non-negative integer, which may be given as text.
 pub(crate) fn whole_or_text(value: &FieldValue) -> Option<u64> {
     match value.as_str() {
         Some(text) => text.parse().ok(),
@@ -192,7 +191,7 @@ pub(crate) fn whole_or_text(value: &FieldValue) -> Option<u64> {
     }
 }
 
-/// A property of the object itself, which reads without its type.
+/// Compares a property of the object itself, such as `durable`. The error quotes the values without their type.
 pub(crate) fn assert_same(name: &str, received: &str, current: &str, object: &str) -> Result<(), Failure> {
     if received == current {
         return Ok(());
@@ -222,7 +221,7 @@ fn plain(value: &FieldValue) -> String {
     }
 }
 
-/// The message property `expiration`: a whole number of milliseconds, as text; a sign may stand before it.
+/// Checks the `expiration` property: a whole number of milliseconds as text, with an optional sign.
 pub(crate) fn check_expiration(text: &str) -> Result<(), Failure> {
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     let digits = unsigned.find(|c: char| !c.is_ascii_digit()).unwrap_or(unsigned.len());
@@ -329,14 +328,14 @@ fn check_queue_type(value: &FieldValue, _: &FieldTable) -> Result<(), String> {
     }
 }
 
-/// What happens to a publish to a full queue.
+/// The handling of a publish to a full queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Overflow {
-    /// It is taken, and the oldest go.
+    /// The message is accepted, and the oldest messages are dropped.
     #[default]
     DropHead,
     RejectPublish,
-    /// It is refused, and goes where the queue's dead letters go.
+    /// The message is rejected and dead-lettered.
     RejectPublishAndDeadLetter,
 }
 
@@ -351,7 +350,7 @@ impl Overflow {
     }
 }
 
-/// As arguments and policies say it.
+/// Parses the value used in arguments and policies.
 pub(crate) fn replicate_named(name: &str) -> Option<Replicate> {
     match name {
         "all" => Some(Replicate::All),

@@ -1,39 +1,40 @@
 //! The limits of the core, and the cluster versions that introduced its features.
 
-/// Deliveries that one channel may leave unacknowledged, whatever prefetch it asked for: 16 MB of bookkeeping at most. A
-/// client that set no limit and acknowledges nothing stops here instead of being handed the whole queue.
+/// Unacknowledged deliveries per channel, regardless of prefetch: at most 16 MB of bookkeeping. A client that sets no
+/// limit and never acknowledges stops here instead of receiving the whole queue.
 pub const MAX_UNACKED_PER_CHANNEL: usize = 1 << 18;
 
-/// Messages handed out in one step, so that a step stays around a millisecond and publishers get their turn.
+/// Deliveries per step, so that a step takes about a millisecond and publishers get their turn.
 pub const MAX_DELIVERIES_PER_STEP: usize = 4096;
 
-/// Bytes handed out in one step: what a fast network takes in a millisecond, and what one client may be given beyond its
-/// bound before the shell says that it does not read.
+/// Bytes delivered per step: about a millisecond on a fast network. One client may also receive this much beyond its
+/// buffer limit before the caller reports it as not writable.
 pub const MAX_DELIVERED_BYTES_PER_STEP: u64 = 1 << 20;
 
-/// Messages from one queue before the next queue has its turn: enough to make batches, few enough to be fair.
+/// Deliveries from one queue before the next queue has its turn: enough to batch, few enough to be fair.
 pub const MAX_DELIVERIES_PER_TURN: usize = 128;
 
-/// Messages that leave queues which are too long in one step: about a millisecond.
+/// Messages dropped per step from queues over their length limit: about a millisecond.
 pub const MAX_DROPPED_PER_STEP: usize = 4096;
 
 /// Messages that expire in one step: about a millisecond.
 pub const MAX_EXPIRED_PER_STEP: usize = 4096;
 
-/// Messages of one queue that expire before the next queue has its turn; and as many wait to be dead-lettered.
+/// Messages of one queue that expire before the next queue has its turn. Expiry also pauses while the queue has this
+/// many pending dead letters.
 pub const EXPIRIES_PER_TURN: usize = 1024;
 
-/// The version of the cluster from which on messages expire. Replicas before it do not know the time.
+/// The cluster version from which messages expire. Older replicas do not know the time.
 pub const EXPIRING_SINCE: u32 = 3;
 
-/// Dead letters written in one step: about a millisecond. One with headers `CC` or `BCC` counts as many as it has routing keys.
+/// Dead letters written per step: about a millisecond. A letter with `CC` or `BCC` headers counts once per routing key.
 pub const MAX_DEAD_LETTERS_PER_STEP: usize = 1024;
 
-/// Dead letters of one queue before the next queue has its turn, which are one transaction.
+/// Dead letters of one queue before the next queue has its turn. They form one transaction.
 pub const DEAD_LETTERS_PER_TURN: usize = 128;
 
-/// Dead letters that are written and not committed, in bytes: as much as keeps the disk busy, and far below what makes
-/// publishers wait.
+/// Bytes of dead letters that are written but not committed: enough to keep the disk busy, and far below the level that
+/// blocks publishers.
 pub const MAX_UNCOMMITTED_DEAD_LETTERS_BYTES: u64 = 8 << 20;
 
 /// The cluster version from which at-least-once dead-lettering retains letters that cannot be routed.
@@ -42,35 +43,35 @@ pub const RETAINED_LETTERS_SINCE: u32 = 4;
 /// The pause between attempts to forward a queue's retained dead letters.
 pub const DEAD_LETTER_RETRY_INTERVAL: std::time::Duration = std::time::Duration::from_secs(1);
 
-/// Messages listed in one record, so that its meta stays well below the frame's bound (8 bytes each).
+/// Messages listed in one record, at 8 bytes each, so that its metadata stays well below the frame limit.
 pub const MAX_MESSAGES_PER_RECORD: usize = 1 << 17;
 
-/// Answers of direct reply-to that wait for one channel, in bytes: what a client that reads has on its way at any time is
-/// far less, and what is beyond is dropped, as if it had come too late.
+/// Bytes of direct reply-to replies waiting for one channel. A client that keeps reading has far less in flight.
+/// Replies beyond the limit are dropped, as if they had arrived too late.
 pub const MAX_WAITING_ANSWERS_BYTES: u64 = 16 << 20;
 
-/// How long `close-ok` waits for a commit before the connection is ended without it. Several backup timeouts, so that a close
-/// outlasts the removal of a failed backup from the in-sync set.
+/// How long `close-ok` waits for a commit before the connection is ended without it. Several backup timeouts, so that a
+/// close outlasts the removal of a failed backup from the in-sync set.
 pub const CLOSE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
-/// Consumers of one channel: each channel's close visits them all.
+/// Closing a channel visits all of its consumers.
 pub const MAX_CONSUMERS_PER_CHANNEL: usize = 1 << 16;
 
-/// Routing keys in the headers `CC` and `BCC` of one message: each is routed, which takes the core thread about a microsecond
+/// Routing keys in the `CC` and `BCC` headers of one message. Routing each takes the core thread about a microsecond
 /// with few bindings.
 pub const MAX_COPIES: usize = 1024;
 
-/// The version of the cluster from which on some queues and exchanges may be replicated less than others. Replicas before it
-/// do not know their records.
+/// The cluster version from which queues and exchanges can opt out of full replication. Older replicas do not know the
+/// records.
 pub const SELECTIVE_REPLICATION_SINCE: u32 = 2;
 
-/// The version of the cluster from which on transactions are written. Replicas before it do not know their records.
+/// The cluster version from which transactions are logged. Older replicas do not know the records.
 pub const TRANSACTIONS_SINCE: u32 = 2;
 
-/// The version of the cluster from which on virtual hosts, users, permissions, limits and policies are written.
+/// The cluster version from which virtual hosts, users, permissions, limits and policies are logged.
 pub const ADMINISTRATION_SINCE: u32 = 3;
 
-/// The version of the cluster from which on queues and exchanges drop duplicates. Replicas before it do not know their records.
+/// The cluster version from which queues and exchanges can deduplicate. Older replicas do not know the records.
 pub const DEDUPLICATION_SINCE: u32 = 3;
 
 /// The cluster version from which delivery marks, and the first consumers of auto-delete queues, are logged.
@@ -86,35 +87,36 @@ pub const MIN_LOOK_AHEAD: usize = 8;
 /// The look-ahead grows by the deliveries of one such period. It is longer than a commit takes on a slow disk.
 pub const LOOK_AHEAD_PERIOD: std::time::Duration = std::time::Duration::from_millis(100);
 
-/// A queue without consumers gets a look-ahead after this many `basic.get`s in quick succession. Occasional gets wait for one
-/// commit each, and leave nothing else flagged.
+/// A queue without consumers gets a look-ahead after this many `basic.get`s in quick succession. Occasional gets wait
+/// for one commit each, and leave nothing else flagged.
 pub const GETS_BEFORE_LOOK_AHEAD: usize = 32;
 
 /// Delivery marks in one record or snapshot piece: 68 KiB, far below a frame's bound.
 pub const MARKS_PER_RECORD: usize = 4096;
 
-/// The largest `x-cache-size`: so many keys take about 110 MB, and a checkpoint lists them in one go, in some tens of milliseconds.
+/// The largest `x-cache-size`. This many keys take about 110 MB, and a checkpoint lists them in one step of some tens
+/// of milliseconds.
 pub const MAX_CACHE_SIZE: u64 = 1_000_000;
 
-/// What a key that is remembered takes in memory, in bytes, about.
+/// The approximate memory of one deduplication key, in bytes.
 pub const KEY_BYTES: u64 = 110;
 
-/// Keys in one record or piece: with the longest names of exchanges far below a frame's bound.
+/// Deduplication keys in one record or snapshot piece: far below the frame limit, even with the longest exchange names.
 pub const SEEN_PER_RECORD: usize = 4096;
 
-/// Virtual hosts: each takes a few KiB, with the exchanges that it has from the start.
+/// Each virtual host takes a few KiB, including its built-in exchanges.
 pub const MAX_VHOSTS: usize = 10_000;
 
-/// Users in the log.
+/// Users stored in the log.
 pub const MAX_USERS: usize = 10_000;
 
-/// Permissions, and as many topic permissions.
+/// Applies separately to permissions and to topic permissions.
 pub const MAX_PERMISSIONS: usize = 100_000;
 
-/// Policies of one virtual host, and as many of its operators: a queue's declare looks at each.
+/// Policies per virtual host, and separately operator policies. Declaring a queue checks each one.
 pub const MAX_POLICIES: usize = 1000;
 
-/// What a policy sets, encoded, in octets.
+/// The encoded definition of one policy, in bytes.
 pub const MAX_POLICY_BYTES: usize = 1 << 14;
 
 /// The cluster version from which default queue types and global parameters are stored.
@@ -129,17 +131,17 @@ pub const MAX_GLOBAL_PARAMETERS: usize = 256;
 /// The JSON text of one global parameter, in bytes.
 pub const MAX_GLOBAL_PARAMETER_BYTES: usize = 1 << 14;
 
-/// Of a password's hash, a description or a pattern, in octets: far more than anybody writes.
+/// The length of a password hash, description or pattern, in bytes: far more than normal use needs.
 pub const MAX_TEXT_BYTES: usize = 4096;
 
 /// Tags of a user or a virtual host.
 pub const MAX_TAGS: usize = 64;
 
-/// Messages of one transaction: its commit writes them in one step, which should stay at some tens of milliseconds.
+/// Messages per transaction. The commit writes them in one step, which should stay within tens of milliseconds.
 pub const MAX_TRANSACTION_MESSAGES: usize = 1 << 15;
 
-/// The same, counted once for each destination queue. A commit cannot be sliced, and this many take under a second, which is
-/// below the default backup timeout.
+/// The same, counted once for each destination queue. A commit cannot be sliced, and this many take under a second,
+/// which is below the default backup timeout.
 pub const MAX_TRANSACTION_COPIES: usize = 1 << 20;
 
 /// Messages purged, or freed after their queue's deletion, in one slice: a few milliseconds.
@@ -148,48 +150,48 @@ pub const MESSAGES_PER_SLICE: usize = 1 << 15;
 /// Bindings of a deleted queue or exchange that are freed in one slice: a few milliseconds.
 pub const BINDINGS_PER_SLICE: usize = 512;
 
-/// What the messages of one transaction take in memory before the commit, in bytes, of large ones without their parts: a
-/// fraction of what may be on its way to the disk and the backups at any time, since it gets there at once.
+/// Memory for the messages of one open transaction, in bytes, excluding the parts of large messages. The commit writes
+/// them all at once, so this is a fraction of the data that may be in flight to the disk and the backups.
 pub const MAX_TRANSACTION_BYTES: u64 = 16 << 20;
 
-/// The same for all channels together, so that thousands of clients that never commit cannot take the memory. Eight of the
-/// largest; thousands of ordinary ones.
+/// The same for all channels together, so that thousands of clients that never commit cannot exhaust memory. It fits
+/// eight transactions of the maximum size, or thousands of ordinary ones.
 pub const MAX_OPEN_TRANSACTIONS_BYTES: u64 = 128 << 20;
 
 /// Disk that one connection may occupy with large messages that are unfinished or in open transactions, in bytes: four
-/// messages of the default maximum size. The message being sent does not count, so a message of any permitted size fits and
-/// the total stays below this limit plus one message.
+/// messages of the default maximum size. The message being sent does not count, so a message of any permitted size fits
+/// and the total stays below this limit plus one message.
 pub const MAX_UNCLAIMED_BYTES_PER_CONNECTION: u64 = 512 << 20;
 
-/// Messages read back from the log in one go for one queue: what a disk gives in about a millisecond, and half a step's
-/// deliveries.
+/// Bytes read from the log in one batch for one queue: about a millisecond of disk time, and half a step's deliveries.
 pub const LOAD_BYTES: u64 = 512 << 10;
 
-/// The same in messages: the list of indexes stays small, and so does what a reader has to look up in one go.
+/// Messages in one such batch. This keeps the list of indexes, and the reader's lookups, small.
 pub const LOAD_MESSAGES: usize = 1024;
 
-/// Messages that a queue wants ahead again at first, after memory was too short for those it had: about a consumer's credit.
+/// A queue's read-ahead, in messages, restarts from this after a memory shortage evicted the messages it had read
+/// ahead. It is about one consumer's prefetch.
 pub const LEAST_REACH: usize = 8;
 
-/// What a large message counts for in memory: about its last part, whatever its length, since the others never are.
+/// The memory charged for a large message of any length: about its last part, since the others are never in memory.
 pub const LARGE_RESIDENT_BYTES: u32 = 512 << 10;
 
-/// What stays in memory at the head of each queue while anything else can leave. With less than this ahead of its consumers
-/// a queue asks for the next batch, so half a batch is handed out while the next is read.
+/// Bytes at the head of each queue that stay in memory while anything else can be evicted. A queue with less than this
+/// ahead of its consumers requests the next batch, so half a batch is delivered while the next is read.
 pub const HEAD_BYTES: u64 = LOAD_BYTES / 2;
 
-/// Being read back at any time for all queues together: enough to keep a disk busy, little beside any memory budget, even
-/// when thousands of queues get their consumers back at once.
+/// Bytes being read from the log for all queues together: enough to keep a disk busy, and small relative to any memory
+/// budget, even when the consumers of thousands of queues return at once.
 pub const MAX_LOADING_BYTES: u64 = 16 << 20;
 
-/// Messages that one call of [`crate::Core::evict`] looks at, so that it stays below a millisecond.
+/// Messages that one call of [`crate::Core::evict`] examines, so that it takes less than a millisecond.
 pub const MAX_EVICTIONS_PER_STEP: usize = 4096;
 
-/// Messages that leave one queue before the next queue has its turn.
+/// Messages evicted from one queue before the next queue has its turn.
 pub const EVICTIONS_PER_TURN: usize = 256;
 
-/// Messages that one record of a scrub speaks of: it takes the core thread 0.06 to 0.25 ms.
+/// Messages covered by one scrub record: 0.06 to 0.25 ms on the core thread.
 pub const SCRUB_MESSAGES: usize = 1 << 14;
 
-/// Queues that one record of a scrub speaks of: about as long, and 11 KiB of log.
+/// Queues covered by one scrub record: about the same time, and 11 KiB of log.
 pub const SCRUB_QUEUES: usize = 256;

@@ -1,21 +1,22 @@
-//! What a connection asks of the core. The shell turns AMQP methods into these, so that the core knows no wire.
+//! Client commands and connection details. The caller translates AMQP methods into commands, so the core needs no wire
+//! format.
 
 use bytes::Bytes;
 use understudy_protocol::DeliveryTag;
 use understudy_record::{Body, ShortStr};
 
-/// The name of the default virtual host.
 pub const DEFAULT_VHOST: &str = "/";
 
-/// One client connection of this primary, numbered by the shell, never reused while the process lives.
+/// Identifies a client connection on this primary. The caller assigns it and never reuses it within a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId(pub u64);
 
-/// In the order the client sent them. `no_wait`: the client wants no reply (an error still closes the channel).
+/// A client's request. Commands arrive in the order sent. `no_wait` suppresses the reply, but an error still closes the
+/// channel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     ChannelOpen,
-    /// The client closed the channel; the shell answers close-ok when [`crate::Core::poll_close`] says so.
+    /// The client closed the channel. The caller sends `close-ok` when [`crate::Core::poll_close`] reports the close.
     ChannelClose,
     ExchangeDeclare {
         name: ShortStr,
@@ -97,10 +98,11 @@ pub enum Command {
         consumer_tag: ShortStr,
         no_wait: bool,
     },
-    /// The head of a large message, sent before its first part; `body` is ignored. It closes the channel if the publish is
-    /// not permitted, so that no part is stored. The final [`Self::BasicPublish`] is checked again.
+    /// The head of a large message, sent before its first part; `body` is ignored. It closes the channel if the publish
+    /// is not permitted, so that no part is stored. The final [`Self::BasicPublish`] is checked again.
     PublishBegin(Publish),
-    /// Part of a large message's body, ahead of the [`Self::BasicPublish`] that has the rest. Written at once.
+    /// Part of a large message's body, sent before the [`Self::BasicPublish`] that carries the rest. It is logged at
+    /// once.
     PublishPart {
         body: Body,
     },
@@ -125,7 +127,7 @@ pub enum Command {
     BasicRecover {
         requeue: bool,
     },
-    /// The same without an answer.
+    /// Like [`Self::BasicRecover`], without a reply.
     BasicRecoverAsync {
         requeue: bool,
     },
@@ -145,35 +147,33 @@ pub struct Publish {
     pub immediate: bool,
     /// The content header's property flags and list, already checked to be well-formed.
     pub properties: Bytes,
-    /// What follows the parts that came before, if some did.
+    /// The body or, for a large message, the remainder after its parts.
     pub body: Body,
 }
 
-/// What the core must know of a connection besides its commands.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectionInfo {
     pub user: String,
     pub account: Account,
-    /// The virtual host's name.
     pub vhost: ShortStr,
     /// The client declared `consumer_cancel_notify`.
     pub consumer_cancel_notify: bool,
 }
 
-/// Where the user of a connection is known from, and so what it may do.
+/// The source of a connection's user, which determines its permissions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Account {
-    /// The shell knows it, the log does not: it may do everything.
+    /// A user known to the caller and not stored in the log. It has full access.
     #[default]
     Elsewhere,
     /// `guest`, as long as no record names it.
     OpenGuest,
-    /// A record.
+    /// A user stored in the log.
     Recorded,
 }
 
 impl Default for ConnectionInfo {
-    /// A nameless user that may do everything, in the default virtual host.
+    /// An unnamed user with full access, in the default virtual host.
     fn default() -> Self {
         let vhost = ShortStr::from_static(DEFAULT_VHOST);
         Self { user: String::new(), account: Account::Elsewhere, vhost, consumer_cancel_notify: false }

@@ -1,4 +1,4 @@
-//! What the caller has told the core: its settings, the time, and how far the log is committed. None of it is replicated.
+//! Inputs from the caller: settings, the time, and how far the log is committed. None of it is replicated.
 
 use std::time::Duration;
 

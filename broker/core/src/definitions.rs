@@ -1,5 +1,5 @@
-//! Definitions: what administrators and clients have made, written down by names, so that another broker can be made the same;
-//! and such a list brought in. What ends with its connection, and what every broker has by itself, is in none.
+//! Types for exported definitions and logins. Definitions list, by name, the objects that administrators and clients
+//! have created, so that another broker can import them.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use understudy_record::{
 pub struct BindingDefinition {
     pub vhost: ShortStr,
     pub source: ShortStr,
-    /// A queue's name, or an exchange's.
+    /// A queue name or an exchange name.
     pub destination: ShortStr,
     pub to_queue: bool,
     pub routing_key: ShortStr,
@@ -21,24 +21,24 @@ pub struct BindingDefinition {
     pub arguments: Bytes,
 }
 
-/// What is there, without what a broker has by itself and what ends with its connection.
+/// The broker's configuration and topology, without built-in exchanges and exclusive queues.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Definitions {
     pub vhosts: Vec<VhostDefinition>,
     pub users: Vec<UserDefinition>,
-    /// `guest` is there without a record.
+    /// Whether the implicit `guest` user exists, which has no record.
     pub has_open_guest: bool,
-    /// User, virtual host, and what the one may do in the other.
+    /// User, virtual host and permission.
     pub permissions: Vec<(ShortStr, ShortStr, Permission)>,
-    /// The same with the exchange.
+    /// User, virtual host, exchange and permission.
     pub topic_permissions: Vec<(ShortStr, ShortStr, ShortStr, TopicPermission)>,
-    /// Each with its virtual host and whether it is an operator's, the first to count first.
+    /// Virtual host, whether it is an operator policy, and the policy. Each kind is ordered by descending priority.
     pub policies: Vec<(ShortStr, bool, PolicySpec)>,
-    /// Each with its virtual host, here and below.
+    /// Exchanges and queues are each paired with their virtual host.
     pub exchanges: Vec<(ShortStr, ExchangeSpec)>,
     pub queues: Vec<(ShortStr, QueueSpec)>,
     pub bindings: Vec<BindingDefinition>,
-    /// By virtual host, where it is not classic.
+    /// By virtual host. Those whose default is classic are omitted.
     pub default_queue_types: Vec<(ShortStr, QueueType)>,
     /// JSON text by name.
     pub global_parameters: Vec<(ShortStr, String)>,
@@ -56,10 +56,10 @@ pub struct UserDefinition {
     pub limits: UserLimits,
 }
 
-/// Who may log in, as far as the log says.
+/// The users who may log in, according to the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Login {
     pub users: BTreeMap<ShortStr, PasswordHash>,
-    /// `guest` is there without a record.
+    /// Whether the implicit `guest` user exists, which has no record.
     pub has_open_guest: bool,
 }

@@ -1,4 +1,4 @@
-//! What the core answers. Every effect that follows from a record has waited for that record's commit before it is here.
+//! The core's outputs. An effect that depends on a record is emitted only after that record is committed.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use understudy_record::{Index, Message, PartRef, QueueId, ShortStr};
 
 use crate::command::ConnectionId;
 
-/// To one connection, in the order it must be sent.
+/// Output for one connection. Effects must be sent in order.
 #[derive(Clone, Debug)]
 pub struct Effect {
     pub connection: ConnectionId,
@@ -41,7 +41,8 @@ pub enum EffectKind {
     BasicCancelOk {
         consumer_tag: ShortStr,
     },
-    /// The broker cancels: the queue is gone. Only to clients that declared `consumer_cancel_notify`.
+    /// The broker cancels a consumer whose queue was deleted. Sent only to clients that declared
+    /// `consumer_cancel_notify`.
     BasicCancel {
         consumer_tag: ShortStr,
     },
@@ -49,20 +50,20 @@ pub enum EffectKind {
         consumer_tag: ShortStr,
         delivery_tag: DeliveryTag,
         redelivered: bool,
-        /// How often the message came back to its queue, as the log has it.
+        /// How often the message was requeued, according to the log.
         delivery_count: u32,
         message: Arc<Message>,
     },
     BasicGetOk {
         delivery_tag: DeliveryTag,
         redelivered: bool,
-        /// As in a delivery.
+        /// As in [`Self::BasicDeliver`].
         delivery_count: u32,
         message_count: u32,
         message: Arc<Message>,
     },
     BasicGetEmpty,
-    /// A mandatory message that no queue took (312). Before that publish's ack.
+    /// Returns a mandatory message that reached no queue (312). It precedes the publish's ack.
     BasicReturn {
         code: ReplyCode,
         text: String,
@@ -71,10 +72,10 @@ pub enum EffectKind {
     BasicRecoverOk,
     ConfirmSelectOk,
     TxSelectOk,
-    /// The transaction is committed, and may be confirmed as a publish may.
+    /// The transaction is committed, and meets the same condition as a publisher confirm.
     TxCommitOk,
     TxRollbackOk,
-    /// A publisher confirm: every publish of the channel up to `delivery_tag` if `multiple`.
+    /// A publisher confirm. With `multiple`, it covers every publish of the channel up to `delivery_tag`.
     PublisherAck {
         delivery_tag: DeliveryTag,
         multiple: bool,
@@ -83,40 +84,40 @@ pub enum EffectKind {
         delivery_tag: DeliveryTag,
         multiple: bool,
     },
-    /// A soft error; the channel is gone from the core and its next command is a `ChannelOpen`.
+    /// A soft error. The core has removed the channel, and ignores its commands until the next `ChannelOpen`.
     CloseChannel {
         error: AmqpError,
     },
-    /// A hard error; the core has forgotten the connection's channels and ignores what it still sends.
+    /// A hard error. The core has removed the connection's channels and ignores its further commands.
     CloseConnection {
         error: AmqpError,
     },
 }
 
-/// Why a channel or connection is closed. `class` and `method` name the offending command, 0 if none.
+/// The reason a channel or connection is closed. `class` and `method` identify the offending command, or are 0.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct AmqpError {
     pub code: ReplyCode,
-    /// As RabbitMQ words it, starting with the code's name: `NOT_FOUND - no queue 'x' in vhost '/'`.
+    /// RabbitMQ's wording, starting with the code's name: `NOT_FOUND - no queue 'x' in vhost '/'`.
     pub text: String,
     pub class: u16,
     pub method: u16,
 }
 
-/// Where the core writes during one step. The shell drains it.
+/// The outputs of one step. The caller drains them.
 #[derive(Debug, Default)]
 pub struct Outputs {
     /// New records in index order, already applied to the primary's own state.
     pub records: Vec<(Index, understudy_record::Record)>,
     pub effects: Vec<Effect>,
-    /// Messages to be read back from the log. Each is answered by [`crate::Core::handle_loaded`].
+    /// Requests for messages from the log. Answer each with [`crate::Core::handle_loaded`].
     pub loads: Vec<Load>,
-    /// Parts of large messages. Each is answered by [`crate::Core::handle_part_loaded`].
+    /// Requests for parts of large messages. Answer each with [`crate::Core::handle_part_loaded`].
     pub part_loads: Vec<PartLoad>,
 }
 
-/// Please read these messages of the log.
+/// A request to read messages from the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Load {
     pub queue: QueueId,
@@ -124,10 +125,10 @@ pub struct Load {
     pub indexes: Vec<Index>,
 }
 
-/// Please read this part of a large message.
+/// A request to read one part of a large message from the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartLoad {
-    /// For whose sake.
+    /// The queue that needs the part for a dead letter.
     pub queue: QueueId,
     pub part: PartRef,
 }

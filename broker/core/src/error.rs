@@ -1,5 +1,5 @@
-//! Which mistake gets which reply code and which words: one constructor each, worded as RabbitMQ words it, since clients and
-//! people search for those words. Whether a code closes the channel or the connection is [`ReplyCode::is_hard`]'s to say.
+//! The reply code and text of each AMQP error, one constructor each. Texts follow RabbitMQ's, because clients and users
+//! search for them. [`ReplyCode::is_hard`] decides whether a code closes the channel or the connection.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use understudy_record::ShortStr;
 use crate::command::Command;
 use crate::effect::AmqpError;
 
-/// A command's refusal, before it is known which command.
+/// An error that is not yet attributed to an AMQP method.
 #[derive(Debug)]
 pub(crate) struct Failure {
     code: ReplyCode,
@@ -30,7 +30,6 @@ impl Failure {
     }
 }
 
-/// `vhost`, here and below: the virtual host's name.
 pub(crate) fn queue(vhost: &ShortStr, name: &ShortStr) -> String {
     format!("queue '{name}' in vhost '{vhost}'")
 }
@@ -55,7 +54,7 @@ pub(crate) fn no_vhost(name: &ShortStr) -> Failure {
     Failure::new(ReplyCode::NotAllowed, format!("vhost {name} not found"))
 }
 
-/// `because`: with what comes before it.
+/// `because` is appended as is, so it must include its separator.
 pub(crate) fn vhost_refused(vhost: &ShortStr, user: &str, because: &str) -> Failure {
     Failure::new(ReplyCode::NotAllowed, format!("access to vhost '{vhost}' refused for user '{user}'{because}"))
 }
@@ -75,7 +74,7 @@ pub(crate) fn too_many_queues(vhost: &ShortStr, name: &ShortStr, limit: u64) -> 
     precondition_failed(format!("cannot declare queue '{name}': queue limit in vhost '{vhost}' ({limit}) is reached"))
 }
 
-/// What the connection stands on is gone.
+/// The connection's virtual host or user was deleted.
 pub(crate) fn deleted(what: &str, name: &ShortStr) -> Failure {
     connection_forced(format!("{what} '{name}' is deleted"))
 }
@@ -126,7 +125,7 @@ pub(crate) fn in_exclusive_use(vhost: &ShortStr, name: &ShortStr) -> Failure {
     Failure::new(ReplyCode::AccessRefused, format!("{} in exclusive use", queue(vhost, name)))
 }
 
-/// `kind`: `queue` or `exchange`.
+/// `kind` is `queue` or `exchange`.
 pub(crate) fn reserved_name(kind: &str, name: &ShortStr) -> Failure {
     Failure::new(ReplyCode::AccessRefused, format!("{kind} name '{name}' contains reserved prefix 'amq.*'"))
 }
@@ -193,7 +192,7 @@ pub(crate) fn not_implemented(cause: impl Into<String>) -> Failure {
     Failure::new(ReplyCode::NotImplemented, cause)
 }
 
-/// The numbers of the method that `command` came from.
+/// The class and method IDs of the AMQP method behind `command`.
 pub(crate) fn method_id(command: &Command) -> MethodId {
     let (class, method) = match command {
         Command::ChannelOpen => (20, 10),

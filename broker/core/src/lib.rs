@@ -1,50 +1,81 @@
-//! The broker's state machine: exchanges, bindings, queues, consumers. A client's [`Command`] becomes [`Record`]s and, once
-//! those are committed, [`Effect`]s.
+//! The broker's state machine: exchanges, bindings, queues and consumers. A client's [`Command`] becomes [`Record`]s
+//! and, once those are committed, [`Effect`]s.
 //!
-//! It contains no sockets, no wire format, no files, no threads, no clock and no replication. It does not know who the
-//! in-sync set is: it is told how far the log is committed and how far it may be confirmed. Randomness (server-given names)
-//! comes from a seed, so a history of calls replays exactly.
+//! The crate has no sockets, wire format, files, threads, clock or replication. It does not know the in-sync set: the
+//! caller reports how far the log is committed and how far it may be confirmed. Server-generated names come from a
+//! seed, so a sequence of calls replays exactly.
 //!
-//! A [`Core`] is one of two things:
+//! A [`Core`] has one of two roles:
 //!
-//! - **A replica**, from the start: [`Core::apply`] takes committed records in index order, [`Core::apply_base`] the pieces of
-//!   a sync point. Nothing else changes it, and it decides nothing. [`Core::take_difference`] says where a primary's scrub
-//!   ([`Core::scrub`], at any moment) found it to have something else than the primary.
-//! - **A primary**, from [`Core::promote`] on. Its methods come in this order in each step of the shell's loop:
-//!   [`Core::connection_opened`], [`Core::handle`], [`Core::handle_writable`], [`Core::connection_closed`] for what arrived;
-//!   [`Core::handle_committed`] if the log moved, [`Core::handle_loaded`] if messages were read back; then [`Core::deliver`]
-//!   once, which writes the acknowledgements of the step as batched records and hands out messages; last [`Core::evict`],
-//!   so that what was just read back is handed out first. It never goes back: a demoted primary is rebuilt from its journal.
+//! - **Replica**, initially. [`Core::apply`] takes committed records in index order, and [`Core::apply_base`] takes the
+//!   pieces of a snapshot. Nothing else changes the state, and a replica makes no decisions. [`Core::take_difference`]
+//!   reports a divergence found by the primary's scrub ([`Core::scrub`]), which may run at any time.
+//! - **Primary**, after [`Core::promote`]. There is no way back: a demoted primary is rebuilt from its journal.
 //!
-//! What messages say need not be in memory: the log has it, and a message's index is enough to read it back. A replica keeps
-//! none of it. A primary keeps what it took from publishers until [`Core::evict`] lets it go, and asks for what it is about
-//! to deliver by [`Outputs::loads`], which [`Core::handle_loaded`] answers.
+//! Each step of the caller's loop calls a primary's methods in this order:
 //!
-//! A large message's body comes in parts ([`Command::PublishPart`]), each a record of its own before the message's: they are
-//! in the log alone, on every replica, and what the core hands out names them. Whoever sends them reads them there.
+//! 1. [`Core::connection_opened`], [`Core::handle`], [`Core::handle_writable`] and [`Core::connection_closed`], for
+//!    client events.
+//! 2. [`Core::handle_committed`] if the commit advanced, and [`Core::handle_loaded`] if messages were read back.
+//! 3. [`Core::deliver`], once. It writes the step's acknowledgements as batched records and delivers messages.
+//! 4. [`Core::evict`], last, so that messages just read back are delivered first.
 //!
-//! The primary's state runs ahead of the commit; what clients see does not. A reply waits for the record it follows from, a
-//! delivery for its message's commit, a publisher confirm for the confirm horizon, and `close-ok` for everything that the
-//! client sent before its close ([`Core::await_close`]).
+//! Message content need not be in memory, because it can be read from the log by index. A replica keeps none. A primary
+//! keeps published messages until [`Core::evict`] evicts them. It requests those it is about to deliver through
+//! [`Outputs::loads`], which the caller answers with [`Core::handle_loaded`].
+//!
+//! A large message's body arrives in parts ([`Command::PublishPart`]), each a separate record before the message's own.
+//! On every replica, parts are only in the log. Effects refer to them, and the caller reads them from there.
+//!
+//! The primary's state runs ahead of the commit, but clients do not see that. A reply waits for the commit of the
+//! record behind it, a delivery for the commit of its message, a publisher confirm for the confirmable index, and
+//! `close-ok` for everything the client sent before its close ([`Core::await_close`]).
+//!
+//! # Modules
+//!
+//! A module may import only those listed before it. `testkit/tests/it/layers.rs` checks this.
+//!
+//! | Module | Contents |
+//! | --- | --- |
+//! | `bounds` | Limits, and the cluster versions that introduced features |
+//! | `work` | A deterministic measure of CPU time |
+//! | `context` | Settings, time and commit position, as given by the caller |
+//! | `command` | Client commands and connection details |
+//! | `effect` | Outputs: replies, deliveries, records and load requests |
+//! | `error` | AMQP reply codes and error texts |
+//! | `arguments` | Validation and comparison of argument tables |
+//! | `definitions` | Types for exported definitions and logins |
+//! | `collections` | Data structures that are independent of AMQP |
+//! | `policy` | Policy keys, patterns and selection |
+//! | `unenforced` | Warnings about arguments and policy keys without effect |
+//! | `admin_command` | Administrative commands and their refusals |
+//! | `routing` | Exchanges, bindings and deduplication keys |
+//! | `queue` | Queues and their messages |
+//! | `state` | The replicated state: applying records, snapshots and scrubs |
+//! | `primary` | Sessions, consumers and everything else that only a primary has |
+//! | `core` | [`Core`], the public interface |
 //!
 //! # Virtual hosts and users
 //!
-//! What a client declares belongs to the virtual host of its connection ([`ConnectionInfo`]). Who may do what there follows
-//! from records that [`Core::administer`] writes. Whether a client is who it says has been found out before
-//! [`Core::connection_opened`]: by what [`Core::login_since`] hands out, or elsewhere.
+//! Queues and exchanges belong to the virtual host of the connection that declared them ([`ConnectionInfo`]).
+//! Permissions come from records that [`Core::administer`] writes. The caller authenticates a client before
+//! [`Core::connection_opened`], against the users from [`Core::login_since`] or another source.
 //!
 //! # Redelivery
 //!
-//! A message that a consumer gave back, or that one held whose channel ended, is *redelivered* from then on, and says how
-//! often it came back (the delivery count). Each return is a record, so the count is the same on every replica and survives
-//! failover, restart, checkpoint and catch-up: a new primary has every return whose record was committed, and may have
-//! later ones. A new primary also flags the messages that its predecessor may have delivered, according to the logged delivery
-//! marks: those that were unacknowledged and, after a failover, up to [`MAX_LOOK_AHEAD`] more per queue. This does not count
-//! as a return. Below cluster version [`DELIVERY_MARKS_SINCE`] it flags every message that it finds.
+//! A message is requeued when its consumer returns it, or when its channel closes before it is acknowledged. It is then
+//! flagged as *redelivered*, and its delivery count says how often it was requeued. Each requeue is a record, so the
+//! count is the same on every replica and survives failover, restart, checkpoint and catch-up: a new primary has every
+//! committed requeue, and may have later ones.
+//!
+//! A new primary also flags the messages that its predecessor may have delivered, according to the logged delivery
+//! marks: those that were unacknowledged and, after a failover, up to [`MAX_LOOK_AHEAD`] more per queue. This does not
+//! count as a requeue. Below cluster version [`DELIVERY_MARKS_SINCE`] it flags every message.
 //!
 //! # Arguments and policies
 //!
-//! `docs/compatibility.md` lists the effect of every argument and policy key. [`Core::take_warnings`] reports those that have none.
+//! `docs/compatibility.md` lists the effect of every argument and policy key. [`Core::take_warnings`] reports those
+//! that have none.
 //!
 //! [`Record`]: understudy_record::Record
 

@@ -1,4 +1,4 @@
-//! A deterministic measure of CPU time, by which long jobs are cut into slices without reading a clock.
+//! A deterministic measure of CPU time, used to cut long jobs into slices without reading a clock.
 //!
 //! One unit is roughly the cost of adding one message to one queue: less than a microsecond.
 

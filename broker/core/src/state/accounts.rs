@@ -1,9 +1,8 @@
-//! Users and what they may do where, as the log has them. Whether a password is right is for the shell to find out, what a
-//! pattern matches for `access`.
+//! The users and permissions stored in the log. The caller verifies passwords, and `primary::session::access` matches
+//! patterns.
 //!
-//! One user, `guest` with the password `guest`, exists without a record and may do everything; it does so until a record names
-//! it. Whether such a user may log in at all is the shell's to say, as are users that it knows from elsewhere: neither has any
-//! place here.
+//! The user `guest`, with the password `guest`, exists implicitly and has full access until a record names it. The
+//! caller decides whether this user may log in, and keeps any users from other sources.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +29,7 @@ pub(crate) struct Accounts {
     has_open_guest: bool,
     permissions: BTreeMap<(ShortStr, VhostId), Permission>,
     topic_permissions: BTreeMap<(ShortStr, VhostId, ShortStr), TopicPermission>,
-    /// So often have users changed: who has a copy knows by this whether it is still right.
+    /// Counts changes, so that the holder of a copy can tell whether it is stale.
     version: u64,
 }
 
@@ -47,7 +46,7 @@ impl Default for Accounts {
 }
 
 impl Accounts {
-    /// On an error nothing has changed. Virtual hosts that are named are there.
+    /// On an error nothing has changed. Any virtual host that `change` names must exist.
     pub(crate) fn apply(&mut self, index: Index, change: &Admin) -> Result<(), ApplyError> {
         let unknown = |user: &ShortStr| ApplyError::UnknownUser { index, user: user.clone() };
         match change {
@@ -103,7 +102,7 @@ impl Accounts {
         self.topic_permissions.retain(|(_, vhost, _), _| *vhost != id);
     }
 
-    /// All of it as the changes that make it, in an order that can be applied.
+    /// The changes that recreate all accounts, in an order that can be applied.
     pub(crate) fn changes(&self) -> impl Iterator<Item = Admin> {
         let users = self.users.iter().flat_map(|(name, user)| {
             let spec = UserSpec { name: name.clone(), password: user.password.clone(), tags: user.tags.clone() };
@@ -142,7 +141,7 @@ impl Accounts {
         !self.users.is_empty()
     }
 
-    /// Users, permissions, topic permissions.
+    /// The numbers of users, permissions and topic permissions.
     pub(crate) fn counts(&self) -> [usize; 3] {
         [self.users.len(), self.permissions.len(), self.topic_permissions.len()]
     }
@@ -151,7 +150,7 @@ impl Accounts {
         self.users.get(name)
     }
 
-    /// In the order of their names.
+    /// Ordered by name.
     pub(crate) fn users(&self) -> impl Iterator<Item = (&ShortStr, &User)> {
         self.users.iter()
     }
@@ -177,7 +176,7 @@ impl Accounts {
         self.topic_permissions.iter().map(|((user, vhost, exchange), permission)| (user, *vhost, exchange, permission))
     }
 
-    /// What it has for one user in one virtual host, by exchange.
+    /// Ordered by exchange.
     pub(crate) fn topic_permissions_of(
         &self,
         user: &ShortStr,

@@ -1,5 +1,6 @@
-//! The replicated state and the one way it changes: records, applied in index order. The same code runs on the primary
-//! (which applies what it has just written) and on every backup, so it decides nothing and asks nobody.
+//! Applies records to the state, in index order. This file dispatches on the record type and handles publishes,
+//! dequeues, requeues and purges. The primary runs it on the records it has just written, and every backup runs it too,
+//! so it makes no decisions.
 
 use std::cell::OnceCell;
 use std::sync::Arc;
@@ -89,12 +90,12 @@ impl State {
                 queue.purge(*up_to, except, |index, entry| release(tally, parts, index, &entry));
                 self.work.add(length - queue.len() + except.len());
                 if !queue.is_replicated() && matches!(record, Record::Purge { .. }) {
-                    // A new primary has not got what was in it: whoever sends it again is to be heard.
+                    // A new primary lacks the queue's messages, so a republished one must not count as a duplicate.
                     queue.keys.iter_mut().for_each(|keys| keys.clear());
                 }
                 self.remembered -= remembered - queue.remembered();
             }
-            // The primary made the digests from this very state.
+            // The primary computed the digests from this same state, so only backups compare.
             Record::Scrub { digests } => {
                 if keep == Residency::Stored {
                     self.compare(index, digests);
@@ -111,11 +112,11 @@ impl State {
         if is_topology(record) {
             self.topology_index = index;
             self.work.add(TOPOLOGY_WORK);
-            // More than one record can add, so that a long replay does not accumulate them.
+            // Frees more than one record can add, so that a long replay does not accumulate them.
             self.free_deleted_bindings(2);
         }
         if !self.deleted.is_empty() {
-            // All of a short queue at once. A caller that never frees deleted messages still gets its memory back.
+            // Frees a short queue at once. A caller that never frees deleted messages still gets its memory back.
             self.free_deleted(if is_topology(record) { MESSAGES_PER_SLICE } else { 1 });
         }
         self.last_index = index;
@@ -160,7 +161,7 @@ impl State {
         message.parts.as_ref().map_or(Ok(()), |parts| self.parts.check(index, parts))
     }
 
-    /// A message comes into its queues, which are there, each in one of the lists.
+    /// Adds a message to its queues. Each queue must exist and be in only one of the lists.
     pub(crate) fn take_in(&mut self, index: Index, targets: &[QueueId], here: &[QueueId], arriving: Arriving<'_>) {
         let Arriving { bytes, parts, placement, properties, resident } = arriving;
         if let Some(parts) = parts {

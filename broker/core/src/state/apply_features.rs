@@ -36,8 +36,8 @@ impl State {
         }
     }
 
-    /// Applies the rejections of a transaction. During a resync the message may arrive later. A backup never gets the message of
-    /// an unreplicated queue, nor the record that removes it.
+    /// Applies the rejections of a transaction. During a resync the message may arrive later. A backup never gets the
+    /// message of an unreplicated queue, nor the record that removes it.
     pub(crate) fn add_rejections(&mut self, rejections: &[Rejection]) {
         for rejection in rejections {
             let queue = self.queues.get(&rejection.queue);
@@ -79,7 +79,7 @@ impl State {
         Ok(())
     }
 
-    /// For a queue whose messages are not replicated, when the primary has moved to another store.
+    /// Drops the retained dead letters of an unreplicated queue after the primary has moved to another store.
     pub(crate) fn drop_retained(&mut self, id: QueueId) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
         for (index, entry) in std::mem::take(&mut queue.retained).into_entries() {
@@ -87,7 +87,8 @@ impl State {
         }
     }
 
-    /// What passed exchanges, to take effect with the record of its message, or now.
+    /// Applies the deduplication keys that passed exchanges. They take effect with their message's record, or at once
+    /// if `alone`.
     pub(crate) fn see(&mut self, index: Index, keys: &[SeenKey], alone: bool) -> Result<(), ApplyError> {
         for seen in keys {
             let unknown = || ApplyError::UnknownExchange { index, name: seen.exchange.clone() };
@@ -103,7 +104,7 @@ impl State {
         Ok(())
     }
 
-    /// The record of the message is applied.
+    /// Stores the pending keys once their message's record is applied.
     pub(crate) fn remember_seen(&mut self) {
         let seen = std::mem::take(&mut self.seen);
         self.remember(seen.into_iter());
@@ -119,7 +120,7 @@ impl State {
         }
     }
 
-    /// A sync point's, of what came before.
+    /// Restores deduplication keys from a snapshot piece.
     pub(crate) fn take_keys(&mut self, vhost: VhostId, of: KeyedBy, held: &[HeldKey]) -> Result<(), ApplyError> {
         let keys = match of {
             KeyedBy::Queue(queue) => self.queues.get_mut(&queue).and_then(|queue| queue.keys.as_deref_mut()),

@@ -1,11 +1,14 @@
-//! Sync points: how a replica starts from the middle of the log. The primary's side reads topology and backlog; the other
-//! side takes the pieces, mixed with the live records that follow the sync point.
+//! Applies the pieces of a snapshot, which lets a replica start from the middle of the log. The pieces are interleaved
+//! with the live records that follow the snapshot position. The sender reads them with [`super::topology`] and
+//! [`super::backlog`]; transport is up to the caller.
 //!
-//! The backlog is read as it is now, not as it was at the sync point: what was settled since is simply not there. So a piece
-//! may show the effect of records the receiver has not applied yet, and records may arrive before the message they are
-//! about. Both are harmless: settling a message that is not there is no error, and what arrives early is kept aside
-//! (see [`crate::queue`]). Parts of large messages that nobody has claimed are part of the topology, as of the sync point;
-//! those of a message come before it. This module does not know how pieces travel or who asked for them.
+//! The backlog is read in its current state, so it omits messages settled since the snapshot position. A piece may
+//! therefore reflect records that the receiver has not applied yet, and a record may arrive before the message it
+//! refers to. Both are harmless: settling a missing message is not an error, and the queue remembers early changes
+//! until the message arrives (see [`crate::queue`]).
+//!
+//! Unclaimed parts of large messages belong to the topology, as of the snapshot position. Claimed parts precede their
+//! message.
 
 use understudy_record::{BasePiece, HeldMessage, Index, MessageKey, QueueId};
 
@@ -108,7 +111,7 @@ impl State {
                 self.set_property_sizes(queue, [(index, property_bytes)]);
                 Ok(())
             }
-            // Its bytes are in the log, and the message that has it is still to come.
+            // The part's bytes are in the log, and its message comes later.
             (SnapshotState::Backlog { .. }, BasePiece::Part { .. }) => Ok(()),
             (SnapshotState::Backlog { .. }, BasePiece::Parts { message, parts }) if message != Index(0) => {
                 self.parts.expect(message, &parts);
@@ -149,9 +152,9 @@ impl State {
         }
     }
 
-    /// A message of the backlog. What it says is in the log, or about to be.
+    /// Adds a backlog message. Its content is in the log, or about to be.
     fn arrive(&mut self, queue: QueueId, message: HeldMessage, key: Option<MessageKey>) -> Result<(), ApplyError> {
-        // A queue that is gone was deleted since the sync point; what is still on its way for it means nothing.
+        // A missing queue was deleted after the snapshot position, so its remaining messages are ignored.
         let Some(queue) = self.queues.get_mut(&queue) else { return Ok(()) };
         let large = self.parts.of(message.index).is_some();
         let remembered = queue.remembered();

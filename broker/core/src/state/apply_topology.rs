@@ -10,7 +10,7 @@ use crate::state::error::ApplyError;
 use crate::state::parts::release;
 use crate::state::vhost::{Vhost, detached_queue};
 
-/// Units of [`Work`] for a record that changes the topology.
+/// Units of [`Work`](crate::work::Work) for a record that changes the topology.
 pub(crate) const TOPOLOGY_WORK: usize = 8;
 
 impl State {
@@ -25,7 +25,7 @@ impl State {
         }
     }
 
-    /// In one virtual host.
+    /// Applies a topology record within one virtual host.
     pub(super) fn change(&mut self, index: Index, vhost: VhostId, record: &Record) -> Result<(), ApplyError> {
         match record {
             Record::ExchangeDeclare(spec) => self.vhost_mut(index, vhost)?.declare_exchange(index, spec),
@@ -49,7 +49,7 @@ impl State {
         Ok(())
     }
 
-    /// Its virtual host is there.
+    /// The queue's virtual host must exist.
     pub(crate) fn add_queue(&mut self, mut queue: Queue) {
         if let Some(vhost) = self.vhosts.get(queue.vhost).filter(|vhost| !vhost.policies.is_empty()) {
             queue.rules = QueueRules::of(&queue.spec.arguments, vhost.policies.of_queue(&queue.spec));
@@ -74,7 +74,7 @@ impl State {
         Ok(())
     }
 
-    /// It is left to its virtual host to forget the name and the bindings.
+    /// Leaves the queue's name and bindings in its virtual host, for the caller to remove.
     fn take_out_queue(&mut self, id: QueueId) -> Option<Queue> {
         let mut queue = self.queues.remove(&id)?;
         self.counts.remove(&queue);
@@ -167,7 +167,7 @@ impl State {
         Ok(())
     }
 
-    /// As its policies are now.
+    /// Recomputes the affected queues' rules and alternate exchanges from the current policies.
     fn renew_rules(&mut self, vhost: VhostId, affected: &AffectedNames) {
         let Some(vhost) = self.vhosts.get_mut(vhost) else { return };
         vhost.renew_alternates(affected);

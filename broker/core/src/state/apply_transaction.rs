@@ -1,9 +1,9 @@
-//! A transaction's messages on their way into their queues: each is a record of its own, and none is in a queue before the
-//! transaction's one decision is there. A history that ends before the decision has nothing of the transaction in it.
+//! Applies transactions. Each message is staged by a record of its own, and enters its queues only with the
+//! transaction's single decision record. If the log ends before the decision, the transaction has no effect.
 //!
-//! Nothing stands between a transaction's records: the primary writes them in one go. A backup may have applied some of
-//! them, since the commit moves record by record, and so must not be asked for its state then: see
-//! [`crate::Core::is_amid_transaction`]. Who began the transaction, and why, is in `transaction`.
+//! The primary writes a transaction's records consecutively. The commit advances record by record, so a backup may have
+//! applied only some of them, and its state must not be read then: see [`crate::Core::is_amid_transaction`]. The client
+//! side of transactions is in `primary::methods::transaction`.
 
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ impl State {
         Ok(())
     }
 
-    /// All of the transaction takes effect.
+    /// Applies the decision record: the whole transaction takes effect.
     pub(crate) fn decide(&mut self, index: Index, staged: u32, settled: &[Settled]) -> Result<(), ApplyError> {
         if self.staged.len() != staged as usize {
             return Err(ApplyError::Staged { index, expected: staged, found: self.staged.len() });

@@ -13,14 +13,14 @@ pub struct BacklogChunk {
     /// Newest message first, each after its parts.
     pub items: Vec<BacklogItem>,
     pub next: BacklogCursor,
-    /// Nothing older is left.
+    /// No older messages remain.
     pub done: bool,
-    /// The lists of the parts in `items`: as long as they are held, the parts stay in the log.
+    /// The part lists behind `items`. The parts stay in the log while these are held.
     pub held: Vec<Arc<[PartRef]>>,
 }
 
 impl BacklogChunk {
-    /// These parts from where `from` says on, up to about `max_bytes`.
+    /// A chunk of `parts` that starts at `from` and has up to about `max_bytes`.
     pub fn of_parts(parts: &Arc<[PartRef]>, from: BacklogCursor, max_bytes: usize) -> Self {
         let mut chunk = Self { items: Vec::new(), next: from, done: false, held: vec![parts.clone()] };
         let mut room = max_bytes as u64;
@@ -35,7 +35,7 @@ impl BacklogChunk {
         })
     }
 
-    /// The message's parts that have not been read, as long as there is room; `false` if some are left.
+    /// Adds the message's unread parts while there is room. Returns `false` if some remain.
     fn add_parts(&mut self, message: Index, parts: &[PartRef], room: &mut u64, max_items: usize) -> bool {
         let read = self.next.begun.filter(|(begun, _)| *begun == message).map_or(0, |(_, read)| read);
         for (at, part) in parts.iter().enumerate().skip(read) {
@@ -51,38 +51,37 @@ impl BacklogChunk {
     }
 }
 
-/// What a backlog is sent as.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BacklogItem {
-    /// Of the next message; the log has it under its index.
+    /// A part of the next message. Read it from the log by its index.
     Part(PartRef),
     Message(BacklogMessage),
 }
 
-/// A message of a queue's backlog.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BacklogMessage {
     pub index: Index,
-    /// How often it was delivered and came back, as of the sync point.
+    /// How often the message was requeued, as of the snapshot position.
     pub delivery_count: u32,
-    /// When it leaves by itself, in milliseconds since 1970; 0: never.
+    /// The expiry time, in milliseconds since 1970. 0 means never.
     pub expires_ms: u64,
-    /// `None`: it is not in memory; the log has it under its index.
+    /// `None` if the message is not in memory. Read it from the log by its index.
     pub message: Option<Arc<Message>>,
-    /// What it weighs: body and properties, in bytes.
+    /// The size of the body and properties.
     pub bytes: u32,
 }
 
-/// Part of a queue's backlog by reference, for a [`BasePiece::Held`].
+/// Part of a queue's backlog by reference, for a [`Held`](understudy_record::BasePiece::Held) piece.
 #[derive(Debug)]
 pub struct HeldChunk {
-    /// Of the large ones among the messages: for a [`BasePiece::Parts`] each, before the messages.
+    /// The parts of each large message, for one [`Parts`](understudy_record::BasePiece::Parts) piece each before the
+    /// messages.
     pub parts: Vec<(Index, Arc<[PartRef]>)>,
-    /// Of the messages, in a queue that drops their duplicates: for a [`BasePiece::Keys`] before the messages.
+    /// The messages' deduplication keys, for a [`Keys`](understudy_record::BasePiece::Keys) piece before the messages.
     pub keys: Vec<HeldKey>,
     /// Newest first.
     pub messages: Vec<HeldMessage>,
-    /// Nothing older is left.
+    /// No older messages remain.
     pub done: bool,
 }
 

@@ -1,4 +1,5 @@
-//! The replicated state as text and as a number, to compare replicas: equal on all that have applied the same records.
+//! Renders the replicated state as text and as a hash, which are equal on all replicas that have applied the same
+//! records. Also checks the state's invariants.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};
@@ -13,7 +14,7 @@ use crate::routing::exchange::Exchange;
 use crate::state::{QueueCounts, State};
 
 impl State {
-    /// `whole`: with the messages that are not replicated.
+    /// `whole` includes unreplicated messages.
     pub(crate) fn text(&self, whole: bool) -> String {
         let mut text = String::new();
         self.describe(whole, &mut text).expect("writing to a string cannot fail");
@@ -47,14 +48,14 @@ impl State {
         self.evictable.assert_consistent(self.queues.values());
     }
 
-    /// In number, by looking; for tests.
+    /// Recounts the deduplication keys, for the consistency check.
     fn count_keys(&self) -> usize {
         let queues = self.queues.values().filter_map(|queue| queue.keys.as_deref());
         let exchanges = self.vhosts.iter().flat_map(|vhost| vhost.exchanges.values());
         queues.chain(exchanges.filter_map(|exchange| exchange.keys.as_deref())).map(Keys::len).sum()
     }
 
-    /// `whole`: with the messages that are not replicated.
+    /// `whole` includes unreplicated messages.
     fn describe(&self, whole: bool, out: &mut impl Write) -> fmt::Result {
         writeln!(out, "last index {}", self.last_index)?;
         for piece in self.topology() {
@@ -115,7 +116,7 @@ impl State {
     }
 }
 
-/// FNV-1a, 64 bits: stable over processes and versions, which the standard hasher is not.
+/// 64-bit FNV-1a. Unlike the standard hasher, it is stable across processes and versions.
 struct Fnv(u64);
 
 impl Write for Fnv {

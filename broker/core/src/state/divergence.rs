@@ -1,18 +1,18 @@
-//! What a scrub reports when a replica's state differs from its primary's.
+//! The report of a divergence that a scrub has found.
 
 use std::fmt;
 
 use understudy_record::{Index, ShortStr, StateDigest};
 
-/// Where a replica's state is not what its primary's was.
+/// A divergence between a replica's state and its primary's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
-    /// Of the record that told.
+    /// The index of the scrub record.
     pub index: Index,
     pub primary: StateDigest,
-    /// `None`: there is no such queue.
+    /// This replica's digest. `None` if it has no such queue.
     pub here: Option<StateDigest>,
-    /// The queue's name here.
+    /// The queue's name on this replica.
     pub name: Option<ShortStr>,
 }
 

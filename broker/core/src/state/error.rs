@@ -1,8 +1,8 @@
-//! Why a record or snapshot piece cannot be applied.
+//! Errors from applying a record or snapshot piece.
 
 use understudy_record::{Index, QueueId, ShortStr, VhostId};
 
-/// A record that does not fit what this replica has: it has diverged and must start over from its primary.
+/// A record or snapshot piece does not fit this replica's state. The replica has diverged and needs a full resync.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
     #[error("got record {found}, but record {expected} is next")]

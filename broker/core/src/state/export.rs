@@ -6,7 +6,7 @@ use crate::definitions::{BindingDefinition, Definitions, Login, UserDefinition, 
 use crate::state::State;
 
 impl State {
-    /// `topology`: with exchanges, queues and bindings. Visits all there is.
+    /// `topology` includes exchanges, queues and bindings, and visits all of them.
     pub(crate) fn definitions(&self, topology: bool) -> Definitions {
         let name = |id: VhostId| self.vhosts.get(id).map(|vhost| vhost.name().clone());
         let vhosts = self.vhosts.iter();
@@ -72,7 +72,7 @@ impl State {
         Some(BindingDefinition { vhost, source, destination, to_queue, routing_key, arguments })
     }
 
-    /// Who may log in, if that is not what it was at the change of that number; and the number of this one.
+    /// The accounts' current version and the users who may log in. `None` if `version` is still current.
     pub(crate) fn login_since(&self, version: Option<u64>) -> Option<(u64, Login)> {
         let accounts = &self.accounts;
         (version != Some(accounts.version())).then(|| {

@@ -1,7 +1,7 @@
 //! The replicated state, which changes only by applying records in index order, or the pieces of a snapshot.
 //!
-//! The primary and the backups run the same code, so it decides nothing and knows nothing of clients. Outside this folder
-//! only the bookkeeping that is not replicated can be changed: which messages are handed out, and which are in memory.
+//! The primary and the backups run the same code, so it makes no decisions and knows nothing of clients. Code outside
+//! this folder can change only unreplicated bookkeeping: which messages are delivered, and which are in memory.
 
 pub(crate) mod accounts;
 pub(crate) mod apply;
@@ -50,7 +50,7 @@ pub(crate) struct State {
     deleted: VecDeque<Slots<Entry>>,
     /// Virtual hosts that may have bindings of deleted queues and exchanges left to free.
     unbinding: BTreeSet<VhostId>,
-    /// The queues whose rules the last change of policies changed, each with whether `expires` changed.
+    /// The queues whose rules the last policy change affected, each with whether `expires` changed.
     changed_rules: Vec<(QueueId, bool)>,
     work: Work,
     accounts: Accounts,
@@ -58,27 +58,27 @@ pub(crate) struct State {
     /// The last record that changed exchanges, queues or bindings.
     topology_index: Index,
     snapshot: SnapshotState,
-    /// Up to this record the sync point that the state was built from shows effects of later ones.
+    /// The snapshot that the state was built from may reflect records up to this index.
     floor: Index,
-    /// The first difference from the primary that a scrub has found.
+    /// The first divergence from the primary that a scrub has found.
     divergence: Option<Difference>,
-    /// Sync points that are being read, for replicas that start over and for checkpoints, with how many read each.
+    /// The positions of the snapshots being read for resyncs and checkpoints, with the number of readers of each.
     open_snapshots: BTreeMap<Index, usize>,
     tally: Tally,
     parts: Parts,
     evictable: Evictable,
     counts: QueueCounts,
-    /// The stores of the last epoch's primary and of the one before, as far as they are known.
+    /// The stores of the previous and the latest epoch's primaries, if known.
     writers: [Option<StoreId>; 2],
-    /// What time it is, as the last primary to say it said: in milliseconds since 1970. 0: nobody has.
+    /// The last time that a primary logged, in milliseconds since 1970. 0 if none has.
     wall_ms: u64,
-    /// Of the transaction whose decision is next.
+    /// The messages of the transaction that awaits its decision record.
     staged: Vec<Staged>,
-    /// What passed exchanges with the message whose record is next.
+    /// Deduplication keys that passed exchanges and await their message's record.
     seen: Vec<SeenKey>,
-    /// Keys that queues and exchanges remember, in number.
+    /// The number of deduplication keys in all queues and exchanges.
     remembered: usize,
-    /// Of the messages of the sync point's next piece.
+    /// The deduplication keys of the messages in the next snapshot piece.
     expected_keys: HashMap<Index, MessageKey>,
     /// Messages up to this index may have been delivered without a delivery mark. `None`: marks are not in use.
     unmarked_up_to: Option<Index>,
@@ -86,10 +86,10 @@ pub(crate) struct State {
     global_parameters: BTreeMap<ShortStr, String>,
 }
 
-/// How far the state has been built from a sync point.
+/// The progress of applying a snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum SnapshotState {
-    /// Not built from a sync point: the log is here from its beginning.
+    /// The state was built from the beginning of the log.
     #[default]
     None,
     Topology {
@@ -106,7 +106,7 @@ enum SnapshotState {
 pub(crate) struct QueueCounts {
     pub(crate) unreplicated: usize,
     pub(crate) limited: usize,
-    /// With a message TTL.
+    /// Queues with a message TTL.
     pub(crate) expiring: usize,
     pub(crate) deduplicating: usize,
 }
@@ -214,29 +214,30 @@ impl State {
         self.queue(id).is_some_and(|queue| queue.spec.durable)
     }
 
-    /// The queues that a message reaches, in order, each once.
+    /// The queues that a message reaches, sorted and without duplicates.
     pub(crate) fn route(&self, vhost: VhostId, exchange: &ShortStr, message: &Routed<'_>) -> Vec<QueueId> {
         self.vhost(vhost).route(exchange, message, &self.work)
     }
 
-    /// Of a connection, or a queue.
+    /// `id` must come from an open connection or an existing queue.
     pub(crate) fn vhost(&self, id: VhostId) -> &Vhost {
         self.vhosts.get(id).expect("with a virtual host its queues are deleted and its connections closed")
     }
 
-    /// In no order.
+    /// Unordered.
     pub(crate) fn bindings_to(&self, vhost: VhostId, destination: &Destination) -> impl Iterator<Item = &Binding> {
         self.vhosts.get(vhost).into_iter().flat_map(move |vhost| vhost.bindings_to(destination))
     }
 
-    /// Whether the log has reached cluster version 4, which every primary begins with [`Record::MarksBegin`].
+    /// Whether the log has reached cluster version 4, which every primary begins with
+    /// [`MarksBegin`](understudy_record::Record::MarksBegin).
     pub(crate) fn is_version_4(&self) -> bool {
         self.unmarked_up_to.is_some()
     }
 
-    /// The queue's messages are its primary's alone.
+    /// Whether the queue's messages exist only on the primary.
     pub(crate) fn is_unreplicated(&self, queue: QueueId) -> bool {
-        // Mostly there is none, and nothing to look up.
+        // Skips the lookup in the usual case that all queues are replicated.
         self.counts.unreplicated > 0 && self.queues.get(&queue).is_some_and(|queue| !queue.is_replicated())
     }
 
@@ -257,7 +258,7 @@ impl State {
         self.evictable.note(queue);
     }
 
-    /// Some of the queue's messages in memory are needed less than before.
+    /// Notes that more of the queue's messages may have become evictable.
     pub(crate) fn note_evictable(&mut self, id: QueueId) {
         self.queues.get_mut(&id).into_iter().for_each(|queue| self.evictable.note(queue));
     }
@@ -266,7 +267,7 @@ impl State {
         self.evictable.evict(&mut self.queues, &mut self.tally, stored, budget, has_consumers)
     }
 
-    /// A message is read back into a queue, if it is still there for somebody to ask for it.
+    /// Stores a message that was read from the log, if its queue still needs it.
     pub(crate) fn load(&mut self, queue: QueueId, index: Index, message: Message) {
         let Some(queue) = self.queues.get_mut(&queue).filter(|queue| queue.is_wanted(index)) else { return };
         queue.load(index, |bytes| self.tally.load(index, bytes, message));

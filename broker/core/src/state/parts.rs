@@ -1,10 +1,10 @@
-//! Large messages: their bodies come in parts, each a record of its own, before the message that claims them. Here is
-//! which parts no message has claimed yet, and which message has which, with how many queues hold it. What the parts say
-//! is in the log alone.
+//! Tracks the parts of large messages. Each part is a separate record, logged before the message that claims it. This
+//! module knows the unclaimed parts, each message's parts, and how many queues hold the message. The content is only in
+//! the log.
 //!
-//! A part that somebody is sending to a client must stay in the log though its message is gone: whoever sends holds the
-//! list of parts, so lists that are still held then are remembered until they are not. That is the primary's own
-//! knowledge and no state.
+//! A part that is being sent to a client must stay in the log even after its message is gone. The sender holds the list
+//! of parts, so a list that is still referenced then is *retired*: tracked until its last reference is dropped. Retired
+//! lists are local and not replicated.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,35 +16,36 @@ use crate::queue::entry::Entry;
 use crate::queue::tally::Tally;
 use crate::state::error::ApplyError;
 
-/// Lists of parts that are gone and may still be held, before all of them are looked at for the first time.
+/// The minimum number of retired lists that triggers a sweep.
 const RETIRED: usize = 64;
 
 #[derive(Debug, Default)]
 pub(crate) struct Parts {
-    /// With their bytes.
+    /// The size of each part in bytes, by index.
     unclaimed: BTreeMap<Index, u32>,
     /// By message.
     claimed: HashMap<Index, Claimed>,
     retired: Vec<Arc<[PartRef]>>,
-    /// How many there were after the last look that found some let go.
+    /// The number of retired lists left after the last sweep.
     retired_then: usize,
 }
 
 #[derive(Debug)]
 struct Claimed {
     parts: Arc<[PartRef]>,
-    /// Queues that hold the message.
+    /// The number of queues that hold the message.
     held: u32,
 }
 
 impl Parts {
-    // ---- the state
+    // ---- replicated state
 
     pub(crate) fn add(&mut self, index: Index, bytes: u32) {
         self.unclaimed.insert(index, bytes);
     }
 
-    /// Whether record `index` may claim these: they are there, as long as they are said to be, each once.
+    /// Checks that record `index` may claim these parts: each is unclaimed and has the stated length, and their indexes
+    /// ascend strictly.
     pub(crate) fn check(&self, index: Index, parts: &[PartRef]) -> Result<(), ApplyError> {
         let known = |part: &PartRef| self.unclaimed.get(&part.index) == Some(&part.bytes);
         if let Some(part) = parts.iter().find(|part| !known(part)) {
@@ -53,7 +54,7 @@ impl Parts {
         if parts.is_sorted_by(|one, next| one.index < next.index) { Ok(()) } else { Err(ApplyError::Targets { index }) }
     }
 
-    /// `message` has these parts, which [`Self::check`] has found, in so many queues.
+    /// Assigns parts that passed [`Self::check`] to `message`, which `queues` queues hold.
     pub(crate) fn claim(&mut self, message: Index, parts: &Arc<[PartRef]>, queues: usize) {
         self.set_aside(parts);
         match u32::try_from(queues) {
@@ -62,12 +63,13 @@ impl Parts {
         }
     }
 
-    /// A message that is in no queue yet has these, which [`Self::check`] has found: nobody else can claim them.
+    /// Reserves parts that passed [`Self::check`] for a message that is in no queue yet, so that no other can claim
+    /// them.
     pub(crate) fn set_aside(&mut self, parts: &[PartRef]) {
         parts.iter().for_each(|part| _ = self.unclaimed.remove(&part.index));
     }
 
-    /// Nobody will claim these.
+    /// Drops parts that no message will claim.
     pub(crate) fn discard(&mut self, index: Index, parts: &[Index]) -> Result<(), ApplyError> {
         if let Some(part) = parts.iter().find(|part| !self.unclaimed.contains_key(*part)) {
             return Err(ApplyError::UnknownPart { index, part: *part });
@@ -76,29 +78,29 @@ impl Parts {
         Ok(())
     }
 
-    /// Another primary: whoever was sending must begin anew.
+    /// Drops all unclaimed parts when the primary changes. Their publishers must start again.
     pub(crate) fn discard_all(&mut self) {
         self.unclaimed.clear();
     }
 
-    /// A sync point's message has these parts; queues that hold it are still to come.
+    /// Registers the parts of a snapshot's message before any queue holds it.
     pub(crate) fn expect(&mut self, message: Index, parts: &[PartRef]) {
         self.claimed.entry(message).or_insert_with(|| Claimed { parts: parts.into(), held: 0 });
     }
 
-    /// Another queue holds the message, which [`Self::of`] knows.
+    /// Counts one more queue for a message whose parts are registered.
     pub(crate) fn hold(&mut self, message: Index) {
         if let Some(claimed) = self.claimed.get_mut(&message) {
             claimed.held += 1;
         }
     }
 
-    /// All queues that hold what the sync point has have come.
+    /// At the end of a snapshot, drops the registered messages that no queue holds.
     pub(crate) fn forget_expected(&mut self) {
         self.claimed.retain(|_, claimed| claimed.held > 0);
     }
 
-    /// A queue gave up the message.
+    /// Counts one queue fewer for the message, and retires its parts after the last.
     pub(crate) fn release(&mut self, message: Index) {
         let Some(claimed) = self.claimed.get_mut(&message) else { return };
         claimed.held -= 1;
@@ -112,24 +114,24 @@ impl Parts {
     // ---- reading
 
     pub(crate) fn of(&self, message: Index) -> Option<&Arc<[PartRef]>> {
-        // Mostly there is none, and nothing to hash.
+        // Skips hashing in the usual case that there are no large messages.
         if self.claimed.is_empty() {
             return None;
         }
         self.claimed.get(&message).map(|claimed| &claimed.parts)
     }
 
-    /// In the order of their indexes.
+    /// Ordered by index.
     pub(crate) fn unclaimed(&self) -> impl Iterator<Item = PartRef> {
         self.unclaimed.iter().map(|(index, bytes)| PartRef { index: *index, bytes: *bytes })
     }
 
-    /// Claimed and unclaimed, in number.
+    /// The number of parts, claimed and unclaimed.
     pub(crate) fn count(&self) -> usize {
         self.unclaimed.len() + self.claimed.values().map(|claimed| claimed.parts.len()).sum::<usize>()
     }
 
-    /// Each large message with how many queues hold it, in the order of their indexes.
+    /// Each large message with its parts and the number of queues that hold it, ordered by index.
     #[cfg(test)]
     fn messages(&self) -> Vec<(Index, &[PartRef], u32)> {
         let mut messages: Vec<_> =
@@ -138,7 +140,7 @@ impl Parts {
         messages
     }
 
-    /// The books agree with these, which are all entries of all queues. A sync point's may be expected and not there yet.
+    /// Checks the counts against all entries of all queues. A snapshot's message may be registered and in no queue yet.
     pub(crate) fn assert_consistent<'a>(&self, entries: impl Iterator<Item = (Index, &'a Entry)>) {
         let mut held: HashMap<Index, u32> = HashMap::new();
         entries.filter(|(_, entry)| entry.is_large()).for_each(|(index, _)| *held.entry(index).or_default() += 1);
@@ -151,7 +153,7 @@ impl Parts {
         }
     }
 
-    // ---- what is gone and still held
+    // ---- retired lists
 
     pub(crate) fn retire(&mut self, parts: Arc<[PartRef]>) {
         if Arc::strong_count(&parts) == 1 {
@@ -163,7 +165,7 @@ impl Parts {
         }
     }
 
-    /// The parts that are gone and that somebody still holds.
+    /// The parts of the retired lists that are still referenced.
     pub(crate) fn pinned(&mut self) -> Vec<PartRef> {
         self.let_go();
         self.retired.iter().flat_map(|parts| parts.iter().copied()).collect()
@@ -179,7 +181,7 @@ pub(crate) fn part_bytes(parts: &[PartRef]) -> u64 {
     parts.iter().map(|part| u64::from(part.bytes)).sum()
 }
 
-/// A queue gave up its copy.
+/// Updates the totals and the parts after a queue has removed its copy of a message.
 pub(crate) fn release(tally: &mut Tally, parts: &mut Parts, index: Index, entry: &Entry) {
     tally.release(index, entry);
     if entry.is_large() {

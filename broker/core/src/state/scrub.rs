@@ -1,13 +1,14 @@
-//! Whether replicas agree: the primary now and then writes down what a slice of its state is ([`Record::Scrub`]), made from
-//! the entries themselves, and every replica that applies the record makes the same numbers from its own and compares. What
-//! follows from a difference is for the caller to say; here it is kept until asked for.
+//! Scrubs, which detect divergence between replicas. The primary periodically logs digests of a slice of its state
+//! ([`Scrub`](understudy_record::Record::Scrub)), computed from the entries themselves. Each backup that applies the
+//! record computes the same digests and compares them. A divergence is kept until the caller takes it and decides how
+//! to react.
 //!
-//! A state changes by records alone, and at once with each, so at any moment the primary's is exactly what its log says up to
-//! its last record: acknowledgements that wait for their record have changed nothing. What is not in the log (what is handed
-//! out, in memory, returned for the moment) is in no digest.
+//! Only records change the state, and each does so at once, so the primary's state always matches its log up to the
+//! last record: acknowledgements that wait for their record have changed nothing. Digests exclude everything that is
+//! not logged, such as which messages are delivered, in memory or temporarily returned.
 //!
-//! A state that was built from a sync point shows effects of later records until it has applied all up to the base's floor.
-//! Until then nothing is compared.
+//! A state built from a snapshot may reflect later records until it has applied the log up to the snapshot's floor.
+//! Nothing is compared until then.
 
 use std::collections::VecDeque;
 
@@ -22,15 +23,15 @@ use crate::queue::entry::Entry;
 use crate::state::State;
 use crate::state::divergence::Difference;
 
-/// Looking at a queue costs about as much as so many of its messages.
+/// Visiting a queue costs about as much as visiting this many messages.
 const QUEUE_WORK: u64 = 16;
 
-/// One pass over the whole state, slice by slice. Queues that are declared meanwhile are the next pass's.
+/// One pass over the whole state, slice by slice. Queues declared during a pass are left to the next one.
 #[derive(Debug)]
 pub struct ScrubPass {
     topology: bool,
     queues: VecDeque<QueueId>,
-    /// Of the first of them: below this index its messages have been looked at.
+    /// The first queue's messages below this index have been covered.
     from: Index,
     work: u64,
     done: u64,
@@ -41,14 +42,14 @@ impl ScrubPass {
         !self.topology && self.queues.is_empty()
     }
 
-    /// How much of the pass is behind, from 0 to 1, by what there was to look at when it began.
+    /// The completed fraction, from 0 to 1, relative to the size of the state when the pass began.
     pub fn progress(&self) -> f64 {
         if self.is_done() { 1.0 } else { self.done.min(self.work) as f64 / self.work as f64 }
     }
 }
 
 impl State {
-    /// A pass over the state as it is from now on, oldest queue first.
+    /// Starts a pass, oldest queue first.
     pub(crate) fn begin_scrub(&self) -> ScrubPass {
         let queues = VecDeque::from(self.queues.ids());
         let work = 1 + queues.len() as u64 * QUEUE_WORK + self.queues.depth().replicated as u64;
@@ -67,7 +68,7 @@ impl State {
             && let Some(&id) = pass.queues.front()
         {
             let from = std::mem::take(&mut pass.from);
-            // Deleted since the pass began, or looked at in full.
+            // `None` if the queue was deleted after the pass began.
             let slice = self.queues.get(&id).map(|queue| self.queue_digest(queue, from, Index(u64::MAX), room));
             let Some((digest, messages)) = slice else {
                 pass.queues.pop_front();
@@ -87,7 +88,7 @@ impl State {
         digests
     }
 
-    /// Record `index` says what the primary's state is just before it.
+    /// Compares the state with the digests in record `index`, which describe the primary just before that record.
     pub(crate) fn compare(&mut self, index: Index, digests: &[StateDigest]) {
         let whole = self.is_snapshot_complete() && index > self.floor;
         if !whole {
@@ -110,9 +111,10 @@ impl State {
         }
     }
 
-    /// As many exchanges as there are, in no order: each is a few dozen nanoseconds, and there are rarely more than hundreds.
-    /// Those that exist without a record may be others in another build: of them only what leads there. Then other virtual
-    /// hosts, limits, policies, users and what they may do: where there are none the digest is as before there were any.
+    /// Sums the digests of all exchanges, so their order does not matter. Each takes a few dozen nanoseconds, and there
+    /// are rarely more than hundreds. Built-in exchanges may differ between builds, so they count only if they are the
+    /// destination of a binding. Further virtual hosts, limits, policies, users and permissions contribute only if
+    /// present, so a state without them has the same digest as in versions that lack them.
     fn topology_digest(&self) -> StateDigest {
         let (mut exchanges, mut sum) = (0, 0_u64);
         for vhost in self.vhosts.iter() {
@@ -142,8 +144,8 @@ impl State {
         StateDigest::Topology { exchanges, queues: self.queues.len() as u64, digest: digest.finish() }
     }
 
-    /// Of the messages from `from` on and below `to`, but `most` at most: then `to` is where the rest begins. With how many
-    /// they are.
+    /// The digest and the number of the messages in `from..to`. It stops after `most` messages, and the digest's `to`
+    /// is then the index at which the rest begins.
     fn queue_digest(&self, queue: &Queue, from: Index, to: Index, most: usize) -> (StateDigest, usize) {
         let mut digest = Digest::default();
         if from == Index(0) {
@@ -162,7 +164,7 @@ impl State {
             }
         }
         let (mut messages, mut end) = (0, to);
-        // What a queue that is not replicated holds is on one replica alone.
+        // The messages of an unreplicated queue exist on one replica only.
         let shared = |(index, _): &(Index, _)| *index < to && queue.is_replicated();
         for (index, entry) in queue.entries_from(from).take_while(shared) {
             if messages == most {
@@ -186,21 +188,22 @@ impl State {
         (StateDigest::Queue { queue, from, to: end, messages: messages as u64, digest }, messages)
     }
 
-    /// The bindings that lead there, which are in no order. This visits each of them.
+    /// An order-independent digest of the bindings to `destination`. It visits each of them.
     fn bound_to(&self, vhost: VhostId, destination: &Destination) -> u64 {
         let bindings = self.bindings_to(vhost, destination).map(|binding| Digest::default().binding(binding).finish());
         bindings.fold(0, u64::wrapping_add)
     }
 }
 
-/// 64 bits, word by word. Each step is a bijection of what was there before and, for the same before, of the word: two
-/// sequences that differ in one word never meet. Its values stand in logs: it never changes.
+/// A 64-bit hash, computed word by word. Each step is a bijection of the previous value and, for a fixed previous
+/// value, of the word, so two sequences that differ in one word never collide. Its values are stored in logs, so the
+/// algorithm must never change.
 #[derive(Clone, Copy, Debug, Default)]
 struct Digest(u64);
 
 impl Digest {
-    /// The high half, which depends on all that came before, becomes the low one; the golden ratio keeps zeros from staying
-    /// zero.
+    /// The rotation moves the high half, which depends on all earlier input, to the low half. Adding the golden ratio
+    /// keeps zeros from staying zero.
     fn word(self, word: u64) -> Self {
         let mixed = (self.0 ^ word).wrapping_add(0x9e37_79b9_7f4a_7c15);
         Self(mixed.wrapping_mul(0xff51_afd7_ed55_8ccd).rotate_left(32))
@@ -227,7 +230,7 @@ impl Digest {
         self.word(index.0).word(size << 32 ^ u64::from(entry.delivery_count))
     }
 
-    /// Nothing for the default one.
+    /// The default virtual host contributes nothing.
     fn vhost(self, id: VhostId) -> Self {
         if id == VhostId::DEFAULT { self } else { self.word(id.0.0) }
     }
@@ -244,7 +247,7 @@ impl Digest {
         self.flags([limit.is_some()]).word(limit.unwrap_or_default())
     }
 
-    /// Of those that make what there is, in their order.
+    /// Covers the changes that recreate the current state. Their order matters.
     fn admin(self, change: &Admin) -> Self {
         match change {
             Admin::UserPut(UserSpec { name, password, tags }) => {
@@ -301,7 +304,7 @@ impl Digest {
         self.bytes(spec.name.as_bytes()).word(kind).flags(flags).bytes(&spec.arguments)
     }
 
-    /// Where it leads is known.
+    /// Omits the destination, which the caller covers.
     fn binding(self, binding: &Binding) -> Self {
         self.bytes(binding.source.as_bytes()).bytes(binding.routing_key.as_bytes()).bytes(&binding.arguments)
     }

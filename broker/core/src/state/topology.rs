@@ -1,6 +1,7 @@
-//! The topology part of a snapshot: everything but the messages, as pieces in an order that can be applied. `base` applies them.
+//! Reads the topology part of a snapshot: everything but the messages, as pieces in an order that
+//! [`super::apply_snapshot`] can apply.
 //!
-//! A [`TopologyReader`] reads it in slices while the state keeps changing, and shows the state as of its first moment.
+//! A [`TopologyReader`] reads it in slices while the state keeps changing, and shows the state as of its creation.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -16,7 +17,7 @@ use crate::state::vhost::Vhost;
 
 type Pieces = Box<dyn Iterator<Item = BasePiece> + Send + Sync>;
 
-/// The unread part of a topology. Dropping it gives the snapshot up.
+/// The unread part of a topology. Dropping it abandons the snapshot.
 pub struct TopologyReader {
     /// The pieces that come before the queues.
     head: VecDeque<BasePiece>,
@@ -46,8 +47,8 @@ impl std::fmt::Debug for TopologyReader {
 }
 
 impl State {
-    /// Begins to read the topology as of [`Self::last_index`]. This step copies the exchanges, users and policies, and the IDs of
-    /// the queues.
+    /// Begins to read the topology as of [`Self::last_index`]. This step copies the exchanges, users and policies, and
+    /// the IDs of the queues.
     pub(crate) fn begin_topology(&mut self, scope: SnapshotScope, cluster_version: u32) -> TopologyReader {
         let mut head: VecDeque<_> = self.vhosts.iter().flat_map(Vhost::head).collect();
         head.extend(self.limits_and_accounts().map(BasePiece::Admin));
@@ -63,10 +64,10 @@ impl State {
         TopologyReader { head, queues, bindings: Some(Box::new(bindings)), backlogs }
     }
 
-    /// Returns the next pieces: those of `count` exchanges, queues and bindings at most.
+    /// Returns the next pieces, for at most `count` exchanges, queues and bindings.
     ///
     /// # Panics
-    /// If the reader was begun on another self.
+    /// If the reader was started on another state.
     pub(crate) fn read_topology(&mut self, reader: &mut TopologyReader, count: usize) -> Vec<BasePiece> {
         let mut pieces: Vec<_> = reader.head.drain(..count.min(reader.head.len())).collect();
         let mut room = count - pieces.len();
@@ -112,14 +113,15 @@ impl State {
         self.writers[1].filter(|_| needed).map(|store| BasePiece::Writer { store })
     }
 
-    /// Virtual hosts' limits, users, permissions and stored settings, as the changes that make them, in an order that can be applied.
+    /// The changes that recreate virtual host limits, users, permissions and stored settings, in an order that can be
+    /// applied.
     pub(crate) fn limits_and_accounts(&self) -> impl Iterator<Item = Admin> {
         let limits = self.vhosts.iter().filter(|vhost| vhost.limits != VhostLimits::default());
         let limits = limits.map(|vhost| Admin::VhostLimits { vhost: vhost.id, limits: vhost.limits });
         limits.chain(self.accounts.changes()).chain(self.settings())
     }
 
-    /// The same of policies.
+    /// The changes that recreate the policies.
     pub(crate) fn policies(&self) -> impl Iterator<Item = Admin> {
         self.vhosts.iter().flat_map(|vhost| vhost.policies.changes(vhost.id))
     }

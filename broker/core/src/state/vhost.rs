@@ -1,7 +1,8 @@
-//! Virtual hosts: each has its own exchanges, names of queues, and bindings; nothing is routed from one to another. The queues
-//! themselves, which are known by their ids, are the state's.
+//! Virtual hosts. Each has its own exchanges, queue names and bindings, and no message is routed from one to another.
+//! The queues themselves are stored by ID in [`State`](super::State).
 //!
-//! The default one, `/`, exists without a record and cannot be deleted; it stands apart, so that finding it costs nothing.
+//! The default virtual host, `/`, exists without a record and cannot be deleted. It is stored separately, so that it
+//! needs no lookup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,15 +36,15 @@ pub(crate) struct Vhost {
     pub(crate) default_queue_type: QueueType,
     pub(crate) policies: Policies,
     pub(crate) exchanges: Exchanges,
-    /// Of its queues.
+    /// Queue IDs by name.
     pub(crate) names: HashMap<ShortStr, QueueId>,
-    /// The same, for policies.
+    /// The same in sorted order, for matching policies.
     pub(crate) sorted_names: SortedNames,
     bindings: BindingIndex,
 }
 
 impl Vhost {
-    /// With the exchanges that each has.
+    /// Creates a virtual host with the built-in exchanges.
     pub(crate) fn new(id: VhostId, spec: VhostSpec) -> Self {
         let exchanges = Exchange::built_in(id.0).map(|exchange| (exchange.spec.name.clone(), exchange)).collect();
         let (limits, policies) = (VhostLimits::default(), Policies::default());
@@ -75,14 +76,14 @@ impl Vhost {
         Ok(())
     }
 
-    /// Of its exchanges, as its policies are now.
+    /// Recomputes the alternate exchange of each affected exchange from the current policies.
     pub(crate) fn renew_alternates(&mut self, affected: &AffectedNames) {
         for exchange in self.exchanges.values_mut().filter(|exchange| affected.has(&exchange.spec.name)) {
             exchange.renew_alternate(self.policies.of(Target::Exchange, &exchange.spec.name));
         }
     }
 
-    /// How many keys it remembered.
+    /// Returns the number of deduplication keys that the exchange had.
     pub(crate) fn delete_exchange(&mut self, index: Index, name: &ShortStr) -> Result<usize, ApplyError> {
         let exchange = match self.exchanges.get(name) {
             Some(exchange) if !exchange.is_built_in() => self.exchanges.remove(name),
@@ -95,7 +96,7 @@ impl Vhost {
         Ok(remembered)
     }
 
-    /// A queue that is named as destination is there, and is one of this virtual host's.
+    /// A destination queue must exist and belong to this virtual host.
     pub(crate) fn bind(&mut self, index: Index, binding: &Binding) -> Result<(), ApplyError> {
         if let Destination::Exchange(name) = &binding.destination
             && !self.exchanges.contains_key(name)
@@ -153,7 +154,7 @@ impl Vhost {
         Some(similar.filter(|bound| self.bindings.is_live(bound)).map(|bound| &**bound))
     }
 
-    /// In no order.
+    /// Unordered.
     pub(crate) fn bindings_to(&self, destination: &Destination) -> impl Iterator<Item = &Binding> {
         self.bindings.to(destination)
     }
@@ -163,20 +164,21 @@ impl Vhost {
         self.bindings.snapshot()
     }
 
-    /// Exchanges that have a binding to `destination`, in order, each once.
+    /// The exchanges that have a binding to `destination`, sorted and without duplicates.
     pub(crate) fn sources_of(&self, destination: &Destination) -> Vec<ShortStr> {
         let mut sources = BTreeSet::new();
         sources.extend(self.bindings_to(destination).map(|binding| &binding.source));
         sources.into_iter().cloned().collect()
     }
 
-    /// The queues that a message published to `exchange` reaches, in order, each once. Bindings from exchange to exchange are
-    /// followed, and where an exchange has none that takes it its alternate; each exchange is visited once, so cycles end.
+    /// The queues that a message published to `exchange` reaches, sorted and without duplicates. Routing follows
+    /// exchange-to-exchange bindings, and the alternate exchange if no binding matches. Each exchange is visited once,
+    /// so cycles terminate.
     pub(crate) fn route(&self, exchange: &ShortStr, message: &Routed<'_>, work: &Work) -> Vec<QueueId> {
         if exchange.is_empty() && message.has_one_key() {
             return self.names.get(message.routing_key).copied().into_iter().collect();
         }
-        // Each binding leads here once at most, whatever the keys.
+        // Each binding adds at most one target, however many routing keys match.
         let mut targets = Vec::new();
         let mut onward = NextExchanges::default();
         let mut steps = self.collect_matches(exchange, message, &mut targets, &mut onward);
@@ -195,7 +197,7 @@ impl Vhost {
         targets
     }
 
-    /// Returns the steps of the search.
+    /// Returns the number of search steps.
     fn collect_matches<'a>(
         &'a self,
         name: &ShortStr,
@@ -228,7 +230,7 @@ impl Vhost {
     }
 }
 
-/// The exchanges that a message goes on to, in the order in which they were found, each once.
+/// The further exchanges that a message is routed to, in order of discovery and without duplicates.
 #[derive(Default)]
 struct NextExchanges<'a> {
     order: Vec<&'a ShortStr>,
@@ -243,7 +245,6 @@ impl<'a> NextExchanges<'a> {
     }
 }
 
-/// All there are.
 #[derive(Debug)]
 pub(crate) struct Vhosts {
     default: Vhost,
@@ -277,12 +278,12 @@ impl Vhosts {
         1 + self.others.len()
     }
 
-    /// Oldest first, the default one before all others.
+    /// Oldest first, starting with the default virtual host.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Vhost> {
         std::iter::once(&self.default).chain(self.others.values())
     }
 
-    /// `id` and name are nobody's yet.
+    /// The ID and the name must be unused.
     pub(crate) fn add(&mut self, id: VhostId, spec: &VhostSpec) {
         let spec = VhostSpec {
             name: spec.name.detached(),
@@ -293,7 +294,7 @@ impl Vhosts {
         self.others.insert(id, Vhost::new(id, spec));
     }
 
-    /// `None`: there is none of this id, or it is the default one.
+    /// `None` if `id` is unknown or the default virtual host's.
     pub(crate) fn remove(&mut self, id: VhostId) -> Option<Vhost> {
         let vhost = self.others.remove(&id)?;
         self.by_name.remove(vhost.name());
@@ -315,7 +316,7 @@ fn detached_binding(source: ShortStr, binding: &Binding) -> Binding {
     }
 }
 
-/// Topology is kept long: it must not hold on to the read buffer that a declare came in.
+/// Copies the spec's bytes. Topology is long-lived and must not pin the read buffer that held the declaration.
 pub(crate) fn detached_queue(spec: &QueueSpec) -> QueueSpec {
     QueueSpec { name: spec.name.detached(), arguments: detached(&spec.arguments), ..*spec }
 }
@@ -325,7 +326,7 @@ pub(crate) fn detached(bytes: &Bytes) -> Bytes {
 }
 
 impl Vhost {
-    /// For a snapshot: the keys that its exchanges remember.
+    /// The snapshot pieces for the exchanges' deduplication keys.
     pub(crate) fn key_pieces(&self) -> Vec<BasePiece> {
         let mut exchanges: Vec<_> = self.exchanges.values().filter(|exchange| exchange.keys.is_some()).collect();
         exchanges.sort_unstable_by_key(|exchange| &exchange.spec.name);
@@ -334,7 +335,7 @@ impl Vhost {
         pieces.map(|piece| piece.within(self.id)).collect()
     }
 
-    /// In number.
+    /// The number of deduplication keys in all exchanges.
     pub(crate) fn remembered(&self) -> usize {
         self.exchanges.values().filter_map(|exchange| exchange.keys.as_deref()).map(Keys::len).sum()
     }

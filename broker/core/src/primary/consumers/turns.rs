@@ -1,7 +1,8 @@
-//! The consumers of one queue, as the primary keeps them: all there are, and those that may take a message, in the order in
-//! which they do. Whether one may is not known here.
+//! Two orderings of a queue's consumers: all of them by priority, and the ready ones in delivery order. The caller
+//! decides which are ready.
 //!
-//! Thousands may be at one queue, and end in one breath with their connection: nothing here looks at all of them for one.
+//! A queue can have thousands of consumers that all end with one connection, so no operation on a single consumer scans
+//! the others.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,7 +30,7 @@ impl ByPriority {
         self.0.remove(&(Reverse(priority), id));
     }
 
-    /// Of those with the highest priority the one that came first.
+    /// The oldest consumer of the highest priority.
     pub(crate) fn highest_priority(&self) -> Option<ConsumerId> {
         self.0.first().map(|(_, id)| *id)
     }
@@ -41,15 +42,15 @@ impl ByPriority {
     }
 }
 
-/// Where one stands in the order of turns.
+/// A consumer's position in [`Turns`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Place {
     priority: Reverse<i64>,
-    /// Counts places that were taken: who took one earlier is ahead.
+    /// A sequence number. Within a priority, the lowest goes first.
     number: u64,
 }
 
-/// ByPriority that may take the next message: those of the highest priority first, and these in turn.
+/// The consumers that can take the next message: highest priority first, and round-robin within a priority.
 #[derive(Debug, Default)]
 pub(crate) struct Turns {
     places: BTreeMap<Place, ConsumerId>,
@@ -69,7 +70,7 @@ impl Turns {
         self.places.values().copied()
     }
 
-    /// Behind all that have at least this priority.
+    /// Adds the consumer behind all those of the same or a higher priority.
     pub(crate) fn enter(&mut self, id: ConsumerId, priority: i64) -> Place {
         self.enter_at(id, Reverse(priority))
     }
@@ -82,8 +83,8 @@ impl Turns {
         self.places.pop_first();
     }
 
-    /// The first has its message: the next is for another of its priority, if there is one. Where it stands then, unless that
-    /// is where it stood.
+    /// After a delivery, moves the first consumer behind the others of its priority and returns its new place. `None`
+    /// if there is no other consumer, in which case its place is unchanged.
     pub(crate) fn pass(&mut self) -> Option<Place> {
         if self.places.len() < 2 {
             return None;

@@ -1,10 +1,11 @@
-//! What a dead letter says: the message, as it is published again, with an account of its deaths in its headers (`x-death`,
-//! `x-first-death-*`, `x-last-death-*`), and whether it goes in circles. As RabbitMQ does it; where it goes is the queue's rule,
-//! when it is written is in `dead_letter`.
+//! Builds a dead letter, as RabbitMQ does: the message to republish, with its history in the `x-death`,
+//! `x-first-death-*` and `x-last-death-*` headers. Also detects dead-letter cycles. The queue's rules give the
+//! destination, and [`crate::primary::flows::dead_lettering`] writes the letter.
 //!
-//! Cycle detection uses only the deaths since the message was last published by a client, as in RabbitMQ 4. A stored message
-//! has no place for that history except its headers, so the order of fields, which has no meaning in AMQP, tells the two
-//! apart: an `x-death` entry written by the broker starts with `count`, and one sent by a client is stored with `count` last.
+//! Cycle detection uses only the deaths since the message was last published by a client, as in RabbitMQ 4. A stored
+//! message has no place for that history except its headers, so the order of fields, which has no meaning in AMQP,
+//! tells the two apart: an `x-death` entry written by the broker starts with `count`, and one sent by a client is
+//! stored with `count` last.
 
 use bytes::Bytes;
 use understudy_protocol::{FieldTable, FieldValue, Properties};
@@ -17,7 +18,7 @@ use crate::routing::cc_bcc;
 const DEATHS: &str = "x-death";
 const COUNT: &str = "count";
 
-/// A death, as it will be told.
+/// One dead-lettering event, to be recorded in `x-death`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Death<'a> {
     pub(crate) queue: &'a ShortStr,
@@ -26,23 +27,23 @@ pub(crate) struct Death<'a> {
     pub(crate) time: u64,
 }
 
-/// The message as it goes on.
+/// The message to republish.
 #[derive(Debug)]
 pub(crate) struct Letter {
     pub(crate) message: Message,
-    /// Its routing keys beside the message's own.
+    /// Additional routing keys, from `CC` and `BCC`.
     pub(crate) more_keys: Vec<ShortStr>,
-    /// The newest first.
+    /// The `x-death` entries, newest first.
     deaths: Vec<FieldValue>,
     reason: Reason,
 }
 
 impl Letter {
-    /// `message` keeps its body, or the reference to one.
+    /// The letter shares the body of `message`, or its references to parts.
     pub(crate) fn new(message: &Message, death: Death<'_>, to: &DeadLetterTo) -> Self {
         let mut properties = Properties::from_raw(message.properties.clone()).decode();
         let mut headers = properties.headers.take().unwrap_or_default();
-        // What was taken from a publisher has well-formed ones.
+        // The header was validated when the message was published.
         let own_keys = cc_bcc::keys(&headers, cc_bcc::CC).unwrap_or_default();
         let (mut more_keys, blind) = match to.routing_key {
             Some(_) => {
@@ -77,7 +78,8 @@ impl Letter {
         Self { message, more_keys, deaths, reason: death.reason }
     }
 
-    /// It has died in `queue` before, and no client has rejected or published it since: it would loop forever.
+    /// Whether the message was dead-lettered from `queue` before, and no client has rejected or published it since. It
+    /// would then loop forever.
     pub(crate) fn forms_cycle(&self, queue: &ShortStr) -> bool {
         if self.reason == Reason::Rejected {
             return false;
@@ -119,7 +121,7 @@ fn without_count(death: &FieldTable) -> impl Iterator<Item = (ShortStr, FieldVal
     others.map(|(name, value)| (name.clone(), value.clone()))
 }
 
-/// All deaths, this one first: one entry for each queue and reason.
+/// The `x-death` entries with this death first. There is one entry per queue and reason.
 fn told(
     headers: &FieldTable,
     death: Death<'_>,
@@ -156,7 +158,7 @@ fn told(
     earlier
 }
 
-/// A text of one death's account.
+/// A string field of one `x-death` entry.
 fn entry<'a>(death: &'a FieldValue, what: &str) -> Option<&'a Bytes> {
     death.as_table()?.get(what)?.as_bytes()
 }

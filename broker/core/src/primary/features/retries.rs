@@ -1,8 +1,8 @@
-//! Schedules the retries of retained dead letters (see `retained`) on the primary. A retry hands a batch to `dead_letter`
-//! again, and writes no record unless a letter is forwarded or dropped.
+//! Schedules the retries of retained dead letters (see [`crate::queue::retained`]) on the primary. A retry adds a batch
+//! to [`DeadLetters`] again, and writes no record unless a letter is forwarded or dropped.
 //!
-//! Once a second a queue tries its oldest letter. While letters are forwarded, larger batches follow at once. If the oldest
-//! stays, one batch of the others is tried too, in rotation, because they may have other targets or be smaller.
+//! Once a second a queue tries its oldest letter. While letters are forwarded, larger batches follow at once. If the
+//! oldest stays, one batch of the others is tried too, in rotation, because they may have other targets or be smaller.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -36,7 +36,7 @@ struct Retry {
     batch: Vec<Index>,
     /// The batch comes from the rotation and not from the oldest letters.
     rotating: bool,
-    /// Where the rotation continues.
+    /// The index at which the rotation continues.
     rotate_from: Index,
 }
 

@@ -1,26 +1,29 @@
-//! Message de-duplication: exchanges and queues that drop a message when they know its key already. As RabbitMQ's plugin and
-//! LavinMQ have it:
+//! Validates and compares the deduplication arguments of declarations. A deduplicating exchange or queue drops a
+//! message whose key it already knows, as in RabbitMQ's plugin and LavinMQ:
 //!
-//! | declared | what is dropped |
+//! | Declaration | Drops a message whose key is |
 //! | --- | --- |
-//! | an exchange of type `x-message-deduplication` (a fanout), or of any with `x-message-deduplication: true`; both with `x-cache-size` | what has one of the last so many keys, before it is routed |
-//! | a queue with `x-message-deduplication: true` | what has the key of a message in it, delivered or not |
-//! | the same with `x-cache-size` | what has one of the last so many keys |
+//! | Exchange of type `x-message-deduplication` (a fanout) | among the last `x-cache-size` keys, before routing |
+//! | Any exchange with `x-message-deduplication: true` | the same |
+//! | Queue with `x-message-deduplication: true` | that of a message in the queue, delivered or not |
+//! | The same with `x-cache-size` | among the last `x-cache-size` keys |
 //!
-//! The key is the value of the message's header `x-deduplication-header`, or of the one that the argument of that name names. A
-//! message without it is nobody's duplicate. `x-cache-ttl`, as argument or header, bounds how long one of the last so many is
-//! remembered. An exchange that drops a message has no binding that takes it: so its alternate gets the message, and a
-//! mandatory one is returned. A queue drops in silence.
+//! Exchanges require `x-cache-size`. The key is the value of the header `x-deduplication-header`, or of the header
+//! named by the argument of that name. A message without it is never a duplicate. `x-cache-ttl`, as an argument or a
+//! header, limits how long a key stays in the cache. An exchange treats a duplicate as matching no binding: its
+//! alternate exchange gets the message, and a mandatory one is returned. A queue drops duplicates silently.
 //!
-//! A duplicate is confirmed, but never before its original: the publisher may have it from a primary that died before it could
-//! confirm. The original is in the log already, so the confirm waits for the log as it is when the duplicate comes.
+//! A duplicate is confirmed, but never before its original, which the publisher may have sent to a primary that failed
+//! before confirming it. The original is already in the log, so the confirm waits for the log as of the duplicate's
+//! arrival.
 //!
-//! What is known is replicated ([`crate::keys`]). What is in a queue follows from the message itself; what has passed an
-//! exchange stands in a record before that of the message ([`Record::Seen`]), so that no history has one without the other. A
-//! publish that a full queue refuses leaves nothing at the exchanges: its publisher will try again.
+//! The keys are replicated ([`crate::routing::dedup_keys`]). A queue derives its keys from the messages. An exchange's
+//! keys are logged in a [`Seen`](understudy_record::Record::Seen) record before the message's, and neither takes effect
+//! without the other. A publish that a full queue rejects leaves no keys at the exchanges, because its publisher will
+//! retry.
 //!
-//! Several messages can be decided about before any of them is written: a transaction's, and dead letters. [`RoutingBatch`] knows
-//! what these bring and take away.
+//! The messages of a transaction, and dead letters, are routed together before any is written.
+//! [`RoutingBatch`](crate::routing::batch::RoutingBatch) tracks the keys that they add and remove.
 
 use understudy_protocol::{FieldTable, FieldValue};
 use understudy_record::{ExchangeKind, ShortStr};
@@ -33,7 +36,8 @@ use crate::bounds::{DEDUPLICATION_SINCE, MAX_CACHE_SIZE};
 use crate::context::Context;
 use crate::error::{Failure, precondition_failed};
 
-/// Whether an exchange, if `kind` is given, or a queue is to drop duplicates. `object`: `queue 'q' in vhost '/'`.
+/// Validates the arguments and returns whether they enable deduplication. `kind` is `None` for a queue. `object` names
+/// the queue or exchange in errors, such as `queue 'q' in vhost '/'`.
 pub(crate) fn deduplicates(
     cx: &Context,
     kind: Option<ExchangeKind>,
@@ -86,7 +90,8 @@ pub(crate) fn deduplicates(
     Ok(true)
 }
 
-/// A declare of what exists: it drops the same duplicates. Whether, and the arguments, of each.
+/// Checks that a redeclaration has the same deduplication settings. Each pair is whether deduplication is enabled, and
+/// the arguments.
 pub(crate) fn assert_same_deduplication(
     (received, received_table): (bool, &FieldTable),
     (current, current_table): (bool, &FieldTable),

@@ -1,22 +1,23 @@
-//! Selective replication: queues and exchanges whose declare asks, by `x-understudy-replicate`, that the backups have less
-//! of them than all.
+//! Selective replication: determines how much of a new queue or exchange is replicated, from `x-understudy-replicate`.
 //!
-//! | value | on the backups | when another store's primary takes over |
+//! | Value | On the backups | When a primary with another store takes over |
 //! | --- | --- | --- |
-//! | `all` (the default) | all of it | nothing changes |
-//! | `configuration` | the queue and its bindings, no message | the queue is there, empty |
-//! | `none` | it is known, so that it can be cleared away | it is gone, with its bindings |
+//! | `all` (the default) | everything | nothing changes |
+//! | `configuration` | the queue and its bindings, no messages | the queue remains, and its messages are lost |
+//! | `none` | the declaration, so that it can be deleted | it is deleted with its bindings and messages |
 //!
-//! An exchange has no messages, so there `configuration` is `all`. An exclusive queue is always `none`: it ends with its
-//! connection, which ends with the primary. Who asks for nothing gets
-//! what a policy says at that moment, or the cluster's default.
+//! An exchange has no messages, so for it `configuration` equals `all`. An exclusive queue is always `none`: it ends
+//! with its connection, which ends with the primary. Without the argument, the policy in force at the declaration
+//! applies, or else the cluster's default. Below [`SELECTIVE_REPLICATION_SINCE`] everything is `all`.
 //!
-//! A message for such queues is in the primary's log alone, at an index like any other, and each follower's log has a small
-//! record at that index in its place ([`Record::for_followers`]): positions are the same everywhere, and so confirms and
-//! deliveries wait for the commit as they do for others. A large message's parts are replicated, and dropped with it. What
-//! the primary's own disk has survives its restart: if its store is the primary's again, with no other between, the
-//! messages are there. Else the new primary empties and deletes, by records, so that every replica does, the old primary
-//! too. A transaction's decision is one, over replicated and other queues alike.
+//! An unreplicated message is only in the primary's log. Each backup's log has a small placeholder at the same index
+//! ([`Record::for_followers`](understudy_record::Record::for_followers)), so positions are the same everywhere, and
+//! confirms and deliveries wait for the commit as usual. A large message's parts are replicated, and dropped with it. A
+//! transaction has a single decision record for replicated and unreplicated queues alike.
+//!
+//! Unreplicated messages on the primary's disk survive its restart if the same store becomes the primary again, with no
+//! other in between. Otherwise the new primary writes records that empty or delete the queues on every replica,
+//! including the old primary.
 
 use understudy_protocol::FieldTable;
 use understudy_record::Replicate;
@@ -27,7 +28,7 @@ use crate::context::Context;
 use crate::error::{Failure, precondition_failed};
 use crate::policy::selection::Settings;
 
-/// `object`: `queue 'q' in vhost '/'`.
+/// `object` names the queue or exchange in errors, such as `queue 'q' in vhost '/'`.
 pub(crate) fn replication(
     cx: &Context,
     table: &FieldTable,

@@ -1,21 +1,22 @@
-//! What a connection's user may do, as RabbitMQ has it: of the names of queues and exchanges in a virtual host, which it may
-//! *configure*, *write* to and *read* from; and of routing keys at exchanges of type topic, which it may write and read.
+//! Permission checks, as in RabbitMQ. A user's patterns select the queues and exchanges of a virtual host that it may
+//! *configure*, *write* to and *read* from. Topic permissions select the routing keys that it may write and read at a
+//! topic exchange.
 //!
-//! | operation | needs |
+//! | Operation | Required permissions |
 //! | --- | --- |
-//! | declare or delete a queue or an exchange, unless passive | configure |
-//! | with `x-dead-letter-exchange`, of a new queue | read of the queue, write of that exchange |
-//! | with `alternate-exchange`, of a new exchange | read of the exchange, write of the alternate one |
-//! | bind, unbind | write of the destination, read of the source, and of the routing key there |
-//! | publish | write of the exchange, and of the routing keys there |
-//! | consume, get, purge | read of the queue |
+//! | Declare (unless passive) or delete a queue or an exchange | configure |
+//! | Create a queue with `x-dead-letter-exchange` | also read on the queue, write on that exchange |
+//! | Create an exchange with `alternate-exchange` | also read on the exchange, write on the alternate |
+//! | Bind, unbind | write on the destination, read on the source and on the routing key there |
+//! | Publish | write on the exchange and on the routing keys there |
+//! | Consume, get, purge | read on the queue |
 //!
-//! The default exchange is called `amq.default` here. A pattern matches anywhere in a name unless it is anchored; an empty one
-//! matches the empty name alone. Topics are free where no topic permission names the exchange.
+//! The default exchange is checked as `amq.default`. A pattern matches anywhere in a name unless it is anchored, and an
+//! empty pattern matches only the empty name. Routing keys are unrestricted unless a topic permission names the
+//! exchange.
 //!
-//! A name that was allowed is remembered by the connection, so that the next publish to it costs one look into a table. Who
-//! may do everything has no rules, and nothing is looked up. Rules are made anew when a permission changes, also for
-//! connections that are open.
+//! Each connection caches the names it was allowed, so a repeated publish costs one table lookup. A user with full
+//! access has no rules and needs no lookup. Rules are rebuilt when a permission changes, also for open connections.
 
 use std::sync::Arc;
 
@@ -29,8 +30,8 @@ use crate::policy::pattern::{Regex, pattern_error};
 use crate::routing::cc_bcc;
 use crate::state::State;
 
-/// Names that one connection remembers as allowed, of each need: more, and it begins anew. A connection that publishes to
-/// more exchanges than that in turn pays for a match now and then.
+/// Allowed names that one connection caches per [`Need`]. A full cache is cleared, so a connection that cycles through
+/// more exchanges than this repeats some pattern matches.
 const MAX_REMEMBERED: usize = 1024;
 
 const DEFAULT_EXCHANGE: &str = "amq.default";
@@ -42,14 +43,13 @@ pub(crate) enum Need {
     Read,
 }
 
-/// What a name is of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Exchange,
     Queue,
 }
 
-/// Of one connection.
+/// The permissions of one connection.
 #[derive(Debug)]
 pub(crate) enum Access {
     All,
@@ -59,16 +59,16 @@ pub(crate) enum Access {
 #[derive(Debug)]
 pub(crate) struct Restricted {
     rules: Arc<Rules>,
-    /// By need: names that the rules allow.
+    /// The cache of allowed names, indexed by [`Need`].
     remembered: [HashSet<ShortStr>; 3],
 }
 
-/// Of one user in one virtual host.
+/// The compiled patterns of one user in one virtual host.
 #[derive(Debug, Default)]
 pub(crate) struct Rules {
-    /// By need.
+    /// Indexed by [`Need`].
     names: [Pattern; 3],
-    /// By exchange: for writing and for reading.
+    /// The write and read patterns, by exchange.
     topics: HashMap<ShortStr, [Pattern; 2]>,
 }
 
@@ -89,7 +89,8 @@ impl Pattern {
         }
     }
 
-    /// One that was accepted once, by another build perhaps: what this one does not understand allows nothing.
+    /// Compiles a stored pattern, which another build may have accepted. If this build cannot compile it, it allows
+    /// nothing.
     fn known(text: &str) -> Self {
         Self::new(text).unwrap_or_default()
     }
@@ -104,7 +105,7 @@ impl Pattern {
 }
 
 /// # Errors
-/// If it is invalid, or not all replicas support it.
+/// If the pattern is invalid, or not all replicas support it.
 pub(crate) fn check_pattern(text: &str, cluster_version: u32) -> Result<(), String> {
     check_expanded(text, text, cluster_version)
 }
@@ -116,7 +117,7 @@ fn check_expanded(text: &str, expanded: &str, cluster_version: u32) -> Result<()
     regex.check_version(cluster_version).map_err(|why| format!("pattern '{text}': {why}"))
 }
 
-/// The pattern for this user in this virtual host: `{username}` and `{vhost}` stand for their names, taken literally.
+/// Replaces `{username}` and `{vhost}` with these names, escaped so that they match literally.
 fn expand(pattern: &str, user: &ShortStr, vhost: &ShortStr) -> String {
     if !pattern.contains('{') {
         return pattern.to_owned();
@@ -125,7 +126,7 @@ fn expand(pattern: &str, user: &ShortStr, vhost: &ShortStr) -> String {
     pattern.replace("{username}", &literal(user)).replace("{vhost}", &literal(vhost))
 }
 
-/// As it is checked when it is set.
+/// Validates a topic pattern when it is set, with a placeholder for the names.
 pub(crate) fn check_topic_pattern(text: &str, cluster_version: u32) -> Result<(), String> {
     let name = ShortStr::from_static("name");
     check_expanded(text, &expand(text, &name, &name), cluster_version)
@@ -192,7 +193,7 @@ impl Check<'_> {
         }
     }
 
-    /// `need`: to write or to read.
+    /// `need` is `Write` or `Read`.
     fn of_topics(
         &self,
         need: Need,
@@ -221,14 +222,14 @@ impl Check<'_> {
     ) -> Result<(), Failure> {
         self.of(Need::Write, kind, destination)?;
         if source.is_empty() || destination.is_empty() {
-            return Ok(()); // the default exchange: refused for what it is
+            return Ok(()); // the method itself refuses the default exchange
         }
         self.of(Need::Read, Kind::Exchange, source)?;
         self.of_topics(Need::Read, source, || Ok(vec![key.clone()]))
     }
 
-    /// `last`: what an empty queue name means. Where a command makes no sense nothing is said: carrying it out says what is
-    /// wrong.
+    /// `last` is the queue that an empty queue name refers to. An invalid command passes this check, so that executing
+    /// it reports the actual error.
     pub(super) fn command(&mut self, command: &Command, last: &ShortStr) -> Result<(), Failure> {
         let resolved = |queue: &ShortStr| Some(if queue.is_empty() { last } else { queue }.clone());
         let resolved = |queue: &ShortStr| resolved(queue).filter(|queue| !queue.is_empty());
@@ -244,7 +245,7 @@ impl Check<'_> {
                 (Need::Configure, Kind::Exchange, deletable.then(|| name.clone()))
             }
             Command::QueueDeclare { passive: false, name, .. } => {
-                // One without a name is checked once it has one.
+                // A server-named queue is checked once it has its name.
                 let declarable = !name.is_empty() && !name.as_bytes().starts_with(RESERVED_PREFIX);
                 (Need::Configure, Kind::Queue, declarable.then(|| name.clone()))
             }

@@ -1,14 +1,15 @@
-//! Publisher confirms of one channel: which publishes wait for which commit, and how runs of them become one ack.
+//! The publisher confirms of one channel: tracks the commit that each publish waits for, and merges consecutive
+//! confirms into one ack.
 //!
-//! Publishes get ascending log indexes, so they also become confirmable in order. An unroutable one is confirmed at once
-//! and alone; a `multiple` ack therefore never speaks for a publish that is still waiting.
+//! Publishes get ascending log indexes, so they become confirmable in order. An unroutable publish is confirmed at once
+//! and individually, so a `multiple` ack never covers a publish that is still waiting.
 
 use std::collections::VecDeque;
 
 use understudy_protocol::DeliveryTag;
 use understudy_record::Index;
 
-/// Its length is bounded by the records in flight between the core and the commit, which the shell bounds.
+/// The length of `waiting` is bounded by the number of uncommitted records, which the caller limits.
 #[derive(Debug, Default)]
 pub(crate) struct Confirms {
     published: u64,
@@ -22,8 +23,8 @@ pub(crate) struct Ack {
 }
 
 impl Confirms {
-    /// A publish that became record `index`, or was routed nowhere by the topology of that index. `true` if it is the
-    /// first that waits. Never before the one that waits ahead of it, so that they go out in order.
+    /// Adds a publish that became record `index`, or that the topology as of `index` routed nowhere. Returns whether it
+    /// is the only one waiting. It is never confirmed before its predecessor, so confirms stay in order.
     pub(crate) fn routed(&mut self, index: Index) -> bool {
         self.published += 1;
         let index = self.waiting.back().map_or(index, |(_, last)| index.max(*last));
@@ -31,13 +32,14 @@ impl Confirms {
         self.waiting.len() == 1
     }
 
-    /// A publish that no queue took: confirmed at once. `multiple` is for a run of them: nothing before it waits.
+    /// Confirms at once a publish that reached no queue. The caller may merge consecutive ones into a `multiple` ack if
+    /// no earlier publish waits.
     pub(crate) fn unroutable(&mut self) -> Ack {
         self.published += 1;
         Ack { tag: DeliveryTag(self.published), multiple: false }
     }
 
-    /// A publish that a queue has refused: told so at once, and alone.
+    /// Returns the tag of a publish that a queue rejected. It is nacked at once and individually.
     pub(crate) fn refused(&mut self) -> DeliveryTag {
         self.published += 1;
         DeliveryTag(self.published)
@@ -51,7 +53,7 @@ impl Confirms {
         self.waiting.len()
     }
 
-    /// Confirms what `confirmable` covers. Second: how many publishes that were.
+    /// Confirms the publishes up to `confirmable`. Returns the ack and the number of publishes that it covers.
     pub(crate) fn release(&mut self, confirmable: Index) -> Option<(Ack, usize)> {
         let mut released = 0;
         let mut last = None;
