@@ -10,6 +10,9 @@ use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
 use crate::{Storage, StorageFile};
 
 const SECTOR_BYTES: usize = 512;
@@ -105,14 +108,14 @@ impl SimStorage {
 
     /// Power is lost and comes back. Open files are useless afterwards, and all faults are forgotten.
     pub fn crash(&self, seed: u64) {
-        let mut dice = Dice(seed);
+        let mut rng = StdRng::seed_from_u64(seed);
         let disk = &mut *self.disk();
         for file in &mut disk.files {
-            file.lose_power(&mut dice);
+            file.lose_power(&mut rng);
         }
         let mut names = disk.durable_names.clone();
         for change in std::mem::take(&mut disk.unsynced_names) {
-            if dice.one_in(2) {
+            if rng.random_ratio(1, 2) {
                 change.apply(&mut names);
             }
         }
@@ -226,19 +229,19 @@ impl NameChange {
 }
 
 impl File {
-    fn lose_power(&mut self, dice: &mut Dice) {
+    fn lose_power(&mut self, rng: &mut StdRng) {
         let changes = std::mem::take(&mut self.unsynced);
-        let survive = dice.below(changes.len() as u64 + 1) as usize;
+        let survive = rng.random_range(0..=changes.len());
         for (at, change) in changes.into_iter().take(survive).enumerate() {
             match change {
                 Change::Truncate(len) => self.durable.truncate(len),
                 Change::Append(mut bytes) => {
                     if at + 1 == survive {
-                        bytes.truncate(dice.below(bytes.len() as u64 + 1) as usize);
+                        bytes.truncate(rng.random_range(0..=bytes.len()));
                     }
                     // The file's length got there, some of its data did not.
                     for sector in bytes.chunks_mut(SECTOR_BYTES) {
-                        if dice.one_in(8) {
+                        if rng.random_ratio(1, 8) {
                             sector.fill(0);
                         }
                     }
@@ -412,22 +415,5 @@ impl StorageFile for SimFile {
         file.data.truncate(len);
         file.unsynced.push(Change::Truncate(len));
         if dies { Err(no_power()) } else { Ok(()) }
-    }
-}
-
-/// splitmix64: small, seeded, the same everywhere.
-struct Dice(u64);
-
-impl Dice {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ (mixed >> 31)) % bound
-    }
-
-    fn one_in(&mut self, count: u64) -> bool {
-        self.below(count) == 0
     }
 }

@@ -22,6 +22,10 @@ impl<K: Copy + Ord + Hash, T: Copy + Ord> Timers<K, T> {
         self.by_key.is_empty()
     }
 
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &K> {
+        self.by_key.keys()
+    }
+
     pub(crate) fn get(&self, key: K) -> Option<T> {
         self.by_key.get(&key).copied()
     }

@@ -43,6 +43,7 @@ impl Core {
     /// Exclusive queues are deleted, because their owners were connected to the previous primary. Auto-delete queues stay for a
     /// [grace period](AutoDeleteGrace). Unreplicated queues are emptied or deleted, unless the last primary had this store too.
     pub fn promote(&mut self, out: &mut Outputs) {
+        debug_assert!(self.primary().is_none(), "a primary is rebuilt before it is promoted again");
         debug_assert!(self.base_complete(), "an incomplete snapshot cannot be served");
         let (state, cx) = self.shared_mut();
         let mut primary = Primary::new(std::mem::take(state), std::mem::replace(cx, Context::new(0)));
@@ -69,7 +70,8 @@ impl Core {
         self.state_mut().apply(position, record, Residency::Stored)
     }
 
-    /// Writes a record of the caller's own, such as the start of an epoch, and returns its index.
+    /// Writes a record of the caller's own, such as the start of an epoch, and returns its index. A primary's queues
+    /// must be deleted by commands instead, which also release their consumers and timers.
     pub fn append(&mut self, record: Record, out: &mut Outputs) -> Index {
         self.state_mut().write(record, out)
     }

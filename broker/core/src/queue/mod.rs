@@ -16,6 +16,7 @@ pub(crate) mod residency;
 pub(crate) mod retained;
 pub(crate) mod rules;
 pub(crate) mod scan;
+pub(crate) mod snapshot;
 pub(crate) mod table;
 pub(crate) mod tally;
 
@@ -25,9 +26,7 @@ use std::sync::Arc;
 
 use hashbrown::{HashMap, HashSet};
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::{
-    DeathReason as Reason, HeldMessage, Index, Message, MessageKey, QueueId, QueueSpec, Rejection, Replicate, VhostId,
-};
+use understudy_record::{DeathReason as Reason, Index, Message, QueueId, QueueSpec, Rejection, Replicate, VhostId};
 
 use crate::collections::slots::Slots;
 use crate::policy::selection::Settings;
@@ -73,17 +72,6 @@ struct Backlog {
     returned: HashMap<Index, u32>,
     purges: Vec<(Index, HashSet<Index>)>,
     retained: HashMap<Index, Reason>,
-}
-
-/// The outcome of adding a message from a snapshot.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Arrival {
-    /// Holds the message's size in bytes.
-    Added(u32),
-    /// The message was settled or purged after the snapshot position.
-    AlreadyGone,
-    /// The message is above the snapshot position or not older than the lane's messages, or the backlog is complete.
-    OutOfPlace,
 }
 
 impl Queue {
@@ -376,69 +364,6 @@ impl Queue {
         self.lanes().flat_map(move |lane| lane.due(now))
     }
 
-    // ---- snapshots
-
-    /// The message's delivery count at the snapshot position `sync_point`. Valid while that snapshot is being sent.
-    pub(crate) fn delivery_count_at(&self, sync_point: Index, index: Index, entry: &Entry) -> u32 {
-        if self.returns_since_sync.is_empty() {
-            return entry.delivery_count;
-        }
-        let since = self.returns_since_sync.get(&(sync_point, index)).copied().unwrap_or(0);
-        entry.delivery_count.saturating_sub(since)
-    }
-
-    pub(crate) fn has_returns_since_sync(&self) -> bool {
-        !self.returns_since_sync.is_empty()
-    }
-
-    pub(crate) fn forget_sync(&mut self, sync_point: Index) {
-        self.returns_since_sync.retain(|(other, _), _| *other != sync_point);
-    }
-
-    /// Adds a message from a snapshot, as a stored entry. It must be older than all messages of its priority.
-    pub(crate) fn arrive(&mut self, message: HeldMessage, key: Option<MessageKey>, large: bool) -> Arrival {
-        let HeldMessage { index, bytes, priority, expires_ms, .. } = message;
-        let Some(backlog) = &mut self.backlog else { return Arrival::OutOfPlace };
-        if index > backlog.sync_point {
-            return Arrival::OutOfPlace;
-        }
-        let purged = backlog.purges.iter().any(|(up_to, except)| index <= *up_to && !except.contains(&index));
-        let retained = backlog.retained.remove(&index);
-        let gone = backlog.gone.remove(&index) || purged && retained.is_none();
-        let returned = backlog.returned.remove(&index).unwrap_or(0);
-        let entry = Entry::stored(bytes, message.delivery_count.saturating_add(returned), large);
-        let bytes = entry.bytes();
-        let lane = self.lane_for(priority);
-        if gone {
-            let in_place = lane.entries.first_key().is_none_or(|lowest| lowest > index.0);
-            return if in_place { Arrival::AlreadyGone } else { Arrival::OutOfPlace };
-        }
-        let added = match retained {
-            Some(reason) => {
-                self.retained.insert(index, entry, reason);
-                true
-            }
-            None => lane.push_front(index, entry, NonZeroU64::new(expires_ms)),
-        };
-        if added {
-            if let (Some(keys), Some(key)) = (&mut self.keys, key) {
-                keys.arrive(index, key);
-            }
-            Arrival::Added(bytes)
-        } else {
-            Arrival::OutOfPlace
-        }
-    }
-
-    /// Ends the backlog transfer, and drops the changes recorded for messages that never arrived.
-    pub(crate) fn backlog_done(&mut self) {
-        self.backlog = None;
-    }
-
-    pub(crate) fn awaits_backlog(&self) -> bool {
-        self.backlog.is_some()
-    }
-
     pub(crate) fn assert_consistent(&self) {
         self.lanes().for_each(Lane::assert_consistent);
         self.keys.iter().for_each(|keys| keys.assert_consistent(|index| self.contains(index)));
@@ -484,9 +409,11 @@ fn merged<'a, I: Iterator<Item = (u64, &'a Entry)>>(
 mod tests {
     use bytes::Bytes;
     use understudy_protocol::FieldTable;
+    use understudy_record::HeldMessage;
     use understudy_record::{Body, ShortStr};
 
     use super::*;
+    use crate::queue::snapshot::Arrival;
 
     fn message() -> Message {
         let body = Body::new(Bytes::from_static(b"four"));

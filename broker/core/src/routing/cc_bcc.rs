@@ -110,8 +110,8 @@ mod tests {
             of(&with(headers)).map(|(keys, _)| keys.len()).map_err(|failure| failure.text())
         };
         assert_eq!(of(MAX_COPIES - 1, 1), Ok(MAX_COPIES));
-        let text = "PRECONDITION_FAILED - invalid message: 1025 routing keys in the headers CC and BCC, 1024 are the most \
-                    there may be";
+        let text =
+            "PRECONDITION_FAILED - invalid message: 1025 routing keys in the headers CC and BCC, the limit is 1024";
         assert_eq!(of(MAX_COPIES, 1), Err(text.to_owned()));
         assert_eq!(of(0, MAX_COPIES + 1), Err(text.to_owned()));
     }

@@ -12,8 +12,9 @@
 
 use understudy_record::{BasePiece, HeldMessage, Index, MessageKey, QueueId};
 
+use crate::queue::Queue;
 use crate::queue::entry::message_bytes;
-use crate::queue::{Arrival, Queue};
+use crate::queue::snapshot::Arrival;
 use crate::routing::dedup_keys::headers_of;
 use crate::state::error::ApplyError;
 use crate::state::incoming::Placement;

@@ -224,6 +224,16 @@ fn the_guest_without_a_password_of_its_own_keeps_what_it_has() {
 }
 
 #[test]
+fn a_refused_password_leaves_the_built_in_guest_as_it_is() {
+    let mut story = story();
+    let password = PasswordHash { algorithm: HashAlgorithm::Argon2id, text: "x".repeat(5000) };
+    story.administer([AdminCommand::SetPassword { user: short("guest"), password }]).expect(expect![[r#"
+        refused: a description, password hash or pattern is longer than 4096 bytes
+    "#]]);
+    assert!(story.core.login_since(None).unwrap().1.has_open_guest);
+}
+
+#[test]
 fn the_guest_without_a_record_may_do_everything_until_a_record_names_it() {
     let mut story = story();
     story.administer([add_vhost("shop")]).enter(1, "guest", "/").enter(2, "guest", "shop").skip();

@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 use understudy_journal::sim::{Faults, SimStorage};
 use understudy_journal::{CheckpointError, Checkpointer, Draft, Finished, Journal, LogReader, Storage};
 use understudy_record::{
@@ -97,16 +99,6 @@ impl Broker {
 
     fn unclaimed(&self) -> Vec<PartRef> {
         self.unclaimed.iter().map(|(index, bytes)| PartRef { index: *index, bytes: *bytes }).collect()
-    }
-}
-
-/// Numbers that look random, by a seed.
-struct Dice(u64);
-
-impl Dice {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % bound
     }
 }
 
@@ -208,42 +200,46 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn step(&mut self, dice: &mut Dice) -> Result<(), Failed> {
-        match dice.below(20) {
-            0..=11 => self.traffic(dice),
-            12 if dice.below(6) == 0 => {
-                let (queue, up_to) = (QueueId(Index(1 + dice.below(2))), Index(dice.below(self.last().0 + 1)));
+    fn step(&mut self, rng: &mut StdRng) -> Result<(), Failed> {
+        match rng.random_range(0..20_u64) {
+            0..=11 => self.traffic(rng),
+            12 if rng.random_ratio(1, 6) => {
+                let (queue, up_to) =
+                    (QueueId(Index(rng.random_range(1..=2))), Index(rng.random_range(0..=self.last().0)));
                 self.write(vec![Record::Purge { queue, up_to, except: Vec::new() }])
             }
             12..=14 => self.sync(),
-            15 if dice.below(2) == 0 && self.under_way.is_none() && self.finished.is_none() => self.catch_up(dice),
+            15 if rng.random_ratio(1, 2) && self.under_way.is_none() && self.finished.is_none() => self.catch_up(rng),
             _ => self.checkpoint(),
         }
     }
 
     /// A publish, or acknowledgements.
-    fn traffic(&mut self, dice: &mut Dice) -> Result<(), Failed> {
-        match dice.below(14) {
+    fn traffic(&mut self, rng: &mut StdRng) -> Result<(), Failed> {
+        match rng.random_range(0..14_u64) {
             0..=6 => {
-                let targets =
-                    if dice.below(4) == 0 { queue_ids().collect() } else { vec![QueueId(Index(1 + dice.below(2)))] };
-                let (index, size) = (self.last().next(), dice.below(700));
+                let targets = if rng.random_ratio(1, 4) {
+                    queue_ids().collect()
+                } else {
+                    vec![QueueId(Index(rng.random_range(1..=2)))]
+                };
+                let (index, size) = (self.last().next(), rng.random_range(0..700_u64));
                 let mut record = publish(index, targets, size);
                 // It claims what has come before it, mostly.
                 if let Record::Publish { message, .. } = &mut record
-                    && dice.below(3) > 0
+                    && rng.random_range(0..3_u64) > 0
                 {
                     message.parts = Some(self.broker.unclaimed()).filter(|parts| !parts.is_empty()).map(Into::into);
                     self.counts.large += u32::from(message.parts.is_some());
                 }
                 self.write(vec![record])
             }
-            7 if dice.below(4) == 0 => {
+            7 if rng.random_ratio(1, 4) => {
                 let parts = self.broker.unclaimed.keys().copied().collect();
                 self.write(vec![Record::Discard { parts }])
             }
             7..=8 => {
-                let (index, size) = (self.last().next(), dice.below(700));
+                let (index, size) = (self.last().next(), rng.random_range(0..700_u64));
                 let body = match publish(index, Vec::new(), size) {
                     Record::Publish { message, .. } => message.body,
                     other => panic!("{other:?}"),
@@ -251,10 +247,10 @@ impl Run<'_> {
                 self.write(vec![Record::Part { body }])
             }
             _ => {
-                let id = QueueId(Index(1 + dice.below(2)));
+                let id = QueueId(Index(rng.random_range(1..=2)));
                 let queue = &self.broker.queues[&id];
                 // Old ones mostly stay: they are what has to be moved.
-                let messages: Vec<Index> = queue.iter().rev().take(3).skip(dice.below(2) as usize).copied().collect();
+                let messages: Vec<Index> = queue.iter().rev().take(3).skip(rng.random_range(0..2)).copied().collect();
                 if messages.is_empty() { Ok(()) } else { self.write(vec![Record::Dequeue { queue: id, messages }]) }
             }
         }
@@ -311,7 +307,7 @@ impl Run<'_> {
     }
 
     /// A new log that begins with the state, whole messages in it, newest first, and live records between them.
-    fn catch_up(&mut self, dice: &mut Dice) -> Result<(), Failed> {
+    fn catch_up(&mut self, rng: &mut StdRng) -> Result<(), Failed> {
         self.sync()?;
         self.journal.begin_base()?;
         let sync_point = self.journal_position();
@@ -324,8 +320,8 @@ impl Run<'_> {
             let mut before = sync_point.index.next();
             loop {
                 // Sometimes more than a segment of them before the first message.
-                for _ in 0..dice.below(8) {
-                    self.traffic(dice)?;
+                for _ in 0..rng.random_range(0..8_u64) {
+                    self.traffic(rng)?;
                 }
                 let there = self.broker.queues[&id].range(..before).rev().take(SLICE).copied();
                 let mut pieces = Vec::new();
@@ -443,7 +439,7 @@ fn run(storage: &SimStorage, seed: u64, steps: u64, history: &mut History, count
         return false;
     };
     let maker = journal.checkpointer();
-    let mut dice = Dice(seed);
+    let mut rng = StdRng::seed_from_u64(seed);
     let mut run =
         Run { journal, maker: &maker, history, counts, broker: Broker::default(), under_way: None, finished: None };
     let declares = queue_ids().map(|id| Record::QueueDeclare(spec(id))).collect();
@@ -452,8 +448,8 @@ fn run(storage: &SimStorage, seed: u64, steps: u64, history: &mut History, count
         if outcome.is_err() || storage.is_dead() {
             break;
         }
-        outcome = run.step(&mut dice);
-        if outcome.is_ok() && !storage.is_dead() && dice.below(30) == 0 {
+        outcome = run.step(&mut rng);
+        if outcome.is_ok() && !storage.is_dead() && rng.random_ratio(1, 30) {
             check_messages(&mut run.journal.reader(), &run.broker, run.history, "while it runs");
         }
     }

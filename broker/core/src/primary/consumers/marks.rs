@@ -171,6 +171,7 @@ impl Marks {
     /// When a switchover begins or is aborted, every queue's look-ahead changes.
     pub(crate) fn follow_switchover(&mut self, state: &State, cx: &Context) {
         if self.in_use && std::mem::replace(&mut self.withdrawn, cx.in_switchover) != cx.in_switchover {
+            self.queues.reserve(state.queues().len().saturating_sub(self.queues.len()));
             for queue in state.queues().oldest_first() {
                 self.review(queue).may_shrink = true;
             }

@@ -35,6 +35,10 @@ impl Expiries {
         self.0.get(id).is_some()
     }
 
+    pub(crate) fn queue_ids(&self) -> impl Iterator<Item = &QueueId> {
+        self.0.keys()
+    }
+
     pub(crate) fn forget_queue(&mut self, id: QueueId) {
         self.0.set(id, None);
     }

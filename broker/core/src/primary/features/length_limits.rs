@@ -60,6 +60,10 @@ impl LengthLimits {
         }
     }
 
+    pub(crate) fn queue_ids(&self) -> impl Iterator<Item = &QueueId> {
+        self.excesses.keys()
+    }
+
     pub(crate) fn forget_queue(&mut self, id: QueueId) {
         self.excesses.remove(&id);
     }

@@ -73,10 +73,13 @@ impl Loads {
         out: &mut Outputs,
     ) {
         let id = queue.id;
+        if self.is_busy(id) {
+            return;
+        }
         let for_gets = self.queues.get(&id).is_some_and(|loads| loads.gets.iter().any(|get| get.is_due(cx)));
         let for_consumers = consumers.has_any(id) && !queue.has_enough_ahead(consumers.has_ready(id));
         let letters = dead_letters.of(id).filter(|pending| pending.needs_load(queue, cx.committed));
-        if !for_gets && !for_consumers && letters.is_none() || self.is_busy(id) {
+        if !for_gets && !for_consumers && letters.is_none() {
             return;
         }
         let loads = self.queues.entry(id).or_default();

@@ -82,6 +82,10 @@ impl Unused {
         if cx.is_serving { self.deadlines.pop_due(cx.time.steady) } else { None }
     }
 
+    pub(crate) fn queue_ids(&self) -> impl Iterator<Item = &QueueId> {
+        self.deadlines.keys().chain(&self.postponed).chain(&self.left)
+    }
+
     pub(crate) fn forget_queue(&mut self, id: QueueId) {
         self.schedule(id, None);
         self.left.remove(&id);

@@ -82,6 +82,10 @@ impl Warnings {
             .for_each(|id| self.warn_once(id, OncePerQueue::DropsLetters, warning, state, cx));
     }
 
+    pub(crate) fn queue_ids(&self) -> impl Iterator<Item = &QueueId> {
+        self.reported.iter().map(|(id, _)| id)
+    }
+
     pub(crate) fn forget_queue(&mut self, id: QueueId) {
         self.reported.remove(&(id, OncePerQueue::RetainsLetters));
         self.reported.remove(&(id, OncePerQueue::DropsLetters));

@@ -20,6 +20,10 @@ impl Primary {
         self.retries.assert_consistent(state);
         self.expiries.assert_consistent(state);
         self.assert_handed_out_have_owners();
+        let kept = self.expiries.queue_ids().chain(self.length_limits.queue_ids()).chain(self.unused.queue_ids());
+        for id in kept.chain(self.warnings.queue_ids()).chain(self.last_purges.keys()) {
+            assert!(state.queue(*id).is_some(), "a component keeps deleted queue {id}");
+        }
 
         let held = self.sessions.channels().filter_map(Channel::transaction).flat_map(|it| &it.published);
         let held = held.flat_map(|held| held.routed.message.parts.as_deref().unwrap_or_default());
