@@ -28,7 +28,7 @@ impl Node {
             knows: self.cx.io.supported_versions(),
         };
         let Recovered { core, log, recorded_sets, inconsistency } = recovered;
-        tracing::info!(last = %log.history.last(), applied = %log.applied, epoch = %log.known_epoch, "log read");
+        tracing::info!(last = %log.history.last(), applied = %log.applied, epoch = %log.known_epoch, "recovered the local log");
         let backup = Backup::new(self.cx.now, config, log);
         self.cx.core = core;
         if let Some(divergence) = inconsistency {
@@ -119,7 +119,7 @@ impl Node {
             UpstreamEvent::Message(message) => {
                 if let PrimaryMessage::Welcome(welcome) = &message {
                     upstream.handle_welcome(self.cx.now);
-                    tracing::info!(primary = %welcome.primary, epoch = %welcome.epoch, resume = ?welcome.resume, "following");
+                    tracing::info!(primary = %welcome.primary, epoch = %welcome.epoch, resume = ?welcome.resume, "following the primary");
                 }
                 self.step_backup(|backup, now, out| match message {
                     PrimaryMessage::Welcome(welcome) => backup.handle_welcome(now, welcome, out),

@@ -438,7 +438,7 @@ impl PrimaryRole {
                 self.lease_writer.keeper.propose(set);
             }
             PrimaryOutput::SetInForce(set) => {
-                tracing::info!(set = ?names(set.iter()), "the in-sync set is");
+                tracing::info!(set = ?names(set.iter()), "the in-sync set is updated");
                 cx.core.append(Record::InSyncSet { members: set.into_iter().collect() }, &mut self.out);
                 return Some(FollowUp::PublishStatus);
             }
