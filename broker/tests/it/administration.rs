@@ -256,7 +256,7 @@ fn policies_hold_at_once_and_survive_the_primary() {
     cluster.understudy(&["policy", "set", "short", "^a", dead, "--apply-to", "queues", "--priority", "-2"]).unwrap();
     let bound = ["policy", "set", "bound", "^(?!amq\\.)", r#"{"max-length": 2}"#, "--operator"];
     let said = cluster.understudy(&bound).unwrap();
-    assert_eq!(said, "operator policy 'bound' in virtual host '/' is set\n");
+    assert_eq!(said, "set operator policy 'bound' in virtual host '/'\n");
     assert!(cluster.understudy(&bound).unwrap().contains("is unchanged"));
     let length = |client: &mut Client, queue: &str| client.declare(queue).unwrap().message_count;
     await_true("both queues are as short as they may be", || {
