@@ -26,7 +26,7 @@ fn check(scene: &Scene, expected: Expect) {
 
 #[test]
 fn a_healthy_primary_is_left_alone() {
-    check(&Scene::new(), expect!["wait: primary orders-0 is heard"]);
+    check(&Scene::new(), expect!["wait: primary orders-0 is reachable"]);
 }
 
 /// A killed process: its streams break, here and at the backups, before any Pod object changes.
@@ -62,7 +62,7 @@ fn the_kubelets_word_ends_a_process_once_no_backup_hears_it() {
 fn a_process_that_answers_lives_whatever_its_pod_says() {
     let mut scene = Scene::new();
     scene.observed.handle_pod_deleted(&name(0));
-    check(&scene, expect!["wait: primary orders-0 is heard"]);
+    check(&scene, expect!["wait: primary orders-0 is reachable"]);
 }
 
 /// The pod's next process does not resume.
@@ -174,7 +174,7 @@ fn nonsense_is_refused() {
     expect!["the in-sync set is too large: 1000 members"].assert_eq(&refused(&mut scene, |status| {
         status.in_sync = vec!["x".into(); 1000];
     }));
-    check(&scene, expect!["wait: primary orders-0 is heard"]);
+    check(&scene, expect!["wait: primary orders-0 is reachable"]);
 }
 
 /// A stale container id that comes late does not end a process that answers.
@@ -184,7 +184,7 @@ fn a_late_kubelet_does_no_harm() {
     scene.observed.handle_lost(&name(0), Loss::Reset, scene.now);
     scene.hear(0, 1, wire::Role::Primary, None);
     scene.observed.handle_pod(&name(0), pod("p0", "c0-next"));
-    check(&scene, expect!["wait: primary orders-0 is heard"]);
+    check(&scene, expect!["wait: primary orders-0 is reachable"]);
     assert_eq!(scene.observed.replica(&name(0)).unwrap().live_status(scene.now).unwrap().epoch, 1);
 }
 

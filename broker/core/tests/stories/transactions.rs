@@ -357,7 +357,7 @@ fn a_transaction_that_does_not_fit_is_refused_and_changes_nothing() {
     let before = core.replicated_text();
     let unknown = Settled { queue: QueueId(Index(99)), dequeued: vec![], requeued: vec![] };
     for (record, error) in [
-        (Record::Transaction { staged: 2, settled: vec![] }, "decides over 2 staged messages where 1 are"),
+        (Record::Transaction { staged: 2, settled: vec![] }, "commits 2 staged messages, but 1 are staged"),
         (
             Record::Transaction { staged: 1, settled: vec![unknown] },
             "names queue 99, which does not exist on this replica",
