@@ -241,7 +241,7 @@ async fn impossible_values_are_refused_with_a_reason() {
             ("a", json!({ "failover": { "leaseDuration": "soon" } }), "spec.failover.leaseDuration"),
             ("a", json!({ "failover": { "leaseDuration": "0s" } }), "must be between 1s and 10m"),
             ("a", json!({ "failover": { "leaseDuration": "2s", "backupTimeout": "3s" } }), "must not be longer than"),
-            (&long, json!({}), "at most 40 characters"),
+            (&long, json!({}), "at most 40 lowercase letters"),
         ];
         for (name, spec, expected) in cases {
             let object = object(name, &spec)?;
