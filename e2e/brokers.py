@@ -12,6 +12,9 @@ import subprocess
 import tempfile
 import threading
 import time
+import urllib.request
+from collections.abc import Callable, Sequence
+from typing import Any
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 RABBITMQ_CLUSTER = os.path.join(HERE, "..", "bench", "rabbitmq-cluster")
@@ -32,24 +35,39 @@ class BrokerError(Exception):
 
 
 class Understudy:
-    """Three brokers under one supervisor. A suite gets one of the three addresses. `arguments`: the supervisor's."""
+    """Three brokers under one supervisor. A suite gets one of the three addresses. `arguments`: the supervisor's.
+
+    With `gateway`, suites get the gateway's address. With `kill_every`, the primary is killed at that interval in seconds.
+    """
 
     name = "ours"
     title = "Understudy"
 
-    def __init__(self, choose, arguments=()):
+    def __init__(
+        self,
+        choose: Callable[[str, list[Any]], Any],
+        arguments: Sequence[str] = (),
+        gateway: bool = False,
+        kill_every: float | None = None,
+    ) -> None:
         self.choose, self.arguments = choose, arguments
+        self.gateway, self.kill_every = gateway, kill_every
+        self.kills, self.killer, self.killer_error = 0, None, None
+        self.leaving = threading.Event()
+        # Administration commands bypass the gateway, so they must not overlap a periodic kill.
+        self.steady = threading.RLock()
 
-    def __enter__(self):
+    def __enter__(self) -> "Understudy":
         self.directory = tempfile.TemporaryDirectory(prefix="understudy-suite-")
         self.binary = os.path.join(os.environ["BIN_DIR"], "understudy")
         self.brokers_directory = os.path.join(self.directory.name, "brokers")
-        first = free_ports(range(REPLICAS))
+        first = free_ports(range(REPLICAS + 1))
         self.log = os.path.join(self.directory.name, "supervisor.log")
         with open(self.log, "wb") as log:
             self.process = subprocess.Popen(
                 [self.binary, "dev", "--json", "--replicas", str(REPLICAS), "--amqp-port", str(first)]
-                + ["--dir", self.brokers_directory, *self.arguments],
+                + ["--dir", self.brokers_directory, *self.arguments]
+                + (["--gateway-port", str(first + REPLICAS)] if self.gateway else []),
                 stdout=subprocess.PIPE,
                 stderr=log,
                 text=True,
@@ -60,6 +78,9 @@ class Understudy:
         except BaseException:
             self.__exit__()
             raise
+        if self.kill_every:
+            self.killer = threading.Thread(target=self.kill_periodically, daemon=True)
+            self.killer.start()
         return self
 
     def await_ready(self):
@@ -72,7 +93,7 @@ class Understudy:
 
         # It goes on reading to the end, so that the supervisor never waits for a reader.
         threading.Thread(target=read, daemon=True).start()
-        self.pids, self.primary = {}, None
+        self.pids, self.primary, self.epoch = {}, None, 0
         deadline = time.monotonic() + START_SECONDS
         while True:
             try:
@@ -85,6 +106,7 @@ class Understudy:
             event = json.loads(line)
             self.hear(event)
             if event["event"] == "ready":
+                self.gateway_address = event["gateway"] if self.gateway else None
                 return event["brokers"]
 
     def hear(self, event):
@@ -92,9 +114,63 @@ class Understudy:
             case "started":
                 self.pids[event["name"]] = event["pid"]
             case "primary":
-                self.primary = event["name"]
+                self.primary, self.epoch = event["name"], event["epoch"]
 
-    def kill_primary(self):
+    def await_epoch_after(self, epoch: int) -> None:
+        """Waits until the supervisor has reported the primary of a later epoch."""
+        while self.epoch <= epoch:
+            try:
+                line = self.inbox.get(timeout=ADMINISTRATION_SECONDS)
+            except queue.Empty:
+                line = None
+            if line is None:
+                raise BrokerError(f"`understudy dev` reported no primary after epoch {epoch}")
+            self.hear(json.loads(line))
+
+    def await_in_sync(self) -> None:
+        """Waits until the latest primary is serving and all brokers are in sync with it."""
+        deadline = time.monotonic() + START_SECONDS
+        while True:
+            status = json.loads(self.administer("status", "--json"))
+            roles = sorted(replica["role"] for replica in status["replicas"] if replica["inSync"])
+            if status["epoch"] >= self.epoch and roles == ["backup"] * (REPLICAS - 1) + ["primary"]:
+                self.await_epoch_after(status["epoch"] - 1)
+                return
+            if time.monotonic() > deadline:
+                raise BrokerError(f"the brokers are not in sync after {START_SECONDS} s: {status}")
+            time.sleep(0.1)
+
+    def primary_metrics(self) -> dict[str, float]:
+        address = next(broker["http"] for broker in self.brokers if broker["name"] == self.primary)
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        with opener.open(f"http://{address}/metrics", timeout=ADMINISTRATION_SECONDS) as response:
+            samples = [line.rsplit(" ", 1) for line in response.read().decode().splitlines() if line and line[0] != "#"]
+        return {name: float(value) for name, value in samples}
+
+    def kill_periodically(self) -> None:
+        """Runs in its own thread. A kill is delayed until the brokers have recovered from the previous one."""
+        due = time.monotonic() + self.kill_every / 2
+        try:
+            while not self.leaving.wait(max(0, due - time.monotonic())):
+                with self.steady:
+                    self.await_in_sync()
+                    due, epoch = time.monotonic() + self.kill_every, self.epoch
+                    self.kill_primary()
+                    self.kills += 1
+                    self.await_epoch_after(epoch)
+                    self.await_in_sync()
+        except Exception as error:
+            self.killer_error = error
+
+    def stop_killing(self) -> None:
+        """Raises BrokerError if a kill failed, or if the brokers did not recover from one."""
+        self.leaving.set()
+        if self.killer:
+            self.killer.join()
+        if self.killer_error:
+            raise BrokerError(f"the periodic kills stopped after {self.kills}: {self.killer_error!r}")
+
+    def kill_primary(self) -> str:
         """SIGKILL to the one that was last told to be the primary, whose name this returns. What follows is not waited for."""
         while not self.inbox.empty():
             line = self.inbox.get()
@@ -104,7 +180,7 @@ class Understudy:
         os.kill(self.pids[self.primary], signal.SIGKILL)
         return self.primary
 
-    def switch_over(self):
+    def switch_over(self) -> None:
         """Moves the primary to a backup, and waits until the supervisor has reported the new one."""
         old = self.primary
         self.administer("switchover")
@@ -117,12 +193,15 @@ class Understudy:
                 raise BrokerError("`understudy dev` reported no new primary after the switchover")
             self.hear(json.loads(line))
 
-    def complaints(self):
+    def complaints(self) -> list[str]:
         """Errors and panics in the brokers' logs."""
         found = []
         for broker in self.brokers:
             with open(os.path.join(self.brokers_directory, broker["name"] + ".log"), errors="replace") as log:
                 found += [f"{broker['name']}: {line.rstrip()}" for line in log if " ERROR " in line or "panicked at" in line]
+        if self.gateway:
+            with open(self.log, errors="replace") as log:
+                found += [f"dev: {line.rstrip()}" for line in log if " ERROR " in line or "panicked at" in line]
         return found
 
     def addresses(self):
@@ -130,8 +209,10 @@ class Understudy:
         first = self.choose("", self.brokers)
         return [broker["amqp"] for broker in sorted(self.brokers, key=lambda broker: broker is not first)]
 
-    def address(self, suite):
+    def address(self, suite: str) -> tuple[int, str]:
         """The port for a suite, and in words which one it is."""
+        if self.gateway:
+            return int(self.gateway_address.rsplit(":", 1)[1]), "the gateway"
         broker = self.choose(suite, self.brokers)
         return int(broker["amqp"].rsplit(":", 1)[1]), f"{broker['name']}, {broker['role']}"
 
@@ -168,11 +249,14 @@ class Understudy:
 
     def administer(self, *words):
         command = [self.binary, *words, "--dir", self.brokers_directory]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=ADMINISTRATION_SECONDS)
+        with self.steady:
+            done = subprocess.run(command, capture_output=True, text=True, timeout=ADMINISTRATION_SECONDS)
         if done.returncode != 0:
             raise BrokerError(f"{words}:\n{done.stderr}")
+        return done.stdout
 
-    def __exit__(self, *_):
+    def __exit__(self, *_: object) -> None:
+        self.leaving.set()
         # The supervisor, asked to stop, stops its brokers in good order; they end with it in any case.
         self.process.send_signal(signal.SIGTERM)
         try:

@@ -18,6 +18,7 @@ from behaviour import REGISTRY, Bench
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.append(os.path.join(HERE, ".."))
 import brokers  # noqa: E402, since it lies beside this directory.
+import gateway_mode  # noqa: E402
 
 GROUPS = (
     "connections", "errors", "exchanges", "queues", "publishing", "consumers", "settling", "expiry", "dead_letters", "limits",
@@ -70,7 +71,7 @@ def run(broker, surroundings, chosen):
     return results
 
 
-def table(chosen, played, results):
+def table(chosen, played, results, excused):
     width = max(len(behaviour.name) for behaviour in chosen)
     group = None
     for behaviour in chosen:
@@ -81,6 +82,7 @@ def table(chosen, played, results):
         for broker in played:
             wrong = results[broker.name][behaviour.name]
             word = "FAILED" if wrong else "differs" if behaviour.differs and broker.name == "ours" else "ok"
+            word = "exception" if behaviour.name in excused else word
             row += f" {word:<11}"
         say(row.rstrip())
 
@@ -92,7 +94,9 @@ def main():
     parser.add_argument("names", nargs="*", help="those whose names contain one of these words; all if none is given")
     parser.add_argument("--only", choices=BOTH, help="one of the brokers")
     parser.add_argument("--seed", type=int, default=random.randrange(1_000_000), help="of the choice of the tests' brokers")
+    gateway_mode.add_options(parser)
     arguments = parser.parse_args()
+    mode = gateway_mode.GatewayMode(parser, arguments)
     for group in GROUPS:
         importlib.import_module(group)
     chosen = [one for one in REGISTRY if not arguments.names or any(word in one.name for word in arguments.names)]
@@ -105,8 +109,9 @@ def main():
 
     def surrounded(surroundings):
         short = surroundings == "short of disk"
+        options = [f"--broker-arg=--disk-free-watermark={ENDLESS_BYTES}"] if short else []
         return [
-            brokers.Understudy(choose, [f"--broker-arg=--disk-free-watermark={ENDLESS_BYTES}"] if short else []),
+            brokers.Understudy(choose, options, arguments.gateway, arguments.kill_every),
             brokers.RabbitMq(f"disk_free_limit.absolute = {ENDLESS_BYTES}" if short else ""),
         ]
 
@@ -119,22 +124,32 @@ def main():
                 if broker.name in results:
                     with broker:
                         results[broker.name] |= run(broker, surroundings, group)
+                        mode.finish(broker)
                     # Only a broker that has run has its version in its title.
                     played = [broker if other.name == broker.name else other for other in played]
     except brokers.BrokerError as error:
         sys.exit(str(error))
-    table(chosen, played, results)
+    ours = results.get("ours", {})
+    excused = {name: reason for name, wrong in ours.items() if wrong and (reason := mode.excuse("behaviours", name, wrong))}
+    stale = mode.stale("behaviours", {one.name for one in REGISTRY}, {name for name, wrong in ours.items() if not wrong})
+    ours |= dict.fromkeys(excused) | stale
+    table(chosen, played, results, excused)
     differing = [behaviour for behaviour in chosen if behaviour.differs]
     if differing:
         say("\ndifferent on purpose")
         for behaviour in differing:
             say(f"{behaviour.name}: {behaviour.differs}")
+    if excused:
+        say("\nexceptions through the gateway")
+        for name, reason in excused.items():
+            say(f"{name}: {reason}")
     failed = 0
     for broker in played:
         for name, wrong in results[broker.name].items():
             if wrong:
                 failed += 1
                 say(f"\nFAILED on {broker.title}: {name}\n    " + wrong.replace("\n", "\n    "))
+    mode.report_kills()
     say(f"\n{len(chosen)} behaviours, {len(differing)} of them different on purpose; {failed} failed")
     sys.exit(1 if failed else 0)
 

@@ -21,6 +21,7 @@ from suites import FAILED, PASSED, SKIPPED
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.append(os.path.join(HERE, ".."))
 import brokers  # noqa: E402, since it lies beside this directory.
+import gateway_mode  # noqa: E402
 
 # What stands on the list for a test: it fails; it may fail; the suite skips it by itself; it is not even started; it does not come,
 # since one before it hangs; it ends at once, and counts as passed, without having tried anything on this broker.
@@ -142,7 +143,9 @@ def main():
     parser.add_argument("--suite", action="append", choices=names, help="this one; may be given several times")
     parser.add_argument("--only", choices=BOTH, help="one of the brokers")
     parser.add_argument("--seed", type=int, default=random.randrange(1_000_000), help="of the choice of the suites' brokers")
+    gateway_mode.add_options(parser)
     arguments = parser.parse_args()
+    mode = gateway_mode.GatewayMode(parser, arguments)
     chosen = [suite for suite in suites.SUITES if suite.name in (arguments.suite or names)]
     with open(os.path.join(HERE, "expected.toml"), "rb") as file:
         entries = tomllib.load(file)
@@ -152,7 +155,8 @@ def main():
         return random.Random(f"{arguments.seed} {suite}").choice(three)
 
     # The oracle first: what it shows to exist must come on ours too.
-    played = [broker for broker in (brokers.RabbitMq(), brokers.Understudy(choose)) if arguments.only in (None, broker.name)]
+    ours = brokers.Understudy(choose, (), arguments.gateway, arguments.kill_every)
+    played = [broker for broker in (brokers.RabbitMq(), ours) if arguments.only in (None, broker.name)]
     outcomes, surprises = {}, {}
     with tempfile.TemporaryDirectory(prefix="understudy-conformance-") as directory:
         try:
@@ -171,7 +175,14 @@ def main():
                         except suites.SuiteError as error:
                             surprises[(*at, "(all)")] = str(error)
                             continue
-                        surprises |= {(*at, test): text for test, text in expected.surprises(outcomes[at]).items()}
+                        for test, text in expected.surprises(outcomes[at]).items():
+                            if reason := mode.excuse(suite.name, test, text):
+                                say(f"{suite.name}: exception through the gateway: {test}: {reason}")
+                            else:
+                                surprises[(*at, test)] = text
+                        good = {test for test, (outcome, _) in outcomes[at].items() if outcome == PASSED}
+                        surprises |= {(*at, test): text for test, text in mode.stale(suite.name, set(outcomes[at]), good).items()}
+                    mode.finish(broker)
         except (brokers.BrokerError, sources.SourceError, suites.SuiteError) as error:
             sys.exit(str(error))
     played.reverse()
@@ -187,6 +198,7 @@ def main():
         for at, results in shown.items()
         for test, (outcome, _) in results.items()
     )
+    mode.report_kills()
     say(f"\n{passed} passed, {len(surprises)} failed, {listed} skipped")
     sys.exit(1 if surprises else 0)
 
