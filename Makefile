@@ -9,7 +9,7 @@ unexport MAKEFLAGS
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 
 .DEFAULT_GOAL := help
-.PHONY: help demo chaos test unit sim sim-broken clients conformance behaviours programs fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-storage bench-growth need clean made-up
+.PHONY: help demo chaos test unit sim sim-broken clients transparent conformance behaviours programs fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-storage bench-growth bench-gateway need clean made-up
 .PHONY: check check-all install dist dist-check cargo-install-check interface-check upgrade-check e2e-main lint-rust lint-scripts doc deny
 
 help: ## List the targets
@@ -18,7 +18,7 @@ help: ## List the targets
 need:
 	@tools/need-rust
 
-demo: release ## Run three local brokers under load, kill the primary repeatedly and count lost messages
+demo: release ## Freeze and kill the primary of three local brokers under load; count reconnects, lost messages and duplicates
 	target/release/understudy demo $(DEMO)
 
 CHAOS ?= --minutes 10
@@ -50,10 +50,13 @@ check-all: need ## Run every check with a fresh, printed seed; CHECK_SEED=N repe
 		"chaos CHAOS='--minutes 0.5 --rate 5000 --seed $$seed'" \
 		"behaviours BEHAVIOURS='--only ours --seed $$seed'" \
 		"conformance CONFORMANCE='--only ours --seed $$seed'" \
+		"transparent TRANSPARENT='--faults 100 --seed $$seed'" \
+		"behaviours BEHAVIOURS=--gateway" "behaviours BEHAVIOURS='--gateway --kill-every 3'" \
+		"conformance CONFORMANCE=--gateway" "conformance CONFORMANCE='--gateway --kill-every 3'" \
 		"programs PROGRAMS='--seed $$seed'" \
 		e2e upgrade-check cargo-install-check
 
-test: unit clients ## Run the Rust tests and the client library tests; needs no Kubernetes
+test: unit clients transparent ## Run the Rust tests and the client library tests; needs no Kubernetes
 
 # Always the whole workspace: selecting a package changes the features of dependencies, which are then compiled again.
 TEST = $(CARGO) test --workspace --locked
@@ -91,6 +94,9 @@ sim-broken: need ## Check that the simulator detects each deliberately broken sa
 
 clients: release ## Test pika, aio-pika, kombu, amqplib and amqp091-go before and after a failover
 	e2e/clients/run
+
+transparent: release ## Run four clients without reconnect logic through the gateway while primaries fail: TRANSPARENT="--faults 100 --seed 7"
+	e2e/transparent/run $(TRANSPARENT)
 
 conformance: release ## Run third-party test suites against Understudy and RabbitMQ: CONFORMANCE="--suite kombu --only ours --seed 7"
 	e2e/conformance/run $(CONFORMANCE)
@@ -204,6 +210,9 @@ bench-storage: release ## Measure log throughput, restart time, memory and disk 
 bench-growth: release ## Measure CPU time and stalls with many queues, bindings, consumers and connections: GROWTH="fanout queues"
 	@# Without the broker argument, the smaller catch-up would replay the log while the larger one fetches a snapshot.
 	target/release/understudy-bench growth --broker-arg=--resume-records=1 $(GROWTH)
+
+bench-gateway: release ## Measure failover pauses, throughput and memory with the gateway: GATEWAY="kills --kills 20"
+	target/release/understudy-bench gateway $(GATEWAY)
 
 clean: ## Delete the build output
 	$(CARGO) clean

@@ -1,0 +1,209 @@
+"""Injects faults into the primary while client programs run through the gateway, and reports what the clients saw.
+
+Faults do not overlap: the next one starts after all brokers are in sync and every workload has made progress.
+"""
+
+import argparse
+import contextlib
+import os
+import random
+import shutil
+import signal
+import statistics
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+import brokers
+from ledger import DEFECTS, STAGES
+from program import COMMANDS, Client
+
+FAULTS = ("kill", "freeze", "switchover")
+# Far above any failover, and below the heartbeat timeouts, so that a stall is reported as a stall.
+TIMEOUT_SECONDS = 30
+POLL_SECONDS = 0.02
+# The longest random delay before a fault, and before a frozen broker continues.
+MAX_DELAY_SECONDS = 0.5
+# Each client declares one for each workload, and one more for the circulating messages.
+DURABLE_QUEUES = len(STAGES) + 1
+
+
+class RunError(Exception):
+    pass
+
+
+class Run:
+    def __init__(self, cluster: brokers.Understudy, clients: list[Client], seed: int) -> None:
+        self._cluster = cluster
+        self._clients = clients
+        self._random = random.Random(seed)
+        self._pauses: dict[str, list[float]] = {fault: [] for fault in FAULTS}
+
+    def inject_faults(self, count: int) -> None:
+        self._cluster.await_in_sync()
+        self._await_progress()
+        # Shuffled rounds, so that a short run has every kind.
+        schedule = [fault for _ in range(count) for fault in self._random.sample(FAULTS, len(FAULTS))][:count]
+        for number, fault in enumerate(schedule, 1):
+            time.sleep(self._random.uniform(0, MAX_DELAY_SECONDS))
+            print(f"{number}/{count} {fault} of {self._cluster.primary}", flush=True)
+            self._take_longest_pause()
+            self._inject(fault)
+            self._cluster.await_in_sync()
+            self._await_progress()
+            self._pauses[fault].append(self._take_longest_pause())
+
+    def drain(self) -> None:
+        for client in self._clients:
+            client.stop_producing()
+        self._await("did not complete its messages", Client.is_drained)
+
+    def check_queues(self) -> None:
+        """A lost acknowledgement leaves its message behind, and a session that did not end leaves its reply queue."""
+        expected = {
+            "understudy_queues": DURABLE_QUEUES * len(self._clients),
+            "understudy_messages_ready": 0,
+            "understudy_messages_unacknowledged": 0,
+        }
+        deadline = time.monotonic() + TIMEOUT_SECONDS
+        while True:
+            metrics = self._cluster.primary_metrics()
+            found = {name: metrics.get(name) for name in expected}
+            if found == expected:
+                return
+            if time.monotonic() > deadline:
+                raise RunError(f"after the clients closed, the primary reports {found}, not {expected}")
+            time.sleep(POLL_SECONDS)
+
+    def print_pauses(self) -> None:
+        print(f"\n{'fault':<11} {'count':>5} {'median pause':>13} {'longest pause':>14}")
+        for fault, pauses in self._pauses.items():
+            if pauses:
+                median, longest = statistics.median(pauses) * 1000, max(pauses) * 1000
+                print(f"{fault:<11} {len(pauses):>5} {median:>10.0f} ms {longest:>11.0f} ms")
+        print("A fault's pause is the longest gap between two completed messages in any workload.")
+
+    def _inject(self, fault: str) -> None:
+        epoch = self._cluster.epoch
+        if fault == "kill":
+            self._cluster.kill_primary()
+        elif fault == "switchover":
+            self._cluster.switch_over()
+        else:
+            self._freeze(epoch)
+        self._cluster.await_epoch_after(epoch)
+
+    def _freeze(self, epoch: int) -> None:
+        pid = self._cluster.pids[self._cluster.primary]
+        os.kill(pid, signal.SIGSTOP)
+        try:
+            self._cluster.await_epoch_after(epoch)
+            # Usually the clients must recover while the old primary is frozen. Otherwise it wakes during their resume.
+            if self._random.random() < 0.75:
+                self._await_progress()
+                time.sleep(self._random.uniform(0, MAX_DELAY_SECONDS))
+        finally:
+            os.kill(pid, signal.SIGCONT)
+
+    def _await_progress(self) -> None:
+        """Waits until every workload has completed a message beyond those that it has started so far."""
+        started = {}
+        for client in self._clients:
+            with client.lock:
+                started[client] = {workload: ledger.started() for workload, ledger in client.ledgers.items()}
+        self._await("made no progress", lambda client, name: client.ledgers[name].completed() > started[client][name])
+
+    def _await(self, complaint: str, condition: Callable[[Client, str], bool]) -> None:
+        deadline = time.monotonic() + TIMEOUT_SECONDS
+        while True:
+            waiting = []
+            for client in self._clients:
+                if client.error():
+                    raise RunError("a client failed")
+                with client.lock:
+                    waiting += [f"{client.name} {name}" for name in client.ledgers if not condition(client, name)]
+            if not waiting:
+                return
+            if time.monotonic() > deadline:
+                raise RunError(f"{complaint} in {TIMEOUT_SECONDS} s: {', '.join(waiting)}")
+            time.sleep(POLL_SECONDS)
+
+    def _take_longest_pause(self) -> float:
+        pauses = []
+        for client in self._clients:
+            with client.lock:
+                pauses += [ledger.take_longest_pause() for ledger in client.ledgers.values()]
+        return max(pauses)
+
+
+def print_ledgers(clients: list[Client]) -> list[str]:
+    """Prints the counts and returns the defects. The clients must have exited."""
+    problems = []
+    print(f"\n{'client':<11} {'workload':<11} {'completed':>9} " + " ".join(DEFECTS))
+    for client in clients:
+        for workload, ledger in client.ledgers.items():
+            defects = ledger.defects()
+            counts = " ".join(f"{defects[kind]:>{len(kind)}}" for kind in DEFECTS)
+            note = f"  ({client.rollbacks} rollbacks)" if workload == "tx" else ""
+            print(f"{client.name:<11} {workload:<11} {ledger.completed():>9} {counts}{note}")
+            problems += [f"{client.name} {workload}: {example}" for example in ledger.examples()]
+    return problems
+
+
+def play(cluster: brokers.Understudy, arguments: argparse.Namespace) -> list[str]:
+    """Returns the problems found."""
+    directory = Path(cluster.directory.name)
+    port, description = cluster.address("")
+    print(f"seed {arguments.seed}; clients connect to 127.0.0.1:{port} ({description})", flush=True)
+    problems, clients = [], []
+    with contextlib.ExitStack() as stack:
+        for name in dict.fromkeys(arguments.client or COMMANDS):
+            clients.append(Client(name, port, directory))
+            stack.callback(clients[-1].kill)
+        run = Run(cluster, clients, arguments.seed)
+        try:
+            run.inject_faults(arguments.faults)
+            run.drain()
+            for client in clients:
+                client.close(TIMEOUT_SECONDS)
+            run.check_queues()
+        except (RunError, brokers.BrokerError) as error:
+            problems.append(f"{error}\n(the run ended early, so messages in flight count as lost)")
+        errors = list(filter(None, map(Client.error, clients)))
+    problems += errors + print_ledgers(clients) + cluster.complaints()
+    run.print_pauses()
+    print(f"\n{len(errors)} client errors")
+    if problems:
+        kept = Path(tempfile.mkdtemp(prefix="understudy-transparent-"))
+        for log in [*directory.glob("*.log"), *directory.glob("*/*.log")]:
+            shutil.copy(log, kept)
+        print(f"the logs are in {kept}")
+    return problems
+
+
+def main() -> None:
+    # Unwinds the stack, which stops the brokers and the clients.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended by SIGTERM"))
+    parser = argparse.ArgumentParser(prog="run", description=__doc__)
+    parser.add_argument("--faults", type=int, default=12, help="number of faults (default: 12)")
+    parser.add_argument("--seed", type=int, default=random.randrange(1_000_000), help="seed of the fault schedule")
+    parser.add_argument("--client", action="append", choices=COMMANDS, help="run only this client; repeatable")
+    parser.add_argument("--direct", action="store_true", help="connect to a broker, not the gateway; the run must fail")
+    arguments = parser.parse_args()
+    if arguments.faults < 1:
+        parser.error("--faults must be at least 1")
+    try:
+        with brokers.Understudy(lambda _, all_brokers: all_brokers[0], gateway=not arguments.direct) as cluster:
+            problems = play(cluster, arguments)
+    except brokers.BrokerError as error:
+        sys.exit(str(error))
+    for problem in problems:
+        print(f"FAILED {problem}")
+    print("failed" if problems else f"passed: {arguments.faults} faults")
+    sys.exit(1 if problems else 0)
+
+
+if __name__ == "__main__":
+    main()
