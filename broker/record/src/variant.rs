@@ -68,6 +68,8 @@ pub enum Variant {
     FinishBatchEarly,
     /// A backup completes a snapshot before its log has the records whose effects the snapshot shows.
     CompleteSnapshotEarly,
+    /// A backup offers to truncate records that lie between the pieces of its snapshot.
+    TruncateIntoSnapshot,
     /// The primary raises the cluster version although a replica's build does not support it.
     RaiseVersionEarly,
     /// An election resets the cluster version in the Lease.
@@ -76,10 +78,24 @@ pub enum Variant {
     ForgetVersion,
     /// A build takes part in a cluster whose version it does not support.
     AcceptUnknownVersion,
+    /// A new primary delivers from queues before their sessions have claimed their deliveries.
+    NoHold,
+    /// A requeued message is delivered again before its requeue is committed.
+    NoRequeueGate,
+    /// A resuming session is not sent the outcomes that it has missed.
+    NoOutcomes,
+    /// A session can be attached by an attempt that a later one has superseded.
+    NoGeneration,
+    /// A session's publishes are not stamped.
+    NoStamps,
+    /// A session resumes although the log may have lost committed records, or its unreplicated queue is gone.
+    ResumeAfterLoss,
+    /// A queue stays tracked when an ordinary client consumes from it.
+    UntrackedConsumer,
 }
 
 impl Variant {
-    pub const ALL: [Self; 36] = [
+    pub const ALL: [Self; 44] = [
         Self::ElectOutsider,
         Self::AcknowledgeAtOnce,
         Self::UnknownIsRefused,
@@ -112,10 +128,18 @@ impl Variant {
         Self::RejoinAfterStop,
         Self::FinishBatchEarly,
         Self::CompleteSnapshotEarly,
+        Self::TruncateIntoSnapshot,
         Self::RaiseVersionEarly,
         Self::LowerVersion,
         Self::ForgetVersion,
         Self::AcceptUnknownVersion,
+        Self::NoHold,
+        Self::NoRequeueGate,
+        Self::NoOutcomes,
+        Self::NoGeneration,
+        Self::NoStamps,
+        Self::ResumeAfterLoss,
+        Self::UntrackedConsumer,
     ];
 }
 

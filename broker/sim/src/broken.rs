@@ -32,7 +32,7 @@ pub(crate) fn run_all(from: u64, to: u64) -> ExitCode {
 /// The scenario that must catch `variant`.
 fn scenario_for(variant: Variant) -> Scenario {
     match variant {
-        Variant::CompleteSnapshotEarly => Scenario::Elections,
+        Variant::CompleteSnapshotEarly | Variant::TruncateIntoSnapshot => Scenario::Elections,
         Variant::RaiseVersionEarly | Variant::LowerVersion | Variant::ForgetVersion | Variant::AcceptUnknownVersion => {
             Scenario::Upgrade
         }

@@ -133,7 +133,7 @@ impl World {
         Ok(())
     }
 
-    pub(crate) fn collect_words(&mut self, place: Place) {
+    pub(crate) fn collect_words(&mut self, place: Place) -> Result<(), String> {
         let has_words = |link: &Link| link.follower == place && link.words.as_ref().is_some_and(|it| !it.is_empty());
         let own: Vec<u64> = self.network.links.iter().filter(|(_, link)| has_words(link)).map(|(id, _)| *id).collect();
         for id in own {
@@ -144,6 +144,9 @@ impl World {
                 let Some(Ok(word)) = link.words.as_mut().map(tokio::sync::mpsc::UnboundedReceiver::try_recv) else {
                     break;
                 };
+                if let ToPrimary::Hello(hello, _) = &word {
+                    self.witness.check_hello(place.machine, hello)?;
+                }
                 let Some(primary) = link.primary.filter(|_| link.follower_open) else { continue };
                 let (from, before) = (link.follower.machine, link.up_at);
                 let at = self.network.arrival(from, primary.machine, now, delay).max(before);
@@ -153,6 +156,7 @@ impl World {
                 self.schedule.at(at, Happening::To(primary, ForProcess::Word(id, word)));
             }
         }
+        Ok(())
     }
 
     /// `last`: no later record is sent.

@@ -33,7 +33,7 @@ impl World {
         if let Some(last) = self.last_to_send.take() {
             return self.tear_send(place, last);
         }
-        self.collect_words(place);
+        self.collect_words(place)?;
         self.collect_messages(place, None)?;
         self.collect_replies(place);
         self.collect_outboxes(place.machine)?;

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use understudy_election::Lease;
 use understudy_node::{JournalEvent, Order, Writer};
 use understudy_record::{BasePiece, Epoch, FRAME_HEADER_BYTES, Frame, FrameKind, Identity, Index, Record};
+use understudy_replication::Hello;
 
 use crate::bodies::Label;
 use crate::ledger::{INBOX, MessageId, OUTBOX};
@@ -19,6 +20,8 @@ struct Mirror {
     /// What is not after this is in a base or a checkpoint, in some form.
     covered: Index,
     durable: Index,
+    /// The last record before the end of a snapshot that this process received. The journal cannot cut it.
+    floor: Index,
 }
 
 #[derive(Debug, Default)]
@@ -102,8 +105,12 @@ impl Witness {
                 for frame in frames {
                     let sum = checksum(frame);
                     if frame.kind == FrameKind::Base {
-                        if let Ok(BasePiece::Start { sync_point, .. }) = frame.decode_base() {
-                            log.covered = sync_point.index;
+                        match frame.decode_base() {
+                            Ok(BasePiece::Start { sync_point, .. }) => log.covered = sync_point.index,
+                            Ok(BasePiece::End { .. }) => {
+                                log.floor = log.records.last_key_value().map_or(log.covered, |(index, _)| *index);
+                            }
+                            _ => {}
                         }
                         continue;
                     }
@@ -165,6 +172,17 @@ impl Witness {
             }
         }
         store.compared = up_to;
+        Ok(())
+    }
+
+    /// # Errors
+    /// If the backup at `place` offers a truncation that its journal would refuse.
+    pub(crate) fn check_hello(&self, place: usize, hello: &Hello) -> Result<(), String> {
+        let floor = self.stores.get(&place).map_or(Index(0), |store| store.log.floor);
+        if hello.clean && hello.floor < floor {
+            let Hello { follower, floor: offered, .. } = hello;
+            return Err(format!("{follower} offers to truncate after {offered}, and its snapshot ends after {floor}"));
+        }
         Ok(())
     }
 

@@ -145,6 +145,10 @@ impl Backup {
             out.push(BackupOutput::Append(self.session, end.clone()));
             out.push(BackupOutput::ApplyBase(end));
             out.push(BackupOutput::CompleteBase(self.session));
+            // The snapshot's pieces lie between the records written so far, so the journal cannot cut any of those.
+            if !is_broken(Variant::TruncateIntoSnapshot) {
+                self.floor = self.floor.max(self.history.last().index);
+            }
         }
     }
 }

@@ -167,7 +167,7 @@ pub struct Backup {
     committed: Index,
     /// Unlike `committed`, this never counts a snapshot position, which may be ahead of the commit.
     known_committed: Index,
-    /// How far the state has come; with a base, no lower than what the base shows.
+    /// The log cannot be truncated below this. Together with `applied`, it is never below the journal's own floor.
     floor: Index,
     applied: Index,
     /// Records that are not applied yet, in order, up to the log's end.

@@ -375,6 +375,27 @@ fn a_base_that_became_whole_during_the_break_is_not_begun_anew() {
     assert_eq!(count(&out, |output| *output == BackupOutput::CaughtUp(Index(10))), 1);
 }
 
+/// The journal cannot cut records that precede a snapshot's last piece, even if they are uncommitted.
+#[test]
+fn a_backup_refuses_to_truncate_records_that_arrived_during_its_snapshot() {
+    let (mut b, mut out) = (backup(), Vec::new());
+    half_base(&mut b, &mut out);
+    let records = |frames| Records { epoch: Epoch(1), committed: Index(10), frames };
+    b.handle_records(at(2), records(vec![frame(1, 11, 10), frame(1, 12, 10)]), &mut out).unwrap();
+    b.handle_backlog(at(2), chunk(BacklogCursor::START, 1, true), &mut out).unwrap();
+    let Some(BackupOutput::CompleteBase(session)) = out.last().cloned() else { panic!("{out:?}") };
+    b.handle_records(at(3), records(vec![frame(1, 13, 10)]), &mut out).unwrap();
+    b.handle_base_completed(session, &mut out);
+    assert_eq!(out.last(), Some(&BackupOutput::CaughtUp(Index(12))));
+
+    b.handle_disconnected(at(4), true, &mut out);
+    assert_eq!(b.handle_connected(at(5)).floor, Index(12));
+    let refused = b.handle_welcome(at(6), welcome(2, Resume::After(Index(11))), &mut out);
+    assert_eq!(refused, Err(FollowError::BelowFloor { after: Index(11), floor: Index(12) }));
+    b.handle_welcome(at(6), welcome(2, Resume::After(Index(12))), &mut out).unwrap();
+    assert!(out.contains(&BackupOutput::Truncate(Index(12))), "a record after the snapshot can be cut");
+}
+
 #[test]
 fn half_a_base_of_another_epoch_is_replaced_and_until_then_counts_for_nothing() {
     let (mut b, mut out) = (backup(), Vec::new());
