@@ -1,5 +1,7 @@
 //! What may be typed, and the plan that it makes. Nothing here runs.
 
+mod gateway;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -43,6 +45,9 @@ pub(crate) enum Command {
     /// Measure the primary's CPU time and stalls with many queues, bindings, consumers or connections; exit with 1 if a
     /// goal is missed
     Growth(GrowthArgs),
+    /// Measure failover pauses, session resumption, throughput and memory with the gateway; exit with 1 if a goal is
+    /// missed
+    Gateway(gateway::GatewayArgs),
 }
 
 #[derive(Args)]

@@ -14,6 +14,13 @@ pub(crate) fn median(mut values: Vec<f64>) -> Option<f64> {
     }
 }
 
+/// The nearest-rank percentile. With fewer than 100 values, the 99th percentile is the maximum.
+pub(crate) fn percentile(values: &[f64], percent: usize) -> Option<f64> {
+    let mut sorted = values.to_vec();
+    sorted.sort_by(f64::total_cmp);
+    sorted.get((sorted.len() * percent).div_ceil(100).saturating_sub(1)).copied()
+}
+
 /// "median (lowest to highest)"
 pub(crate) fn spread(mut values: Vec<f64>) -> String {
     values.retain(|value| value.is_finite());
@@ -35,6 +42,10 @@ pub(crate) fn number(value: f64) -> String {
         value if value >= 10.0 => format!("{value:.1}"),
         value => format!("{value:.2}"),
     }
+}
+
+pub(crate) fn milliseconds(duration: std::time::Duration) -> f64 {
+    duration.as_secs_f64() * 1e3
 }
 
 pub(crate) fn mebibytes(bytes: u64) -> f64 {

@@ -1,10 +1,11 @@
 //! Benchmarks that start their own brokers: a comparison with RabbitMQ ([`compare`]), the journal against the raw disk
-//! ([`limit`]), and the storage engine under load ([`storage`]).
+//! ([`limit`]), the storage engine under load ([`storage`]), and transparent failover ([`gateway`]).
 //!
 //! The load generator is in `understudy-loadgen` and is re-exported here.
 
 pub mod compare;
 mod figures;
+pub mod gateway;
 pub mod limit;
 mod peers;
 mod sampler;

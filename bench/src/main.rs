@@ -11,6 +11,7 @@ use anyhow::Context as _;
 use clap::Parser as _;
 use serde::Serialize;
 use understudy_bench::compare::{compare, render};
+use understudy_bench::gateway::gateway;
 use understudy_bench::limit::{limit, plot, svg, table};
 use understudy_bench::storage::backlog::backlog;
 use understudy_bench::storage::catch_up::catch_up;
@@ -78,6 +79,7 @@ async fn dispatch(command: Command) -> anyhow::Result<bool> {
             report.is_good() && report.account.is_clean()
         }
         Command::Growth(args) => printed(growth(&args.plan(), progress).await?, args.ours.json)?.meets_goals(),
+        Command::Gateway(args) => printed(gateway(&args.plan(), progress).await?, args.ours.json)?.meets_goals(),
     })
 }
 

@@ -2,6 +2,7 @@
 //! script beside this crate. Loopback only. Everything here has a deadline; only processes started here are ended.
 
 mod dev;
+mod gateway;
 mod rabbitmq;
 
 use std::path::{Path, PathBuf};
@@ -11,6 +12,7 @@ use std::time::Duration;
 use understudy_loadgen::Target;
 
 pub use dev::{DevCluster, DevPlan};
+pub(crate) use gateway::Gateway;
 pub use rabbitmq::RabbitCluster;
 
 pub(crate) const UNDERSTUDY: &str = "understudy";

@@ -7,7 +7,7 @@ pub mod catch_up;
 pub mod growth;
 pub mod old;
 mod queues;
-mod ready;
+pub(crate) mod ready;
 pub mod restart;
 pub mod steady;
 

@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
 use understudy_protocol::{ClientEvent, Delivery, DeliveryTag, basic};
@@ -47,6 +47,7 @@ impl Default for ConsumerPlan {
 #[derive(Debug)]
 pub struct Consumer {
     shared: Arc<Shared>,
+    ledger: Ledger,
     /// Holds one task and aborts it on drop.
     task: JoinSet<ConsumerReport>,
 }
@@ -70,6 +71,8 @@ struct Shared {
     measured: AtomicBool,
     ready: AtomicBool,
     delivered: AtomicU64,
+    /// The latest creation time of a delivered message, in nanoseconds since the start of the run.
+    newest: AtomicU64,
     address: Mutex<Option<String>>,
 }
 
@@ -83,11 +86,12 @@ impl Consumer {
             queue,
             plan,
             measure_from: None,
+            newest: Duration::ZERO,
             report: ConsumerReport::default(),
         };
         let mut task = JoinSet::new();
         task.spawn(state.run());
-        Self { shared, task }
+        Self { shared, ledger: ledger.clone(), task }
     }
 
     /// Deliveries so far, including repeated ones.
@@ -103,6 +107,14 @@ impl Consumer {
     /// Waits until the broker has accepted the consumer. Returns `false` on timeout.
     pub async fn wait_ready(&self, within: Duration) -> bool {
         wait::until(within, POLL_INTERVAL, || self.shared.ready.load(Ordering::Acquire)).await
+    }
+
+    /// Waits for the delivery of a message created after `failed_at`, and returns the time since then, or `None` on
+    /// timeout. Call it immediately after the failure: it polls every millisecond and reads the clock afterwards.
+    pub async fn recovery(&self, failed_at: Instant, within: Duration) -> Option<Duration> {
+        let since_start = self.ledger.time_of(failed_at);
+        let recovered = || Duration::from_nanos(self.shared.newest.load(Ordering::Acquire)) > since_start;
+        wait::until(within, POLL_INTERVAL, recovered).await.then(|| failed_at.elapsed())
     }
 
     /// Ends the measurement. The consumer continues to drain the queue.
@@ -126,6 +138,8 @@ struct Task {
     plan: ConsumerPlan,
     /// Set at the first connection.
     measure_from: Option<Duration>,
+    /// The latest creation time of a delivered message.
+    newest: Duration,
     report: ConsumerReport,
 }
 
@@ -239,6 +253,7 @@ impl Task {
             book.deliver(connection, arrivals);
             book.acknowledge(connection, now, tag.0);
             self.shared.delivered.store(self.report.delivered, Ordering::Release);
+            self.shared.newest.store(u64::try_from(self.newest.as_nanos()).unwrap_or(u64::MAX), Ordering::Release);
         }
     }
 
@@ -253,6 +268,7 @@ impl Task {
                 self.report.latency.record(now.saturating_sub(stamp.created));
             }
         }
+        self.newest = self.newest.max(stamp.created);
         let Stamp { producer, sequence, .. } = stamp;
         Some(Arrival { producer, sequence, tag: delivery.delivery_tag.0, redelivered: delivery.redelivered })
     }

@@ -157,6 +157,12 @@ impl Account {
     pub fn is_clean(&self) -> bool {
         self.lost == 0 && self.duplicated == 0
     }
+
+    /// All repeats that an application would see, including those that a lost connection explains. A transparent
+    /// failover causes none.
+    pub fn repeated(&self) -> u64 {
+        self.duplicated + self.redelivered + self.resent
+    }
 }
 
 impl fmt::Display for Account {

@@ -162,7 +162,8 @@ impl Link {
         }
     }
 
-    pub(crate) fn tick_every(&mut self, period: Duration) {
+    /// Sets how long [`Self::turn`] waits for input. It must be well below the heartbeat interval. The default is 5 ms.
+    pub fn tick_every(&mut self, period: Duration) {
         self.tick_every = period;
     }
 

@@ -1,7 +1,7 @@
 //! `understudy dev` as a child process, followed by the JSON lines it prints: which brokers run, and who is primary.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -171,6 +171,11 @@ impl DevCluster {
         self.view.lock().expect(UNPOISONED).brokers.get(name).map(|broker| broker.started)
     }
 
+    /// The directory with all of the cluster's files.
+    pub(crate) fn dir(&self) -> &Path {
+        &self.dir
+    }
+
     /// The directory of a broker's log.
     pub fn data_of(&self, name: &str) -> PathBuf {
         self.dir.join("data").join(name)
@@ -193,14 +198,19 @@ impl DevCluster {
     ///
     /// # Errors
     /// If it does not end.
-    pub async fn stop(mut self) -> Result<(), PeerError> {
+    pub async fn stop(self) -> Result<(), PeerError> {
+        let dir = self.dir.clone();
+        self.stop_keeping_files().await?;
+        Ok(std::fs::remove_dir_all(dir)?)
+    }
+
+    pub(crate) async fn stop_keeping_files(mut self) -> Result<(), PeerError> {
         if let Some(pid) = self.supervisor.id() {
             signal("TERM", pid).await?;
         }
         if tokio::time::timeout(STOP_LIMIT, self.supervisor.wait()).await.is_err() {
             self.supervisor.kill().await?;
         }
-        std::fs::remove_dir_all(&self.dir)?;
         Ok(())
     }
 

@@ -251,7 +251,7 @@ pub(super) async fn await_value(
 }
 
 /// Of a series in the exposition format.
-fn value_of(metrics: &str, series: &str) -> Option<u64> {
+pub(crate) fn value_of(metrics: &str, series: &str) -> Option<u64> {
     let value = metrics.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '))?;
     value.trim().parse::<f64>().ok().map(|value| value as u64)
 }

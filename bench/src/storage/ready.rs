@@ -41,7 +41,7 @@ pub(super) async fn amqp(target: &Target, queue: &QueuePlan, limit: Duration) ->
 }
 
 /// When `host:port` answered `/readyz` with 200; `None` if it did not within the limit.
-pub(super) async fn health(address: &str, limit: Duration) -> Option<Instant> {
+pub(crate) async fn health(address: &str, limit: Duration) -> Option<Instant> {
     let deadline = Instant::now() + limit;
     while Instant::now() < deadline {
         if let Ok(Ok(true)) = tokio::time::timeout(HEALTH_ATTEMPT, is_healthy(address)).await {
@@ -52,12 +52,12 @@ pub(super) async fn health(address: &str, limit: Duration) -> Option<Instant> {
     None
 }
 
-async fn is_healthy(address: &str) -> io::Result<bool> {
+pub(crate) async fn is_healthy(address: &str) -> io::Result<bool> {
     Ok(ask(address, "/readyz", MAX_ANSWER_BYTES).await?.starts_with(b"HTTP/1.1 200 "))
 }
 
 /// What `host:port` says at that path, headers included.
-pub(super) async fn get(address: &str, path: &str) -> io::Result<String> {
+pub(crate) async fn get(address: &str, path: &str) -> io::Result<String> {
     let answer = tokio::time::timeout(HEALTH_ATTEMPT, ask(address, path, MAX_PAGE_BYTES)).await??;
     Ok(String::from_utf8_lossy(&answer).into_owned())
 }

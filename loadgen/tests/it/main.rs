@@ -69,6 +69,28 @@ async fn everything_confirmed_arrives_once() {
 }
 
 #[tokio::test]
+async fn a_consumer_recovers_only_with_a_message_created_after_the_failure() {
+    let broker = FakeBroker::start(&Shared::default(), Behaviour::Right).await;
+    let before = Instant::now();
+    let (ledger, target, queue) = (Ledger::new(), Target::local([&broker.address]), QueuePlan::durable("q"));
+    let publish = || {
+        let plan = PublisherPlan { limit: Some(10), ..PublisherPlan::default() };
+        Publisher::start(&ledger, target.clone(), queue.clone(), plan)
+    };
+    let earlier = publish();
+    assert!(earlier.wait_confirmed(10, LIMIT).await);
+
+    let failed_at = Instant::now();
+    let consumer = Consumer::start(&ledger, target.clone(), queue.clone(), ConsumerPlan::default());
+    assert!(ledger.drained(LIMIT).await);
+    assert!(consumer.recovery(before, LIMIT).await.is_some());
+    assert_eq!(consumer.recovery(failed_at, Duration::ZERO).await, None);
+
+    let (_later, at_least) = (publish(), failed_at.elapsed());
+    assert!(consumer.recovery(failed_at, LIMIT).await.unwrap() >= at_least);
+}
+
+#[tokio::test]
 async fn a_broker_that_forgets_is_found_out() {
     let broker = FakeBroker::start(&Shared::default(), Behaviour::Forgets).await;
     let pair = start(&[&broker], PublisherPlan::default(), AckPolicy::Each);
