@@ -9,6 +9,7 @@ use prometheus::{
     Encoder, Gauge, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
     TextEncoder,
 };
+use understudy_net::tls::AmqpsMetrics;
 use understudy_record::{Frame, ReplicaName};
 use understudy_replication::{CatchUpProgress, PrimaryMessage};
 
@@ -211,21 +212,7 @@ impl Metrics {
 
     /// Only where clients may come over TLS.
     pub(crate) fn amqps(&self) -> Result<AmqpsMetrics, prometheus::Error> {
-        let metrics = AmqpsMetrics {
-            not_after: IntGauge::new(
-                "amqps_certificate_not_after_seconds",
-                "Earliest expiry in the certificate chain presented to clients, as Unix time in seconds",
-            )?,
-            unusable: IntGauge::new(
-                "amqps_certificate_unusable",
-                "1 while the TLS files for clients are invalid and the previous certificate stays in use, otherwise 0",
-            )?,
-            failed_handshakes: IntCounter::new("amqps_failed_handshakes_total", "Client TLS handshakes that failed")?,
-        };
-        self.registry.register(Box::new(metrics.not_after.clone()))?;
-        self.registry.register(Box::new(metrics.unusable.clone()))?;
-        self.registry.register(Box::new(metrics.failed_handshakes.clone()))?;
-        Ok(metrics)
+        AmqpsMetrics::register(&self.registry)
     }
 
     /// Counters of what this follower is sent.
@@ -329,15 +316,6 @@ impl Metrics {
         TextEncoder::new().encode(&self.registry.gather(), &mut text)?;
         Ok(text)
     }
-}
-
-/// TLS for clients.
-#[derive(Clone)]
-pub(crate) struct AmqpsMetrics {
-    /// In seconds since 1970.
-    pub(crate) not_after: IntGauge,
-    pub(crate) unusable: IntGauge,
-    pub(crate) failed_handshakes: IntCounter,
 }
 
 /// Frames on one connection between replicas, in bytes.

@@ -7,7 +7,7 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::FromDer;
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
-use crate::config::LoginFrom;
+use super::LoginFrom;
 
 /// A longer name is no user's: names are short strings elsewhere.
 const MAX_NAME_BYTES: usize = 255;

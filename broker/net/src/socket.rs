@@ -12,7 +12,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Says that nothing more comes, and reads on until the client has said so, too: to end while its octets still arrive resets
 /// the connection, and takes from it what it was told last.
-pub(crate) async fn part<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(reading: &mut R, writing: &mut W) {
+pub async fn part<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(reading: &mut R, writing: &mut W) {
     let goodbye = async {
         let mut rest = [0; 4096];
         if writing.shutdown().await.is_ok() {
@@ -25,17 +25,17 @@ pub(crate) async fn part<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(reading: &
 /// Since when the client could have taken something and has not. One that is not read because publishers must wait may be
 /// busy with just that, and read nothing: no fault of its own.
 #[derive(Default)]
-pub(super) struct Untaken(Option<Instant>);
+pub struct Untaken(Option<Instant>);
 
 impl Untaken {
-    pub(super) fn since(&mut self, waits: bool) -> Option<Instant> {
+    pub fn since(&mut self, waits: bool) -> Option<Instant> {
         self.0 = if waits { self.0.or_else(|| Some(Instant::now())) } else { None };
         self.0
     }
 }
 
 #[derive(PartialEq, Eq)]
-pub(super) enum Written {
+pub enum Written {
     /// There is more, or TLS holds something back: once more.
     Some,
     All,
@@ -43,7 +43,7 @@ pub(super) enum Written {
 
 /// Writes some of it; if there is nothing to write, what TLS holds back of earlier octets. Nothing is lost if the future is
 /// dropped.
-pub(super) async fn write_some<W: AsyncWrite + Unpin>(to: &mut W, output: &mut impl Buf) -> std::io::Result<Written> {
+pub async fn write_some<W: AsyncWrite + Unpin>(to: &mut W, output: &mut impl Buf) -> std::io::Result<Written> {
     if !output.has_remaining() {
         return to.flush().await.map(|()| Written::All);
     }
@@ -61,12 +61,12 @@ pub(super) async fn write_some<W: AsyncWrite + Unpin>(to: &mut W, output: &mut i
 }
 
 /// Nothing is lost if the future is dropped.
-pub(super) async fn write_all_of<W: AsyncWrite + Unpin>(to: &mut W, output: &mut impl Buf) -> std::io::Result<()> {
+pub async fn write_all_of<W: AsyncWrite + Unpin>(to: &mut W, output: &mut impl Buf) -> std::io::Result<()> {
     while let Written::Some = write_some(to, output).await? {}
     Ok(())
 }
 
-pub(super) async fn sleep_until(at: Option<Instant>) {
+pub async fn sleep_until(at: Option<Instant>) {
     match at {
         Some(at) => tokio::time::sleep_until(at.into()).await,
         None => std::future::pending().await,

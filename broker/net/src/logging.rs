@@ -1,4 +1,4 @@
-//! The broker's log: one line per event on standard error, as text or JSON.
+//! A process's log: one line per event on standard error, as text or JSON.
 //!
 //! Messages and fields contain names that clients and administrators chose. They are escaped here, so that no call site can
 //! forget to.

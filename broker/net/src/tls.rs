@@ -4,6 +4,10 @@
 //! changed is used once it has stood still for a moment and the certificate and the key belong together; until then, and if
 //! that never comes, what was there before goes on. Connections that stand are not touched.
 
+mod certificate;
+mod metrics;
+mod settings;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,9 +24,8 @@ use tokio::sync::{Semaphore, watch};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::certificate;
-use crate::config::{ClientCertificates, ClientTls, TlsVersion};
-use crate::metrics::AmqpsMetrics;
+pub use metrics::AmqpsMetrics;
+pub use settings::{ClientCertificates, ClientTls, LoginFrom, TlsVersion};
 
 /// Between two looks at the files.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
@@ -42,7 +45,7 @@ const HURRIED_TIMEOUT: Duration = Duration::from_secs(1);
 /// Handshakes at once: some tens of KiB each, and a millisecond of a processor. Those beyond wait for their turn, unread.
 const MAX_HANDSHAKES: usize = 1024;
 
-pub(crate) struct ClientCertificate {
+pub struct ClientCertificate {
     files: ClientTls,
     current: watch::Sender<Arc<ServerConfig>>,
     /// What the files were when they were last tried, or why they could not be read.
@@ -54,7 +57,7 @@ type Fingerprint = [u8; 32];
 
 #[derive(Debug, thiserror::Error)]
 #[error("{} {what}", path.display())]
-pub(crate) struct CertificateError {
+pub struct CertificateError {
     path: PathBuf,
     what: String,
 }
@@ -76,14 +79,14 @@ struct Loaded {
 impl ClientCertificate {
     /// # Errors
     /// If the files cannot be read or do not make sense now.
-    pub(crate) fn read(files: ClientTls, metrics: AmqpsMetrics) -> Result<Self, CertificateError> {
+    pub fn read(files: ClientTls, metrics: AmqpsMetrics) -> Result<Self, CertificateError> {
         let contents = Contents::read(&files)?;
         let loaded = load(&files, &contents)?;
         metrics.not_after.set(loaded.not_after);
         Ok(Self { current: watch::Sender::new(loaded.config), tried: Ok(contents.fingerprint()), files, metrics })
     }
 
-    pub(super) fn acceptor(&self) -> Acceptor {
+    pub fn acceptor(&self) -> Acceptor {
         Acceptor {
             config: self.current.subscribe(),
             turns: Arc::new(Semaphore::new(MAX_HANDSHAKES)),
@@ -92,7 +95,7 @@ impl ClientCertificate {
     }
 
     /// Looks again and again, for as long as the process lives.
-    pub(crate) async fn keep_up(mut self) {
+    pub async fn keep_up(mut self) {
         loop {
             tokio::time::sleep(LOOK_AGAIN).await;
             self = match tokio::task::spawn_blocking(move || {
@@ -104,7 +107,7 @@ impl ClientCertificate {
                 Ok(own) => own,
                 Err(error) => {
                     tracing::error!(
-                        "stopped reloading the TLS certificate for clients; restart the broker to load a new one: \
+                        "stopped reloading the TLS certificate for clients; restart the process to load a new one: \
                          {error}"
                     );
                     return;
@@ -235,16 +238,16 @@ fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
 
 /// Makes TLS of connections.
 #[derive(Clone)]
-pub(super) struct Acceptor {
+pub struct Acceptor {
     config: watch::Receiver<Arc<ServerConfig>>,
     turns: Arc<Semaphore>,
-    login_from: crate::config::LoginFrom,
+    login_from: LoginFrom,
 }
 
 impl Acceptor {
     /// With the name in the client's certificate, if it has shown one; `None` says that none is usable.
-    pub(super) async fn accept(&self, stream: TcpStream) -> Result<(TlsStream<TcpStream>, Option<String>), String> {
-        let Ok(_turn) = self.turns.acquire().await else { return Err("the broker is shutting down".into()) };
+    pub async fn accept(&self, stream: TcpStream) -> Result<(TlsStream<TcpStream>, Option<String>), String> {
+        let Ok(_turn) = self.turns.acquire().await else { return Err("the process is shutting down".into()) };
         let acceptor = TlsAcceptor::from(self.config.borrow().clone());
         let accepted = tokio::select! {
             accepted = acceptor.accept(stream) => accepted.map_err(|error| error.to_string())?,
@@ -275,8 +278,6 @@ mod tests {
     use understudy_testkit::Authority;
 
     use super::*;
-    use crate::config::LoginFrom;
-    use crate::metrics::Metrics;
 
     struct Files(tempfile::TempDir);
 
@@ -312,7 +313,8 @@ mod tests {
         }
 
         fn read(&self) -> ClientCertificate {
-            ClientCertificate::read(self.settings(), Metrics::new().unwrap().amqps().unwrap()).unwrap()
+            ClientCertificate::read(self.settings(), AmqpsMetrics::register(&prometheus::Registry::new()).unwrap())
+                .unwrap()
         }
     }
 

@@ -18,7 +18,7 @@ const LARGE_READ_BYTES: usize = QUIET_BYTES / 4;
 const PERIOD: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
-pub(crate) struct ReadBuffer {
+pub struct ReadBuffer {
     bytes: BytesMut,
     /// The end of the current period; `None` while the connection is quiet.
     period_ends: Option<Instant>,
@@ -27,12 +27,12 @@ pub(crate) struct ReadBuffer {
 
 impl ReadBuffer {
     /// What has been read and not taken out.
-    pub(crate) fn bytes(&mut self) -> &mut BytesMut {
+    pub fn bytes(&mut self) -> &mut BytesMut {
         &mut self.bytes
     }
 
     /// Appends to the buffer. `missing`: the bytes that its last frame lacks. Nothing is lost if the future is dropped.
-    pub(crate) async fn read<R: AsyncRead + Unpin>(&mut self, from: &mut R, missing: usize) -> std::io::Result<usize> {
+    pub async fn read<R: AsyncRead + Unpin>(&mut self, from: &mut R, missing: usize) -> std::io::Result<usize> {
         let wanted = missing.max(if self.period_ends.is_some() { BUSY_BYTES } else { QUIET_BYTES });
         if self.bytes.capacity() - self.bytes.len() < wanted / 4 {
             self.bytes.reserve(wanted);
@@ -46,12 +46,12 @@ impl ReadBuffer {
     }
 
     /// When to call [`Self::shrink`].
-    pub(crate) fn shrinks_at(&self) -> Option<Instant> {
+    pub fn shrinks_at(&self) -> Option<Instant> {
         self.period_ends
     }
 
     /// Frees the spare memory if the connection has become quiet, and returns whether it has.
-    pub(crate) fn shrink(&mut self, now: Instant) -> bool {
+    pub fn shrink(&mut self, now: Instant) -> bool {
         if self.period_ends.is_none_or(|end| now < end) {
             return false;
         }

@@ -1,0 +1,12 @@
+//! Socket I/O shared by the broker, the gateway and the client library. The feature `server` adds what the two listening
+//! processes share: TLS termination, logging and the limit on open files. This crate knows no AMQP.
+
+#[cfg(feature = "server")]
+pub mod logging;
+#[cfg(feature = "server")]
+pub mod open_files;
+pub mod read_buffer;
+pub mod socket;
+pub mod timer;
+#[cfg(feature = "server")]
+pub mod tls;
