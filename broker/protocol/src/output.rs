@@ -55,6 +55,13 @@ impl Output {
         self.len() == 0
     }
 
+    /// Frees the spare capacity if nothing waits. For connections that have become idle.
+    pub fn shrink_to_fit(&mut self) {
+        if self.is_empty() {
+            *self = Self { total: self.total, ..Self::default() };
+        }
+    }
+
     pub(crate) fn total(&self) -> u64 {
         self.total
     }
@@ -66,6 +73,18 @@ impl Output {
 
     pub(crate) fn push_method(&mut self, channel: ChannelId, method: &Method) {
         self.frame(FrameKind::Method, channel, |small| method.encode(small));
+    }
+
+    /// `connection.open-ok` with its reserved field filled. `known_hosts` is cut at 255 octets.
+    pub(crate) fn push_open_ok(&mut self, known_hosts: &str) {
+        let id = crate::connection::OpenOk::ID;
+        let length = u8::try_from(known_hosts.len()).unwrap_or(u8::MAX);
+        self.frame(FrameKind::Method, ChannelId::CONNECTION, |small| {
+            small.extend_from_slice(&id.class.to_be_bytes());
+            small.extend_from_slice(&id.method.to_be_bytes());
+            small.push(length);
+            small.extend_from_slice(&known_hosts.as_bytes()[..usize::from(length)]);
+        });
     }
 
     pub(crate) fn push_heartbeat(&mut self) {

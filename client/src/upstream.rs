@@ -1,0 +1,286 @@
+//! [`Upstream`] drives one [`Session`] over the network: it logs in, moves bytes, and resumes on the current primary when
+//! the link is lost or a higher epoch appears. It spawns no task and knows nothing about channels or messages.
+//!
+//! The caller repeats these steps until it sees `Closed` or `Failed`, and then awaits [`Upstream::finish`]:
+//!
+//! 1. give commands: [`Upstream::open`], [`Upstream::submit`], [`Upstream::close`];
+//! 2. call [`Upstream::poll_event`] until it returns `None`, also after any command;
+//! 3. await [`Upstream::progress`], usually in a `select!`.
+
+mod link;
+mod outage;
+mod socket;
+mod suspend;
+mod types;
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use rand::TryRngCore;
+use tokio::sync::watch;
+use understudy_net::timer::Timer;
+use understudy_protocol::{ChannelId, ClientConnection};
+use understudy_record::ShortStr;
+use understudy_session::{Request, Session, SessionConfig};
+
+use crate::locator::{Locator, Primary};
+use crate::transport::Stream;
+use outage::Outage;
+use socket::Socket;
+pub use types::{Failure, FailureKind, Offer, UpstreamConfig, UpstreamEvent};
+
+/// How long [`Upstream::finish`] waits for the broker to acknowledge the end.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
+
+type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+
+/// See the module's documentation.
+pub struct Upstream {
+    locator: Locator,
+    config: UpstreamConfig,
+    virtual_host: Option<ShortStr>,
+    session: Session,
+    stage: Stage,
+    state: State,
+    /// Completes when the locator reports a higher epoch than that of the current link or attempt.
+    newer_epoch: Boxed<u64>,
+    /// `Some` while the session is not attached.
+    outage: Option<Box<Outage>>,
+    /// When the current attempt began.
+    attempted: Instant,
+    /// Consecutive attempts that failed, or whose link did not last.
+    failures: u32,
+    events: VecDeque<UpstreamEvent>,
+    origin: Instant,
+    timer: Timer,
+}
+
+/// What the caller has been told.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    New,
+    Authenticated,
+    Opened,
+    Ended,
+}
+
+/// How far the current attempt has come.
+enum State {
+    Waiting {
+        until: Instant,
+    },
+    Dialing(Boxed<io::Result<(Stream, u64)>>),
+    LoggingIn {
+        socket: Socket,
+        link: Box<ClientConnection>,
+        open_sent: bool,
+    },
+    /// The session owns the link, and is attached or attaching.
+    Linked(Socket),
+}
+
+impl Upstream {
+    /// Starts to log in once it is driven. Call [`Self::open`] at once, or after [`UpstreamEvent::Authenticated`].
+    ///
+    /// # Errors
+    /// If the operating system provides no random bytes for the session's secret.
+    pub fn new(locator: Locator, config: UpstreamConfig) -> io::Result<Self> {
+        let mut secret = [0; 32];
+        rand::rngs::OsRng.try_fill_bytes(&mut secret).map_err(|error| io::Error::other(error.to_string()))?;
+        let (timeout, max_buffered_bytes) = (config.session_timeout, config.max_buffered_bytes);
+        let epoch = locator.primary().borrow().as_ref().map_or(0, |primary| primary.epoch);
+        let now = Instant::now();
+        Ok(Self {
+            session: Session::new(SessionConfig { secret, timeout, max_buffered_bytes }),
+            virtual_host: None,
+            stage: Stage::New,
+            state: State::dial(&locator),
+            newer_epoch: newer_epoch(locator.primary(), epoch),
+            outage: Some(Outage::begin(config.resume_timeout, None)),
+            attempted: now,
+            failures: 0,
+            events: VecDeque::new(),
+            origin: now,
+            timer: Timer::default(),
+            locator,
+            config,
+        })
+    }
+
+    /// Chooses the virtual host. Answered by [`UpstreamEvent::Opened`]. Only the first call counts.
+    pub fn open(&mut self, virtual_host: &ShortStr) {
+        self.virtual_host.get_or_insert_with(|| virtual_host.detached());
+    }
+
+    /// Queues a request, with or without a link. Stop while [`Self::is_full`].
+    pub fn submit(&mut self, channel: ChannelId, request: Request) {
+        if self.stage != Stage::Ended {
+            self.session.submit(channel, request);
+        }
+    }
+
+    /// Ends the session after everything submitted has taken effect. Before `Opened` it ends at once and discards
+    /// submitted requests. Answered by [`UpstreamEvent::Closed`], unless the session fails first.
+    pub fn close(&mut self) {
+        match (self.stage, &self.state) {
+            (Stage::Ended, _) => {}
+            (Stage::Opened, _) | (_, State::Linked(_)) => self.session.close(),
+            _ => self.end(UpstreamEvent::Closed),
+        }
+    }
+
+    /// The next event. This also does the pending work, so call it until `None` before [`Self::progress`].
+    pub fn poll_event(&mut self) -> Option<UpstreamEvent> {
+        loop {
+            if let Some(event) = self.events.pop_front() {
+                return Some(event);
+            }
+            if self.stage == Stage::Ended {
+                return None;
+            }
+            self.advance_login();
+            if !self.events.is_empty() {
+                continue;
+            }
+            let event = self.session.poll_event(self.origin.elapsed())?;
+            if let Some(event) = self.handle_session_event(event) {
+                return Some(UpstreamEvent::Session(event));
+            }
+        }
+    }
+
+    /// Waits until something was read, written or timed out. Cancel-safe. It never completes after the last event.
+    ///
+    /// With `may_read` false an attached link is not read, which slows the broker down and also delays confirms.
+    /// Heartbeats and resuming continue.
+    pub async fn progress(&mut self, may_read: bool) {
+        poll_fn(|context| self.poll_progress(context, may_read)).await;
+    }
+
+    /// [`Self::progress`] for callers that poll.
+    pub fn poll_progress(&mut self, context: &mut Context<'_>, may_read: bool) -> Poll<()> {
+        if self.stage == Stage::Ended {
+            return Poll::Pending;
+        }
+        if let Poll::Ready(epoch) = self.newer_epoch.as_mut().poll(context) {
+            self.handle_newer_epoch(epoch);
+            return Poll::Ready(());
+        }
+        if let State::Dialing(dial) = &mut self.state
+            && let Poll::Ready(dialed) = dial.as_mut().poll(context)
+        {
+            self.handle_dialed(dialed);
+            return Poll::Ready(());
+        }
+        let (origin, may_read) = (self.origin, may_read || self.outage.is_some());
+        let (mut progress, mut link_timeout) = (Poll::Pending, None);
+        if let Some((socket, link)) = self.link() {
+            progress = socket.poll_transfer(context, link, origin, may_read);
+            link_timeout = socket.next_timeout(link, origin);
+        }
+        let deadline = link_timeout.into_iter().chain(self.outage_timeout()).min();
+        if self.timer.poll_until(context, deadline).is_ready() {
+            if let Some((socket, link)) = self.link() {
+                socket.handle_timeout(link, origin.elapsed(), !may_read);
+            }
+            self.handle_outage_timeout();
+            return Poll::Ready(());
+        }
+        progress
+    }
+
+    /// After the last event: lets the broker learn of the end, for two seconds at most.
+    pub async fn finish(&mut self) {
+        let origin = self.origin;
+        if let State::LoggingIn { link, .. } = &mut self.state
+            && link.is_authenticated()
+        {
+            link.close(origin.elapsed(), "");
+        }
+        let finished = poll_fn(|context| {
+            loop {
+                while self.session.poll_event(origin.elapsed()).is_some() {}
+                let logging_in = matches!(self.state, State::LoggingIn { .. });
+                let Some((socket, link)) = self.link() else { return Poll::Ready(()) };
+                let is_over = link.is_closed() || (logging_in && !link.is_authenticated());
+                if is_over && !socket.has_output(link) {
+                    return Poll::Ready(());
+                }
+                std::task::ready!(socket.poll_transfer(context, link, origin, true));
+            }
+        });
+        _ = tokio::time::timeout(FINISH_TIMEOUT, finished).await;
+        self.state = State::Waiting { until: origin };
+    }
+
+    /// Whether the session has a link on which it is attached.
+    pub fn is_attached(&self) -> bool {
+        self.stage == Stage::Opened && self.outage.is_none()
+    }
+
+    /// Whether the session is over. Its last event may still have to be polled.
+    pub fn has_ended(&self) -> bool {
+        self.stage == Stage::Ended
+    }
+
+    /// Whether the caller should stop submitting.
+    pub fn is_full(&self) -> bool {
+        self.session.is_full()
+    }
+
+    /// Bytes of submitted requests that are kept for a replay.
+    pub fn buffered_bytes(&self) -> usize {
+        self.session.buffered_bytes()
+    }
+
+    /// The part of [`Self::buffered_bytes`] that is in open transactions.
+    pub fn transaction_bytes(&self) -> usize {
+        self.session.transaction_bytes()
+    }
+
+    /// Bytes of messages from the broker that have partly arrived.
+    pub fn assembling_bytes(&mut self) -> usize {
+        self.session.link().map_or(0, |link| link.assembling_bytes())
+    }
+
+    /// Frees spare memory. For connections that have become idle.
+    pub fn shrink_to_fit(&mut self) {
+        self.session.shrink_to_fit();
+        self.events.shrink_to_fit();
+    }
+
+    fn link(&mut self) -> Option<(&mut Socket, &mut ClientConnection)> {
+        match &mut self.state {
+            State::LoggingIn { socket, link, .. } => Some((socket, link)),
+            State::Linked(socket) => Some((socket, self.session.link()?)),
+            State::Waiting { .. } | State::Dialing(_) => None,
+        }
+    }
+
+    fn end(&mut self, last: UpstreamEvent) {
+        self.stage = Stage::Ended;
+        self.events.push_back(last);
+    }
+}
+
+impl State {
+    fn dial(locator: &Locator) -> Self {
+        let locator = locator.clone();
+        Self::Dialing(Box::pin(async move { locator.connect().await }))
+    }
+}
+
+fn newer_epoch(mut primary: watch::Receiver<Option<Primary>>, than: u64) -> Boxed<u64> {
+    Box::pin(async move {
+        let is_newer = |primary: &Option<Primary>| primary.as_ref().is_some_and(|primary| primary.epoch > than);
+        let epoch = primary.wait_for(is_newer).await.ok().and_then(|primary| Some(primary.as_ref()?.epoch));
+        match epoch {
+            Some(epoch) => epoch,
+            None => std::future::pending().await,
+        }
+    })
+}
