@@ -1,0 +1,78 @@
+//! What becomes of a session when its client or its gateway goes away.
+
+use rustix::process::Signal;
+use understudy_protocol::queue;
+
+use super::{Gateway, assert_closed, next_delivery};
+use crate::harness::{Client, Single, await_some, await_true, short};
+
+/// Longer than any test waits, so that only an explicit end of the session can release its messages.
+const NEVER_EXPIRES: &str = "--session-timeout-ms=300000";
+
+/// A client with two deliveries from `work`, of which it has acknowledged the first, and the exclusive queue `private`.
+fn holder(gateway: &Gateway) -> Client {
+    let mut client = gateway.client();
+    client.declare_as(queue::Declare { queue: short("private"), exclusive: true, ..Default::default() }).unwrap();
+    client.declare("work").unwrap();
+    client.publish("work", "acknowledged");
+    client.publish("work", "held");
+    client.consume("work", 0).unwrap();
+    let [first, _] = [(); 2].map(|()| next_delivery(&mut client));
+    client.ack(first.delivery_tag, false);
+    client
+}
+
+#[track_caller]
+fn await_released(broker: &Single) {
+    let mut direct = Client::guest(broker.amqp());
+    let message = await_some("the held message is requeued", || direct.get("work", true));
+    assert_eq!((message.body.to_contiguous(), message.redelivered, message.message_count), ("held".into(), true, 0));
+    await_true("the exclusive queue is deleted", || Client::guest(broker.amqp()).declare("private").is_ok());
+}
+
+#[test]
+fn a_client_that_hangs_up_ends_its_session() {
+    let broker = Single::start();
+    let gateway = Gateway::start(&[broker.amqp()], &[NEVER_EXPIRES]);
+    drop(holder(&gateway));
+    await_released(&broker);
+}
+
+#[test]
+fn a_killed_gateways_messages_are_released_after_the_session_timeout() {
+    let broker = Single::start();
+    let gateway = Gateway::start(&[broker.amqp()], &["--session-timeout-ms=1000"]);
+    let mut client = holder(&gateway);
+    client.declare("work").unwrap();
+    gateway.signal(Signal::KILL);
+    await_released(&broker);
+}
+
+#[test]
+fn a_drain_confirms_what_it_accepted_and_leaves_nothing_held() {
+    let broker = Single::start();
+    let mut gateway = Gateway::start(&[broker.amqp()], &[NEVER_EXPIRES, "--drain-timeout-ms=5000"]);
+    let mut consumer = holder(&gateway);
+    let mut publisher = gateway.client();
+    publisher.declare("stream").unwrap();
+    publisher.select_confirms();
+    gateway.signal(Signal::TERM);
+    await_true("the gateway is not ready", || !gateway.is_ready());
+
+    let mut published = 0;
+    while publisher.await_confirms().is_ok() {
+        (0..50).for_each(|_| publisher.publish("stream", "x"));
+        published += 50;
+    }
+    for client in [&mut publisher, &mut consumer] {
+        assert_closed(&client.await_ended(), 320, "the gateway is shutting down");
+    }
+    let confirmed = published - publisher.unconfirmed().len();
+    drop((publisher, consumer));
+    assert!(gateway.await_exit().success());
+    assert!(gateway.log().contains("drained"));
+    let stored = Client::guest(broker.amqp()).declare("stream").unwrap().message_count;
+    assert!(confirmed > 0);
+    assert_eq!(stored as usize, confirmed, "exactly the confirmed messages took effect");
+    await_released(&broker);
+}

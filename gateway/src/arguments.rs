@@ -1,0 +1,83 @@
+//! The command line of `understudy-gateway`. `docs/flags.md` is generated from it.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use clap::Parser;
+use clap::builder::BoolishValueParser;
+use understudy_net::logging::LogFormat;
+use understudy_net::tls::TlsVersion;
+
+use crate::config::{
+    DRAIN_TIMEOUT_MS, MAX_BUFFER_BYTES, MAX_CONNECTIONS, RESUME_TIMEOUT_MS, SEND_TIMEOUT_MS, SESSION_TIMEOUT_MS,
+};
+
+/// Accepts ordinary AMQP 0-9-1 connections and keeps them open through a failover of an Understudy cluster.
+#[derive(Debug, Parser)]
+#[command(name = "understudy-gateway", version)]
+pub struct Arguments {
+    /// Comma-separated AMQP addresses of the brokers. A name may resolve to several brokers.
+    #[arg(long, env = "UNDERSTUDY_GATEWAY_BROKERS", value_name = "HOST:PORT", value_delimiter = ',', required = true)]
+    pub(crate) brokers: Vec<String>,
+    /// Address to listen on for unencrypted AMQP.
+    #[arg(long, env = "UNDERSTUDY_GATEWAY_LISTEN", value_name = "ADDRESS", default_value = "127.0.0.1:5672")]
+    pub(crate) listen: SocketAddr,
+    /// Do not listen for unencrypted AMQP. Requires --tls-listen.
+    #[arg(long, env = "UNDERSTUDY_GATEWAY_NO_PLAIN", value_parser = BoolishValueParser::new())]
+    pub(crate) no_plain: bool,
+    /// Address to listen on for AMQP over TLS. Requires --tls-cert and --tls-key. Default: no TLS listener.
+    #[arg(long, env = "UNDERSTUDY_GATEWAY_TLS_LISTEN", value_name = "ADDRESS", requires_all = ["tls_cert", "tls_key"])]
+    pub(crate) tls_listen: Option<SocketAddr>,
+    /// PEM file with the server certificate followed by its chain. Reloaded when it changes.
+    #[arg(long, env = "UNDERSTUDY_GATEWAY_TLS_CERT", value_name = "FILE", requires = "tls_listen")]
+    pub(crate) tls_cert: Option<PathBuf>,
+    /// PEM file with the private key of the server certificate. Reloaded when it changes.
+    #[arg(long, env = "UNDERSTUDY_GATEWAY_TLS_KEY", value_name = "FILE", requires = "tls_listen")]
+    pub(crate) tls_key: Option<PathBuf>,
+    /// Minimum TLS version accepted from clients.
+    #[arg(long, env = "UNDERSTUDY_GATEWAY_TLS_MIN_VERSION", value_name = "VERSION")]
+    #[arg(value_enum, default_value_t = TlsVersion::Tls12)]
+    pub(crate) tls_min_version: TlsVersion,
+    /// PEM file with the CA certificates that verify the brokers. Reloaded when it changes. With it, --brokers must name
+    /// TLS ports. Default: connections to the brokers are not encrypted.
+    #[arg(long, env = "UNDERSTUDY_GATEWAY_BROKER_CA", value_name = "FILE")]
+    pub(crate) broker_ca: Option<PathBuf>,
+    /// Name that every broker's certificate must contain. Requires --broker-ca. Default: the first host in --brokers.
+    #[arg(long, env = "UNDERSTUDY_GATEWAY_BROKER_SERVER_NAME", value_name = "NAME", requires = "broker_ca")]
+    pub(crate) broker_server_name: Option<String>,
+    /// Address to listen on for HTTP health checks (/healthz, /readyz) and /metrics. Default: no HTTP listener.
+    #[arg(long, env = "UNDERSTUDY_GATEWAY_HTTP_LISTEN", value_name = "ADDRESS")]
+    pub(crate) http_listen: Option<SocketAddr>,
+    /// Milliseconds for which a serving primary keeps a session that has lost its link to the gateway, from 1000 to
+    /// 300000. If the gateway dies, its clients' unacknowledged messages and exclusive queues are held this long.
+    #[arg(long, env = "UNDERSTUDY_GATEWAY_SESSION_TIMEOUT_MS", value_name = "MS", default_value_t = SESSION_TIMEOUT_MS)]
+    pub(crate) session_timeout_ms: u64,
+    /// Milliseconds for which clients wait for a primary before they are closed with reply code 320.
+    #[arg(long, env = "UNDERSTUDY_GATEWAY_RESUME_TIMEOUT_MS", value_name = "MS", default_value_t = RESUME_TIMEOUT_MS)]
+    pub(crate) resume_timeout_ms: u64,
+    /// Milliseconds from SIGTERM to the exit at most. Remaining clients are closed with reply code 320 at random
+    /// moments within this time.
+    #[arg(long, env = "UNDERSTUDY_GATEWAY_DRAIN_TIMEOUT_MS", value_name = "MS", default_value_t = DRAIN_TIMEOUT_MS)]
+    pub(crate) drain_timeout_ms: u64,
+    /// Milliseconds after which a client that reads none of its pending data is disconnected. Its unacknowledged
+    /// messages are requeued.
+    #[arg(long, env = "UNDERSTUDY_GATEWAY_SEND_TIMEOUT_MS", value_name = "MS", default_value_t = SEND_TIMEOUT_MS)]
+    pub(crate) send_timeout_ms: u64,
+    /// Maximum number of client connections. Further connections are refused with reply code 530.
+    #[arg(long, env = "UNDERSTUDY_GATEWAY_MAX_CONNECTIONS", value_name = "N", default_value_t = MAX_CONNECTIONS)]
+    pub(crate) max_connections: usize,
+    /// Bytes of messages held for all connections together, above which connections are slowed down. One message or
+    /// transaction in each direction may exceed it.
+    #[arg(long, env = "UNDERSTUDY_GATEWAY_MAX_BUFFER_BYTES", value_name = "BYTES", default_value_t = MAX_BUFFER_BYTES)]
+    pub(crate) max_buffer_bytes: usize,
+    /// Format of the log on standard error.
+    #[arg(long, env = "UNDERSTUDY_GATEWAY_LOG_FORMAT", value_name = "FORMAT")]
+    #[arg(value_enum, default_value_t = LogFormat::Text)]
+    log_format: LogFormat,
+}
+
+impl Arguments {
+    pub fn log_format(&self) -> LogFormat {
+        self.log_format
+    }
+}

@@ -1,0 +1,137 @@
+//! Validates the command line into a [`Config`].
+
+use std::net::SocketAddr;
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use understudy_client::LocatorConfig;
+use understudy_net::tls::{ClientCertificates, ClientTls, LoginFrom};
+
+use crate::arguments::Arguments;
+use crate::broker_ca::BrokerCa;
+
+pub(crate) const SESSION_TIMEOUT_MS: u64 = 10_000;
+pub(crate) const RESUME_TIMEOUT_MS: u64 = 60_000;
+pub(crate) const DRAIN_TIMEOUT_MS: u64 = 30_000;
+pub(crate) const SEND_TIMEOUT_MS: u64 = 60_000;
+pub(crate) const MAX_CONNECTIONS: usize = 16_384;
+pub(crate) const MAX_BUFFER_BYTES: usize = 256 << 20;
+
+/// The longest timeout that any flag accepts: a day.
+const LONGEST_MS: u64 = 86_400_000;
+
+/// The validated settings of one gateway.
+pub struct Config {
+    pub(crate) brokers: LocatorConfig,
+    pub(crate) broker_ca: Option<BrokerCa>,
+    pub(crate) listen: Option<SocketAddr>,
+    pub(crate) tls: Option<ClientTls>,
+    pub(crate) http_listen: Option<SocketAddr>,
+    pub(crate) limits: Limits,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Limits {
+    pub(crate) session_timeout: Duration,
+    pub(crate) resume_timeout: Duration,
+    pub(crate) drain_timeout: Duration,
+    pub(crate) send_timeout: Duration,
+    pub(crate) max_connections: usize,
+    pub(crate) max_buffer_bytes: usize,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum ConfigError {
+    #[error("--brokers contains {0:?}; each entry must be HOST:PORT, such as orders-nodes.shop.svc:5672 or [::1]:5672")]
+    Broker(String),
+    #[error("--no-plain leaves no listener; add --tls-listen or remove --no-plain")]
+    NoListener,
+    #[error("--{flag} is {value}; it must be between {} and {}", allowed.start(), allowed.end())]
+    Range { flag: &'static str, value: u64, allowed: RangeInclusive<u64> },
+    #[error("cannot use --broker-ca {} with the server name {name:?}: {reason}", path.display())]
+    BrokerTls { path: PathBuf, name: String, reason: String },
+}
+
+impl Config {
+    /// Unencrypted AMQP on both sides, no HTTP listener, and the default limits.
+    pub fn plain(brokers: &[SocketAddr], listen: SocketAddr) -> Self {
+        Self {
+            brokers: LocatorConfig { addresses: brokers.iter().map(ToString::to_string).collect(), tls: None },
+            broker_ca: None,
+            listen: Some(listen),
+            tls: None,
+            http_listen: None,
+            limits: Limits {
+                session_timeout: Duration::from_millis(SESSION_TIMEOUT_MS),
+                resume_timeout: Duration::from_millis(RESUME_TIMEOUT_MS),
+                drain_timeout: Duration::from_millis(DRAIN_TIMEOUT_MS),
+                send_timeout: Duration::from_millis(SEND_TIMEOUT_MS),
+                max_connections: MAX_CONNECTIONS,
+                max_buffer_bytes: MAX_BUFFER_BYTES,
+            },
+        }
+    }
+}
+
+impl TryFrom<Arguments> for Config {
+    type Error = ConfigError;
+
+    fn try_from(given: Arguments) -> Result<Self, ConfigError> {
+        let addresses: Vec<String> = given.brokers.iter().map(|address| address.trim().to_owned()).collect();
+        let hosts: Vec<&str> = addresses.iter().map(|address| host_of(address)).collect::<Result<_, _>>()?;
+        let name = given.broker_server_name.as_deref().or(hosts.first().copied()).unwrap_or_default();
+        let broker_ca = given.broker_ca.map(|path| broker_ca(path, name)).transpose()?;
+        let tls = match (given.tls_listen, given.tls_cert, given.tls_key) {
+            (Some(listen), Some(certificate), Some(key)) => Some(ClientTls {
+                listen,
+                certificate,
+                key,
+                client_authority: None,
+                client_certificates: ClientCertificates::Optional,
+                min_version: given.tls_min_version,
+                login_from: LoginFrom::CommonName,
+            }),
+            _ if given.no_plain => return Err(ConfigError::NoListener),
+            _ => None,
+        };
+        let millis = |flag, value, allowed| within(flag, value, allowed).map(Duration::from_millis);
+        within("max-connections", given.max_connections as u64, 1..=1 << 20)?;
+        within("max-buffer-bytes", given.max_buffer_bytes as u64, 1 << 20..=1 << 40)?;
+        Ok(Self {
+            brokers: LocatorConfig { addresses, tls: broker_ca.as_ref().map(BrokerCa::tls) },
+            broker_ca,
+            listen: (!given.no_plain).then_some(given.listen),
+            tls,
+            http_listen: given.http_listen,
+            limits: Limits {
+                session_timeout: millis("session-timeout-ms", given.session_timeout_ms, 1000..=300_000)?,
+                resume_timeout: millis("resume-timeout-ms", given.resume_timeout_ms, 100..=LONGEST_MS)?,
+                drain_timeout: millis("drain-timeout-ms", given.drain_timeout_ms, 0..=LONGEST_MS)?,
+                send_timeout: millis("send-timeout-ms", given.send_timeout_ms, 100..=LONGEST_MS)?,
+                max_connections: given.max_connections,
+                max_buffer_bytes: given.max_buffer_bytes,
+            },
+        })
+    }
+}
+
+fn within(flag: &'static str, value: u64, allowed: RangeInclusive<u64>) -> Result<u64, ConfigError> {
+    if allowed.contains(&value) { Ok(value) } else { Err(ConfigError::Range { flag, value, allowed }) }
+}
+
+/// The host of `HOST:PORT`, without the brackets of an IPv6 address.
+fn host_of(address: &str) -> Result<&str, ConfigError> {
+    let host = address.rsplit_once(':').and_then(|(host, port)| {
+        port.parse::<u16>().ok().filter(|port| *port != 0)?;
+        match host.strip_prefix('[') {
+            Some(bracketed) => bracketed.strip_suffix(']'),
+            None => Some(host).filter(|host| !host.is_empty() && !host.contains([':', '/', '@', ' '])),
+        }
+    });
+    host.ok_or_else(|| ConfigError::Broker(address.to_owned()))
+}
+
+fn broker_ca(path: PathBuf, name: &str) -> Result<BrokerCa, ConfigError> {
+    BrokerCa::read(&path, name).map_err(|reason| ConfigError::BrokerTls { path, name: name.to_owned(), reason })
+}

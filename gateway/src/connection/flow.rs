@@ -1,0 +1,59 @@
+//! Back-pressure: a side is not read while the other side cannot take more, or the shared budget is exhausted.
+
+use std::task::Context;
+
+use understudy_protocol::ReplyCode;
+
+use super::{Connection, Step, fault};
+use crate::budget::Held;
+
+/// Requests that are not committed yet, above which the client is not read. With commits of 20 ms it allows 200 MiB a second.
+pub(super) const SESSION_BYTES: usize = 4 << 20;
+
+/// Bytes waiting for the client above which the broker is not read.
+const OUTPUT_BYTES: usize = 256 << 10;
+
+/// While the broker is not read, its reports of commits are not read either, so the session cannot empty. A client that
+/// reads again only after finishing its own writes would then wait forever. It may therefore write this much more.
+const CONGESTED_SESSION_BYTES: usize = 16 << 20;
+
+/// Bytes waiting for the client above which it is not read: the gateway answers some requests without the broker.
+const OVERFULL_BYTES: usize = 16 << 20;
+
+#[derive(Clone, Copy)]
+pub(super) struct Flow {
+    pub(super) reads_client: bool,
+    pub(super) reads_broker: bool,
+}
+
+impl Connection {
+    pub(super) fn flow(&mut self, context: &mut Context<'_>) -> Flow {
+        let output = self.protocol.output().len();
+        let Some(upstream) = &mut self.upstream else {
+            self.to_client.admits(context, Held { whole: output, partial: 0 });
+            return Flow { reads_client: !self.protocol.is_closed() && output < OVERFULL_BYTES, reads_broker: false };
+        };
+        let has_room = self.to_client.admits(context, Held { whole: output, partial: upstream.assembling_bytes() });
+        let reads_broker = has_room && output < OUTPUT_BYTES;
+
+        let (buffered, in_transactions) = (upstream.buffered_bytes(), upstream.transaction_bytes());
+        let held =
+            Held { whole: buffered - in_transactions, partial: in_transactions + self.protocol.assembling_bytes() };
+        let is_congested = output >= OUTPUT_BYTES && upstream.is_attached();
+        let is_full = upstream.is_full() && !(is_congested && held.whole < CONGESTED_SESSION_BYTES);
+        if held.partial > self.max_partial_bytes {
+            let text = format!(
+                "incomplete messages and open transactions use {} bytes, more than the gateway's limit of {}; commit \
+                 more often or raise --max-buffer-bytes",
+                held.partial, self.max_partial_bytes
+            );
+            tracing::warn!(peer = %self.peer, "connection closed: {text}");
+            self.fail(fault(ReplyCode::ResourceError, text));
+            context.waker().wake_by_ref();
+            return Flow { reads_client: false, reads_broker: false };
+        }
+        let has_room = self.to_broker.admits(context, held);
+        let is_listening = !matches!(self.step, Step::Closing | Step::Draining) && !self.protocol.is_closed();
+        Flow { reads_client: is_listening && has_room && !is_full && output < OVERFULL_BYTES, reads_broker }
+    }
+}

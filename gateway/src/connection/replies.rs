@@ -1,0 +1,165 @@
+//! Passes the session's events on to the client.
+
+use understudy_client::upstream::{Failure, FailureKind, Offer, UpstreamEvent};
+use understudy_protocol::{DeliverRef, GetOkRef, HeaderTooLarge, Method, ReplyCode, ReturnRef};
+use understudy_session::SessionEvent;
+
+use super::{Connection, SHUTTING_DOWN, Step, fault};
+use crate::metrics::Counted;
+
+/// Room for other messages and requests beside one message of the largest size.
+const PARTIAL_SLACK_BYTES: usize = 1 << 20;
+
+impl Connection {
+    /// Returns whether there was any event.
+    pub(super) fn handle_replies(&mut self) -> bool {
+        let mut any = false;
+        while let Some(event) = self.upstream.as_mut().and_then(|upstream| upstream.poll_event()) {
+            any = true;
+            match event {
+                UpstreamEvent::Session(event) => {
+                    if let Err(error) = self.forward(event) {
+                        self.fail(fault(ReplyCode::FrameError, format!("{error}: reconnect with a larger frame_max")));
+                    }
+                }
+                UpstreamEvent::Authenticated(offer) => self.adopt(&offer),
+                UpstreamEvent::Opened { session } => {
+                    tracing::debug!(peer = %self.peer, session, "opened");
+                    if self.step == Step::Opening {
+                        self.step = Step::Open;
+                        self.protocol.open_connection(self.now());
+                    }
+                }
+                UpstreamEvent::Interrupted { reason } => {
+                    tracing::debug!(peer = %self.peer, "resuming the session: {reason}");
+                    self.paused = Some(Counted::new(&self.shared.metrics.paused_connections));
+                }
+                UpstreamEvent::Resumed { pause } => {
+                    tracing::debug!(peer = %self.peer, "resumed the session after {pause:?}");
+                    self.paused = None;
+                    self.shared.metrics.resumes.inc();
+                    self.shared.metrics.pause.observe(pause.as_secs_f64());
+                }
+                UpstreamEvent::Closed if self.step == Step::Closing => {
+                    self.step = Step::Ended;
+                    self.place = None;
+                    self.protocol.connection_closed();
+                    self.release_session();
+                }
+                UpstreamEvent::Closed => self.fail(fault(ReplyCode::ConnectionForced, SHUTTING_DOWN)),
+                UpstreamEvent::Failed(failure) => self.handle_failure(*failure),
+            }
+        }
+        if any {
+            self.deadlines.note_activity();
+        }
+        any
+    }
+
+    /// Offers the client the broker's limits.
+    fn adopt(&mut self, offer: &Offer) {
+        if !matches!(self.step, Step::Authenticating { .. }) {
+            return;
+        }
+        let config = self.protocol.config_mut();
+        config.channel_max = offer.tune.channel_max;
+        config.frame_max = offer.tune.frame_max;
+        config.heartbeat_seconds = offer.tune.heartbeat;
+        let max_message_size = offer.server_properties.get("max_message_size").and_then(|value| value.as_int());
+        if let Some(bytes) = max_message_size.and_then(|bytes| u64::try_from(bytes).ok()) {
+            config.max_message_bytes = bytes;
+        }
+        let one_message = usize::try_from(config.max_message_bytes).unwrap_or(usize::MAX);
+        self.max_partial_bytes = self.max_partial_bytes.max(one_message.saturating_add(PARTIAL_SLACK_BYTES));
+        self.accept_login();
+    }
+
+    fn handle_failure(&mut self, Failure { kind, fault, detail }: Failure) {
+        if let (Step::Authenticating { amqplain }, ReplyCode::AccessRefused) = (self.step, fault.code) {
+            // The link always logs in with PLAIN.
+            let text = if amqplain { fault.text.replace("mechanism PLAIN", "mechanism AMQPLAIN") } else { fault.text };
+            return self.refuse_login(&text);
+        }
+        let (peer, code) = (self.peer, fault.code.number());
+        match kind {
+            FailureKind::Refused | FailureKind::Error => {
+                tracing::info!(%peer, code, "connection closed: {}", fault.text)
+            }
+            _ => tracing::warn!(%peer, code, detail, "connection closed: {}", fault.text),
+        }
+        if self.paused.is_some() || kind == FailureKind::SessionLost {
+            self.shared.metrics.count_failure(kind);
+        }
+        self.fail(fault);
+    }
+
+    #[inline]
+    fn forward(&mut self, event: SessionEvent) -> Result<(), HeaderTooLarge> {
+        let client = &mut self.protocol;
+        match event {
+            SessionEvent::Delivery(channel, message) => {
+                self.to_client.note_complete();
+                let message = DeliverRef {
+                    consumer_tag: &message.consumer_tag,
+                    delivery_tag: message.delivery_tag,
+                    redelivered: message.redelivered,
+                    exchange: &message.exchange,
+                    routing_key: &message.routing_key,
+                    properties: message.properties.as_bytes(),
+                    body: &message.body,
+                };
+                return client.send_deliver(channel, &message);
+            }
+            SessionEvent::GotMessage(channel, message) => {
+                self.to_client.note_complete();
+                let message = GetOkRef {
+                    delivery_tag: message.delivery_tag,
+                    redelivered: message.redelivered,
+                    exchange: &message.exchange,
+                    routing_key: &message.routing_key,
+                    message_count: message.message_count,
+                    properties: message.properties.as_bytes(),
+                    body: &message.body,
+                };
+                return client.send_get_ok(channel, &message);
+            }
+            SessionEvent::Return(channel, message) => {
+                let message = ReturnRef {
+                    code: ReplyCode::from_number(message.code).unwrap_or(ReplyCode::NoRoute),
+                    text: &message.text.to_text(),
+                    exchange: &message.exchange,
+                    routing_key: &message.routing_key,
+                    properties: message.properties.as_bytes(),
+                    body: &message.body,
+                };
+                return client.send_return(channel, &message);
+            }
+            SessionEvent::Method(_, Method::BasicCancel(_)) if !client.client_capability("consumer_cancel_notify") => {}
+            SessionEvent::Method(channel, method) => client.send_method(channel, &method),
+            SessionEvent::ChannelOpened(channel) => client.open_channel(channel),
+            SessionEvent::ChannelClosed(channel) => match self.failed_channels.iter().position(|it| *it == channel) {
+                Some(place) => _ = self.failed_channels.swap_remove(place),
+                None => client.channel_closed(channel),
+            },
+            // The error crossed the client's own close, which `ChannelClosed` answers.
+            SessionEvent::ChannelFailed(channel, _) if client.is_channel_closing(channel) => {}
+            SessionEvent::ChannelFailed(channel, fault) => {
+                client.close_channel(channel, fault.code, &fault.text, fault.cause);
+            }
+            SessionEvent::Blocked { reason } => {
+                self.is_blocked = true;
+                client.block(&reason.to_text());
+            }
+            SessionEvent::Unblocked => {
+                self.is_blocked = false;
+                client.unblock();
+            }
+            // The upstream reports these as its own events.
+            SessionEvent::Attached { .. }
+            | SessionEvent::LinkLost(_)
+            | SessionEvent::Closed
+            | SessionEvent::Failed(_) => {}
+        }
+        Ok(())
+    }
+}

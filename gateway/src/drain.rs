@@ -1,0 +1,38 @@
+//! The schedule of a graceful shutdown.
+
+use std::time::{Duration, Instant};
+
+/// Load balancers send new connections for a moment after the readiness check has begun to fail.
+const ACCEPT_DELAY: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy)]
+pub(crate) struct Drain {
+    began: Instant,
+    timeout: Duration,
+}
+
+impl Drain {
+    pub(crate) fn begin(timeout: Duration) -> Self {
+        Self { began: Instant::now(), timeout }
+    }
+
+    pub(crate) fn stops_accepting_at(&self) -> Instant {
+        self.began + ACCEPT_DELAY.min(self.timeout / 4)
+    }
+
+    /// When one connection begins to close: at random, so that clients do not all reconnect together, and early enough
+    /// for its work to be confirmed.
+    pub(crate) fn pick_closing_time(&self) -> Instant {
+        let (first, last) = (self.stops_accepting_at(), self.began + self.timeout.mul_f64(0.8));
+        first + (last - first).mul_f64(rand::random())
+    }
+
+    /// When connections are closed even if their work is not confirmed.
+    pub(crate) fn forces_at(&self) -> Instant {
+        self.began + self.timeout.mul_f64(0.95)
+    }
+
+    pub(crate) fn ends_at(&self) -> Instant {
+        self.began + self.timeout
+    }
+}

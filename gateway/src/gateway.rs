@@ -1,0 +1,160 @@
+//! Startup and shutdown.
+//!
+//! A gateway has its own runtime, and no public function here is generic or async. All of its code is therefore compiled in
+//! this crate, with optimisation, even when the caller is the unoptimised command line.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::net::TcpListener;
+use tokio::runtime::Runtime;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::{Semaphore, watch};
+use tokio_util::task::TaskTracker;
+use understudy_client::Locator;
+use understudy_net::open_files::allow_many_files;
+use understudy_net::tls::{CertificateError, ClientCertificate};
+
+use crate::budget::Budget;
+use crate::config::Config;
+use crate::drain::Drain;
+use crate::http;
+use crate::listener::{Listener, MAX_NEWCOMERS};
+use crate::metrics::Metrics;
+use crate::shared::Shared;
+
+/// A running gateway. Dropping it ends all connections at once, as if its process had been killed.
+pub struct Gateway {
+    runtime: Background,
+    shared: Arc<Shared>,
+}
+
+/// A runtime that may be dropped inside another one, where blocking is not allowed.
+struct Background(Option<Runtime>);
+
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error("cannot listen on {address}: {reason}; choose another address with --{flag}")]
+    Listen { address: SocketAddr, flag: &'static str, reason: io::Error },
+    #[error("--tls-listen needs a certificate and its key: {0}")]
+    Certificate(#[from] CertificateError),
+    #[error("cannot register the metrics: {0}")]
+    Metrics(#[from] prometheus::Error),
+    #[error("cannot start the runtime: {0}")]
+    Runtime(#[from] io::Error),
+}
+
+impl Gateway {
+    /// Starts a gateway in the background. It is listening on return. This may be called inside another runtime.
+    ///
+    /// # Errors
+    /// If an address cannot be bound or the certificate cannot be used.
+    pub fn start(config: Config) -> Result<Self, StartError> {
+        let runtime = new_runtime()?;
+        let handle = runtime.handle().clone();
+        let runtime = Background(Some(runtime));
+        let _entered = handle.enter();
+        Ok(Self { shared: start_tasks(config)?, runtime })
+    }
+
+    /// Closes all connections gracefully, and blocks for `timeout` at most. It must not be called from async code.
+    pub fn stop(self, timeout: Duration) {
+        self.runtime.0.iter().for_each(|runtime| runtime.block_on(drain(&self.shared, timeout)));
+    }
+
+    /// Runs a gateway until SIGTERM or SIGINT, and then drains it. A second signal ends the drain.
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    pub fn run(config: Config) -> Result<(), StartError> {
+        let runtime = new_runtime()?;
+        let outcome = runtime.block_on(async {
+            let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+            let mut signalled = async || tokio::select! { _ = terminate.recv() => {}, _ = interrupt.recv() => {} };
+            let shared = start_tasks(config)?;
+            signalled().await;
+            tokio::select! {
+                () = drain(&shared, shared.limits.drain_timeout) => {}
+                () = signalled() => tracing::warn!("received a second signal; exiting without draining"),
+            }
+            Ok(())
+        });
+        runtime.shutdown_background();
+        outcome
+    }
+}
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+fn new_runtime() -> io::Result<Runtime> {
+    tokio::runtime::Builder::new_multi_thread().thread_name("gateway").enable_all().build()
+}
+
+fn start_tasks(config: Config) -> Result<Arc<Shared>, StartError> {
+    allow_many_files();
+    let Config { brokers, broker_ca, listen, tls, http_listen, limits } = config;
+    let metrics = Metrics::new()?;
+    let sockets = Arc::new(Semaphore::new(limits.max_connections + MAX_NEWCOMERS));
+    let mut listeners = Vec::new();
+    if let Some(files) = tls {
+        let (address, amqps) = (files.listen, metrics.amqps()?);
+        let certificate = ClientCertificate::read(files, amqps.clone())?;
+        let tls = Some(Arc::new((certificate.acceptor(), amqps)));
+        listeners.push(Listener { socket: bind(address, "tls-listen")?, tls, sockets: sockets.clone() });
+        tokio::spawn(certificate.keep_up());
+    }
+    if let Some(address) = listen {
+        listeners.push(Listener { socket: bind(address, "listen")?, tls: None, sockets });
+    }
+    let http = http_listen.map(|address| bind(address, "http-listen")).transpose()?;
+    tracing::info!(version = env!("CARGO_PKG_VERSION"), brokers = brokers.addresses.join(","), "starting");
+    let shared = Arc::new(Shared {
+        limits,
+        locator: Locator::start(brokers),
+        budget: Budget::new(limits.max_buffer_bytes),
+        metrics,
+        places: Arc::new(Semaphore::new(limits.max_connections)),
+        drain: watch::Sender::new(None),
+        tasks: TaskTracker::new(),
+    });
+    for listener in listeners {
+        tracing::info!(address = %listener.socket.local_addr()?, tls = listener.tls.is_some(), "listening for clients");
+        shared.tasks.spawn(listener.run(shared.clone()));
+    }
+    if let Some(broker_ca) = broker_ca {
+        tokio::spawn(broker_ca.reload());
+    }
+    if let Some(listener) = http {
+        tokio::spawn(http::serve(shared.clone(), listener));
+    }
+    Ok(shared)
+}
+
+fn bind(address: SocketAddr, flag: &'static str) -> Result<TcpListener, StartError> {
+    let listen = || {
+        let socket = if address.is_ipv4() { tokio::net::TcpSocket::new_v4() } else { tokio::net::TcpSocket::new_v6() }?;
+        socket.set_reuseaddr(true)?;
+        socket.bind(address)?;
+        socket.listen(MAX_NEWCOMERS as u32)
+    };
+    listen().map_err(|reason| StartError::Listen { address, flag, reason })
+}
+
+async fn drain(shared: &Shared, timeout: Duration) {
+    tracing::info!(connections = shared.metrics.connections.get(), "draining for at most {timeout:?}");
+    let drain = Drain::begin(timeout);
+    shared.drain.send_replace(Some(drain));
+    shared.tasks.close();
+    match tokio::time::timeout_at(drain.ends_at().into(), shared.tasks.wait()).await {
+        Ok(()) => tracing::info!("drained"),
+        Err(_) => tracing::warn!(connections = shared.metrics.connections.get(), "the drain timed out; exiting"),
+    }
+}

@@ -1,0 +1,43 @@
+//! What all tasks of one gateway share.
+
+use std::sync::Arc;
+
+use tokio::sync::{Semaphore, watch};
+use tokio_util::task::TaskTracker;
+use understudy_client::Locator;
+
+use crate::budget::Budget;
+use crate::config::Limits;
+use crate::drain::Drain;
+use crate::metrics::Metrics;
+
+pub(crate) struct Shared {
+    pub(crate) limits: Limits,
+    pub(crate) locator: Locator,
+    pub(crate) budget: Arc<Budget>,
+    pub(crate) metrics: Metrics,
+    /// One permit for each connection that may be open.
+    pub(crate) places: Arc<Semaphore>,
+    /// `Some` once the gateway is shutting down.
+    pub(crate) drain: watch::Sender<Option<Drain>>,
+    /// The tasks that a graceful shutdown waits for.
+    pub(crate) tasks: TaskTracker,
+}
+
+impl Shared {
+    /// Completes when the gateway begins to shut down.
+    pub(crate) fn draining(&self) -> impl Future<Output = Drain> + use<> {
+        let mut drain = self.drain.subscribe();
+        async move {
+            match drain.wait_for(Option::is_some).await.ok().and_then(|drain| *drain) {
+                Some(drain) => drain,
+                None => std::future::pending().await,
+            }
+        }
+    }
+
+    /// Completes when the gateway no longer takes new connections.
+    pub(crate) async fn closed_to_new_clients(&self) {
+        tokio::time::sleep_until(self.draining().await.stops_accepting_at().into()).await;
+    }
+}
