@@ -14,7 +14,7 @@ const HEAD: &str = "<!-- Generated from broker/src by `make generate`; do not ed
 
 `understudy-broker` runs one replica. In Kubernetes, the operator sets its flags from the
 [BrokerCluster](reference.md). With `understudy dev`, pass a flag as `--broker-arg=--FLAG=VALUE`. A flag takes
-precedence over its environment variable.
+precedence over its environment variable. The flags of the [gateway](gateway.md) are [listed last](#understudy-gateway).
 ";
 
 const TABLE_HEAD: &str = "\n| Flag | Environment variable | Default | Description |\n| --- | --- | --- | --- |\n";
@@ -24,6 +24,7 @@ fn the_flag_reference_is_current() {
     let mut text = HEAD.to_owned();
     tables(&mut text, Arguments::command(), "General");
     tables(&mut text, InspectArguments::command(), "understudy-broker inspect");
+    tables(&mut text, understudy_gateway::Arguments::command(), "understudy-gateway");
     expect_file!["../../../docs/flags.md"].assert_eq(&text);
 }
 

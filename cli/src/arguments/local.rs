@@ -20,6 +20,9 @@ pub(crate) struct DevOptions {
     /// free ports
     #[arg(long, value_name = "P", num_args = 0..=1, require_equals = true, default_missing_value = "5771")]
     pub(crate) tls: Option<u16>,
+    /// Also run a gateway on this port, which keeps clients connected through a failover. 0 picks a free port
+    #[arg(long, value_name = "P")]
+    pub(crate) gateway_port: Option<u16>,
     /// Minimum number of in-sync replicas needed to confirm a message (default: 2, or 1 with one replica)
     #[arg(long, value_name = "M")]
     pub(crate) min_in_sync: Option<u8>,
@@ -63,6 +66,17 @@ pub(crate) struct DemoOptions {
     /// Number of times to kill the primary
     #[arg(long, value_name = "N", default_value_t = 5, conflicts_with = "chaos")]
     pub(crate) kills: u32,
+    /// Number of times to freeze the primary (SIGSTOP) before the kills; with --direct the default is 0
+    #[arg(long, value_name = "N", default_value_t = 1, default_value_if("direct", "true", "0"))]
+    #[arg(conflicts_with = "chaos")]
+    pub(crate) freezes: u32,
+    /// Connect the clients to the brokers instead of the gateway, so that they reconnect after each failover
+    #[arg(long, conflicts_with = "gateway")]
+    pub(crate) direct: bool,
+    /// Connect the clients through the gateway, and fail if one reconnects or gets a message twice; this is the
+    /// default without --chaos
+    #[arg(long)]
+    pub(crate) gateway: bool,
     /// Kill (SIGKILL) or freeze (SIGSTOP) random brokers at random, overlapping times instead
     #[arg(long)]
     pub(crate) chaos: bool,
@@ -75,7 +89,7 @@ pub(crate) struct DemoOptions {
     /// Number of brokers, from 2 to 9
     #[arg(long, value_name = "N", default_value_t = 3)]
     pub(crate) replicas: u8,
-    /// Minimum time between kills in milliseconds
+    /// Minimum time between faults in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 2000, conflicts_with = "chaos")]
     pub(crate) interval_ms: u64,
     /// Target publish rate in messages per second; with --chaos the default is 10000
@@ -96,4 +110,10 @@ pub(crate) struct DemoOptions {
     /// Also print the brokers' logs to standard error
     #[arg(long, short)]
     pub(crate) verbose: bool,
+}
+
+impl DemoOptions {
+    pub(crate) fn uses_gateway(&self) -> bool {
+        self.gateway || !(self.direct || self.chaos)
+    }
 }

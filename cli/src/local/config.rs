@@ -3,6 +3,7 @@
 
 use std::fs::{self, File, TryLockError};
 use std::io;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use understudy_election::Timings;
@@ -47,6 +48,7 @@ pub(crate) struct Config {
     /// Appended to every broker's generated arguments.
     pub(crate) broker_arguments: Vec<String>,
     pub(crate) brokers: Vec<BrokerAddresses>,
+    pub(crate) gateway: Option<SocketAddr>,
     pub(crate) min_in_sync: u8,
     pub(crate) durability: Durability,
     pub(crate) timings: Timings,
@@ -144,11 +146,28 @@ impl TryFrom<&DevOptions> for Config {
             None => find_broker().ok_or(ConfigError::BrokerNotFound)?,
         };
         let dir = options.dir.as_deref().map_or_else(Directory::temporary, Directory::given)?;
+        let (brokers, gateway) = loop {
+            let brokers = allocate_addresses(replicas, options.amqp_port, options.tls)?;
+            let Some(port) = options.gateway_port else { break (brokers, None) };
+            let gateway = loopback(ports::gateway_port(port)?);
+            let is_amqp = |broker: &BrokerAddresses| broker.amqp == gateway && options.amqp_port != 0;
+            let is_amqps = |broker: &BrokerAddresses| broker.amqps == Some(gateway) && options.tls != Some(0);
+            if port != 0 && brokers.iter().any(|broker| is_amqp(broker) || is_amqps(broker)) {
+                return Err(PortError::GatewayOverlap(port).into());
+            }
+            // Any other overlap is with a port that was picked at random.
+            let addresses =
+                |broker: &BrokerAddresses| [broker.amqp, broker.grpc, broker.http].into_iter().chain(broker.amqps);
+            if !brokers.iter().flat_map(addresses).any(|address| address == gateway) {
+                break (brokers, Some(gateway));
+            }
+        };
         Ok(Self {
             dir,
             program,
             broker_arguments: options.broker_arguments.clone(),
-            brokers: allocate_addresses(replicas, options.amqp_port, options.tls)?,
+            brokers,
+            gateway,
             min_in_sync: min,
             durability: options.durability,
             timings: Timings::default(),
@@ -232,9 +251,22 @@ impl Config {
             name: broker.name.clone(),
             program: self.program.clone(),
             arguments,
+            environment: self.known_hosts(),
             log: self.dir.log(&broker.name),
             verbose: self.verbose,
         }
+    }
+
+    /// Environment variables instead of flags, because brokers of earlier releases refuse unknown flags.
+    fn known_hosts(&self) -> Vec<(&'static str, String)> {
+        let list = |address: fn(&BrokerAddresses) -> Option<std::net::SocketAddr>| {
+            let entries = self.brokers.iter().map(|broker| Some(format!("{}={}", broker.name, address(broker)?)));
+            entries.collect::<Option<Vec<_>>>().map_or("none".to_owned(), |entries| entries.join(","))
+        };
+        vec![
+            ("UNDERSTUDY_KNOWN_HOSTS", list(|broker| Some(broker.amqp))),
+            ("UNDERSTUDY_KNOWN_TLS_HOSTS", list(|broker| broker.amqps)),
+        ]
     }
 
     pub(crate) fn cluster_file(&self) -> ClusterFile {
@@ -269,6 +301,7 @@ mod tests {
             dir: None,
             amqp_port: 0,
             tls: None,
+            gateway_port: None,
             min_in_sync: None,
             durability: Durability::Fsync,
             json: false,
@@ -276,6 +309,15 @@ mod tests {
             broker_arguments: Vec::new(),
             verbose: false,
         }
+    }
+
+    #[test]
+    fn the_gateway_gets_a_port_of_its_own() {
+        let config = Config::try_from(&DevOptions { gateway_port: Some(0), ..options() }).unwrap();
+        assert_ne!(config.gateway.unwrap().port(), 0);
+        let first = ports::free_ports(3).unwrap()[0];
+        let error = refused(&DevOptions { amqp_port: first, gateway_port: Some(first + 2), ..options() });
+        assert!(error.contains("is also a broker's port"), "{error}");
     }
 
     fn refused(options: &DevOptions) -> String {

@@ -16,6 +16,7 @@ pub(crate) enum Event {
     /// Emitted once, when there is a primary and every broker responds.
     Ready {
         brokers: Vec<BrokerLine>,
+        gateway: Option<SocketAddr>,
     },
     Started {
         name: String,
@@ -69,16 +70,27 @@ pub(crate) struct BrokerLine {
 #[derive(Serialize)]
 #[serde(tag = "event", rename_all = "lowercase")]
 enum Line<'a> {
-    Ready { brokers: &'a [BrokerLine] },
-    Started { name: &'a str, pid: u32 },
-    Primary { name: &'a str, epoch: u64, reason: &'a str },
+    Ready {
+        brokers: &'a [BrokerLine],
+        #[serde(skip_serializing_if = "Option::is_none")]
+        gateway: Option<SocketAddr>,
+    },
+    Started {
+        name: &'a str,
+        pid: u32,
+    },
+    Primary {
+        name: &'a str,
+        epoch: u64,
+        reason: &'a str,
+    },
 }
 
 impl Event {
     /// Returns one line without a line break, or `None` for events that have no JSON form.
     pub(crate) fn to_json(&self) -> Option<String> {
         let line = match self {
-            Self::Ready { brokers } => Line::Ready { brokers },
+            Self::Ready { brokers, gateway } => Line::Ready { brokers, gateway: *gateway },
             Self::Started { name, pid } => Line::Started { name, pid: *pid },
             Self::Primary { name, epoch, reason, .. } => Line::Primary { name, epoch: epoch.0, reason },
             _ => return None,
@@ -88,7 +100,7 @@ impl Event {
 
     pub(crate) fn to_text(&self) -> String {
         match self {
-            Self::Ready { brokers } => ready_text(brokers),
+            Self::Ready { brokers, gateway } => ready_text(brokers, *gateway),
             Self::Started { name, pid } => format!("{name} started, process {pid}"),
             Self::Primary { name, epoch, reason, elected } => {
                 let within = elected.map(|elected| format!("; elected in {}", milliseconds(elected.within)));
@@ -108,7 +120,7 @@ fn milliseconds(duration: Duration) -> String {
     format!("{:.1} ms", duration.as_secs_f64() * 1000.0)
 }
 
-fn ready_text(brokers: &[BrokerLine]) -> String {
+fn ready_text(brokers: &[BrokerLine], gateway: Option<SocketAddr>) -> String {
     let width = brokers.iter().map(|broker| broker.name.len()).max().unwrap_or(0).max("BROKER".len());
     let mut text = format!("\n  {:<width$}  {:<11}  {:<21}  {:<21}  PROCESS\n", "BROKER", "ROLE", "AMQP", "HTTP");
     for BrokerLine { name, pid, amqp, http, role, .. } in brokers {
@@ -125,6 +137,11 @@ fn ready_text(brokers: &[BrokerLine]) -> String {
          broker fails.\nStop with Ctrl-C.\n",
         addresses.join("  or  ")
     ));
+    if let Some(gateway) = gateway {
+        text.push_str(&format!(
+            "The gateway at amqp://guest:guest@{gateway} keeps clients connected through a failover.\n"
+        ));
+    }
     if !encrypted.is_empty() {
         text.push_str(&format!(
             "TLS is available at {}. Trust ca.crt, and log in with a password or, as guest, with client.crt and \
@@ -167,7 +184,7 @@ mod tests {
             http: ([127, 0, 0, 1], 15000 + n).into(),
             role: role.into(),
         };
-        Event::Ready { brokers: vec![line(0, "primary"), line(1, "backup")] }
+        Event::Ready { brokers: vec![line(0, "primary"), line(1, "backup")], gateway: None }
     }
 
     fn check_json(event: Event, expected: Expect) {
@@ -215,10 +232,10 @@ mod tests {
 
     #[test]
     fn tls_addresses_appear_in_text_and_json() {
-        let Event::Ready { mut brokers } = ready() else { panic!("another event") };
+        let Event::Ready { mut brokers, .. } = ready() else { panic!("another event") };
         brokers.truncate(1);
         brokers[0].amqps = Some(([127, 0, 0, 1], 5771).into());
-        let event = Event::Ready { brokers };
+        let event = Event::Ready { brokers, gateway: None };
         assert!(event.to_text().contains("\nTLS is available at 127.0.0.1:5771. Trust ca.crt"), "{}", event.to_text());
         assert!(event.to_json().unwrap().contains(r#""amqp":"127.0.0.1:5672","amqps":"127.0.0.1:5771","http""#));
     }
@@ -247,5 +264,12 @@ mod tests {
             count += 1;
         }
         assert_eq!(count, MAX_WAITING_EVENTS);
+    }
+
+    #[test]
+    fn the_gateway_is_reported_if_there_is_one() {
+        let event = Event::Ready { brokers: Vec::new(), gateway: Some(([127, 0, 0, 1], 5670).into()) };
+        assert_eq!(event.to_json().unwrap(), r#"{"event":"ready","brokers":[],"gateway":"127.0.0.1:5670"}"#);
+        assert!(event.to_text().contains("gateway at amqp://guest:guest@127.0.0.1:5670"));
     }
 }

@@ -13,14 +13,16 @@ mod ports;
 pub(crate) mod query;
 mod supervisor;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use rustix::process::Signal;
 use time::OffsetDateTime;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
+use understudy_gateway::Gateway;
 use understudy_lease::{LeaseStore, LocalLease};
 
 pub(crate) use config::{Config, Directory};
@@ -32,10 +34,14 @@ use elector::{Elector, Plan};
 use events::Events;
 use supervisor::{ClusterFileWriter, Listeners, Supervisor};
 
+/// How long the gateway may take to close its clients and end their sessions when the cluster stops.
+const GATEWAY_DRAIN: Duration = Duration::from_millis(500);
+
 /// A running cluster. Dropping it kills the brokers; [`LocalCluster::stop`] shuts them down gracefully.
 pub(crate) struct LocalCluster {
     supervisor: Supervisor,
     elector: JoinHandle<()>,
+    gateway: Option<Gateway>,
     /// Declared last, so that a temporary directory is deleted after the brokers are stopped.
     config: Config,
 }
@@ -47,12 +53,16 @@ impl LocalCluster {
         if config.brokers.iter().any(|broker| broker.amqps.is_some()) {
             pki::ensure(&config.dir.amqps(), pki::Use::Clients, OffsetDateTime::now_utc())?;
         }
+        let brokers: Vec<_> = config.brokers.iter().map(|broker| broker.amqp).collect();
+        let gateway = config.gateway.map(|listen| Gateway::start(understudy_gateway::Config::plain(&brokers, listen)));
+        let gateway = gateway.transpose().context("cannot start the gateway on --gateway-port")?;
         let (events, reported) = Events::channel();
         let store = LocalLease::new(config.dir.lease());
         let before = store.read().await.context("cannot read the Lease in the cluster's directory")?;
         let plan = Plan {
             cluster: config::CLUSTER.into(),
             brokers: config.brokers.clone(),
+            gateway: config.gateway,
             processes_in_set: config.durability == Durability::Replicated,
             timings: config.timings,
             tls: Tls::read(&config.dir.tls())?,
@@ -61,7 +71,7 @@ impl LocalCluster {
         let cluster_file = Arc::new(ClusterFileWriter::new(config.dir.path(), config.cluster_file()));
         let supervisor = Supervisor::start(config.launches(), &Listeners { elector: inputs, events, cluster_file });
         let elector = tokio::spawn(elector.run());
-        Ok((Self { supervisor, elector, config }, reported))
+        Ok((Self { supervisor, elector, gateway, config }, reported))
     }
 
     /// See [`Supervisor::signal`].
@@ -77,8 +87,16 @@ impl LocalCluster {
         self.config.brokers.iter().map(|broker| broker.amqp.to_string()).collect()
     }
 
-    /// Stops elections and then the brokers. Dropping the result deletes a temporary directory.
+    pub(crate) fn gateway_address(&self) -> Option<SocketAddr> {
+        self.config.gateway
+    }
+
+    /// Stops the gateway, elections and then the brokers. Dropping the result deletes a temporary directory.
     pub(crate) async fn stop(self) -> Directory {
+        if let Some(gateway) = self.gateway {
+            // The brokers are stopped even if this fails.
+            _ = tokio::task::spawn_blocking(move || gateway.stop(GATEWAY_DRAIN)).await;
+        }
         self.elector.abort();
         let lease = LocalLease::new(self.config.dir.lease()).read().await;
         let primary = lease.ok().and_then(|seen| seen.lease()?.holder().map(|holder| holder.name.clone()));

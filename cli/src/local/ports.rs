@@ -28,6 +28,14 @@ pub(crate) enum PortError {
     Taken { port: u16, broker: String, reason: String },
     #[error("the {count} ports from --tls={first} overlap the plaintext AMQP ports; choose another port")]
     Overlap { first: u16, count: u16 },
+    #[error(
+        "--gateway-port {0} is also a broker's port; choose another, or move the brokers with --amqp-port or --tls"
+    )]
+    GatewayOverlap(u16),
+    #[error(
+        "cannot use port {port} on 127.0.0.1 for the gateway ({reason}); free it, or choose another --gateway-port"
+    )]
+    GatewayTaken { port: u16, reason: String },
     #[error("--amqp-port {first} leaves no room for {count} brokers below port 65536")]
     OutOfRange { first: u16, count: u16 },
     #[error("cannot find {count} consecutive free ports between {} and {} on 127.0.0.1", range.start, range.end)]
@@ -68,6 +76,15 @@ pub(crate) fn amqps_ports(first: u16, brokers: &[String], plain: &[u16]) -> Resu
         if first != 0 {
             return Err(PortError::Overlap { first, count: u16::try_from(brokers.len()).unwrap_or(u16::MAX) });
         }
+    }
+}
+
+/// Checks that `port` is free. If it is 0, picks one.
+pub(crate) fn gateway_port(port: u16) -> Result<u16, PortError> {
+    match amqp_ports(port, &[String::new()]) {
+        Ok(ports) => Ok(ports[0]),
+        Err(PortError::Taken { port, reason, .. }) => Err(PortError::GatewayTaken { port, reason }),
+        Err(error) => Err(error),
     }
 }
 

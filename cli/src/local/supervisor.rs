@@ -41,6 +41,7 @@ pub(crate) struct Launch {
     pub(crate) name: ReplicaName,
     pub(crate) program: PathBuf,
     pub(crate) arguments: Vec<String>,
+    pub(crate) environment: Vec<(&'static str, String)>,
     pub(crate) log: PathBuf,
     /// Also copy its output to standard error.
     pub(crate) verbose: bool,
@@ -198,6 +199,7 @@ impl BrokerTask {
     fn spawn(&self) -> io::Result<Child> {
         let mut command = Command::new(&self.launch.program);
         command.args(&self.launch.arguments).stdin(Stdio::null()).kill_on_drop(true);
+        command.envs(self.launch.environment.iter().cloned());
         // A separate process group keeps Ctrl-C from reaching the brokers, so that they can be stopped in order.
         command.process_group(0);
         let log = || OpenOptions::new().create(true).append(true).open(&self.launch.log);
@@ -355,6 +357,7 @@ mod tests {
             name: ReplicaName::new(name),
             program: "/bin/sh".into(),
             arguments: vec!["-c".into(), script.into(), (*name).into()],
+            environment: Vec::new(),
             log: dir.path().join(format!("{name}.log")),
             verbose: false,
         };

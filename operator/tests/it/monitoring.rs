@@ -168,16 +168,21 @@ Brokers serve Prometheus metrics at `/metrics` on port 15692, and the operator o
 [Monitoring](monitoring.md) for scraping, alerts and the dashboard.
 
 - A metric with labels appears once it has a value. The `understudy_amqps_` metrics appear only with TLS for clients.
+- A [gateway](gateway.md) serves its metrics on `--http-listen`. Its `amqps_` metrics appear only with `--tls-listen`.
 - The label `follower` is the name of a backup.
 - A histogram is exported as `_bucket`, `_sum` and `_count` series.
 ";
 
-/// The unit tests `metrics::tests` of the broker and the operator write the scrapes, which contain every metric.
+/// The unit tests `metrics::tests` of the broker, the gateway and the operator write the scrapes, which contain every metric.
 #[test]
 #[ignore = "needs the scrapes of `make generate` or `make monitoring-check`"]
 fn the_metric_reference_is_current() {
     let mut text = METRICS_HEAD.to_owned();
-    for (title, variable) in [("Broker", "UNDERSTUDY_BROKER_METRICS"), ("Operator", "UNDERSTUDY_OPERATOR_METRICS")] {
+    for (title, variable) in [
+        ("Broker", "UNDERSTUDY_BROKER_METRICS"),
+        ("Gateway", "UNDERSTUDY_GATEWAY_METRICS"),
+        ("Operator", "UNDERSTUDY_OPERATOR_METRICS"),
+    ] {
         let scrape = std::fs::read_to_string(std::env::var(variable).expect("use `make generate`")).unwrap();
         write!(text, "\n## {title}\n\n| Metric | Type | Labels | Description |\n| --- | --- | --- | --- |\n").unwrap();
         text.extend(scrape.split("# HELP ").skip(1).map(metric_row));

@@ -143,6 +143,7 @@ async fn rig() -> Rig {
     let plan = Plan {
         cluster: "dev".into(),
         brokers: addresses,
+        gateway: None,
         processes_in_set: false,
         timings: Timings::default(),
         tls: Tls::read(&tls_dir).unwrap(),
@@ -245,7 +246,7 @@ async fn a_new_cluster_elects_a_primary_and_is_ready_once_all_have_their_roles()
     let whole = lease.with_set(lease.holder().unwrap(), members.collect()).unwrap();
     rig.store.swap(&version, &whole).await.unwrap();
     let ready = |event: &Event| match event {
-        Event::Ready { brokers } => Some(brokers.clone()),
+        Event::Ready { brokers, .. } => Some(brokers.clone()),
         _ => None,
     };
     let brokers = rig.reported(ready).await;
