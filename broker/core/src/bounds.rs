@@ -195,3 +195,28 @@ pub const SCRUB_MESSAGES: usize = 1 << 14;
 
 /// Queues covered by one scrub record: about the same time, and 11 KiB of log.
 pub const SCRUB_QUEUES: usize = 256;
+
+/// The cluster version from which client sessions are logged.
+pub const SESSIONS_SINCE: u32 = 4;
+
+/// Sessions in the cluster. A snapshot copies them in one step of some tens of milliseconds.
+pub const MAX_SESSIONS: usize = 1 << 16;
+
+/// The longest timeout that a session may ask for. Its messages and exclusive queues are unavailable for that long.
+pub const MAX_SESSION_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(300);
+
+/// An absent session that holds a queue which others could use ends when no session has made progress in resuming for this long.
+pub const RESUME_GRACE: std::time::Duration = std::time::Duration::from_secs(2);
+
+/// Existing queues that one session owns or has taken messages from. A resume visits them all in one step.
+pub const MAX_SESSION_QUEUES: usize = 1 << 14;
+
+/// Outcomes that one session has not reported as received, where one with a text counts as eight. That is a full window of
+/// commands and a transaction of returned messages, and keeps the session's snapshot piece below 4 MiB.
+pub const MAX_SESSION_OUTCOMES: usize = 1 << 16;
+
+/// The same for all sessions together: about 120 MB. Above it, the session with the most is ended.
+pub const MAX_OUTCOMES: usize = 1 << 21;
+
+/// Deliveries that a session may claim in one resume: eight full channels.
+pub const MAX_CLAIMS: usize = 8 * MAX_UNACKED_PER_CHANNEL;

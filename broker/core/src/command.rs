@@ -2,7 +2,7 @@
 //! format.
 
 use bytes::Bytes;
-use understudy_protocol::DeliveryTag;
+use understudy_protocol::{Claim, DeliveryTag};
 use understudy_record::{Body, ShortStr};
 
 pub const DEFAULT_VHOST: &str = "/";
@@ -137,6 +137,72 @@ pub enum Command {
     TxSelect,
     TxCommit,
     TxRollback,
+    Session(SessionCommand),
+}
+
+/// The methods of resumable sessions, which `docs/sessions.md` describes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SessionCommand {
+    Attach(Attach),
+    Restore(Restore),
+    /// The state is restored, and the next command has the number after `sequence`.
+    Start {
+        sequence: u64,
+    },
+    /// The client has the outcomes up to this number.
+    Received {
+        number: u64,
+    },
+    /// The client has the channel's no-ack deliveries up to this tag.
+    Taken {
+        up_to: DeliveryTag,
+    },
+    /// Requeues these deliveries, outside any transaction.
+    Requeue {
+        tags: Vec<DeliveryTag>,
+    },
+    /// The caller has dropped one of the connection's commands, so the later ones cannot be numbered. Ends the session.
+    Abort,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Attach {
+    pub secret: Bytes,
+    /// Higher with each attempt.
+    pub generation: u64,
+    pub timeout_ms: u32,
+    /// The number of outcomes that the client has.
+    pub received: u64,
+    /// The session must exist.
+    pub resume: bool,
+}
+
+/// Part of a channel's state, reported between `session.attach-ok` and `session.start`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Restore {
+    Channel {
+        last_tag: DeliveryTag,
+        prefetch: u16,
+        shared_prefetch: u16,
+        last_queue: ShortStr,
+        transactional: bool,
+    },
+    /// A `paused` consumer gets no messages, because its channel is about to close.
+    Consumer {
+        queue: ShortStr,
+        tag: ShortStr,
+        prefetch: u16,
+        no_ack: bool,
+        exclusive: bool,
+        paused: bool,
+        arguments: Bytes,
+    },
+    /// `consumer_tag` is empty for gets, and for consumers that have been cancelled.
+    Claims {
+        consumer_tag: ShortStr,
+        no_ack: bool,
+        claims: Vec<Claim>,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -197,4 +263,12 @@ pub(crate) const RESERVED_PREFIX: &[u8] = b"amq.";
 /// Whether the name is that of the pseudo-queue for direct reply-to.
 pub(crate) fn is_pseudo_queue(name: &ShortStr) -> bool {
     name.as_bytes() == b"amq.rabbitmq.reply-to"
+}
+
+/// Starts the names that direct replies are published to.
+pub(crate) const REPLY_PREFIX: &str = "amq.rabbitmq.reply-to.";
+
+/// Whether a queue of this name stores a session's direct replies.
+pub(crate) fn is_reply_queue(name: &ShortStr) -> bool {
+    name.as_bytes().starts_with(REPLY_PREFIX.as_bytes())
 }

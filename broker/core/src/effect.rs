@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use understudy_protocol::{ChannelId, DeliveryTag, ReplyCode};
-use understudy_record::{Index, Message, PartRef, QueueId, ShortStr};
+use understudy_protocol::{ChannelId, DeliveryId, DeliveryTag, ReplyCode};
+use understudy_record::{Index, Message, Outcome, PartRef, QueueId, SessionId, ShortStr};
 
 use crate::command::ConnectionId;
 
@@ -92,6 +92,20 @@ pub enum EffectKind {
     CloseConnection {
         error: AmqpError,
     },
+    Session(SessionEffect),
+}
+
+/// What a resumable session gets in place of confirms, returns and channel errors. All but the last use channel 0.
+#[derive(Clone, Debug)]
+pub enum SessionEffect {
+    /// Follows the outcomes that the client has missed. Its commands up to `sequence` have taken effect.
+    Attached { session: SessionId, sequence: u64 },
+    /// Precedes the [`Self::Done`] that covers its command.
+    Outcome { number: u64, outcome: Box<Outcome> },
+    /// The commands up to `committed` need not be repeated, and those up to `confirmed` may be confirmed.
+    Done { committed: u64, confirmed: u64 },
+    /// Identifies the channel's next `basic.deliver` or, with `is_get`, its next `basic.get-ok`.
+    Delivery { id: DeliveryId, is_get: bool },
 }
 
 /// The reason a channel or connection is closed. `class` and `method` identify the offending command, or are 0.

@@ -142,6 +142,10 @@ pub(crate) fn internal_exchange(vhost: &ShortStr, name: &ShortStr) -> Failure {
     Failure::new(ReplyCode::AccessRefused, format!("cannot publish to internal {}", exchange(vhost, name)))
 }
 
+pub(crate) fn failover_exchange_binding() -> Failure {
+    Failure::new(ReplyCode::AccessRefused, "exchange 'amq.failover' can only be bound to queues".to_owned())
+}
+
 pub(crate) fn unknown_exchange_type(kind: &ShortStr) -> Failure {
     precondition_failed(format!("unknown exchange type '{kind}'"))
 }
@@ -188,6 +192,21 @@ pub(crate) fn too_many_unclaimed_parts(bytes: u64) -> Failure {
     ))
 }
 
+pub(crate) fn not_allowed(cause: impl Into<String>) -> Failure {
+    Failure::new(ReplyCode::NotAllowed, cause)
+}
+
+pub(crate) fn too_many_session_queues(limit: usize) -> Failure {
+    precondition_failed(format!(
+        "a session may own or take messages from at most {limit} queues; delete some, or use more connections"
+    ))
+}
+
+pub(crate) fn too_many_outcomes() -> Failure {
+    let cause = "too many returned or refused messages wait for this session's client; publish fewer of them at once";
+    Failure::new(ReplyCode::ResourceError, cause)
+}
+
 pub(crate) fn not_implemented(cause: impl Into<String>) -> Failure {
     Failure::new(ReplyCode::NotImplemented, cause)
 }
@@ -220,6 +239,7 @@ pub(crate) fn method_id(command: &Command) -> MethodId {
         Command::TxSelect => (90, 10),
         Command::TxCommit => (90, 20),
         Command::TxRollback => (90, 30),
+        Command::Session(_) => return MethodId::NONE,
     };
     MethodId::new(class, method)
 }

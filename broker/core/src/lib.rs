@@ -72,6 +72,11 @@
 //! marks: those that were unacknowledged and, after a failover, up to [`MAX_LOOK_AHEAD`] more per queue. This does not
 //! count as a requeue. Below cluster version [`DELIVERY_MARKS_SINCE`] it flags every message.
 //!
+//! # Sessions
+//!
+//! A connection may carry a resumable session ([`SessionCommand`]), which outlives it ([`Core::detach`]) and the primary. Some
+//! commands have to wait until sessions have resumed ([`Core::must_wait`]). `docs/sessions.md` describes the protocol.
+//!
 //! # Arguments and policies
 //!
 //! `docs/compatibility.md` lists the effect of every argument and policy key. [`Core::take_warnings`] reports those
@@ -99,12 +104,15 @@ mod work;
 
 pub use admin_command::{AdminCommand, Limit, LimitOf, Refusal};
 pub use bounds::*;
-pub use command::{Account, Command, ConnectionId, ConnectionInfo, DEFAULT_VHOST, Publish};
+pub use command::{
+    Account, Attach, Command, ConnectionId, ConnectionInfo, DEFAULT_VHOST, Publish, Restore, SessionCommand,
+};
 pub use context::{AutoDeleteGrace, Time};
 pub use core::Core;
 pub use core::stats::{QueueStats, Stats};
 pub use definitions::{BindingDefinition, Definitions, Login, UserDefinition, VhostDefinition};
-pub use effect::{AmqpError, CloseOutcome, Effect, EffectKind, Load, Outputs, PartLoad};
+pub use effect::{AmqpError, CloseOutcome, Effect, EffectKind, Load, Outputs, PartLoad, SessionEffect};
+pub use primary::flows::announcement::Membership;
 pub use queue::image::SnapshotScope;
 pub use state::accounts::GUEST;
 pub use state::backlog::{BacklogChunk, BacklogItem, BacklogMessage, HeldChunk};

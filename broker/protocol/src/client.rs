@@ -12,7 +12,7 @@ use understudy_record::ShortStr;
 use crate::content::{Assembly, BodyLimits, Content, Delivery, GotMessage, PublishRef, Return};
 use crate::frame::{self, Frame, FrameKind, PROTOCOL_HEADER};
 use crate::heartbeat::{Heartbeat, HeartbeatAction};
-use crate::ids::{ChannelId, DeliveryTag};
+use crate::ids::{ChannelId, DeliveryTag, MethodId};
 use crate::method::{Method, basic, channel, connection};
 use crate::output::{HeaderTooLarge, Output};
 use crate::reply::{ReplyCode, short_str_cut};
@@ -110,9 +110,13 @@ pub enum ClientEnd {
 enum Phase {
     AwaitingStart,
     AwaitingTune,
+    /// Waits for [`ClientConnection::open_virtual_host`].
+    Authenticated,
     AwaitingOpenOk,
     Open,
-    Closing { deadline: Duration },
+    Closing {
+        deadline: Duration,
+    },
     Closed,
 }
 
@@ -146,6 +150,9 @@ pub struct ClientConnection {
     channel_max: u16,
     frame_max: u32,
     server_properties: FieldTable,
+    defers_open: bool,
+    offer: Option<connection::Tune>,
+    close_cause: MethodId,
 }
 
 impl ClientConnection {
@@ -167,7 +174,60 @@ impl ClientConnection {
             channel_max: 0,
             frame_max: 0,
             server_properties: FieldTable::new(),
+            defers_open: false,
+            offer: None,
+            close_cause: MethodId::NONE,
         }
+    }
+
+    /// Makes the handshake pause after the login, until [`Self::open_virtual_host`].
+    pub fn defer_open(&mut self) {
+        self.defers_open = true;
+    }
+
+    /// Whether the handshake has paused after a successful login.
+    pub fn is_authenticated(&self) -> bool {
+        self.phase == Phase::Authenticated
+    }
+
+    /// Continues a handshake that has paused. Does nothing otherwise.
+    pub fn open_virtual_host(&mut self, virtual_host: ShortStr) {
+        if self.is_authenticated() {
+            self.output.push_method(ChannelId::CONNECTION, &connection::Open { virtual_host }.into());
+            self.phase = Phase::AwaitingOpenOk;
+        }
+    }
+
+    /// The server's limits, once it has accepted the login.
+    pub fn offer(&self) -> Option<&connection::Tune> {
+        self.offer.as_ref()
+    }
+
+    /// Empty before `connection.start`.
+    pub fn server_properties(&self) -> &FieldTable {
+        &self.server_properties
+    }
+
+    /// The method that the server named in its `connection.close`.
+    pub fn close_cause(&self) -> MethodId {
+        self.close_cause
+    }
+
+    /// The caller has chosen not to read the socket until now, so the server's silence does not count.
+    pub fn handle_unread(&mut self, now: Duration) {
+        self.heartbeat.handle_received(now);
+    }
+
+    /// Frees the memory that a burst has left unused.
+    pub fn shrink_to_fit(&mut self) {
+        self.events.shrink_to_fit();
+        self.output.shrink_to_fit();
+    }
+
+    /// Bytes of messages that are not whole yet.
+    pub fn assembling_bytes(&self) -> usize {
+        let held = |channel: &Channel| if let Channel::Open(assembly) = channel { assembly.held_bytes() } else { 0 };
+        self.channels.iter().map(held).sum()
     }
 
     pub fn is_open(&self) -> bool {
@@ -349,6 +409,7 @@ impl ClientConnection {
     fn handle_connection_method(&mut self, now: Duration, method: Method) -> Result<(), String> {
         match (self.phase, method) {
             (_, Method::ConnectionClose(close)) => {
+                self.close_cause = MethodId::new(close.class_id, close.method_id);
                 self.output.push_method(ChannelId::CONNECTION, &connection::CloseOk {}.into());
                 self.finish(ClientEnd::ByServer { code: close.reply_code, text: close.reply_text });
             }
@@ -365,7 +426,13 @@ impl ClientConnection {
                 self.events.push_back(ClientEvent::Blocked { reason: blocked.reason });
             }
             (Phase::Open, Method::ConnectionUnblocked(_)) => self.events.push_back(ClientEvent::Unblocked),
-            (Phase::Open, method @ Method::ConnectionUpdateSecretOk(_)) => {
+            (
+                Phase::Open,
+                method @ (Method::ConnectionUpdateSecretOk(_)
+                | Method::SessionAttachOk(_)
+                | Method::SessionOutcome(_)
+                | Method::SessionDone(_)),
+            ) => {
                 self.events.push_back(ClientEvent::Method(ChannelId::CONNECTION, method));
             }
             (phase, method) => return Err(format!("{} while {phase:?}", method.name())),
@@ -374,7 +441,7 @@ impl ClientConnection {
     }
 
     fn answer_start(&mut self, start: connection::Start) {
-        self.server_properties = start.server_properties;
+        self.server_properties = start.server_properties.detached();
         let (mechanism, response) = match self.config.external {
             true => (sasl::EXTERNAL, Bytes::new()),
             false => ("PLAIN", sasl::plain(&self.config.user, &self.config.password)),
@@ -401,9 +468,10 @@ impl ClientConnection {
         self.heartbeat.start(now, heartbeat);
         let tune_ok = connection::TuneOk { channel_max: self.channel_max, frame_max: self.frame_max, heartbeat };
         self.output.push_method(ChannelId::CONNECTION, &tune_ok.into());
-        let open = connection::Open { virtual_host: short_str_cut(&self.config.virtual_host) };
-        self.output.push_method(ChannelId::CONNECTION, &open.into());
-        self.phase = Phase::AwaitingOpenOk;
+        (self.offer, self.phase) = (Some(tune.clone()), Phase::Authenticated);
+        if !self.defers_open {
+            self.open_virtual_host(short_str_cut(&self.config.virtual_host));
+        }
     }
 
     fn handle_channel_method(&mut self, channel: ChannelId, method: Method) -> Result<(), String> {

@@ -7,8 +7,10 @@
 //! Where to start: [`ServerConnection`] is the broker's side, [`ClientConnection`] a client's. [`Method`] lists all methods.
 //! A publish comes in and a delivery goes out as reference-counted slices: [`Publish`], [`DeliverRef`], [`Output`].
 
+mod claim;
 mod client;
 mod content;
+pub mod discovery;
 mod frame;
 mod heartbeat;
 mod ids;
@@ -21,11 +23,12 @@ mod server;
 mod table;
 mod wire;
 
+pub use claim::{Claim, DeliveryId};
 pub use client::{ClientConfig, ClientConnection, ClientEnd, ClientEvent};
 pub use content::{DeliverRef, Delivery, GetOkRef, GotMessage, Publish, PublishRef, Return, ReturnRef};
 pub use frame::{FRAME_MIN_SIZE, FRAME_OVERHEAD_BYTES, FrameError, PROTOCOL_HEADER};
 pub use ids::{ChannelId, DeliveryTag, MethodId};
-pub use method::{Method, access, basic, channel, confirm, connection, exchange, queue, tx};
+pub use method::{Method, access, basic, channel, confirm, connection, exchange, queue, session, tx};
 pub use output::{HeaderTooLarge, Output};
 pub use properties::{BasicProperties, Properties};
 pub use reply::ReplyCode;

@@ -217,6 +217,25 @@ methods! {
         TxRollback Rollback "tx.rollback" 30 Client () {} ();
         TxRollbackOk RollbackOk "tx.rollback-ok" 31 Server () {} ();
     }
+    // Understudy's own class, for resumable sessions. docs/sessions.md describes it. Methods below 30 use channel 0.
+    session 21843 {
+        SessionAttach Attach "session.attach" 10 Client ()
+            { secret: Bytes, generation: u64, timeout_ms: u32, received: u64, resume: bool } ();
+        SessionAttachOk AttachOk "session.attach-ok" 11 Server () { session: u64, sequence: u64 } ();
+        SessionStart Start "session.start" 20 Client () { sequence: u64 } ();
+        SessionOutcome Outcome "session.outcome" 21 Server () { number: u64, outcome: Bytes } ();
+        SessionReceived Received "session.received" 22 Client () { number: u64 } ();
+        SessionDone Done "session.done" 23 Server () { committed: u64, confirmed: u64 } ();
+        SessionRestoreChannel RestoreChannel "session.restore-channel" 30 Client ()
+            { last_tag: DeliveryTag, prefetch: u16, shared_prefetch: u16, last_queue: ShortStr, transactional: bool } ();
+        SessionRestoreConsumer RestoreConsumer "session.restore-consumer" 31 Client ()
+            { queue: ShortStr, consumer_tag: ShortStr, prefetch: u16, no_ack: bool, exclusive: bool, paused: bool,
+              arguments: FieldTable } ();
+        SessionClaim Claim "session.claim" 32 Client () { consumer_tag: ShortStr, no_ack: bool, claims: Bytes } ();
+        SessionDelivery Delivery "session.delivery" 40 Server () { queue: u64, index: u64, requeues: u32, get: bool } ();
+        SessionTaken Taken "session.taken" 41 Client () { up_to: DeliveryTag } ();
+        SessionRequeue Requeue "session.requeue" 42 Client () { tags: Bytes } ();
+    }
 }
 
 impl Method {

@@ -78,6 +78,7 @@ sample! {
     u8 => |random| random.next() as u8;
     u16 => |random| random.next() as u16;
     u32 => |random| random.next() as u32;
+    u64 => |random| random.next();
     DeliveryTag => |random| DeliveryTag(random.next());
     ShortStr => |random| ShortStr::new(random.text(255)).unwrap();
     Bytes => |random| random.text(600);
@@ -103,6 +104,7 @@ proptest! {
     fn another_implementation_agrees_octet_for_octet(seed: u64) {
         for mut method in Method::samples(&mut Random(seed)) {
             match &mut method {
+                private if private.id().class == session::Attach::ID.class => continue,
                 // It knows one value only of these.
                 Method::AccessRequestOk(request_ok) => request_ok.ticket = 1,
                 Method::BasicQos(qos) => qos.prefetch_size = 0,
@@ -236,7 +238,19 @@ fn wire_numbers_are_pinned() {
         tx.commit (90,20)
         tx.commit-ok (90,21)
         tx.rollback (90,30)
-        tx.rollback-ok (90,31)"#]]
+        tx.rollback-ok (90,31)
+        session.attach (21843,10)
+        session.attach-ok (21843,11)
+        session.start (21843,20)
+        session.outcome (21843,21)
+        session.received (21843,22)
+        session.done (21843,23)
+        session.restore-channel (21843,30)
+        session.restore-consumer (21843,31)
+        session.claim (21843,32)
+        session.delivery (21843,40)
+        session.taken (21843,41)
+        session.requeue (21843,42)"#]]
     .assert_eq(&listed.join("\n"));
 }
 

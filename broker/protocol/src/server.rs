@@ -102,7 +102,7 @@ pub enum Event {
     },
     /// Answer [`ServerConnection::open_channel`], exactly once for each, even if the channel is closed meanwhile.
     ChannelOpen(ChannelId),
-    /// Of the classes exchange, queue, basic (never publish), confirm, tx.
+    /// Of the classes exchange, queue, basic (never publish), confirm, tx and session. Only the last uses channel 0.
     Method(ChannelId, Method),
     /// The method and properties of a publish whose body follows in parts; `body` is empty. Emitted only after
     /// [`ServerConnection::announce_parts`].
@@ -237,6 +237,11 @@ impl ServerConnection {
     /// Enables [`Event::PublishBegin`], so that the caller can refuse a large message before it stores any part.
     pub fn announce_parts(&mut self) {
         self.announces_parts = true;
+    }
+
+    /// For a proxy, which adopts its broker's limits before [`Self::accept_authentication`].
+    pub fn config_mut(&mut self) -> &mut ServerConfig {
+        &mut self.config
     }
 
     /// What the client said about itself in start-ok.

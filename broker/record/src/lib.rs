@@ -17,6 +17,7 @@ mod record;
 mod rejections;
 mod retained;
 mod scrub;
+mod session;
 mod snapshot;
 pub mod variant;
 pub mod version;
@@ -42,4 +43,5 @@ pub use record::{
 pub use rejections::Rejection;
 pub use retained::DeathReason;
 pub use scrub::StateDigest;
+pub use session::{Outcome, OutcomeKind, SessionChange, SessionId, SessionImage, SessionKey, Stamp};
 pub use snapshot::{BasePiece, HeldKey, HeldMessage, KeyedBy};

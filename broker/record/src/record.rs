@@ -16,6 +16,7 @@ use crate::marks::{DeliveryMark, read_marks, write_marks};
 use crate::rejections::{Rejection, read_rejections, write_rejections};
 use crate::retained::{DeathReason, read_retained, write_retained};
 use crate::scrub::{StateDigest, read_digests, write_digests};
+use crate::session::SessionChange;
 use crate::wire::{Reader, Writer};
 use crate::{Body, Epoch, Identity, Index, Member, Position, QueueId, ShortStr, VhostId};
 
@@ -165,6 +166,8 @@ pub enum Record {
         queue: QueueId,
         messages: Vec<(Index, DeathReason)>,
     },
+    /// Changes the table of client sessions.
+    Session(SessionChange),
     /// Changes nothing. Of a version that there is not, for tests of upgrades.
     #[cfg(feature = "made-up-version")]
     MadeUp {
@@ -366,6 +369,7 @@ impl Record {
     const MARKS_BEGIN: u8 = 81;
     const CONSUMED: u8 = 82;
     const RETAIN: u8 = 83;
+    const SESSION: u8 = 96;
 
     /// A record of this tag may stand in a [`Self::In`].
     const fn is_of_a_vhost(tag: u8) -> bool {
@@ -463,6 +467,7 @@ impl Record {
             Self::Seen { keys, alone } => write_seen(w.u8(Self::SEEN).bool(*alone), keys),
             Self::In { vhost, change } => change.encode_meta(w.u8(Self::IN_VHOST).vhost(*vhost).0),
             Self::Admin(change) => change.write(w),
+            Self::Session(change) => change.write(w.u8(Self::SESSION)),
             Self::Marks { marks } => write_marks(w.u8(Self::MARKS), marks),
             Self::MarksBegin { unmarked_up_to } => _ = w.u8(Self::MARKS_BEGIN).u64(unmarked_up_to.0),
             Self::Consumed { queue } => _ = w.u8(Self::CONSUMED).u64(queue.0.0),
@@ -550,6 +555,7 @@ impl Record {
             Self::MARKS_BEGIN => Self::MarksBegin { unmarked_up_to: r.index()? },
             Self::CONSUMED => Self::Consumed { queue: r.queue()? },
             Self::RETAIN => Self::Retain { queue: r.queue()?, messages: read_retained(&mut r)? },
+            Self::SESSION => Self::Session(SessionChange::read(&mut r)?),
             Self::TIME => Self::Time { wall_ms: r.u64()? },
             Self::SEEN => {
                 let alone = r.bool()?;

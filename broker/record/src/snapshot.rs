@@ -14,6 +14,7 @@ use crate::marks::{DeliveryMark, read_marks, write_marks};
 use crate::record::{Binding, ExchangeSpec, Message, MessageKey, PartRef, QueueSpec, RecordError, Replicate};
 use crate::rejections::{Rejection, read_rejections, write_rejections};
 use crate::retained::{DeathReason, read_retained, write_retained};
+use crate::session::SessionImage;
 use crate::wire::{Reader, Writer};
 use crate::{Body, Index, Member, Position, QueueId, ShortStr, StoreId, VhostId, VhostSpec};
 
@@ -50,6 +51,12 @@ pub enum BasePiece {
     /// queues and before [`Self::TopologyEnd`].
     Rejections {
         rejections: Vec<Rejection>,
+    },
+    /// A client session. After the queues and before [`Self::TopologyEnd`].
+    Session(Box<SessionImage>),
+    /// The queues that are tracked: see [`SessionChange::Track`](crate::SessionChange::Track). Placed like a session.
+    Tracked {
+        queues: Vec<(QueueId, Index)>,
     },
     /// The last [`Record::MarksBegin`](crate::Record::MarksBegin). Before [`Self::TopologyEnd`].
     MarksBegin {
@@ -178,6 +185,8 @@ impl BasePiece {
     const DEDUPLICATING_QUEUE: u8 = 24;
     const KEYS: u8 = 25;
     const REJECTIONS: u8 = 40;
+    const SESSION: u8 = 41;
+    const TRACKED: u8 = 42;
     const MARKS: u8 = 30;
     const MARKS_BEGIN: u8 = 31;
     const CONSUMED: u8 = 32;
@@ -224,6 +233,10 @@ impl BasePiece {
             Self::Writer { store } => _ = w.u8(15).u128(store.0),
             Self::Binding(binding) => write_binding(w.u8(4), binding),
             Self::Rejections { rejections } => write_rejections(w.u8(Self::REJECTIONS), rejections),
+            Self::Session(image) => image.write(w.u8(Self::SESSION)),
+            Self::Tracked { queues } => {
+                w.u8(Self::TRACKED).list(queues, |w, (queue, above)| _ = w.u64(queue.0.0).u64(above.0));
+            }
             Self::TopologyEnd => _ = w.u8(5),
             Self::Marks { marks } => write_marks(w.u8(Self::MARKS), marks),
             Self::MarksBegin { unmarked_up_to } => _ = w.u8(Self::MARKS_BEGIN).u64(unmarked_up_to.0),
@@ -312,6 +325,11 @@ impl BasePiece {
             15 => Self::Writer { store: StoreId(r.u128()?) },
             4 => Self::Binding(read_binding(&mut r)?),
             Self::REJECTIONS => Self::Rejections { rejections: read_rejections(&mut r)? },
+            Self::SESSION => Self::Session(Box::new(SessionImage::read(&mut r)?)),
+            Self::TRACKED => {
+                let queues = (0..r.count(16)?).map(|_| Ok((r.queue()?, r.index()?)));
+                Self::Tracked { queues: queues.collect::<Result<_, RecordError>>()? }
+            }
             5 => Self::TopologyEnd,
             Self::MARKS => Self::Marks { marks: read_marks(&mut r)? },
             Self::MARKS_BEGIN => Self::MarksBegin { unmarked_up_to: r.index()? },

@@ -8,7 +8,7 @@ use crate::imports::{imported_modules, violations};
 const CORE: &str = "bounds work context command effect error arguments definitions collections policy unenforced \
                     admin_command routing queue state primary core";
 /// The components come before the type `Primary`, so they cannot use it.
-const PRIMARY: &str = "records session consumers features Primary flows methods admin";
+const PRIMARY: &str = "records session consumers features Primary flows methods resume admin";
 const OPERATOR: &str =
     "model metrics watch_retry reconcile status supervisor config controller http leader stop_after_writes";
 const CLI: &str = "output prompt private_file arguments control kubernetes fake_api local summary commands";

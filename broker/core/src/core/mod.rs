@@ -40,7 +40,7 @@ impl Core {
 
     /// Becomes the primary. Every message is ready, and is flagged as redelivered if a delivery mark covers it.
     ///
-    /// Exclusive queues are deleted, because their owners were connected to the previous primary. Auto-delete queues stay for a
+    /// The queues of sessions are held until these resume. Other exclusive queues are deleted with their owners gone. Auto-delete queues stay for a
     /// [grace period](AutoDeleteGrace). Unreplicated queues are emptied or deleted, unless the last primary had this store too.
     pub fn promote(&mut self, out: &mut Outputs) {
         debug_assert!(self.primary().is_none(), "a primary is rebuilt before it is promoted again");
@@ -90,7 +90,7 @@ impl Core {
         self.shared().1.confirmable
     }
 
-    /// Whether the last record is inside a transaction, or between a message and its deduplication keys. No snapshot may be
+    /// Whether the last record is inside a transaction, or between a message and its keys or its stamp. No snapshot may be
     /// taken then. The next records end this.
     pub fn is_amid_transaction(&self) -> bool {
         self.state().is_amid_transaction()

@@ -9,6 +9,7 @@ use crate::core::{Core, Role};
 use crate::effect::{AmqpError, CloseOutcome, Outputs, PartLoad};
 use crate::error;
 use crate::primary::Primary;
+use crate::primary::flows::announcement::Membership;
 use crate::primary::session::connection::Connection;
 use crate::primary::session::origin::Origin;
 
@@ -23,9 +24,30 @@ impl Core {
         opened.unwrap_or_else(|| Err(error::connection_forced(NOT_PRIMARY).of(MethodId::NONE)))
     }
 
-    /// Requeues the connection's unacknowledged messages and deletes its exclusive queues.
+    /// Ends the connection's session, requeues its unacknowledged messages and deletes its exclusive queues.
     pub fn connection_closed(&mut self, id: ConnectionId, out: &mut Outputs) {
         self.on_primary(|primary| primary.connection_closed(id, out));
+    }
+
+    /// The connection's socket is gone. Returns whether its session is kept for a resume; otherwise close the connection.
+    pub fn detach(&mut self, id: ConnectionId) -> bool {
+        self.on_primary(|primary| primary.detach(id))
+    }
+
+    /// Whether the command concerns a queue that is held for a session. It and the connection's later commands must then wait
+    /// until [`Self::lifted_holds`] has changed, and be checked again.
+    pub fn must_wait(&self, id: ConnectionId, channel: ChannelId, command: &Command) -> bool {
+        self.primary().is_some_and(|primary| primary.must_wait(Origin { connection: id, channel }, command))
+    }
+
+    /// Grows whenever a session gives up its holds.
+    pub fn lifted_holds(&self) -> u64 {
+        self.primary().map_or(0, |primary| primary.links().lifts())
+    }
+
+    /// The number of sessions, and of those that this primary is waiting for.
+    pub fn sessions(&self) -> (usize, usize) {
+        (self.state().session_table().len(), self.primary().map_or(0, |primary| primary.links().absent()))
     }
 
     /// Closes one channel, or deletes one exclusive queue, of a connection that is ending. Returns `false` when only
@@ -92,6 +114,11 @@ impl Core {
         let before = self.last_index();
         self.on_primary(|primary| Some(primary.administer(command, out))).unwrap_or_else(|| refused(NOT_PRIMARY))?;
         Ok(self.last_index() > before)
+    }
+
+    /// Publishes `membership` on `amq.failover` if it has changed, and keeps it for queues that are bound later.
+    pub fn announce(&mut self, membership: Membership, out: &mut Outputs) {
+        self.on_primary(|primary| primary.announce(membership, out));
     }
 
     /// Warnings for the log since the last call. They contain names as clients sent them, unescaped.

@@ -1,7 +1,7 @@
 //! Everything that only a primary has. It is created at promotion and is never replicated.
 //!
 //! The components in `session`, `consumers` and `features` own their state, including what they keep per queue, and receive
-//! the components that they use as arguments. The work that spans components is in `flows`, `methods` and `admin`.
+//! the components that they use as arguments. The work that spans components is in `flows`, `methods`, `resume` and `admin`.
 
 pub(crate) mod admin;
 pub(crate) mod consumers;
@@ -9,6 +9,7 @@ pub(crate) mod features;
 pub(crate) mod flows;
 pub(crate) mod methods;
 pub(crate) mod records;
+pub(crate) mod resume;
 pub(crate) mod session;
 
 use hashbrown::HashMap;
@@ -27,9 +28,11 @@ use crate::primary::features::router::Router;
 use crate::primary::features::settlements::Settlements;
 use crate::primary::features::unused::Unused;
 use crate::primary::features::warnings::Warnings;
+use crate::primary::flows::announcement::Membership;
 use crate::primary::session::admission::Admission;
 use crate::primary::session::closes::Closes;
 use crate::primary::session::direct_replies::DirectReplies;
+use crate::primary::session::links::Links;
 use crate::primary::session::sessions::Sessions;
 use crate::primary::session::transactions::Transactions;
 use crate::primary::session::uploads::Uploads;
@@ -41,6 +44,7 @@ pub(crate) struct Primary {
     state: State,
     cx: Context,
     sessions: Sessions,
+    links: Links,
     admission: Admission,
     closes: Closes,
     direct_replies: DirectReplies,
@@ -57,6 +61,8 @@ pub(crate) struct Primary {
     length_limits: LengthLimits,
     unused: Unused,
     warnings: Warnings,
+    /// What `amq.failover` announced last.
+    membership: Option<Membership>,
     /// The end of the log after each queue's last purge.
     last_purges: HashMap<QueueId, Index>,
 }
@@ -67,6 +73,7 @@ impl Primary {
         state.queues_mut().values_mut().for_each(Queue::hand_out_from_start);
         Self {
             sessions: Sessions::default(),
+            links: Links::default(),
             admission: Admission::new(state.last_index()),
             closes: Closes::default(),
             direct_replies: DirectReplies::default(),
@@ -83,6 +90,7 @@ impl Primary {
             length_limits: LengthLimits::default(),
             unused: Unused::default(),
             warnings: Warnings::default(),
+            membership: None,
             last_purges: HashMap::new(),
             state,
             cx,
@@ -100,6 +108,10 @@ impl Primary {
 
     pub(crate) fn sessions(&self) -> &Sessions {
         &self.sessions
+    }
+
+    pub(crate) fn links(&self) -> &Links {
+        &self.links
     }
 
     pub(crate) fn consumers(&self) -> &Consumers {

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use understudy_record::{Binding, Destination, Index, Message, PartRef, QueueId, Record, SeenKey, ShortStr, VhostId};
+use understudy_record::{
+    Binding, Destination, Index, Message, PartRef, QueueId, Record, SeenKey, SessionChange, ShortStr, Stamp, VhostId,
+};
 
 use crate::bounds::{DELIVERY_MARKS_SINCE, EXPIRING_SINCE, SEEN_PER_RECORD};
 use crate::context::Context;
@@ -14,12 +16,24 @@ use crate::state::incoming::{Placement, Residency};
 
 impl State {
     pub(crate) fn write(&mut self, record: Record, out: &mut Outputs) -> Index {
+        if let Some(stamp) = self.take_armed_stamp()
+            && let Err(stamp) = self.join_stamp(stamp, &mut out.records)
+        {
+            self.write(Record::Session(SessionChange::Stamp(stamp)), out);
+        }
         let index = self.last_index().next();
         if let Err(error) = self.apply(index, &record, Residency::Resident) {
             panic!("the primary wrote a record that does not fit its own state: {error}: {record:?}");
         }
         out.records.push((index, record));
         index
+    }
+
+    /// Writes the armed stamp, if there is one, for a command that has no further record.
+    pub(super) fn write_armed_stamp(&mut self, out: &mut Outputs) {
+        if let Some(stamp) = self.take_armed_stamp() {
+            self.write(Record::Session(SessionChange::Stamp(Stamp { commands: 0, ..stamp })), out);
+        }
     }
 
     /// Writes a message: as a publish, or staged for the decision of a transaction.

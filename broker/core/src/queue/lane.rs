@@ -153,6 +153,13 @@ impl Lane {
     pub(crate) fn give_back(&mut self, index: Index) -> bool {
         let Some(entry) = self.entries.get_mut(index.0) else { return false };
         entry.delivery_count = entry.delivery_count.saturating_add(1);
+        self.take_back(index);
+        true
+    }
+
+    /// Makes a message ready again if it is handed out.
+    pub(crate) fn take_back(&mut self, index: Index) {
+        let Some(entry) = self.entries.get(index.0) else { return };
         let (bytes, resident) = (entry.memory_bytes(), entry.is_resident());
         if index.0 <= self.cursor && self.returned.insert(index.0) {
             self.unacked -= 1;
@@ -161,7 +168,6 @@ impl Lane {
             self.deadlines.iter_mut().for_each(|deadlines| deadlines.came_back(index.0));
             self.property_sizes.iter_mut().for_each(|sizes| sizes.came_back(index));
         }
-        true
     }
 
     pub(crate) fn purge(&mut self, up_to: Index, except: &HashSet<Index>, gone: &mut impl FnMut(Index, Entry)) {
@@ -237,7 +243,7 @@ impl Lane {
         self.property_sizes.iter_mut().for_each(|sizes| sizes.handed_out(index));
     }
 
-    /// Hands out a message above the cursor. Call it before any read-ahead. The messages that it overtakes stay ready.
+    /// Hands out any ready message. The read-ahead windows must be empty. The messages that it overtakes stay ready.
     pub(crate) fn hand_out_early(&mut self, index: Index) {
         for (key, _) in self.entries.iter_after(self.cursor).take_while(|(key, _)| *key < index.0) {
             self.returned.insert(key);

@@ -37,6 +37,11 @@ impl LaneMark {
         (self.inherited, self.committed) = (self.logged, self.logged);
     }
 
+    /// Treats the messages up to `index` like inherited ones, as far as the mark covers them.
+    pub(crate) fn inherit_up_to(&mut self, index: Index) {
+        self.inherited = self.inherited.max(index.min(self.logged));
+    }
+
     /// Called when the primary has written the current value in `record`.
     pub(crate) fn note_written(&mut self, record: Index, committed: Index) {
         while let Some((_, up_to)) = self.pending.pop_front_if(|(record, _)| *record <= committed) {

@@ -2,6 +2,7 @@
 //!
 //! [`lane`] defines the delivery order. Consumers are tracked in `primary::consumers`.
 
+pub(crate) mod claims;
 pub(crate) mod deadlines;
 pub(crate) mod entry;
 pub(crate) mod evict;
@@ -30,6 +31,7 @@ use understudy_record::{DeathReason as Reason, Index, Message, QueueId, QueueSpe
 
 use crate::collections::slots::Slots;
 use crate::policy::selection::Settings;
+use crate::queue::claims::Restraints;
 use crate::queue::entry::Entry;
 use crate::queue::lane::Lane;
 use crate::queue::residency::{Listed, ReadAheadDepth};
@@ -62,6 +64,7 @@ pub(crate) struct Queue {
     returns_since_sync: HashMap<(Index, Index), u32>,
     reach: ReadAheadDepth,
     listed: Listed,
+    restraints: Restraints,
 }
 
 /// The effects of records that refer to snapshot messages which have not arrived yet.
@@ -92,6 +95,7 @@ impl Queue {
             returns_since_sync: HashMap::new(),
             reach: ReadAheadDepth::default(),
             listed: Listed::No,
+            restraints: Restraints::default(),
         }
     }
 

@@ -19,10 +19,14 @@ use crate::routing::dedup_keys::{KeyRules, Keys, headers_of};
 use crate::routing::header_index::HeaderIndex;
 use crate::routing::topic::TopicTrie;
 
+/// Carries the broker's own announcements. It is in every state, but clients see it only from cluster version 4 on.
+pub(crate) const FAILOVER: &str = "amq.failover";
+
 /// Exchanges that exist without a record. The default exchange, `""`, is not listed: it has no bindings and routes by
 /// queue name.
-pub(crate) const BUILT_IN: [(&str, ExchangeKind); 5] = [
+pub(crate) const BUILT_IN: [(&str, ExchangeKind); 6] = [
     ("amq.direct", ExchangeKind::Direct),
+    (FAILOVER, ExchangeKind::Fanout),
     ("amq.fanout", ExchangeKind::Fanout),
     ("amq.headers", ExchangeKind::Headers),
     ("amq.match", ExchangeKind::Headers),
@@ -48,6 +52,8 @@ enum Routes {
     Direct(HashMap<ShortStr, ArcSet<Bound>>),
     /// Every binding matches.
     Fanout,
+    /// No binding matches, so that no client's message reaches [`FAILOVER`]'s queues as a dead letter or an unroutable one.
+    Closed,
     Topic(TopicTrie),
     Headers(Box<HeaderIndex>),
 }
@@ -93,6 +99,7 @@ impl<'a> Routed<'a> {
 impl Exchange {
     pub(crate) fn new(spec: ExchangeSpec, declared: Index) -> Self {
         let routes = match spec.kind {
+            _ if spec.name.as_bytes() == FAILOVER.as_bytes() => Routes::Closed,
             ExchangeKind::Direct => Routes::Direct(HashMap::new()),
             ExchangeKind::Fanout | ExchangeKind::MessageDeduplication => Routes::Fanout,
             ExchangeKind::Topic => Routes::Topic(TopicTrie::default()),
@@ -106,13 +113,13 @@ impl Exchange {
     /// The built-in exchanges of the virtual host that record `created` added.
     pub(crate) fn built_in(created: Index) -> impl Iterator<Item = Self> {
         BUILT_IN.iter().map(move |(name, kind)| {
-            let (name, arguments) = (ShortStr::from_static(name), Bytes::new());
+            let (internal, name, arguments) = (*name == FAILOVER, ShortStr::from_static(name), Bytes::new());
             let spec = ExchangeSpec {
                 name,
                 kind: *kind,
                 durable: true,
                 auto_delete: false,
-                internal: false,
+                internal,
                 replicate: Replicate::All,
                 deduplicates: false,
                 arguments,
@@ -123,6 +130,10 @@ impl Exchange {
 
     pub(crate) fn is_built_in(&self) -> bool {
         BUILT_IN.iter().any(|(name, _)| name.as_bytes() == self.spec.name.as_bytes())
+    }
+
+    pub(crate) fn is_failover(&self) -> bool {
+        matches!(self.routes, Routes::Closed)
     }
 
     pub(crate) fn bindings(&self) -> impl Iterator<Item = &Arc<Bound>> {
@@ -153,7 +164,7 @@ impl Exchange {
         self.bindings.replace(binding.clone());
         match &mut self.routes {
             Routes::Direct(by_key) => by_key.entry(binding.routing_key.clone()).or_default().insert(binding.clone()),
-            Routes::Fanout => {}
+            Routes::Fanout | Routes::Closed => {}
             Routes::Topic(trie) => trie.insert(binding.clone()),
             Routes::Headers(index) => index.insert(binding.clone()),
         }
@@ -166,7 +177,7 @@ impl Exchange {
         }
         match &mut self.routes {
             Routes::Direct(by_key) => remove_from(by_key, &binding.routing_key, binding),
-            Routes::Fanout => {}
+            Routes::Fanout | Routes::Closed => {}
             Routes::Topic(trie) => trie.remove(binding),
             Routes::Headers(index) => index.remove(binding),
         }
@@ -198,6 +209,7 @@ impl Exchange {
             }
             Routes::Topic(trie) if message.has_one_key() => trie.for_each_match(message.routing_key.as_bytes(), found),
             Routes::Topic(trie) => trie.for_each_match_of_any(message.keys().map(ShortStr::as_bytes), found),
+            Routes::Closed => 0,
             Routes::Headers(index) if index.is_empty() => 0,
             Routes::Headers(index) => index.for_each_match(message.headers(), found),
         }
@@ -223,7 +235,7 @@ mod tests {
         let (properties, batch) = (Bytes::new(), RoutingBatch::at(0));
         let routed = Routed::new(&keys[0], &keys, &properties, &batch);
         assert_eq!(routed.keys().count(), 3);
-        for mut exchange in Exchange::built_in(Index(0)) {
+        for mut exchange in Exchange::built_in(Index(0)).filter(|exchange| !exchange.is_failover()) {
             for routing_key in ["a", "b"].map(ShortStr::from_static) {
                 let (source, destination) = (exchange.spec.name.clone(), Destination::Queue(QueueId(Index(1))));
                 let binding = Binding { source, destination, routing_key, arguments: Bytes::new() };

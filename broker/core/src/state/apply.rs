@@ -44,6 +44,7 @@ impl State {
                 self.staged = Vec::new();
                 self.seen = Vec::new();
                 self.parts.discard_all();
+                self.sessions.end_stamp();
             }
             Record::InSyncSet { .. } | Record::Withheld => {}
             Record::ExchangeDeclare(_)
@@ -65,6 +66,7 @@ impl State {
                 self.add_rejections(rejections);
             }
             Record::Seen { keys, alone } => self.see(index, keys, *alone)?,
+            Record::Session(change) => self.change_session(index, change)?,
             Record::Marks { marks } => self.set_marks(index, marks)?,
             Record::MarksBegin { unmarked_up_to } => self.begin_version_4(*unmarked_up_to),
             Record::Retain { queue, messages } => self.retain(index, *queue, messages)?,
@@ -108,6 +110,9 @@ impl State {
             && !matches!(record, Record::Seen { .. } | Record::Staged { .. } | Record::StagedHere { .. })
         {
             self.remember_seen();
+        }
+        if self.sessions.has_pending_stamp() {
+            self.sessions.note_applied(index, record);
         }
         if is_topology(record) {
             self.topology_index = index;

@@ -10,7 +10,7 @@
 //! Unclaimed parts of large messages belong to the topology, as of the snapshot position. Claimed parts precede their
 //! message.
 
-use understudy_record::{BasePiece, HeldMessage, Index, MessageKey, QueueId};
+use understudy_record::{BasePiece, HeldMessage, Index, MessageKey, QueueId, SessionChange};
 
 use crate::queue::Queue;
 use crate::queue::entry::message_bytes;
@@ -72,6 +72,14 @@ impl State {
             (SnapshotState::Topology { sync_point }, BasePiece::Marks { marks }) => self.set_marks(sync_point, &marks),
             (SnapshotState::Topology { sync_point }, BasePiece::Rejections { rejections }) => {
                 self.restore_rejections(sync_point, &rejections)
+            }
+            (SnapshotState::Topology { sync_point }, BasePiece::Session(image)) => {
+                self.restore_session(sync_point, *image)
+            }
+            (SnapshotState::Topology { sync_point }, BasePiece::Tracked { queues }) => {
+                let mut changes =
+                    queues.into_iter().map(|(queue, above)| SessionChange::Track { queue, above: Some(above) });
+                changes.try_for_each(|change| self.change_session(sync_point, &change))
             }
             (SnapshotState::Topology { .. }, BasePiece::MarksBegin { unmarked_up_to }) => {
                 self.begin_version_4(unmarked_up_to);

@@ -78,6 +78,7 @@ impl State {
     fn take_out_queue(&mut self, id: QueueId) -> Option<Queue> {
         let mut queue = self.queues.remove(&id)?;
         self.counts.remove(&queue);
+        self.sessions.forget_queue(id);
         self.remembered -= queue.remembered();
         self.evictable.remove(&mut queue);
         Some(queue)

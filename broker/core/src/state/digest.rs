@@ -72,7 +72,11 @@ impl State {
                 BasePiece::Keys { of, keys } => writeln!(out, "{of:?} remembers {keys:?}")?,
                 BasePiece::Parts { parts, .. } => writeln!(out, "unclaimed {parts:?}")?,
                 BasePiece::Rejections { rejections } => writeln!(out, "{rejections:?}")?,
-                BasePiece::Marks { .. } | BasePiece::MarksBegin { .. } | BasePiece::Consumed { .. } => {
+                BasePiece::Marks { .. }
+                | BasePiece::MarksBegin { .. }
+                | BasePiece::Consumed { .. }
+                | BasePiece::Session(_)
+                | BasePiece::Tracked { .. } => {
                     writeln!(out, "{piece:?}")?;
                 }
                 _ => {}

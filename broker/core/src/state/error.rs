@@ -21,6 +21,8 @@ pub enum ApplyError {
     UnknownUser { index: Index, user: ShortStr },
     #[error("record {index} names policy {name}, which does not exist on this replica")]
     UnknownPolicy { index: Index, name: ShortStr },
+    #[error("record {index} names session {session}, which does not exist on this replica")]
+    UnknownSession { index: Index, session: Index },
     #[error("record {index} is of a kind that cannot belong to a virtual host")]
     NotInVhost { index: Index },
     #[error("record {index} lists its target queues, or its message's parts, out of order or twice")]

@@ -3,6 +3,7 @@
 use understudy_record::{BasePiece, Binding, Destination, QueueType, ShortStr, UserSpec, VhostId};
 
 use crate::definitions::{BindingDefinition, Definitions, Login, UserDefinition, VhostDefinition};
+use crate::routing::exchange::FAILOVER;
 use crate::state::State;
 
 impl State {
@@ -52,7 +53,7 @@ impl State {
                 BasePiece::Queue { spec, .. } if !spec.exclusive => {
                     definitions.queues.push((vhost, spec));
                 }
-                BasePiece::Binding(binding) => {
+                BasePiece::Binding(binding) if binding.source.as_bytes() != FAILOVER.as_bytes() => {
                     definitions.bindings.extend(self.define_binding(vhost, binding));
                 }
                 _ => {}

@@ -17,6 +17,7 @@ pub(crate) mod export;
 pub(crate) mod incoming;
 pub(crate) mod parts;
 pub(crate) mod scrub;
+pub(crate) mod sessions;
 pub(crate) mod topology;
 pub(crate) mod vhost;
 
@@ -39,6 +40,7 @@ use crate::state::accounts::Accounts;
 use crate::state::divergence::Difference;
 use crate::state::incoming::Staged;
 use crate::state::parts::Parts;
+use crate::state::sessions::SessionTable;
 use crate::state::vhost::{Vhost, Vhosts};
 use crate::work::Work;
 
@@ -84,6 +86,7 @@ pub(crate) struct State {
     unmarked_up_to: Option<Index>,
     /// JSON text by name.
     global_parameters: BTreeMap<ShortStr, String>,
+    sessions: SessionTable,
 }
 
 /// The progress of applying a snapshot.
@@ -197,7 +200,7 @@ impl State {
     }
 
     pub(crate) fn is_amid_transaction(&self) -> bool {
-        !self.staged.is_empty() || !self.seen.is_empty()
+        !self.staged.is_empty() || !self.seen.is_empty() || self.sessions.has_pending_stamp()
     }
 
     /// Whether the primaries of the last two epochs had different stores.

@@ -141,6 +141,12 @@ impl State {
         let digest =
             self.limits_and_accounts().chain(self.policies()).fold(digest, |digest, change| digest.admin(&change));
         let digest = self.unmarked_up_to.map_or(digest, |index| digest.word(index.0));
+        let sessions = self.sessions.iter().map(|(id, session)| {
+            let counts = [session.generation, session.sequence, session.received, session.outcome_count()];
+            let words = [id.0.0, session.queues.len() as u64].into_iter().chain(counts);
+            words.fold(Digest::default().bytes(&session.key.0), Digest::word).finish()
+        });
+        let digest = sessions.reduce(u64::wrapping_add).map_or(digest, |sum| digest.word(sum));
         StateDigest::Topology { exchanges, queues: self.queues.len() as u64, digest: digest.finish() }
     }
 
@@ -156,6 +162,7 @@ impl State {
             }
             // Neither exists below cluster version 4, so older replicas compute the same digest.
             digest = queue.marks().fold(digest, |digest, mark| digest.word(mark.priority.into()).word(mark.up_to.0));
+            digest = self.sessions.tracked_above(queue.id).map_or(digest, |above| digest.word(above.0));
             if queue.had_consumer {
                 digest = digest.flags([true]);
             }

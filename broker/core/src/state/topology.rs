@@ -23,7 +23,7 @@ pub struct TopologyReader {
     head: VecDeque<BasePiece>,
     /// `None` once all queues are read.
     queues: Option<ScanHandle>,
-    /// `None` once all are read.
+    /// The bindings, and then the sessions. `None` once all are read.
     bindings: Option<Pieces>,
     backlogs: Vec<(QueueId, u64, u64)>,
 }
@@ -47,8 +47,8 @@ impl std::fmt::Debug for TopologyReader {
 }
 
 impl State {
-    /// Begins to read the topology as of [`Self::last_index`]. This step copies the exchanges, users and policies, and
-    /// the IDs of the queues.
+    /// Begins to read the topology as of [`Self::last_index`]. This step copies the exchanges, users, policies and
+    /// sessions, and the IDs of the queues.
     pub(crate) fn begin_topology(&mut self, scope: SnapshotScope, cluster_version: u32) -> TopologyReader {
         let mut head: VecDeque<_> = self.vhosts.iter().flat_map(Vhost::head).collect();
         head.extend(self.limits_and_accounts().map(BasePiece::Admin));
@@ -59,6 +59,8 @@ impl State {
         let bindings = bindings
             .into_iter()
             .flat_map(|(vhost, bindings)| bindings.map(move |binding| BasePiece::Binding(binding).within(vhost)));
+        self.sessions.end_stamp();
+        let bindings = bindings.chain(self.sessions.pieces());
         let backlogs = Vec::with_capacity(self.queues.len());
         let queues = Some(self.queues.begin_scan(scope));
         TopologyReader { head, queues, bindings: Some(Box::new(bindings)), backlogs }
@@ -104,6 +106,7 @@ impl State {
         }
         pieces.extend(self.limits_and_accounts().map(BasePiece::Admin));
         pieces.extend(self.vhosts.iter().flat_map(Vhost::key_pieces).chain(of_queues).chain(self.cluster_pieces()));
+        pieces.extend(self.sessions.pieces());
         pieces
     }
 

@@ -148,6 +148,17 @@ impl Vhost {
         source.bindings().any(|bound| self.bindings.is_live(bound))
     }
 
+    /// The queues that are bound to `source` with any key, sorted and without duplicates.
+    pub(crate) fn queues_bound_to(&self, source: &ShortStr) -> Vec<QueueId> {
+        let bindings = self.exchanges.get(source).into_iter().flat_map(Exchange::bindings);
+        let live = bindings.filter(|bound| self.bindings.is_live(bound));
+        let queues = live.filter_map(|bound| match bound.destination {
+            Destination::Queue(queue) => Some(queue),
+            Destination::Exchange(_) => None,
+        });
+        queues.collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
     /// If the source is a headers exchange: some of its bindings, including all whose arguments have the same values.
     pub(crate) fn similar_bindings(&self, binding: &Binding) -> Option<impl Iterator<Item = &Binding>> {
         let similar = self.exchanges.get(&binding.source)?.header_index()?.similar(binding);

@@ -783,6 +783,7 @@ pub(crate) fn describe_record(record: &Record) -> String {
             };
             format!("mark {}", marks.iter().map(describe).collect::<Vec<_>>().join(", "))
         }
+        Record::Session(change) => format!("{change:?}"),
         Record::MarksBegin { unmarked_up_to } => format!("marks begin above {unmarked_up_to}"),
         Record::Consumed { queue } => format!("consumed #{queue}"),
         Record::Retain { queue, messages } => {
@@ -805,6 +806,7 @@ fn describe_effect(kind: &EffectKind) -> String {
             let name = if name.as_bytes().starts_with(b"amq.gen-") { "amq.gen-…".into() } else { name.to_text() };
             format!("queue.declare-ok {name}, {message_count} messages, {consumer_count} consumers")
         }
+        EffectKind::Session(effect) => format!("{effect:?}"),
         EffectKind::QueuePurgeOk { message_count } => format!("queue.purge-ok, {message_count} messages"),
         EffectKind::QueueDeleteOk { message_count } => format!("queue.delete-ok, {message_count} messages"),
         EffectKind::BasicConsumeOk { consumer_tag } => format!("consume-ok {}", describe_tag(consumer_tag)),

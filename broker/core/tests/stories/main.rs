@@ -18,6 +18,7 @@ mod desk;
 mod direct_replies;
 mod errors;
 mod expiry;
+mod failover_exchange;
 mod growth;
 mod harness;
 mod large;

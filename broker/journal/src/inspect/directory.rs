@@ -312,6 +312,8 @@ impl CheckpointSeen {
             | BasePiece::Marks { .. }
             | BasePiece::MarksBegin { .. }
             | BasePiece::Consumed { .. }
+            | BasePiece::Session(_)
+            | BasePiece::Tracked { .. }
             | BasePiece::Retained { .. }
             | BasePiece::PropertySizes { .. }
             | BasePiece::Message { .. }

@@ -91,6 +91,13 @@ impl ServerConnection {
                 self.events.push_back(Event::UpdateSecret { secret: update.new_secret, reason: update.reason });
                 Ok(())
             }
+            (
+                Phase::Open,
+                method @ (Method::SessionAttach(_) | Method::SessionStart(_) | Method::SessionReceived(_)),
+            ) => {
+                self.events.push_back(Event::Method(ChannelId::CONNECTION, method));
+                Ok(())
+            }
             (Phase::Tune | Phase::AwaitingOpen | Phase::Open, Method::ConnectionClose(close)) => {
                 self.phase = Phase::PeerClosing;
                 self.end(End::ByPeer { code: close.reply_code, text: close.reply_text });
@@ -167,10 +174,15 @@ impl ServerConnection {
 
     /// Answers [`Event::Open`]: the virtual host exists and may be used.
     pub fn open_connection(&mut self, now: Duration) {
+        self.open_connection_with_hosts(now, &[]);
+    }
+
+    /// Like [`Self::open_connection`], and lists as many of `known_hosts` as fit in the reserved field of `open-ok`.
+    pub fn open_connection_with_hosts(&mut self, now: Duration, known_hosts: &[String]) {
         if self.phase != Phase::Opening {
             return;
         }
-        self.output.push_method(ChannelId::CONNECTION, &connection::OpenOk {}.into());
+        self.output.push_open_ok(&crate::discovery::short_host_list(known_hosts));
         self.phase = Phase::Open;
         self.resume(now);
     }

@@ -702,6 +702,83 @@ fn delivery_marks() {
 }
 
 #[test]
+fn sessions() {
+    use understudy_record::{Outcome, OutcomeKind, SessionChange, SessionId, SessionImage, SessionKey, Stamp};
+    let (session, key, text) = (SessionId(Index(7)), SessionKey([9; 32]), ShortStr::from_static("q"));
+    let kinds = [
+        OutcomeKind::Applied { count: 1 },
+        OutcomeKind::Declared { name: text.clone() },
+        OutcomeKind::Returned { position: 2 },
+        OutcomeKind::Refused,
+        OutcomeKind::Failed { code: 404, class: 50, method: 10, text },
+    ];
+    let outcomes: Vec<_> = kinds.into_iter().map(|kind| Outcome { sequence: 3, channel: 1, kind }).collect();
+    let check = |change, expected: Expect| check_record(&Record::Session(change), &expected);
+    check(SessionChange::Open { key, timeout_ms: 10, generation: 1 }, expect![[r#"
+        60012000000009090909090909090909
+        09090909090909090909090909090909
+        0909090909090a000000010000000000
+        0000
+    "#]]);
+    check(SessionChange::Attach { session, generation: 2 }, expect![[r#"
+        60020700000000000000020000000000
+        0000
+    "#]]);
+    check(SessionChange::Use { session, queue: queue(5) }, expect![[r#"
+        60030700000000000000050000000000
+        0000
+    "#]]);
+    let stamp = Stamp { session, sequence: 3, commands: 1, received: 4, outcomes: outcomes.clone() };
+    check(SessionChange::Stamp(stamp), expect![[r#"
+        60040700000000000000030000000000
+        00000100000004000000000000000500
+        00000300000000000000010000000101
+        00000003000000000000000100000002
+        01710300000000000000010000000302
+        00000003000000000000000100000004
+        03000000000000000100000005940100
+        00320000000a0000000171
+    "#]]);
+    check(SessionChange::End { session }, expect![[r#"
+        60050700000000000000
+    "#]]);
+    check(SessionChange::Track { queue: queue(5), above: Some(Index(42)) }, expect![[r#"
+        600605000000000000002a0000000000
+        0000
+    "#]]);
+    check(SessionChange::Track { queue: queue(5), above: None }, expect![[r#"
+        60070500000000000000
+    "#]]);
+    check(SessionChange::Barrier, expect![[r#"
+        6008
+    "#]]);
+    let image = SessionImage {
+        id: session,
+        key,
+        timeout_ms: 10,
+        generation: 2,
+        attached_at: Index(8),
+        sequence: 3,
+        queues: vec![queue(5)],
+        received: 4,
+        outcomes: outcomes[3..4].to_vec(),
+    };
+    check_piece(&BasePiece::Session(Box::new(image)), &expect![[r#"
+        29070000000000000020000000090909
+        09090909090909090909090909090909
+        090909090909090909090909090a0000
+        00020000000000000008000000000000
+        00030000000000000001000000050000
+        00000000000400000000000000010000
+        0003000000000000000100000004
+    "#]]);
+    check_piece(&BasePiece::Tracked { queues: vec![(queue(5), Index(42))] }, &expect![[r#"
+        2a0100000005000000000000002a0000
+        0000000000
+    "#]]);
+}
+
+#[test]
 fn retained_dead_letters() {
     let reasons = [DeathReason::Rejected, DeathReason::Expired, DeathReason::MaxLength, DeathReason::DeliveryLimit];
     let messages: Vec<_> = (6..).map(Index).zip(reasons).collect();

@@ -108,6 +108,9 @@ impl Primary {
         for id in &ended {
             self.sessions.get_mut(*id).into_iter().for_each(|connection| connection.failed = true);
             self.release_connection(*id, out);
+            if self.sessions.get(*id).is_some_and(|connection| connection.is_detached) {
+                self.sessions.remove(*id);
+            }
         }
         ended
     }

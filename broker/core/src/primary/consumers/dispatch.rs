@@ -46,6 +46,8 @@ pub(crate) struct Subscription {
     pub(crate) prefetch: u16,
     /// `x-priority`: while this consumer can take messages, those with a lower priority get none.
     pub(crate) priority: i64,
+    /// Its connection carries a resumable session.
+    pub(crate) in_session: bool,
 }
 
 #[derive(Debug)]
@@ -70,6 +72,8 @@ struct QueueConsumers {
     /// Those that may take the next message.
     turns: Turns,
     exclusive: bool,
+    /// Those that are not in a session.
+    ordinary: usize,
     /// Set on queues with `x-single-active-consumer`.
     single_active: Option<SingleActive>,
     is_runnable: bool,
@@ -95,6 +99,10 @@ impl Consumers {
         self.queues.get(&queue).map_or(0, |queue| queue.all.len())
     }
 
+    pub(crate) fn tag(&self, id: ConsumerId) -> Option<&ShortStr> {
+        self.by_id.get(&id).map(|consumer| &consumer.spec.tag)
+    }
+
     pub(crate) fn has_any(&self, queue: QueueId) -> bool {
         self.queues.get(&queue).is_some_and(|queue| !queue.all.is_empty())
     }
@@ -102,6 +110,10 @@ impl Consumers {
     /// Whether a consumer may be able to take the queue's next message.
     pub(crate) fn has_ready(&self, queue: QueueId) -> bool {
         self.queues.get(&queue).is_some_and(|queue| !queue.turns.is_empty())
+    }
+
+    pub(crate) fn has_ordinary(&self, queue: QueueId) -> bool {
+        self.queues.get(&queue).is_some_and(|queue| queue.ordinary > 0)
     }
 
     pub(crate) fn has_exclusive(&self, queue: QueueId) -> bool {
@@ -147,6 +159,7 @@ impl Consumers {
         let queue = self.queues.entry(spec.queue).or_default();
         queue.all.insert(id, priority);
         queue.exclusive = spec.exclusive;
+        queue.ordinary += usize::from(!spec.in_session);
         self.by_id.insert(id, Consumer { spec, unacked: 0, turn: Turn::NotStarted });
         match queue.single_active {
             None | Some(SingleActive::Vacant) if rules.single_active_consumer => {
@@ -172,6 +185,7 @@ impl Consumers {
         let mut consumer = self.by_id.remove(&id)?;
         let queue = self.queues.get_mut(&consumer.spec.queue)?;
         queue.all.remove(id, consumer.spec.priority);
+        queue.ordinary -= usize::from(!consumer.spec.in_session);
         consumer.leave_turn(queue);
         let (was_last, was_active) = (queue.all.is_empty(), queue.single_active == Some(SingleActive::Active(id)));
         queue.exclusive &= !was_last;
@@ -243,7 +257,10 @@ impl Consumers {
             let turns = &mut self.queues.get_mut(&id)?.turns;
             let first = turns.first()?;
             let consumer = self.by_id.get_mut(&first)?;
-            let has_room = |channel: &Channel| consumer.spec.no_ack || consumer.room() > 0 && !channel.is_at_limit();
+            let has_room = |channel: &Channel| match consumer.spec.no_ack {
+                true => !channel.deliveries.has_too_many_unreported(),
+                false => consumer.room() > 0 && !channel.is_at_limit(),
+            };
             if sessions.writable_channel(consumer.spec.origin).is_some_and(has_room) {
                 return Some(first);
             }
@@ -261,6 +278,22 @@ impl Consumers {
         }
         consumer.unacked += u32::from(!consumer.spec.no_ack);
         Some(&consumer.spec)
+    }
+
+    /// Counts a delivery that a resuming session has claimed. Returns `false` if the consumer cannot have received it. A
+    /// single active consumer that has deliveries stays the active one.
+    pub(crate) fn note_claimed(&mut self, id: ConsumerId, queue: QueueId) -> bool {
+        let consumer = self.by_id.get_mut(&id).filter(|it| it.spec.queue == queue && !it.spec.no_ack);
+        let Some((consumer, queue)) = consumer.zip(self.queues.get_mut(&queue)) else { return false };
+        consumer.unacked += 1;
+        if let Some(SingleActive::Active(active)) = queue.single_active
+            && let Some(active) = self.by_id.get_mut(&active).filter(|active| active.unacked == 0)
+        {
+            active.leave_turn(queue);
+            queue.single_active = Some(SingleActive::Active(id));
+            self.enter_turn(id, Turn::Parked);
+        }
+        true
     }
 
     /// A delivery no longer counts against any limit. Unless the channel was at its limit, the consumer resumes at once.

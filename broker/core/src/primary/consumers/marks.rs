@@ -7,8 +7,8 @@
 //! together with that step's publishes and acknowledgements. Steady flow therefore waits for no extra commit. A switchover
 //! withdraws the look-ahead first, so the successor flags only what was delivered.
 //!
-//! Messages from before [`Record::MarksBegin`] have no reliable mark and are all flagged. Exclusive queues need no marks,
-//! because they end with the primary.
+//! Messages from before [`Record::MarksBegin`] have no reliable mark and are all flagged. Exclusive queues need no marks
+//! unless a session owns them, because they end with the primary. `flows::tracking` lets sessions avoid the flag.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -76,7 +76,7 @@ impl Marks {
             if consumers.has_any(id) {
                 state.write_consumed(id, cx, out);
             }
-            if let Some(queue) = state.queue(id).filter(|queue| !queue.spec.exclusive) {
+            if let Some(queue) = state.queue(id).filter(|queue| outlives_primary(queue)) {
                 queue.plan_marks_to_cursor(&mut changes);
             }
         }
@@ -89,13 +89,19 @@ impl Marks {
     // ---- delivering
 
     /// The `redelivered` flag and the delivery count to report for a message that has been requeued `returns` times.
-    pub(crate) fn redelivery(&self, queue: &Queue, index: Index, returns: u32) -> (bool, u32) {
+    pub(crate) fn redelivery(&self, state: &State, queue: &Queue, index: Index, returns: u32) -> (bool, u32) {
         if returns > 0 {
             return (true, returns);
         }
-        let inherited = index <= self.flag_up_to || index <= queue.mark_of(index).inherited();
+        let is_unseen = || state.session_table().tracked_above(queue.id).is_some_and(|above| index > above);
+        let inherited = index <= self.flag_up_to || index <= queue.mark_of(index).inherited() && !is_unseen();
         // Clients of quorum queues expect a count with every redelivery. It does not count towards the delivery limit.
         (inherited, u32::from(inherited && queue.rules.is_quorum))
+    }
+
+    /// Whether this primary or an earlier one may have delivered the message.
+    pub(crate) fn may_have_delivered(&self, queue: &Queue, index: Index) -> bool {
+        !self.applies_to(queue) || index <= self.flag_up_to.max(queue.mark_of(index).logged())
     }
 
     /// The record that must be committed before the message is delivered. `None`: no mark covers it yet.
@@ -243,7 +249,7 @@ impl Marks {
     }
 
     fn applies_to(&self, queue: &Queue) -> bool {
-        self.in_use && !queue.spec.exclusive
+        self.in_use && outlives_primary(queue)
     }
 
     fn review(&mut self, queue: &Queue) -> &mut QueueMarks {
@@ -282,6 +288,10 @@ impl QueueMarks {
         }
         messages.min(MAX_LOOK_AHEAD)
     }
+}
+
+fn outlives_primary(queue: &Queue) -> bool {
+    !queue.spec.exclusive || queue.is_replicated()
 }
 
 fn write_marks(changes: &[DeliveryMark], state: &mut State, cx: &Context, out: &mut Outputs) {

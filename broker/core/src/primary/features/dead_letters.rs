@@ -13,6 +13,7 @@ use understudy_protocol::ChannelId;
 use understudy_record::{DeathReason as Reason, Index, Message, PartRef, QueueId};
 
 use crate::bounds::{EXPIRIES_PER_TURN, MAX_UNCOMMITTED_DEAD_LETTERS_BYTES};
+use crate::command::ConnectionId;
 use crate::context::Context;
 use crate::effect::{Outputs, PartLoad};
 use crate::primary::session::origin::Origin;
@@ -184,6 +185,13 @@ impl DeadLetters {
         if !self.unassigned.is_empty() {
             self.rejected_by.entry(origin).or_default().extend(std::mem::take(&mut self.unassigned));
         }
+    }
+
+    /// A session continues on connection `to`, which now waits for its earlier rejections.
+    pub(crate) fn transfer_rejections(&mut self, from: ConnectionId, to: ConnectionId) {
+        let moved: Vec<_> = self.rejected_by.extract_if(Origin::all_of(from), |_, _| true).collect();
+        self.rejected_by
+            .extend(moved.into_iter().map(|(origin, messages)| (Origin { connection: to, ..origin }, messages)));
     }
 
     /// The index whose commit covers all that the channel has done; channel 0 stands for its whole connection. `None` while

@@ -75,6 +75,11 @@ impl Expiries {
             && let Some(id) = self.0.pop_due(now)
         {
             let Some(queue) = state.queue(id) else { continue };
+            if queue.is_held() {
+                self.watch_from(queue, now + RECHECK_MS);
+                work -= 1;
+                continue;
+            }
             let dies = queue.rules.dead_letter.is_some();
             let room = if dies { dead_letters.room(id) } else { usize::MAX };
             let mut due: Vec<Index> = queue.due(now).take(EXPIRIES_PER_TURN.min(work).min(room)).collect();

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use understudy_protocol::MethodId;
-use understudy_record::QueueId;
+use understudy_protocol::{ChannelId, MethodId};
+use understudy_record::{Index, QueueId};
 
 use crate::command::{ConnectionId, ConnectionInfo};
 use crate::effect::{AmqpError, EffectKind, Outputs};
@@ -27,6 +27,7 @@ impl Primary {
     }
 
     pub(crate) fn wind_down(&mut self, id: ConnectionId, out: &mut Outputs) -> bool {
+        self.end_session_of(id, out);
         let Some(connection) = self.sessions.get_mut(id) else { return false };
         connection.writable = false;
         match connection.channels().keys().next().copied() {
@@ -49,22 +50,43 @@ impl Primary {
     /// Closes the channel or, for a hard error, the connection. A channel error may report that something exists or does not,
     /// so it waits for the commit of the topology.
     pub(in crate::primary) fn fail(&mut self, origin: Origin, error: AmqpError, out: &mut Outputs) {
-        if error.code.is_hard() {
+        self.state.take_armed_stamp();
+        if error.code.is_hard() || origin.channel == ChannelId::CONNECTION {
+            self.end_session_of(origin.connection, out);
             self.sessions.get_mut(origin.connection).into_iter().for_each(|connection| connection.failed = true);
             self.close_channels(origin.connection, out);
             return origin.emit(EffectKind::CloseConnection { error }, out);
         }
         let failed = self.sessions.fail_channel(origin);
+        // First, so that no log has the channel's messages requeued while its session regards it as open.
+        let is_logged = self.log_failure(origin, &error, out);
         self.release_channel(origin, failed, out);
-        self.reply_after(self.state.topology_index(), origin, EffectKind::CloseChannel { error }, out);
+        if !is_logged {
+            self.reply_after(self.state.topology_index(), origin, EffectKind::CloseChannel { error }, out);
+        }
     }
 
     pub(in crate::primary) fn close_channel(&mut self, origin: Origin, out: &mut Outputs) {
         self.sessions.remove_channel(origin).into_iter().for_each(|channel| self.release_channel(origin, channel, out));
     }
 
-    /// Closes the connection's channels and deletes its exclusive queues.
+    /// Closes the channels of a connection whose session continues on another. Their messages become ready without being
+    /// requeued, and no queue is deleted.
+    pub(in crate::primary) fn withdraw_channels(&mut self, id: ConnectionId, out: &mut Outputs) {
+        for origin in self.origins(id) {
+            let Some(channel) = self.sessions.remove_channel(origin) else { continue };
+            for (queue, index) in self.dismantle_channel(origin, channel, out).1 {
+                self.state.queue_mut(queue).into_iter().for_each(|queue| queue.take_back(index));
+                self.note_ready(queue);
+            }
+            self.consumers.end_draining(origin);
+        }
+        self.write_settled(out);
+    }
+
+    /// Ends the connection's session, closes its channels and deletes its exclusive queues.
     pub(in crate::primary) fn release_connection(&mut self, id: ConnectionId, out: &mut Outputs) {
+        self.end_session_of(id, out);
         self.close_channels(id, out);
         while let Some(queue) = self.sessions.pop_exclusive_queue(id) {
             self.delete_queue(queue, out);
@@ -98,27 +120,36 @@ impl Primary {
     }
 
     /// Cancels a closed channel's consumers, requeues its deliveries, and deletes the queues that thereby become abandoned.
-    fn release_channel(&mut self, origin: Origin, mut channel: Channel, out: &mut Outputs) {
-        self.state.write_discard(self.uploads.take(origin).as_ref(), out);
-        self.direct_replies.remove(origin);
-        let left: Vec<QueueId> = channel.consumers.values().filter_map(|id| self.remove_consumer(*id)).collect();
-        self.state.work().add(channel.consumers.len() + channel.deliveries.len());
-        let transaction = self.transactions.close(&mut channel).unwrap_or_default();
-        for unacked in channel.deliveries.iter().chain(transaction.settled.iter().map(|(_, unacked, _)| *unacked)) {
-            self.note_settled(unacked.queue, unacked.index, Settlement::Requeue);
-        }
-        transaction.published.iter().for_each(|held| self.state.write_discard(held.routed.message.parts.as_ref(), out));
-        let mut with_gets = BTreeSet::new();
-        for get in channel.replies().iter().filter_map(Reply::loading_get) {
-            with_gets.insert(get.queue);
-            if get.no_ack {
-                self.note_settled(get.queue, get.index, Settlement::Requeue);
-            }
-        }
-        with_gets.into_iter().for_each(|id| self.loads.forget_gets(id, origin));
+    fn release_channel(&mut self, origin: Origin, channel: Channel, out: &mut Outputs) {
+        let (left, handed_out) = self.dismantle_channel(origin, channel, out);
+        handed_out.into_iter().for_each(|(queue, index)| self.note_settled(queue, index, Settlement::Requeue));
         self.dead_letters.assign_rejections(origin);
         self.write_settled(out);
         self.consumers.end_draining(origin);
         left.into_iter().for_each(|id| _ = self.delete_if_abandoned(id, out));
+    }
+
+    /// Removes the channel from all components. Returns the queues of its consumers, and the messages that it had been given.
+    fn dismantle_channel(
+        &mut self,
+        origin: Origin,
+        mut channel: Channel,
+        out: &mut Outputs,
+    ) -> (Vec<QueueId>, Vec<(QueueId, Index)>) {
+        self.state.write_discard(self.uploads.take(origin).as_ref(), out);
+        self.direct_replies.remove(origin);
+        let left = channel.consumers.values().filter_map(|id| self.remove_consumer(*id)).collect();
+        self.state.work().add(channel.consumers.len() + channel.deliveries.len());
+        let transaction = self.transactions.close(&mut channel).unwrap_or_default();
+        let unacked = channel.deliveries.iter().chain(transaction.settled.iter().map(|(_, unacked, _)| *unacked));
+        let mut handed_out: Vec<_> = unacked.map(|unacked| (unacked.queue, unacked.index)).collect();
+        transaction.published.iter().for_each(|held| self.state.write_discard(held.routed.message.parts.as_ref(), out));
+        let mut with_gets = BTreeSet::new();
+        for get in channel.replies().iter().filter_map(Reply::loading_get) {
+            with_gets.insert(get.queue);
+            handed_out.extend(get.no_ack.then_some((get.queue, get.index)));
+        }
+        with_gets.into_iter().for_each(|id| self.loads.forget_gets(id, origin));
+        (left, handed_out)
     }
 }

@@ -32,8 +32,19 @@ impl Primary {
         parts.sort_unstable_by_key(|part| part.index);
         assert_eq!(state.parts().unclaimed().collect::<Vec<_>>(), parts, "each unclaimed part has one owner");
 
-        for Queue { id, .. } in
-            state.queues().values().filter(|queue| queue.ready() > 0 && consumers.has_ready(queue.id))
+        for (id, _) in state.session_table().iter() {
+            let connection = self.links.connection_of(id).and_then(|id| self.sessions.get(id));
+            let is_running = connection
+                .is_some_and(|it| !it.is_detached && it.link.as_ref().is_some_and(|it| it.sequence.is_some()));
+            assert_ne!(is_running, self.links.has_deadline(id), "{id:?} must either run or have a deadline");
+        }
+        for queue in state.queues().values() {
+            assert_eq!(queue.holds(), self.links.count_holds(queue.id), "the holds of queue {}", queue.id);
+        }
+        for Queue { id, .. } in state
+            .queues()
+            .values()
+            .filter(|queue| queue.ready() > 0 && consumers.has_ready(queue.id) && !queue.is_held())
         {
             let continues = consumers.is_runnable(*id)
                 || consumers.is_waiting(*id)

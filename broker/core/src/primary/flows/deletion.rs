@@ -7,6 +7,7 @@ use crate::primary::Primary;
 use crate::primary::consumers::dispatch::Subscription;
 use crate::primary::session::origin::Origin;
 use crate::primary::session::reply::{Answer, Reply};
+use crate::queue::Queue;
 
 /// Queues deleted in one step at most. After a change of primary, all abandoned queues are due at the same moment.
 const MAX_DELETIONS_PER_STEP: usize = 256;
@@ -63,7 +64,7 @@ impl Primary {
     /// Deletes an auto-delete queue that has just lost its last consumer. Returns whether it did; the deletion may have to
     /// wait for dead letters.
     pub(in crate::primary) fn delete_if_abandoned(&mut self, id: QueueId, out: &mut Outputs) -> bool {
-        if self.consumers.has_any(id) || !self.state.queue(id).is_some_and(|queue| queue.spec.auto_delete) {
+        if self.consumers.has_any(id) || !self.state.queue(id).is_some_and(|it| it.spec.auto_delete && !it.is_held()) {
             return false;
         }
         self.unused.note_left(id);
@@ -79,8 +80,8 @@ impl Primary {
     pub(super) fn delete_unused(&mut self, out: &mut Outputs) -> bool {
         for _ in 0..MAX_DELETIONS_PER_STEP {
             let Some(id) = self.unused.pop_due(&self.cx) else { return false };
-            // The timer of a queue with consumers restarts when the last one leaves.
-            if !self.consumers.has_any(id) {
+            // The timer of a queue with consumers restarts when the last one leaves, and that of a held queue when the hold ends.
+            if !self.consumers.has_any(id) && !self.state.queue(id).is_some_and(Queue::is_held) {
                 self.delete_after_letters(id, out);
             }
         }

@@ -1,10 +1,10 @@
 //! The end of a step: delivers committed messages, queue by queue and consumer by consumer, and then does the timed work.
 
-use understudy_protocol::MethodId;
+use understudy_protocol::{DeliveryId, MethodId};
 use understudy_record::{DeathReason as Reason, Index, QueueId};
 
 use crate::bounds::{MAX_DELIVERED_BYTES_PER_STEP, MAX_DELIVERIES_PER_STEP, MAX_DELIVERIES_PER_TURN};
-use crate::effect::{EffectKind, Outputs};
+use crate::effect::{EffectKind, Outputs, SessionEffect};
 use crate::error;
 use crate::primary::Primary;
 use crate::primary::consumers::dispatch::Subscription;
@@ -16,19 +16,20 @@ use crate::primary::session::deliveries::Unacked;
 enum TurnEnd {
     /// It has had its share.
     Share,
-    /// Its next message is not committed yet.
+    /// Its next message waits for the commit of this record.
     Uncommitted(Index),
     /// No committed delivery mark covers its next message.
     Unmarked,
     /// Its next message is not in memory.
     Stored,
-    /// It has no message, or no consumer that can take one.
+    /// It is held, or has no message, or no consumer that can take one.
     Idle,
 }
 
 impl Primary {
     pub(crate) fn deliver(&mut self, out: &mut Outputs) -> bool {
         self.begin_marks(out);
+        let have_expired = self.expire_sessions(out);
         self.write_settled(out);
         self.direct_replies.deliver(&mut self.sessions, &self.cx, out);
         self.run_queues(out);
@@ -47,7 +48,13 @@ impl Primary {
             self.fail(origin, error::acknowledgement_timed_out(origin.channel, timeout).of(MethodId::NONE), out);
         }
         self.renew_marks(out);
-        more_to_drop || more_letters || more_unused || self.consumers.have_work() || self.expiries.are_due(&self.cx)
+        self.report_progress(out);
+        have_expired
+            || more_to_drop
+            || more_letters
+            || more_unused
+            || self.consumers.have_work()
+            || self.expiries.are_due(&self.cx)
     }
 
     pub(in crate::primary) fn begin_marks(&mut self, out: &mut Outputs) {
@@ -107,10 +114,10 @@ impl Primary {
 
     /// Delivers or expires the queue's next message. Returns the bytes delivered.
     fn deliver_next(&mut self, id: QueueId, out: &mut Outputs) -> Result<u32, TurnEnd> {
-        let queue = self.state.queue(id).ok_or(TurnEnd::Idle)?;
+        let queue = self.state.queue(id).filter(|queue| !queue.is_held()).ok_or(TurnEnd::Idle)?;
         let (index, entry) = queue.peek().ok_or(TurnEnd::Idle)?;
-        if index > self.cx.committed {
-            return Err(TurnEnd::Uncommitted(index));
+        if queue.delivery_gate(index) > self.cx.committed {
+            return Err(TurnEnd::Uncommitted(queue.delivery_gate(index)));
         }
         if self.expiries.is_expired(queue, index, &self.consumers, &self.dead_letters, &self.cx) {
             self.expire_next(id);
@@ -121,16 +128,29 @@ impl Primary {
         if self.marks.gate(queue, index).is_none_or(|gate| gate > self.cx.committed) {
             return Err(TurnEnd::Unmarked);
         }
-        let (redelivered, delivery_count) = self.marks.redelivery(queue, index, entry.delivery_count);
-        let Subscription { origin, tag, no_ack, .. } = self.consumers.note_delivered(consumer).ok_or(TurnEnd::Idle)?;
+        let (redelivered, delivery_count) = self.marks.redelivery(&self.state, queue, index, entry.delivery_count);
+        let delivery = DeliveryId { queue: id, index, requeues: entry.delivery_count };
+        let Subscription { origin, tag, no_ack, in_session, .. } =
+            self.consumers.note_delivered(consumer).ok_or(TurnEnd::Idle)?;
         self.state.hand_out(id, index);
         let channel = self.sessions.channel(*origin);
-        match no_ack {
-            true => self.settlements.add(id, index, Fate::Dequeued),
-            false => channel.prefetch.note_delivered(consumer),
+        let delivery_tag = match (no_ack, in_session) {
+            (true, true) => channel.deliveries.add_unreported(id, index),
+            (true, false) => {
+                self.settlements.add(id, index, Fate::Dequeued);
+                channel.deliveries.add(None, self.cx.time.steady)
+            }
+            (false, _) => {
+                channel.prefetch.note_delivered(consumer);
+                channel
+                    .deliveries
+                    .add(Some(Unacked { queue: id, index, consumer: Some(consumer) }), self.cx.time.steady)
+            }
+        };
+        if *in_session {
+            origin.emit(EffectKind::Session(SessionEffect::Delivery { id: delivery, is_get: false }), out);
         }
-        let unacked = (!no_ack).then_some(Unacked { queue: id, index, consumer: Some(consumer) });
-        let (consumer_tag, delivery_tag) = (tag.clone(), channel.deliveries.add(unacked, self.cx.time.steady));
+        let consumer_tag = tag.clone();
         origin.emit(EffectKind::BasicDeliver { consumer_tag, delivery_tag, redelivered, delivery_count, message }, out);
         Ok(bytes)
     }

@@ -1,5 +1,6 @@
 //! Work that spans the primary's components and is not the reply to one AMQP method.
 
+pub(crate) mod announcement;
 pub(crate) mod commit;
 pub(crate) mod connections;
 pub(crate) mod consistency;
@@ -8,4 +9,6 @@ pub(crate) mod deletion;
 pub(crate) mod delivery;
 pub(crate) mod paging;
 pub(crate) mod promotion;
+pub(crate) mod stamps;
+pub(crate) mod tracking;
 pub(crate) mod writing;

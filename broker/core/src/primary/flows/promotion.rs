@@ -11,7 +11,8 @@ use crate::primary::features::retries::Retries;
 
 impl Primary {
     pub(crate) fn start(&mut self, out: &mut Outputs) {
-        let exclusive = self.state.queues().values().filter(|queue| queue.spec.exclusive);
+        self.inherit_sessions(out);
+        let exclusive = self.state.queues().values().filter(|it| it.spec.exclusive && !self.sessions.has_owner(it.id));
         let exclusive: BTreeSet<QueueId> = exclusive.map(|queue| queue.id).collect();
         exclusive.into_iter().for_each(|id| self.delete_queue(id, out));
         if self.state.has_new_writer() {
@@ -31,6 +32,7 @@ impl Primary {
     }
 
     pub(crate) fn restart_unused_timers(&mut self) {
+        self.links.restart_timers(&self.cx);
         self.unused.restart_all(&self.state, &self.consumers, &self.cx);
     }
 

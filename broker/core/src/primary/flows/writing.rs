@@ -106,6 +106,16 @@ impl Primary {
     }
 
     fn note_requeued(&mut self, id: QueueId) {
+        if self.state.session_table().is_used(id) && !is_broken(Variant::NoRequeueGate) {
+            // If the requeue were lost after the next delivery, two clients would claim the message.
+            let record = self.state.last_index();
+            self.state.queue_mut(id).into_iter().for_each(|queue| queue.deliver_after(record));
+        }
+        self.note_ready(id);
+    }
+
+    /// Older messages of the queue may have become ready.
+    pub(in crate::primary) fn note_ready(&mut self, id: QueueId) {
         let Some(queue) = self.state.queue(id) else { return };
         self.consumers.wake(id);
         self.length_limits.watch(queue);

@@ -26,7 +26,11 @@ impl BindRequest {
     pub(crate) fn to_exchange(&self, state: &State, vhost: VhostId, destination: ShortStr) -> Result<Binding, Failure> {
         refuse_default_exchange(&destination)?;
         self.check_source(state, vhost)?;
-        exchange_named(state, vhost, &destination)?;
+        if exchange_named(state, vhost, &destination)?.is_failover()
+            || exchange_named(state, vhost, &self.source)?.is_failover()
+        {
+            return Err(error::failover_exchange_binding());
+        }
         self.to(Destination::Exchange(destination))
     }
 
@@ -87,7 +91,11 @@ impl Primary {
     ) -> Result<Index, Failure> {
         let queue = request.resolve(self.sessions.channel(caller.origin), queue)?;
         let binding = self.queue_binding(caller.vhost, Some(caller.origin), &queue, &request)?;
+        let subscriber = Self::announced_to(&binding);
         self.state.write_bind(caller.vhost, binding, out);
+        if let Some(queue) = subscriber {
+            self.write_announcement(vec![queue], out);
+        }
         Ok(self.state.topology_index())
     }
 

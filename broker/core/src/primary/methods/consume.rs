@@ -1,77 +1,109 @@
 //! `basic.consume`, `basic.cancel` and `basic.get`.
 
 use bytes::Bytes;
+use understudy_protocol::DeliveryId;
 use understudy_record::{Index, QueueId, ShortStr};
 
 use crate::arguments;
 use crate::bounds::MAX_CONSUMERS_PER_CHANNEL;
 use crate::command::is_pseudo_queue;
 use crate::context::Context;
-use crate::effect::{EffectKind, Outputs};
-use crate::error::{self, Failure, precondition_failed};
+use crate::effect::{EffectKind, Outputs, SessionEffect};
+use crate::error::{self, Failure};
 use crate::primary::Primary;
 use crate::primary::consumers::dispatch::Subscription;
 use crate::primary::methods::lookup::amqp_count;
 use crate::primary::session::deliveries::{Settlement, Unacked};
-use crate::primary::session::origin::{Caller, Origin};
+use crate::primary::session::origin::{Caller, ConsumerId, Origin};
 use crate::primary::session::reply::{Answer, Get, Reply};
 
 #[derive(Debug)]
-pub(super) struct ConsumeRequest {
-    pub(super) queue: ShortStr,
-    pub(super) tag: ShortStr,
-    pub(super) no_ack: bool,
-    pub(super) exclusive: bool,
-    pub(super) no_wait: bool,
-    pub(super) arguments: Bytes,
+pub(crate) struct ConsumeRequest {
+    pub(crate) queue: ShortStr,
+    pub(crate) tag: ShortStr,
+    pub(crate) no_ack: bool,
+    pub(crate) exclusive: bool,
+    pub(crate) no_wait: bool,
+    pub(crate) arguments: Bytes,
 }
 
 impl Primary {
     pub(super) fn consume(
         &mut self,
         caller: Caller,
-        request: ConsumeRequest,
+        mut request: ConsumeRequest,
         out: &mut Outputs,
     ) -> Result<(), Failure> {
-        let (Caller { origin, vhost }, is_direct_reply) = (caller, is_pseudo_queue(&request.queue));
+        let (origin, no_wait) = (caller.origin, request.no_wait);
+        self.check_new_consumer(origin, &request)?;
+        let session = self.sessions.link_mut(origin.connection).map(|link| link.session);
+        if is_pseudo_queue(&request.queue) {
+            self.check_reply_consumer(origin, &request)?;
+            let Some(session) = session else {
+                self.consume_direct_replies(origin, &request, out);
+                return Ok(());
+            };
+            request = self.store_direct_replies(caller, session, request, out)?;
+        }
+        let prefetch = self.sessions.channel(origin).prefetch.per_consumer();
+        let (consumer, declared) = self.subscribe(caller, request, prefetch, out)?;
+        if no_wait && session.is_none() {
+            self.consumers.start(consumer);
+        } else if let Some(consumer_tag) = self.consumers.tag(consumer).cloned() {
+            // A session restores its consumers, so every successor must agree that it could start this one.
+            let gate = if session.is_some() { self.state.last_index() } else { declared };
+            let reply = Reply::after(gate, Answer::Known(EffectKind::BasicConsumeOk { consumer_tag }));
+            self.push_reply(origin, Reply { start: Some(consumer), ..reply }, out);
+        }
+        Ok(())
+    }
+
+    pub(in crate::primary) fn check_new_consumer(
+        &mut self,
+        origin: Origin,
+        request: &ConsumeRequest,
+    ) -> Result<(), Failure> {
         let channel = self.sessions.channel(origin);
-        if !is_direct_reply && channel.consumers.len() >= MAX_CONSUMERS_PER_CHANNEL {
+        if !is_pseudo_queue(&request.queue) && channel.consumers.len() >= MAX_CONSUMERS_PER_CHANNEL {
             return Err(error::too_many_consumers(MAX_CONSUMERS_PER_CHANNEL));
         }
         if channel.consumers.contains_key(&request.tag) || self.direct_replies.tag(origin) == Some(&request.tag) {
             return Err(error::consumer_tag_in_use(&request.tag));
         }
-        if is_direct_reply {
-            return self.consume_direct_replies(origin, request, out);
-        }
-        let ConsumeRequest { queue, tag, no_ack, exclusive, no_wait, arguments } = request;
-        let prefetch = if no_ack { 0 } else { channel.prefetch.per_consumer() };
-        let name = channel.resolve(queue)?;
-        let (queue, vhost) = (self.unlocked_queue(vhost, &name, Some(origin))?, self.state.vhost(vhost).name());
+        Ok(())
+    }
+
+    /// Adds a consumer that has not started yet. Also returns the record that declared its queue.
+    pub(in crate::primary) fn subscribe(
+        &mut self,
+        Caller { origin, vhost }: Caller,
+        request: ConsumeRequest,
+        prefetch: u16,
+        out: &mut Outputs,
+    ) -> Result<(ConsumerId, Index), Failure> {
+        let ConsumeRequest { queue, tag, no_ack, exclusive, arguments, .. } = request;
+        let name = self.sessions.channel(origin).resolve(queue)?;
+        let (queue, vhost_name) = (self.unlocked_queue(vhost, &name, Some(origin))?, self.state.vhost(vhost).name());
         let table = arguments::decode(&arguments).ok_or_else(error::malformed_table)?;
-        arguments::check_consumer(&table, &error::queue(vhost, &name))?;
+        arguments::check_consumer(&table, &error::queue(vhost_name, &name))?;
         let (id, priority) = (queue.id, arguments::consumer_priority(&table));
         if self.consumers.has_exclusive(id)
             || exclusive && (queue.rules.single_active_consumer || self.consumers.has_any(id))
         {
-            return Err(error::in_exclusive_use(vhost, &name));
+            return Err(error::in_exclusive_use(vhost_name, &name));
         }
-        let tag = consumer_tag(&tag, &mut self.cx);
-        let Some(queue) = self.state.queue(id) else { return Ok(()) };
-        let spec = Subscription { origin, tag: tag.clone(), queue: id, no_ack, exclusive, prefetch, priority };
+        let in_session = self.note_taker(origin, id, out)?;
+        let (tag, prefetch) = (consumer_tag(&tag, &mut self.cx), if no_ack { 0 } else { prefetch });
+        let queue = self.state.queue(id).expect("the queue has just been found");
+        let spec =
+            Subscription { origin, tag: tag.clone(), queue: id, no_ack, exclusive, prefetch, priority, in_session };
         let (consumer, has_displaced) = self.consumers.add(spec, &queue.rules);
-        self.sessions.channel(origin).consumers.insert(tag.clone(), consumer);
+        self.sessions.channel(origin).consumers.insert(tag, consumer);
         if has_displaced {
             self.marks.withdraw(queue);
         }
         self.state.write_consumed(id, &self.cx, out);
-        if no_wait {
-            self.consumers.start(consumer);
-        } else {
-            let reply = Reply::after(id.0, Answer::Known(EffectKind::BasicConsumeOk { consumer_tag: tag }));
-            self.push_reply(origin, Reply { start: Some(consumer), ..reply }, out);
-        }
-        Ok(())
+        Ok((consumer, id.0))
     }
 
     /// Returns the gate of the reply. Cancelling an unknown consumer succeeds: its queue may just have been deleted.
@@ -96,20 +128,30 @@ impl Primary {
         self.begin_marks(out);
         self.write_settled_of(id, out);
         self.note_use(id);
+        let in_session = self.note_taker(origin, id, out)?;
         self.expire_head(id, usize::MAX);
         let channel = self.sessions.channel(origin);
         let Some(queue) = self.state.queue(id) else { return Ok(()) };
-        let Some((index, entry)) = queue.peek().filter(|_| no_ack || !channel.is_full()) else {
+        let is_full = if no_ack { channel.deliveries.has_too_many_unreported() } else { channel.is_full() };
+        let Some((index, entry)) = queue.peek().filter(|_| !is_full) else {
             self.reply_after(self.state.last_index(), origin, EffectKind::BasicGetEmpty, out);
             return Ok(());
         };
         let unacked = (!no_ack).then_some(Unacked { queue: id, index, consumer: None });
-        let delivery_tag = channel.deliveries.add(unacked, self.cx.time.steady);
-        let (redelivered, delivery_count) = self.marks.redelivery(queue, index, entry.delivery_count);
+        let delivery_tag = match no_ack && in_session {
+            true => channel.deliveries.add_unreported(id, index),
+            false => channel.deliveries.add(unacked, self.cx.time.steady),
+        };
+        if in_session {
+            let id = DeliveryId { queue: id, index, requeues: entry.delivery_count };
+            origin.emit(EffectKind::Session(SessionEffect::Delivery { id, is_get: true }), out);
+        }
+        let (no_ack, earliest) = (no_ack && !in_session, queue.delivery_gate(index));
+        let (redelivered, delivery_count) = self.marks.redelivery(&self.state, queue, index, entry.delivery_count);
         let (message, message_count) = (entry.message().cloned(), amqp_count(queue.ready() - 1));
         let get = Get { queue: id, index, no_ack, delivery_tag, redelivered, delivery_count, message_count };
         self.state.hand_out(id, index);
-        let gate = self.marks.gate_for_get(id, index, &mut self.state, &self.cx, out).map(|gate| gate.max(index));
+        let gate = self.marks.gate_for_get(id, index, &mut self.state, &self.cx, out).map(|gate| gate.max(earliest));
         // A get that waits for a switchover, or a no-ack get that waits for its mark, is treated like one of a stored message,
         // which stays in its queue until the reply is sent.
         let waits_for_mark = |gate| no_ack && index <= self.cx.committed && gate > self.cx.committed;
@@ -119,7 +161,7 @@ impl Primary {
         } else if no_ack {
             self.note_settled(id, index, Settlement::Dequeue);
         }
-        self.push_reply(origin, Reply::after(gate.unwrap_or(index), answer.unwrap_or(Answer::Loading(get))), out);
+        self.push_reply(origin, Reply::after(gate.unwrap_or(earliest), answer.unwrap_or(Answer::Loading(get))), out);
         self.load(id, out);
         Ok(())
     }
@@ -130,28 +172,8 @@ impl Primary {
         self.state.work().add(expired);
         expired
     }
-
-    fn consume_direct_replies(
-        &mut self,
-        origin: Origin,
-        request: ConsumeRequest,
-        out: &mut Outputs,
-    ) -> Result<(), Failure> {
-        if self.direct_replies.tag(origin).is_some() {
-            return Err(precondition_failed("reply consumer already set"));
-        }
-        if !request.no_ack {
-            return Err(precondition_failed("reply consumer cannot acknowledge"));
-        }
-        let consumer_tag = consumer_tag(&request.tag, &mut self.cx);
-        self.direct_replies.add(origin, consumer_tag.clone(), self.cx.random_name("amq.rabbitmq.reply-to."));
-        if !request.no_wait {
-            self.reply_after(Index(0), origin, EffectKind::BasicConsumeOk { consumer_tag }, out);
-        }
-        Ok(())
-    }
 }
 
-fn consumer_tag(requested: &ShortStr, cx: &mut Context) -> ShortStr {
+pub(super) fn consumer_tag(requested: &ShortStr, cx: &mut Context) -> ShortStr {
     if requested.is_empty() { cx.random_name("amq.ctag-") } else { requested.detached() }
 }

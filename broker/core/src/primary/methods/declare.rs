@@ -4,10 +4,12 @@
 
 use bytes::Bytes;
 use understudy_protocol::{FieldTable, FieldValue};
-use understudy_record::{ExchangeKind, ExchangeSpec, Index, QueueId, QueueSpec, QueueType, Record, ShortStr, VhostId};
+use understudy_record::{
+    ExchangeKind, ExchangeSpec, Index, OutcomeKind, QueueId, QueueSpec, QueueType, Record, ShortStr, VhostId,
+};
 
 use crate::arguments::{self, ALTERNATE_EXCHANGE, DEAD_LETTER_EXCHANGE, QUEUE_TYPE};
-use crate::command::RESERVED_PREFIX;
+use crate::command::{RESERVED_PREFIX, is_reply_queue};
 use crate::effect::{EffectKind, Outputs};
 use crate::error::{self, Failure};
 use crate::policy::selection::Target;
@@ -15,7 +17,7 @@ use crate::primary::Primary;
 use crate::primary::features::unused::SERVER_NAMED;
 use crate::primary::methods::deduplication::deduplicates;
 use crate::primary::methods::equivalence::{assert_same_exchange, assert_same_queue};
-use crate::primary::methods::lookup::{amqp_count, refuse_default_exchange};
+use crate::primary::methods::lookup::{amqp_count, exchange_named, refuse_default_exchange};
 use crate::primary::methods::selective::{replication, replication_of_exclusive};
 use crate::primary::session::access::{Kind, Need};
 use crate::primary::session::origin::{Caller, Origin};
@@ -57,7 +59,7 @@ impl Primary {
         let replicate = replication(&self.cx, &table, here.policies.of(Target::Exchange, &name), &object)?;
         let deduplicates = deduplicates(&self.cx, Some(kind), &table, &object)?;
         let wanted = ExchangeSpec { name, kind, durable, auto_delete, internal, replicate, deduplicates, arguments };
-        if let Some(exchange) = here.exchanges.get(&wanted.name) {
+        if let Ok(exchange) = exchange_named(&self.state, vhost, &wanted.name) {
             assert_same_exchange(&wanted, &table, &exchange.spec, &object)?;
             return Ok(exchange.declared);
         }
@@ -101,7 +103,8 @@ impl Primary {
         out: &mut Outputs,
     ) -> Result<(Index, EffectKind), Failure> {
         let Caller { origin, vhost } = caller;
-        if self.direct_replies.is_reply_name(&request.name) {
+        let is_stored = is_reply_queue(&request.name) && self.state.queue_named(vhost, &request.name).is_some();
+        if is_stored || self.direct_replies.is_reply_name(&request.name) {
             // RabbitMQ reports these counts for a name that direct replies may be published to.
             return Ok((
                 Index(0),
@@ -150,7 +153,8 @@ impl Primary {
         }
         let object = error::queue(here.name(), &name);
         let replicate = replication(&self.cx, &table, here.policies.of(Target::of_queue(&table), &name), &object)?;
-        let replicate = if exclusive { replication_of_exclusive(&self.cx) } else { replicate };
+        let in_session = by.and_then(|by| self.sessions.get(by.connection)).is_some_and(|it| it.link.is_some());
+        let replicate = if exclusive && !in_session { replication_of_exclusive(&self.cx) } else { replicate };
         let deduplicates = deduplicates(&self.cx, None, &table, &object)?;
         let wanted = QueueSpec { name, durable, exclusive, auto_delete, replicate, deduplicates, arguments };
         let Some(queue) = known else { return self.create_queue(vhost, by, wanted, &table, &object, out) };
@@ -183,6 +187,7 @@ impl Primary {
                 return Err(error::in_use(error::queue(vhost, &name)));
             }
             message_count = amqp_count(queue.ready());
+            self.arm_stamp(origin, || vec![OutcomeKind::Applied { count: message_count }]);
             cancels = self.write_queue_delete(id, out);
         }
         if !no_wait {
@@ -214,9 +219,15 @@ impl Primary {
         }
         self.check_forwarding(by, Kind::Queue, &spec.name, table.get(DEAD_LETTER_EXCHANGE))?;
         let owner = by.filter(|_| spec.exclusive);
+        owner.map_or(Ok(()), |owner| self.check_session_queues(owner))?;
+        // An exclusive queue becomes the session's own together with this stamp.
+        by.map(|by| self.arm_stamp(by, || vec![OutcomeKind::Declared { name: spec.name.detached() }]));
         let id = QueueId(self.state.write(Record::QueueDeclare(spec).within(vhost), out));
         self.state.queue(id).into_iter().for_each(|queue| self.warnings.check_new_queue(queue, object, &self.cx));
-        owner.into_iter().for_each(|owner| self.sessions.set_owner(id, owner.connection));
+        if let Some(owner) = owner {
+            self.sessions.set_owner(id, owner.connection);
+            self.track(id, out);
+        }
         Ok(id)
     }
 

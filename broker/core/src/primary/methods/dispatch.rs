@@ -4,7 +4,7 @@ use understudy_protocol::MethodId;
 use understudy_record::{Destination, ExchangeKind, Index, QueueId, ShortStr};
 
 use crate::bounds::MAX_EXPIRED_PER_STEP;
-use crate::command::Command;
+use crate::command::{Command, SessionCommand};
 use crate::effect::{EffectKind, Outputs};
 use crate::error::{self, Failure, method_id};
 use crate::primary::Primary;
@@ -17,7 +17,7 @@ use crate::primary::session::deliveries::Settlement;
 use crate::primary::session::origin::{Caller, Origin};
 
 impl Primary {
-    pub(crate) fn handle(&mut self, origin: Origin, command: Command, out: &mut Outputs) {
+    pub(in crate::primary) fn execute(&mut self, origin: Origin, command: Command, out: &mut Outputs) {
         let Some(connection) = self.sessions.get_mut(origin.connection).filter(|it| !it.failed) else { return };
         let (caller, method) = (Caller { origin, vhost: connection.vhost }, method_id(&command));
         match command {
@@ -28,6 +28,7 @@ impl Primary {
                 Err(failure) => self.fail(origin, failure.of(MethodId::NONE), out),
             },
             Command::ChannelClose => self.close_channel(origin, out),
+            Command::Session(SessionCommand::Taken { up_to }) => self.dequeue_taken(origin, up_to),
             command => {
                 let Some(allowed) = connection.check_command(&self.state, origin.channel, &command) else { return };
                 if let Err(failure) = allowed.and_then(|()| self.carry_out(caller, command, out)) {
@@ -50,9 +51,10 @@ impl Primary {
         }
     }
 
-    /// The queue that the command names. `None` if [`Self::handle`] will refuse or ignore the command.
+    /// The queue that the command names. `None` if [`Self::execute`] will refuse or ignore the command.
     fn permitted_queue(&mut self, origin: Origin, command: &Command, name: &ShortStr) -> Option<QueueId> {
         let connection = self.sessions.get_mut(origin.connection).filter(|connection| !connection.failed)?;
+        connection.link.as_ref().map_or(Some(0), |link| link.sequence)?;
         connection.check_command(&self.state, origin.channel, command)?.ok()?;
         let caller = Caller { origin, vhost: connection.vhost };
         self.resolve_queue(caller, name.clone()).ok()
@@ -146,6 +148,11 @@ impl Primary {
                 self.sessions.channel(origin).select_confirms()?;
                 (Index(0), no_wait, EffectKind::ConfirmSelectOk)
             }
+            Command::Session(SessionCommand::Requeue { tags }) => {
+                return tags.into_iter().try_for_each(|tag| self.settle_now(origin, tag, false, Settlement::Requeue));
+            }
+            // The others have been handled.
+            Command::Session(_) => return Ok(()),
             Command::TxSelect => return self.select_transactions(origin, out),
             Command::TxCommit => return self.commit_transaction(caller, out),
             Command::TxRollback => return self.roll_back_transaction(origin, out),

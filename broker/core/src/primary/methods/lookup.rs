@@ -31,7 +31,8 @@ impl Primary {
 
 pub(super) fn exchange_named<'a>(state: &'a State, vhost: VhostId, name: &ShortStr) -> Result<&'a Exchange, Failure> {
     let vhost = state.vhost(vhost);
-    vhost.exchanges.get(name).ok_or_else(|| error::no_exchange(vhost.name(), name))
+    let exchange = vhost.exchanges.get(name).filter(|exchange| !exchange.is_failover() || state.is_version_4());
+    exchange.ok_or_else(|| error::no_exchange(vhost.name(), name))
 }
 
 pub(super) fn refuse_default_exchange(name: &ShortStr) -> Result<(), Failure> {

@@ -9,6 +9,7 @@ pub(crate) mod equivalence;
 pub(crate) mod lookup;
 pub(crate) mod publish;
 pub(crate) mod purge;
+pub(crate) mod reply_to;
 pub(crate) mod selective;
 pub(crate) mod settle;
 pub(crate) mod transaction;

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use understudy_protocol::{Properties, ReplyCode};
-use understudy_record::{Index, Message, QueueId, ShortStr};
+use understudy_record::variant::{Variant, is_broken};
+use understudy_record::{Index, Message, OutcomeKind, QueueId, ShortStr};
 
 use crate::arguments;
 use crate::command::{ConnectionInfo, Publish};
@@ -54,14 +55,27 @@ impl Primary {
         self.direct_replies.offer(&message, Index(0));
         let full = self.router().remove_full(&mut targets, message.body_bytes());
         if !full.is_empty() {
+            self.arm_stamp(origin, || vec![OutcomeKind::Refused]);
             self.publish_refused(message, targets, &full, out);
+            self.state.write_armed_stamp(out);
             self.sessions.nack_now(origin, out);
         } else if !targets.is_empty() {
+            if !is_broken(Variant::NoStamps) {
+                self.arm_stamp(origin, Vec::new);
+            }
             let index = self.write_publish(RoutedMessage { message, targets, seen }, out);
             self.sessions.confirm_after(origin, index);
         } else {
-            self.drop_unrouted(message, mandatory && is_unrouted, out).into_iter().for_each(|it| origin.emit(it, out));
+            let is_returned = mandatory && is_unrouted;
+            // Dropping a message can be repeated, but a return or a direct reply cannot.
+            let in_session = (is_returned || self.direct_replies.recipient(&message).is_some())
+                && self
+                    .arm_stamp(origin, || Vec::from_iter(is_returned.then_some(OutcomeKind::Returned { position: 0 })));
+            self.drop_unrouted(message, is_returned && !in_session, out)
+                .into_iter()
+                .for_each(|it| origin.emit(it, out));
             let remembered = self.state.write_seen(seen, true, out).is_some();
+            self.state.write_armed_stamp(out);
             // The confirm waits while a failover could undo the reason for dropping: the topology, or a duplicate's original.
             match if is_duplicate || remembered { self.state.last_index() } else { self.state.topology_index() } {
                 gate if gate > self.cx.confirmable => self.sessions.confirm_after(origin, gate),

@@ -1,6 +1,6 @@
 //! `queue.purge`: removes all ready messages. Unacknowledged ones and retained dead letters stay.
 
-use understudy_record::{Index, QueueId, ShortStr};
+use understudy_record::{Index, OutcomeKind, QueueId, ShortStr};
 
 use crate::bounds::{MAX_MESSAGES_PER_RECORD, MESSAGES_PER_SLICE};
 use crate::effect::Outputs;
@@ -24,7 +24,9 @@ impl Primary {
                 self.state.write_dequeue(id, messages.to_vec(), out);
             }
         } else if purged > 0 {
-            self.state.write_purge(id, self.state.last_index(), queue.unacked_indexes(), out);
+            let except = queue.unacked_indexes();
+            self.arm_stamp(caller.origin, || vec![OutcomeKind::Applied { count: amqp_count(purged) }]);
+            self.state.write_purge(id, self.state.last_index(), except, out);
         }
         self.last_purges.insert(id, self.state.last_index());
         Ok(amqp_count(purged))

@@ -6,8 +6,8 @@
 //! | `configuration` | the queue and its bindings, no messages | the queue remains, and its messages are lost |
 //! | `none` | the declaration, so that it can be deleted | it is deleted with its bindings and messages |
 //!
-//! An exchange has no messages, so for it `configuration` equals `all`. An exclusive queue is always `none`: it ends
-//! with its connection, which ends with the primary. Without the argument, the policy in force at the declaration
+//! An exchange has no messages, so for it `configuration` equals `all`. An exclusive queue is `none` unless a session
+//! owns it: it ends with its connection, which ends with the primary. Without the argument, the policy in force at the declaration
 //! applies, or else the cluster's default. Below [`SELECTIVE_REPLICATION_SINCE`] everything is `all`.
 //!
 //! An unreplicated message is only in the primary's log. Each backup's log has a small placeholder at the same index

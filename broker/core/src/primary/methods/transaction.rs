@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::{DeathReason as Reason, Index, Message, QueueId, Rejection, Settled, VhostId};
+use understudy_record::{DeathReason as Reason, Index, Message, OutcomeKind, QueueId, Rejection, Settled, VhostId};
 
 use crate::bounds::TRANSACTIONS_SINCE;
 use crate::effect::{EffectKind, Outputs};
@@ -61,7 +61,8 @@ impl Primary {
             messages.filter(|it| self.direct_replies.recipient(it).is_some()).cloned().collect();
         // Without a record of its own, the commit waits while a failover could undo the reason: the topology by which no queue
         // takes a message or an acknowledgement, or a duplicate's original.
-        let mut gate = if published.is_empty() && settled.is_empty() { Index(0) } else { self.state.topology_index() };
+        let is_empty = published.is_empty() && settled.is_empty();
+        let mut gate = if is_empty { Index(0) } else { self.state.topology_index() };
         let batch = RoutingBatch::at(self.cx.time.wall_ms);
         published.iter().for_each(|held| self.router().reserve(&held.routed, &batch));
         let Outcome { settled, letters, rejections } = self.settle_held(origin, settled, was_at_limit, &batch);
@@ -72,16 +73,24 @@ impl Primary {
             }
         }
         let (mut routed, mut returns) = (Vec::new(), Vec::new());
-        for held in published {
+        for (position, held) in (0..).zip(published) {
             match held.routed.targets.is_empty() {
-                true => returns.extend(self.drop_unrouted(held.routed.message, held.mandatory, out)),
+                true => returns
+                    .extend(self.drop_unrouted(held.routed.message, held.mandatory, out).map(|it| (position, it))),
                 false => routed.push(held.routed),
             }
         }
         routed.extend(letters);
-        let gate = self.write_transaction(routed, settled, rejections, batch.orphans(), out).unwrap_or(gate);
+        let returned = returns.iter().map(|(position, _)| OutcomeKind::Returned { position: *position });
+        let in_session =
+            !is_empty && self.arm_stamp(origin, || returned.chain([OutcomeKind::Applied { count: 0 }]).collect());
+        let mut gate = self.write_transaction(routed, settled, rejections, batch.orphans(), out).unwrap_or(gate);
+        if in_session {
+            self.state.write_armed_stamp(out);
+            (gate, returns) = (self.state.last_index(), Vec::new());
+        }
         direct_replies.iter().for_each(|message| self.direct_replies.offer(message, gate));
-        returns.into_iter().for_each(|returned| self.reply_after(gate, origin, returned, out));
+        returns.into_iter().for_each(|(_, returned)| self.reply_after(gate, origin, returned, out));
         let gate = if is_broken(Variant::CommitOkAtOnce) { Index(0) } else { gate };
         let answer = match self.dead_letters.gate_of(origin, &self.state) {
             Some(_) => Answer::Known(EffectKind::TxCommitOk),

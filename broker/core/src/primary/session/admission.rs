@@ -37,18 +37,13 @@ impl Admission {
     ) -> Result<(), Failure> {
         let vhost = state.vhosts().named(&info.vhost).filter(|vhost| vhost.id.0 <= self.promoted_at.max(cx.committed));
         let vhost = vhost.ok_or_else(|| error::no_vhost(&info.vhost))?;
-        let open = || sessions.iter().map(|(_, connection)| connection).filter(|connection| !connection.failed);
-        if let Some(limit) = vhost.limits.max_connections
-            && open().filter(|other| other.vhost == vhost.id).count() as u64 >= limit
-        {
-            let because = format!(": connection limit ({limit}) is reached");
-            return Err(error::vhost_refused(vhost.name(), &info.user, &because));
-        }
-        if let Some(limit) = stored_user(state, &info).and_then(|user| user.limits.max_connections)
-            && open().filter(|other| other.info.is_same_user(&info)).count() as u64 >= limit
-        {
-            return Err(error::too_many_connections(&info.user, limit));
-        }
+        // A connection whose socket is gone does not count here, because this one may be about to resume its session.
+        check_connection_limits(
+            &info,
+            vhost.id,
+            || sessions.iter().map(|(_, it)| it).filter(|it| !it.is_detached),
+            state,
+        )?;
         let is_permitted = |user: ShortStr| state.accounts().permission(&user, vhost.id).is_some();
         if !has_full_access(state, &info) && !info.user_name().is_some_and(is_permitted) {
             return Err(error::vhost_refused(vhost.name(), &info.user, ""));
@@ -81,6 +76,28 @@ impl Admission {
             self.rules.entry((user, vhost)).or_insert_with_key(|(user, _)| Arc::new(Rules::new(state, user, vhost))),
         )
     }
+}
+
+/// Fails if the virtual host or the user has no room for a connection beside `others`.
+pub(crate) fn check_connection_limits<'a, I: Iterator<Item = &'a Connection>>(
+    info: &ConnectionInfo,
+    vhost: VhostId,
+    others: impl Fn() -> I,
+    state: &State,
+) -> Result<(), Failure> {
+    let (vhost, open) = (state.vhost(vhost), || others().filter(|connection| !connection.failed));
+    if let Some(limit) = vhost.limits.max_connections
+        && open().filter(|other| other.vhost == vhost.id).count() as u64 >= limit
+    {
+        let because = format!(": connection limit ({limit}) is reached");
+        return Err(error::vhost_refused(vhost.name(), &info.user, &because));
+    }
+    if let Some(limit) = stored_user(state, info).and_then(|user| user.limits.max_connections)
+        && open().filter(|other| other.info.is_same_user(info)).count() as u64 >= limit
+    {
+        return Err(error::too_many_connections(&info.user, limit));
+    }
+    Ok(())
 }
 
 /// Fails if the connection's user has reached the limit of channels.

@@ -11,6 +11,7 @@ use crate::error::{self, Failure, precondition_failed};
 use crate::primary::session::access::{Access, Kind, Need};
 use crate::primary::session::confirms::Confirms;
 use crate::primary::session::deliveries::{Deliveries, Settlement, Unacked};
+use crate::primary::session::links::Link;
 use crate::primary::session::origin::ConsumerId;
 use crate::primary::session::prefetch::Prefetch;
 use crate::primary::session::reply::{Get, Reply};
@@ -25,6 +26,10 @@ pub(crate) struct Connection {
     pub(crate) writable: bool,
     /// The broker is closing it, and ignores its further commands.
     pub(crate) failed: bool,
+    /// Set while it carries a resumable session.
+    pub(crate) link: Option<Box<Link>>,
+    /// Its socket is gone, and it only keeps its session's state.
+    pub(crate) is_detached: bool,
     pub(super) access: Access,
     pub(super) channels: BTreeMap<ChannelId, Channel>,
     /// Memory taken by the waiting replies of all its channels.
@@ -76,7 +81,8 @@ pub(crate) struct HeldPublish {
 impl Connection {
     pub(super) fn new(info: ConnectionInfo, vhost: VhostId, access: Access) -> Self {
         let (channels, exclusive_queues) = (BTreeMap::new(), BTreeSet::new());
-        Self { info, vhost, access, writable: true, failed: false, channels, waiting_bytes: 0, exclusive_queues }
+        let (writable, failed, link, is_detached) = (true, false, None, false);
+        Self { info, vhost, access, writable, failed, link, is_detached, channels, waiting_bytes: 0, exclusive_queues }
     }
 
     pub(crate) fn channels(&self) -> &BTreeMap<ChannelId, Channel> {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use understudy_protocol::DeliveryTag;
 use understudy_record::{Index, QueueId};
 
+use crate::bounds::MAX_UNACKED_PER_CHANNEL;
 use crate::collections::slots::Slots;
 use crate::error::{self, Failure};
 use crate::primary::session::origin::ConsumerId;
@@ -46,29 +47,69 @@ impl Settlement {
 pub(crate) struct Deliveries {
     last_tag: u64,
     unacked: Slots<Unacked>,
+    /// A session's no-ack deliveries, until its client reports that they have arrived.
+    unreported: VecDeque<(u64, Unacked)>,
+    last_claimed: u64,
     /// Deliveries from this tag on were made at this time or later. One entry per second of the timeout at most.
     times: VecDeque<(u64, Duration)>,
 }
 
 impl Deliveries {
     pub(crate) fn len(&self) -> usize {
-        self.unacked.len()
+        self.unacked.len() + self.unreported.len()
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = Unacked> {
-        self.unacked.iter().map(|(_, unacked)| *unacked)
+        self.unacked.iter().map(|(_, unacked)| *unacked).chain(self.unreported.iter().map(|(_, unacked)| *unacked))
     }
 
     /// Assigns the next tag. `None` is a delivery that needs no acknowledgement.
     pub(crate) fn add(&mut self, unacked: Option<Unacked>, now: Duration) -> DeliveryTag {
         self.last_tag += 1;
-        if let Some(unacked) = unacked {
-            if self.times.back().is_none_or(|(_, last)| now.saturating_sub(*last) >= TIME_RESOLUTION) {
-                self.times.push_back((self.last_tag, now));
-            }
-            self.unacked.push_back(self.last_tag, unacked);
-        }
+        unacked.into_iter().for_each(|unacked| self.insert(self.last_tag, unacked, now));
         DeliveryTag(self.last_tag)
+    }
+
+    /// Assigns the next tag to a session's no-ack delivery.
+    pub(crate) fn add_unreported(&mut self, queue: QueueId, index: Index) -> DeliveryTag {
+        self.last_tag += 1;
+        self.unreported.push_back((self.last_tag, Unacked { queue, index, consumer: None }));
+        DeliveryTag(self.last_tag)
+    }
+
+    /// Whether no-ack deliveries must wait.
+    pub(crate) fn has_too_many_unreported(&self) -> bool {
+        self.unreported.len() >= MAX_UNACKED_PER_CHANNEL
+    }
+
+    pub(crate) fn pop_reported(&mut self, up_to: DeliveryTag) -> Option<Unacked> {
+        self.unreported.pop_front_if(|(tag, _)| *tag <= up_to.0).map(|(_, unacked)| unacked)
+    }
+
+    pub(crate) fn take_unreported(&mut self) -> Self {
+        Self { unreported: std::mem::take(&mut self.unreported), ..Self::default() }
+    }
+
+    /// A resumed session keeps its tags.
+    pub(crate) fn continue_after(&mut self, tag: DeliveryTag) {
+        self.last_tag = self.last_tag.max(tag.0);
+    }
+
+    pub(crate) fn may_claim(&self, tag: DeliveryTag) -> bool {
+        self.last_claimed < tag.0 && tag.0 <= self.last_tag
+    }
+
+    /// Only before the channel's first delivery, and if [`Self::may_claim`].
+    pub(crate) fn claim(&mut self, tag: DeliveryTag, unacked: Unacked, no_ack: bool, now: Duration) {
+        self.last_claimed = tag.0;
+        if no_ack { self.unreported.push_back((tag.0, unacked)) } else { self.insert(tag.0, unacked, now) }
+    }
+
+    fn insert(&mut self, tag: u64, unacked: Unacked, now: Duration) {
+        if self.times.back().is_none_or(|(_, last)| now.saturating_sub(*last) >= TIME_RESOLUTION) {
+            self.times.push_back((tag, now));
+        }
+        self.unacked.push_back(tag, unacked);
     }
 
     pub(crate) fn take_one(&mut self, tag: DeliveryTag) -> Result<Unacked, Failure> {

@@ -2,7 +2,7 @@
 //! messages' `reply-to` go straight to its channel.
 //!
 //! There is no queue and no record. A reply is delivered at most once, and is lost if the channel has closed, even if its
-//! publisher got a confirm.
+//! publisher got a confirm. The exception is a resumable session, whose replies are stored in an exclusive queue of that name.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -50,6 +50,11 @@ impl DirectReplies {
 
     pub(crate) fn add(&mut self, origin: Origin, tag: ShortStr, key: ShortStr) {
         self.by_key.insert(key.clone(), origin);
+        self.consumers.insert(origin, ReplyConsumer { tag, key, ..ReplyConsumer::default() });
+    }
+
+    /// For a session, whose replies go through the queue `key` and its consumer.
+    pub(crate) fn add_stored(&mut self, origin: Origin, tag: ShortStr, key: ShortStr) {
         self.consumers.insert(origin, ReplyConsumer { tag, key, ..ReplyConsumer::default() });
     }
 

@@ -7,6 +7,7 @@ pub(crate) mod confirms;
 pub(crate) mod connection;
 pub(crate) mod deliveries;
 pub(crate) mod direct_replies;
+pub(crate) mod links;
 pub(crate) mod origin;
 pub(crate) mod prefetch;
 pub(crate) mod reply;

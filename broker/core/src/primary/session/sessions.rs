@@ -8,6 +8,7 @@ use crate::context::Context;
 use crate::effect::{Effect, EffectKind, Outputs};
 use crate::primary::session::confirms::Confirms;
 use crate::primary::session::connection::{Channel, Connection};
+use crate::primary::session::links::Link;
 use crate::primary::session::origin::{ConsumerId, Origin};
 use crate::primary::session::reply::{Answer, Gates, Reply};
 use crate::state::State;
@@ -30,6 +31,11 @@ impl Sessions {
 
     pub(crate) fn get_mut(&mut self, id: ConnectionId) -> Option<&mut Connection> {
         self.connections.get_mut(&id)
+    }
+
+    /// `None` unless the connection carries a resumable session.
+    pub(crate) fn link_mut(&mut self, id: ConnectionId) -> Option<&mut Link> {
+        self.get_mut(id)?.link.as_deref_mut()
     }
 
     /// In no particular order, like the other iterators.
@@ -85,10 +91,12 @@ impl Sessions {
         Some(channel)
     }
 
-    /// Takes the state of a channel that has failed. Only its waiting replies stay, to be sent before the error.
+    /// Takes the state of a channel that has failed. Its waiting replies stay, to be sent before the error, and so do the
+    /// no-ack deliveries that its session may still report.
     pub(crate) fn fail_channel(&mut self, origin: Origin) -> Channel {
         let channel = self.channel(origin);
-        let closing = Channel { replies: std::mem::take(&mut channel.replies), closing: true, ..Channel::default() };
+        let (replies, deliveries) = (std::mem::take(&mut channel.replies), channel.deliveries.take_unreported());
+        let closing = Channel { replies, deliveries, closing: true, ..Channel::default() };
         let failed = std::mem::replace(channel, closing);
         self.unconfirmed -= failed.confirms.as_ref().map_or(0, Confirms::waiting);
         failed
@@ -106,6 +114,10 @@ impl Sessions {
         self.owners.get(&queue).is_some_and(|owner| by.is_none_or(|origin| origin.connection != *owner))
     }
 
+    pub(crate) fn has_owner(&self, queue: QueueId) -> bool {
+        self.owners.contains_key(&queue)
+    }
+
     /// Takes the connection's oldest exclusive queue, which the caller deletes.
     pub(crate) fn pop_exclusive_queue(&mut self, id: ConnectionId) -> Option<QueueId> {
         self.get_mut(id)?.exclusive_queues.pop_first()
@@ -120,8 +132,11 @@ impl Sessions {
     // ---- replies
 
     /// Queues a reply. Returns whether it is the channel's first, and so may be due.
-    pub(crate) fn push_reply(&mut self, origin: Origin, reply: Reply) -> bool {
-        self.get_mut(origin.connection).into_iter().for_each(|connection| connection.waiting_bytes += reply.bytes());
+    pub(crate) fn push_reply(&mut self, origin: Origin, mut reply: Reply) -> bool {
+        if let Some(connection) = self.get_mut(origin.connection) {
+            connection.waiting_bytes += reply.bytes();
+            reply.gate = connection.link.as_ref().map_or(reply.gate, |link| reply.gate.max(link.gate));
+        }
         let replies = &mut self.channel(origin).replies;
         replies.push_back(reply);
         replies.len() == 1

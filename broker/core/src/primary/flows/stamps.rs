@@ -1,0 +1,56 @@
+//! Logs what a session's commands have done, so that none is repeated after a resume. These do nothing for other connections.
+
+use understudy_record::{Outcome, OutcomeKind, ShortStr, Stamp};
+
+use crate::command::ConnectionId;
+use crate::effect::{AmqpError, Outputs, SessionEffect};
+use crate::primary::Primary;
+use crate::primary::session::origin::Origin;
+
+impl Primary {
+    /// Stamps the current command before its next record. Returns whether it belongs to a session.
+    pub(in crate::primary) fn arm_stamp(&mut self, origin: Origin, kinds: impl FnOnce() -> Vec<OutcomeKind>) -> bool {
+        self.arm_stamp_at(origin, 1, kinds)
+    }
+
+    /// Logs the error of a session's channel, which the client then closes. Returns whether it belongs to a session.
+    pub(in crate::primary) fn log_failure(&mut self, origin: Origin, error: &AmqpError, out: &mut Outputs) -> bool {
+        let failed = || {
+            let cause = error.text.strip_prefix(error.code.name()).and_then(|rest| rest.strip_prefix(" - "));
+            let text: ShortStr = error.code.text(cause.unwrap_or(&error.text));
+            vec![OutcomeKind::Failed { code: error.code.number(), class: error.class, method: error.method, text }]
+        };
+        let is_session = self.arm_stamp_at(origin, 0, failed);
+        self.state.write_armed_stamp(out);
+        self.announce_outcomes(origin.connection);
+        is_session
+    }
+
+    /// Sends the session's new outcomes once they are committed.
+    pub(in crate::primary) fn announce_outcomes(&mut self, id: ConnectionId) {
+        let Some(link) = self.sessions.link_mut(id) else { return };
+        let Some(stored) = self.state.session_table().get(link.session) else { return };
+        for (number, outcome) in stored.outcomes_after(link.announced) {
+            (link.announced, link.gate) = (number, self.state.last_index());
+            self.links.notify_after(
+                link.gate,
+                id,
+                SessionEffect::Outcome { number, outcome: Box::new(outcome.clone()) },
+            );
+        }
+    }
+
+    /// `ahead` is 1 for the current command, and 0 for the last one that was completed.
+    fn arm_stamp_at(&mut self, origin: Origin, ahead: u64, kinds: impl FnOnce() -> Vec<OutcomeKind>) -> bool {
+        if self.state.session_table().len() == 0 {
+            return false;
+        }
+        let Some(link) = self.sessions.link_mut(origin.connection) else { return false };
+        let Some(sequence) = link.sequence.map(|last| last + ahead) else { return false };
+        let channel = origin.channel.0;
+        let outcomes: Vec<_> = kinds().into_iter().map(|kind| Outcome { sequence, channel, kind }).collect();
+        link.has_outcomes |= !outcomes.is_empty();
+        self.state.arm_stamp(Stamp { session: link.session, sequence, commands: 1, received: link.received, outcomes });
+        true
+    }
+}

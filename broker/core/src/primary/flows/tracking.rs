@@ -1,0 +1,70 @@
+//! Logs who takes messages from a queue.
+//!
+//! Sessions claim everything that they have received. If only sessions have taken from a queue and all of them resume, its
+//! unclaimed messages have never been seen, and need no `redelivered` flag although a delivery mark covers them. Such a queue is
+//! *tracked*. The tracking ends before an ordinary client receives a message, and with the end of any of the sessions.
+
+use understudy_record::variant::{Variant, is_broken};
+use understudy_record::{QueueId, Record, SessionChange};
+
+use crate::bounds::MAX_SESSION_QUEUES;
+use crate::effect::Outputs;
+use crate::error::{self, Failure};
+use crate::primary::Primary;
+use crate::primary::session::origin::Origin;
+
+impl Primary {
+    /// Call it before the channel takes from the queue. Returns whether the channel belongs to a session.
+    pub(in crate::primary) fn note_taker(
+        &mut self,
+        origin: Origin,
+        id: QueueId,
+        out: &mut Outputs,
+    ) -> Result<bool, Failure> {
+        let Some(session) = self.sessions.link_mut(origin.connection).map(|link| link.session) else {
+            self.untrack(id, out);
+            return Ok(false);
+        };
+        if self.state.session_table().get(session).is_some_and(|stored| !stored.queues.contains(&id)) {
+            self.check_session_queues(origin)?;
+            let record = self.state.write(Record::Session(SessionChange::Use { session, queue: id }), out);
+            self.sessions.link_mut(origin.connection).into_iter().for_each(|link| link.gate = record);
+            self.track(id, out);
+        }
+        Ok(true)
+    }
+
+    /// Fails if the channel's session may not use one more queue.
+    pub(in crate::primary) fn check_session_queues(&mut self, origin: Origin) -> Result<(), Failure> {
+        let stored =
+            self.sessions.link_mut(origin.connection).and_then(|link| self.state.session_table().get(link.session));
+        match stored.is_some_and(|stored| stored.queues.len() >= MAX_SESSION_QUEUES) {
+            true => Err(error::too_many_session_queues(MAX_SESSION_QUEUES)),
+            false => Ok(()),
+        }
+    }
+
+    /// Begins to track a queue that only sessions consume from, above everything that may have been delivered so far.
+    pub(in crate::primary) fn track(&mut self, id: QueueId, out: &mut Outputs) {
+        let table = self.state.session_table();
+        if table.is_used(id)
+            && table.tracked_above(id).is_none()
+            && !self.consumers.has_ordinary(id)
+            && let Some(queue) = self.state.queue(id)
+        {
+            let above = Some(queue.delivered_up_to());
+            self.state.write(Record::Session(SessionChange::Track { queue: id, above }), out);
+        }
+    }
+
+    fn untrack(&mut self, id: QueueId, out: &mut Outputs) {
+        let is_tracked =
+            self.state.session_table().tracked_above(id).is_some() && !is_broken(Variant::UntrackedConsumer);
+        let change = SessionChange::Track { queue: id, above: None };
+        let record = is_tracked.then(|| self.state.write(Record::Session(change), out));
+        if let Some(queue) = self.state.queue_mut(id) {
+            record.into_iter().for_each(|record| queue.note_untracked(record));
+            queue.wait_until_untracked();
+        }
+    }
+}

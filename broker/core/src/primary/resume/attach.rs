@@ -1,0 +1,119 @@
+//! `session.attach`: opens a session, or moves one to a new connection.
+
+use sha2::{Digest, Sha256};
+use understudy_protocol::{ChannelId, MethodId};
+use understudy_record::variant::{Variant, is_broken};
+use understudy_record::{Record, SessionChange, SessionId, SessionKey};
+
+use crate::bounds::{MAX_SESSION_TIMEOUT, MAX_SESSIONS, SESSIONS_SINCE};
+use crate::command::{Account, Attach, ConnectionId};
+use crate::effect::{EffectKind, Outputs, SessionEffect};
+use crate::error::{self, Failure, not_allowed};
+use crate::primary::Primary;
+use crate::primary::session::admission::check_connection_limits;
+use crate::primary::session::connection::Connection;
+use crate::primary::session::links::Link;
+use crate::primary::session::origin::Origin;
+
+const SECRET_BYTES: usize = 32;
+
+impl Primary {
+    pub(super) fn attach(&mut self, id: ConnectionId, attach: &Attach, out: &mut Outputs) -> Result<(), Failure> {
+        let Some(connection) = self.sessions.get(id) else { return Ok(()) };
+        self.check_attach(connection, attach)?;
+        let key = key_of(connection, &attach.secret);
+        let Attach { generation, timeout_ms, received, .. } = *attach;
+        let (session, change) = match self.state.session_table().find(&key) {
+            Some((_, stored)) if generation <= stored.generation && !is_broken(Variant::NoGeneration) => {
+                return Err(not_allowed("the session has been attached by a later attempt"));
+            }
+            Some((session, stored)) if (stored.received..=stored.outcome_count()).contains(&received) => {
+                (session, SessionChange::Attach { session, generation })
+            }
+            None if !attach.resume && received == 0 => {
+                let others = || self.sessions.iter().filter(|(other, _)| *other != id).map(|(_, other)| other);
+                check_connection_limits(&connection.info, connection.vhost, others, &self.state)?;
+                if self.state.session_table().len() >= MAX_SESSIONS {
+                    return Err(not_allowed(format!("the limit of {MAX_SESSIONS} sessions is reached")));
+                }
+                (SessionId(self.state.last_index().next()), SessionChange::Open { key, timeout_ms, generation })
+            }
+            _ => {
+                self.refuse_resume(id, out);
+                return Ok(());
+            }
+        };
+        let attached_at = self.state.write(Record::Session(change), out);
+        self.hold_queues(session);
+        if let Some(earlier) = self.links.connection_of(session) {
+            self.supersede(earlier, id, out);
+        }
+        self.links.note_attached(session, id, attached_at, &self.cx);
+        self.own_exclusive_queues(session, id);
+        let Some((stored, connection)) = self.state.session_table().get(session).zip(self.sessions.get_mut(id)) else {
+            return Ok(());
+        };
+        let announced = if is_broken(Variant::NoOutcomes) { stored.outcome_count() } else { received };
+        let (sequence, gate) = (stored.sequence, attached_at);
+        connection.link = Some(Box::new(Link {
+            session,
+            sequence: None,
+            received,
+            announced,
+            gate,
+            claims: 0,
+            has_outcomes: false,
+            is_active: false,
+        }));
+        self.announce_outcomes(id);
+        self.links.notify_after(self.state.last_index(), id, SessionEffect::Attached { session, sequence });
+        Ok(())
+    }
+
+    fn check_attach(&self, connection: &Connection, attach: &Attach) -> Result<(), Failure> {
+        if self.cx.cluster_version < SESSIONS_SINCE {
+            return Err(error::not_implemented(format!(
+                "sessions need cluster version {SESSIONS_SINCE}; upgrade all replicas first"
+            )));
+        }
+        if connection.link.is_some() || !connection.channels().is_empty() {
+            return Err(not_allowed("session.attach must be the first method after connection.open"));
+        }
+        if attach.secret.len() != SECRET_BYTES {
+            return Err(not_allowed(format!("a session's secret has {SECRET_BYTES} bytes")));
+        }
+        if u128::from(attach.timeout_ms) > MAX_SESSION_TIMEOUT.as_millis() {
+            return Err(not_allowed(format!("a session's timeout is {} s at most", MAX_SESSION_TIMEOUT.as_secs())));
+        }
+        Ok(())
+    }
+
+    /// The refusal is final for the client, and a deposed primary does not know newer sessions. So it waits for a commit.
+    fn refuse_resume(&mut self, id: ConnectionId, out: &mut Outputs) {
+        self.sessions.get_mut(id).into_iter().for_each(|connection| connection.failed = true);
+        let gate = self.state.write(Record::Session(SessionChange::Barrier), out);
+        let failure = not_allowed(
+            "the session has ended: it was closed, it was not resumed in time, or messages that it depends on were lost",
+        );
+        self.closes.force_after(gate, vec![id], failure);
+    }
+
+    /// Removes the session's earlier connection. What it had been given is ready again, and held for the session's claims.
+    fn supersede(&mut self, earlier: ConnectionId, id: ConnectionId, out: &mut Outputs) {
+        self.withdraw_channels(earlier, out);
+        self.dead_letters.transfer_rejections(earlier, id);
+        self.sessions.remove(earlier);
+        let error = error::connection_forced("the session continues on another connection").of(MethodId::NONE);
+        Origin { connection: earlier, channel: ChannelId::CONNECTION }.emit(EffectKind::CloseConnection { error }, out);
+    }
+}
+
+/// Another user or virtual host gets another key from the same secret, and so finds no session.
+fn key_of(connection: &Connection, secret: &[u8]) -> SessionKey {
+    let hash = Sha256::new()
+        .chain_update(secret)
+        .chain_update(connection.vhost.0.0.to_be_bytes())
+        .chain_update([u8::from(connection.info.account == Account::Elsewhere)])
+        .chain_update(&connection.info.user);
+    SessionKey(hash.finalize().into())
+}

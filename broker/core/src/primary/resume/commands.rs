@@ -1,0 +1,151 @@
+//! Numbers a session's commands and reports their progress.
+
+use understudy_protocol::ChannelId;
+use understudy_record::{OutcomeKind, QueueId};
+
+use crate::bounds::{MAX_OUTCOMES, MAX_SESSION_OUTCOMES};
+use crate::command::{Command, ConnectionId, SessionCommand, is_reply_queue};
+use crate::effect::{Outputs, SessionEffect};
+use crate::error::{self, Failure, method_id, not_allowed};
+use crate::primary::Primary;
+use crate::primary::session::origin::{Caller, Origin};
+
+/// Far more than a session can reach, and far from overflowing.
+pub(super) const MAX_NUMBER: u64 = 1 << 62;
+
+impl Primary {
+    pub(crate) fn handle(&mut self, origin: Origin, command: Command, out: &mut Outputs) {
+        let Some(connection) = self.sessions.get(origin.connection).filter(|it| !it.failed) else { return };
+        if connection.link.is_none() && !matches!(command, Command::Session(_)) {
+            return self.execute(origin, command, out);
+        }
+        let (caller, method) = (Caller { origin, vhost: connection.vhost }, method_id(&command));
+        let sequence = connection.link.as_ref().map(|link| link.sequence);
+        if let Err(failure) = self.handle_in_session(caller, sequence, command, out) {
+            self.fail(origin, failure.of(method), out);
+        }
+    }
+
+    /// Tells each session that has sent commands in this step when they will be committed. Its settlements must have been
+    /// written. A session whose rejections are not dead-lettered yet is told later.
+    pub(crate) fn report_progress(&mut self, out: &mut Outputs) {
+        for id in self.links.take_active() {
+            let Some(link) = self.sessions.link_mut(id) else { continue };
+            let origin = Origin { connection: id, channel: ChannelId::CONNECTION };
+            match self.dead_letters.gate_of(origin, &self.state).zip(link.sequence) {
+                Some((gate, committed)) => {
+                    link.is_active = false;
+                    self.links.notify_after(gate, id, SessionEffect::Done { committed, confirmed: 0 });
+                }
+                None => self.links.note_active(id),
+            }
+        }
+        self.links.release(&self.cx, out);
+    }
+
+    /// `sequence` is `None` without a session, and `Some(None)` while it is being restored. All failures are hard.
+    fn handle_in_session(
+        &mut self,
+        caller: Caller,
+        sequence: Option<Option<u64>>,
+        command: Command,
+        out: &mut Outputs,
+    ) -> Result<(), Failure> {
+        let Caller { origin, .. } = caller;
+        match (sequence, command) {
+            (_, Command::Session(SessionCommand::Attach(attach))) => self.attach(origin.connection, &attach, out),
+            (None, _) => Err(not_allowed("the connection has no session: send session.attach first")),
+            (_, Command::Session(SessionCommand::Abort)) => {
+                Err(error::connection_forced("the session has ended, because one of its commands was malformed"))
+            }
+            (_, Command::Session(SessionCommand::Received { number })) => {
+                let link = self.sessions.link_mut(origin.connection).filter(|link| number <= link.announced);
+                link.map(|link| link.received = number).ok_or_else(|| not_allowed("no such outcome has been sent"))
+            }
+            (Some(None), Command::Session(SessionCommand::Start { sequence })) => {
+                self.start_session(origin, sequence, out)
+            }
+            (Some(None), Command::ChannelOpen) => {
+                self.execute(origin, Command::ChannelOpen, out);
+                Ok(())
+            }
+            (Some(None), Command::Session(SessionCommand::Restore(restore))) => self.restore(caller, restore, out),
+            (Some(None), _) => Err(not_allowed("a command before session.start")),
+            (_, Command::Session(SessionCommand::Start { .. } | SessionCommand::Restore(_))) => {
+                Err(not_allowed("the session has started already"))
+            }
+            // The message that follows has the number.
+            (_, command @ (Command::PublishBegin(_) | Command::PublishPart { .. })) => {
+                self.execute(origin, command, out);
+                Ok(())
+            }
+            (Some(Some(last)), command) => {
+                self.execute_stamped(origin, command, out);
+                self.note_handled(origin.connection, last + 1, out)
+            }
+        }
+    }
+
+    fn start_session(&mut self, origin: Origin, sequence: u64, out: &mut Outputs) -> Result<(), Failure> {
+        let Some(session) = self.sessions.link_mut(origin.connection).map(|link| link.session) else { return Ok(()) };
+        let stamped = self.state.session_table().get(session).map_or(0, |stored| stored.sequence);
+        if !(stamped..MAX_NUMBER).contains(&sequence) {
+            return Err(not_allowed(format!("the session has reached command {stamped}, not {sequence}")));
+        }
+        let held = self.links.note_present(session, &self.cx);
+        let is_left_over = |id: &QueueId| {
+            !self.consumers.has_any(*id) && self.state.queue(*id).is_some_and(|queue| is_reply_queue(&queue.spec.name))
+        };
+        let left_over: Vec<_> = held.iter().copied().filter(is_left_over).collect();
+        left_over.into_iter().for_each(|id| self.delete_queue(id, out));
+        self.lift_holds(held, out);
+        self.note_handled(origin.connection, sequence, out)
+    }
+
+    /// Commands whose stamp needs a result, or has a particular place among their records, arm it themselves.
+    fn execute_stamped(&mut self, origin: Origin, command: Command, out: &mut Outputs) {
+        let applied = || vec![OutcomeKind::Applied { count: 0 }];
+        let ends_consumers = matches!(command, Command::BasicCancel { .. } | Command::ChannelClose)
+            && self.sessions.find_channel(origin).is_some_and(|channel| !channel.consumers.is_empty());
+        if matches!(
+            command,
+            Command::ExchangeDeclare { .. }
+                | Command::ExchangeDelete { .. }
+                | Command::ExchangeBind { .. }
+                | Command::ExchangeUnbind { .. }
+                | Command::QueueBind { .. }
+                | Command::QueueUnbind { .. }
+        ) {
+            self.arm_stamp(origin, applied);
+        }
+        self.execute(origin, command, out);
+        // A command without a record can be repeated.
+        self.state.take_armed_stamp();
+        if ends_consumers {
+            // Another client may now take their place as the exclusive consumer, so they must not be restored.
+            self.arm_stamp(origin, applied);
+            self.state.write_armed_stamp(out);
+        }
+    }
+
+    fn note_handled(&mut self, id: ConnectionId, sequence: u64, out: &mut Outputs) -> Result<(), Failure> {
+        let Some(link) = self.sessions.link_mut(id) else { return Ok(()) };
+        link.sequence = Some(sequence);
+        if !std::mem::replace(&mut link.is_active, true) {
+            self.links.note_active(id);
+        }
+        if !std::mem::take(&mut link.has_outcomes) {
+            return Ok(());
+        }
+        let table = self.state.session_table();
+        if table.get(link.session).is_some_and(|stored| stored.outcome_weight > MAX_SESSION_OUTCOMES) {
+            return Err(error::too_many_outcomes());
+        }
+        let all = (table.outcome_weight() > MAX_OUTCOMES).then(|| table.iter()).into_iter().flatten();
+        if let Some((heaviest, _)) = all.max_by_key(|(id, stored)| (stored.outcome_weight, *id)) {
+            self.evict_session(heaviest, error::too_many_outcomes(), out);
+        }
+        self.announce_outcomes(id);
+        Ok(())
+    }
+}

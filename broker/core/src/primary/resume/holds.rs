@@ -1,0 +1,79 @@
+//! Holds. Deliveries are not logged, so a queue that an absent session takes from does nothing until the session has said
+//! which messages it has: it delivers, expires and drops nothing, and is not deleted automatically.
+
+use understudy_record::variant::{Variant, is_broken};
+use understudy_record::{QueueId, SessionId, ShortStr};
+
+use crate::command::Command;
+use crate::effect::Outputs;
+use crate::primary::Primary;
+use crate::primary::session::origin::Origin;
+use crate::queue::Queue;
+use crate::routing::batch::RoutingBatch;
+use crate::routing::exchange::Routed;
+
+impl Primary {
+    /// Whether the command's result would depend on messages that a session may still claim.
+    pub(crate) fn must_wait(&self, origin: Origin, command: &Command) -> bool {
+        if !self.links.has_holds() {
+            return false;
+        }
+        let Some(connection) = self.sessions.get(origin.connection).filter(|it| !it.failed) else { return false };
+        let Some(channel) = connection.channels().get(&origin.channel) else { return false };
+        let is_held = |name: &ShortStr| {
+            let queue =
+                self.state.queue_named(connection.vhost, if name.is_empty() { &channel.last_queue } else { name });
+            queue.is_some_and(|queue| queue.is_held() && !self.sessions.is_locked(queue.id, Some(origin)))
+        };
+        let may_refuse = |id: &QueueId, messages: usize, bytes: u64| {
+            self.state.queue(*id).is_some_and(|queue| queue.is_held() && queue.refuses(messages as u64, bytes))
+        };
+        match command {
+            _ if connection.link.as_ref().is_some_and(|link| link.sequence.is_none()) => false,
+            Command::QueueDeclare { name, passive, .. } => {
+                !name.is_empty() && (*passive || connection.link.is_some()) && is_held(name)
+            }
+            Command::BasicGet { queue, .. }
+            | Command::BasicConsume { queue, .. }
+            | Command::QueuePurge { queue, .. }
+            | Command::QueueDelete { queue, .. } => is_held(queue),
+            _ if self.state.counts().limited == 0 => false,
+            Command::BasicPublish(publish) => {
+                let batch = RoutingBatch::at(self.cx.time.wall_ms);
+                let routed = Routed::new(&publish.routing_key, &[], &publish.properties, &batch);
+                let targets = self.state.route(connection.vhost, &publish.exchange, &routed);
+                targets.iter().any(|id| may_refuse(id, 1, publish.body.len() as u64))
+            }
+            Command::TxCommit => {
+                let held = channel.transaction().map_or(&[][..], |transaction| &transaction.published);
+                let bytes = held.iter().map(|held| held.routed.message.body_bytes()).sum();
+                held.iter().flat_map(|held| &held.routed.targets).any(|id| may_refuse(id, held.len(), bytes))
+            }
+            _ => false,
+        }
+    }
+
+    /// Marks the session as absent, and holds its queues unless it does already.
+    pub(super) fn hold_queues(&mut self, session: SessionId) {
+        let Some(stored) = self.state.session_table().get(session) else { return };
+        let queues: Vec<QueueId> = stored.queues.iter().copied().filter(|_| !is_broken(Variant::NoHold)).collect();
+        let is_shared = |id: &QueueId| self.state.queue(*id).is_some_and(|queue| !queue.spec.exclusive);
+        let holds_shared = queues.iter().any(is_shared);
+        self.note_absent(session);
+        if self.links.hold(session, &queues, holds_shared) {
+            self.state.work().add(queues.len());
+            queues.into_iter().for_each(|id| self.state.queue_mut(id).into_iter().for_each(Queue::hold));
+        }
+    }
+
+    pub(super) fn lift_holds(&mut self, queues: Vec<QueueId>, out: &mut Outputs) {
+        self.state.work().add(queues.len());
+        for id in queues {
+            if self.state.queue_mut(id).is_some_and(Queue::lift_hold) {
+                self.track(id, out);
+                self.note_ready(id);
+                self.note_use(id);
+            }
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! Keeps sessions without a connection until their timeout, and ends them.
+
+use std::time::Duration;
+
+use understudy_protocol::{ChannelId, MethodId};
+use understudy_record::variant::{Variant, is_broken};
+use understudy_record::{Index, QueueId, Record, SessionChange, SessionId};
+
+use crate::command::ConnectionId;
+use crate::effect::Outputs;
+use crate::error::{self, Failure};
+use crate::primary::Primary;
+use crate::primary::session::origin::Origin;
+use crate::queue::Queue;
+
+/// Owns the exclusive queues of sessions that have not resumed on this primary. No caller's connection has this ID.
+const NOBODY: ConnectionId = ConnectionId(u64::MAX);
+
+/// Sessions ended in one step at most. Those of one gateway are all due at the same moment.
+const MAX_EXPIRIES_PER_STEP: usize = 256;
+
+impl Primary {
+    /// At promotion: holds the queues of the sessions that can be resumed truthfully, and ends the others.
+    pub(crate) fn inherit_sessions(&mut self, out: &mut Outputs) {
+        for session in self.state.session_table().ids() {
+            let Some(stored) = self.state.session_table().get(session) else { continue };
+            let has_lost_queue =
+                self.state.has_new_writer() && stored.queues.iter().any(|id| self.state.is_unreplicated(*id));
+            let has_lost = has_lost_queue || stored.attached_at < self.cx.marks_trusted_from;
+            let ends = stored.timeout_ms == 0 || has_lost && !is_broken(Variant::ResumeAfterLoss);
+            self.hold_queues(session);
+            self.links.note_inherited(session);
+            if ends { self.end_session(session, out) } else { self.own_exclusive_queues(session, NOBODY) }
+        }
+    }
+
+    /// The connection's socket is gone. Returns `false` if it has no session to keep; the caller then closes it.
+    pub(crate) fn detach(&mut self, id: ConnectionId) -> bool {
+        let Some(connection) = self.sessions.get_mut(id) else { return false };
+        let Some(session) = connection.link.as_ref().map(|link| link.session) else { return false };
+        if self.state.session_table().get(session).is_none_or(|stored| stored.timeout_ms == 0) {
+            return false;
+        }
+        (connection.writable, connection.is_detached) = (false, true);
+        self.note_absent(session);
+        true
+    }
+
+    /// Ends the connection's session, if it has one. This precedes the release of what the connection holds, so that no log
+    /// has the session without it.
+    pub(crate) fn end_session_of(&mut self, id: ConnectionId, out: &mut Outputs) {
+        if let Some(link) = self.sessions.get_mut(id).and_then(|connection| connection.link.take()) {
+            self.end_session(link.session, out);
+        }
+    }
+
+    /// Does one step's share. Returns whether it ended any session.
+    pub(crate) fn expire_sessions(&mut self, out: &mut Outputs) -> bool {
+        for expired in 0..MAX_EXPIRIES_PER_STEP {
+            let Some(session) = self.links.pop_expired(&self.cx) else { return expired > 0 };
+            self.evict_session(session, error::connection_forced("the session was not restored in time"), out);
+        }
+        true
+    }
+
+    /// Ends a session, whether or not it has a connection.
+    pub(super) fn evict_session(&mut self, session: SessionId, failure: Failure, out: &mut Outputs) {
+        match self.links.connection_of(session) {
+            Some(id) if self.sessions.get(id).is_some_and(|connection| connection.is_detached) => {
+                self.connection_closed(id, out);
+            }
+            Some(connection) => {
+                self.fail(Origin { connection, channel: ChannelId::CONNECTION }, failure.of(MethodId::NONE), out);
+            }
+            None => {
+                let exclusive = self.exclusive_queues(session);
+                self.end_session(session, out);
+                exclusive.into_iter().for_each(|id| self.delete_queue(id, out));
+            }
+        }
+    }
+
+    pub(super) fn note_absent(&mut self, session: SessionId) {
+        let timeout_ms = self.state.session_table().get(session).map_or(0, |stored| stored.timeout_ms);
+        self.links.note_absent(session, Duration::from_millis(timeout_ms.into()), &self.cx);
+    }
+
+    pub(super) fn own_exclusive_queues(&mut self, session: SessionId, id: ConnectionId) {
+        self.exclusive_queues(session).into_iter().for_each(|queue| self.sessions.set_owner(queue, id));
+    }
+
+    fn exclusive_queues(&self, session: SessionId) -> Vec<QueueId> {
+        let queues = self.state.session_table().get(session).into_iter().flat_map(|stored| &stored.queues);
+        queues.copied().filter(|id| self.state.queue(*id).is_some_and(|queue| queue.spec.exclusive)).collect()
+    }
+
+    fn end_session(&mut self, session: SessionId, out: &mut Outputs) {
+        let held = self.links.forget(session);
+        let Some(queues) = self.state.session_table().get(session).map(|stored| stored.queues.clone()) else { return };
+        let end = self.state.write(Record::Session(SessionChange::End { session }), out);
+        // It may have received messages that it has not claimed.
+        held.iter().for_each(|id| self.state.queue_mut(*id).into_iter().for_each(Queue::flag_up_to_cursor));
+        for id in queues {
+            // The session could resume on a successor that lacks this record, so its messages go to nobody else before the
+            // commit. Those that it is known to have are requeued, and that has its own gate while sessions use the queue.
+            let must_wait = !held.is_empty() || !self.state.session_table().is_used(id);
+            if let Some(queue) = self.state.queue_mut(id) {
+                queue.note_untracked(end);
+                queue.deliver_after(if must_wait { end } else { Index(0) });
+            }
+            self.track(id, out);
+        }
+        self.lift_holds(held, out);
+    }
+}

@@ -1,0 +1,8 @@
+//! Resumable sessions, which outlive their connection and their primary. `docs/sessions.md` describes the protocol and why it
+//! is safe.
+
+pub(crate) mod attach;
+pub(crate) mod commands;
+pub(crate) mod holds;
+pub(crate) mod lifetime;
+pub(crate) mod restore;

@@ -1,0 +1,146 @@
+//! Restores the channels, consumers and deliveries that a resuming client reports. None of it is trusted. The session's queues
+//! are held meanwhile.
+
+use understudy_protocol::{Claim, DeliveryId};
+use understudy_record::{Index, QueueId, SessionId, ShortStr};
+
+use crate::bounds::MAX_CLAIMS;
+use crate::command::{Restore, is_pseudo_queue, is_reply_queue};
+use crate::effect::{EffectKind, Outputs};
+use crate::error::{self, Failure, not_allowed};
+use crate::primary::Primary;
+use crate::primary::methods::consume::ConsumeRequest;
+use crate::primary::resume::commands::MAX_NUMBER;
+use crate::primary::session::access::{Kind, Need};
+use crate::primary::session::deliveries::Unacked;
+use crate::primary::session::origin::{Caller, Origin};
+
+/// Takes the place of a delivery that has been settled or deleted, so that its tag can still be acknowledged.
+const VOID: Unacked = Unacked { queue: QueueId(Index(0)), index: Index(0), consumer: None };
+
+impl Primary {
+    pub(super) fn restore(&mut self, caller: Caller, restore: Restore, out: &mut Outputs) -> Result<(), Failure> {
+        let origin = caller.origin;
+        let session = self.sessions.link_mut(origin.connection).map(|link| link.session);
+        let Some((session, channel)) = session.zip(self.sessions.find_channel(origin)) else {
+            return Err(not_allowed("the channel to restore is not open"));
+        };
+        match restore {
+            Restore::Channel { last_tag, .. } if last_tag.0 >= MAX_NUMBER => Err(not_allowed("the tag is too high")),
+            Restore::Channel { last_tag, prefetch, shared_prefetch, last_queue, transactional } => {
+                channel.deliveries.continue_after(last_tag);
+                channel.prefetch.set(prefetch, false);
+                channel.prefetch.set(shared_prefetch, true);
+                channel.last_queue = last_queue;
+                if transactional { self.transactions.select(channel) } else { Ok(()) }
+            }
+            Restore::Consumer { queue, tag, prefetch, no_ack, exclusive, paused, arguments } => {
+                let request = ConsumeRequest { queue, tag, no_ack, exclusive, no_wait: true, arguments };
+                self.restore_consumer(caller, session, request, prefetch, paused, out)
+            }
+            Restore::Claims { consumer_tag, no_ack, claims } => {
+                let Some(link) = self.sessions.link_mut(origin.connection) else { return Ok(()) };
+                link.claims += claims.len();
+                if link.claims > MAX_CLAIMS {
+                    return Err(cannot_resume(&format!("it has more than {MAX_CLAIMS} unsettled deliveries")));
+                }
+                claims.into_iter().try_for_each(|claim| self.claim(origin, session, &consumer_tag, no_ack, claim))
+            }
+        }
+    }
+
+    /// A consumer whose queue has been deleted is cancelled, also if another queue has that name now.
+    fn restore_consumer(
+        &mut self,
+        caller: Caller,
+        session: SessionId,
+        mut request: ConsumeRequest,
+        prefetch: u16,
+        paused: bool,
+        out: &mut Outputs,
+    ) -> Result<(), Failure> {
+        let (Caller { origin, vhost }, tag) = (caller, request.tag.clone());
+        let takes_replies = is_pseudo_queue(&request.queue);
+        if takes_replies {
+            request.queue = self.reply_queue_name(session, origin, &tag);
+        }
+        let queue = self.state.queue_named(vhost, &request.queue).map(|queue| queue.id);
+        let Some(id) = queue.filter(|id| self.is_used_by(session, *id)) else {
+            self.reply_after(self.state.topology_index(), origin, EffectKind::BasicCancel { consumer_tag: tag }, out);
+            return Ok(());
+        };
+        self.check_read(origin, id)?;
+        let name = request.queue.clone();
+        let subscribed =
+            self.check_new_consumer(origin, &request).and_then(|()| self.subscribe(caller, request, prefetch, out));
+        let (consumer, _) = subscribed.map_err(|failure| cannot_resume(&failure.text()))?;
+        if takes_replies {
+            self.direct_replies.add_stored(origin, tag, name);
+        }
+        if !paused {
+            self.consumers.start(consumer);
+        }
+        Ok(())
+    }
+
+    fn claim(
+        &mut self,
+        origin: Origin,
+        session: SessionId,
+        consumer_tag: &ShortStr,
+        no_ack: bool,
+        Claim { tag, delivery }: Claim,
+    ) -> Result<(), Failure> {
+        if !self.sessions.channel(origin).deliveries.may_claim(tag) {
+            return Err(not_allowed("claims must ascend, up to the channel's last tag"));
+        }
+        let mut unacked = VOID;
+        if self.state.queue(delivery.queue).is_some() {
+            if !self.is_used_by(session, delivery.queue) {
+                return Err(not_allowed("a claim names a queue that the session has not taken from"));
+            }
+            self.check_read(origin, delivery.queue)?;
+            if self.hand_out_claimed(delivery) {
+                unacked = Unacked { queue: delivery.queue, index: delivery.index, consumer: None };
+            }
+        }
+        let channel = self.sessions.channel(origin);
+        let consumer = channel.consumers.get(consumer_tag).copied();
+        unacked.consumer = consumer.filter(|id| !no_ack && self.consumers.note_claimed(*id, unacked.queue));
+        unacked.consumer.into_iter().for_each(|id| channel.prefetch.note_delivered(id));
+        channel.deliveries.claim(tag, unacked, no_ack, self.cx.time.steady);
+        Ok(())
+    }
+
+    /// Returns `false` if the delivery's settlement is in the log, or it cannot have been made.
+    fn hand_out_claimed(&mut self, DeliveryId { queue: id, index, requeues }: DeliveryId) -> bool {
+        let Some(queue) = self.state.queue(id) else { return false };
+        let is_unsettled = queue.entry(index).is_some_and(|entry| entry.delivery_count == requeues)
+            && queue.is_ready(index)
+            && !self.dead_letters.is_pending(id, index);
+        if !is_unsettled || !self.marks.may_have_delivered(queue, index) {
+            return false;
+        }
+        let overtaken = self.state.queue_mut(id).map_or(0, |queue| queue.claim(index));
+        self.state.work().add(1 + overtaken);
+        self.state.note_evictable(id);
+        true
+    }
+
+    fn is_used_by(&self, session: SessionId, id: QueueId) -> bool {
+        self.state.session_table().get(session).is_some_and(|stored| stored.queues.contains(&id))
+    }
+
+    /// Direct replies need no permission.
+    fn check_read(&mut self, origin: Origin, id: QueueId) -> Result<(), Failure> {
+        let name = self.state.queue(id).map(|queue| &queue.spec.name).filter(|name| !is_reply_queue(name));
+        let Some((name, connection)) = name.zip(self.sessions.get_mut(origin.connection)) else { return Ok(()) };
+        connection
+            .check_name(&self.state, Need::Read, Kind::Queue, name)
+            .map_err(|failure| cannot_resume(&failure.text()))
+    }
+}
+
+fn cannot_resume(cause: &str) -> Failure {
+    error::connection_forced(format!("the session cannot be resumed: {cause}"))
+}

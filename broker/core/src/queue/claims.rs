@@ -1,0 +1,77 @@
+//! What the primary keeps in a queue for resumable sessions: holds, claims, and the commits that deliveries wait for.
+
+use understudy_record::Index;
+
+use crate::queue::Queue;
+
+#[derive(Debug, Default)]
+pub(super) struct Restraints {
+    /// The absent sessions that may still claim messages.
+    holds: usize,
+    /// Nothing is delivered before this record is committed.
+    gate: Index,
+    /// The last record that ended the queue's tracking.
+    untracked_at: Index,
+}
+
+impl Queue {
+    pub(crate) fn holds(&self) -> usize {
+        self.restraints.holds
+    }
+
+    pub(crate) fn is_held(&self) -> bool {
+        self.holds() > 0
+    }
+
+    pub(crate) fn hold(&mut self) {
+        self.restraints.holds += 1;
+    }
+
+    /// Returns whether that was the last hold.
+    pub(crate) fn lift_hold(&mut self) -> bool {
+        self.restraints.holds -= 1;
+        !self.is_held()
+    }
+
+    /// The record that must be committed before the message is delivered, apart from its delivery mark.
+    pub(crate) fn delivery_gate(&self, index: Index) -> Index {
+        index.max(self.restraints.gate)
+    }
+
+    pub(crate) fn deliver_after(&mut self, record: Index) {
+        self.restraints.gate = self.restraints.gate.max(record);
+    }
+
+    pub(crate) fn note_untracked(&mut self, record: Index) {
+        self.restraints.untracked_at = record;
+    }
+
+    /// An ordinary client is about to take messages, which no successor may regard as unseen.
+    pub(crate) fn wait_until_untracked(&mut self) {
+        self.deliver_after(self.restraints.untracked_at);
+    }
+
+    /// No message above this index has been delivered, by this primary or an earlier one.
+    pub(crate) fn delivered_up_to(&self) -> Index {
+        self.lanes().map(|lane| Index(lane.cursor).max(lane.mark.inherited())).max().unwrap_or_default()
+    }
+
+    /// Flags every message that this primary has handed out as redelivered, like those of an earlier primary.
+    pub(crate) fn flag_up_to_cursor(&mut self) {
+        self.lanes_mut().for_each(|lane| lane.mark.inherit_up_to(Index(lane.cursor)));
+    }
+
+    /// Hands out any ready message. Returns the number of messages that it overtakes.
+    pub(crate) fn claim(&mut self, index: Index) -> usize {
+        let lane = self.lane_of_mut(index);
+        let before = lane.returned.len();
+        lane.forget_ahead();
+        lane.hand_out_early(index);
+        lane.returned.len().saturating_sub(before)
+    }
+
+    /// Makes a message that was handed out ready again, without counting that as a requeue.
+    pub(crate) fn take_back(&mut self, index: Index) {
+        self.lane_of_mut(index).take_back(index);
+    }
+}

@@ -1,0 +1,181 @@
+//! What a new primary has to be told about one channel.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use understudy_protocol::{DeliveryId, DeliveryTag, Method, basic, session};
+use understudy_record::{OutcomeKind, ShortStr};
+
+use crate::event::Request;
+use crate::in_flight::{Command, Held};
+
+#[derive(Debug, Default)]
+pub(crate) struct Channel {
+    /// At most one, so that a repeated call cannot overtake a later command of its channel.
+    pub(crate) call: Option<Call>,
+    /// Requests that wait for the call's answer.
+    pub(crate) waiting: VecDeque<Request>,
+    /// The number of publishes since `confirm.select`.
+    pub(crate) published: Option<u64>,
+    /// The publishes and settlements since the last commit or rollback. Set in transactional mode.
+    pub(crate) transaction: Option<Vec<Command>>,
+    pub(crate) deliveries: Deliveries,
+    pub(crate) consumers: Consumers,
+    pub(crate) prefetch: u16,
+    pub(crate) shared_prefetch: u16,
+    /// The queue that an empty name refers to.
+    pub(crate) last_queue: ShortStr,
+}
+
+/// A synchronous command that has not been answered.
+#[derive(Debug)]
+pub(crate) struct Call {
+    pub(crate) sequence: u64,
+    pub(crate) kind: CallKind,
+    /// Whether the client expects the answer.
+    pub(crate) is_awaited: bool,
+    /// Set once the command is known to have taken effect. It is then not repeated.
+    pub(crate) outcome: Option<OutcomeKind>,
+}
+
+#[derive(Debug)]
+pub(crate) enum CallKind {
+    Open,
+    Close,
+    Method(Method),
+}
+
+impl Channel {
+    pub(crate) fn called(&self) -> Option<&Method> {
+        if let CallKind::Method(method) = &self.call.as_ref()?.kind { Some(method) } else { None }
+    }
+
+    pub(crate) fn is_closing(&self) -> bool {
+        self.call.as_ref().is_some_and(|call| matches!(call.kind, CallKind::Close))
+    }
+
+    /// Whether `session.taken` may be sent. The tag of an unanswered get may be lower than those that have arrived.
+    pub(crate) fn may_report_taken(&self) -> bool {
+        !self.is_closing() && !matches!(self.called(), Some(Method::BasicGet(_)))
+    }
+
+    /// As in the broker: without `global` it also lifts the shared limit.
+    pub(crate) fn set_prefetch(&mut self, qos: &basic::Qos) {
+        (self.prefetch, self.shared_prefetch) =
+            if qos.global { (self.prefetch, qos.prefetch_count) } else { (qos.prefetch_count, 0) };
+    }
+
+    /// Remembers a consumer that the broker has accepted.
+    pub(crate) fn add_consumer(&mut self, consume: basic::Consume) {
+        let queue = if consume.queue.is_empty() { self.last_queue.clone() } else { consume.queue };
+        self.consumers.add(session::RestoreConsumer {
+            queue,
+            consumer_tag: consume.consumer_tag,
+            prefetch: self.prefetch,
+            no_ack: consume.no_ack,
+            exclusive: consume.exclusive,
+            paused: false,
+            arguments: consume.arguments,
+        });
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Consumers {
+    /// Each has a number, because a tag may be used again while deliveries to its earlier consumer are unsettled.
+    by_tag: BTreeMap<ShortStr, (u32, session::RestoreConsumer)>,
+    last_number: u32,
+}
+
+impl Consumers {
+    /// The consumer's number, and whether it does not acknowledge.
+    pub(crate) fn find(&self, tag: &ShortStr) -> Option<(u32, bool)> {
+        self.by_tag.get(tag).map(|(number, consumer)| (*number, consumer.no_ack))
+    }
+
+    pub(crate) fn remove(&mut self, tag: &ShortStr) -> bool {
+        self.by_tag.remove(tag).is_some()
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.by_tag.clear();
+    }
+
+    /// Oldest first, which is the order in which single active consumers take over.
+    pub(crate) fn by_number(&self) -> BTreeMap<u32, &session::RestoreConsumer> {
+        self.by_tag.values().map(|(number, consumer)| (*number, consumer)).collect()
+    }
+
+    fn add(&mut self, consumer: session::RestoreConsumer) {
+        self.last_number = self.last_number.checked_add(1).unwrap_or(1);
+        self.by_tag.insert(consumer.consumer_tag.clone(), (self.last_number, consumer));
+    }
+}
+
+/// The deliveries that the client has been given and has not settled. Their tags are the same on every link.
+#[derive(Debug, Default)]
+pub(crate) struct Deliveries {
+    last_tag: DeliveryTag,
+    unacked: BTreeMap<DeliveryTag, Held>,
+    /// No-ack deliveries that the broker keeps until it is told that they have arrived.
+    unreported: Vec<(DeliveryTag, Held)>,
+    /// Announced for the next `basic.deliver` and the next `basic.get-ok`.
+    announced: [Option<DeliveryId>; 2],
+}
+
+impl Deliveries {
+    pub(crate) fn last_tag(&self) -> DeliveryTag {
+        self.last_tag
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (DeliveryTag, Held)> {
+        self.unacked.iter().map(|(tag, held)| (*tag, *held)).chain(self.unreported.iter().copied())
+    }
+
+    pub(crate) fn announce(&mut self, id: DeliveryId, is_get: bool) {
+        self.announced[usize::from(is_get)] = Some(id);
+    }
+
+    /// `consumer` is 0 for a get. Returns `None` if the delivery was not announced.
+    pub(crate) fn add(&mut self, tag: DeliveryTag, consumer: u32, no_ack: bool) -> Option<()> {
+        let id = self.announced[usize::from(consumer == 0)].take()?;
+        self.last_tag = self.last_tag.max(tag);
+        self.put_back(tag, Held { id, consumer, no_ack });
+        Some(())
+    }
+
+    fn put_back(&mut self, tag: DeliveryTag, held: Held) {
+        if held.no_ack {
+            self.unreported.push((tag, held));
+        } else {
+            self.unacked.insert(tag, held);
+        }
+    }
+
+    /// Takes the deliveries that an acknowledgement names, in ascending order. `None` if its tag is unknown.
+    pub(crate) fn take(&mut self, tag: DeliveryTag, multiple: bool) -> Option<Vec<(DeliveryTag, Held)>> {
+        if !multiple {
+            return self.unacked.remove(&tag).map(|held| vec![(tag, held)]);
+        }
+        if tag.0 == 0 {
+            return Some(std::mem::take(&mut self.unacked).into_iter().collect());
+        }
+        self.unacked.contains_key(&tag).then(|| self.unacked.extract_if(..=tag, |_, _| true).collect())
+    }
+
+    pub(crate) fn has_unreported(&self) -> bool {
+        !self.unreported.is_empty()
+    }
+
+    pub(crate) fn take_unreported(&mut self) -> Vec<(DeliveryTag, Held)> {
+        std::mem::take(&mut self.unreported)
+    }
+
+    /// Takes back the settlements among commands that have had no effect.
+    pub(crate) fn undo(&mut self, commands: Vec<Command>) {
+        for command in commands {
+            if let Command::Settle { deliveries, .. } = command {
+                deliveries.into_iter().for_each(|(tag, held)| self.put_back(tag, held));
+            }
+        }
+    }
+}

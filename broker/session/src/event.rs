@@ -1,0 +1,92 @@
+//! What goes into a session and what comes out.
+
+use std::time::Duration;
+
+use understudy_protocol::{ChannelId, ClientEnd, Delivery, GotMessage, Method, MethodId, Publish, ReplyCode, Return};
+use understudy_record::ShortStr;
+
+/// Approximate memory of a request beside its body and properties, in bytes.
+const REQUEST_BYTES: usize = 256;
+
+#[derive(Clone)]
+pub struct SessionConfig {
+    /// Identifies the session. It must come from the operating system's random generator.
+    pub secret: [u8; 32],
+    /// How long a serving primary keeps the session without a link. Zero: it ends with its link.
+    pub timeout: Duration,
+    /// [`crate::Session::is_full`] reports when this much has not taken effect yet.
+    pub max_buffered_bytes: usize,
+}
+
+/// What a client asks on one channel.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Request {
+    OpenChannel,
+    CloseChannel,
+    /// Of the classes exchange, queue, basic, confirm and tx.
+    Method(Method),
+    /// With its whole body.
+    Publish(Publish),
+}
+
+/// Why a channel or the session has failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fault {
+    pub code: ReplyCode,
+    /// Without the code's name.
+    pub text: String,
+    pub cause: MethodId,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum SessionEvent {
+    /// Requests flow again, or for the first time.
+    Attached {
+        id: u64,
+        resumed: bool,
+    },
+    /// Call [`crate::Session::connect`] with a new link.
+    LinkLost(ClientEnd),
+    /// Exactly one for each [`Request::OpenChannel`].
+    ChannelOpened(ChannelId),
+    /// Exactly one for each [`Request::CloseChannel`].
+    ChannelClosed(ChannelId),
+    /// The channel's further requests are ignored. Its number may be opened again at once.
+    ChannelFailed(ChannelId, Fault),
+    /// A reply, a publisher confirm or `basic.cancel`. The last is reported whether or not the client asked for it.
+    Method(ChannelId, Method),
+    Delivery(ChannelId, Delivery),
+    GotMessage(ChannelId, GotMessage),
+    Return(ChannelId, Return),
+    Blocked {
+        reason: ShortStr,
+    },
+    Unblocked,
+    /// The answer to [`crate::Session::close`], and the last event.
+    Closed,
+    /// A connection error, or 320 if the session cannot be resumed. It is the last event.
+    Failed(Fault),
+}
+
+impl Request {
+    pub(crate) fn bytes(&self) -> usize {
+        if let Self::Publish(publish) = self { publish_bytes(publish) } else { REQUEST_BYTES }
+    }
+}
+
+pub(crate) fn publish_bytes(publish: &Publish) -> usize {
+    REQUEST_BYTES + publish.properties.as_bytes().len() + publish.body.len()
+}
+
+impl Fault {
+    pub(crate) fn new(code: ReplyCode, cause: MethodId, text: impl Into<String>) -> Self {
+        Self { code, text: text.into(), cause }
+    }
+
+    /// From the fields of a close, whose text starts with the code's name.
+    pub(crate) fn of_close(code: u16, text: &ShortStr, cause: MethodId) -> Self {
+        let (code, text) = (ReplyCode::from_number(code).unwrap_or(ReplyCode::InternalError), text.to_text());
+        let bare = text.strip_prefix(code.name()).and_then(|rest| rest.strip_prefix(" - "));
+        Self::new(code, cause, bare.unwrap_or(&text))
+    }
+}

@@ -1,0 +1,87 @@
+//! The asynchronous commands that have been sent and are not known to be committed, in the order of their sequence numbers.
+
+use std::collections::VecDeque;
+
+use understudy_protocol::{ChannelId, DeliveryId, DeliveryTag, Method, Publish};
+
+/// A delivery that has to be claimed after a resume.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Held {
+    pub(crate) id: DeliveryId,
+    /// The consumer's number on its channel. 0: `basic.get`.
+    pub(crate) consumer: u32,
+    pub(crate) no_ack: bool,
+}
+
+#[derive(Debug)]
+pub(crate) enum Command {
+    /// `confirm` is its number in confirm mode, until it is nacked.
+    Publish {
+        publish: Publish,
+        confirm: Option<DeliveryTag>,
+    },
+    /// Repeated after every resume, because the primary writes settlements later than it handles them.
+    Settle {
+        method: Method,
+        deliveries: Vec<(DeliveryTag, Held)>,
+    },
+    SelectTransactions,
+    /// Never repeated from here. Its entry only counts towards the limits.
+    Other,
+}
+
+#[derive(Debug)]
+pub(crate) struct Entry {
+    pub(crate) sequence: u64,
+    pub(crate) channel: ChannelId,
+    pub(crate) bytes: usize,
+    pub(crate) command: Command,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct InFlight {
+    entries: VecDeque<Entry>,
+    bytes: usize,
+}
+
+impl InFlight {
+    pub(crate) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter()
+    }
+
+    pub(crate) fn push(&mut self, entry: Entry) {
+        self.bytes += entry.bytes;
+        self.entries.push_back(entry);
+    }
+
+    pub(crate) fn command_mut(&mut self, sequence: u64) -> Option<&mut Command> {
+        let place = self.entries.binary_search_by_key(&sequence, |entry| entry.sequence).ok()?;
+        self.entries.get_mut(place).map(|entry| &mut entry.command)
+    }
+
+    /// Removes the oldest entry if its number is at most `sequence`.
+    pub(crate) fn pop_up_to(&mut self, sequence: u64) -> Option<Entry> {
+        self.entries.pop_front_if(|entry| entry.sequence <= sequence).inspect(|entry| self.bytes -= entry.bytes)
+    }
+
+    pub(crate) fn take_all(&mut self) -> VecDeque<Entry> {
+        std::mem::take(self).entries
+    }
+
+    pub(crate) fn retain(&mut self, keep: impl Fn(&Entry) -> bool) {
+        self.entries.retain(keep);
+        self.bytes = self.entries.iter().map(|entry| entry.bytes).sum();
+    }
+
+    pub(crate) fn shrink_to_fit(&mut self) {
+        self.entries.shrink_to_fit();
+    }
+}

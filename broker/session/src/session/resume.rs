@@ -1,0 +1,142 @@
+//! Continues a session on a new link. The broker has sent the missed outcomes and the last stamped command by then.
+//!
+//! 1. Open every channel, restore its mode and consumers, and claim its deliveries.
+//! 2. Send `session.start`, which lifts the holds. Nothing before it can be blocked by an alarm.
+//! 3. Repeat, under new sequence numbers, the commands that have not taken effect.
+
+use understudy_protocol::{ChannelId, Claim, DeliveryTag, Method, basic, exchange, queue, session};
+use understudy_record::OutcomeKind;
+
+use super::{Phase, Session, Unconfirmed};
+use crate::channel::{Call, CallKind};
+use crate::event::SessionEvent;
+use crate::in_flight::{Command, Held};
+
+impl Session {
+    pub(super) fn begin_restoring(&mut self, ok: &session::AttachOk) {
+        let resumed = self.id.replace(ok.session).is_some();
+        self.phase = Phase::Restoring { opening: self.channels.len(), stamped: ok.sequence, resumed };
+        if let Some(link) = &mut self.link {
+            self.channels.keys().for_each(|id| link.open_channel(*id));
+        }
+        self.start_if_restored();
+    }
+
+    pub(super) fn restore_channel(&mut self, id: ChannelId) {
+        let (Phase::Restoring { opening, .. }, Some(channel), Some(link)) =
+            (&mut self.phase, self.channels.get_mut(&id), &mut self.link)
+        else {
+            return;
+        };
+        *opening = opening.saturating_sub(1);
+        match channel.call.as_ref().filter(|call| call.outcome.is_some()).map(|call| &call.kind) {
+            Some(CallKind::Close) => channel.consumers.clear(),
+            Some(CallKind::Method(Method::BasicCancel(cancel))) => _ = channel.consumers.remove(&cancel.consumer_tag),
+            _ => {}
+        }
+        if let Some(Call { outcome: Some(OutcomeKind::Declared { name }), .. }) = &channel.call {
+            channel.last_queue = name.clone();
+        }
+        let in_flight = || self.in_flight.iter().filter(|entry| entry.channel == id).map(|entry| &entry.command);
+        let selects_later = in_flight().any(|command| matches!(command, Command::SelectTransactions));
+        let restore = session::RestoreChannel {
+            last_tag: channel.deliveries.last_tag(),
+            prefetch: channel.prefetch,
+            shared_prefetch: channel.shared_prefetch,
+            last_queue: channel.last_queue.clone(),
+            transactional: channel.transaction.is_some() && !selects_later,
+        };
+        link.send_method(id, &restore.into());
+        let consumers = channel.consumers.by_number();
+        for consumer in consumers.values() {
+            link.send_method(
+                id,
+                &session::RestoreConsumer { paused: channel.is_closing(), ..(*consumer).clone() }.into(),
+            );
+        }
+
+        let uncommitted = channel.transaction.iter().flatten().filter(|_| !has_committed(channel.call.as_ref()));
+        let settled = in_flight().chain(uncommitted).flat_map(|command| match command {
+            Command::Settle { deliveries, .. } => deliveries.as_slice(),
+            _ => &[],
+        });
+        let mut held: Vec<(DeliveryTag, Held)> = channel.deliveries.iter().chain(settled.copied()).collect();
+        held.sort_unstable_by_key(|(tag, _)| *tag);
+        let runs = held.chunk_by(|(_, one), (_, next)| (one.consumer, one.no_ack) == (next.consumer, next.no_ack));
+        for run in runs.flat_map(|run| run.chunks(Claim::PER_METHOD)) {
+            let Held { consumer, no_ack, .. } = run[0].1;
+            let consumer_tag = consumers.get(&consumer).map(|it| it.consumer_tag.clone()).unwrap_or_default();
+            let claims = Claim::encode_all(run.iter().map(|(tag, held)| Claim { tag: *tag, delivery: held.id }));
+            link.send_method(id, &session::Claim { consumer_tag, no_ack, claims }.into());
+        }
+        self.start_if_restored();
+    }
+
+    fn start_if_restored(&mut self) {
+        let Phase::Restoring { opening: 0, stamped, resumed } = self.phase else { return };
+        self.phase = Phase::Attached;
+        self.send_uncounted(ChannelId::CONNECTION, session::Start { sequence: self.sequence });
+        self.events.push_back(SessionEvent::Attached { id: self.id.unwrap_or_default(), resumed });
+        self.unblock();
+        let started_at = self.sequence;
+        for entry in self.in_flight.take_all() {
+            match entry.command {
+                Command::Publish { .. } if entry.sequence <= stamped => self.note_committed(entry),
+                Command::Other => {}
+                command => self.send(entry.channel, command, false),
+            }
+        }
+        let channels: Vec<ChannelId> = self.channels.keys().copied().collect();
+        self.unconfirmed.retain(|entry| entry.publish.is_some());
+        channels.into_iter().for_each(|id| self.repeat_call(id, started_at));
+        while let Some((id, request)) = self.unsent.pop_front() {
+            self.offer_waiting(id, request);
+        }
+    }
+
+    /// Repeats the channel's open transaction and its call, or answers the call from its outcome.
+    fn repeat_call(&mut self, id: ChannelId, started_at: u64) {
+        let Some(channel) = self.channels.get(&id) else { return };
+        if has_committed(channel.call.as_ref()) {
+            // `commit-ok` promises as much as a publisher confirm.
+            return self.unconfirmed.push_back(Unconfirmed { sequence: started_at, channel: id, publish: None });
+        }
+        if !channel.is_closing() {
+            self.take_transaction(id).into_iter().for_each(|command| self.send(id, command, true));
+        }
+        let Some(call) = self.channels.get(&id).and_then(|channel| channel.call.as_ref()) else { return };
+        match (&call.kind, logged_answer(call)) {
+            (CallKind::Open, _) => self.finish_open(id),
+            (_, Some(answer)) => self.finish_call(id, answer),
+            (_, None) => self.send_call(id),
+        }
+    }
+}
+
+fn has_committed(call: Option<&Call>) -> bool {
+    call.is_some_and(|call| call.outcome.is_some() && matches!(call.kind, CallKind::Method(Method::TxCommit(_))))
+}
+
+/// `None` if the call has to be repeated.
+fn logged_answer(call: &Call) -> Option<Method> {
+    let CallKind::Method(method) = &call.kind else { return None };
+    let message_count = match call.outcome.as_ref()? {
+        OutcomeKind::Applied { count } => *count,
+        OutcomeKind::Declared { name } => {
+            return Some(queue::DeclareOk { queue: name.clone(), message_count: 0, consumer_count: 0 }.into());
+        }
+        _ => return None,
+    };
+    Some(match method {
+        Method::ExchangeDeclare(_) => exchange::DeclareOk {}.into(),
+        Method::ExchangeDelete(_) => exchange::DeleteOk {}.into(),
+        Method::ExchangeBind(_) => exchange::BindOk {}.into(),
+        Method::ExchangeUnbind(_) => exchange::UnbindOk {}.into(),
+        Method::QueueBind(_) => queue::BindOk {}.into(),
+        Method::QueueUnbind(_) => queue::UnbindOk {}.into(),
+        Method::QueuePurge(_) => queue::PurgeOk { message_count }.into(),
+        Method::QueueDelete(_) => queue::DeleteOk { message_count }.into(),
+        Method::BasicCancel(cancel) => basic::CancelOk { consumer_tag: cancel.consumer_tag.clone() }.into(),
+        _ => return None,
+    })
+}

@@ -1,0 +1,158 @@
+//! When a session ends, and what it cannot hide.
+
+use std::time::Duration;
+
+use understudy_core::RESUME_GRACE;
+use understudy_protocol::{ChannelId, FieldTable, confirm, tx};
+use understudy_record::{Index, Record, SessionChange};
+use understudy_session::MAX_BUFFERED_REQUESTS;
+use understudy_session::Request::OpenChannel;
+
+use crate::pair::{Pair, TIMEOUT};
+use crate::requests::*;
+
+const MOMENT: Duration = Duration::from_millis(1);
+
+/// Client 0 has message `a` of queue `q` and an exclusive queue. Client 1 has only a channel.
+fn holding() -> Pair {
+    let mut pair = Pair::new(2);
+    let requests = [OpenChannel, declare_exclusive("own"), declare("q"), publish("q", "a"), get("q", false)];
+    assert_eq!(pair.say(0, 1, requests), "got a; own has 0; q has 0");
+    assert_eq!(pair.say(1, 1, [OpenChannel]), "");
+    pair
+}
+
+#[test]
+fn a_dead_client_delays_a_shared_queue_by_the_grace_period() {
+    let mut pair = holding();
+    pair.clients[0].is_away = true;
+    pair.fail_over(Index(0));
+    assert_eq!(pair.say(1, 1, [get("q", false)]), "");
+    pair.wait(RESUME_GRACE - MOMENT);
+    assert_eq!(pair.say(1, 1, []), "");
+    pair.wait(MOMENT);
+    assert_eq!(pair.say(1, 1, []), "got a again");
+    assert_eq!(pair.queues(), "q 0/1");
+    pair.clients[0].is_away = false;
+    assert_eq!(pair.say(0, 1, []), "failed 320");
+}
+
+#[test]
+fn a_session_without_a_link_keeps_its_messages_until_its_timeout() {
+    let mut pair = holding();
+    pair.clients[0].is_away = true;
+    pair.cut_link(0);
+    pair.wait(TIMEOUT - MOMENT);
+    assert_eq!(pair.say(1, 1, [get("q", false)]), "basic.get-empty");
+    assert_eq!(pair.queues(), "own 0/0; q 0/1");
+    pair.wait(MOMENT);
+    assert_eq!(pair.say(1, 1, [get("q", false)]), "got a again");
+    assert_eq!((pair.queues().as_str(), pair.core.sessions()), ("q 0/1", (1, 0)));
+}
+
+#[test]
+fn a_session_with_only_exclusive_queues_has_its_whole_timeout_after_a_failover() {
+    let mut pair = Pair::new(2);
+    pair.say(0, 1, [OpenChannel, declare_exclusive("own"), consume("own", true)]);
+    pair.clients[0].is_away = true;
+    pair.fail_over(Index(0));
+    assert_eq!(pair.say(1, 1, [OpenChannel, publish("own", "a"), get("own", true)]), "channel error 405");
+    pair.wait(TIMEOUT - MOMENT);
+    pair.clients[0].is_away = false;
+    assert_eq!(pair.say(0, 1, []), "1 is a");
+}
+
+#[test]
+fn no_session_resumes_on_a_log_that_may_have_lost_records() {
+    let mut pair = holding();
+    pair.fail_over(Index(pair.log.len() as u64 + 1));
+    assert_eq!([0, 1].map(|client| pair.say(client, 1, [])), ["failed 320"; 2]);
+    assert_eq!(pair.queues(), "q 1/0");
+}
+
+#[test]
+fn the_loss_of_an_unreplicated_queue_ends_its_consumers_sessions() {
+    let mut pair = Pair::new(2);
+    let local = declare_with("local", FieldTable::new().with("x-understudy-replicate", "configuration"));
+    pair.say(0, 1, [OpenChannel, local, consume("local", false)]);
+    pair.say(1, 1, [OpenChannel, publish("local", "a")]);
+    assert_eq!(pair.say(0, 1, []), "1 is a");
+    pair.fail_over(Index(0));
+    assert_eq!([0, 1].map(|client| pair.say(client, 1, [count("local")])), ["failed 320", "local has 0"]);
+}
+
+#[test]
+fn another_user_cannot_resume_a_session_or_end_it() {
+    let mut pair = holding();
+    pair.cut_link(0);
+    pair.clients[0].user = "other";
+    assert_eq!(pair.say(0, 1, [ack(1, false)]), "failed 320");
+    assert_eq!((pair.queues().as_str(), pair.core.sessions()), ("own 0/0; q 0/1", (2, 1)));
+}
+
+#[test]
+fn a_resume_confirms_nothing_while_the_primary_may_not() {
+    let mut pair = Pair::new(1);
+    pair.say(0, 1, [OpenChannel, declare("q"), call(confirm::Select::default())]);
+    pair.say(0, 2, [OpenChannel, call(tx::Select {})]);
+    pair.may_confirm = false;
+    assert_eq!(pair.say(0, 1, [publish("q", "a")]), "");
+    assert_eq!(pair.say(0, 2, [publish("q", "b"), call(tx::Commit {})]), "");
+    pair.fail_over(Index(0));
+    assert_eq!(pair.say(0, 1, [count("q")]), "q has 2");
+    pair.may_confirm = true;
+    assert_eq!(pair.say(0, 1, []), "ack 1; tx.commit-ok");
+    assert_eq!(pair.queues(), "q 2/0");
+}
+
+#[test]
+fn a_batch_of_publishes_has_one_stamp() {
+    let mut pair = Pair::new(1);
+    pair.say(0, 1, [OpenChannel, declare("q")]);
+    let before = pair.log.len();
+    pair.say(0, 1, (0..10).map(|_| publish("q", "a")));
+    assert_eq!(pair.log.len() - before, 11);
+    assert!(matches!(&pair.log[before], Record::Session(SessionChange::Stamp(stamp)) if stamp.commands == 10));
+}
+
+#[test]
+fn a_session_is_full_at_its_limit_of_requests_or_bytes() {
+    for (size, fitting) in [(0, (1 << 20) / 258 + 1), (1 << 19, 2)] {
+        let mut pair = Pair::new(1);
+        let (session, mut submitted) = (&mut pair.clients[0].session, 0);
+        while !session.is_full() {
+            session.submit(ChannelId(1), publish("q", &"x".repeat(size)));
+            submitted += 1;
+        }
+        assert_eq!(submitted, fitting.min(MAX_BUFFERED_REQUESTS));
+        pair.say(0, 1, []);
+        assert_eq!(pair.clients[0].session.buffered_bytes(), 0);
+    }
+}
+
+#[test]
+fn new_sessions_do_not_prolong_a_hold() {
+    let mut pair = holding();
+    pair.clients[0].is_away = true;
+    pair.fail_over(Index(0));
+    assert_eq!(pair.say(1, 1, [get("q", false)]), "");
+    pair.wait(RESUME_GRACE - MOMENT);
+    pair.add_client();
+    pair.wait(Duration::ZERO);
+    pair.wait(MOMENT);
+    assert_eq!(pair.say(1, 1, []), "got a again");
+}
+
+#[test]
+fn an_expired_sessions_message_goes_to_nobody_before_its_end_is_committed() {
+    let mut pair = holding();
+    assert_eq!(pair.say(1, 1, [consume("q", false)]), "basic.consume-ok");
+    pair.clients[0].is_away = true;
+    pair.fail_over(Index(0));
+    pair.wait(MOMENT);
+    pair.may_commit = false;
+    pair.wait(RESUME_GRACE);
+    assert_eq!((pair.say(1, 1, []).as_str(), pair.core.sessions()), ("", (1, 0)));
+    pair.may_commit = true;
+    assert_eq!(pair.say(1, 1, []), "1 is a again");
+}
