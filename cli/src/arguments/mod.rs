@@ -61,7 +61,7 @@ pub(crate) enum Command {
     Policy(PolicyOptions),
     /// Export or import users, virtual hosts, policies and topology in RabbitMQ's definitions format
     Definitions(DefinitionsOptions),
-    /// Kill the primary of a local cluster repeatedly under load, and count lost messages
+    /// Freeze and kill the primary of a local cluster under load, and count reconnects, lost messages and duplicates
     Demo(DemoOptions),
     /// Print a shell completion script
     Completion(CompletionOptions),
@@ -147,6 +147,11 @@ mod tests {
         assert_eq!(demo("understudy demo").rate, 2000);
         assert_eq!(demo("understudy demo --chaos --minutes 0.5").rate, 10_000);
         assert_eq!(demo("understudy demo --chaos --rate 7").rate, 7);
+        assert!(parse("understudy demo --chaos --freezes 1").is_err());
+        assert!(parse("understudy demo --direct --gateway").is_err());
+        let modes = ["", " --direct", " --chaos", " --chaos --gateway"].map(|it| demo(&format!("understudy demo{it}")));
+        assert_eq!(modes.each_ref().map(DemoOptions::uses_gateway), [true, false, false, true]);
+        assert_eq!([modes[0].freezes, modes[1].freezes], [1, 0]);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! `understudy demo`: injects faults into a local cluster while a publisher and a consumer run. The load generator's
-//! ledger then checks that every confirmed message was delivered exactly once.
+//! ledger then checks that every confirmed message was delivered exactly once. Clients that connect through the gateway
+//! must also keep their connections.
 
 mod chaos;
 mod kills;
@@ -14,6 +15,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::ensure;
 use tokio::signal::unix::{SignalKind, signal};
 use understudy_loadgen::{Consumer, ConsumerPlan, Ledger, Publisher, PublisherPlan, QueuePlan, Target};
+use understudy_text::escape;
 
 use crate::arguments::{DemoOptions, DevOptions};
 use crate::local::{Config, LocalCluster};
@@ -33,10 +35,10 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 const WINDOW: usize = 500;
 /// Just above the brokers' 2 s timeout. Clients wait until a frozen backup is removed, and leave a frozen primary just
 /// after it has been replaced, so the gaps measure the cluster and not the client.
-const CHAOS_SILENCE_LIMIT: Duration = Duration::from_millis(2200);
+const DIRECT_SILENCE_LIMIT: Duration = Duration::from_millis(2200);
 /// A frozen broker's socket still accepts connections.
-const CHAOS_ATTEMPT_LIMIT: Duration = Duration::from_millis(500);
-const CHAOS_HEARTBEAT_SECONDS: u16 = 1;
+const DIRECT_ATTEMPT_LIMIT: Duration = Duration::from_millis(500);
+const DIRECT_HEARTBEAT_SECONDS: u16 = 1;
 /// The whole schedule is generated in advance.
 const MAX_MINUTES: f64 = 24.0 * 60.0;
 
@@ -96,6 +98,7 @@ fn dev_options(options: &DemoOptions) -> DevOptions {
         json: options.json,
         broker_bin: options.broker_bin.clone(),
         tls: None,
+        gateway_port: options.uses_gateway().then_some(0),
         broker_arguments: Vec::new(),
         verbose: options.verbose,
     }
@@ -110,14 +113,8 @@ async fn run_scenario(
     observer.await_ready(READY_TIMEOUT).await?;
 
     let ledger = Ledger::new();
-    let mut target = Target::local(cluster.amqp_addresses());
-    let mut publisher_plan =
-        PublisherPlan { rate: Some(options.rate.into()), window: WINDOW, ..PublisherPlan::default() };
-    if options.chaos {
-        target.attempt_limit = CHAOS_ATTEMPT_LIMIT;
-        target.heartbeat_seconds = CHAOS_HEARTBEAT_SECONDS;
-        publisher_plan.silence_limit = CHAOS_SILENCE_LIMIT;
-    }
+    let gateway = options.uses_gateway();
+    let (target, publisher_plan) = client_settings(options, cluster);
     let publisher = Publisher::start(&ledger, target.clone(), QueuePlan::durable(QUEUE), publisher_plan);
     let consumer = Consumer::start(&ledger, target, QueuePlan::durable(QUEUE), ConsumerPlan::default());
     let running = consumer.wait_ready(LOAD_START_TIMEOUT).await
@@ -128,7 +125,8 @@ async fn run_scenario(
         publisher.confirmed(),
         consumer.delivered()
     );
-    observer.log("the publisher and the consumer are running");
+    let route = if gateway { "through the gateway" } else { "directly to the brokers" };
+    observer.log(&format!("the publisher and the consumer are running, connected {route}"));
 
     let mut problems = Vec::new();
     let mut scenario = if options.chaos {
@@ -150,11 +148,39 @@ async fn run_scenario(
         problems
             .push(format!("{} confirmed messages were not delivered within {DRAIN_TIMEOUT:?}", ledger.undelivered()));
     }
-    consumer.stop().await;
+    let consumed = consumer.stop().await;
+    if gateway {
+        for (client, errors) in [("publisher", &published.errors), ("consumer", &consumed.errors)] {
+            problems.extend(errors.first().map(|error| format!("the {client} saw an error: {}", escape(error))));
+        }
+    }
     if let Scenario::Chaos { injected, .. } = &mut scenario {
         chaos::note_gaps(injected, &ledger, &published.recoveries, &mut problems);
     }
-    Ok(Report { scenario, account: ledger.account(), reconnects: published.reconnects, problems })
+    Ok(Report {
+        scenario,
+        account: ledger.account(),
+        gateway,
+        publisher_reconnects: published.reconnects,
+        consumer_reconnects: consumed.reconnects,
+        problems,
+    })
+}
+
+fn client_settings(options: &DemoOptions, cluster: &LocalCluster) -> (Target, PublisherPlan) {
+    let plan = PublisherPlan { rate: Some(options.rate.into()), window: WINDOW, ..PublisherPlan::default() };
+    if let Some(gateway) = cluster.gateway_address() {
+        // Like a client without reconnect logic, it waits for a confirm indefinitely.
+        let target = Target { attempt_limit: LOAD_START_TIMEOUT, ..Target::local([gateway.to_string()]) };
+        return (target, PublisherPlan { silence_limit: Duration::MAX, ..plan });
+    }
+    let target = Target::local(cluster.amqp_addresses());
+    if !options.chaos && options.freezes == 0 {
+        return (target, plan);
+    }
+    // A direct client must detect a frozen broker by itself.
+    let target = Target { attempt_limit: DIRECT_ATTEMPT_LIMIT, heartbeat_seconds: DIRECT_HEARTBEAT_SECONDS, ..target };
+    (target, PublisherPlan { silence_limit: DIRECT_SILENCE_LIMIT, ..plan })
 }
 
 fn seed_from_clock() -> u64 {
