@@ -31,7 +31,7 @@ BINDIR = $(DESTDIR)$(patsubst ~/%,$(HOME)/%,$(PREFIX))/bin
 
 install: release ## Install the commands and the kubectl plugin into PREFIX/bin (default: ~/.cargo/bin)
 	@tools/install "$(BINDIR)"
-	@echo "installed understudy, understudy-broker, understudy-bench and kubectl-understudy in $(BINDIR)"
+	@echo "installed understudy, understudy-broker, understudy-gateway, understudy-bench and kubectl-understudy in $(BINDIR)"
 	@[ "$$(command -v understudy)" -ef "$(BINDIR)/understudy" ] || echo 'to use them, run: export PATH="$(BINDIR):$$PATH"'
 
 dist: release ## Write a versioned archive and its checksum to target/dist
@@ -142,6 +142,7 @@ deny: need ## Check the licences, versions and sources of dependencies
 
 # Unit tests write a scrape of every metric to these files, from which docs/metrics.md is generated.
 METRIC_SCRAPES = UNDERSTUDY_BROKER_METRICS="$(abspath $(TARGET))/broker.prom" \
+	UNDERSTUDY_GATEWAY_METRICS="$(abspath $(TARGET))/gateway.prom" \
 	UNDERSTUDY_OPERATOR_METRICS="$(abspath $(TARGET))/operator.prom"
 
 generate: need ## Regenerate the CRD, the Helm chart's copies, and reference.md, flags.md and metrics.md in docs/
@@ -170,8 +171,8 @@ monitoring-check: release ## Check the metrics, alerts and dashboard with promto
 build: need ## Build the workspace in debug mode
 	$(CARGO) build --workspace --locked
 
-release: need ## Build understudy, understudy-broker and understudy-bench in release mode
-	tools/release understudy understudy-broker understudy-bench
+release: need ## Build understudy, understudy-broker, understudy-gateway and understudy-bench in release mode
+	tools/release understudy understudy-broker understudy-gateway understudy-bench
 
 up: need ## Start a local Kubernetes cluster with Understudy: kind if Docker is running, otherwise network namespaces
 	e2e/up
