@@ -4,8 +4,8 @@
 //! machine; `session` is two of them with the broker's core behind, a replica that applies what the core writes, and clients that
 //! obey no rule. `record` and `journal` are what a peer or a disk may hold.
 
-// The broker's own: it is private there, and pure.
-#[path = "../../src/amqp/convert.rs"]
+// Included as a file, because the node's crate would bring an asynchronous runtime into the instrumented build.
+#[path = "../../node/src/wire.rs"]
 #[allow(unreachable_pub, dead_code, reason = "what the broker uses of it is more than this")]
 mod convert;
 

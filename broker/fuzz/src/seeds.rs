@@ -5,9 +5,10 @@ use std::path::Path;
 
 use bytes::BytesMut;
 use understudy_protocol::{
-    BasicProperties, DeliveryTag, FieldTable, Method, basic, channel, confirm, exchange, queue, tx,
+    BasicProperties, Claim, DeliveryId, DeliveryTag, FieldTable, Method, basic, channel, confirm, exchange, queue,
+    session as resumable, tx,
 };
-use understudy_record::{BasePiece, Epoch, Frame, Index, Position, ShortStr};
+use understudy_record::{BasePiece, Epoch, Frame, Index, Position, QueueId, Record, ShortStr};
 
 use crate::script::{self, BODY, HEADER, METHOD, METHODS, SPECIAL};
 use crate::session;
@@ -61,6 +62,38 @@ fn special(client: u8, what: u8) -> Vec<u8> {
     step(client, SPECIAL, 0, &[what])
 }
 
+/// A session does `work`, which declares a queue and receives one message, and continues on a new connection.
+fn resumes(work: &[u8]) -> Vec<u8> {
+    let attaches = |generation| {
+        let (secret, resume) = (vec![7; 32].into(), generation > 1);
+        let attach = resumable::Attach { secret, generation, timeout_ms: 5000, received: 0, resume };
+        [special(0, 15), says(0, 0, attach), says(0, 1, channel::Open {})].concat()
+    };
+    let (tag, consumer_tag) = (DeliveryTag(1), short("c"));
+    let declared =
+        session::records_of(&[attaches(1), says(0, 0, resumable::Start { sequence: 0 }), work.to_vec()].concat());
+    let index_of = |is: fn(&Record) -> bool| declared.iter().find(|(_, record)| is(record)).expect("it is written").0;
+    let queue = QueueId(index_of(|record| matches!(record, Record::QueueDeclare(_))));
+    let index = index_of(|record| matches!(record, Record::Publish { .. }));
+    let claims = Claim::encode_all([Claim { tag, delivery: DeliveryId { queue, index, requeues: 0 } }]);
+    let consumer = resumable::RestoreConsumer { queue: short("q"), consumer_tag: short("c"), ..Default::default() };
+    [
+        attaches(1),
+        says(0, 0, resumable::Start { sequence: 0 }),
+        work.to_vec(),
+        attaches(2),
+        says(0, 1, resumable::RestoreChannel { last_tag: tag, ..Default::default() }),
+        says(0, 1, consumer),
+        says(0, 1, resumable::Claim { consumer_tag, no_ack: false, claims }),
+        says(0, 0, resumable::Start { sequence: 3 }),
+        says(0, 0, resumable::Received { number: 1 }),
+        says(0, 1, resumable::Requeue { tags: DeliveryTag::encode_all([tag]) }),
+        says(0, 1, resumable::Taken { up_to: tag }),
+        special(0, 6),
+    ]
+    .concat()
+}
+
 fn scripts() -> Vec<Vec<u8>> {
     let none = BasicProperties::default();
     let headers = FieldTable::new().with("CC", FieldTable::new()).with("k", "v").with("n", 7i32);
@@ -101,6 +134,7 @@ fn scripts() -> Vec<Vec<u8>> {
     };
     let declared = declares(0, "q", FieldTable::new());
     vec![
+        resumes(&[declared.clone(), publishes(0, to_q, &none, b"hello"), consume(0, "c", false)].concat()),
         [declared.clone(), publishes(0, to_q, &none, b"hello"), consume(1, "c", false), ack(1, 1)].concat(),
         [
             says(0, 1, confirm::Select::default()),

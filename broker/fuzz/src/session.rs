@@ -31,6 +31,14 @@ struct Client {
     ended: bool,
 }
 
+impl Client {
+    fn new(id: u64, now: Duration) -> Self {
+        let mut server = ServerConnection::new(now, script::config());
+        server.announce_parts();
+        Self { id: ConnectionId(id), server, buffer: BytesMut::new(), registered: false, ended: false }
+    }
+}
+
 struct Broker {
     now: Duration,
     clients: [Client; 2],
@@ -62,24 +70,13 @@ pub(crate) fn records_of(script: &[u8]) -> Vec<(Index, Record)> {
 
 impl Broker {
     fn new() -> Self {
-        let client = |id| Client {
-            id: ConnectionId(id),
-            server: {
-                let mut server = ServerConnection::new(Duration::ZERO, script::config());
-                server.announce_parts();
-                server
-            },
-            buffer: BytesMut::new(),
-            registered: false,
-            ended: false,
-        };
         let mut core = Core::new(1);
         core.set_cluster_version(ClusterVersion::NEWEST.0);
         core.promote(&mut Outputs::default());
         core.set_time(time(Duration::ZERO));
         let mut broker = Self {
             now: Duration::ZERO,
-            clients: [client(1), client(2)],
+            clients: [Client::new(1, Duration::ZERO), Client::new(2, Duration::ZERO)],
             core,
             replica: Core::new(2),
             messages: BTreeMap::new(),
@@ -144,8 +141,16 @@ impl Broker {
                 self.step(1 - at);
             }
             6 => self.core.assert_consistent(),
+            _ if what & 8 == 0 => self.clients[at].server.handle_eof(),
+            // A new connection without channels, on which a session can be attached. The old one may still look alive.
             _ => {
-                self.clients[at].server.handle_eof();
+                if what & 16 == 0 {
+                    self.clients[at].server.handle_eof();
+                    self.step(at);
+                }
+                let id = self.clients.iter().map(|client| client.id.0).max().unwrap_or_default() + 1;
+                self.clients[at] = Client::new(id, self.now);
+                self.receive(at, &script::handshake());
             }
         }
         self.step(at);
@@ -223,7 +228,7 @@ impl Broker {
                 Event::Ended(end) => {
                     client.ended = true;
                     let by_peer = matches!(end, End::ByPeer { .. });
-                    if std::mem::take(&mut client.registered) {
+                    if std::mem::take(&mut client.registered) && (by_peer || !self.core.detach(id)) {
                         self.core.connection_closed(id, out);
                     }
                     if by_peer {
@@ -300,7 +305,7 @@ impl Broker {
         let now = self.now;
         for effect in out.effects.drain(..) {
             let Some(client) = self.clients.iter_mut().find(|client| client.id == effect.connection) else {
-                panic!("an effect for nobody")
+                continue; // for a connection that has been replaced
             };
             let channel = Channel(effect.channel.0);
             let closes = matches!(effect.kind, EffectKind::CloseConnection { .. });

@@ -35,6 +35,7 @@ mod replicas;
 mod retained;
 mod scrub;
 mod selective;
+mod sessions;
 mod settings;
 mod settling;
 mod single_active;

@@ -43,12 +43,16 @@ fn each_publish_is_stored_returned_or_refused_once() {
             pair.say(0, 1, [consume("q", true)]),
         ]
     };
-    check(1, conversation, &expect![[r#"
+    check(
+        1,
+        conversation,
+        &expect![[r#"
         confirm.select-ok; one has 0; q has 0
         ack 1; ack 2; ack 3; ack 4; ack 6; nack 5; returned c
         1 is a; 2 is b; 3 is f; basic.consume-ok
         queues: q 0/0; one 1/0
-    "#]]);
+    "#]],
+    );
 }
 
 #[test]
@@ -67,7 +71,10 @@ fn deliveries_keep_their_tags_and_flags() {
             pair.say(1, 1, [ack(1, false), get("dead", true), get("dead", true)]),
         ]
     };
-    check(2, conversation, &expect![[r#"
+    check(
+        2,
+        conversation,
+        &expect![[r#"
         basic.qos-ok; dead has 0; q has 0
 
         1 is a; 2 is b; basic.consume-ok
@@ -78,7 +85,8 @@ fn deliveries_keep_their_tags_and_flags() {
         7 is e; 8 is f
         basic.get-empty; got b
         queues: dead 0/0; q 0/2
-    "#]]);
+    "#]],
+    );
 }
 
 #[test]
@@ -93,14 +101,18 @@ fn a_transaction_commits_once() {
             pair.say(0, 1, [publish("out", "h"), CloseChannel, OpenChannel, consume("out", true)]),
         ]
     };
-    check(1, conversation, &expect![[r#"
+    check(
+        1,
+        conversation,
+        &expect![[r#"
         got a; in has 0; out has 0; tx.select-ok
         tx.rollback-ok
 
         returned d; returned g; tx.commit-ok; tx.commit-ok; tx.commit-ok; tx.commit-ok
         1 is c; 2 is e; 3 is f; basic.consume-ok; channel closed
         queues: in 0/0; out 0/0
-    "#]]);
+    "#]],
+    );
 }
 
 #[test]
@@ -117,7 +129,10 @@ fn counts_names_and_errors_are_reported_once() {
             pair.say(0, 1, [OpenChannel, get("q", true), get("q", true), count("none")]),
         ]
     };
-    check(1, conversation, &expect![[r#"
+    check(
+        1,
+        conversation,
+        &expect![[r#"
         amq.gen- has 0; purged 2; q has 0
         deleted 1
         got d; q has 0
@@ -125,7 +140,8 @@ fn counts_names_and_errors_are_reported_once() {
         channel error 406; q has 2
         channel error 404; got d again; got e
         queues: amq.gen- 0/0; q 0/0
-    "#]]);
+    "#]],
+    );
 }
 
 #[test]
@@ -143,7 +159,10 @@ fn exclusive_and_auto_delete_queues_live_as_long_as_they_should() {
         lines.push(pair.say(0, 1, []));
         lines
     };
-    check(2, conversation, &expect![[r#"
+    check(
+        2,
+        conversation,
+        &expect![[r#"
         auto has 0; basic.consume-ok; own has 0
         channel error 405
         1 is b; got a
@@ -151,7 +170,8 @@ fn exclusive_and_auto_delete_queues_live_as_long_as_they_should() {
         own 0/1
         Closed
         queues: 
-    "#]]);
+    "#]],
+    );
 }
 
 #[test]
@@ -169,14 +189,18 @@ fn a_direct_reply_arrives_once() {
         lines.push(pair.say(0, 1, [CloseChannel]));
         lines
     };
-    check(2, conversation, &expect![[r#"
+    check(
+        2,
+        conversation,
+        &expect![[r#"
         basic.consume-ok; rpc has 0
         basic.consume-ok
         1 is ping
         amq.rabbitmq.reply-to. has 0
         1 is pong; channel closed
         queues: rpc 0/0
-    "#]]);
+    "#]],
+    );
 }
 
 #[test]
@@ -194,13 +218,17 @@ fn the_single_active_consumer_stays_active_and_a_deletion_cancels_it() {
             pair.say(1, 1, [ack(3, true), publish("q", "d")]),
         ]
     };
-    check(2, conversation, &expect![[r#"
+    check(
+        2,
+        conversation,
+        &expect![[r#"
         1 is a; basic.consume-ok; q has 0
         basic.consume-ok
         basic.cancel; deleted 0; q has 0
         2 is b; 3 is c; basic.cancel
         queues: q 1/0
-    "#]]);
+    "#]],
+    );
 }
 
 #[test]
@@ -214,11 +242,15 @@ fn a_refused_commit_stays_refused_and_requeues_only_what_was_unacknowledged() {
             pair.say(0, 1, [OpenChannel, get("in", true), get("one", true), get("one", true)]),
         ]
     };
-    check(1, conversation, &expect![[r#"
+    check(
+        1,
+        conversation,
+        &expect![[r#"
         in has 0; one has 0
         got b; tx.select-ok
         channel error 406
         basic.get-empty; got a; got b again
         queues: in 0/0; one 0/0
-    "#]]);
+    "#]],
+    );
 }

@@ -44,8 +44,9 @@ impl Warnings {
         if self.in_minute <= MAX_WARNINGS_PER_MINUTE {
             self.pending.push(format!("{object}: {warning}"));
         } else if self.in_minute == MAX_WARNINGS_PER_MINUTE + 1 {
-            self.pending
-                .push("further warnings about queues, exchanges and policies are omitted for up to a minute".into());
+            self.pending.push(
+                "further warnings about queues, exchanges, policies and sessions are omitted for up to a minute".into(),
+            );
         }
     }
 

@@ -30,6 +30,10 @@ impl Primary {
             let ends = stored.timeout_ms == 0 || has_lost && !is_broken(Variant::ResumeAfterLoss);
             self.hold_queues(session);
             self.links.note_inherited(session);
+            if has_lost {
+                let cause = "the log may have lost committed records, or an unreplicated queue that it uses is gone";
+                self.warnings.warn(&format!("session {} cannot be resumed", session.0), cause, &self.cx);
+            }
             if ends { self.end_session(session, out) } else { self.own_exclusive_queues(session, NOBODY) }
         }
     }
@@ -58,13 +62,14 @@ impl Primary {
     pub(crate) fn expire_sessions(&mut self, out: &mut Outputs) -> bool {
         for expired in 0..MAX_EXPIRIES_PER_STEP {
             let Some(session) = self.links.pop_expired(&self.cx) else { return expired > 0 };
-            self.evict_session(session, error::connection_forced("the session was not restored in time"), out);
+            self.evict_session(session, error::connection_forced("the session was not resumed in time"), out);
         }
         true
     }
 
     /// Ends a session, whether or not it has a connection.
     pub(super) fn evict_session(&mut self, session: SessionId, failure: Failure, out: &mut Outputs) {
+        self.warnings.warn(&format!("session {} has ended", session.0), &failure.text(), &self.cx);
         match self.links.connection_of(session) {
             Some(id) if self.sessions.get(id).is_some_and(|connection| connection.is_detached) => {
                 self.connection_closed(id, out);

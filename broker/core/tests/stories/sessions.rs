@@ -1,0 +1,142 @@
+//! What a session's client may not do. `broker/session/tests` has the conversations of well-behaved ones.
+
+use expect_test::expect;
+use understudy_core::{Attach, ChannelId, Command, ConnectionId, DeliveryTag, Outputs, Restore, SessionCommand};
+use understudy_protocol::{Claim, DeliveryId};
+use understudy_record::{Index, QueueId, Record};
+
+use crate::harness::*;
+
+fn attach(story: &mut Story, connection: u64, user: &str, generation: u64) {
+    let attach =
+        Attach { secret: vec![7; 32].into(), generation, timeout_ms: 10_000, received: 0, resume: generation > 1 };
+    let mut out = Outputs::default();
+    story.enter(connection, user, "/");
+    story.core.handle(
+        ConnectionId(connection),
+        ChannelId(0),
+        Command::Session(SessionCommand::Attach(attach)),
+        &mut out,
+    );
+    story.take_outputs(out);
+    story.commit();
+}
+
+fn start(sequence: u64) -> Command {
+    Command::Session(SessionCommand::Start { sequence })
+}
+
+/// Restores a channel that claims the queue's message at this place, from 0.
+fn claim(story: &Story, queue: &str, place: usize) -> [Command; 2] {
+    let queue: QueueId = story.core.queue_stats().iter().find(|it| it.name == short(queue)).unwrap().id;
+    let is_in_queue = |record: &Record| matches!(record, Record::Publish { targets, .. } if targets == &[queue]);
+    let index: Index = story.log.iter().filter(|(_, record)| is_in_queue(record)).nth(place).unwrap().0;
+    let (tag, empty) = (DeliveryTag(1), short(""));
+    let claims = vec![Claim { tag, delivery: DeliveryId { queue, index, requeues: 0 } }];
+    [
+        Restore::Channel {
+            last_tag: tag,
+            prefetch: 0,
+            shared_prefetch: 0,
+            last_queue: empty.clone(),
+            transactional: false,
+        },
+        Restore::Claims { consumer_tag: empty, no_ack: false, claims },
+    ]
+    .map(|restore| Command::Session(SessionCommand::Restore(restore)))
+}
+
+/// Anna's session has the first of two messages of queue `a`. She may not read `secret`.
+fn of_anna() -> Story {
+    let mut story = marked_story();
+    story.administer([
+        add_user("anna"),
+        permit("anna", "/", ["", "", "^a"]),
+        add_user("ben"),
+        permit("ben", "/", [".*"; 3]),
+    ]);
+    story.enter(1, "+root", "/").say(1, 1, [declare("a", ""), declare("secret", "")]);
+    story.say(1, 1, [publish("a", "one"), publish("a", "two"), publish("secret", "three")]);
+    attach(&mut story, 2, "anna", 1);
+    story.say(2, 1, [start(0), get("a", "")]).skip();
+    story
+}
+
+fn depths(story: &Story) -> Vec<(usize, usize)> {
+    story.core.queue_stats().iter().map(|queue| (queue.ready, queue.unacked)).collect()
+}
+
+#[test]
+fn another_user_or_an_earlier_attempt_is_refused_and_the_session_continues() {
+    let mut story = of_anna();
+    attach(&mut story, 3, "ben", 2);
+    attach(&mut story, 4, "anna", 1);
+    story.expect(expect![[r#"
+        log 15 Barrier
+        committed 15, confirmable 15
+        3/0 > connection.close 530 NOT_ALLOWED - the session has ended: it was closed, it was not resumed in time, or messages that it depends on were lost (0,0)
+        4/0 > connection.close 530 NOT_ALLOWED - the session has been attached by a later attempt (0,0)
+        committed 15, confirmable 15
+    "#]]);
+    assert_eq!((story.core.sessions(), depths(&story)), ((1, 0), vec![(1, 1), (1, 0)]));
+}
+
+#[test]
+fn a_claim_from_another_queue_ends_the_session() {
+    let mut story = of_anna();
+    attach(&mut story, 3, "anna", 2);
+    let claim = claim(&story, "secret", 0);
+    story.skip().say(3, 1, claim).expect(expect![[r#"
+        log 16 End { session: SessionId(Index(11)) }
+        3/1 > connection.close 530 NOT_ALLOWED - a claim names a queue that the session has not taken from (0,0)
+    "#]]);
+    assert_eq!((story.core.sessions(), depths(&story)), ((0, 0), vec![(2, 0), (1, 0)]));
+}
+
+#[test]
+fn a_claim_needs_the_read_permission_of_the_moment() {
+    let mut story = of_anna();
+    story.administer([permit("anna", "/", ["", "", "^b"])]);
+    attach(&mut story, 3, "anna", 2);
+    let claim = claim(&story, "a", 0);
+    story.skip().say(3, 1, claim).expect(expect![[r#"
+        log 17 End { session: SessionId(Index(11)) }
+        3/1 > connection.close 320 CONNECTION_FORCED - the session cannot be resumed: ACCESS_REFUSED - access to queue 'a' in vhost '/' refused for user 'anna' (0,0)
+    "#]]);
+    story.say(1, 1, [get("a", "")]).expect(expect![[r#"
+        1/1 > get-ok 1: 'one' redelivered, 1 left
+    "#]]);
+}
+
+#[test]
+fn a_claim_beyond_the_delivery_mark_is_void() {
+    for (place, depth) in [(0, (1, 0)), (1, (2, 0))] {
+        let mut story = of_anna();
+        attach(&mut story, 3, "anna", 2);
+        let claim = claim(&story, "a", place);
+        story.say(3, 1, claim).say(3, 1, [start(1), ack(1)]);
+        assert_eq!((story.core.sessions(), depths(&story)[0]), ((1, 0), depth));
+    }
+}
+
+#[test]
+fn attaching_again_and_again_does_not_prolong_a_hold() {
+    let mut story = of_anna();
+    for generation in 2..5 {
+        attach(&mut story, generation + 1, "anna", generation);
+        story.wait(1500);
+    }
+    attach(&mut story, 9, "anna", 5);
+    assert_eq!(story.wait(499).core.sessions(), (1, 1));
+    assert_eq!(story.wait(1).core.sessions(), (0, 0));
+}
+
+#[test]
+fn a_checkpoint_has_the_sessions() {
+    let mut story = of_anna();
+    story.say(2, 1, [get("secret", "")]);
+    let text = story.core.replicated_text();
+    assert!(text.contains("Failed { code: 403") && text.contains("Tracked"), "{text}");
+    assert_eq!(from_checkpoint(&story.core).replicated_text(), text);
+    assert_eq!(story.replica().replicated_text(), text);
+}
