@@ -76,6 +76,10 @@ impl Surroundings for Around {
         self.config.address_of(replica)
     }
 
+    fn client_address_of(&self, replica: &ReplicaName, tls: bool) -> Option<String> {
+        self.config.known_hosts.of(replica, tls)
+    }
+
     fn dial(&mut self, target: Target) -> u64 {
         self.upstream.dial(target)
     }

@@ -3,6 +3,7 @@
 mod arguments;
 mod clients;
 mod error;
+mod known_hosts;
 #[cfg(test)]
 mod reference;
 mod settings;
@@ -19,8 +20,9 @@ use understudy_record::{ReplicaName, Replicate};
 
 pub use arguments::Arguments;
 pub(crate) use arguments::{BackupConnections, Durability, Promotion};
-pub(crate) use clients::{ClientCertificates, ClientTls, Clients, LoginFrom, Mechanism, TlsVersion};
+pub(crate) use clients::{Clients, Mechanism};
 pub use error::ConfigError;
+use known_hosts::KnownHosts;
 pub(crate) use settings::{SettingsError, SettingsFile};
 
 /// Of the memory limit, for bodies: the rest is for the index, buffers, and what is on its way.
@@ -88,9 +90,10 @@ pub struct Config {
     pub(crate) auto_delete_grace: AutoDeleteGrace,
     /// The gRPC address that this replica gives to the others, if it knows its IP address.
     pub(crate) own_address: Option<SocketAddr>,
+    pub(crate) known_hosts: KnownHosts,
 }
 
-/// Where a replica's gRPC port is.
+/// The address of each replica, for one kind of port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Peers {
     Listed(BTreeMap<ReplicaName, String>),
@@ -99,6 +102,13 @@ pub enum Peers {
 }
 
 impl Peers {
+    fn address_of(&self, replica: &ReplicaName) -> Option<String> {
+        match self {
+            Self::Listed(list) => list.get(replica).cloned(),
+            Self::Pattern(pattern) => Some(pattern.replace("{name}", replica.as_str())),
+        }
+    }
+
     /// All replicas of the cluster; `count` of them where they are not listed.
     fn replicas(&self, cluster: &str, count: usize) -> Vec<ReplicaName> {
         match self {
@@ -188,6 +198,7 @@ impl TryFrom<Arguments> for Config {
             given.memory_limit.unwrap_or_else(|| crate::resources::memory_limit() / given.memory_sharers.max(1));
         let memory = Memory::resolve(limit, given.memory_budget, given.memory_watermark)?;
         Ok(Self {
+            known_hosts: KnownHosts::new(given.known_hosts, &name, &peers, &clients)?,
             name,
             cluster: given.cluster,
             data_dir: given.data_dir,
@@ -235,10 +246,7 @@ impl TryFrom<Arguments> for Config {
 impl Config {
     /// Where `replica`'s gRPC port is; `None` if it is not one of the cluster's.
     pub fn address_of(&self, replica: &ReplicaName) -> Option<String> {
-        match &self.peers {
-            Peers::Listed(list) => list.get(replica).cloned(),
-            Peers::Pattern(pattern) => Some(pattern.replace("{name}", replica.as_str())),
-        }
+        self.peers.address_of(replica)
     }
 
     /// Empty outside Kubernetes.

@@ -5,11 +5,13 @@ use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Semaphore, mpsc, watch};
 use understudy_journal::{Journal, LogReader, OpenError};
 use understudy_lease::{KubernetesLease, LeaseStore, LocalLease};
+use understudy_net::open_files::allow_many_files;
+use understudy_net::tls::AmqpsMetrics;
 use understudy_node::{ClientEvent, ControlEvent, Event, Node, Recovered, Settings, Shared};
 use understudy_proto::control_server::ControlServer;
 use understudy_proto::hibernation_server::HibernationServer;
@@ -17,7 +19,7 @@ use understudy_proto::replica_server::ReplicaServer;
 use understudy_protocol::{FieldTable, FieldValue, ServerConfig};
 use understudy_record::{Identity, ProcessId, ShortStr, StoreId};
 
-use crate::amqp::{Amqp, Authenticator, ClientCertificate, Doorway, Encryption, Failures, Logins};
+use crate::amqp::{Amqp, Authenticator, ClientCertificate, Discovery, Doorway, Encryption, Failures, Logins};
 use crate::around::{Around, LogReads};
 use crate::aside::{Aside, stand_aside};
 use crate::checkpoint_thread::CheckpointHandle;
@@ -29,7 +31,7 @@ use crate::http::Health;
 use crate::journal_thread::{JournalHandle, Queued};
 use crate::kubernetes::Announcer;
 use crate::lease_requests::{self, LeaseRequests};
-use crate::metrics::{AmqpsMetrics, Metrics};
+use crate::metrics::Metrics;
 use crate::open_log;
 use crate::peers::{
     AddressBook, Bandwidth, ControlService, Dialer, HibernationService, MAX_MESSAGE_BYTES, ReplicaService, Tls,
@@ -42,6 +44,10 @@ const EVENT_INBOX: usize = 4096;
 
 /// Batches of clients' commands, each one read's worth at most: what a busy moment may pile up in memory.
 const CLIENT_INBOX: usize = 256;
+
+/// Connections that may wait to be accepted. After a failover thousands arrive at once, and each one that does not fit is
+/// delayed by a second. The kernel lowers it to `net.core.somaxconn`.
+const LISTEN_BACKLOG: u32 = 8192;
 
 /// A Lease request that has not been answered by then counts as unknown.
 const LEASE_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -72,24 +78,14 @@ pub fn run(config: Config) -> anyhow::Result<()> {
     outcome
 }
 
-/// Raises the soft limit on open files to the hard limit, because each connection needs one.
-fn allow_many_files() {
-    use rustix::process::{Resource, getrlimit, setrlimit};
-    let limit = getrlimit(Resource::Nofile);
-    let raised = rustix::process::Rlimit { current: limit.maximum, maximum: limit.maximum };
-    if let Err(error) = setrlimit(Resource::Nofile, raised) {
-        tracing::warn!("cannot raise the limit on open files above {:?}: {error}", limit.current);
-    }
-}
-
 async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
     let (events, event_inbox) = mpsc::channel(EVENT_INBOX);
     let (clients, client_inbox) = mpsc::channel(CLIENT_INBOX);
     let (broker, amqps) = Broker::new(config.clone(), events)?;
-    broker.serve_health().await?;
-    let grpc = listen(config.grpc_listen, "grpc-listen").await?;
+    broker.serve_health()?;
+    let grpc = listen(config.grpc_listen, "grpc-listen")?;
     // Report a port conflict before the data directory is touched.
-    drop(ClientListeners::bind(&config.clients).await?);
+    drop(ClientListeners::bind(&config.clients)?);
 
     let (journal, recovered) = match broker.open_log().await? {
         Ok(opened) => opened,
@@ -97,7 +93,7 @@ async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
     };
     let me = Identity { name: config.name.clone(), store: journal.store_id(), process: broker.process };
     // Bound only now, so that an earlier client is refused at once and tries its next address.
-    let listeners = ClientListeners::bind(&config.clients).await?;
+    let listeners = ClientListeners::bind(&config.clients)?;
     tracing::info!(%me, version = env!("CARGO_PKG_VERSION"), "starting");
     Sampler::new(&config, broker.shared.clone(), broker.events.clone()).start()?;
 
@@ -191,8 +187,8 @@ impl Broker {
     }
 
     /// Starts first, so that health checks are answered while the log is read.
-    async fn serve_health(&self) -> anyhow::Result<()> {
-        let listener = listen(self.config.http_listen, "http-listen").await?;
+    fn serve_health(&self) -> anyhow::Result<()> {
+        let listener = listen(self.config.http_listen, "http-listen")?;
         let health = Health {
             shared: self.shared.clone(),
             metrics: self.metrics.clone(),
@@ -287,8 +283,10 @@ impl Broker {
 
     fn amqp(&self, clients: mpsc::Sender<ClientEvent>, reader: LogReader) -> Arc<Amqp> {
         let options = &self.config.clients;
+        let server = server_config(&self.config);
         Arc::new(Amqp {
-            server: server_config(&self.config),
+            discovery: Discovery::start(self.config.clone(), self.shared.clone(), server.server_properties.clone()),
+            server,
             options: options.clone(),
             authenticator: self.authenticator.clone(),
             logins: Logins::new(options.login_failure_delay),
@@ -377,22 +375,27 @@ struct ClientListeners {
 }
 
 impl ClientListeners {
-    async fn bind(clients: &Clients) -> anyhow::Result<Self> {
+    fn bind(clients: &Clients) -> anyhow::Result<Self> {
         let plain = match clients.amqp_listen {
-            Some(address) => Some(listen(address, "amqp-listen").await?),
+            Some(address) => Some(listen(address, "amqp-listen")?),
             None => None,
         };
         let tls = match &clients.tls {
-            Some(tls) => Some(listen(tls.listen, "amqps-listen").await?),
+            Some(tls) => Some(listen(tls.listen, "amqps-listen")?),
             None => None,
         };
         Ok(Self { plain, tls })
     }
 }
 
-async fn listen(address: std::net::SocketAddr, option: &str) -> anyhow::Result<TcpListener> {
-    let listener = TcpListener::bind(address).await;
-    listener.with_context(|| format!("cannot listen on {address}; choose another address with --{option}"))
+fn listen(address: std::net::SocketAddr, option: &str) -> anyhow::Result<TcpListener> {
+    let bind = || {
+        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        socket.set_reuseaddr(true)?;
+        socket.bind(address)?;
+        socket.listen(LISTEN_BACKLOG)
+    };
+    bind().with_context(|| format!("cannot listen on {address}; choose another address with --{option}"))
 }
 
 fn server_config(config: &Config) -> ServerConfig {
@@ -422,6 +425,7 @@ fn server_config(config: &Config) -> ServerConfig {
     properties.insert(short("product"), long(product));
     properties.insert(short("version"), long(version));
     properties.insert(short("understudy_version"), long(env!("CARGO_PKG_VERSION")));
+    properties.insert(short("max_message_size"), FieldValue::I64(config.max_message_size.cast_signed()));
     ServerConfig {
         server_properties: properties,
         channel_max: config.clients.channel_max,

@@ -51,6 +51,11 @@ pub trait Surroundings: Send {
     /// `None` if the replica does not belong to the cluster.
     fn address_of(&self, replica: &ReplicaName) -> Option<String>;
 
+    /// `HOST:PORT` at which clients reach the replica's TLS or unencrypted listener, if it is known.
+    fn client_address_of(&self, _replica: &ReplicaName, _tls: bool) -> Option<String> {
+        None
+    }
+
     /// Connects to the primary and gives up any earlier connection. Returns the new one's number, which its events carry.
     fn dial(&mut self, target: Target) -> u64;
 

@@ -186,6 +186,7 @@ pub struct Shared {
     pub recovery: Progress,
     pub checkpoints: CheckpointCounts,
     retained_letters: AtomicU64,
+    sessions: [AtomicU64; 2],
     workers_may_publish: AtomicBool,
     hibernating: AtomicBool,
     failure: Mutex<Option<String>>,
@@ -226,6 +227,7 @@ impl Shared {
             recovery: Progress::default(),
             checkpoints: CheckpointCounts::default(),
             retained_letters: AtomicU64::new(0),
+            sessions: Default::default(),
             workers_may_publish: AtomicBool::new(false),
             hibernating: AtomicBool::new(false),
             failure: Mutex::new(None),
@@ -263,6 +265,15 @@ impl Shared {
 
     pub(crate) fn set_retained_letters(&self, count: u64) {
         self.retained_letters.store(count, Ordering::Relaxed);
+    }
+
+    /// The client sessions, and those of them that this primary is waiting for. Both are 0 in any other role.
+    pub fn sessions(&self) -> [u64; 2] {
+        self.sessions.each_ref().map(|count| count.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn set_sessions(&self, (all, absent): (usize, usize)) {
+        self.sessions.iter().zip([all, absent]).for_each(|(count, value)| count.store(value as u64, Ordering::Relaxed));
     }
 
     /// The backups that this primary counts as slow. Empty in any other role.
@@ -315,8 +326,9 @@ impl Shared {
     }
 
     pub(crate) fn publish(&self, route: Door, status: NodeStatus) {
-        send_if_changed(&self.door, route);
+        // The status goes first, so that a client that the route admits is told the current epoch.
         send_if_changed(&self.status, status);
+        send_if_changed(&self.door, route);
     }
 }
 

@@ -1,16 +1,13 @@
 //! AMQP clients: listening, the door to the primary, and one task a connection.
 
 mod auth;
-mod certificate;
 mod connection;
-mod convert;
+mod discovery;
 mod gets;
+mod header;
 mod large;
 mod login;
 mod peer;
-mod read_buffer;
-mod socket;
-mod tls;
 mod traffic;
 mod users_file;
 mod worker_credit;
@@ -22,18 +19,22 @@ use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
 pub(crate) use auth::{Authenticator, check_hash};
+pub(crate) use discovery::Discovery;
+use header::Peeked;
 pub(crate) use login::{Failures, Logins};
 pub(crate) use peer::Peer;
 pub(crate) use socket::part;
 pub(crate) use tls::ClientCertificate;
 use understudy_journal::LogReader;
+use understudy_net::tls::AmqpsMetrics;
+use understudy_net::{read_buffer, socket, tls};
 use understudy_protocol::ServerConfig;
 
 use crate::config::{BackupConnections, Clients, Mechanism};
-use crate::metrics::{AmqpsMetrics, Metrics};
+use crate::metrics::Metrics;
 use crate::peers::{Dialer, Way, relay};
 use understudy_node::{ClientEvent, Door, Flow, Shared};
 
@@ -53,6 +54,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// What every connection's task needs.
 pub(crate) struct Amqp {
     pub(crate) server: ServerConfig,
+    pub(crate) discovery: Arc<Discovery>,
     pub(crate) options: Clients,
     pub(crate) authenticator: Arc<Authenticator>,
     pub(crate) logins: Logins,
@@ -87,7 +89,8 @@ impl Amqp {
     /// What the client is offered.
     fn server_for(&self, peer: &Peer) -> ServerConfig {
         let mechanisms = self.options.mechanisms.on(peer.tls, peer.certificate_name.is_some());
-        ServerConfig { mechanisms: mechanisms.map(Mechanism::name).collect(), ..self.server.clone() }
+        let server_properties = self.discovery.server_properties(peer.tls);
+        ServerConfig { server_properties, mechanisms: mechanisms.map(Mechanism::name).collect(), ..self.server }
     }
 
     /// Serves one client to its end, over whatever carries its bytes.
@@ -133,10 +136,9 @@ impl Doorway {
                     let (doorway, encryption) = (self.clone(), encryption.clone());
                     tokio::spawn(async move {
                         match encryption {
-                            None => doorway.receive(stream, Peer::plain(address)).await,
-                            Some(encryption) => doorway.encrypt(stream, address, &encryption).await,
+                            None => doorway.admit(stream, Peer::plain(address), place).await,
+                            Some(encryption) => doorway.encrypt(stream, address, &encryption, place).await,
                         }
-                        drop(place);
                     });
                 }
                 Err(error) => {
@@ -147,14 +149,33 @@ impl Doorway {
         }
     }
 
-    async fn encrypt(&self, stream: TcpStream, address: SocketAddr, encryption: &Encryption) {
+    async fn encrypt(
+        &self,
+        stream: TcpStream,
+        address: SocketAddr,
+        encryption: &Encryption,
+        place: OwnedSemaphorePermit,
+    ) {
         match encryption.acceptor.accept(stream).await {
-            Ok((stream, name)) => self.receive(stream, Peer::encrypted(address, name)).await,
+            Ok((stream, name)) => self.admit(stream, Peer::encrypted(address, name), place).await,
             Err(reason) => {
                 encryption.metrics.failed_handshakes.inc();
                 let peer = Peer::encrypted(address, None);
                 self.amqp.strangers.tell(&peer, &format!("TLS handshake with a client failed: {reason}"));
             }
+        }
+    }
+
+    /// Serves a watcher or an AMQP client, according to its protocol header.
+    async fn admit<S>(&self, stream: S, peer: Peer, place: OwnedSemaphorePermit)
+    where
+        S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    {
+        let stream = Peeked::new(stream).await;
+        if stream.is_watcher() {
+            self.amqp.discovery.serve(stream.into_inner(), peer.tls, place).await;
+        } else {
+            self.receive(stream, peer).await;
         }
     }
 

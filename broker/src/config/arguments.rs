@@ -8,6 +8,7 @@ use understudy_core::AutoDeleteGrace;
 use understudy_record::Replicate;
 
 use super::clients::ClientArguments;
+use super::known_hosts::KnownHostsArguments;
 use crate::logging::LogFormat;
 
 /// Run one replica of a hot-standby AMQP 0-9-1 broker cluster.
@@ -170,6 +171,8 @@ pub struct Arguments {
     pub(super) seed: Option<u64>,
     #[command(flatten)]
     pub(super) clients: ClientArguments,
+    #[command(flatten)]
+    pub(super) known_hosts: KnownHostsArguments,
 }
 
 impl Arguments {

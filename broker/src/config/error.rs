@@ -56,4 +56,9 @@ pub enum ConfigError {
     Bandwidth { given: u64, least: u64 },
     #[error("--name is {0:?}; it must be 1 to 253 bytes long and contain no slash or comma")]
     Name(String),
+    #[error(
+        "--{option} has the invalid entry {entry:?}; expected one NAME=HOST:PORT for each replica, separated by commas, \
+         or a HOST:PORT that contains {{name}}, or none"
+    )]
+    KnownHost { option: &'static str, entry: String },
 }

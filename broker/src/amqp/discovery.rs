@@ -1,0 +1,174 @@
+//! What this broker tells clients about its cluster: in the AMQP handshake, and to watchers
+//! ([`understudy_protocol::discovery`]). Every broker answers watchers itself, so they do not depend on the primary.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::timeout;
+use understudy_node::{Door, RoleStatus, Shared};
+use understudy_protocol::discovery::{Announcement, KEEP_ALIVE, KEEP_ALIVE_INTERVAL, SESSIONS_CAPABILITY};
+use understudy_protocol::{FieldTable, FieldValue};
+use understudy_record::ReplicaName;
+use understudy_record::version::ClusterVersion;
+
+use super::socket::{part, write_all_of};
+use crate::config::{BackupConnections, Config};
+
+const SESSIONS_SINCE: ClusterVersion = ClusterVersion(4);
+
+/// Watchers that are admitted even if `--max-connections` is lower. Each costs a socket and a task.
+const MIN_WATCHERS: usize = 1024;
+
+pub(crate) struct Discovery {
+    config: Arc<Config>,
+    shared: Arc<Shared>,
+    /// The server properties that never change.
+    properties: FieldTable,
+    /// The encoded announcements for the unencrypted and the TLS listener, which all watchers share.
+    encoded: watch::Sender<[Bytes; 2]>,
+    watchers: Semaphore,
+}
+
+/// The part of the node's status that clients are told.
+#[derive(PartialEq)]
+struct Snapshot {
+    epoch: u64,
+    primary: Option<ReplicaName>,
+    accepts_clients: bool,
+    sessions: bool,
+    replicas: Vec<ReplicaName>,
+}
+
+impl Discovery {
+    /// Starts the task that follows the node's status.
+    pub(crate) fn start(config: Arc<Config>, shared: Arc<Shared>, properties: FieldTable) -> Arc<Self> {
+        let watchers = Semaphore::new(config.clients.max_connections.max(MIN_WATCHERS));
+        let discovery = Arc::new(Self { config, shared, properties, encoded: watch::Sender::default(), watchers });
+        discovery.publish(&discovery.snapshot());
+        tokio::spawn(discovery.clone().follow());
+        discovery
+    }
+
+    /// For `connection.start`.
+    pub(super) fn server_properties(&self, tls: bool) -> FieldTable {
+        self.announcement(&self.snapshot(), tls).server_properties
+    }
+
+    /// For `connection.open-ok`.
+    pub(super) fn known_hosts(&self, tls: bool) -> Vec<String> {
+        self.hosts(&self.snapshot(), tls)
+    }
+
+    /// Serves a client that has sent the watch header, until it sends anything else, hangs up or stops reading. If there are
+    /// too many watchers, it gets one announcement. Otherwise it gives up `socket`, its place among the clients.
+    pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        stream: S,
+        tls: bool,
+        socket: OwnedSemaphorePermit,
+    ) {
+        let (mut reading, mut writing) = tokio::io::split(stream);
+        let send_timeout = self.config.clients.send_timeout;
+        let Ok(_permit) = self.watchers.try_acquire() else {
+            let mut last = Announcement { is_last: true, ..self.announcement(&self.snapshot(), tls) }.encode();
+            _ = timeout(send_timeout, write_all_of(&mut writing, &mut last)).await;
+            return part(&mut reading, &mut writing).await;
+        };
+        drop(socket);
+        let mut changes = self.encoded.subscribe();
+        changes.mark_changed();
+        loop {
+            let mut update = tokio::select! {
+                Ok(()) = changes.changed() => changes.borrow_and_update()[usize::from(tls)].clone(),
+                () = tokio::time::sleep(KEEP_ALIVE_INTERVAL) => Bytes::from_static(&KEEP_ALIVE),
+                _ = reading.read_u8() => return,
+            };
+            if !matches!(timeout(send_timeout, write_all_of(&mut writing, &mut update)).await, Ok(Ok(()))) {
+                return;
+            }
+        }
+    }
+
+    /// The status changes on every tick under load, so one task filters it for all watchers.
+    async fn follow(self: Arc<Self>) {
+        let (mut status, mut door) = (self.shared.status.subscribe(), self.shared.door.subscribe());
+        let mut published = None;
+        loop {
+            let snapshot = self.snapshot();
+            if published.as_ref() != Some(&snapshot) {
+                self.publish(&snapshot);
+                published = Some(snapshot);
+            }
+            // `self.shared` holds both senders, so neither fails.
+            tokio::select! {
+                _ = status.changed() => {}
+                _ = door.changed() => {}
+            }
+        }
+    }
+
+    fn publish(&self, snapshot: &Snapshot) {
+        let encoded = [false, true].map(|tls| self.announcement(snapshot, tls).encode());
+        self.encoded.send_if_modified(|known| std::mem::replace(known, encoded) != *known);
+    }
+
+    fn snapshot(&self) -> Snapshot {
+        let (is_here, is_elsewhere) = match &*self.shared.door.borrow() {
+            Door::Here => (true, false),
+            Door::At { .. } => (false, true),
+            Door::Elsewhere(_) | Door::Closed => (false, false),
+        };
+        let status = self.shared.status.borrow();
+        // Not the route's name, which may come from a Lease of another epoch than the status has.
+        let primary = match &status.role {
+            RoleStatus::Primary { .. } if is_here => Some(status.me.name.clone()),
+            RoleStatus::Backup { primary: Some(primary), .. } => Some(primary.name.clone()),
+            _ => None,
+        };
+        Snapshot {
+            epoch: status.epoch.0,
+            primary,
+            accepts_clients: is_here || (is_elsewhere && self.config.backup_connections == BackupConnections::Relay),
+            sessions: status.cluster_version >= SESSIONS_SINCE,
+            replicas: status.settings.as_ref().unwrap_or(&self.config.settings).replicas.clone(),
+        }
+    }
+
+    fn announcement(&self, snapshot: &Snapshot, tls: bool) -> Announcement {
+        let Config { name, cluster, known_hosts, .. } = &*self.config;
+        let hosts = self.hosts(snapshot, tls);
+        let capabilities = self.properties.get("capabilities").and_then(FieldValue::as_table).cloned();
+        let capabilities = capabilities.unwrap_or_default().with(SESSIONS_CAPABILITY, snapshot.sessions);
+        let mut server_properties = (self.properties.clone())
+            .with("capabilities", FieldValue::Table(capabilities))
+            .with("role", if snapshot.primary.as_ref() == Some(name) { "primary" } else { "backup" })
+            .with("epoch", FieldValue::I64(snapshot.epoch.cast_signed()))
+            .with("known_hosts", hosts.join(",").as_str());
+        if let Some(primary) = &snapshot.primary {
+            server_properties = server_properties.with("primary", primary.as_str());
+        }
+        Announcement {
+            cluster: match self.config.namespace() {
+                namespace if namespace.is_empty() => cluster.clone(),
+                namespace => format!("{namespace}/{cluster}"),
+            },
+            name: name.to_string(),
+            epoch: snapshot.epoch,
+            primary: snapshot.primary.as_ref().map(ToString::to_string),
+            accepts_clients: snapshot.accepts_clients,
+            sessions: snapshot.sessions,
+            host: known_hosts.of(name, tls),
+            known_hosts: hosts,
+            server_properties,
+            is_last: false,
+        }
+    }
+
+    /// The primary comes first, even if it is about to be removed from the replicas.
+    fn hosts(&self, Snapshot { primary, replicas, .. }: &Snapshot, tls: bool) -> Vec<String> {
+        let backups = replicas.iter().filter(|replica| primary.as_ref() != Some(replica));
+        primary.iter().chain(backups).filter_map(|replica| self.config.known_hosts.of(replica, tls)).collect()
+    }
+}
