@@ -24,6 +24,8 @@ mod status;
 mod storage;
 mod upstream;
 
+pub mod wire;
+
 pub use config::{NodeConfig, Settings};
 pub use event::{
     AdminOutcomes, AdminReply, BacklogReply, BacklogRequest, BacklogSender, CheckpointEvent, ClientEvent, ControlEvent,

@@ -6,7 +6,7 @@ use understudy_protocol::{ChannelId, ClientEnd, Delivery, GotMessage, Method, Me
 use understudy_record::ShortStr;
 
 /// Approximate memory of a request beside its body and properties, in bytes.
-const REQUEST_BYTES: usize = 256;
+pub(crate) const REQUEST_BYTES: usize = 256;
 
 #[derive(Clone)]
 pub struct SessionConfig {

@@ -37,6 +37,8 @@ pub struct Session {
     in_flight: InFlight,
     /// Committed, and waiting until the primary may confirm them.
     unconfirmed: VecDeque<Unconfirmed>,
+    /// The last command that this link has reported as committed.
+    committed: u64,
     transaction_bytes: usize,
     outcomes_received: u64,
     outcomes_reported: u64,
@@ -96,6 +98,7 @@ impl Session {
             waiting: (0, 0),
             in_flight: InFlight::default(),
             unconfirmed: VecDeque::new(),
+            committed: 0,
             transaction_bytes: 0,
             outcomes_received: 0,
             outcomes_reported: 0,
@@ -117,7 +120,7 @@ impl Session {
         }
         let limit = link.server_properties().get("max_message_size").and_then(|value| value.as_int());
         self.max_message_bytes = limit.and_then(|limit| u64::try_from(limit).ok()).unwrap_or(u64::MAX);
-        self.generation += 1;
+        (self.generation, self.committed) = (self.generation + 1, 0);
         self.outcomes_reported = self.outcomes_received;
         let attach = session::Attach {
             secret: self.config.secret.to_vec().into(),
@@ -210,12 +213,14 @@ impl Session {
         self.link.iter_mut().for_each(|link| link.shrink_to_fit());
     }
 
-    /// Waits for all commits first, so that the close has succeeded even if its answer is lost.
+    /// Waits for all commits first, so that the close has succeeded even if its answer is lost. Like the broker,
+    /// it does not wait for confirms that the primary withholds.
     fn close_if_idle(&mut self) {
         let is_open = self.link.as_ref().is_some_and(|link| link.is_open());
         if self.closing != Closing::No
             && is_open
             && self.in_flight.len() == 0
+            && self.unconfirmed.back().is_none_or(|last| last.sequence <= self.committed)
             && self.channels.values().all(|channel| channel.call.is_none())
         {
             (self.closing, self.parting) = (Closing::Sent, Some("closed by the client".to_owned()));

@@ -33,9 +33,9 @@ impl Queue {
         !self.is_held()
     }
 
-    /// The record that must be committed before the message is delivered, apart from its delivery mark.
-    pub(crate) fn delivery_gate(&self, index: Index) -> Index {
-        index.max(self.restraints.gate)
+    /// The record that must be committed before any message is delivered.
+    pub(crate) fn delivery_gate(&self) -> Index {
+        self.restraints.gate
     }
 
     pub(crate) fn deliver_after(&mut self, record: Index) {

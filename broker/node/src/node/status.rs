@@ -12,6 +12,7 @@ impl Node {
     pub fn publish_status(&mut self) {
         self.cx.core.update_stats();
         let (shared, is_primary) = (&self.cx.shared, matches!(self.role, Role::Primary(_)));
+        shared.set_sessions(if is_primary && !self.has_ended() { self.cx.core.sessions() } else { (0, 0) });
         shared.set_retained_letters(if is_primary && !self.has_ended() { self.cx.core.retained_letters() } else { 0 });
         let mut status = self.status();
         if let Role::Backup(_, upstream) = &self.role

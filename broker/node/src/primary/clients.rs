@@ -119,6 +119,10 @@ impl Clients {
         if !self.contains(id) {
             return true;
         }
+        if !answer && core.detach(id) {
+            self.connections.remove(&id);
+            return true;
+        }
         if core.wind_down(id, out) {
             return false;
         }

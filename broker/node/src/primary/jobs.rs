@@ -5,8 +5,10 @@
 //!
 //! Backups repeat the primary's work when it is committed, without slicing. Jobs therefore wait while too much expensive work is
 //! uncommitted. Only work that can be deferred counts as such, so the wait ends with the next commits.
+//!
+//! A command for a queue that is held for a session is parked, with its sender's later requests, until a hold is lifted.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use understudy_core::{ChannelId, Command, ConnectionId, Core, Outputs};
 use understudy_record::Index;
@@ -49,6 +51,11 @@ impl Job {
             Self::Administer(_) => Sender::Administrators,
         }
     }
+
+    fn must_wait(&self, core: &Core) -> bool {
+        let Self::Commands(id, commands) = self else { return false };
+        commands.front().is_some_and(|(channel, command)| core.must_wait(*id, *channel, command))
+    }
 }
 
 #[derive(Default)]
@@ -57,6 +64,10 @@ pub(super) struct Jobs {
     deferred: BTreeMap<Sender, VecDeque<Job>>,
     rotation: VecDeque<Sender>,
     count: usize,
+    /// Senders that are out of the rotation, and the number of their jobs.
+    parked: BTreeSet<Sender>,
+    parked_count: usize,
+    lifted_holds: u64,
     has_resumed_this_turn: bool,
     /// The last record and the expensive work of each slice that is not committed.
     uncommitted: VecDeque<(Index, usize)>,
@@ -79,8 +90,27 @@ impl Jobs {
         self.count == 0
     }
 
+    /// Parked jobs do not count, because the claims that they wait for have to be accepted.
     pub(super) fn is_full(&self) -> bool {
-        self.count >= MAX_JOBS
+        self.count - self.parked_count >= MAX_JOBS
+    }
+
+    pub(super) fn may_wake_parked(&self, core: &Core) -> bool {
+        !self.parked.is_empty() && self.lifted_holds != core.lifted_holds()
+    }
+
+    /// Returns the parked senders that can continue to the rotation.
+    pub(super) fn wake_parked(&mut self, core: &Core) {
+        if std::mem::replace(&mut self.lifted_holds, core.lifted_holds()) == core.lifted_holds() {
+            return;
+        }
+        let jobs_of = |sender: &Sender| self.deferred.get(sender);
+        let can_continue =
+            |sender: &Sender| !jobs_of(sender).and_then(VecDeque::front).is_some_and(|job| job.must_wait(core));
+        for sender in self.parked.extract_if(.., can_continue) {
+            self.parked_count -= jobs_of(&sender).map_or(0, VecDeque::len);
+            self.rotation.push_back(sender);
+        }
     }
 
     pub(super) fn is_runnable(&self, slice_work: usize) -> bool {
@@ -101,6 +131,7 @@ impl Jobs {
     pub(super) fn forget_clients(&mut self) {
         self.deferred.retain(|sender, _| *sender == Sender::Administrators);
         self.rotation.retain(|sender| *sender == Sender::Administrators);
+        (self.parked, self.parked_count) = Default::default();
         self.count = self.deferred.values().map(VecDeque::len).sum();
     }
 
@@ -108,6 +139,7 @@ impl Jobs {
         let sender = job.sender();
         if let Some(waiting) = self.deferred.get_mut(&sender).filter(|_| !is_broken(Variant::OvertakeDeferredJob)) {
             waiting.push_back(job);
+            self.parked_count += usize::from(self.parked.contains(&sender));
             self.count += 1;
             return;
         }
@@ -120,7 +152,7 @@ impl Jobs {
         let (is_done, work) = self.run(&mut job, limit, executor);
         if !is_done || work >= limit && matches!(job, Job::Commands(..)) {
             self.count += usize::from(!is_done);
-            self.defer(sender, (!is_done).then_some(job).into_iter().collect(), executor.clients);
+            self.defer(sender, (!is_done).then_some(job).into_iter().collect(), executor);
         }
     }
 
@@ -133,7 +165,7 @@ impl Jobs {
         let mut waiting = self.deferred.remove(&sender).unwrap_or_default();
         let mut left = executor.slice_work;
         while left > 0
-            && let Some(job) = waiting.front_mut()
+            && let Some(job) = waiting.front_mut().filter(|job| !job.must_wait(executor.core))
         {
             let (is_done, work) = self.run(job, left, executor);
             left = left.saturating_sub(work.max(1));
@@ -143,7 +175,7 @@ impl Jobs {
             }
         }
         if !waiting.is_empty() {
-            self.defer(sender, waiting, executor.clients);
+            self.defer(sender, waiting, executor);
         } else if let Sender::Client(id) = sender {
             executor.clients.pause_reading(id, false);
         }
@@ -153,22 +185,29 @@ impl Jobs {
         self.uncommitted_work > UNCOMMITTED_SLICES * slice_work
     }
 
-    fn defer(&mut self, sender: Sender, jobs: VecDeque<Job>, clients: &Clients) {
+    fn defer(&mut self, sender: Sender, jobs: VecDeque<Job>, executor: &Executor) {
         if !self.deferred.contains_key(&sender) {
-            self.rotation.push_back(sender);
+            match jobs.front().is_some_and(|job| job.must_wait(executor.core)) {
+                true => _ = self.parked.insert(sender),
+                false => self.rotation.push_back(sender),
+            }
         }
+        self.parked_count += if self.parked.contains(&sender) { jobs.len() } else { 0 };
         self.deferred.entry(sender).or_default().extend(jobs);
         if let Sender::Client(id) = sender {
-            clients.pause_reading(id, true);
+            executor.clients.pause_reading(id, true);
         }
     }
 
-    /// Works on the job until it is done or has cost `limit`. Returns whether it is done, and the cost.
+    /// Works on the job until it is done, has to wait or has cost `limit`. Returns whether it is done, and the cost.
     fn run(&mut self, job: &mut Job, limit: usize, executor: &mut Executor) -> (bool, usize) {
         let (core, out, clients) = (&mut *executor.core, &mut *executor.out, &mut *executor.clients);
         core.take_work();
         let (before, mut work, mut ordinary) = (core.last_index(), 0, 0);
         let is_done = loop {
+            if job.must_wait(core) {
+                break false;
+            }
             let is_done = match job {
                 Job::Commands(id, commands) => clients.run_next_command(*id, commands, executor.committed, core, out),
                 Job::DropChannel(id, channel) => {

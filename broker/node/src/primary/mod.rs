@@ -7,6 +7,7 @@ mod clients;
 mod jobs;
 mod lease_writer;
 mod loads;
+mod membership;
 mod scrubber;
 mod streams;
 mod switchover;
@@ -150,6 +151,9 @@ impl PrimaryRole {
         cx.core.append(Record::EpochStart { primary: cx.me.clone(), in_sync }, &mut role.out);
         role.adopt_version(cluster_version, &mut cx.core);
         cx.core.promote(&mut role.out);
+        // Before clients are admitted: a refused login is final for a resuming session.
+        role.publish_login(cx);
+        membership::announce(&role.replication, &mut role.out, cx);
         role
     }
 
@@ -179,7 +183,11 @@ impl PrimaryRole {
     }
 
     pub(crate) fn has_work(&self, cx: &Context) -> bool {
-        self.more_to_deliver || self.more_to_evict || self.has_runnable_jobs(cx) || self.catch_ups.is_encoding()
+        self.more_to_deliver
+            || self.more_to_evict
+            || self.has_runnable_jobs(cx)
+            || self.jobs.may_wake_parked(&cx.core)
+            || self.catch_ups.is_encoding()
     }
 
     pub(crate) fn status(&self, divergences: &Divergences, cx: &Context) -> RoleStatus {
@@ -388,6 +396,7 @@ impl PrimaryRole {
     pub(crate) fn begin_settle(&mut self, cx: &mut Context) {
         cx.core.set_switchover(self.is_giving_up_role(cx));
         cx.core.set_serving(self.has_committed && !self.is_isolated);
+        self.jobs.wake_parked(&cx.core);
         if self.has_runnable_jobs(cx) {
             self.run_jobs(cx, Jobs::resume);
         }
@@ -440,6 +449,7 @@ impl PrimaryRole {
             PrimaryOutput::SetInForce(set) => {
                 tracing::info!(set = ?names(set.iter()), "the in-sync set is updated");
                 cx.core.append(Record::InSyncSet { members: set.into_iter().collect() }, &mut self.out);
+                membership::announce(&self.replication, &mut self.out, cx);
                 return Some(FollowUp::PublishStatus);
             }
             PrimaryOutput::Committed { committed, confirmable } => {
@@ -460,7 +470,11 @@ impl PrimaryRole {
                 // The core outlives these connections, so it must forget them too.
                 let closed = self.clients.ids();
                 self.close_clients(&reason);
-                closed.into_iter().for_each(|id| cx.core.connection_closed(id, &mut self.out));
+                for id in closed {
+                    if !cx.core.detach(id) {
+                        cx.core.connection_closed(id, &mut self.out);
+                    }
+                }
                 cx.core.keep_excess_messages();
                 return Some(FollowUp::PublishStatus);
             }
@@ -500,11 +514,7 @@ impl PrimaryRole {
     }
 
     pub(crate) fn end_settle(&mut self, cx: &mut Context) {
-        // Connections verify passwords outside the core thread.
-        if let Some((version, login)) = cx.core.login_since(self.login_version) {
-            self.login_version = Some(version);
-            cx.shared.login.send_replace(login.into());
-        }
+        self.publish_login(cx);
         self.drive_switchover(cx);
         self.lease_writer.poll(&self.replication, &mut self.out, cx);
         self.clients.dispatch(&mut cx.core, &mut self.out);
@@ -514,6 +524,14 @@ impl PrimaryRole {
             .saturating_add(cx.core.remembered_keys().saturating_mul(KEY_BYTES));
         let budget = cx.config.memory_budget.saturating_sub(overhead);
         self.more_to_evict = cx.core.evict(self.replication.own_durable(), budget);
+    }
+
+    /// Connections verify passwords outside the core thread.
+    fn publish_login(&mut self, cx: &Context) {
+        if let Some((version, login)) = cx.core.login_since(self.login_version) {
+            self.login_version = Some(version);
+            cx.shared.login.send_replace(login.into());
+        }
     }
 
     fn has_runnable_jobs(&self, cx: &Context) -> bool {

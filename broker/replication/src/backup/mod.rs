@@ -103,7 +103,7 @@ pub enum FollowError {
     EpochChanged { expected: Epoch, found: Epoch },
     #[error("received record {found}, expected {expected}")]
     Gap { expected: Index, found: Index },
-    #[error("the primary asked to truncate the log after {after}, but records up to {floor} are already applied")]
+    #[error("the primary asked to truncate the log after {after}, but records up to {floor} cannot be truncated")]
     BelowFloor { after: Index, floor: Index },
     #[error("the primary asked to resume after {after}, but the log ends at {last}")]
     BeyondEnd { after: Index, last: Index },

@@ -145,6 +145,7 @@ impl Session {
     }
 
     fn handle_done(&mut self, done: &session::Done) {
+        self.committed = self.committed.max(done.committed);
         while let Some(entry) = self.in_flight.pop_up_to(done.committed) {
             self.note_committed(entry);
         }
@@ -223,6 +224,10 @@ impl Session {
         channel.deliveries.undo(ignored);
         if channel.is_closing() {
             return;
+        }
+        if fault.cause == basic::Get::ID {
+            // It has taken no message, so the no-ack deliveries that waited for its answer can be reported.
+            channel.call = None;
         }
         self.events.push_back(SessionEvent::ChannelFailed(id, fault));
         self.close_channel(id, false);

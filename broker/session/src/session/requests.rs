@@ -7,7 +7,7 @@ use understudy_record::ShortStr;
 
 use super::{Phase, Session};
 use crate::channel::{Call, CallKind, Channel};
-use crate::event::{Fault, Request, SessionEvent, publish_bytes};
+use crate::event::{Fault, REQUEST_BYTES, Request, SessionEvent, publish_bytes};
 use crate::in_flight::{Command, Entry, Held};
 
 impl Session {
@@ -86,7 +86,7 @@ impl Session {
     /// Sends a command and keeps it until it is committed or, with `in_transaction`, until its transaction ends.
     pub(super) fn send(&mut self, id: ChannelId, command: Command, in_transaction: bool) {
         let Some(link) = &mut self.link else { return };
-        let mut bytes = 0;
+        let mut bytes = REQUEST_BYTES;
         match &command {
             Command::Publish { publish, .. } => {
                 let message = PublishRef {
@@ -109,7 +109,7 @@ impl Session {
         let channel = if in_transaction { self.channels.get_mut(&id) } else { None };
         let command = match channel.and_then(|channel| channel.transaction.as_mut()) {
             Some(transaction) => {
-                self.transaction_bytes += bytes;
+                self.transaction_bytes += if matches!(command, Command::Publish { .. }) { bytes } else { 0 };
                 transaction.push(command);
                 Command::Other
             }

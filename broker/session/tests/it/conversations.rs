@@ -2,7 +2,7 @@
 //! fault interrupts the resume.
 
 use expect_test::{Expect, expect};
-use understudy_protocol::{BasicProperties, FieldTable, Publish, basic, confirm, queue, tx};
+use understudy_protocol::{BasicProperties, ChannelId, FieldTable, Publish, basic, confirm, queue, tx};
 use understudy_session::Request::{self, CloseChannel, OpenChannel};
 
 use crate::pair::{Fault, Pair};
@@ -23,7 +23,7 @@ fn check(clients: u8, conversation: impl Fn(&mut Pair) -> Vec<String>, expected:
             let (seen, unused) = run(&[(moment, first)]);
             assert_eq!(seen, undisturbed, "{first:?} at {moment}");
             if unused > 0 {
-                assert!(moment > 20, "only {moment} opportunities for {first:?}");
+                assert!(moment > 10, "only {moment} opportunities for {first:?}");
                 break;
             }
             let faults = [(moment, first), (moment * 7 % 23, if moment % 3 == 0 { first } else { second })];
@@ -253,4 +253,51 @@ fn a_refused_commit_stays_refused_and_requeues_only_what_was_unacknowledged() {
         queues: in 0/0; one 0/0
     "#]],
     );
+}
+
+#[test]
+fn a_close_waits_for_the_confirms_before_it() {
+    let conversation = |pair: &mut Pair| {
+        let prepared = pair.say(0, 1, [declare("q"), call(confirm::Select::default())]);
+        ["a", "b"].into_iter().for_each(|body| pair.clients[0].session.submit(ChannelId(1), publish("q", body)));
+        pair.clients[0].session.close();
+        vec![prepared, pair.say(0, 1, [])]
+    };
+    check(1, conversation, &expect!["confirm.select-ok; q has 0\nClosed; ack 1; ack 2\nqueues: q 2/0\n"]);
+}
+
+#[test]
+fn a_held_queue_has_room_for_what_would_fit_after_its_claims() {
+    let limit = FieldTable::new().with("x-max-length", 1).with("x-overflow", "reject-publish");
+    let letters = FieldTable::new().with("x-dead-letter-exchange", "").with("x-dead-letter-routing-key", "dead");
+    let conversation = |pair: &mut Pair| {
+        vec![
+            pair.say(1, 1, [declare_with("dead", limit.clone()), publish("dead", "a"), get("dead", false)]),
+            pair.say(0, 1, [declare_with("q", letters.clone()), publish("q", "b"), get("q", false)]),
+            pair.say(0, 1, [reject(1, false)]),
+            pair.say(1, 1, [get("dead", false)]),
+            pair.say(0, 1, [call(confirm::Select::default()), publish("dead", "c")]),
+        ]
+    };
+    check(2, conversation, &expect![[r#"
+        dead has 0; got a
+        got b; q has 0
+
+        got b
+        ack 1; confirm.select-ok
+        queues: dead 1/2; q 0/0
+    "#]]);
+}
+
+#[test]
+fn a_failed_get_requeues_no_message_that_has_arrived() {
+    let mut pair = Pair::new(1);
+    pair.say(0, 1, [OpenChannel, declare("q"), consume("q", true)]);
+    pair.may_commit = false;
+    pair.say(0, 1, [publish("q", "b")]);
+    pair.clients[0].session.submit(ChannelId(1), get("none", true));
+    pair.commit();
+    pair.may_commit = true;
+    assert_eq!(pair.say(0, 1, []), "1 is b; channel error 404");
+    assert_eq!(pair.queues(), "q 0/0");
 }

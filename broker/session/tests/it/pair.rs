@@ -111,6 +111,12 @@ impl Pair {
         self.clients.iter_mut().for_each(Client::drop_link);
     }
 
+    /// Commits the log and delivers, before the primary reads anything more.
+    pub(crate) fn commit(&mut self) {
+        self.core.handle_committed(self.core.last_index(), self.core.last_index(), &mut self.out);
+        self.core.deliver(&mut self.out);
+    }
+
     pub(crate) fn cut_link(&mut self, client: usize) {
         self.clients[client].link.iter().for_each(|(id, _)| _ = self.core.detach(*id));
         self.clients[client].drop_link();

@@ -81,7 +81,10 @@ impl LengthLimits {
         let mut work = MAX_DROPPED_PER_STEP;
         let mut watched = std::mem::take(&mut self.watched);
         watched.retain(|&id| {
-            if state.queue(id).is_some_and(|queue| queue.is_held() || may_deliver(id)) {
+            if state
+                .queue(id)
+                .is_some_and(|queue| queue.is_held() || queue.delivery_gate() > cx.committed || may_deliver(id))
+            {
                 return true;
             }
             let last_index = state.last_index();

@@ -196,9 +196,12 @@ impl<'a> Router<'a> {
     }
 
     /// Letters are written in batches, before consumers can take any. So that a batch does not overflow a queue whose
-    /// consumers keep up, the messages that they can take at once do not count.
+    /// consumers keep up, the messages that they can take at once do not count. A held queue is never full, because
+    /// its ready messages include those that sessions are about to claim.
     fn is_full_for(&self, id: QueueId, message: &Message, batch: &RoutingBatch) -> bool {
-        let Some(queue) = self.state.queue(id).filter(|queue| queue.rejects_publishes()) else { return false };
+        let Some(queue) = self.state.queue(id).filter(|it| it.rejects_publishes() && !it.is_held()) else {
+            return false;
+        };
         let (messages, bytes) = batch.incoming(id);
         let credit: usize = self.consumers.credits(id, self.sessions).take(MAX_COUNTED_CONSUMERS).sum();
         queue.refuses_beyond(credit as u64, messages + 1, bytes + message.body_bytes())

@@ -16,13 +16,17 @@ use crate::primary::session::deliveries::Unacked;
 enum TurnEnd {
     /// It has had its share.
     Share,
-    /// Its next message waits for the commit of this record.
+    /// Its next message is not committed yet.
     Uncommitted(Index),
+    /// It delivers nothing before this record is committed.
+    Gated(Index),
+    /// It is held for a session.
+    Held,
     /// No committed delivery mark covers its next message.
     Unmarked,
     /// Its next message is not in memory.
     Stored,
-    /// It is held, or has no message, or no consumer that can take one.
+    /// It has no message, or no consumer that can take one.
     Idle,
 }
 
@@ -88,12 +92,13 @@ impl Primary {
             }
             let Some(queue) = self.state.queue(id) else { continue };
             self.marks.note_delivered(queue, taken, Some(end == TurnEnd::Unmarked), &self.cx);
-            self.consumers.end_turn(id, !matches!(end, TurnEnd::Share | TurnEnd::Unmarked));
+            self.consumers
+                .end_turn(id, !matches!(end, TurnEnd::Share | TurnEnd::Unmarked | TurnEnd::Gated(_) | TurnEnd::Held));
             match end {
                 TurnEnd::Share => self.consumers.wake(id),
-                TurnEnd::Uncommitted(index) => self.note_published(id, index),
-                // `handle_loaded` continues with a stored message, `renew_marks` with an unmarked one.
-                TurnEnd::Stored | TurnEnd::Unmarked | TurnEnd::Idle => {}
+                TurnEnd::Uncommitted(index) | TurnEnd::Gated(index) => self.note_published(id, index),
+                // `handle_loaded` continues with a stored message, `renew_marks` with an unmarked one, `lift_holds` with a held one.
+                TurnEnd::Held | TurnEnd::Stored | TurnEnd::Unmarked | TurnEnd::Idle => {}
             }
         }
     }
@@ -114,10 +119,16 @@ impl Primary {
 
     /// Delivers or expires the queue's next message. Returns the bytes delivered.
     fn deliver_next(&mut self, id: QueueId, out: &mut Outputs) -> Result<u32, TurnEnd> {
-        let queue = self.state.queue(id).filter(|queue| !queue.is_held()).ok_or(TurnEnd::Idle)?;
+        let queue = self.state.queue(id).ok_or(TurnEnd::Idle)?;
         let (index, entry) = queue.peek().ok_or(TurnEnd::Idle)?;
-        if queue.delivery_gate(index) > self.cx.committed {
-            return Err(TurnEnd::Uncommitted(queue.delivery_gate(index)));
+        if queue.is_held() {
+            return Err(TurnEnd::Held);
+        }
+        if index > self.cx.committed {
+            return Err(TurnEnd::Uncommitted(index));
+        }
+        if queue.delivery_gate() > self.cx.committed {
+            return Err(TurnEnd::Gated(queue.delivery_gate()));
         }
         if self.expiries.is_expired(queue, index, &self.consumers, &self.dead_letters, &self.cx) {
             self.expire_next(id);

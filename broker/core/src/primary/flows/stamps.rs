@@ -7,6 +7,9 @@ use crate::effect::{AmqpError, Outputs, SessionEffect};
 use crate::primary::Primary;
 use crate::primary::session::origin::Origin;
 
+/// Received outcomes that an idle session keeps. All sessions together then stay within the limit for the cluster.
+const MAX_RECEIVED_OUTCOMES: u64 = 4;
+
 impl Primary {
     /// Stamps the current command before its next record. Returns whether it belongs to a session.
     pub(in crate::primary) fn arm_stamp(&mut self, origin: Origin, kinds: impl FnOnce() -> Vec<OutcomeKind>) -> bool {
@@ -37,6 +40,16 @@ impl Primary {
                 id,
                 SessionEffect::Outcome { number, outcome: Box::new(outcome.clone()) },
             );
+        }
+    }
+
+    /// Outcomes that the client has received are dropped with the session's next stamp. This writes one if there are many.
+    pub(in crate::primary) fn trim_outcomes(&mut self, origin: Origin, out: &mut Outputs) {
+        let Some(link) = self.sessions.link_mut(origin.connection) else { return };
+        let stored = self.state.session_table().get(link.session);
+        if stored.is_some_and(|stored| link.received >= stored.received + MAX_RECEIVED_OUTCOMES) {
+            self.arm_stamp_at(origin, 0, Vec::new);
+            self.state.write_armed_stamp(out);
         }
     }
 

@@ -146,7 +146,7 @@ impl Primary {
             let id = DeliveryId { queue: id, index, requeues: entry.delivery_count };
             origin.emit(EffectKind::Session(SessionEffect::Delivery { id, is_get: true }), out);
         }
-        let (no_ack, earliest) = (no_ack && !in_session, queue.delivery_gate(index));
+        let (no_ack, earliest) = (no_ack && !in_session, queue.delivery_gate().max(index));
         let (redelivered, delivery_count) = self.marks.redelivery(&self.state, queue, index, entry.delivery_count);
         let (message, message_count) = (entry.message().cloned(), amqp_count(queue.ready() - 1));
         let get = Get { queue: id, index, no_ack, delivery_tag, redelivered, delivery_count, message_count };

@@ -18,14 +18,20 @@ impl Primary {
         self.write_settled_of(id, out);
         let Some(queue) = self.state.queue(id) else { return Ok(0) };
         let purged = std::mem::take(&mut self.sessions.channel(caller.origin).purged_ahead) + queue.ready();
+        let applied = || vec![OutcomeKind::Applied { count: amqp_count(purged) }];
         if queue.unacked() > MAX_MESSAGES_PER_RECORD {
             // The exceptions would not fit one record, so the purged messages are listed instead.
-            for messages in queue.ready_indexes().chunks(MAX_MESSAGES_PER_RECORD) {
+            let ready = queue.ready_indexes();
+            let mut chunks = ready.chunks(MAX_MESSAGES_PER_RECORD).peekable();
+            while let Some(messages) = chunks.next() {
+                if chunks.peek().is_none() {
+                    self.arm_stamp(caller.origin, applied);
+                }
                 self.state.write_dequeue(id, messages.to_vec(), out);
             }
         } else if purged > 0 {
             let except = queue.unacked_indexes();
-            self.arm_stamp(caller.origin, || vec![OutcomeKind::Applied { count: amqp_count(purged) }]);
+            self.arm_stamp(caller.origin, applied);
             self.state.write_purge(id, self.state.last_index(), except, out);
         }
         self.last_purges.insert(id, self.state.last_index());

@@ -60,7 +60,9 @@ impl Primary {
             }
             (_, Command::Session(SessionCommand::Received { number })) => {
                 let link = self.sessions.link_mut(origin.connection).filter(|link| number <= link.announced);
-                link.map(|link| link.received = number).ok_or_else(|| not_allowed("no such outcome has been sent"))
+                link.map(|link| link.received = number).ok_or_else(|| not_allowed("no such outcome has been sent"))?;
+                self.trim_outcomes(origin, out);
+                Ok(())
             }
             (Some(None), Command::Session(SessionCommand::Start { sequence })) => {
                 self.start_session(origin, sequence, out)

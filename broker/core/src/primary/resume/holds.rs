@@ -1,6 +1,7 @@
 //! Holds. Deliveries are not logged, so a queue that an absent session takes from does nothing until the session has said
 //! which messages it has: it delivers, expires and drops nothing, and is not deleted automatically.
 
+use understudy_protocol::Properties;
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{QueueId, SessionId, ShortStr};
 
@@ -10,6 +11,7 @@ use crate::primary::Primary;
 use crate::primary::session::origin::Origin;
 use crate::queue::Queue;
 use crate::routing::batch::RoutingBatch;
+use crate::routing::cc_bcc;
 use crate::routing::exchange::Routed;
 
 impl Primary {
@@ -40,9 +42,11 @@ impl Primary {
             _ if self.state.counts().limited == 0 => false,
             Command::BasicPublish(publish) => {
                 let batch = RoutingBatch::at(self.cx.time.wall_ms);
-                let routed = Routed::new(&publish.routing_key, &[], &publish.properties, &batch);
+                let copies = cc_bcc::of(&Properties::from_raw(publish.properties.clone()), false);
+                let more_keys = copies.map(|(keys, _)| keys).unwrap_or_default();
+                let routed = Routed::new(&publish.routing_key, &more_keys, &publish.properties, &batch);
                 let targets = self.state.route(connection.vhost, &publish.exchange, &routed);
-                targets.iter().any(|id| may_refuse(id, 1, publish.body.len() as u64))
+                targets.iter().any(|id| may_refuse(id, 1, self.uploads.bytes(origin) + publish.body.len() as u64))
             }
             Command::TxCommit => {
                 let held = channel.transaction().map_or(&[][..], |transaction| &transaction.published);
@@ -57,7 +61,8 @@ impl Primary {
     pub(super) fn hold_queues(&mut self, session: SessionId) {
         let Some(stored) = self.state.session_table().get(session) else { return };
         let queues: Vec<QueueId> = stored.queues.iter().copied().filter(|_| !is_broken(Variant::NoHold)).collect();
-        let is_shared = |id: &QueueId| self.state.queue(*id).is_some_and(|queue| !queue.spec.exclusive);
+        let is_shared =
+            |id: &QueueId| self.state.queue(*id).is_some_and(|it| !it.spec.exclusive || it.rejects_publishes());
         let holds_shared = queues.iter().any(is_shared);
         self.note_absent(session);
         if self.links.hold(session, &queues, holds_shared) {

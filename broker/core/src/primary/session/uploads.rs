@@ -50,6 +50,11 @@ impl Uploads {
         self.0.remove(&origin).map(Arc::from)
     }
 
+    /// The size of those parts.
+    pub(crate) fn bytes(&self, origin: Origin) -> u64 {
+        self.0.get(&origin).map_or(0, |parts| part_bytes(parts))
+    }
+
     pub(crate) fn parts(&self) -> impl Iterator<Item = &PartRef> {
         self.0.values().flatten()
     }
