@@ -36,6 +36,13 @@ fn scenario_for(variant: Variant) -> Scenario {
         Variant::RaiseVersionEarly | Variant::LowerVersion | Variant::ForgetVersion | Variant::AcceptUnknownVersion => {
             Scenario::Upgrade
         }
+        Variant::NoHold
+        | Variant::NoRequeueGate
+        | Variant::NoOutcomes
+        | Variant::NoGeneration
+        | Variant::NoStamps
+        | Variant::ResumeAfterLoss
+        | Variant::UntrackedConsumer => Scenario::Sessions,
         _ => Scenario::Standard,
     }
 }

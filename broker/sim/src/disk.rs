@@ -7,7 +7,6 @@ use understudy_node::{Brakes, Event, JournalEvent};
 
 use crate::faults::POWER_IS_BACK;
 use crate::network::Place;
-use crate::scenario::Scenario;
 use crate::world::{ForProcess, Happening, World};
 
 /// One sync of a slow disk: below the backup timeout, and long enough for the backup to count as slow.
@@ -56,7 +55,7 @@ impl World {
             self.recheck_members("a snapshot")?;
         }
         if let Err(reason) = outcome {
-            if self.plan.scenario != Scenario::Standard {
+            if self.plan.scenario.is_about_replication() {
                 return Err(format!("the journal of {who} fails on a working disk: {reason}"));
             }
             events.push(JournalEvent::Failed(reason));

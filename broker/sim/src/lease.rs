@@ -9,7 +9,6 @@ use understudy_replication::{LeaseAnswer, LeaseRequest};
 
 use crate::network::{OPERATOR, Place};
 use crate::report::Situation;
-use crate::scenario::Scenario;
 use crate::world::{Asker, ForProcess, Happening, World};
 
 /// An answer of the API server that takes longer is not waited for.
@@ -98,10 +97,10 @@ impl World {
         Ok(())
     }
 
-    /// Repeats the check of the in-sync set after an `event` that can remove records from a log. Only the additional scenarios
+    /// Repeats the check of the in-sync set after an `event` that can remove records from a log. Only two scenarios
     /// do this, because it goes through every confirmed message.
     pub(crate) fn recheck_members(&self, event: &str) -> Result<(), String> {
-        let Some(lease) = self.api.lease().filter(|_| self.plan.scenario != Scenario::Standard) else { return Ok(()) };
+        let Some(lease) = self.api.lease().filter(|_| self.plan.scenario.is_about_replication()) else { return Ok(()) };
         self.witness.lease_changed(lease, &self.standings()).map_err(|why| format!("after {event}, {why}"))
     }
 

@@ -96,7 +96,8 @@ fn main() -> ExitCode {
                         sum.0 += &outcome.counts;
                         if let Some(failure) = failure {
                             if arguments.all {
-                                eprintln!("sim: seed {seed} failed; continuing");
+                                let reason = failure.reason.lines().next().unwrap_or_default();
+                                eprintln!("sim: seed {seed} failed {reason}; continuing");
                             }
                             sum.1.push((scenario, failure));
                             stop.store(!arguments.all, Ordering::Relaxed);

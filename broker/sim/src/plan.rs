@@ -10,6 +10,7 @@ use understudy_node::Settings;
 use understudy_record::ReplicaName;
 
 use crate::scenario::Scenario;
+use crate::sessions::SessionPlan;
 use crate::upgrade::Upgrade;
 use crate::volumes::Replacement;
 use crate::workload::Workload;
@@ -74,7 +75,7 @@ pub(crate) const FAULTS: [Fault; 21] = [
     Fault::Retell,
 ];
 
-/// The faults of the additional scenarios. None makes a disk return an error, so there the journal must never fail.
+/// The faults of the scenarios about replication. None makes a disk return an error, so there the journal must never fail.
 const REPLICATION_FAULTS: [Fault; 7] = [
     Fault::Kill,
     Fault::PowerLoss,
@@ -121,6 +122,7 @@ pub struct Plan {
     /// A backup's connection may reach another primary than the one it dialled, and break or lag during a snapshot: see `elections`.
     pub(crate) disturbs_connections: bool,
     pub(crate) upgrade: Option<Upgrade>,
+    pub(crate) sessions: Option<SessionPlan>,
 }
 
 pub(crate) const LEASE_DURATION: Duration = Duration::from_millis(2000);
@@ -133,6 +135,7 @@ impl Plan {
             Scenario::Standard => Self::standard(rng),
             Scenario::Elections => Self::elections(rng),
             Scenario::Upgrade => Self::upgrade(rng),
+            Scenario::Sessions => Self::sessions(rng),
         }
     }
 
@@ -169,6 +172,21 @@ impl Plan {
         // The checks of these workloads expect guarantees that cluster version 4 introduced.
         (plan.workload.transactions, plan.workload.retains_letters) = (false, false);
         plan
+    }
+
+    /// Half of the runs have the standard faults, and half have many failovers.
+    fn sessions(rng: &mut StdRng) -> Self {
+        let mut plan = if rng.random_bool(0.5) { Self::standard(rng) } else { Self::elections(rng) };
+        if plan.scenario == Scenario::Elections {
+            plan.pause *= 2;
+        }
+        if !plan.is_scripted() {
+            plan.stormy = plan.stormy.min(Duration::from_secs(6));
+        }
+        // The standard clients only keep their own checks going.
+        (plan.publishers, plan.consumers) = (1, plan.consumers.min(1));
+        plan.publish_every = Duration::from_millis(60);
+        Self { scenario: Scenario::Sessions, sessions: Some(SessionPlan::of(rng)), ..plan }
     }
 
     fn standard(rng: &mut StdRng) -> Self {
@@ -239,6 +257,7 @@ impl Plan {
             volume,
             disturbs_connections: false,
             upgrade: None,
+            sessions: None,
         }
     }
 
@@ -250,8 +269,13 @@ impl Plan {
         }
     }
 
+    /// Whether a script runs, which counts on the processes that it leaves running.
+    pub(crate) fn is_scripted(&self) -> bool {
+        self.absence || self.hung || self.volume.is_some()
+    }
+
     /// Whether the network, the processes, the disks and the Lease are left alone.
     pub(crate) fn is_fair(&self) -> bool {
-        self.faults.is_empty() && self.lost_answers == 0 && !self.absence && !self.hung && self.volume.is_none()
+        self.faults.is_empty() && self.lost_answers == 0 && !self.is_scripted()
     }
 }

@@ -71,10 +71,30 @@ pub(crate) enum Situation {
     PartialUpgrade,
     OutdatedReplica,
     StoreRefused,
+    SessionOpened,
+    ResumedElsewhere,
+    ResumedInPlace,
+    ResumedWithExactFlags,
+    SessionClosed,
+    SessionExpired,
+    SessionLostQueue,
+    GatewayKilled,
+    LinkCut,
+    LinkHalfOpen,
+    StaleAttach,
+    FailoverDuringResume,
+    TornBatch,
+    SessionReturn,
+    SessionRefusal,
+    SessionCommit,
+    SessionReply,
+    SessionCount,
+    SessionChannelClosed,
+    SessionChannelFailed,
 }
 
 /// Each situation, the scenario that must produce it, and its name in the report.
-const SITUATIONS: [(Situation, Scenario, &str); 13] = [
+const SITUATIONS: [(Situation, Scenario, &str); 33] = [
     (Situation::SnapshotQueued, Scenario::Elections, "waits for another backup's snapshot"),
     (Situation::SnapshotResumed, Scenario::Elections, "snapshots resumed"),
     (Situation::ElectionAgainstPrimary, Scenario::Elections, "elections requested against a running primary"),
@@ -88,11 +108,37 @@ const SITUATIONS: [(Situation, Scenario, &str); 13] = [
     (Situation::PartialUpgrade, Scenario::Upgrade, "runs that ended with mixed builds"),
     (Situation::OutdatedReplica, Scenario::Upgrade, "observations of a replica too old for its cluster"),
     (Situation::StoreRefused, Scenario::Upgrade, "stores refused by an old build"),
+    (Situation::SessionOpened, Scenario::Sessions, "sessions opened"),
+    (Situation::ResumedElsewhere, Scenario::Sessions, "resumes on a new primary"),
+    (Situation::ResumedInPlace, Scenario::Sessions, "resumes on the same primary"),
+    (Situation::ResumedWithExactFlags, Scenario::Sessions, "resumes with exact redelivered flags"),
+    (Situation::SessionClosed, Scenario::Sessions, "sessions closed"),
+    (Situation::SessionExpired, Scenario::Sessions, "sessions refused after their expiry"),
+    (Situation::SessionLostQueue, Scenario::Sessions, "sessions refused after losing a queue"),
+    (Situation::GatewayKilled, Scenario::Sessions, "gateways killed"),
+    (Situation::LinkCut, Scenario::Sessions, "client links cut"),
+    (Situation::LinkHalfOpen, Scenario::Sessions, "client links left half-open"),
+    (Situation::StaleAttach, Scenario::Sessions, "attaches delayed"),
+    (Situation::FailoverDuringResume, Scenario::Sessions, "primaries killed during a resume"),
+    (Situation::TornBatch, Scenario::Sessions, "primaries killed amid a batch"),
+    (Situation::SessionReturn, Scenario::Sessions, "returns to sessions"),
+    (Situation::SessionRefusal, Scenario::Sessions, "publishes of sessions refused"),
+    (Situation::SessionCommit, Scenario::Sessions, "commits in sessions"),
+    (Situation::SessionReply, Scenario::Sessions, "direct replies to sessions"),
+    (Situation::SessionCount, Scenario::Sessions, "exact counts answered"),
+    (Situation::SessionChannelClosed, Scenario::Sessions, "channels of sessions closed"),
+    (Situation::SessionChannelFailed, Scenario::Sessions, "channel errors in sessions"),
 ];
 
-/// How often the situations of replication and upgrades occurred.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// How often the situations of replication, upgrades and sessions occurred.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Situations([u64; SITUATIONS.len()]);
+
+impl Default for Situations {
+    fn default() -> Self {
+        Self([0; SITUATIONS.len()])
+    }
+}
 
 impl Situations {
     pub(crate) fn note(&mut self, situation: Situation) {

@@ -14,6 +14,8 @@ use crate::world::World;
 const RETURNS_WITHIN: Duration = Duration::from_secs(60);
 /// What is left must be drained so long after that.
 const DRAINS_WITHIN: Duration = Duration::from_secs(60);
+/// Longer than any session's timeout, even after one more change of primary.
+const SESSIONS_END_WITHIN: Duration = Duration::from_secs(30);
 /// Backups have the last records by then.
 const SETTLES_WITHIN: Duration = Duration::from_secs(20);
 /// Longer than the network's longest delay: the primary has seen the end of a connection by then.
@@ -83,6 +85,7 @@ fn run(world: &mut World) -> Result<(), String> {
     }
     returned?;
     world.note_if_mixed(Situation::PartialUpgrade);
+    end_sessions(world)?;
     world.stop_clients();
     let closed_at = world.schedule.now + CLOSES_WITHIN;
     run_until(world, SETTLES_WITHIN, "backups do not get what the primary has", |world| {
@@ -90,9 +93,22 @@ fn run(world: &mut World) -> Result<(), String> {
     })?;
     compare_states(world)?;
     world.start_drainers();
+    world.drain_session_queues();
     run_until(world, DRAINS_WITHIN, "what is left cannot be drained", is_drained)?;
     world.transactions.check(&world.ledger, &mut world.counts.clients)?;
+    world.check_sessions_drained()?;
     world.ledger.check_drained(world.plan.is_fair())
+}
+
+/// Every client of the `sessions` scenario gets its remaining answers and closes, and the abandoned sessions expire.
+fn end_sessions(world: &mut World) -> Result<(), String> {
+    if world.plan.sessions.is_none() {
+        return Ok(());
+    }
+    world.finish_sessions();
+    run_until(world, SESSIONS_END_WITHIN, "clients do not finish", |world| world.unfinished_clients().next().is_none())
+        .map_err(|why| format!("{:?}: {why}", world.unfinished_clients().collect::<Vec<_>>()))?;
+    run_until(world, SESSIONS_END_WITHIN, "abandoned sessions do not end", World::have_sessions_ended)
 }
 
 /// The primary's queues are empty, so clients have acknowledged whatever was in them.

@@ -17,12 +17,19 @@ pub enum Scenario {
     Elections,
     /// Replicas change between the previous build and the current one.
     Upgrade,
+    /// Clients resume their sessions through lost links and failovers.
+    Sessions,
 }
 
 impl Scenario {
     /// The scenarios that `seed` runs by default.
     pub fn of(seed: u64) -> &'static [Self] {
         if seed.is_multiple_of(ADDITIONAL_EVERY) { Self::value_variants() } else { &[Self::Standard] }
+    }
+
+    /// Whether it concentrates on replication. Such a scenario injects no disk errors.
+    pub(crate) fn is_about_replication(self) -> bool {
+        matches!(self, Self::Elections | Self::Upgrade)
     }
 
     pub(crate) fn generator(self, seed: u64) -> StdRng {

@@ -37,6 +37,7 @@ impl World {
         self.collect_messages(place, None)?;
         self.collect_replies(place);
         self.collect_outboxes(place.machine)?;
+        self.collect_client_links(place)?;
         let process = self.machines[place.machine].process.as_mut().filter(|process| process.key == place.process);
         let Some(process) = process else { return Ok(()) };
         if process.node.has_ended() {
@@ -114,12 +115,15 @@ impl World {
 
     /// A primary has made these records.
     fn check_records(&mut self, place: Place, epoch: Epoch, frames: &[Frame]) -> Result<(), String> {
-        let Some(process) = &self.machines[place.machine].process else { return Ok(()) };
+        self.check_session_batch(place, epoch, frames);
         let mut decision = None;
         for frame in frames {
             let record = frame.decode_record().map_err(|error| format!("record {}: {error}", frame.position))?;
             self.witness.note_record(place.machine, frame, &record);
-            if self.plan.workload.bounded_queues {
+            self.check_session_record(frame, &record)?;
+            if self.plan.workload.bounded_queues
+                && let Some(process) = &self.machines[place.machine].process
+            {
                 self.bounds.check_record(epoch, process.node.core(), &record)?;
             }
             if let Record::TransactionWithRejections { rejections, .. } = &record {

@@ -186,6 +186,12 @@ impl Witness {
         Ok(())
     }
 
+    /// How many committed records put the message into a queue.
+    pub(crate) fn committed_copies(&self, id: MessageId) -> usize {
+        let is_committed = |(index, sum): &&(Index, u64)| self.committed.get(index).is_some_and(|(_, it)| it == sum);
+        self.places.get(&id).map_or(0, |places| places.iter().filter(is_committed).count())
+    }
+
     /// A client was told that `id` is safe.
     ///
     /// # Errors
@@ -247,6 +253,8 @@ impl Witness {
 
 /// Of the frame's position and content: its header carries the one and a checksum of the other.
 fn checksum(frame: &Frame) -> u64 {
+    // A message of an unreplicated queue is only in its primary's log. The others have a placeholder.
+    let frame = frame.clone().for_followers().unwrap_or_else(|_| frame.clone());
     let header = frame.pieces().next().and_then(|head| head.get(..FRAME_HEADER_BYTES)).unwrap_or_default();
     let words = header.as_chunks().0.iter().map(|word| u64::from_le_bytes(*word));
     words.fold(0xcbf2_9ce4_8422_2325, |sum, word| (sum ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29))

@@ -27,6 +27,7 @@ use crate::plan::Plan;
 use crate::report::{Counts, Situation};
 use crate::scenario::Scenario;
 use crate::schedule::Schedule;
+use crate::sessions::{self, LinkId, Sessions};
 use crate::transactions::Transactions;
 use crate::upgrade::{PREVIOUS_BUILD, Upgrade};
 use crate::versions::Versions;
@@ -47,6 +48,8 @@ pub(crate) enum ForProcess {
     Work,
     Look,
     Client(ClientEvent),
+    /// For the broker's end of a client's link.
+    Link(LinkId, sessions::Input),
     Event(Box<Event>),
     Seen(Stored),
     /// The journal's batch is due, or a checkpoint's order.
@@ -81,6 +84,7 @@ pub(crate) enum Asker {
 pub(crate) enum Happening {
     To(Place, ForProcess),
     Client(usize, ClientStep),
+    Session(sessions::Step),
     Start(usize, u64),
     /// A machine goes on, if nothing has frozen it anew.
     Thaw(usize),
@@ -105,6 +109,7 @@ pub(crate) struct World {
     pub(crate) api: Api,
     pub(crate) operator: Operator,
     pub(crate) clients: Vec<Client>,
+    pub(crate) sessions: Sessions,
     pub(crate) ledger: Ledger,
     pub(crate) transactions: Transactions,
     pub(crate) bounds: Bounds,
@@ -138,6 +143,7 @@ impl World {
             api: Api::new(seed),
             operator: Operator::default(),
             clients: Vec::new(),
+            sessions: Sessions::default(),
             ledger: Ledger::default(),
             transactions: Transactions::default(),
             bounds: Bounds::default(),
@@ -167,6 +173,7 @@ impl World {
             self.plan_start(place, 0..50);
         }
         self.start_clients();
+        self.start_sessions();
         if self.plan.operator {
             self.schedule.after(OPERATOR_LOOKS, Happening::OperatorLooks);
         }
@@ -197,6 +204,7 @@ impl World {
         match happening {
             Happening::To(place, what) => self.deliver(place, what),
             Happening::Client(client, step) => self.client_step(client, step),
+            Happening::Session(step) => self.session_step(step),
             Happening::Start(machine, start) => self.start(machine, start),
             Happening::Thaw(machine) => self.thaw(machine),
             Happening::Fault => {
@@ -253,6 +261,7 @@ impl World {
                 (place.machine as u64) << 32 | kind
             }
             Happening::Client(client, _) => (1 << 48) | *client as u64,
+            Happening::Session(_) => 7 << 48,
             Happening::Thaw(machine) => (6 << 48) | *machine as u64,
             Happening::Start(machine, _) => (2 << 48) | *machine as u64,
             Happening::Fault
@@ -276,7 +285,8 @@ impl World {
                 | Happening::Volume
                 | Happening::Upgrade(_)
                 | Happening::Client(..)
-                | Happening::To(_, ForProcess::Client(_) | ForProcess::Checkpoint) => return,
+                | Happening::Session(_)
+                | Happening::To(_, ForProcess::Client(_) | ForProcess::Link(..) | ForProcess::Checkpoint) => return,
                 Happening::To(place, ForProcess::Message(link, PrimaryMessage::Records(records))) => {
                     let (first, last) = (records.frames.first(), records.frames.last());
                     let range = first.zip(last).map(|(first, last)| (first.position, last.position));
@@ -406,6 +416,7 @@ impl World {
             let at = now + if says_so { Duration::from_micros(300) } else { Duration::from_millis(700) };
             self.schedule.at(at, Happening::Client(end.client, ClientStep::Lost(id)));
         }
+        self.end_client_links(place, says_so);
         let links: Vec<u64> = self.network.links.keys().copied().collect();
         for id in links {
             if self.network.links[&id].follower == place {
@@ -433,6 +444,7 @@ impl World {
                 self.note_stall(place, now);
                 self.turn(place, |process| process.node.tick())?;
                 self.check_status(place)?;
+                self.check_core(place);
                 self.schedule.after(TICK, Happening::To(place, ForProcess::Tick));
                 Ok(())
             }
@@ -448,6 +460,7 @@ impl World {
                 Ok(())
             }
             ForProcess::Client(event) => self.turn(place, |process| process.node.handle_client(event)),
+            ForProcess::Link(link, input) => self.serve_link(link, input),
             ForProcess::Event(event) => self.turn(place, |process| process.node.handle(*event)),
             ForProcess::Seen(seen) => self.turn(place, |process| {
                 process.tracker.observe(clock, seen.clone());
