@@ -69,6 +69,27 @@ pub struct BrokerClusterStatus {
     /// `understudy.dev/force-primary`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_switchover: Option<LastSwitchover>,
+    /// State of the gateways. Present only with `spec.gateway`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gateway: Option<GatewayStatus>,
+}
+
+/// State of a cluster's gateways.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct GatewayStatus {
+    /// Host and port of the Service `NAME-gateway`. The port is the TLS port if gateways accept only TLS.
+    #[serde(default)]
+    pub address: String,
+    /// Number of gateway pods, not counting those that are terminating.
+    #[serde(default)]
+    pub replicas: i32,
+    /// Number of gateway pods that are ready to accept clients.
+    #[serde(default)]
+    pub ready_replicas: i32,
+    /// Container image in the gateways' Deployment.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]

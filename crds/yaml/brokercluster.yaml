@@ -412,6 +412,252 @@ spec:
                 x-kubernetes-validations:
                 - message: 'failover.backupTimeout must not be longer than failover.leaseDuration: lower backupTimeout or raise leaseDuration'
                   rule: duration(self.backupTimeout) <= duration(self.leaseDuration)
+              gateway:
+                description: |-
+                  Runs gateways behind the Service `NAME-gateway`. A client that connects through a gateway keeps its connection
+                  during a failover, a switchover or a rolling update of the brokers. `{}` uses the defaults. Removing the field
+                  deletes the gateways. Default: no gateways.
+                nullable: true
+                properties:
+                  brokerCa:
+                    description: |-
+                      Secret key with the PEM-encoded CA certificates that verify the brokers' server certificate. Used only with
+                      `spec.clients.tls`. Default: the key `ca.crt` in the server certificate's Secret.
+                    nullable: true
+                    properties:
+                      key:
+                        default: ca.crt
+                        description: 'Key in the Secret that holds the CA certificates. Default: `ca.crt`.'
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      secretName:
+                        description: Name of the Secret, in the cluster's namespace.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    required:
+                    - secretName
+                    type: object
+                  brokerServerName:
+                    description: |-
+                      DNS name that gateways expect in the brokers' server certificate. Used only with `spec.clients.tls`. Set it if
+                      your own certificate does not cover the default. Default: `NAME.NAMESPACE.svc`.
+                    maxLength: 253
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  drainTimeout:
+                    description: |-
+                      Time that a terminating gateway has to close its clients' connections gracefully. The pod's termination grace
+                      period is 10 seconds longer. At most `60m`. Default: `30s`.
+                    maxLength: 10
+                    nullable: true
+                    pattern: ^[0-9]+(ms|s|m)$
+                    type: string
+                  image:
+                    description: |-
+                      Container image of the gateways: a broker image, which contains `understudy-gateway`. A change replaces the
+                      gateway pods, whose clients must reconnect. Default: the brokers' image until a gateway is first ready, and the
+                      gateways' current image afterwards.
+                    maxLength: 512
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  imagePullPolicy:
+                    description: |-
+                      Pull policy for the gateway image. Default: the brokers' policy until a gateway is first ready, and the
+                      gateways' current policy afterwards.
+                    enum:
+                    - Always
+                    - IfNotPresent
+                    - Never
+                    - null
+                    nullable: true
+                    type: string
+                  imagePullSecrets:
+                    description: |-
+                      Secrets in the cluster's namespace that hold credentials for pulling the gateway image. Default: the brokers'
+                      Secrets until a gateway is first ready, and the gateways' current Secrets afterwards.
+                    items:
+                      description: Reference to an object in the cluster's namespace.
+                      properties:
+                        name:
+                          description: Name of the Secret.
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                      required:
+                      - name
+                      type: object
+                    maxItems: 8
+                    nullable: true
+                    type: array
+                  logFormat:
+                    default: Text
+                    description: 'Format of the gateways'' logs: `Text`, or `Json` for one JSON object per line. Default: `Text`.'
+                    enum:
+                    - Text
+                    - Json
+                    type: string
+                  maxConnections:
+                    description: |-
+                      Maximum number of client connections per gateway. Each also counts towards `spec.clients.maxConnections`.
+                      Default: `16384`.
+                    format: int32
+                    maximum: 1048576.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                  podTemplate:
+                    default:
+                      metadata: {}
+                    description: |-
+                      Overrides merged into the gateways' pod template, by the same rules as `spec.podTemplate`. Use it for node
+                      selectors, tolerations and affinity: gateways do not inherit `spec.scheduling`.
+                    properties:
+                      metadata:
+                        default: {}
+                        description: |-
+                          Additional labels and annotations of the pods. Keys that start with `app.kubernetes.io/` or
+                          `understudy.dev/` are reserved.
+                        properties:
+                          annotations:
+                            additionalProperties:
+                              type: string
+                            description: Annotations to add to the pods.
+                            type: object
+                          labels:
+                            additionalProperties:
+                              type: string
+                            description: Labels to add to the pods.
+                            type: object
+                        type: object
+                      spec:
+                        description: |-
+                          Partial Pod spec to merge, for example to add a sidecar container. It cannot set `image`, `command` or `args` of
+                          the operator's own container, which is named `broker` or `gateway`.
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                    type: object
+                  replicas:
+                    default: 2
+                    description: 'Number of gateway pods. Default: `2`.'
+                    format: int32
+                    maximum: 100.0
+                    minimum: 1.0
+                    type: integer
+                  resources:
+                    default: {}
+                    description: |-
+                      Resource requests and limits of the gateway container. A gateway slows its clients down when their buffered
+                      messages exceed a quarter of the memory limit.
+                    properties:
+                      limits:
+                        additionalProperties:
+                          maxLength: 32
+                          nullable: false
+                          pattern: ^[0-9]+(\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
+                          x-kubernetes-int-or-string: true
+                        description: |-
+                          Maximum resources that the gateway container may use, by resource name. Default: `cpu: 2` and `memory: 1Gi`, or
+                          the request if that is higher.
+                        type: object
+                      requests:
+                        additionalProperties:
+                          maxLength: 32
+                          nullable: false
+                          pattern: ^[0-9]+(\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
+                          x-kubernetes-int-or-string: true
+                        description: |-
+                          Resources reserved for the gateway container, by resource name. Default: `cpu: 100m` and `memory: 128Mi`, or the
+                          limit if that is lower.
+                        type: object
+                    type: object
+                  resumeTimeout:
+                    description: |-
+                      Time for which a gateway keeps its clients waiting for a primary before it closes their connections with reply
+                      code 320. From `1s` to `60m`. Default: `60s`.
+                    maxLength: 10
+                    nullable: true
+                    pattern: ^[0-9]+(ms|s|m)$
+                    type: string
+                  service:
+                    default:
+                      type: ClusterIP
+                    description: Settings of the Service `NAME-gateway`.
+                    properties:
+                      amqpPort:
+                        description: 'Service port for unencrypted AMQP. Default: `5672`.'
+                        format: int32
+                        maximum: 65535.0
+                        minimum: 1.0
+                        nullable: true
+                        type: integer
+                      amqpsPort:
+                        description: 'Service port for AMQP over TLS. Must differ from `amqpPort`. Default: `5671`.'
+                        format: int32
+                        maximum: 65535.0
+                        minimum: 1.0
+                        nullable: true
+                        type: integer
+                      annotations:
+                        additionalProperties:
+                          type: string
+                        description: Annotations to add to the Service, for example to configure a cloud load balancer.
+                        type: object
+                      externalTrafficPolicy:
+                        description: |-
+                          Routing of external traffic, for the types `NodePort` and `LoadBalancer`. `Local` accepts traffic only on
+                          nodes that run one of the Service's pods, and preserves the client's IP address. Default: `Cluster`.
+                        enum:
+                        - Cluster
+                        - Local
+                        - null
+                        nullable: true
+                        type: string
+                      labels:
+                        additionalProperties:
+                          type: string
+                        description: Labels to add to the Service.
+                        type: object
+                      loadBalancerClass:
+                        description: |-
+                          Load balancer implementation to use, for the type `LoadBalancer`. Default: the Kubernetes cluster's default
+                          implementation.
+                        maxLength: 253
+                        minLength: 1
+                        nullable: true
+                        type: string
+                      loadBalancerSourceRanges:
+                        description: 'CIDR ranges that may connect to the load balancer, for the type `LoadBalancer`. Default: no restriction.'
+                        items:
+                          type: string
+                        maxItems: 64
+                        type: array
+                      type:
+                        default: ClusterIP
+                        description: 'Type of the Service. Default: `ClusterIP`.'
+                        enum:
+                        - ClusterIP
+                        - NodePort
+                        - LoadBalancer
+                        type: string
+                    type: object
+                    x-kubernetes-validations:
+                    - message: 'service.externalTrafficPolicy applies only to NodePort and LoadBalancer Services: change service.type or remove the field'
+                      rule: '!has(self.externalTrafficPolicy) || (has(self.type) && self.type != ''ClusterIP'')'
+                    - message: 'service.loadBalancerClass and service.loadBalancerSourceRanges apply only to LoadBalancer Services: change service.type or remove the fields'
+                      rule: '!(has(self.loadBalancerClass) || has(self.loadBalancerSourceRanges)) || (has(self.type) && self.type == ''LoadBalancer'')'
+                  sessionTimeout:
+                    description: |-
+                      Time for which the primary keeps a client's session after losing its gateway. If a gateway dies, its clients'
+                      unacknowledged messages and exclusive queues stay reserved for this long. From `1s` to `5m`. Default: `10s`.
+                    maxLength: 10
+                    nullable: true
+                    pattern: ^[0-9]+(ms|s|m)$
+                    type: string
+                type: object
               image:
                 description: 'Container image of the brokers. Default: the operator''s `UNDERSTUDY_BROKER_IMAGE`.'
                 maxLength: 512
@@ -480,7 +726,9 @@ spec:
                 description: Integration with the Prometheus Operator.
                 properties:
                   podMonitor:
-                    description: 'Creates a PodMonitor for this cluster''s brokers. Requires the Prometheus Operator. Default: no PodMonitor.'
+                    description: |-
+                      Creates a PodMonitor for this cluster's brokers, and another for its gateways. Requires the Prometheus Operator.
+                      Default: no PodMonitor.
                     nullable: true
                     properties:
                       interval:
@@ -499,13 +747,13 @@ spec:
               networkPolicies:
                 default:
                   enabled: true
-                description: NetworkPolicy for the broker pods.
+                description: NetworkPolicies for the broker and gateway pods.
                 properties:
                   enabled:
                     default: true
                     description: |-
                       Create a NetworkPolicy that restricts the replication port to this cluster's brokers and the operator. The AMQP
-                      and metrics ports stay open. Default: `true`.
+                      and metrics ports stay open. Gateways get a NetworkPolicy that opens only those ports. Default: `true`.
                     type: boolean
                 type: object
               podTemplate:
@@ -519,24 +767,24 @@ spec:
                   metadata:
                     default: {}
                     description: |-
-                      Additional labels and annotations of the broker pods. Keys that start with `app.kubernetes.io/` or
+                      Additional labels and annotations of the pods. Keys that start with `app.kubernetes.io/` or
                       `understudy.dev/` are reserved.
                     properties:
                       annotations:
                         additionalProperties:
                           type: string
-                        description: Annotations to add to the broker pods.
+                        description: Annotations to add to the pods.
                         type: object
                       labels:
                         additionalProperties:
                           type: string
-                        description: Labels to add to the broker pods.
+                        description: Labels to add to the pods.
                         type: object
                     type: object
                   spec:
                     description: |-
                       Partial Pod spec to merge, for example to add a sidecar container. It cannot set `image`, `command` or `args` of
-                      the container `broker`.
+                      the operator's own container, which is named `broker` or `gateway`.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                 type: object
@@ -745,8 +993,8 @@ spec:
                     type: object
                   externalTrafficPolicy:
                     description: |-
-                      Routing of external traffic, for the types `NodePort` and `LoadBalancer`. `Local` accepts traffic only on the
-                      primary's node and preserves the client's IP address. Default: `Cluster`.
+                      Routing of external traffic, for the types `NodePort` and `LoadBalancer`. `Local` accepts traffic only on
+                      nodes that run one of the Service's pods, and preserves the client's IP address. Default: `Cluster`.
                     enum:
                     - Cluster
                     - Local
@@ -923,6 +1171,8 @@ spec:
             x-kubernetes-validations:
             - message: 'minInSync must not be greater than replicas, or no message could be confirmed: lower minInSync or add replicas'
               rule: '!has(self.minInSync) || self.minInSync <= self.replicas'
+            - message: 'gateway cannot be used when clients.tls.clientCertificates is Required, because a gateway cannot present a client''s certificate to the brokers: set clientCertificates to Optional or remove gateway'
+              rule: '!has(self.gateway) || !has(self.clients) || !has(self.clients.tls) || !has(self.clients.tls.clientCertificates) || self.clients.tls.clientCertificates != ''Required'''
           status:
             description: 'State of the cluster as observed by the operator. It is informational: elections use the Lease.'
             nullable: true
@@ -1083,6 +1333,29 @@ spec:
                   - to
                   type: object
                 type: array
+              gateway:
+                description: State of the gateways. Present only with `spec.gateway`.
+                nullable: true
+                properties:
+                  address:
+                    default: ''
+                    description: Host and port of the Service `NAME-gateway`. The port is the TLS port if gateways accept only TLS.
+                    type: string
+                  image:
+                    description: Container image in the gateways' Deployment.
+                    nullable: true
+                    type: string
+                  readyReplicas:
+                    default: 0
+                    description: Number of gateway pods that are ready to accept clients.
+                    format: int32
+                    type: integer
+                  replicas:
+                    default: 0
+                    description: Number of gateway pods, not counting those that are terminating.
+                    format: int32
+                    type: integer
+                type: object
               inSync:
                 default: []
                 description: Names of the pods in the in-sync set. Each holds every confirmed message and can be elected primary.

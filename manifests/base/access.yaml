@@ -28,8 +28,15 @@ rules:
     resources: [statefulsets]
     # `delete`: to recreate a StatefulSet when an immutable field changes. Its pods and volumes are kept.
     verbs: [get, list, watch, create, patch, delete]
+  # For spec.gateway. Clusters without gateways work without this rule, and without `delete` on Services.
+  - apiGroups: [apps]
+    resources: [deployments]
+    verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [""]
-    resources: [services, serviceaccounts, secrets]
+    resources: [services]
+    verbs: [get, list, watch, create, patch, delete]
+  - apiGroups: [""]
+    resources: [serviceaccounts, secrets]
     verbs: [get, list, watch, create, patch]
   # `patch`: to make the kubelet deliver new settings immediately, and to grant brokers the same on their pods.
   - apiGroups: [""]

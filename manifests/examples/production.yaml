@@ -122,6 +122,56 @@ spec:
     # SASL mechanisms to offer, and those to offer only on TLS connections.
     saslMechanisms: [PLAIN, EXTERNAL]
     saslTlsOnly: [PLAIN]
+  # Gateways keep clients connected through failovers and broker updates. See docs/gateway-kubernetes.md.
+  gateway:
+    replicas: 2
+    # Changing the brokers' image does not update the gateways. Changing this does, and disconnects their clients once.
+    image: understudy/broker:dev
+    imagePullPolicy: IfNotPresent
+    imagePullSecrets:
+      - name: registry
+    resources:
+      requests:
+        cpu: 500m
+        memory: 512Mi
+      limits:
+        cpu: "2"
+        memory: 1Gi
+    # How long the primary keeps the sessions of a gateway that it has lost.
+    sessionTimeout: 10s
+    # How long clients wait for a primary before the gateway closes their connections.
+    resumeTimeout: 60s
+    # How long a terminating gateway may take to close its connections.
+    drainTimeout: 30s
+    maxConnections: 8192
+    logFormat: Text
+    # The CA and the name with which gateways verify the brokers' certificate.
+    brokerCa:
+      secretName: payments-client-tls
+      key: ca.crt
+    brokerServerName: amqp.example.com
+    # The Service `payments-gateway`.
+    service:
+      type: LoadBalancer
+      annotations:
+        example.com/load-balancer: internal
+      labels:
+        team: payments
+      externalTrafficPolicy: Local
+      loadBalancerClass: example.com/internal
+      loadBalancerSourceRanges: [10.0.0.0/8]
+      amqpPort: 5672
+      amqpsPort: 5671
+    # Gateways inherit neither `scheduling` nor the brokers' `podTemplate`.
+    podTemplate:
+      metadata:
+        labels:
+          team: payments
+        annotations:
+          example.com/on-call: payments
+      spec:
+        nodeSelector:
+          kubernetes.io/os: linux
   users:
     # An existing Secret with the keys username and password. Default: the operator generates the credentials.
     secretName: payments-login

@@ -9,6 +9,7 @@ mod broker;
 mod clients;
 mod contents;
 mod failover;
+mod gateway;
 mod operation;
 mod pods;
 mod resources;
@@ -28,6 +29,7 @@ pub use clients::{
 };
 pub use contents::{ConfigMapKeyRef, Users};
 pub use failover::{Failover, Primary, Promotion, Replicate, Replication};
+pub use gateway::{Gateway, GatewayResources};
 pub use operation::{Day, MaintenanceWindow, Monitoring, NetworkPolicies, PodMonitor, Update, UpdateStrategy};
 pub use pods::{
     LocalRef, Metadata, PodTemplate, PullPolicy, Scheduling, Spread, Toleration, TopologySpread, WhenUnsatisfiable,
@@ -91,6 +93,10 @@ pub use storage::{Retention, Storage, WhatToDo};
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("!has(self.minInSync) || self.minInSync <= self.replicas").message(
     "minInSync must not be greater than replicas, or no message could be confirmed: lower minInSync or add replicas"
+), validation = Rule::new(
+    "!has(self.gateway) || !has(self.clients) || !has(self.clients.tls) || !has(self.clients.tls.clientCertificates) || self.clients.tls.clientCertificates != 'Required'"
+).message(
+    "gateway cannot be used when clients.tls.clientCertificates is Required, because a gateway cannot present a client's certificate to the brokers: set clientCertificates to Optional or remove gateway"
 ))]
 pub struct BrokerClusterSpec {
     /// Number of brokers, including the primary. An even number is fine, because elections need no majority. Default:
@@ -151,6 +157,11 @@ pub struct BrokerClusterSpec {
     /// Listeners, authentication and limits for AMQP clients.
     #[serde(default)]
     pub clients: Clients,
+    /// Runs gateways behind the Service `NAME-gateway`. A client that connects through a gateway keeps its connection
+    /// during a failover, a switchover or a rolling update of the brokers. `{}` uses the defaults. Removing the field
+    /// deletes the gateways. Default: no gateways.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gateway: Option<Gateway>,
     /// The initial user, which has full access to every virtual host. The operator publishes its `username`,
     /// `password`, `host`, `port` and `uri` in the Secret `NAME-user`.
     #[serde(default)]
@@ -176,7 +187,7 @@ pub struct BrokerClusterSpec {
     /// Integration with the Prometheus Operator.
     #[serde(default)]
     pub monitoring: Monitoring,
-    /// NetworkPolicy for the broker pods.
+    /// NetworkPolicies for the broker and gateway pods.
     #[serde(default)]
     pub network_policies: NetworkPolicies,
 }
@@ -202,6 +213,7 @@ impl Default for BrokerClusterSpec {
             pod_template: PodTemplate::default(),
             service: Service::default(),
             clients: Clients::default(),
+            gateway: None,
             users: Users::default(),
             definitions: None,
             failover: Failover::default(),

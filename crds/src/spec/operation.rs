@@ -61,7 +61,8 @@ pub enum UpdateStrategy {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Monitoring {
-    /// Creates a PodMonitor for this cluster's brokers. Requires the Prometheus Operator. Default: no PodMonitor.
+    /// Creates a PodMonitor for this cluster's brokers, and another for its gateways. Requires the Prometheus Operator.
+    /// Default: no PodMonitor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod_monitor: Option<PodMonitor>,
 }
@@ -78,12 +79,12 @@ pub struct PodMonitor {
     pub interval: Option<String>,
 }
 
-/// NetworkPolicy for the broker pods.
+/// NetworkPolicies for the broker and gateway pods.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NetworkPolicies {
     /// Create a NetworkPolicy that restricts the replication port to this cluster's brokers and the operator. The AMQP
-    /// and metrics ports stay open. Default: `true`.
+    /// and metrics ports stay open. Gateways get a NetworkPolicy that opens only those ports. Default: `true`.
     #[serde(default = "enabled")]
     pub enabled: bool,
 }

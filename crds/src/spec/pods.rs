@@ -135,12 +135,12 @@ impl WhenUnsatisfiable {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PodTemplate {
-    /// Additional labels and annotations of the broker pods. Keys that start with `app.kubernetes.io/` or
+    /// Additional labels and annotations of the pods. Keys that start with `app.kubernetes.io/` or
     /// `understudy.dev/` are reserved.
     #[serde(default)]
     pub metadata: Metadata,
     /// Partial Pod spec to merge, for example to add a sidecar container. It cannot set `image`, `command` or `args` of
-    /// the container `broker`.
+    /// the operator's own container, which is named `broker` or `gateway`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "any_object")]
     pub spec: Option<Value>,
@@ -149,10 +149,10 @@ pub struct PodTemplate {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct Metadata {
-    /// Labels to add to the broker pods.
+    /// Labels to add to the pods.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// Annotations to add to the broker pods.
+    /// Annotations to add to the pods.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
 }

@@ -1,4 +1,4 @@
-//! `spec.service`.
+//! `spec.service` and `spec.gateway.service`.
 
 #![allow(unreachable_pub, reason = "KubeSchema derives a private twin of each type that carries its visibility")]
 
@@ -8,7 +8,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Settings of the Service that routes to the primary.
+/// Settings of a Service for clients.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -29,8 +29,8 @@ pub struct Service {
     /// Labels to add to the Service.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// Routing of external traffic, for the types `NodePort` and `LoadBalancer`. `Local` accepts traffic only on the
-    /// primary's node and preserves the client's IP address. Default: `Cluster`.
+    /// Routing of external traffic, for the types `NodePort` and `LoadBalancer`. `Local` accepts traffic only on
+    /// nodes that run one of the Service's pods, and preserves the client's IP address. Default: `Cluster`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub external_traffic_policy: Option<TrafficPolicy>,
     /// Load balancer implementation to use, for the type `LoadBalancer`. Default: the Kubernetes cluster's default

@@ -5,6 +5,11 @@ use std::collections::BTreeMap;
 use super::{InvalidCluster, MAX_CATCH_UPS, MIN_MEMORY_WATERMARK, ResourceAmounts};
 use crate::amount::{Amount, Quantity};
 
+/// Name, default request and default limit of each resource that a container always has.
+pub(super) type DefaultResources = [(&'static str, &'static str, &'static str); 2];
+
+pub(super) const BROKER_RESOURCES: DefaultResources = [("cpu", "200m", "2"), ("memory", "512Mi", "1Gi")];
+
 pub(super) fn parse_amount(field: &str, amount: &Amount) -> Result<Quantity, InvalidCluster> {
     amount.quantity().map_err(|source| InvalidCluster::Amount { field: field.to_owned(), source })
 }
@@ -13,10 +18,10 @@ pub(super) fn parse_amount(field: &str, amount: &Amount) -> Result<Quantity, Inv
 pub(super) fn parse_resources(
     requests: &BTreeMap<String, Amount>,
     limits: &BTreeMap<String, Amount>,
+    defaults: DefaultResources,
 ) -> Result<ResourceAmounts, InvalidCluster> {
-    const DEFAULTS: [(&str, &str, &str); 2] = [("cpu", "200m", "2"), ("memory", "512Mi", "1Gi")];
     let mut resources = ResourceAmounts { requests: requests.clone(), limits: limits.clone() };
-    for (resource, request, limit) in DEFAULTS {
+    for (resource, request, limit) in defaults {
         let (mut request, mut limit) = (Amount::new(request), Amount::new(limit));
         if let Some(given) = limits.get(resource)
             && parse_amount(&format!("spec.resources.limits.{resource}"), given)? < parse_amount("default", &request)?

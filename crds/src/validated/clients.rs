@@ -9,7 +9,7 @@ use crate::spec::{
 
 /// The broker takes no longer ones.
 const MAX_MESSAGE_SIZE: u64 = 512 << 20;
-const MAX_CONNECTIONS: u64 = 1 << 20;
+pub(super) const MAX_CONNECTIONS: u64 = 1 << 20;
 const MAX_CHANNELS: u64 = 65_535;
 /// A day: longer than anybody works at one message.
 const MAX_CONSUMER_TIMEOUT: Duration = Duration::from_secs(86_400);
@@ -37,7 +37,7 @@ pub struct ClientSettings {
     pub sasl_tls_only: Vec<SaslMechanism>,
 }
 
-/// The failover Service's ports.
+/// The ports of a Service for clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ServicePorts {
     pub amqp: u16,
@@ -131,7 +131,7 @@ pub(super) fn in_range(field: &'static str, value: u64, least: u64, most: u64) -
 }
 
 /// Letters, digits, hyphens and dots; a first label may be `*`.
-fn is_host_name(name: &str) -> bool {
+pub(super) fn is_host_name(name: &str) -> bool {
     let labels = name.strip_prefix("*.").unwrap_or(name).split('.');
     let plain = |label: &str| {
         let inside = label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');

@@ -80,4 +80,19 @@ pub enum InvalidCluster {
     Shape { field: &'static str, why: String },
     #[error("spec.podTemplate.{0} is reserved for the operator: remove it")]
     Reserved(String),
+    /// An error in the gateways' `resources`, `service` or `podTemplate`.
+    #[error("{0}")]
+    GatewayField(String),
+    #[error(
+        "spec.gateway cannot be used when spec.clients.tls.clientCertificates is Required, because a gateway cannot \
+         present a client's certificate to the brokers: set clientCertificates to Optional or remove spec.gateway"
+    )]
+    GatewayClientCertificates,
+    #[error(
+        "spec.gateway requires the SASL mechanism PLAIN, with which gateways log in to the brokers: add it to \
+         spec.clients.saslMechanisms or remove spec.gateway"
+    )]
+    GatewayMechanisms,
+    #[error("spec.gateway.brokerServerName: {0:?} is not a valid DNS name: use letters, digits, '-' and '.'")]
+    GatewayServerName(String),
 }

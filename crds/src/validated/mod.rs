@@ -3,6 +3,7 @@
 mod amounts;
 mod broker;
 mod clients;
+mod gateway;
 mod invalid;
 mod orders;
 mod pods;
@@ -24,13 +25,14 @@ use crate::spec::{
 
 pub use broker::BrokerOptions;
 pub use clients::{ClientSettings, ServicePorts};
+pub use gateway::GatewaySettings;
 pub use invalid::InvalidCluster;
 pub use orders::{
     FENCED_ANNOTATION, HIBERNATION_ANNOTATION, MAINTENANCE_ANNOTATION, Mistake, Orders, RECONCILE_ANNOTATION,
 };
 pub use windows::UpdateWindows;
 
-/// Longest name: the longest derived one, `NAME-primary`, and the label that carries a pod's revision stay under 63 bytes.
+/// Longest name: derived ones such as `NAME-primary` and the label that carries a pod's revision stay under 63 bytes.
 pub const MAX_NAME_BYTES: usize = 40;
 
 /// A person accepts that messages may be lost, since not every replica can be asked any more. Set to the epoch that the
@@ -120,6 +122,7 @@ pub struct ValidatedCluster {
     pub service: Service,
     pub service_ports: ServicePorts,
     pub clients: ClientSettings,
+    pub gateway: Option<GatewaySettings>,
     pub broker: BrokerOptions,
     /// Somebody else's, with a user's name and password.
     pub users_secret: Option<String>,
@@ -179,9 +182,11 @@ impl ValidatedCluster {
         if amounts::parse_amount("spec.storage.size", &spec.storage.size)?.is_zero() {
             return Err(InvalidCluster::Zero("spec.storage.size".into()));
         }
-        let resources = amounts::parse_resources(&spec.resources.requests, &spec.resources.limits)?;
+        let resources =
+            amounts::parse_resources(&spec.resources.requests, &spec.resources.limits, amounts::BROKER_RESOURCES)?;
         let memory_watermark = amounts::parse_memory_watermark(spec.memory.watermark_percent)?;
         let max_catch_ups = amounts::parse_max_catch_ups(spec.replication.max_catch_ups)?;
+        let clients = clients::parse(&spec.clients)?;
         let valid = Self {
             name,
             namespace,
@@ -205,7 +210,8 @@ impl ValidatedCluster {
             pod_template: spec.pod_template.clone(),
             service: spec.service.clone(),
             service_ports: clients::parse_service(&spec.service)?,
-            clients: clients::parse(&spec.clients)?,
+            gateway: spec.gateway.as_ref().map(|given| gateway::parse(given, &clients)).transpose()?,
+            clients,
             broker: broker::parse(&spec.broker)?,
             users_secret: spec.users.secret_name.clone(),
             definitions: spec.definitions.clone(),

@@ -12,6 +12,8 @@ const RESERVED: [&str; 2] = ["app.kubernetes.io/", "understudy.dev/"];
 
 /// Of the broker's container, what makes it a broker of this cluster.
 const RESERVED_OF_BROKER: [&str; 3] = ["image", "command", "args"];
+/// The operator reads the gateways' image settings back from the Deployment, so an override could never be removed.
+const RESERVED_OF_GATEWAY: [&str; 4] = ["image", "imagePullPolicy", "command", "args"];
 
 pub(super) fn parse_affinity(scheduling: &Scheduling) -> Result<Option<Affinity>, InvalidCluster> {
     let affinity = scheduling.affinity.as_ref();
@@ -19,6 +21,18 @@ pub(super) fn parse_affinity(scheduling: &Scheduling) -> Result<Option<Affinity>
 }
 
 pub(super) fn check_template(template: &PodTemplate) -> Result<(), InvalidCluster> {
+    check(template, "broker", &RESERVED_OF_BROKER)
+}
+
+pub(super) fn check_gateway_template(template: &PodTemplate) -> Result<(), InvalidCluster> {
+    if template.spec.as_ref().is_some_and(|spec| spec.get("imagePullSecrets").is_some()) {
+        return Err(InvalidCluster::Reserved("spec.imagePullSecrets".into()));
+    }
+    check(template, "gateway", &RESERVED_OF_GATEWAY)
+}
+
+/// `container` is the operator's own, and `reserved_fields` are its fields that cannot be overridden.
+fn check(template: &PodTemplate, container: &str, reserved_fields: &[&str]) -> Result<(), InvalidCluster> {
     let reserved = |key: &&String| RESERVED.iter().any(|prefix| key.starts_with(prefix));
     for (kind, map) in [("labels", &template.metadata.labels), ("annotations", &template.metadata.annotations)] {
         if let Some(key) = map.keys().find(reserved) {
@@ -27,12 +41,9 @@ pub(super) fn check_template(template: &PodTemplate) -> Result<(), InvalidCluste
     }
     let Some(spec) = &template.spec else { return Ok(()) };
     let containers = spec.get("containers").and_then(Value::as_array);
-    let broker =
-        containers.and_then(|all| all.iter().find(|c| c.get("name").and_then(Value::as_str) == Some("broker")));
-    if let Some(field) =
-        RESERVED_OF_BROKER.iter().find(|field| broker.is_some_and(|broker| broker.get(**field).is_some()))
-    {
-        return Err(InvalidCluster::Reserved(format!("spec.containers[broker].{field}")));
+    let own = containers.and_then(|all| all.iter().find(|c| c.get("name").and_then(Value::as_str) == Some(container)));
+    if let Some(field) = reserved_fields.iter().find(|field| own.is_some_and(|own| own.get(**field).is_some())) {
+        return Err(InvalidCluster::Reserved(format!("spec.containers[{container}].{field}")));
     }
     // What is in it has the right types, though a part alone lacks what the whole has.
     let mut whole = spec.clone();

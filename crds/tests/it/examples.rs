@@ -33,7 +33,7 @@ fn every_example_is_valid() {
         let path = entry.unwrap().path();
         for mut document in documents(&std::fs::read_to_string(&path).unwrap()) {
             if document["kind"] != "BrokerCluster" {
-                assert_eq!(document["kind"], "ConfigMap", "{}", path.display());
+                assert!(document["kind"] == "ConfigMap" || document["kind"] == "Job", "{}", path.display());
                 continue;
             }
             let mut wrong = Vec::new();

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "test helpers fail by panicking")]
 
 mod examples;
+mod gateway;
 mod parse;
 mod reference;
 mod schema;

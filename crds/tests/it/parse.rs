@@ -13,11 +13,11 @@ fn cluster(spec: &str) -> BrokerCluster {
     serde_yaml::from_str(&yaml).unwrap()
 }
 
-fn parse(spec: &str) -> ValidatedCluster {
+pub(crate) fn parse(spec: &str) -> ValidatedCluster {
     ValidatedCluster::parse(&cluster(spec)).unwrap_or_else(|error| panic!("{spec}: {error}"))
 }
 
-fn refused(spec: &str, expected: Expect) {
+pub(crate) fn refused(spec: &str, expected: Expect) {
     let error = ValidatedCluster::parse(&cluster(spec)).expect_err(spec);
     expected.assert_eq(&error.to_string());
 }
@@ -112,6 +112,7 @@ fn an_empty_spec_is_a_cluster_of_three() {
                 sasl_mechanisms: [],
                 sasl_tls_only: [],
             },
+            gateway: None,
             broker: BrokerOptions {
                 segment_bytes: None,
                 checkpoint_bytes: None,

@@ -135,7 +135,11 @@ fn is_fixed(object: &Value, name: &str, field: &Value) -> bool {
 
 fn rules(text: &mut String, schema: &Value) {
     for rule in schema["x-kubernetes-validations"].as_array().into_iter().flatten() {
-        writeln!(text, "- {}", one_line(rule["message"].as_str().unwrap())).unwrap();
+        // A type that two fields share has its rules twice.
+        let line = format!("- {}\n", one_line(rule["message"].as_str().unwrap()));
+        if !text.contains(&line) {
+            text.push_str(&line);
+        }
     }
     for (_, field) in schema["properties"].as_object().into_iter().flatten() {
         rules(text, field);

@@ -51,7 +51,7 @@ pub struct Applied {
     pub slice_version: Option<String>,
 }
 
-/// The StatefulSet as the API server returned it.
+/// The StatefulSet and the gateways as the API server returned them.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Workload {
     /// Number of existing pods.
@@ -69,6 +69,21 @@ pub struct Workload {
     pub growth_refused: Option<String>,
     /// Volumes whose expansion is still in progress.
     pub resizing: Option<String>,
+    /// The gateways' Deployment, if it exists.
+    pub gateways: Option<Gateways>,
+}
+
+/// The gateways' Deployment as the API server returned it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Gateways {
+    /// Number of pods that are not terminating.
+    pub pods: i32,
+    pub ready: i32,
+    /// Every pod has the Deployment's latest template.
+    pub is_updated: bool,
+    pub image: Option<String>,
+    /// Why the Deployment controller cannot create pods or finish a rolling update.
+    pub failure: Option<String>,
 }
 
 /// PEM credentials for gRPC connections to the brokers.

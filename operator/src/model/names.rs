@@ -9,6 +9,7 @@ use understudy_crds::{BrokerCluster, ClusterName, ValidatedCluster};
 
 pub const FIELD_MANAGER: &str = "understudy-operator";
 pub const MANAGED_BY_LABEL: &str = "app.kubernetes.io/managed-by";
+const NAME_LABEL: &str = "app.kubernetes.io/name";
 pub const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
 /// On the EndpointSlice: the epoch of the primary whose address it holds. Never goes down.
 pub const EPOCH_ANNOTATION: &str = "understudy.dev/epoch";
@@ -19,6 +20,7 @@ pub const ROLE_LABEL: &str = "understudy.dev/role";
 pub const SETTINGS_ANNOTATION: &str = "understudy.dev/settings";
 
 pub const BROKER_CONTAINER: &str = "broker";
+pub const GATEWAY_CONTAINER: &str = "gateway";
 pub const AMQP_PORT: i32 = 5672;
 pub const AMQPS_PORT: i32 = 5671;
 pub const GRPC_PORT: i32 = 7672;
@@ -54,6 +56,15 @@ impl Names {
     /// The Service over all pods.
     pub fn any_service(&self) -> String {
         format!("{}-any", self.0)
+    }
+
+    /// The gateways' Deployment, Service, PodDisruptionBudget, NetworkPolicy and PodMonitor.
+    pub fn gateway(&self) -> String {
+        format!("{}-gateway", self.0)
+    }
+
+    pub fn gateway_host(&self, namespace: &str) -> String {
+        format!("{}.{namespace}.svc", self.gateway())
     }
 
     pub fn primary_slice(&self) -> String {
@@ -122,14 +133,18 @@ pub const DATA_VOLUME: &str = "data";
 
 /// Selects the cluster's pods; part of immutable selectors, so never changed.
 pub fn selector_labels(name: &ClusterName) -> BTreeMap<String, String> {
-    [("app.kubernetes.io/name", "understudy"), (INSTANCE_LABEL, name.as_str())]
+    [(NAME_LABEL, "understudy"), (INSTANCE_LABEL, name.as_str())]
         .map(|(key, value)| (key.to_owned(), value.to_owned()))
         .into()
 }
 
 /// The same, as text for a list or the scale subresource.
 pub fn selector_text(name: &ClusterName) -> String {
-    selector_labels(name).iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(",")
+    as_text(&selector_labels(name))
+}
+
+fn as_text(labels: &BTreeMap<String, String>) -> String {
+    labels.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(",")
 }
 
 pub fn selector(name: &ClusterName) -> LabelSelector {
@@ -151,6 +166,28 @@ pub fn metadata(cluster: &ValidatedCluster, name: String) -> ObjectMeta {
         owner_references: Some(vec![owner(cluster)]),
         ..ObjectMeta::default()
     }
+}
+
+/// Selects the cluster's gateway pods, and no broker. Part of an immutable selector, so it must never change.
+pub fn gateway_selector_labels(name: &ClusterName) -> BTreeMap<String, String> {
+    let mut labels = selector_labels(name);
+    labels.insert(NAME_LABEL.into(), "understudy-gateway".into());
+    labels
+}
+
+pub fn gateway_selector_text(name: &ClusterName) -> String {
+    as_text(&gateway_selector_labels(name))
+}
+
+pub fn gateway_selector(name: &ClusterName) -> LabelSelector {
+    LabelSelector { match_labels: Some(gateway_selector_labels(name)), match_expressions: None }
+}
+
+/// Metadata of each of the gateways' objects.
+pub fn gateway_metadata(cluster: &ValidatedCluster) -> ObjectMeta {
+    let mut metadata = metadata(cluster, Names::of(&cluster.name).gateway());
+    metadata.labels.get_or_insert_default().extend(gateway_selector_labels(&cluster.name));
+    metadata
 }
 
 pub fn owner(cluster: &ValidatedCluster) -> OwnerReference {

@@ -16,9 +16,10 @@ use understudy_crds::{MAX_NAME_BYTES, ValidatedCluster};
 use crate::model::names::{FIELD_MANAGER, Names};
 use crate::reconcile::build::{Built, Mode, Prepared, volume_size};
 use crate::reconcile::covers::{HASH_ANNOTATION, covers, hash};
+use crate::reconcile::gateways::summarize;
 use crate::reconcile::grow::Growth;
 
-pub use crate::model::assignment::{Applied, Workload};
+pub use crate::model::assignment::{Applied, Gateways, Workload};
 
 /// Until an object that was deleted is gone.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -94,6 +95,7 @@ pub async fn apply(
     let (mut written, mut pods_wait, mut is_behind) = (0_u32, false, true);
     let growth = Growth { claims: &built.claims_to_grow, before: built.claim_templates_before.as_ref() };
     let mut growth_refused = None;
+    let mut gateways = built.gateways;
     let is_own = set.as_ref().is_none_or(|set| owner_uid(&set.metadata) == Some(cluster.uid.as_str()));
     let mut workload = set.filter(|_| is_own).map(read_workload).unwrap_or_default();
     for mut prepared in built.objects {
@@ -114,6 +116,7 @@ pub async fn apply(
                     workload = read_workload(decode(&prepared, live)?);
                     is_behind = prepared.mode != Mode::Apply;
                 }
+                (Some(live), "Deployment") => gateways = Some(summarize(&decode(&prepared, live)?)),
                 (Some(live), "EndpointSlice") => {
                     let version = live.pointer("/metadata/resourceVersion").and_then(Value::as_str);
                     slice_version = version.map(str::to_owned);
@@ -139,7 +142,7 @@ pub async fn apply(
             "applied changes to the cluster's objects");
     }
     crate::metrics::OBJECTS_WRITTEN.inc_by(u64::from(written));
-    workload = Workload { is_behind, growth_refused, resizing: built.resizing, ..workload };
+    workload = Workload { is_behind, growth_refused, resizing: built.resizing, gateways, ..workload };
     (Applied { tls: built.tls, certificates_end: built.certificates_end, workload, slice_version }, failures)
 }
 
@@ -154,8 +157,9 @@ pub(crate) fn leave_alone(built: Built, set: Option<StatefulSet>) -> Applied {
         }
         covers(&live, &with_hash(&wanted.value))
     });
+    let (resizing, gateways) = (built.resizing, built.gateways);
     let workload =
-        Workload { is_behind: !is_as_wanted, resizing: built.resizing, ..set.map(read_workload).unwrap_or_default() };
+        Workload { is_behind: !is_as_wanted, resizing, gateways, ..set.map(read_workload).unwrap_or_default() };
     Applied { tls: built.tls, certificates_end: built.certificates_end, workload, slice_version: None }
 }
 

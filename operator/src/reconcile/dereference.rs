@@ -10,6 +10,9 @@ use serde_json::Value;
 use understudy_crds::{ConfigMapKeyRef, ValidatedCluster};
 
 use crate::model::names::{Names, selector_text};
+use crate::reconcile::gateways;
+
+pub use crate::reconcile::gateways::ObservedGateways;
 
 /// Volumes of one cluster at most: nine replicas, and those left over from before a scale-down.
 const MAX_CLAIMS: u32 = 64;
@@ -41,6 +44,7 @@ pub struct Observed {
     pub missing: Vec<Missing>,
     /// Why the StatefulSet could not make a pod, if one is missing (a quota, an admission rule).
     pub pods_refused: Option<String>,
+    pub gateways: ObservedGateways,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -66,6 +70,16 @@ pub enum Missing {
         /// cert-manager has tried, and could not.
         failed: bool,
     },
+    #[error(
+        "gateways need a CA to verify the brokers, but the Secret {name} has no value for the key ca.crt: add one or \
+         set spec.gateway.brokerCa"
+    )]
+    GatewayCa { name: String },
+    #[error(
+        "spec.gateway needs a Deployment, but the operator may not read Deployments: apply the RBAC rules from the \
+         installation manifests of this operator version"
+    )]
+    GatewayAccess,
 }
 
 impl Missing {
@@ -76,6 +90,7 @@ impl Missing {
                 ![USERS_FIELD, DEFINITIONS_FIELD].contains(field)
             }
             Self::NotIssued { .. } => true,
+            Self::GatewayCa { .. } | Self::GatewayAccess => false,
         }
     }
 }
@@ -153,12 +168,13 @@ pub async fn dereference(client: &Client, cluster: &ValidatedCluster) -> Result<
         client_authority_secret,
         given_user_secret,
         definitions,
+        gateways: gateways::observe(client, cluster).await?,
         claims: claims.list(&of_cluster).await.map_err(read("the PersistentVolumeClaims"))?.items,
     })
 }
 
 /// One that somebody else keeps.
-async fn given_secret(
+pub(super) async fn given_secret(
     secrets: &Api<Secret>,
     field: &'static str,
     name: &str,

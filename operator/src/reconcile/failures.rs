@@ -49,6 +49,7 @@ impl ReconcileError {
             Self::Mistake(_) => "InvalidAnnotation",
             Self::Dereference(DereferenceError::Read { .. }) => "ReadFailed",
             Self::Missing(Missing::NotIssued { failed: false, .. }) => "CertificatePending",
+            Self::Missing(Missing::GatewayAccess) => "ApplyFailed",
             Self::Missing(_) => "ReferenceMissing",
             Self::Build(_) => "BuildFailed",
             Self::Apply(ApplyError::Earlier { .. }) => "EarlierCluster",

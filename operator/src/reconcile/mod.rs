@@ -7,6 +7,7 @@ mod covers;
 pub mod dereference;
 mod earlier;
 pub(crate) mod failures;
+mod gateways;
 mod grow;
 pub(crate) mod triggers;
 pub mod validate;
@@ -60,6 +61,7 @@ pub(crate) async fn reconcile_objects(
     target.pods = pods_for_now(&target, &observed, limits());
     let mut built = build(&target, &observed, verified, OffsetDateTime::now_utc())?;
     let mut errors: Vec<ReconcileError> = observed.missing.drain(..).map(ReconcileError::from).collect();
+    errors.extend(observed.gateways.missing.take().map(ReconcileError::from));
     errors.extend(built.failures.drain(..).map(ReconcileError::from));
     let (mut applied, mut failed) = match target.cluster.orders.paused {
         true => (leave_alone(built, observed.stateful_set), Vec::new()),

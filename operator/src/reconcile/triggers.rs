@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::stream::poll_fn;
 use futures::{Stream, StreamExt as _};
-use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service, ServiceAccount};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
@@ -47,6 +47,7 @@ where
         .trigger_backoff(NoPause)
         .reconcile_on(changed)
         .owns_stream(owned::<StatefulSet>(client, namespace))
+        .owns_stream(owned::<Deployment>(client, namespace))
         .owns_stream(owned::<Service>(client, namespace))
         .owns_stream(owned::<ConfigMap>(client, namespace))
         .owns_stream(owned::<ServiceAccount>(client, namespace))

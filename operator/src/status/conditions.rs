@@ -6,15 +6,16 @@ use understudy_election::{Decision, Register, WaitReason};
 use crate::model::scale_down::HeldFor;
 use crate::model::settings::{difference as settings_difference, wanted as wanted_settings};
 
-use super::{RESOURCES_AVAILABLE, Snapshot, Verdict, blocked_text, role};
+use super::{RESOURCES_AVAILABLE, Snapshot, Verdict, blocked_text, gateways, role};
 
 /// Reasons for which somebody has to do something: waiting helps nobody.
-const NEEDS_A_PERSON: [&str; 16] = [
+const NEEDS_A_PERSON: [&str; 17] = [
     "ApplyFailed",
     "AwaitsPromotion",
     "AwaitsRestart",
     "AwaitsSwitchover",
     "BuildFailed",
+    "GatewaysFailing",
     "InvalidAnnotation",
     "InvalidSpec",
     "LeaseUnswappable",
@@ -248,6 +249,9 @@ fn ready(snapshot: &Snapshot<'_>, available: &Verdict) -> Verdict {
     if let Some(behind) = behind {
         let message = format!("{behind}; the kubelet delivers new settings within about a minute");
         return verdict(False, "SettingsPending", message);
+    }
+    if let Some((reason, message)) = gateways::not_ready(snapshot) {
+        return verdict(False, reason, message);
     }
     if !cluster.orders.fenced.is_empty() {
         let fenced: Vec<&str> = cluster.orders.fenced.iter().map(String::as_str).collect();

@@ -4,6 +4,7 @@
 //! `PROGRESS_EVERY`; where it is only that all logs grow, every `POSITIONS_EVERY`; and never when nothing has.
 
 mod conditions;
+mod gateways;
 #[cfg(test)]
 mod tests;
 
@@ -109,6 +110,7 @@ pub(crate) fn assess(
         failovers: snapshot.failovers.to_vec(),
         definitions: snapshot.definitions.cloned(),
         last_switchover: snapshot.last_switchover.cloned().or_else(|| previous.and_then(|p| p.last_switchover.clone())),
+        gateway: gateways::status(snapshot),
     }
 }
 

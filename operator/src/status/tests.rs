@@ -612,3 +612,38 @@ fn a_held_scale_down_says_for_what() {
     assert_eq!(told.reason, "Scaling");
     expect!["keeping 3 pods until 2 of the remaining pods are in sync (not in sync: orders-1); fenced pods are skipped unless minInSync (1) requires them"].assert_eq(&told.message);
 }
+
+#[test]
+fn gateways_count_towards_ready() {
+    use crate::model::assignment::Gateways;
+
+    let (mut case, mut object) = (Case::new(), object());
+    assert_eq!(case.assess(None, 0).gateway, None);
+    object.spec.gateway = Some(serde_json::from_str("{}").unwrap());
+    case.cluster = ValidatedCluster::parse(&object).unwrap();
+    let ready = Gateways { pods: 2, ready: 2, is_updated: true, image: Some("broker:1".into()), failure: None };
+    let mut lines = Vec::new();
+    for gateways in [
+        None,
+        Some(Gateways { ready: 1, ..ready.clone() }),
+        Some(Gateways { pods: 3, is_updated: false, ..ready.clone() }),
+        Some(Gateways { pods: 1, ready: 1, failure: Some("exceeded quota".into()), ..ready.clone() }),
+        Some(ready),
+    ] {
+        case.workload.gateways = gateways;
+        let text = conditions(&case.assess(None, 0));
+        lines.extend(
+            text.lines().filter(|line| line.starts_with("Ready") || line.starts_with("Stalled")).map(String::from),
+        );
+    }
+    expect![[r#"
+        Ready False GatewaysNotReady: 0 gateways are ready, 2 are requested
+        Ready False GatewaysNotReady: 1 gateways are ready, 2 are requested
+        Ready False GatewaysNotReady: waiting for Deployment orders-gateway to finish its update
+        Ready False GatewaysFailing: check the pods of Deployment orders-gateway: exceeded quota
+        Stalled True GatewaysFailing: check the pods of Deployment orders-gateway: exceeded quota
+        Ready True AsSpecified: 3 replicas, all in sync"#]]
+    .assert_eq(&lines.join("\n"));
+    let status = case.assess(None, 0).gateway.unwrap();
+    assert_eq!((status.address.as_str(), status.ready_replicas), ("orders-gateway.shop.svc:5672", 2));
+}

@@ -13,13 +13,14 @@ use understudy_operator::validate::{Defaults, validate};
 type Grant = (String, String, String);
 
 /// Group, resource, verbs, and where the code calls them.
-const CALLED: [(&str, &str, &str); 25] = [
+const CALLED: [(&str, &str, &str); 26] = [
     ("understudy.dev", "brokerclusters", "list watch"),   // controller
     ("understudy.dev", "brokerclusters", "get patch"),    // supervisor::switchover: takes annotations off; status
     ("understudy.dev", "brokerclusters/status", "patch"), // status
     ("understudy.dev", "brokerclusters/finalizers", "update"), // owner references, where that is enforced
     ("apps", "statefulsets", "get list watch create patch delete"), // controller, dereference, apply
-    ("", "services", "get list watch create patch"),      // controller, apply
+    ("apps", "deployments", "get list watch create patch delete"), // controller, gateways, apply
+    ("", "services", "get list watch create patch delete"), // controller, apply
     ("", "serviceaccounts", "get list watch create patch"), // controller, apply
     ("", "secrets", "get list watch create patch"),       // controller, dereference, apply
     ("", "configmaps", "get list watch create patch"),    // controller, dereference, apply

@@ -5,6 +5,7 @@
 mod access;
 mod apply;
 mod fake;
+mod gateway;
 mod manifests;
 mod monitoring;
 mod objects;

@@ -9,7 +9,7 @@ use understudy_operator::build::{Built, Mode, Prepared, VerifiedCredentials, bui
 use understudy_operator::dereference::{Missing, Observed};
 use understudy_operator::validate::{Defaults, validate};
 
-fn built(spec: Value, observed: &Observed) -> Built {
+pub(crate) fn built(spec: Value, observed: &Observed) -> Built {
     let cluster: BrokerCluster = serde_json::from_value(serde_json::json!({
         "apiVersion": "understudy.dev/v1alpha1", "kind": "BrokerCluster",
         "metadata": {"name": "orders", "namespace": "shop", "uid": "u-1", "generation": 1}, "spec": spec,
@@ -21,7 +21,7 @@ fn built(spec: Value, observed: &Observed) -> Built {
 }
 
 /// All of them as YAML, with what is random or secret struck out.
-fn yaml(built: &Built) -> String {
+pub(crate) fn yaml(built: &Built) -> String {
     let documents = built.objects.iter().map(|object| {
         let mut value = object.value.clone();
         if object.mode == Mode::Absent {

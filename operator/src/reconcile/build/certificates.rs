@@ -169,12 +169,16 @@ impl Purpose<'_> {
     }
 }
 
-/// Names that clients reach the brokers by.
+/// Names that clients reach the brokers and the gateways by.
 pub(super) fn client_hosts(cluster: &ValidatedCluster) -> Vec<String> {
     let names = Names::of(&cluster.name);
     let mut hosts = hosts(cluster, &format!("*.{}", names.nodes_service()));
     // Inside the namespace, too.
     hosts.extend([names.failover_service(), names.any_service()]);
+    if cluster.gateway.is_some() {
+        let host = names.gateway_host(&cluster.namespace);
+        hosts.extend([format!("{host}.cluster.local"), host, names.gateway()]);
+    }
     hosts.extend(cluster.clients.tls.iter().flat_map(|tls| tls.dns_names.clone()));
     hosts
 }

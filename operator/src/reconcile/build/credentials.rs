@@ -8,10 +8,10 @@ use std::sync::{Mutex, PoisonError};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use rand::distr::{Alphanumeric, SampleString};
-use understudy_crds::ValidatedCluster;
+use understudy_crds::{ServicePorts, ValidatedCluster};
 
-use super::password;
 use super::service::ClientPort;
+use super::{gateway, password};
 use crate::model::names::{AMQP_PORT, AMQPS_PORT, Names, metadata};
 use crate::reconcile::dereference::Observed;
 
@@ -105,25 +105,36 @@ pub(super) fn secret(
     };
     let host = format!("{}.{}.svc", names.failover_service(), cluster.namespace);
     let account = format!("{}:{}", percent_encoded(&username), percent_encoded(&password));
-    let numbers = cluster.service_ports;
-    let plain = ("amqp", numbers.amqp, [("port", "uri")].as_slice());
-    let encrypted = ("amqps", numbers.amqps, [("tls-port", "tls-uri")].as_slice());
-    let only_encrypted = ("amqps", numbers.amqps, [("port", "uri"), ("tls-port", "tls-uri")].as_slice());
-    let has = |wanted: i32| ports.iter().any(|(_, number)| *number == wanted);
-    let ways = match (has(AMQP_PORT), has(AMQPS_PORT)) {
-        (_, false) => vec![plain],
-        (true, true) => vec![plain, encrypted],
-        (false, true) => vec![only_encrypted],
-    };
-    let ways = ways.into_iter().flat_map(|(scheme, port, keys)| {
-        // No path: all clients take the default virtual host then. RabbitMQ's Java client and lapin read `/` as one without a name.
-        let uri = format!("{scheme}://{account}@{host}:{port}");
-        keys.iter().flat_map(move |(port_key, uri_key)| [(*port_key, port.to_string()), (*uri_key, uri.clone())])
-    });
-    let entries =
-        ways.chain([("username", username), ("password", password), ("host", host.clone()), ("users", users)]);
-    let data: BTreeMap<_, _> = entries.map(|(key, text)| (key.to_owned(), ByteString(text.into_bytes()))).collect();
+    let mut entries = addresses(&account, host, cluster.service_ports, ports);
+    if let Some(settings) = &cluster.gateway {
+        let (host, ports) =
+            (names.gateway_host(&cluster.namespace), gateway::ports_for_now(cluster, settings, observed));
+        let of_gateway = addresses(&account, host, settings.service_ports, &ports);
+        entries.extend(of_gateway.into_iter().map(|(key, text)| (format!("gateway-{key}"), text)));
+    }
+    let login = [("username", username), ("password", password), ("users", users)];
+    entries.extend(login.map(|(key, text)| (key.to_owned(), text)));
+    let data: BTreeMap<_, _> = entries.into_iter().map(|(key, text)| (key, ByteString(text.into_bytes()))).collect();
     Ok(Secret { metadata, data: Some(data), type_: Some("Opaque".into()), ..Secret::default() })
+}
+
+/// The keys that describe one Service: `host`, `port` and `uri`, and with TLS also `tls-port` and `tls-uri`.
+fn addresses(account: &str, host: String, numbers: ServicePorts, ports: &[ClientPort]) -> Vec<(String, String)> {
+    let has = |wanted: i32| ports.iter().any(|(_, number)| *number == wanted);
+    let (plain, encrypted) = (("amqp", numbers.amqp), ("amqps", numbers.amqps));
+    let ways = match (has(AMQP_PORT), has(AMQPS_PORT)) {
+        (_, false) => vec![("", plain)],
+        (true, true) => vec![("", plain), ("tls-", encrypted)],
+        (false, true) => vec![("", encrypted), ("tls-", encrypted)],
+    };
+    let mut entries = Vec::new();
+    for (prefix, (scheme, port)) in ways {
+        entries.push((format!("{prefix}port"), port.to_string()));
+        // No path: all clients take the default virtual host then. RabbitMQ's Java client and lapin read `/` as one without a name.
+        entries.push((format!("{prefix}uri"), format!("{scheme}://{account}@{host}:{port}")));
+    }
+    entries.push(("host".to_owned(), host));
+    entries
 }
 
 /// A value made with `kubectl create secret --from-file` has the file's byte-order mark and final line ending. Neither is

@@ -1,13 +1,16 @@
 //! Objects of kinds that others define: cert-manager's Certificate, the Prometheus operator's PodMonitor. They are made where the
 //! spec asks for them, and looked for, to be taken away, where it does not: a cluster without those kinds has none.
 
+use std::collections::BTreeMap;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::{ApiResource, GroupVersionKind};
 use serde_json::{Value, json};
 use understudy_crds::{IssuerRef, PodMonitor, ValidatedCluster};
 
 use super::certificates::client_hosts;
 use super::{Mode, Prepared};
-use crate::model::names::{Names, metadata, selector_labels};
+use crate::model::names::{Names, gateway_metadata, gateway_selector_labels, metadata, selector_labels};
 use crate::reconcile::dereference::certificate_resource;
 
 pub(super) fn certificate(cluster: &ValidatedCluster) -> Prepared {
@@ -21,24 +24,38 @@ pub(super) fn certificate(cluster: &ValidatedCluster) -> Prepared {
             "issuerRef": {"name": name, "kind": kind, "group": group},
         })
     });
-    object(cluster, certificate_resource(), names.client_tls_secret(), spec)
+    object(certificate_resource(), metadata(cluster, names.client_tls_secret()), spec)
 }
 
 pub(super) fn pod_monitor(cluster: &ValidatedCluster) -> Prepared {
-    let names = Names::of(&cluster.name);
-    let spec = cluster.pod_monitor.as_ref().map(|PodMonitor { interval, .. }| {
+    let metadata = metadata(cluster, Names::of(&cluster.name).pod_monitor());
+    monitor(cluster, cluster.pod_monitor.as_ref(), metadata, &selector_labels(&cluster.name))
+}
+
+pub(super) fn gateway_pod_monitor(cluster: &ValidatedCluster) -> Prepared {
+    let given = cluster.pod_monitor.as_ref().filter(|_| cluster.gateway.is_some());
+    monitor(cluster, given, gateway_metadata(cluster), &gateway_selector_labels(&cluster.name))
+}
+
+fn monitor(
+    cluster: &ValidatedCluster,
+    given: Option<&PodMonitor>,
+    metadata: ObjectMeta,
+    pod_labels: &BTreeMap<String, String>,
+) -> Prepared {
+    let spec = given.map(|PodMonitor { interval, .. }| {
         // The alerts and the dashboard want the cluster's name.
         let relabelings = json!([{"targetLabel": "cluster", "replacement": cluster.name.as_str()}]);
         let mut endpoint = json!({"port": "http", "path": "/metrics", "relabelings": relabelings});
         if let Some(interval) = interval {
             endpoint["interval"] = interval.clone().into();
         }
-        json!({"selector": {"matchLabels": selector_labels(&cluster.name)}, "podMetricsEndpoints": [endpoint]})
+        json!({"selector": {"matchLabels": pod_labels}, "podMetricsEndpoints": [endpoint]})
     });
     let kind = GroupVersionKind::gvk("monitoring.coreos.com", "v1", "PodMonitor");
-    let mut monitor = object(cluster, ApiResource::from_gvk(&kind), names.pod_monitor(), spec);
+    let mut monitor = object(ApiResource::from_gvk(&kind), metadata, spec);
     if let (Some(given), Some(labels)) =
-        (&cluster.pod_monitor, monitor.value.pointer_mut("/metadata/labels").and_then(Value::as_object_mut))
+        (given, monitor.value.pointer_mut("/metadata/labels").and_then(Value::as_object_mut))
     {
         for (key, value) in &given.labels {
             labels.entry(key.clone()).or_insert_with(|| value.clone().into());
@@ -47,12 +64,13 @@ pub(super) fn pod_monitor(cluster: &ValidatedCluster) -> Prepared {
     monitor
 }
 
-fn object(cluster: &ValidatedCluster, resource: ApiResource, name: String, spec: Option<Value>) -> Prepared {
+fn object(resource: ApiResource, metadata: ObjectMeta, spec: Option<Value>) -> Prepared {
+    let name = metadata.name.clone().unwrap_or_default();
     let Some(spec) = spec else {
         return Prepared { resource, name, mode: Mode::Absent, value: Value::Null };
     };
     let value = json!({
-        "apiVersion": resource.api_version, "kind": resource.kind, "metadata": metadata(cluster, name.clone()), "spec": spec,
+        "apiVersion": resource.api_version, "kind": resource.kind, "metadata": metadata, "spec": spec,
     });
     Prepared { resource, name, mode: Mode::Apply, value }
 }

@@ -8,6 +8,7 @@ mod disruption_budget;
 mod endpoint_slice;
 mod expiry;
 mod foreign;
+mod gateway;
 mod network_policy;
 mod overlay;
 mod password;
@@ -36,8 +37,10 @@ pub use credentials::{CredentialError, VerifiedCredentials};
 pub(crate) use endpoint_slice::{slice_labels, slice_ports};
 pub(crate) use volumes::volume_size;
 
+use crate::model::assignment::Gateways;
 use crate::model::names::Names;
 use crate::reconcile::dereference::Observed;
+use crate::reconcile::gateways::summarize;
 use crate::reconcile::validate::Target;
 
 /// How an object reaches the API server.
@@ -77,6 +80,8 @@ pub struct Built {
     pub claim_templates_before: Option<Value>,
     /// Volumes that have grown, and are not there yet.
     pub resizing: Option<String>,
+    /// The gateways' Deployment as it was read.
+    pub gateways: Option<Gateways>,
     /// What could not be built. The objects are without it.
     pub failures: Vec<BuildError>,
 }
@@ -89,6 +94,8 @@ pub enum BuildError {
     Credential(#[from] CredentialError),
     #[error("merging spec.podTemplate produces an invalid pod template: {source}")]
     PodTemplate { source: serde_json::Error },
+    #[error("merging spec.gateway.podTemplate produces an invalid pod template: {source}")]
+    GatewayPodTemplate { source: serde_json::Error },
     #[error("cannot encode {kind}: {source}")]
     Encode { kind: String, source: serde_json::Error },
 }
@@ -174,6 +181,7 @@ pub fn build(
             Prepared { mode: Mode::Leave, ..absent::<StatefulSet>(names.stateful_set()) }
         }
     });
+    objects.extend(gateway::build(target, observed, pods_wait, &mut failures)?);
     // Last: where its kind does not exist, everything else is there all the same.
     objects.push(foreign::pod_monitor(cluster));
     require_observed_secrets(&mut objects, observed);
@@ -186,6 +194,7 @@ pub fn build(
         claims_to_grow: volumes::claims_to_grow(cluster, observed),
         claim_templates_before: templates.transpose().map_err(encode)?,
         resizing: volumes::resizing(cluster, observed),
+        gateways: observed.gateways.deployment.as_ref().map(summarize),
         failures,
     })
 }

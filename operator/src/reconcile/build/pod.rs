@@ -1,5 +1,7 @@
 //! A broker's pod: its container, what is mounted into it, where it may run. Probes ask the broker alone, so that no outage of
 //! the API server restarts a pod.
+//!
+//! Gateway pods share the `pub(super)` items: a change to one of them also replaces every gateway.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +16,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use understudy_crds::{
     Amount, BackupConnections, ClientTls, DEFAULT_MAX_CATCH_UPS, DEFAULT_MEMORY_WATERMARK, Durability, LogFormat,
-    Promotion, Replicate, Spread, TlsVersion, ValidatedCluster, WhenUnsatisfiable,
+    Promotion, Replicate, ResourceAmounts, Spread, TlsVersion, ValidatedCluster, WhenUnsatisfiable,
 };
 
 use super::service::client_ports;
@@ -34,15 +36,15 @@ const USERS: &str = "users";
 const USERS_DIR: &str = "/etc/understudy/users";
 const SETTINGS: &str = "settings";
 const SETTINGS_DIR: &str = "/etc/understudy/settings";
-const CLIENT_TLS: &str = "client-tls";
-const CLIENT_TLS_DIR: &str = "/etc/understudy/client-tls";
+pub(super) const CLIENT_TLS: &str = "client-tls";
+pub(super) const CLIENT_TLS_DIR: &str = "/etc/understudy/client-tls";
 const CLIENT_AUTHORITY: &str = "client-authority";
 const CLIENT_AUTHORITY_DIR: &str = "/etc/understudy/client-authority";
 /// A primary hands over in well under a second; the rest is for a backup to leave the set while the API server is slow.
 const GRACE_SECONDS: i64 = 60;
 /// A journal of some hundred gigabytes is read in this time; a start that takes longer is a fault.
 const STARTUP_SECONDS: i32 = 3600;
-const HOSTNAME_KEY: &str = "kubernetes.io/hostname";
+pub(super) const HOSTNAME_KEY: &str = "kubernetes.io/hostname";
 
 pub(super) fn build(target: &Target, names: &Names) -> PodSpec {
     let cluster = &target.cluster;
@@ -59,15 +61,7 @@ pub(super) fn build(target: &Target, names: &Names) -> PodSpec {
         priority_class_name: cluster.scheduling.priority_class_name.clone(),
         affinity: Some(affinity(cluster)),
         topology_spread_constraints: Some(spread_constraints(cluster)),
-        security_context: Some(PodSecurityContext {
-            run_as_non_root: Some(true),
-            run_as_user: Some(BROKER_USER),
-            run_as_group: Some(BROKER_USER),
-            fs_group: Some(BROKER_USER),
-            fs_group_change_policy: Some("OnRootMismatch".into()),
-            seccomp_profile: Some(SeccompProfile { type_: "RuntimeDefault".into(), localhost_profile: None }),
-            ..PodSecurityContext::default()
-        }),
+        security_context: Some(pod_security()),
         containers: vec![container(target)],
         volumes: Some(volumes(cluster, names)),
         ..PodSpec::default()
@@ -76,22 +70,7 @@ pub(super) fn build(target: &Target, names: &Names) -> PodSpec {
 
 fn container(target: &Target) -> Container {
     let cluster = &target.cluster;
-    let amounts = |amounts: &BTreeMap<String, Amount>| {
-        Some(amounts.iter().map(|(resource, amount)| (resource.clone(), Quantity(amount.to_string()))).collect())
-    };
-    let port = |name: &str, number| ContainerPort {
-        name: Some(name.into()),
-        container_port: number,
-        protocol: Some("TCP".into()),
-        ..ContainerPort::default()
-    };
     let client_ports = client_ports(cluster).into_iter().map(|(name, number)| port(name, number));
-    let mount = |name: &str, path: &str, read_only: bool| VolumeMount {
-        name: name.into(),
-        mount_path: path.into(),
-        read_only: read_only.then_some(true),
-        ..VolumeMount::default()
-    };
     let mut mounts = vec![
         mount(DATA_VOLUME, DATA_DIR, false),
         mount(TLS, TLS_DIR, true),
@@ -116,22 +95,59 @@ fn container(target: &Target) -> Container {
             field("NODE_NAME", "spec.nodeName"),
         ]),
         ports: Some(client_ports.chain([port("grpc", GRPC_PORT), port("http", HTTP_PORT)]).collect()),
-        resources: Some(ResourceRequirements {
-            requests: amounts(&cluster.resources.requests),
-            limits: amounts(&cluster.resources.limits),
-            claims: None,
-        }),
-        security_context: Some(SecurityContext {
-            allow_privilege_escalation: Some(false),
-            read_only_root_filesystem: Some(true),
-            capabilities: Some(Capabilities { drop: Some(vec!["ALL".into()]), add: None }),
-            ..SecurityContext::default()
-        }),
+        resources: Some(requirements(&cluster.resources)),
+        security_context: Some(container_security()),
         volume_mounts: Some(mounts),
         startup_probe: Some(probe("/startupz", 1, 2, STARTUP_SECONDS)),
         readiness_probe: Some(probe("/readyz", 2, 2, 3)),
         liveness_probe: Some(probe("/livez", 10, 5, 6)),
         ..Container::default()
+    }
+}
+
+pub(super) fn pod_security() -> PodSecurityContext {
+    PodSecurityContext {
+        run_as_non_root: Some(true),
+        run_as_user: Some(BROKER_USER),
+        run_as_group: Some(BROKER_USER),
+        fs_group: Some(BROKER_USER),
+        fs_group_change_policy: Some("OnRootMismatch".into()),
+        seccomp_profile: Some(SeccompProfile { type_: "RuntimeDefault".into(), localhost_profile: None }),
+        ..PodSecurityContext::default()
+    }
+}
+
+pub(super) fn container_security() -> SecurityContext {
+    SecurityContext {
+        allow_privilege_escalation: Some(false),
+        read_only_root_filesystem: Some(true),
+        capabilities: Some(Capabilities { drop: Some(vec!["ALL".into()]), add: None }),
+        ..SecurityContext::default()
+    }
+}
+
+pub(super) fn requirements(resources: &ResourceAmounts) -> ResourceRequirements {
+    let amounts = |amounts: &BTreeMap<String, Amount>| {
+        Some(amounts.iter().map(|(resource, amount)| (resource.clone(), Quantity(amount.to_string()))).collect())
+    };
+    ResourceRequirements { requests: amounts(&resources.requests), limits: amounts(&resources.limits), claims: None }
+}
+
+pub(super) fn port(name: &str, number: i32) -> ContainerPort {
+    ContainerPort {
+        name: Some(name.into()),
+        container_port: number,
+        protocol: Some("TCP".into()),
+        ..ContainerPort::default()
+    }
+}
+
+pub(super) fn mount(name: &str, path: &str, read_only: bool) -> VolumeMount {
+    VolumeMount {
+        name: name.into(),
+        mount_path: path.into(),
+        read_only: read_only.then_some(true),
+        ..VolumeMount::default()
     }
 }
 
@@ -252,7 +268,7 @@ fn field(name: &str, path: &str) -> EnvVar {
     }
 }
 
-fn probe(path: &str, period_seconds: i32, timeout_seconds: i32, failure_threshold: i32) -> Probe {
+pub(super) fn probe(path: &str, period_seconds: i32, timeout_seconds: i32, failure_threshold: i32) -> Probe {
     Probe {
         http_get: Some(HTTPGetAction {
             path: Some(path.into()),
@@ -278,8 +294,7 @@ fn volumes(cluster: &ValidatedCluster, names: &Names) -> Vec<Volume> {
         },
     ];
     if let Some(tls) = &cluster.clients.tls {
-        let secret = tls.secret_name.clone().unwrap_or_else(|| names.client_tls_secret());
-        volumes.push(secret_volume(CLIENT_TLS, secret, &[("tls.crt", "tls.crt"), ("tls.key", "tls.key")]));
+        volumes.push(client_tls_volume(tls, names));
         if let Some(authority) = &tls.client_authority {
             let items = [(authority.key.as_str(), "ca.crt")];
             volumes.push(secret_volume(CLIENT_AUTHORITY, authority.secret_name.clone(), &items));
@@ -288,8 +303,13 @@ fn volumes(cluster: &ValidatedCluster, names: &Names) -> Vec<Volume> {
     volumes
 }
 
+pub(super) fn client_tls_volume(tls: &ClientTls, names: &Names) -> Volume {
+    let secret = tls.secret_name.clone().unwrap_or_else(|| names.client_tls_secret());
+    secret_volume(CLIENT_TLS, secret, &[("tls.crt", "tls.crt"), ("tls.key", "tls.key")])
+}
+
 /// `items`: keys and the files they become; all, under their own names, if there are none.
-fn secret_volume(name: &str, secret: String, items: &[(&str, &str)]) -> Volume {
+pub(super) fn secret_volume(name: &str, secret: String, items: &[(&str, &str)]) -> Volume {
     let item = |(key, path): &(&str, &str)| KeyToPath { key: (*key).into(), path: (*path).into(), mode: None };
     Volume {
         name: name.into(),
@@ -352,7 +372,7 @@ fn toleration(given: &understudy_crds::Toleration) -> Toleration {
     }
 }
 
-fn some_list<T>(items: impl Iterator<Item = T>) -> Option<Vec<T>> {
+pub(super) fn some_list<T>(items: impl Iterator<Item = T>) -> Option<Vec<T>> {
     let items: Vec<T> = items.collect();
     (!items.is_empty()).then_some(items)
 }

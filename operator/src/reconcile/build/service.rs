@@ -2,8 +2,9 @@
 //! serves it: clients find the primary at either, whichever template it has.
 
 use k8s_openapi::api::core::v1::{PodSpec, Service, ServicePort, ServiceSpec};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use understudy_crds::{ServiceType, ValidatedCluster};
+use understudy_crds::{ServicePorts, ServiceType, ValidatedCluster};
 
 use crate::model::names::{
     AMQP_PORT, AMQPS_PORT, BROKER_CONTAINER, GRPC_PORT, HTTP_PORT, Names, metadata, selector_labels,
@@ -31,14 +32,22 @@ pub(super) fn nodes(cluster: &ValidatedCluster, ports: &[ClientPort]) -> Service
 
 /// The primary alone. No selector: its EndpointSlice is written at an election, and waits for no label and no probe.
 pub(super) fn failover(cluster: &ValidatedCluster, ports: &[ClientPort]) -> Service {
-    let given = &cluster.service;
-    let mut metadata = metadata(cluster, Names::of(&cluster.name).failover_service());
+    let metadata = metadata(cluster, Names::of(&cluster.name).failover_service());
+    configured(metadata, &cluster.service, cluster.service_ports, ports)
+}
+
+/// A Service with the spec's settings and without a selector.
+pub(super) fn configured(
+    mut metadata: ObjectMeta,
+    given: &understudy_crds::Service,
+    numbers: ServicePorts,
+    ports: &[ClientPort],
+) -> Service {
     let ours = metadata.labels.get_or_insert_default();
     for (key, value) in &given.labels {
         ours.entry(key.clone()).or_insert_with(|| value.clone());
     }
     metadata.annotations = Some(given.annotations.clone()).filter(|annotations| !annotations.is_empty());
-    let numbers = cluster.service_ports;
     let ports = ports.iter().map(|(name, target)| ServicePort {
         port: if *name == AMQPS { numbers.amqps } else { numbers.amqp }.into(),
         ..port(name, *target)
@@ -85,11 +94,19 @@ pub(super) fn client_ports(cluster: &ValidatedCluster) -> Vec<ClientPort> {
 
 /// Those, and what pods serve that are older than the spec, or that are made of what the StatefulSet still says.
 pub(super) fn ports_for_now(cluster: &ValidatedCluster, observed: &Observed) -> Vec<ClientPort> {
-    let template = observed.stateful_set.as_ref().and_then(|set| set.spec.as_ref()?.template.spec.as_ref());
-    let pods = observed.pods.iter().filter_map(|pod| pod.spec.as_ref());
-    let served: Vec<i32> = pods.chain(template).flat_map(container_ports).collect();
+    let served: Vec<i32> = broker_specs(observed).flat_map(container_ports).collect();
     let wanted = client_ports(cluster);
     CLIENT_PORTS.into_iter().filter(|port| wanted.contains(port) || served.contains(&port.1)).collect()
+}
+
+pub(super) fn all_brokers_serve(observed: &Observed, port: i32) -> bool {
+    broker_specs(observed).all(|pod| container_ports(pod).any(|served| served == port))
+}
+
+/// The specs of the existing pods and of the existing template.
+fn broker_specs(observed: &Observed) -> impl Iterator<Item = &PodSpec> {
+    let template = observed.stateful_set.as_ref().and_then(|set| set.spec.as_ref()?.template.spec.as_ref());
+    observed.pods.iter().filter_map(|pod| pod.spec.as_ref()).chain(template)
 }
 
 fn container_ports(pod: &PodSpec) -> impl Iterator<Item = i32> {

@@ -659,6 +659,14 @@ spec:
           storage: 20Gi
       storageClassName: fast
 ---
+# absent: Service orders-gateway
+---
+# absent: PodDisruptionBudget orders-gateway
+---
+# absent: NetworkPolicy orders-gateway
+---
+# absent: PodMonitor orders-gateway
+---
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:

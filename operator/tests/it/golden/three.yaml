@@ -566,4 +566,12 @@ spec:
         requests:
           storage: 8Gi
 ---
+# absent: Service orders-gateway
+---
+# absent: PodDisruptionBudget orders-gateway
+---
+# absent: NetworkPolicy orders-gateway
+---
+# absent: PodMonitor orders-gateway
+---
 # absent: PodMonitor orders

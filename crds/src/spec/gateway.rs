@@ -1,0 +1,94 @@
+//! `spec.gateway`.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{LocalRef, LogFormat, PodTemplate, PullPolicy, SecretKeyRef, Service};
+use crate::amount::Amount;
+
+/// Settings of a cluster's gateways.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Gateway {
+    /// Number of gateway pods. Default: `2`.
+    #[serde(default = "default_replicas")]
+    #[schemars(range(min = 1, max = 100))]
+    pub replicas: i32,
+    /// Container image of the gateways: a broker image, which contains `understudy-gateway`. A change replaces the
+    /// gateway pods, whose clients must reconnect. Default: the brokers' image until a gateway is first ready, and the
+    /// gateways' current image afterwards.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 512))]
+    pub image: Option<String>,
+    /// Pull policy for the gateway image. Default: the brokers' policy until a gateway is first ready, and the
+    /// gateways' current policy afterwards.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image_pull_policy: Option<PullPolicy>,
+    /// Secrets in the cluster's namespace that hold credentials for pulling the gateway image. Default: the brokers'
+    /// Secrets until a gateway is first ready, and the gateways' current Secrets afterwards.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 8))]
+    pub image_pull_secrets: Option<Vec<LocalRef>>,
+    /// Resource requests and limits of the gateway container. A gateway slows its clients down when their buffered
+    /// messages exceed a quarter of the memory limit.
+    #[serde(default)]
+    pub resources: GatewayResources,
+    /// Time for which the primary keeps a client's session after losing its gateway. If a gateway dies, its clients'
+    /// unacknowledged messages and exclusive queues stay reserved for this long. From `1s` to `5m`. Default: `10s`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = "^[0-9]+(ms|s|m)$"), length(max = 10))]
+    pub session_timeout: Option<String>,
+    /// Time for which a gateway keeps its clients waiting for a primary before it closes their connections with reply
+    /// code 320. From `1s` to `60m`. Default: `60s`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = "^[0-9]+(ms|s|m)$"), length(max = 10))]
+    pub resume_timeout: Option<String>,
+    /// Time that a terminating gateway has to close its clients' connections gracefully. The pod's termination grace
+    /// period is 10 seconds longer. At most `60m`. Default: `30s`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = "^[0-9]+(ms|s|m)$"), length(max = 10))]
+    pub drain_timeout: Option<String>,
+    /// Maximum number of client connections per gateway. Each also counts towards `spec.clients.maxConnections`.
+    /// Default: `16384`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 1_048_576))]
+    pub max_connections: Option<i32>,
+    /// Format of the gateways' logs: `Text`, or `Json` for one JSON object per line. Default: `Text`.
+    #[serde(default)]
+    pub log_format: LogFormat,
+    /// Secret key with the PEM-encoded CA certificates that verify the brokers' server certificate. Used only with
+    /// `spec.clients.tls`. Default: the key `ca.crt` in the server certificate's Secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub broker_ca: Option<SecretKeyRef>,
+    /// DNS name that gateways expect in the brokers' server certificate. Used only with `spec.clients.tls`. Set it if
+    /// your own certificate does not cover the default. Default: `NAME.NAMESPACE.svc`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub broker_server_name: Option<String>,
+    /// Settings of the Service `NAME-gateway`.
+    #[serde(default)]
+    pub service: Service,
+    /// Overrides merged into the gateways' pod template, by the same rules as `spec.podTemplate`. Use it for node
+    /// selectors, tolerations and affinity: gateways do not inherit `spec.scheduling`.
+    #[serde(default)]
+    pub pod_template: PodTemplate,
+}
+
+fn default_replicas() -> i32 {
+    2
+}
+
+/// Resource requests and limits of the gateway container.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct GatewayResources {
+    /// Resources reserved for the gateway container, by resource name. Default: `cpu: 100m` and `memory: 128Mi`, or the
+    /// limit if that is lower.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub requests: BTreeMap<String, Amount>,
+    /// Maximum resources that the gateway container may use, by resource name. Default: `cpu: 2` and `memory: 1Gi`, or
+    /// the request if that is higher.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub limits: BTreeMap<String, Amount>,
+}

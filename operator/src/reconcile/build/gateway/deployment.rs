@@ -1,0 +1,82 @@
+//! The gateways' Deployment, and the choice of their image.
+//!
+//! Replacing a gateway disconnects its clients, so an update of the brokers must not change the pod template. Image
+//! settings that `spec.gateway` leaves out are therefore read back from the existing Deployment. Until a gateway has been
+//! ready they follow the brokers' instead, so that correcting a wrong `spec.image` also repairs the gateways.
+
+use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, DeploymentStrategy, RollingUpdateDeployment};
+use k8s_openapi::api::core::v1::PodTemplateSpec;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use kube::ResourceExt;
+use understudy_crds::GatewaySettings;
+
+use super::pod::{self, Image};
+use crate::model::names::{gateway_metadata, gateway_selector};
+use crate::reconcile::build::{BuildError, overlay};
+use crate::reconcile::gateways::{container, pod_spec, summarize};
+use crate::reconcile::validate::Target;
+
+/// Records on the Deployment that a gateway has been ready, so that an outage or hibernation does not release the image.
+const IMAGE_PINNED_ANNOTATION: &str = "understudy.dev/image-pinned";
+
+pub(super) fn build(
+    target: &Target,
+    gateway: &GatewaySettings,
+    existing: Option<&Deployment>,
+) -> Result<Deployment, BuildError> {
+    let cluster = &target.cluster;
+    let pinned =
+        existing.filter(|live| live.annotations().contains_key(IMAGE_PINNED_ANNOTATION) || summarize(live).ready > 0);
+    let mut metadata = gateway_metadata(cluster);
+    metadata.annotations = pinned.map(|_| [(IMAGE_PINNED_ANNOTATION.to_owned(), "true".to_owned())].into());
+    let template = PodTemplateSpec {
+        metadata: Some(ObjectMeta { labels: metadata.labels.clone(), ..ObjectMeta::default() }),
+        spec: Some(pod::build(cluster, gateway, image(target, gateway, pinned))),
+    };
+    let template = overlay::pod_template(template, &gateway.pod_template).map_err(|error| match error {
+        BuildError::PodTemplate { source } => BuildError::GatewayPodTemplate { source },
+        other => other,
+    })?;
+    Ok(Deployment {
+        metadata,
+        spec: Some(DeploymentSpec {
+            replicas: Some(if cluster.orders.hibernated { 0 } else { gateway.replicas.into() }),
+            selector: gateway_selector(&cluster.name),
+            strategy: Some(DeploymentStrategy {
+                type_: Some("RollingUpdate".into()),
+                rolling_update: Some(RollingUpdateDeployment {
+                    max_surge: Some(IntOrString::Int(1)),
+                    max_unavailable: Some(IntOrString::Int(0)),
+                }),
+            }),
+            revision_history_limit: Some(5),
+            template,
+            ..DeploymentSpec::default()
+        }),
+        status: None,
+    })
+}
+
+fn image(target: &Target, gateway: &GatewaySettings, pinned: Option<&Deployment>) -> Image {
+    let default = pinned.and_then(current_image).unwrap_or_else(|| Image {
+        name: target.image.clone(),
+        pull_policy: target.cluster.image_pull_policy.as_str().into(),
+        pull_secrets: target.cluster.image_pull_secrets.clone(),
+    });
+    Image {
+        name: gateway.image.clone().unwrap_or(default.name),
+        pull_policy: gateway.image_pull_policy.map_or(default.pull_policy, |policy| policy.as_str().into()),
+        pull_secrets: gateway.image_pull_secrets.clone().unwrap_or(default.pull_secrets),
+    }
+}
+
+fn current_image(deployment: &Deployment) -> Option<Image> {
+    let pod = pod_spec(deployment)?;
+    let container = container(pod)?;
+    Some(Image {
+        name: container.image.clone()?,
+        pull_policy: container.image_pull_policy.clone()?,
+        pull_secrets: pod.image_pull_secrets.iter().flatten().map(|secret| secret.name.clone()).collect(),
+    })
+}

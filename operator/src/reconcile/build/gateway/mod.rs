@@ -1,0 +1,130 @@
+//! The objects of `spec.gateway`, all named `NAME-gateway`. Their pods have labels that no selector for brokers matches.
+
+mod deployment;
+mod pod;
+
+use k8s_openapi::api::apps::v1::Deployment;
+use k8s_openapi::api::core::v1::{Service, ServicePort};
+use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyIngressRule, NetworkPolicyPort, NetworkPolicySpec};
+use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use understudy_crds::{GatewaySettings, ValidatedCluster};
+
+use super::service::{self, CLIENT_PORTS, ClientPort};
+use super::{BuildError, Mode, Prepared, absent, foreign, prepare};
+use crate::model::names::{AMQPS_PORT, HTTP_PORT, Names, gateway_metadata, gateway_selector, gateway_selector_labels};
+use crate::reconcile::dereference::Observed;
+use crate::reconcile::gateways::{container, pod_spec};
+use crate::reconcile::validate::Target;
+
+/// `brokers_wait` is set if a Secret that the brokers mount is missing. An invalid pod template is added to `failures`.
+pub(super) fn build(
+    target: &Target,
+    observed: &Observed,
+    brokers_wait: bool,
+    failures: &mut Vec<BuildError>,
+) -> Result<Vec<Prepared>, BuildError> {
+    let cluster = &target.cluster;
+    let name = || Names::of(&cluster.name).gateway();
+    let Some(gateway) = &cluster.gateway else {
+        // Only if it was seen, so that a cluster without gateways needs no access to Deployments.
+        let deployment = observed.gateways.deployment.iter().map(|_| absent::<Deployment>(name()));
+        let others = [absent::<Service>, absent::<PodDisruptionBudget>, absent::<NetworkPolicy>];
+        let others = others.map(|absent| absent(name()));
+        return Ok(deployment.chain(others).chain([foreign::gateway_pod_monitor(cluster)]).collect());
+    };
+    if observed.gateways.is_forbidden {
+        return Ok(Vec::new());
+    }
+    let ports = ports_for_now(cluster, gateway, observed);
+    let policy = match cluster.network_policy {
+        true => prepare(&network_policy(cluster, &ports), Mode::Apply)?,
+        false => absent::<NetworkPolicy>(name()),
+    };
+    let waits = !cluster.orders.hibernated && must_wait(cluster, observed, brokers_wait);
+    let deployment = match deployment::build(target, gateway, observed.gateways.deployment.as_ref()) {
+        Ok(deployment) => prepare(&deployment, if waits { Mode::Leave } else { Mode::Apply })?,
+        Err(error) => {
+            failures.push(error);
+            Prepared { mode: Mode::Leave, ..absent::<Deployment>(name()) }
+        }
+    };
+    Ok(vec![
+        prepare(&service(cluster, gateway, &ports), Mode::Apply)?,
+        prepare(&disruption_budget(cluster), Mode::Apply)?,
+        policy,
+        deployment,
+        foreign::gateway_pod_monitor(cluster),
+    ])
+}
+
+/// Whether new gateway pods could not work yet: a Secret that they mount is missing, or TLS was just turned on or off
+/// and some brokers do not serve the port that the new pods would use.
+fn must_wait(cluster: &ValidatedCluster, observed: &Observed, brokers_wait: bool) -> bool {
+    let lacks_secret = observed.gateways.missing.is_some() || (brokers_wait && cluster.clients.tls.is_some());
+    let is_running = observed.gateways.deployment.is_some();
+    lacks_secret || (is_running && !service::all_brokers_serve(observed, pod::broker_port(cluster)))
+}
+
+/// The client ports of a gateway pod that matches the spec.
+fn client_ports(cluster: &ValidatedCluster, gateway: &GatewaySettings) -> Vec<ClientPort> {
+    let is_open = |number| if number == AMQPS_PORT { cluster.clients.tls.is_some() } else { gateway.plaintext };
+    CLIENT_PORTS.into_iter().filter(|(_, number)| is_open(*number)).collect()
+}
+
+/// The spec's client ports, and those that older pods still serve.
+pub(super) fn ports_for_now(
+    cluster: &ValidatedCluster,
+    gateway: &GatewaySettings,
+    observed: &Observed,
+) -> Vec<ClientPort> {
+    let template = observed.gateways.deployment.as_ref().and_then(pod_spec);
+    let pods = observed.gateways.pods.iter().filter_map(|pod| pod.spec.as_ref()).chain(template);
+    let served = pods.filter_map(container).flat_map(|container| container.ports.iter().flatten());
+    let served: Vec<i32> = served.map(|port| port.container_port).collect();
+    let wanted = client_ports(cluster, gateway);
+    CLIENT_PORTS.into_iter().filter(|port| wanted.contains(port) || served.contains(&port.1)).collect()
+}
+
+fn service(cluster: &ValidatedCluster, gateway: &GatewaySettings, ports: &[ClientPort]) -> Service {
+    let mut service = service::configured(gateway_metadata(cluster), &gateway.service, gateway.service_ports, ports);
+    let spec = service.spec.get_or_insert_default();
+    spec.selector = Some(gateway_selector_labels(&cluster.name));
+    // By name, so that during a rolling update each port leads only to the pods that serve it.
+    for ServicePort { name, target_port, .. } in spec.ports.iter_mut().flatten() {
+        *target_port = name.clone().map(IntOrString::String);
+    }
+    service
+}
+
+/// With `maxUnavailable`, even a single gateway does not block a node drain.
+fn disruption_budget(cluster: &ValidatedCluster) -> PodDisruptionBudget {
+    PodDisruptionBudget {
+        metadata: gateway_metadata(cluster),
+        spec: Some(PodDisruptionBudgetSpec {
+            max_unavailable: Some(IntOrString::Int(1)),
+            selector: Some(gateway_selector(&cluster.name)),
+            unhealthy_pod_eviction_policy: Some("AlwaysAllow".into()),
+            ..PodDisruptionBudgetSpec::default()
+        }),
+        status: None,
+    }
+}
+
+/// Opens the client and metrics ports. The brokers' own policy admits gateways as it does any other client.
+fn network_policy(cluster: &ValidatedCluster, ports: &[ClientPort]) -> NetworkPolicy {
+    let open = ports.iter().map(|(_, number)| *number).chain([HTTP_PORT]).map(|number| NetworkPolicyPort {
+        port: Some(IntOrString::Int(number)),
+        protocol: Some("TCP".into()),
+        end_port: None,
+    });
+    NetworkPolicy {
+        metadata: gateway_metadata(cluster),
+        spec: Some(NetworkPolicySpec {
+            pod_selector: Some(gateway_selector(&cluster.name)),
+            policy_types: Some(vec!["Ingress".into()]),
+            ingress: Some(vec![NetworkPolicyIngressRule { from: None, ports: Some(open.collect()) }]),
+            egress: None,
+        }),
+    }
+}

@@ -1,0 +1,135 @@
+//! A gateway's pod. It has no replication certificate, no user database and no service account token.
+//!
+//! Of the brokers' settings it may depend only on which client listeners exist and on their TLS settings: every other
+//! dependency would make an update of the brokers disconnect the gateways' clients.
+
+use k8s_openapi::api::core::v1::{
+    Affinity, Container, LocalObjectReference, PodAffinityTerm, PodAntiAffinity, PodSpec, TopologySpreadConstraint,
+    WeightedPodAffinityTerm,
+};
+use understudy_crds::{GatewaySettings, LogFormat, TlsVersion, ValidatedCluster, WhenUnsatisfiable};
+
+use super::client_ports;
+use crate::model::names::{AMQP_PORT, AMQPS_PORT, GATEWAY_CONTAINER, HTTP_PORT, Names, gateway_selector};
+use crate::reconcile::build::pod::{
+    CLIENT_TLS, CLIENT_TLS_DIR, HOSTNAME_KEY, client_tls_volume, container_security, mount, pod_security, port, probe,
+    requirements, secret_volume, some_list,
+};
+use crate::reconcile::gateways::broker_ca;
+
+const PROGRAM: &str = "/usr/local/bin/understudy-gateway";
+const BROKER_CA: &str = "broker-ca";
+const BROKER_CA_DIR: &str = "/etc/understudy/broker-ca";
+/// Time after the drain in which a gateway closes the remaining connections and ends their sessions.
+const EXIT_SECONDS: i64 = 10;
+
+pub(super) struct Image {
+    pub(super) name: String,
+    pub(super) pull_policy: String,
+    pub(super) pull_secrets: Vec<String>,
+}
+
+pub(super) fn build(cluster: &ValidatedCluster, gateway: &GatewaySettings, image: Image) -> PodSpec {
+    let (mut volumes, mut mounts) = (Vec::new(), Vec::new());
+    if let (Some(tls), Some(ca)) = (&cluster.clients.tls, broker_ca(cluster)) {
+        volumes.push(client_tls_volume(tls, &Names::of(&cluster.name)));
+        volumes.push(secret_volume(BROKER_CA, ca.secret_name, &[(&ca.key, "ca.crt")]));
+        mounts.extend([mount(CLIENT_TLS, CLIENT_TLS_DIR, true), mount(BROKER_CA, BROKER_CA_DIR, true)]);
+    }
+    let ports = client_ports(cluster, gateway).into_iter().chain([("http", HTTP_PORT)]);
+    let container = Container {
+        name: GATEWAY_CONTAINER.into(),
+        image: Some(image.name),
+        image_pull_policy: Some(image.pull_policy),
+        command: Some(vec![PROGRAM.into()]),
+        args: Some(arguments(cluster, gateway)),
+        ports: Some(ports.map(|(name, number)| port(name, number)).collect()),
+        resources: Some(requirements(&gateway.resources)),
+        security_context: Some(container_security()),
+        volume_mounts: some_list(mounts.into_iter()),
+        readiness_probe: Some(probe("/readyz", 2, 2, 3)),
+        // Lenient, because a restart disconnects every client.
+        liveness_probe: Some(probe("/healthz", 10, 5, 6)),
+        ..Container::default()
+    };
+    let drain_seconds = i64::try_from(gateway.drain_timeout.as_millis().div_ceil(1_000)).unwrap_or(i64::MAX);
+    PodSpec {
+        automount_service_account_token: Some(false),
+        enable_service_links: Some(false),
+        termination_grace_period_seconds: Some(drain_seconds.saturating_add(EXIT_SECONDS)),
+        image_pull_secrets: some_list(image.pull_secrets.into_iter().map(|name| LocalObjectReference { name })),
+        affinity: Some(anti_affinity(cluster)),
+        topology_spread_constraints: Some(vec![spread(cluster)]),
+        security_context: Some(pod_security()),
+        containers: vec![container],
+        volumes: some_list(volumes.into_iter()),
+        ..PodSpec::default()
+    }
+}
+
+/// Gateways use TLS towards the brokers whenever the brokers offer it.
+pub(super) fn broker_port(cluster: &ValidatedCluster) -> i32 {
+    if cluster.clients.tls.is_some() { AMQPS_PORT } else { AMQP_PORT }
+}
+
+fn arguments(cluster: &ValidatedCluster, gateway: &GatewaySettings) -> Vec<String> {
+    let (names, namespace) = (Names::of(&cluster.name), &cluster.namespace);
+    // The headless Service resolves to every broker. Cluster DNS caches it for longer than a rolling update may take to
+    // replace them all, so the other Service, whose address never changes, is the fallback.
+    let brokers = [names.nodes_service(), names.any_service()];
+    let brokers = brokers.map(|service| format!("{service}.{namespace}.svc:{}", broker_port(cluster)));
+    let mut arguments = vec![
+        format!("--brokers={}", brokers.join(",")),
+        if gateway.plaintext { format!("--listen=0.0.0.0:{AMQP_PORT}") } else { "--no-plain".into() },
+        format!("--http-listen=0.0.0.0:{HTTP_PORT}"),
+        format!("--session-timeout-ms={}", gateway.session_timeout.as_millis()),
+        format!("--resume-timeout-ms={}", gateway.resume_timeout.as_millis()),
+        format!("--drain-timeout-ms={}", gateway.drain_timeout.as_millis()),
+        format!("--max-buffer-bytes={}", gateway.max_buffer_bytes),
+    ];
+    arguments.extend(gateway.max_connections.map(|count| format!("--max-connections={count}")));
+    if gateway.log_format == LogFormat::Json {
+        arguments.push("--log-format=json".into());
+    }
+    if let Some(tls) = &cluster.clients.tls {
+        let default_name = format!("{}.{namespace}.svc", names.failover_service());
+        arguments.extend([
+            format!("--tls-listen=0.0.0.0:{AMQPS_PORT}"),
+            format!("--tls-cert={CLIENT_TLS_DIR}/tls.crt"),
+            format!("--tls-key={CLIENT_TLS_DIR}/tls.key"),
+            format!("--broker-ca={BROKER_CA_DIR}/ca.crt"),
+            format!("--broker-server-name={}", gateway.broker_server_name.as_ref().unwrap_or(&default_name)),
+        ]);
+        if tls.min_version != TlsVersion::default() {
+            arguments.push(format!("--tls-min-version={}", tls.min_version.as_str()));
+        }
+    }
+    arguments
+}
+
+/// Preferred, not required: a rolling update needs room for one more pod.
+fn anti_affinity(cluster: &ValidatedCluster) -> Affinity {
+    let pod_affinity_term = PodAffinityTerm {
+        label_selector: Some(gateway_selector(&cluster.name)),
+        topology_key: HOSTNAME_KEY.into(),
+        ..PodAffinityTerm::default()
+    };
+    let terms = vec![WeightedPodAffinityTerm { weight: 100, pod_affinity_term }];
+    let apart = PodAntiAffinity {
+        preferred_during_scheduling_ignored_during_execution: Some(terms),
+        ..PodAntiAffinity::default()
+    };
+    Affinity { pod_anti_affinity: Some(apart), ..Affinity::default() }
+}
+
+fn spread(cluster: &ValidatedCluster) -> TopologySpreadConstraint {
+    TopologySpreadConstraint {
+        max_skew: 1,
+        topology_key: HOSTNAME_KEY.into(),
+        when_unsatisfiable: WhenUnsatisfiable::ScheduleAnyway.as_str().into(),
+        label_selector: Some(gateway_selector(&cluster.name)),
+        // Counts only pods of the same revision, so that they are still spread when the old ones are gone.
+        match_label_keys: Some(vec!["pod-template-hash".into()]),
+        ..TopologySpreadConstraint::default()
+    }
+}

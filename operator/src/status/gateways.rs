@@ -1,0 +1,37 @@
+//! The gateways' part of the status.
+
+use understudy_crds::GatewayStatus;
+
+use super::Snapshot;
+use crate::model::names::Names;
+
+pub(super) fn status(snapshot: &Snapshot<'_>) -> Option<GatewayStatus> {
+    let cluster = snapshot.cluster;
+    let settings = cluster.gateway.as_ref()?;
+    let port = if settings.plaintext { settings.service_ports.amqp } else { settings.service_ports.amqps };
+    let live = snapshot.workload.gateways.clone().unwrap_or_default();
+    Some(GatewayStatus {
+        address: format!("{}:{port}", Names::of(&cluster.name).gateway_host(&cluster.namespace)),
+        replicas: live.pods,
+        ready_replicas: live.ready,
+        image: live.image,
+    })
+}
+
+/// The reason and message for the `Ready` condition, unless the gateways match the spec.
+pub(super) fn not_ready(snapshot: &Snapshot<'_>) -> Option<(&'static str, String)> {
+    let cluster = snapshot.cluster;
+    let wanted = i32::from(cluster.gateway.as_ref()?.replicas);
+    let live = snapshot.workload.gateways.clone().unwrap_or_default();
+    if live.is_updated && live.pods == wanted && live.ready == wanted {
+        return None;
+    }
+    let (ready, name) = (live.ready, Names::of(&cluster.name).gateway());
+    Some(match live.failure {
+        Some(failure) => ("GatewaysFailing", format!("check the pods of Deployment {name}: {failure}")),
+        None if live.is_updated || ready == 0 => {
+            ("GatewaysNotReady", format!("{ready} gateways are ready, {wanted} are requested"))
+        }
+        None => ("GatewaysNotReady", format!("waiting for Deployment {name} to finish its update")),
+    })
+}
