@@ -166,12 +166,13 @@ impl Cluster {
         (0..replicas).map(|number| format!("{}-{number}", self.name)).collect()
     }
 
-    /// The cluster's pods that nobody has deleted, by name, each with its UID.
+    /// The cluster's broker pods that nobody has deleted, by name, each with its UID.
     ///
     /// # Errors
     /// If they cannot be listed.
     pub async fn pod_uids(&self) -> Result<BTreeMap<String, String>> {
-        let own = ListParams::default().labels(&format!("app.kubernetes.io/instance={}", self.name));
+        let labels = format!("app.kubernetes.io/name=understudy,app.kubernetes.io/instance={}", self.name);
+        let own = ListParams::default().labels(&labels);
         let pods = self.api::<Pod>().list(&own).await?;
         let living = pods.items.into_iter().filter(|pod| pod.metadata.deletion_timestamp.is_none());
         Ok(living.map(|pod| (pod.name_any(), pod.uid().unwrap_or_default())).collect())
@@ -235,6 +236,15 @@ impl Cluster {
     /// If the Secret cannot be read or lacks a key.
     pub async fn target(&self) -> Result<Target> {
         self.target_at(|host, port| vec![format!("{host}:{port}")]).await
+    }
+
+    /// The same user at the gateways' Service, whose address is taken from the status.
+    ///
+    /// # Errors
+    /// If the status has no gateway, or the Secret cannot be read.
+    pub async fn gateway_target(&self) -> Result<Target> {
+        let gateway = self.status().await?.gateway.context("the status has no gateway")?;
+        self.target_at(|_, _| vec![gateway.address]).await
     }
 
     /// The same user at the Service's IP address, for tests in which DNS is silent or out of date.

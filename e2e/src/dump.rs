@@ -14,7 +14,7 @@ fn commands(namespace: &str) -> Vec<(&'static str, Vec<String>)> {
         ("objects.txt", words(&format!("get all,brokerclusters,leases,endpointslices,pvc -o wide -n {namespace}"))),
         (
             "cluster.yaml",
-            words(&format!("get brokerclusters,leases,endpointslices,statefulsets -o yaml -n {namespace}")),
+            words(&format!("get brokerclusters,leases,endpointslices,statefulsets,deployments -o yaml -n {namespace}")),
         ),
         ("pods.txt", words(&format!("describe pods -n {namespace}"))),
         ("events.txt", words(&format!("get events --sort-by=.lastTimestamp -n {namespace}"))),
@@ -42,7 +42,8 @@ pub(crate) async fn write(test: &str, namespace: &str) {
     for pod in listed.lines() {
         let name = pod.trim_start_matches("pod/");
         for (suffix, previous) in [("log", "--previous=false"), ("previous.log", "--previous=true")] {
-            let arguments = ["logs", "-n", namespace, name, "-c", "broker", previous, "--tail=5000"];
+            let arguments =
+                ["logs", "-n", namespace, name, "--all-containers", "--ignore-errors", previous, "--tail=5000"];
             kubectl(&folder.join(format!("{name}.{suffix}")), &arguments.map(str::to_owned)).await;
         }
     }

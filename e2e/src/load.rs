@@ -58,9 +58,20 @@ impl Load {
     /// # Errors
     /// If that takes too long.
     pub async fn start(target: &Target, queue: &str) -> Result<Self> {
-        let mut load = Self::start_backlog(target, queue).await?;
-        load.consumer = Some(consume(&load.ledger, &load.target, &load.queue).await?);
-        Ok(load)
+        Self::start_backlog(target, queue).await?.with_consumer().await
+    }
+
+    /// Like [`Self::start`], but the publisher does not give up its connection while confirms pause. For gateways.
+    ///
+    /// # Errors
+    /// If nothing is confirmed or the consumer is not accepted in time.
+    pub async fn start_patient(target: &Target, queue: &str) -> Result<Self> {
+        Self::start_publisher(target, queue, RECOVERS_WITHIN).await?.with_consumer().await
+    }
+
+    async fn with_consumer(mut self) -> Result<Self> {
+        self.consumer = Some(consume(&self.ledger, &self.target, &self.queue).await?);
+        Ok(self)
     }
 
     /// Without a consumer: messages stay in the queue.
@@ -68,13 +79,17 @@ impl Load {
     /// # Errors
     /// If nothing is confirmed for long.
     pub async fn start_backlog(target: &Target, queue: &str) -> Result<Self> {
+        Self::start_publisher(target, queue, SILENCE_LIMIT).await
+    }
+
+    async fn start_publisher(target: &Target, queue: &str, silence_limit: Duration) -> Result<Self> {
         let ledger = Ledger::new();
         let queue = QueuePlan::durable(queue);
         let plan = PublisherPlan {
             message_bytes: MESSAGE_BYTES,
             window: WINDOW,
             rate: Some(RATE),
-            silence_limit: SILENCE_LIMIT,
+            silence_limit,
             ..PublisherPlan::default()
         };
         let publisher = Publisher::start(&ledger, target.clone(), queue.clone(), plan);

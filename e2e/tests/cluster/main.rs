@@ -11,6 +11,7 @@ mod certificates;
 mod clock_skew;
 mod dns;
 mod everything;
+mod gateway;
 mod killed;
 mod kubectl;
 mod lease_contended;

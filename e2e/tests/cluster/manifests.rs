@@ -6,12 +6,14 @@ use serde::Deserialize;
 use serde_json::Value;
 use understudy_e2e::{Space, with_temp_ns};
 
-const EXAMPLES: [(&str, &str); 5] = [
+const EXAMPLES: [(&str, &str); 7] = [
     ("minimal", include_str!("../../../manifests/examples/minimal.yaml")),
     ("production", include_str!("../../../manifests/examples/production.yaml")),
     ("single", include_str!("../../../manifests/examples/single.yaml")),
     ("tls", include_str!("../../../manifests/examples/tls.yaml")),
     ("definitions", include_str!("../../../manifests/examples/definitions.yaml")),
+    ("gateway", include_str!("../../../manifests/examples/gateway.yaml")),
+    ("gateway-sidecar", include_str!("../../../manifests/examples/gateway-sidecar.yaml")),
 ];
 const INSTALL: &str = include_str!("../../../manifests/install.yaml");
 /// Their namespace is their own, or they have none.
