@@ -88,7 +88,8 @@ impl Connection {
         if take_if_due(&mut self.deadlines.probe, now) {
             self.protocol.probe();
         }
-        if !flow.reads_client {
+        // A broker never drops a blocked publisher for its silence, and many clients send no heartbeats before `open-ok`.
+        if !flow.reads_client || self.is_blocked || self.step == Step::Opening {
             self.protocol.handle_unread(self.now());
         }
         self.protocol.handle_timeout(self.now());
