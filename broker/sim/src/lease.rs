@@ -90,6 +90,7 @@ impl World {
         if before.is_none_or(|before| !before.same_configuration(&lease)) {
             self.tell(|_| format!("the Lease: {lease}"));
             self.check_replaced_volume(&lease)?;
+            self.note_continuity(&lease);
             let standings = self.standings();
             self.witness.lease_changed(&lease, &standings)?;
         }

@@ -113,7 +113,7 @@ const SITUATIONS: [(Situation, Scenario, &str); 33] = [
     (Situation::ResumedInPlace, Scenario::Sessions, "resumes on the same primary"),
     (Situation::ResumedWithExactFlags, Scenario::Sessions, "resumes with exact redelivered flags"),
     (Situation::SessionClosed, Scenario::Sessions, "sessions closed"),
-    (Situation::SessionExpired, Scenario::Sessions, "sessions refused after their expiry"),
+    (Situation::SessionExpired, Scenario::Sessions, "sessions refused after their end"),
     (Situation::SessionLostQueue, Scenario::Sessions, "sessions refused after losing a queue"),
     (Situation::GatewayKilled, Scenario::Sessions, "gateways killed"),
     (Situation::LinkCut, Scenario::Sessions, "client links cut"),

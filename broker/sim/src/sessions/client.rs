@@ -334,7 +334,7 @@ impl World {
         Ok(())
     }
 
-    /// A session may fail only with 320, and only if it has expired or has lost an unreplicated queue.
+    /// A session may fail only with 320, and only if a primary has ended it or it has lost an unreplicated queue.
     fn check_failure(&mut self, id: ClientId, fault: &Fault) -> Result<(), String> {
         let client = &self.sessions.clients[id];
         let epoch = client.link.map(|link| self.sessions.links[link].epoch);

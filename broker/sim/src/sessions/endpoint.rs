@@ -13,6 +13,7 @@ pub(super) struct Endpoint {
     connection: Option<ClientConnection>,
 }
 
+#[expect(clippy::large_enum_variant, reason = "it is only returned, and nearly always an event")]
 pub(super) enum Polled {
     /// The handshake is over. A session has put `session.attach` into the output.
     Connected,

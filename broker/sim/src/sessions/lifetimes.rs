@@ -8,7 +8,7 @@ use understudy_record::{Epoch, Index, SessionChange, SessionId};
 
 use super::ClientId;
 
-/// How long a new primary holds queues for a session that does not return.
+/// How long a primary holds queues for a session that does not return.
 const HOLD: Duration = Duration::from_secs(2);
 /// A broker's clock runs up to a tenth fast, and it learns the time only once in each turn.
 const SHORTEST_SHARE: f64 = 0.85;
@@ -21,6 +21,8 @@ pub(super) struct Lifetimes {
     generations: BTreeMap<(Epoch, SessionId), u64>,
     /// The newest epoch whose primary has ended each session, whether or not that was committed.
     ended: BTreeMap<SessionId, Epoch>,
+    /// The epoch of the last forced election or recreated Lease, either of which may have lost committed records.
+    continuous_since: Epoch,
 }
 
 #[derive(Debug, Default)]
@@ -58,12 +60,24 @@ impl Lifetimes {
             return Err(format!("its session {before:?} continues as {session:?}"));
         }
         let before = life.epochs.map(|(_, last)| last);
+        if before.is_some_and(|before| before < self.continuous_since && self.continuous_since <= epoch) {
+            return Err(format!("its session resumed although epoch {} may lack records", self.continuous_since));
+        }
         life.epochs = Some((life.epochs.map_or(epoch, |(first, _)| first), epoch));
         Ok(before)
     }
 
     pub(super) fn note_served(&mut self, client: ClientId, epoch: Epoch, at: Duration) {
         self.clients.entry(client).or_default().served.insert(epoch, at);
+    }
+
+    pub(super) fn note_continuous_since(&mut self, epoch: Epoch) {
+        self.continuous_since = self.continuous_since.max(epoch);
+    }
+
+    /// Whether committed records may have been lost since the client last attached.
+    pub(super) fn predates_break(&self, client: ClientId) -> bool {
+        self.clients.get(&client).and_then(|life| life.epochs).is_some_and(|(_, last)| last < self.continuous_since)
     }
 
     pub(super) fn allow_end(&mut self, client: ClientId) {
@@ -118,8 +132,9 @@ impl Lifetimes {
         let Some(life) = self.clients.get(&client).filter(|life| !life.may_end) else { return Ok(()) };
         let began = self.epochs.get(&epoch).copied().unwrap_or_default();
         let (since, limit) = life.served.get(&epoch).map_or((began, timeout.min(HOLD)), |served| (*served, timeout));
-        // The broker lifts the hold only when it has read the claims, which the client cannot observe.
-        let limit = if life.epochs.is_some_and(|(first, _)| first < epoch) { limit.min(HOLD) } else { limit };
+        // Every resume holds the session's queues until the broker has read the claims, which the client cannot observe.
+        let has_resumed = life.session.is_some_and(|session| self.generations.contains_key(&(epoch, session)));
+        let limit = if has_resumed { limit.min(HOLD) } else { limit };
         match now.saturating_sub(since) {
             absent if absent < limit.mul_f64(SHORTEST_SHARE) => {
                 Err(format!("the session of client {client} ends after {absent:?}, and must be kept for {limit:?}"))

@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rand::Rng;
+use understudy_election::Lease;
 use understudy_record::{Epoch, Frame, Record};
 use understudy_session::{Request, SessionEvent};
 
@@ -112,12 +113,15 @@ impl World {
         if roles.iter().any(|role| role.queue() == Some(Queue::SessionsOnly)) {
             self.sessions.ledger.allow_inexact_flags();
         }
-        // A recreated Lease does not prove that no committed record is lost.
-        let may_have_lost = roles.contains(&Role::Unreplicated) || self.counts.leases_recreated > 0;
+        let may_have_lost = roles.contains(&Role::Unreplicated) || self.sessions.lifetimes.predates_break(id);
         if may_have_lost && self.sessions.lifetimes.is_inherited(now, id, epoch) {
             return Ok(());
         }
         self.sessions.lifetimes.check_end(now, epoch, id, timeout.unwrap_or_default())
+    }
+
+    pub(crate) fn note_continuity(&mut self, lease: &Lease) {
+        self.sessions.lifetimes.note_continuous_since(lease.continuity().since);
     }
 
     /// The applications wait for what they are owed, and close.
