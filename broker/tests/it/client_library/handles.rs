@@ -108,6 +108,8 @@ fn a_blocked_connection_reports_it_and_makes_publishers_wait() {
         let channel = client.channel().await;
         declare(&channel, "work").await;
         channel.confirm_select().await.unwrap();
+        // The broker tells only connections that have published.
+        assert!(channel.publish("", "nowhere", "").await.unwrap().await.unwrap().is_ack());
         let backups = cluster.backups();
         backups.iter().for_each(|backup| cluster.brokers[*backup].kill());
         assert!(matches!(client.events.recv().await, Some(Event::Blocked { reason }) if reason.contains("minInSync")));
