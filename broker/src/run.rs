@@ -425,6 +425,10 @@ fn server_config(config: &Config) -> ServerConfig {
     properties.insert(short("product"), long(product));
     properties.insert(short("version"), long(version));
     properties.insert(short("understudy_version"), long(env!("CARGO_PKG_VERSION")));
+    if config.users == crate::config::Users::OpenGuest {
+        // A gateway must not offer this login beyond loopback either.
+        properties.insert(short("open_guest"), FieldValue::Bool(true));
+    }
     properties.insert(short("max_message_size"), FieldValue::I64(config.max_message_size.cast_signed()));
     ServerConfig {
         server_properties: properties,

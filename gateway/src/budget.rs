@@ -3,7 +3,8 @@
 //! Messages are held whole, so stopping every reader at the limit could leave the memory full of half messages that never
 //! complete. Instead, while the budget is exhausted, one connection per direction at a time has the *turn*: it reads until one
 //! message or transaction is complete, waits until that has left the gateway, and passes the turn on. Connections that hold
-//! almost nothing need no turn, so heartbeats, acknowledgements and small messages keep flowing.
+//! almost nothing need no turn, so heartbeats, acknowledgements and small messages keep flowing. A connection that could not
+//! use the turn does not queue for it.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ pub(crate) struct Budget {
     turns: [Arc<Mutex<()>>; 2],
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Direction {
     ToBroker,
     ToClient,
@@ -39,6 +40,8 @@ pub(crate) struct Held {
     pub(crate) whole: usize,
     /// Of messages that have partly arrived.
     pub(crate) partial: usize,
+    /// Whole messages cannot leave for now, so completing another one would free nothing.
+    pub(crate) is_stalled: bool,
 }
 
 /// One connection's use of the budget in one direction. Dropping it gives everything back.
@@ -79,6 +82,18 @@ impl Share {
         }
         loop {
             match &mut self.turn {
+                // A consumer that does not read keeps a used turn, which bounds the memory, until its send timeout.
+                Turn::Holding { is_used: true, .. } if held.is_stalled && self.direction == Direction::ToClient => {
+                    return false;
+                }
+                _ if held.is_stalled => {
+                    self.turn = Turn::None;
+                    return false;
+                }
+                Turn::None | Turn::Waiting(_) if held.whole >= FLOOR_BYTES => {
+                    self.turn = Turn::None;
+                    return false;
+                }
                 Turn::None => self.turn = Turn::Waiting(Box::pin(self.mutex().clone().lock_owned())),
                 Turn::Waiting(lock) => match lock.as_mut().poll(context) {
                     Poll::Ready(_guard) => self.turn = Turn::Holding { _guard, since: Instant::now(), is_used: false },
@@ -111,7 +126,7 @@ impl Share {
         // The budget and the holder account for two references.
         let others_wait = Arc::strong_count(self.mutex()) > 2;
         let Turn::Holding { since, is_used, .. } = &mut self.turn else { return false };
-        let awaits_commit = *is_used && matches!(self.direction, Direction::ToBroker);
+        let awaits_commit = *is_used && self.direction == Direction::ToBroker;
         if excused || awaits_commit || !others_wait {
             *since = Instant::now();
         }
@@ -154,7 +169,21 @@ mod tests {
     const LIMIT: usize = 1 << 20;
 
     fn admits(share: &mut Share, whole: usize, partial: usize) -> bool {
-        share.admits(&mut Context::from_waker(Waker::noop()), Held { whole, partial })
+        share.admits(&mut Context::from_waker(Waker::noop()), Held { whole, partial, is_stalled: false })
+    }
+
+    #[test]
+    fn a_connection_that_cannot_finish_neither_keeps_nor_awaits_the_turn() {
+        for direction in [Direction::ToBroker, Direction::ToClient] {
+            let budget = Budget::new(LIMIT);
+            let [mut stalled, mut backlogged, mut healthy] = [(); 3].map(|()| budget.share(direction));
+            assert!(admits(&mut stalled, 0, 2 * LIMIT));
+            assert!(!admits(&mut backlogged, FLOOR_BYTES, 0));
+            assert!(!admits(&mut healthy, 0, LIMIT));
+            let held = Held { whole: 0, partial: 2 * LIMIT, is_stalled: true };
+            assert!(!stalled.admits(&mut Context::from_waker(Waker::noop()), held));
+            assert!(admits(&mut healthy, 0, LIMIT));
+        }
     }
 
     #[test]

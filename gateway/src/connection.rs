@@ -28,6 +28,7 @@ use understudy_session::Fault;
 
 use crate::budget::{Direction, Share};
 use crate::drain::Drain;
+use crate::logins::Admission;
 use crate::metrics::Counted;
 use crate::shared::Shared;
 use timeouts::Deadlines;
@@ -38,8 +39,8 @@ const LINGER: Duration = Duration::from_secs(5);
 /// The same while the broker blocks this connection's publishes, which it would not have accepted from a direct client either.
 const BLOCKED_LINGER: Duration = Duration::from_millis(500);
 
-/// Server properties that describe one broker at one moment, or would lead a client around the gateway.
-const HIDDEN_PROPERTIES: [&str; 4] = ["role", "epoch", "primary", "known_hosts"];
+/// Server properties that describe one broker at one moment, would lead a client around the gateway, or are meant for it.
+const HIDDEN_PROPERTIES: [&str; 5] = ["role", "epoch", "primary", "known_hosts", "open_guest"];
 
 const SHUTTING_DOWN: &str = "the gateway is shutting down";
 
@@ -51,6 +52,8 @@ struct Connection {
     step: Step,
     /// From the client's login until the session's last event.
     upstream: Option<Box<Upstream>>,
+    /// The upstream is not driven until its first login is admitted.
+    admission: Admission,
     /// An error for the client's `connection.open`. Most clients cannot report one that comes earlier.
     refusal: Option<Box<Fault>>,
     buffer: ReadBuffer,
@@ -157,6 +160,7 @@ impl Connection {
             protocol: ServerConnection::new(Duration::ZERO, config),
             step: Step::Greeting,
             upstream: None,
+            admission: Admission::Done,
             refusal,
             buffer: ReadBuffer::default(),
             unflushed: false,
@@ -204,7 +208,9 @@ impl Connection {
             progress = true;
         }
         let flow = self.flow(context);
-        if let Some(upstream) = &mut self.upstream {
+        if let Some(upstream) = &mut self.upstream
+            && self.admission.poll_admitted(context)
+        {
             progress |= upstream.poll_progress(context, flow.reads_broker).is_ready();
         }
         if flow.reads_client {
@@ -274,6 +280,7 @@ impl Connection {
     /// Hands the session to a task that ends it, so that the broker frees what it holds without waiting for the timeout.
     fn release_session(&mut self) {
         self.paused = None;
+        self.admission.abandon();
         let Some(mut upstream) = self.upstream.take() else { return };
         let linger = if self.is_blocked { BLOCKED_LINGER } else { LINGER };
         let share = self.to_broker.detach();

@@ -22,6 +22,7 @@ use crate::config::Config;
 use crate::drain::Drain;
 use crate::http;
 use crate::listener::{Listener, MAX_NEWCOMERS};
+use crate::logins::Logins;
 use crate::metrics::Metrics;
 use crate::shared::Shared;
 
@@ -121,6 +122,7 @@ fn start_tasks(config: Config) -> Result<Arc<Shared>, StartError> {
         locator: Locator::start(brokers),
         budget: Budget::new(limits.max_buffer_bytes),
         metrics,
+        logins: Logins::new(),
         places: Arc::new(Semaphore::new(limits.max_connections)),
         drain: watch::Sender::new(None),
         tasks: TaskTracker::new(),

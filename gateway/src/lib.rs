@@ -14,6 +14,7 @@ mod drain;
 mod gateway;
 mod http;
 mod listener;
+mod logins;
 mod metrics;
 mod shared;
 

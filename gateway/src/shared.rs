@@ -9,6 +9,7 @@ use understudy_client::Locator;
 use crate::budget::Budget;
 use crate::config::Limits;
 use crate::drain::Drain;
+use crate::logins::Logins;
 use crate::metrics::Metrics;
 
 pub(crate) struct Shared {
@@ -16,6 +17,7 @@ pub(crate) struct Shared {
     pub(crate) locator: Locator,
     pub(crate) budget: Arc<Budget>,
     pub(crate) metrics: Metrics,
+    pub(crate) logins: Logins,
     /// One permit for each connection that may be open.
     pub(crate) places: Arc<Semaphore>,
     /// `Some` once the gateway is shutting down.

@@ -224,6 +224,14 @@ impl ClientConnection {
         self.output.shrink_to_fit();
     }
 
+    /// Sends a heartbeat unless other output is waiting. A caller that does not read learns only from a failed write that
+    /// the socket is closed.
+    pub fn probe(&mut self) {
+        if self.phase == Phase::Open && self.output.is_empty() {
+            self.output.push_heartbeat();
+        }
+    }
+
     /// Bytes of messages that are not whole yet.
     pub fn assembling_bytes(&self) -> usize {
         let held = |channel: &Channel| if let Channel::Open(assembly) = channel { assembly.held_bytes() } else { 0 };

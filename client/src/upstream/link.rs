@@ -92,6 +92,9 @@ impl Upstream {
 
     fn handle_login_ended(&mut self, end: &ClientEnd, close: Option<Fault>) {
         match close {
+            // The session's previous link may still count towards the limit. The reply code does not tell limits from
+            // revoked access.
+            Some(fault) if self.stage == Stage::Opened && is_connection_limit(&fault) => self.retry(end.to_string()),
             // 320 means that this broker is not the primary, or no longer is.
             Some(fault) if fault.code != ReplyCode::ConnectionForced => {
                 self.handle_refusal(FailureKind::AccessRevoked, fault);
@@ -234,4 +237,10 @@ impl Upstream {
     fn fail(&mut self, failure: Failure) {
         self.end(UpstreamEvent::Failed(Box::new(failure)));
     }
+}
+
+fn is_connection_limit(fault: &Fault) -> bool {
+    fault.code == ReplyCode::NotAllowed
+        && fault.text.contains("connection limit (")
+        && fault.text.ends_with("is reached")
 }

@@ -10,17 +10,22 @@ use understudy_protocol::ClientConnection;
 
 use crate::transport::Stream;
 
+/// Between heartbeats on a link that is not read. The second write to a closed socket fails, well within a session timeout.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+
 pub(super) struct Socket {
     stream: Stream,
     buffer: ReadBuffer,
     /// TLS may hold back bytes that it has accepted.
     unflushed: bool,
     write_failed: bool,
+    /// Set while reading is paused.
+    probe_at: Option<Instant>,
 }
 
 impl Socket {
     pub(super) fn new(stream: Stream) -> Self {
-        Self { stream, buffer: ReadBuffer::default(), unflushed: false, write_failed: false }
+        Self { stream, buffer: ReadBuffer::default(), unflushed: false, write_failed: false, probe_at: None }
     }
 
     /// Writes once and reads once. Ready if either made progress.
@@ -31,6 +36,7 @@ impl Socket {
         origin: Instant,
         may_read: bool,
     ) -> Poll<()> {
+        self.probe_at = (!may_read).then(|| self.probe_at.unwrap_or_else(|| Instant::now() + PROBE_INTERVAL));
         let mut progress = Poll::Pending;
         if self.has_output(link)
             && let Poll::Ready(written) = pin!(write_some(&mut self.stream, link.output())).poll(context)
@@ -58,7 +64,7 @@ impl Socket {
     }
 
     pub(super) fn next_timeout(&self, link: &ClientConnection, origin: Instant) -> Option<Instant> {
-        link.poll_timeout().map(|at| origin + at).into_iter().chain(self.buffer.shrinks_at()).min()
+        link.poll_timeout().map(|at| origin + at).into_iter().chain(self.buffer.shrinks_at()).chain(self.probe_at).min()
     }
 
     /// `paused`: the caller has chosen not to read, so the broker's silence means nothing.
@@ -66,6 +72,9 @@ impl Socket {
         self.buffer.shrink(Instant::now());
         if paused {
             link.handle_unread(now);
+        }
+        if self.probe_at.take_if(|at| *at <= Instant::now()).is_some() {
+            link.probe();
         }
         link.handle_timeout(now);
     }

@@ -29,17 +29,22 @@ pub(super) struct Flow {
 impl Connection {
     pub(super) fn flow(&mut self, context: &mut Context<'_>) -> Flow {
         let output = self.protocol.output().len();
+        let is_stalled = output >= OUTPUT_BYTES;
         let Some(upstream) = &mut self.upstream else {
-            self.to_client.admits(context, Held { whole: output, partial: 0 });
+            self.to_client.admits(context, Held { whole: output, partial: 0, is_stalled: true });
             return Flow { reads_client: !self.protocol.is_closed() && output < OVERFULL_BYTES, reads_broker: false };
         };
-        let has_room = self.to_client.admits(context, Held { whole: output, partial: upstream.assembling_bytes() });
-        let reads_broker = has_room && output < OUTPUT_BYTES;
+        let has_room =
+            self.to_client.admits(context, Held { whole: output, partial: upstream.assembling_bytes(), is_stalled });
+        let reads_broker = has_room && !is_stalled;
 
         let (buffered, in_transactions) = (upstream.buffered_bytes(), upstream.transaction_bytes());
-        let held =
-            Held { whole: buffered - in_transactions, partial: in_transactions + self.protocol.assembling_bytes() };
-        let is_congested = output >= OUTPUT_BYTES && upstream.is_attached();
+        let is_congested = is_stalled && upstream.is_attached();
+        let held = Held {
+            whole: buffered - in_transactions,
+            partial: in_transactions + self.protocol.assembling_bytes(),
+            is_stalled: is_congested || self.is_blocked,
+        };
         let is_full = upstream.is_full() && !(is_congested && held.whole < CONGESTED_SESSION_BYTES);
         if held.partial > self.max_partial_bytes {
             let text = format!(

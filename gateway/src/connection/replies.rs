@@ -5,6 +5,7 @@ use understudy_protocol::{DeliverRef, GetOkRef, HeaderTooLarge, Method, ReplyCod
 use understudy_session::SessionEvent;
 
 use super::{Connection, SHUTTING_DOWN, Step, fault};
+use crate::logins::{Admission, exposes_open_guest};
 use crate::metrics::Counted;
 
 /// Room for other messages and requests beside one message of the largest size.
@@ -27,6 +28,7 @@ impl Connection {
                     tracing::debug!(peer = %self.peer, session, "opened");
                     if self.step == Step::Opening {
                         self.step = Step::Open;
+                        self.protocol.handle_unread(self.now());
                         self.protocol.open_connection(self.now());
                     }
                 }
@@ -61,6 +63,13 @@ impl Connection {
         if !matches!(self.step, Step::Authenticating { .. }) {
             return;
         }
+        self.admission = Admission::Done;
+        if exposes_open_guest(&offer.server_properties, self.peer.ip()) {
+            return self.refuse_login(
+                "the brokers run with --open-guest, so only clients on the gateway's loopback address may log in; give \
+                 the brokers a --users-file",
+            );
+        }
         let config = self.protocol.config_mut();
         config.channel_max = offer.tune.channel_max;
         config.frame_max = offer.tune.frame_max;
@@ -75,6 +84,7 @@ impl Connection {
     }
 
     fn handle_failure(&mut self, Failure { kind, fault, detail }: Failure) {
+        self.admission = Admission::Done;
         if let (Step::Authenticating { amqplain }, ReplyCode::AccessRefused) = (self.step, fault.code) {
             // The link always logs in with PLAIN.
             let text = if amqplain { fault.text.replace("mechanism PLAIN", "mechanism AMQPLAIN") } else { fault.text };

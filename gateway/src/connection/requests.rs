@@ -86,7 +86,7 @@ impl Connection {
             max_buffered_bytes: SESSION_BYTES,
         };
         match Upstream::new(self.shared.locator.clone(), config) {
-            Ok(upstream) => self.upstream = Some(Box::new(upstream)),
+            Ok(upstream) => (self.upstream, self.admission) = (Some(Box::new(upstream)), self.shared.logins.queue()),
             Err(error) => {
                 self.fail(fault(ReplyCode::InternalError, format!("cannot create a session secret: {error}")))
             }
@@ -94,7 +94,7 @@ impl Connection {
     }
 
     pub(super) fn refuse_login(&mut self, text: &str) {
-        tracing::debug!(peer = %self.peer, "login refused: {text}");
+        self.shared.logins.log_refusal(self.peer, text);
         self.shared.metrics.refused_connections.inc();
         self.protocol.refuse_authentication(self.now(), text);
         self.step = Step::Ended;

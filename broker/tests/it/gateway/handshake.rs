@@ -40,6 +40,11 @@ fn refusals_and_limits_are_the_brokers_own() {
     assert_closed(&seen.0[1], 530, "vhost missing not found");
     assert_closed(&seen.3, 530, "channel_max (7)");
 
+    assert!(gateway.log().contains("login refused: Login was refused"));
+    let mut raw = Raw::connect(broker.amqp());
+    raw.send(&PROTOCOL_HEADER);
+    assert!(raw.start().server_properties.contains("open_guest"));
+
     let external = Client::connect(gateway.address, ClientConfig { external: true, ..Default::default() });
     assert_closed(&external.err().unwrap(), 403, "EXTERNAL cannot pass a gateway");
 }

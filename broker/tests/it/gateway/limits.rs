@@ -1,5 +1,6 @@
 //! The gateway's own limits, and back-pressure.
 
+use rustix::process::Signal;
 use understudy_protocol::{ClientConfig, tx};
 
 use super::{Gateway, assert_closed, next_delivery};
@@ -16,6 +17,21 @@ fn connections_above_the_limit_are_refused() {
     assert_closed(&refusal, 530, "gateway connection limit (1)");
     first.close();
     gateway.client().declare("work").unwrap();
+}
+
+#[test]
+fn a_resume_waits_for_a_place_at_the_brokers_connection_limit() {
+    let mut broker = Single::start_with(|settings| settings.extra.push("--max-connections=1".to_owned()));
+    let gateway = Gateway::start(&[broker.amqp()], &[]);
+    let mut client = gateway.client();
+    gateway.signal(Signal::STOP);
+    broker.restart();
+    broker.await_ready();
+    let occupant = Client::guest(broker.amqp());
+    gateway.signal(Signal::CONT);
+    broker.await_log("node connection limit (1) is reached");
+    occupant.close();
+    client.declare("work").unwrap();
 }
 
 #[test]
