@@ -86,6 +86,7 @@ async fn metrics(State(health): State<Health>) -> impl IntoResponse {
     let status = health.shared.status.borrow().clone();
     let usage = *health.shared.usage.borrow();
     let shared = &health.shared;
+    health.metrics.set_sessions(shared.sessions());
     match health.metrics.render(&status, &usage, &shared.checkpoints, &shared.slow_backups(), shared.retained_letters())
     {
         Ok(text) => (StatusCode::OK, [("content-type", "text/plain; version=0.0.4")], text),

@@ -37,6 +37,7 @@ pub(crate) struct Metrics {
     messages_unacknowledged: IntGauge,
     dead_letters_retained: IntGauge,
     remembered_keys: IntGauge,
+    sessions: [IntGauge; 2],
     queues: IntGauge,
     publishers_blocked: IntGauge,
     memory_alarm: IntGauge,
@@ -144,6 +145,10 @@ impl Metrics {
             queues: gauge("queues", "Queues in all virtual hosts; 0 on backups")?,
             publishers_blocked: gauge("publishers_blocked", "1 while the primary blocks publishers; 0 on backups")?,
             memory_alarm: gauge("memory_alarm", "1 while this broker's memory alarm is raised, otherwise 0")?,
+            sessions: [
+                gauge("sessions", "Resumable client sessions; 0 on backups")?,
+                gauge("sessions_absent", "Sessions that have lost their connection and have not resumed; 0 on backups")?,
+            ],
             remembered_keys: gauge(
                 "deduplication_keys",
                 "Deduplication keys stored by queues and exchanges; 0 on backups",
@@ -225,6 +230,10 @@ impl Metrics {
     pub(crate) fn received_bytes(&self) -> ReplicationBytes {
         let kind = |kind| self.received_bytes.with_label_values(&[kind]);
         ReplicationBytes { log: kind("log"), backlog: kind("backlog"), base: kind("base") }
+    }
+
+    pub(crate) fn set_sessions(&self, counts: [u64; 2]) {
+        self.sessions.iter().zip(counts).for_each(|(gauge, count)| gauge.set(i64::try_from(count).unwrap_or(i64::MAX)));
     }
 
     /// The exposition format, of one moment.

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
-use understudy_core::{Account, Command, ConnectionId};
+use understudy_core::{Account, Command, ConnectionId, SessionCommand};
 use understudy_protocol::{
     ChannelId, End, Event, Method, MethodId, ReplyCode, ServerConfig, ServerConnection, connection,
 };
@@ -30,8 +30,8 @@ use super::read_buffer::ReadBuffer;
 use super::socket::{Untaken, Written, part, sleep_until, write_all_of, write_some};
 use super::traffic::Traffic;
 use super::worker_credit::WorkerCredit;
-use super::{Amqp, Peer, convert};
-use understudy_node::{ClientEvent, Flow, Outbox, Outgoing, Upload, effect_cost};
+use super::{Amqp, Peer};
+use understudy_node::{ClientEvent, Flow, Outbox, Outgoing, Upload, effect_cost, wire};
 
 /// Encoded bytes waiting for the socket above which no more effects are taken from the outbox.
 const OUTPUT_BYTES: usize = 256 << 10;
@@ -302,7 +302,7 @@ impl Connection {
                 Event::Open { virtual_host } => self.open(&virtual_host).await,
                 Event::ChannelOpen(channel) => self.push(channel, Command::ChannelOpen),
                 Event::ChannelClose(channel) => self.push(channel, Command::ChannelClose),
-                Event::PublishBegin(channel, head) => self.push(channel, convert::publish_begin(head)),
+                Event::PublishBegin(channel, head) => self.push(channel, wire::publish_begin(head)),
                 Event::PublishPart(channel, body) => {
                     self.is_publisher = true;
                     self.outbox.upload.add(body.len());
@@ -312,17 +312,23 @@ impl Connection {
                 Event::Publish(channel, publish) => {
                     self.is_publisher = true;
                     self.first_publish.get_or_insert(self.commands.len());
-                    self.push(channel, convert::publish(publish));
+                    self.push(channel, wire::publish(publish));
                 }
                 Event::Method(channel, method) => {
                     let (id, name) = (method.id(), method.name());
-                    match convert::command(method) {
+                    match wire::command(method) {
                         Some(command) => self.push(channel, command),
                         None => {
+                            if self.traffic.is_session() {
+                                self.push(ChannelId::CONNECTION, Command::Session(SessionCommand::Abort));
+                            }
                             let text = format!("a client must not send {name}");
                             self.protocol.close_connection(self.now(), ReplyCode::CommandInvalid, &text, id);
                         }
                     }
+                }
+                Event::ChannelFailed { .. } if self.traffic.is_session() => {
+                    self.push(ChannelId::CONNECTION, Command::Session(SessionCommand::Abort));
                 }
                 Event::ChannelFailed { channel, code, text } => {
                     tracing::info!(peer = %self.peer, channel = channel.0, code = code.number(), "channel closed: {text}");
@@ -434,7 +440,7 @@ impl Connection {
                     self.traffic.note_sent(effect.channel, &effect.kind);
                     self.credit.note_sent(&effect.kind);
                     let channel = ChannelId(effect.channel.0);
-                    match convert::send(&mut self.protocol, now, channel, effect.kind) {
+                    match wire::send(&mut self.protocol, now, channel, effect.kind) {
                         Ok(None) => {}
                         Ok(Some((parts, last))) => {
                             self.streaming = Some(Streaming::new(channel, parts, last, self.amqp.reader.clone()));

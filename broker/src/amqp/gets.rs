@@ -3,7 +3,8 @@
 
 use std::collections::HashMap;
 
-use understudy_core::{ChannelId, Command, EffectKind};
+use understudy_core::{ChannelId, Command, EffectKind, SessionEffect};
+use understudy_record::OutcomeKind;
 
 /// Gets that are not answered yet, or whose answers wait to be written: each may bring a mebibyte. Those beyond wait for
 /// their turn, and what stands behind them too.
@@ -62,6 +63,11 @@ impl Gets {
                 }
             }
             EffectKind::CloseChannel { .. } => self.forget(channel),
+            EffectKind::Session(SessionEffect::Outcome { outcome, .. })
+                if matches!(outcome.kind, OutcomeKind::Failed { .. }) =>
+            {
+                self.forget(ChannelId(outcome.channel));
+            }
             _ => {}
         }
     }

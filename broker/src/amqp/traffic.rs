@@ -1,11 +1,12 @@
 //! What one connection adds to the broker's counters: messages that its client publishes, gets and has confirmed, and now and
 //! then how long a confirm took. Costs no allocation, no lock and no shared counter a message: what a batch brings is added at its end.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 
-use understudy_core::{ChannelId, Command, EffectKind};
+use understudy_core::{ChannelId, Command, EffectKind, SessionCommand, SessionEffect};
+use understudy_record::OutcomeKind;
 
 use crate::metrics::Metrics;
 
@@ -14,6 +15,53 @@ pub(super) struct Traffic {
     /// By the channel's number; those in confirm mode.
     confirming: Vec<Option<Box<Confirming>>>,
     since: Counts,
+    session: Option<Box<SessionPublishes>>,
+}
+
+/// A session's client makes the confirms, so all its publishes count as confirmed once they may be, unless they were refused.
+#[derive(Default)]
+struct SessionPublishes {
+    /// The number of the last command, counted as the core does.
+    sequence: u64,
+    unconfirmed: VecDeque<u64>,
+    timed: Option<(u64, Instant)>,
+}
+
+impl SessionPublishes {
+    fn note_read(&mut self, command: &Command) {
+        match command {
+            Command::Session(SessionCommand::Start { sequence }) => self.sequence = *sequence,
+            Command::Session(SessionCommand::Received { .. })
+            | Command::PublishBegin(_)
+            | Command::PublishPart { .. } => {}
+            _ => self.sequence = self.sequence.saturating_add(1),
+        }
+        if matches!(command, Command::BasicPublish(_)) {
+            self.unconfirmed.push_back(self.sequence);
+            self.timed.get_or_insert_with(|| (self.sequence, Instant::now()));
+        }
+    }
+
+    /// Returns the number of publishes that the effect confirms.
+    fn note_sent(&mut self, effect: &SessionEffect, metrics: &Metrics) -> u64 {
+        match effect {
+            SessionEffect::Outcome { outcome, .. } if outcome.kind == OutcomeKind::Refused => {
+                self.unconfirmed
+                    .binary_search(&outcome.sequence)
+                    .into_iter()
+                    .for_each(|at| _ = self.unconfirmed.remove(at));
+                0
+            }
+            SessionEffect::Done { confirmed, .. } => {
+                if let Some((_, since)) = self.timed.take_if(|(timed, _)| *timed <= *confirmed) {
+                    metrics.confirm_seconds.observe(since.elapsed().as_secs_f64());
+                }
+                let count = self.unconfirmed.partition_point(|sequence| sequence <= confirmed);
+                self.unconfirmed.drain(..count).count() as u64
+            }
+            _ => 0,
+        }
+    }
 }
 
 /// Since the last addition.
@@ -38,12 +86,19 @@ struct Confirming {
 
 impl Traffic {
     pub(super) fn new(metrics: Arc<Metrics>) -> Self {
-        Self { metrics, confirming: Vec::new(), since: Counts::default() }
+        Self { metrics, confirming: Vec::new(), since: Counts::default(), session: None }
+    }
+
+    /// Whether the client has asked for a resumable session.
+    pub(super) fn is_session(&self) -> bool {
+        self.session.is_some()
     }
 
     /// A command that was read.
     pub(super) fn note_read(&mut self, channel: ChannelId, command: &Command) {
+        self.session.iter_mut().for_each(|session| session.note_read(command));
         match command {
+            Command::Session(SessionCommand::Attach(_)) => _ = self.session.get_or_insert_default(),
             Command::BasicPublish { .. } => {
                 self.since.published += 1;
                 if let Some(confirming) = self.of(channel) {
@@ -68,6 +123,10 @@ impl Traffic {
     pub(super) fn note_sent(&mut self, channel: ChannelId, effect: &EffectKind) {
         match effect {
             EffectKind::BasicDeliver { .. } | EffectKind::BasicGetOk { .. } => self.since.delivered += 1,
+            EffectKind::Session(effect) => {
+                self.since.confirmed +=
+                    self.session.as_mut().map_or(0, |session| session.note_sent(effect, &self.metrics));
+            }
             EffectKind::PublisherAck { delivery_tag, multiple } => {
                 self.settle(channel, delivery_tag.0, *multiple, true)
             }

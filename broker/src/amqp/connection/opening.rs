@@ -9,13 +9,13 @@ use understudy_protocol::{ReplyCode, connection, sasl};
 use understudy_record::ShortStr;
 
 use super::Connection;
-use crate::amqp::convert;
+use understudy_node::wire;
 
 impl Connection {
     pub(super) async fn authenticate(&mut self, mechanism: &ShortStr, response: Bytes) {
         let offered = self.amqp.options.mechanisms.on(self.peer.tls, self.peer.certificate_name.is_some());
         if !{ offered }.any(|offered| offered.name().as_bytes() == mechanism.as_bytes()) {
-            let error = sasl::SaslError::UnknownMechanism(convert::text_of(mechanism)).to_string();
+            let error = sasl::SaslError::UnknownMechanism(wire::text_of(mechanism)).to_string();
             self.amqp.logins.refuse(&self.peer, "", &error).await;
             return self.protocol.refuse_authentication(self.now(), &error);
         }
@@ -45,7 +45,7 @@ impl Connection {
         } else {
             self.amqp.metrics.refused_logins.inc();
             self.amqp.logins.refuse(&self.peer, &user, reason).await;
-            let mechanism = convert::text_of(mechanism);
+            let mechanism = wire::text_of(mechanism);
             let text = format!(
                 "Login was refused using authentication mechanism {mechanism}. For details see the broker logfile."
             );
@@ -88,14 +88,15 @@ impl Connection {
         match answered.await {
             Ok(Ok(())) => {
                 self.registered = true;
-                self.protocol.open_connection(self.now());
+                let known_hosts = self.amqp.discovery.known_hosts(self.peer.tls);
+                self.protocol.open_connection_with_hosts(self.now(), &known_hosts);
             }
             Ok(Err(error)) => {
                 tracing::warn!(peer = %self.peer, user = %self.user, "connection refused: {error}");
                 self.protocol.close_connection(
                     self.now(),
                     error.code,
-                    convert::bare(&error.text, error.code),
+                    wire::bare(&error.text, error.code),
                     connection::Open::ID,
                 );
             }
