@@ -48,15 +48,10 @@ class GatewayMode:
         entry = self._exceptions.get((suite, test))
         return entry["reason"] if entry and entry["failure"] in failure else None
 
-    def stale(self, suite: str, existing: set[str], passed: set[str]) -> dict[str, str]:
-        """Returns the listed tests that do not exist, or that must fail and passed, each with a message."""
-        found = {}
-        for (listed_suite, test), entry in self._exceptions.items():
-            if listed_suite == suite and test not in existing:
-                found[test] = f"is listed in {EXCEPTIONS.name}, and there is no such test"
-            elif listed_suite == suite and entry["when"] == "gateway" and test in passed:
-                found[test] = f"passed, and is listed in {EXCEPTIONS.name}"
-        return found
+    def stale(self, suite: str, existing: set[str]) -> dict[str, str]:
+        """Returns the listed tests that do not exist, each with a message."""
+        missing = [test for listed, test in self._exceptions if listed == suite and test not in existing]
+        return dict.fromkeys(missing, f"is listed in {EXCEPTIONS.name}, and there is no such test")
 
     def finish(self, broker: brokers.Understudy) -> None:
         """Call this before leaving a broker. Raises BrokerError if the kills failed or an error was logged."""

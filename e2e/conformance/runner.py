@@ -180,8 +180,7 @@ def main():
                                 say(f"{suite.name}: exception through the gateway: {test}: {reason}")
                             else:
                                 surprises[(*at, test)] = text
-                        good = {test for test, (outcome, _) in outcomes[at].items() if outcome == PASSED}
-                        surprises |= {(*at, test): text for test, text in mode.stale(suite.name, set(outcomes[at]), good).items()}
+                        surprises |= {(*at, test): text for test, text in mode.stale(suite.name, set(outcomes[at])).items()}
                     mode.finish(broker)
         except (brokers.BrokerError, sources.SourceError, suites.SuiteError) as error:
             sys.exit(str(error))

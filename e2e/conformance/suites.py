@@ -147,7 +147,7 @@ def lapin(suite, port, skip, only, directory):
 
 
 def panic(log, test):
-    return log.partition(f"---- {test} stdout ----")[2].partition("\n\n")[0].strip()[:DETAIL]
+    return log.partition(f"---- {test} stdout ----")[2].lstrip().partition("\n\n")[0].strip()[:DETAIL]
 
 
 def py_amqp(suite, port, skip, only, directory):
