@@ -76,7 +76,15 @@ impl LocalCluster {
 
     /// See [`Supervisor::signal`].
     pub(crate) async fn signal(&self, name: &str, signal: Signal) -> Option<Instant> {
+        // A broker that was frozen while it held the local Lease's lock would prevent its own replacement.
+        let _lock = if signal == Signal::STOP { self.lock_lease().await } else { None };
         self.supervisor.signal(name, signal).await
+    }
+
+    /// `None` if no Lease has been written yet.
+    async fn lock_lease(&self) -> Option<std::fs::File> {
+        let file = std::fs::File::open(self.config.dir.lease().join("lease.lock")).ok()?;
+        tokio::task::spawn_blocking(move || file.lock().map(|()| file)).await.ok()?.ok()
     }
 
     pub(crate) fn names(&self) -> Vec<String> {
