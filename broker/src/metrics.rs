@@ -397,7 +397,7 @@ mod tests {
         metrics.follower_inconsistencies.with_label_values(&["orders-1"]).inc();
         metrics.follower_slow.with_label_values(&["orders-1"]).set(0);
         let families = metrics.registry.gather();
-        assert_eq!(families.len(), 52);
+        assert_eq!(families.len(), 54);
         if let Ok(file) = std::env::var("UNDERSTUDY_BROKER_METRICS") {
             std::fs::write(file, TextEncoder::new().encode_to_string(&families).unwrap()).unwrap();
         }
