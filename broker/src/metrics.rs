@@ -147,7 +147,10 @@ impl Metrics {
             memory_alarm: gauge("memory_alarm", "1 while this broker's memory alarm is raised, otherwise 0")?,
             sessions: [
                 gauge("sessions", "Resumable client sessions; 0 on backups")?,
-                gauge("sessions_absent", "Sessions that have lost their connection and have not resumed; 0 on backups")?,
+                gauge(
+                    "sessions_absent",
+                    "Sessions that have lost their connection and have not resumed; 0 on backups",
+                )?,
             ],
             remembered_keys: gauge(
                 "deduplication_keys",

@@ -714,22 +714,33 @@ fn sessions() {
     ];
     let outcomes: Vec<_> = kinds.into_iter().map(|kind| Outcome { sequence: 3, channel: 1, kind }).collect();
     let check = |change, expected: Expect| check_record(&Record::Session(change), &expected);
-    check(SessionChange::Open { key, timeout_ms: 10, generation: 1 }, expect![[r#"
+    check(
+        SessionChange::Open { key, timeout_ms: 10, generation: 1 },
+        expect![[r#"
         60012000000009090909090909090909
         09090909090909090909090909090909
         0909090909090a000000010000000000
         0000
-    "#]]);
-    check(SessionChange::Attach { session, generation: 2 }, expect![[r#"
+    "#]],
+    );
+    check(
+        SessionChange::Attach { session, generation: 2 },
+        expect![[r#"
         60020700000000000000020000000000
         0000
-    "#]]);
-    check(SessionChange::Use { session, queue: queue(5) }, expect![[r#"
+    "#]],
+    );
+    check(
+        SessionChange::Use { session, queue: queue(5) },
+        expect![[r#"
         60030700000000000000050000000000
         0000
-    "#]]);
+    "#]],
+    );
     let stamp = Stamp { session, sequence: 3, commands: 1, received: 4, outcomes: outcomes.clone() };
-    check(SessionChange::Stamp(stamp), expect![[r#"
+    check(
+        SessionChange::Stamp(stamp),
+        expect![[r#"
         60040700000000000000030000000000
         00000100000004000000000000000500
         00000300000000000000010000000101
@@ -738,20 +749,33 @@ fn sessions() {
         00000003000000000000000100000004
         03000000000000000100000005940100
         00320000000a0000000171
-    "#]]);
-    check(SessionChange::End { session }, expect![[r#"
+    "#]],
+    );
+    check(
+        SessionChange::End { session },
+        expect![[r#"
         60050700000000000000
-    "#]]);
-    check(SessionChange::Track { queue: queue(5), above: Some(Index(42)) }, expect![[r#"
+    "#]],
+    );
+    check(
+        SessionChange::Track { queue: queue(5), above: Some(Index(42)) },
+        expect![[r#"
         600605000000000000002a0000000000
         0000
-    "#]]);
-    check(SessionChange::Track { queue: queue(5), above: None }, expect![[r#"
+    "#]],
+    );
+    check(
+        SessionChange::Track { queue: queue(5), above: None },
+        expect![[r#"
         60070500000000000000
-    "#]]);
-    check(SessionChange::Barrier, expect![[r#"
+    "#]],
+    );
+    check(
+        SessionChange::Barrier,
+        expect![[r#"
         6008
-    "#]]);
+    "#]],
+    );
     let image = SessionImage {
         id: session,
         key,
@@ -763,7 +787,9 @@ fn sessions() {
         received: 4,
         outcomes: outcomes[3..4].to_vec(),
     };
-    check_piece(&BasePiece::Session(Box::new(image)), &expect![[r#"
+    check_piece(
+        &BasePiece::Session(Box::new(image)),
+        &expect![[r#"
         29070000000000000020000000090909
         09090909090909090909090909090909
         090909090909090909090909090a0000
@@ -771,11 +797,15 @@ fn sessions() {
         00030000000000000001000000050000
         00000000000400000000000000010000
         0003000000000000000100000004
-    "#]]);
-    check_piece(&BasePiece::Tracked { queues: vec![(queue(5), Index(42))] }, &expect![[r#"
+    "#]],
+    );
+    check_piece(
+        &BasePiece::Tracked { queues: vec![(queue(5), Index(42))] },
+        &expect![[r#"
         2a0100000005000000000000002a0000
         0000000000
-    "#]]);
+    "#]],
+    );
 }
 
 #[test]

@@ -279,14 +279,18 @@ fn a_held_queue_has_room_for_what_would_fit_after_its_claims() {
             pair.say(0, 1, [call(confirm::Select::default()), publish("dead", "c")]),
         ]
     };
-    check(2, conversation, &expect![[r#"
+    check(
+        2,
+        conversation,
+        &expect![[r#"
         dead has 0; got a
         got b; q has 0
 
         got b
         ack 1; confirm.select-ok
         queues: dead 1/2; q 0/0
-    "#]]);
+    "#]],
+    );
 }
 
 #[test]
