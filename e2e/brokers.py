@@ -133,7 +133,7 @@ class Understudy:
         while True:
             status = json.loads(self.administer("status", "--json"))
             roles = sorted(replica["role"] for replica in status["replicas"] if replica["inSync"])
-            if status["epoch"] >= self.epoch and roles == ["backup"] * (REPLICAS - 1) + ["primary"]:
+            if (status["epoch"] or 0) >= self.epoch and roles == ["backup"] * (REPLICAS - 1) + ["primary"]:
                 self.await_epoch_after(status["epoch"] - 1)
                 return
             if time.monotonic() > deadline:
