@@ -327,7 +327,7 @@ fn a_client_that_vanishes_leaves_nothing_behind() {
     raw.send(&Raw::login());
     raw.send(&method(0, connection::TuneOk { channel_max: 2047, frame_max: 131_072, heartbeat: 0 }));
     raw.send(&method(0, connection::Open { virtual_host: short("/") }));
-    raw.await_octets(&[0, 10, 0, 41]); // open-ok, whose known hosts vary
+    raw.methods_until(1, |method| method.id() == connection::OpenOk::ID);
     served.broker.await_metric("connections", 1);
     raw.hang_up();
     assert_eq!(raw.close(), Answer::Dropped);
