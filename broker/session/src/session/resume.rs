@@ -4,16 +4,22 @@
 //! 2. Send `session.start`, which lifts the holds. Nothing before it can be blocked by an alarm.
 //! 3. Repeat, under new sequence numbers, the commands that have not taken effect.
 
-use understudy_protocol::{ChannelId, Claim, DeliveryTag, Method, basic, exchange, queue, session};
+use understudy_protocol::{
+    ChannelId, Claim, DeliveryTag, Method, MethodId, ReplyCode, basic, exchange, queue, session,
+};
 use understudy_record::OutcomeKind;
 
 use super::{Phase, Session, Unconfirmed};
 use crate::channel::{Call, CallKind};
-use crate::event::SessionEvent;
+use crate::event::{Fault, SessionEvent};
 use crate::in_flight::{Command, Held};
 
 impl Session {
     pub(super) fn begin_restoring(&mut self, ok: &session::AttachOk) {
+        if self.id.is_some_and(|id| id != ok.session) {
+            // The session has ended, and a delayed copy of its first attach has opened an empty one with the same secret.
+            return self.fail(Fault::new(ReplyCode::ConnectionForced, MethodId::NONE, "the session has ended"));
+        }
         let resumed = self.id.replace(ok.session).is_some();
         self.phase = Phase::Restoring { opening: self.channels.len(), stamped: ok.sequence, resumed };
         if let Some(link) = &mut self.link {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use understudy_core::RESUME_GRACE;
 use understudy_protocol::{ChannelId, FieldTable, confirm, tx};
 use understudy_record::{Index, Record, SessionChange};
-use understudy_session::MAX_BUFFERED_REQUESTS;
 use understudy_session::Request::OpenChannel;
+use understudy_session::{MAX_BUFFERED_REQUESTS, Session, SessionConfig};
 
 use crate::pair::{Pair, TIMEOUT};
 use crate::requests::*;
@@ -155,4 +155,30 @@ fn an_expired_sessions_message_goes_to_nobody_before_its_end_is_committed() {
     assert_eq!((pair.say(1, 1, []).as_str(), pair.core.sessions()), ("", (1, 0)));
     pair.may_commit = true;
     assert_eq!(pair.say(1, 1, []), "1 is a again");
+}
+
+#[test]
+fn a_clone_of_the_primarys_volume_does_not_resume_the_consumer_of_an_unreplicated_queue() {
+    let mut pair = Pair::new(1);
+    let local = declare_with("local", FieldTable::new().with("x-understudy-replicate", "configuration"));
+    pair.say(0, 1, [OpenChannel, local, consume("local", false)]);
+    pair.has_cloned_stores = true;
+    pair.fail_over(Index(0));
+    assert_eq!(pair.say(0, 1, []), "failed 320");
+}
+
+#[test]
+fn an_ended_session_does_not_continue_in_a_later_one_with_its_secret() {
+    let mut pair = Pair::new(2);
+    pair.clients[1].is_away = true;
+    pair.say(0, 1, [OpenChannel]);
+    pair.clients[0].is_away = true;
+    pair.cut_link(0);
+    pair.wait(TIMEOUT);
+    pair.clients[1].session = Session::new(SessionConfig { secret: [0; 32], timeout: TIMEOUT, max_buffered_bytes: 1 });
+    pair.clients[1].is_away = false;
+    pair.wait(MOMENT);
+    assert_eq!(pair.core.sessions(), (1, 0));
+    (pair.clients[0].is_away, pair.clients[1].is_away) = (false, true);
+    assert_eq!(pair.say(0, 1, []), "failed 320");
 }

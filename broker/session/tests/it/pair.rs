@@ -39,6 +39,8 @@ pub(crate) struct Pair {
     pub(crate) log: Vec<Record>,
     /// Faults, each with the number of opportunities to let pass first.
     pub(crate) faults: VecDeque<(usize, Fault)>,
+    /// Every primary has the first one's store ID.
+    pub(crate) has_cloned_stores: bool,
     pub(crate) may_commit: bool,
     pub(crate) may_confirm: bool,
     replica: Core,
@@ -54,6 +56,7 @@ impl Pair {
             clients: Vec::new(),
             log: Vec::new(),
             faults: VecDeque::new(),
+            has_cloned_stores: false,
             may_commit: true,
             may_confirm: true,
             replica: Core::new(0),
@@ -104,7 +107,7 @@ impl Pair {
         self.core.set_cluster_version(SESSIONS_SINCE);
         self.core.set_time(Time { wall_ms: 1, steady: self.now });
         self.core.trust_delivery_marks_from(trusted_from);
-        let store = StoreId(self.log.len() as u128);
+        let store = StoreId(if self.has_cloned_stores { 0 } else { self.log.len() as u128 });
         let primary = Identity { name: ReplicaName::new("b"), store, process: ProcessId(1) };
         self.core.append(Record::EpochStart { primary, in_sync: Vec::new() }, &mut self.out);
         self.core.promote(&mut self.out);

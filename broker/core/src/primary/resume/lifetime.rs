@@ -24,14 +24,14 @@ impl Primary {
     pub(crate) fn inherit_sessions(&mut self, out: &mut Outputs) {
         for session in self.state.session_table().ids() {
             let Some(stored) = self.state.session_table().get(session) else { continue };
-            let has_lost_queue =
-                self.state.has_new_writer() && stored.queues.iter().any(|id| self.state.is_unreplicated(*id));
+            // Even with the previous primary's store ID: a cloned volume has that too, without the messages.
+            let has_lost_queue = stored.queues.iter().any(|id| self.state.is_unreplicated(*id));
             let has_lost = has_lost_queue || stored.attached_at < self.cx.marks_trusted_from;
             let ends = stored.timeout_ms == 0 || has_lost && !is_broken(Variant::ResumeAfterLoss);
             self.hold_queues(session);
             self.links.note_inherited(session);
             if has_lost {
-                let cause = "the log may have lost committed records, or an unreplicated queue that it uses is gone";
+                let cause = "the log may have lost committed records, or it uses an unreplicated queue";
                 self.warnings.warn(&format!("session {} cannot be resumed", session.0), cause, &self.cx);
             }
             if ends { self.end_session(session, out) } else { self.own_exclusive_queues(session, NOBODY) }
