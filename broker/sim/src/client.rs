@@ -18,7 +18,7 @@ use rand::seq::SliceRandom;
 use tokio::sync::{mpsc, oneshot};
 use understudy_core::{ChannelId, Command, ConnectionId, ConnectionInfo, Effect, EffectKind};
 use understudy_node::{ClientEvent, Door, Outbox, Outgoing, Upload};
-use understudy_record::Body;
+use understudy_record::{Body, Epoch};
 
 use self::consumer::Gets;
 use self::transactor::OpenTransaction;
@@ -85,6 +85,8 @@ pub(crate) struct Client {
 struct Connection {
     id: ConnectionId,
     place: Place,
+    /// Of the primary that serves it, once that has sent something.
+    epoch: Epoch,
     up_at: Duration,
     down_at: Duration,
     /// Waits behind a large delivery whose parts are not in the broker's log yet.
@@ -233,7 +235,7 @@ impl World {
         let outbox = Outbox { sender, pending_bytes: pending_bytes.clone(), congested: congested.clone(), upload };
         process.outboxes.insert(id, ClientEnd { client, outgoing, pending_bytes, congested });
         let place = Place { machine, process: process.key };
-        let connection = Connection { id, place, up_at: now, down_at: now, unread: VecDeque::new() };
+        let connection = Connection { id, place, epoch: Epoch(0), up_at: now, down_at: now, unread: VecDeque::new() };
         self.clients[client].connection = Some(connection);
         let info = ConnectionInfo { consumer_cancel_notify: true, ..ConnectionInfo::default() };
         let (answer, _) = oneshot::channel(); // it may do everything
@@ -355,8 +357,7 @@ impl World {
         if DEAD_LETTER_QUEUES.contains(&queue) && self.ledger.is_letter_redelivered(id, key.number, redelivered) {
             return Ok(id);
         }
-        let is_late = self.is_connected_to_former_primary(key.client);
-        self.ledger.deliver(id, queue, redelivered, is_late, self.schedule.now)?;
+        self.ledger.deliver(id, queue, redelivered, self.epoch_of(key.client), self.schedule.now)?;
         self.ledger.came_of(id, attempt)?;
         self.counts.clients.large_delivered += u64::from(!parts.is_empty());
         Ok(id)
@@ -394,10 +395,8 @@ impl World {
         self.client_event(client, ClientEvent::Commands { id: connection.id, commands });
     }
 
-    fn is_connected_to_former_primary(&mut self, client: usize) -> bool {
-        let Some(holder) = self.api.lease().and_then(|lease| lease.holder().cloned()) else { return false };
-        let place = self.clients[client].connection.as_ref().map(|connection| connection.place);
-        place.and_then(|place| self.process_at(place)).is_none_or(|process| process.identity != holder)
+    fn epoch_of(&self, client: usize) -> Epoch {
+        self.clients[client].connection.as_ref().map_or(Epoch(0), |connection| connection.epoch)
     }
 
     /// The client's connection, if it is still that one.

@@ -4,6 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use understudy_record::Epoch;
+
 use crate::machine::WALL_CLOCKS_DIFFER;
 
 pub(crate) type MessageId = u64;
@@ -45,13 +47,25 @@ pub(crate) const LIMIT: usize = 4;
 
 pub(crate) const DEAD_LETTER_QUEUES: [&str; 4] = [DEAD, LATE, INBOX_DEAD, RING_DEAD];
 
+/// Identifies one delivery of a message from a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Delivery {
+    /// Of the primary that sent it.
+    pub(crate) epoch: Epoch,
+    /// Counts the message's deliveries from that queue, from 1.
+    pub(crate) number: u32,
+}
+
 #[derive(Debug, Default)]
 struct Sent {
     queues: Vec<&'static str>,
     confirmed: bool,
     /// Its publisher got a `basic.nack`.
     refused: bool,
+    /// Without those that a later primary has overtaken.
     deliveries: BTreeMap<&'static str, u32>,
+    /// The newest primary that has delivered it.
+    epochs: BTreeMap<&'static str, Epoch>,
     /// The queues from which it came without the `redelivered` flag.
     unflagged: BTreeSet<&'static str>,
     /// The session that last received its dead letter.
@@ -163,6 +177,12 @@ impl Ledger {
         self.sent.get(&id).and_then(|sent| sent.deliveries.get(queue)).copied().unwrap_or(0)
     }
 
+    /// The last delivery by the newest primary that delivered the message from that queue.
+    pub(crate) fn last_delivery(&self, id: MessageId, queue: &str) -> Option<Delivery> {
+        let epoch = *self.sent.get(&id)?.epochs.get(queue)?;
+        Some(Delivery { epoch, number: self.deliveries(id, queue) })
+    }
+
     pub(crate) fn delivered_from(&self, queue: &str) -> BTreeSet<MessageId> {
         self.sent.iter().filter(|(_, sent)| sent.deliveries.contains_key(queue)).map(|(id, _)| *id).collect()
     }
@@ -174,7 +194,8 @@ impl Ledger {
         redelivered && earlier.is_some_and(|earlier| earlier != session)
     }
 
-    /// `is_late`: its sender is no longer the primary, so a later delivery by the successor may have overtaken it.
+    /// `epoch` is the sender's. A former primary that has not learnt of its successor can still deliver a message that the
+    /// successor has delivered or settled. Such a delivery says nothing about the log that survives.
     ///
     /// # Errors
     /// If it may not arrive, or not so: in words.
@@ -183,7 +204,7 @@ impl Ledger {
         id: MessageId,
         queue: &'static str,
         redelivered: bool,
-        is_late: bool,
+        epoch: Epoch,
         now: Duration,
     ) -> Result<(), String> {
         let Some(sent) = self.sent.get_mut(&id) else {
@@ -202,6 +223,18 @@ impl Ledger {
         if !sent.queues.contains(&queue) {
             return Err(format!("message {id} came from {queue}, and was sent to {:?}", sent.queues));
         }
+        let newest = sent.epochs.entry(queue).or_insert(epoch);
+        let is_overtaken = epoch < *newest;
+        *newest = epoch.max(*newest);
+        let has_come = sent.deliveries.contains_key(queue);
+        if !redelivered && (!sent.unflagged.insert(queue) || has_come && !is_overtaken) {
+            return Err(format!("message {id} of {queue} came again without being marked as redelivered"));
+        }
+        self.delivered += 1;
+        self.redelivered += u64::from(has_come);
+        if is_overtaken {
+            return Ok(());
+        }
         if sent.settled.contains(&queue) {
             return Err(format!("message {id} of {queue} was settled for good and came again"));
         }
@@ -214,13 +247,7 @@ impl Ledger {
         if sent.purged && queue == PILE {
             return Err(format!("message {id} of {queue} was purged and came again"));
         }
-        let before = sent.deliveries.entry(queue).or_default();
-        if !redelivered && (!sent.unflagged.insert(queue) || *before > 0 && !is_late) {
-            return Err(format!("message {id} of {queue} came again without being marked as redelivered"));
-        }
-        self.delivered += 1;
-        self.redelivered += u64::from(*before > 0);
-        *before += 1;
+        *sent.deliveries.entry(queue).or_default() += 1;
         Ok(())
     }
 
@@ -331,5 +358,24 @@ impl Ledger {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_former_primary_may_deliver_a_settled_message() {
+        let mut ledger = Ledger::default();
+        let id = ledger.publish(&[INBOX]);
+        ledger.deliver(id, INBOX, true, Epoch(5), Duration::ZERO).unwrap();
+        ledger.settle(id, INBOX);
+
+        ledger.deliver(id, INBOX, true, Epoch(4), Duration::ZERO).unwrap();
+        assert_eq!(ledger.last_delivery(id, INBOX), Some(Delivery { epoch: Epoch(5), number: 1 }));
+        for epoch in [Epoch(5), Epoch(6)] {
+            assert!(ledger.deliver(id, INBOX, true, epoch, Duration::ZERO).unwrap_err().contains("settled for good"));
+        }
     }
 }

@@ -5,18 +5,18 @@
 
 use std::collections::BTreeSet;
 
-use crate::ledger::{INBOX, INBOX_DEAD, Ledger, MessageId};
+use crate::ledger::{Delivery, INBOX, INBOX_DEAD, Ledger, MessageId};
 use crate::report::ClientCounts;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TransactionId(usize);
 
-/// `delivery` counts the message's deliveries from the inbox, from 1. A requeue is no part: it leaves no evidence.
+/// `delivery` is the settled one, from the inbox. A requeue is no part: it leaves no evidence.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Part {
     Publish { message: MessageId, queue: &'static str },
-    Ack { message: MessageId, delivery: u32 },
-    Reject { message: MessageId, delivery: u32 },
+    Ack { message: MessageId, delivery: Delivery },
+    Reject { message: MessageId, delivery: Delivery },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ impl Part {
         match self {
             Self::Publish { message, queue } => ledger.deliveries(message, queue) > 0,
             Self::Ack { message, delivery } | Self::Reject { message, delivery } => {
-                ledger.deliveries(message, INBOX) == delivery
+                ledger.last_delivery(message, INBOX) == Some(delivery)
             }
         }
     }

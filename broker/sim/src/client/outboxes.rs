@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use understudy_core::{ConnectionId, Effect, EffectKind};
 use understudy_node::{ClientEvent, Outgoing, effect_cost, read_part};
-use understudy_record::Body;
+use understudy_record::{Body, Epoch};
 
 use super::ClientStep;
 use crate::ledger::MessageId;
@@ -28,6 +28,7 @@ impl World {
     pub(crate) fn collect_outboxes(&mut self, machine: usize) -> Result<(), String> {
         let Some(process) = &mut self.machines[machine].process else { return Ok(()) };
         let place = Place { machine, process: process.key };
+        let epoch = process.shared.status.borrow().epoch;
         let mut said = Vec::new();
         let mut writable = Vec::new();
         for (id, end) in &mut process.outboxes {
@@ -52,6 +53,9 @@ impl World {
         for (client, id, outgoing) in said {
             let (delay, now) = (self.delay(), self.schedule.now);
             let Some(connection) = self.connection(client, id) else { continue };
+            if connection.epoch == Epoch(0) {
+                connection.epoch = epoch;
+            }
             connection.down_at = connection.down_at.max(now + delay);
             let at = connection.down_at;
             if let Outgoing::Effects(effects) = &outgoing {

@@ -6,7 +6,7 @@ use understudy_core::{Command, DeliveryTag};
 
 use super::publisher::Draft;
 use super::{Action, SessionKey};
-use crate::ledger::{INBOX, MessageId, OUTBOX};
+use crate::ledger::{Delivery, INBOX, MessageId, OUTBOX};
 use crate::transactions::{Part, TransactionId};
 use crate::world::World;
 
@@ -27,8 +27,10 @@ impl World {
         // The newest first, so that rejections overtake older deliveries.
         let settled: Vec<_> = std::iter::from_fn(|| session.outstanding.pop_last()).take(settles).collect();
         let (mut commands, mut parts, mut published) = (Vec::new(), Vec::new(), Vec::new());
+        let epoch = self.epoch_of(key.client);
         for &(tag, message) in &settled {
-            let (delivery_tag, delivery) = (DeliveryTag(tag), self.ledger.deliveries(message, INBOX));
+            let delivery_tag = DeliveryTag(tag);
+            let delivery = Delivery { epoch, number: self.ledger.deliveries(message, INBOX) };
             let (command, part) = match self.rng.random_range(0..10) {
                 0 => (Command::BasicReject { delivery_tag, requeue: true }, None),
                 1..=4 => {
