@@ -61,6 +61,7 @@ pub(crate) async fn stand_aside(
             _ = tick.tick() => heartbeat.store(started.elapsed().as_millis() as u64, Ordering::Relaxed),
             event = inbox.recv() => match event {
                 Some(Event::Control(ControlEvent::HandOver { reply, .. })) => _ = reply.send(Err(reason.clone())),
+                Some(Event::Control(ControlEvent::Move(_, reply))) => _ = reply.send(Err(reason.clone())),
                 Some(Event::Control(ControlEvent::Administer(_, reply))) => _ = reply.send(Err(reason.clone())),
                 Some(Event::Control(ControlEvent::ReadDefinitions { reply, .. })) => {
                     _ = reply.send(Err(reason.clone()));

@@ -43,6 +43,21 @@ pub const RETAINED_LETTERS_SINCE: u32 = 4;
 /// The pause between attempts to forward a queue's retained dead letters.
 pub const DEAD_LETTER_RETRY_INTERVAL: std::time::Duration = std::time::Duration::from_secs(1);
 
+/// Messages in one page of [`crate::Core::browse`].
+pub const MAX_BROWSED_MESSAGES: usize = 1024;
+
+/// Messages that one move request handles. They form one transaction, which takes a few milliseconds to write.
+pub const MOVE_BATCH_MESSAGES: usize = 500;
+
+/// A move request takes no further message once it holds this many bytes: half of what may be uncommitted.
+pub const MOVE_BATCH_BYTES: u64 = MAX_UNCOMMITTED_DEAD_LETTERS_BYTES / 2;
+
+/// Index ranges in a move's cursor, and so the messages that can be selected by ID. Such a cursor takes some tens of KiB.
+pub const MAX_MOVE_RANGES: usize = 4096;
+
+/// Messages that a move examines for its selection in one step: about a millisecond.
+pub const SELECTED_PER_SLICE: usize = 1 << 14;
+
 /// Messages listed in one record, at 8 bytes each, so that its metadata stays well below the frame limit.
 pub const MAX_MESSAGES_PER_RECORD: usize = 1 << 17;
 

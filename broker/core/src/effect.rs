@@ -142,7 +142,7 @@ pub struct Load {
 /// A request to read one part of a large message from the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartLoad {
-    /// The queue that needs the part for a dead letter.
+    /// The queue that needs the part for a dead letter or a move.
     pub queue: QueueId,
     pub part: PartRef,
 }

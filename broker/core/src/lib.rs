@@ -49,6 +49,7 @@
 //! | `policy` | Policy keys, patterns and selection |
 //! | `unenforced` | Warnings about arguments and policy keys without effect |
 //! | `admin_command` | Administrative commands and their refusals |
+//! | `move_command` | Requests to move messages, their results and cursors |
 //! | `routing` | Exchanges, bindings and deduplication keys |
 //! | `queue` | Queues and their messages |
 //! | `state` | The replicated state: applying records, snapshots and scrubs |
@@ -94,6 +95,7 @@ mod core;
 mod definitions;
 mod effect;
 mod error;
+mod move_command;
 mod policy;
 mod primary;
 mod queue;
@@ -112,6 +114,10 @@ pub use core::Core;
 pub use core::stats::{QueueStats, Stats};
 pub use definitions::{BindingDefinition, Definitions, Login, UserDefinition, VhostDefinition};
 pub use effect::{AmqpError, CloseOutcome, Effect, EffectKind, Load, Outputs, PartLoad, SessionEffect};
+pub use move_command::{
+    MoveCursor, MoveOutcome, MoveProgress, MoveRefusal, MoveReport, MoveRequest, MoveSelection, MoveTarget, SkipReason,
+};
+pub use primary::admin::browse::{BrowsePage, BrowsedMessage, MessageState};
 pub use primary::flows::announcement::Membership;
 pub use queue::image::SnapshotScope;
 pub use state::accounts::GUEST;

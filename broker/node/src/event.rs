@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use tokio::sync::{Notify, mpsc, oneshot};
 use understudy_core::{
     AdminCommand, AmqpError, BacklogCursor, ChannelId, Command, ConnectionId, ConnectionInfo, Definitions, Effect,
-    PartLoad, Refusal,
+    MoveOutcome, MoveRequest, PartLoad, Refusal,
 };
 use understudy_election::Stored;
 use understudy_journal::{CheckpointError, Finished, Obsolete};
@@ -301,4 +301,6 @@ pub enum ControlEvent {
     Shutdown,
     /// Every replica is about to get [`Self::Shutdown`]. They then stop without changing the in-sync set.
     PrepareHibernation,
+    /// One request of a move or a redrive. The primary answers when a publish would be confirmed.
+    Move(Box<MoveRequest>, AdminReply<MoveOutcome>),
 }

@@ -92,10 +92,14 @@ pub enum Variant {
     ResumeAfterLoss,
     /// A queue stays tracked when an ordinary client consumes from it.
     UntrackedConsumer,
+    /// A move publishes its messages and dequeues them in separate records.
+    SplitMove,
+    /// A move is answered before it is committed.
+    MoveOkAtOnce,
 }
 
 impl Variant {
-    pub const ALL: [Self; 44] = [
+    pub const ALL: [Self; 46] = [
         Self::ElectOutsider,
         Self::AcknowledgeAtOnce,
         Self::UnknownIsRefused,
@@ -140,6 +144,8 @@ impl Variant {
         Self::NoStamps,
         Self::ResumeAfterLoss,
         Self::UntrackedConsumer,
+        Self::SplitMove,
+        Self::MoveOkAtOnce,
     ];
 }
 

@@ -147,7 +147,7 @@ impl Core {
 
     /// Whether the answer to a [`PartLoad`] is still needed. If so, the log must have the part.
     pub fn wants_part(&self, load: PartLoad) -> bool {
-        self.primary().is_some_and(|primary| primary.dead_letters().wants_part(load))
+        self.primary().is_some_and(|primary| primary.wants_part(load))
     }
 
     /// Answers a [`PartLoad`].

@@ -23,6 +23,7 @@ use crate::primary::features::dead_letters::DeadLetters;
 use crate::primary::features::expiry::Expiries;
 use crate::primary::features::length_limits::LengthLimits;
 use crate::primary::features::loads::Loads;
+use crate::primary::features::moves::Moves;
 use crate::primary::features::retries::Retries;
 use crate::primary::features::router::Router;
 use crate::primary::features::settlements::Settlements;
@@ -56,6 +57,7 @@ pub(crate) struct Primary {
     ack_timeouts: AckTimeouts,
     loads: Loads,
     dead_letters: DeadLetters,
+    moves: Moves,
     retries: Retries,
     expiries: Expiries,
     length_limits: LengthLimits,
@@ -85,6 +87,7 @@ impl Primary {
             ack_timeouts: AckTimeouts::default(),
             loads: Loads::default(),
             dead_letters: DeadLetters::default(),
+            moves: Moves::default(),
             retries: Retries::default(),
             expiries: Expiries::default(),
             length_limits: LengthLimits::default(),
@@ -120,10 +123,6 @@ impl Primary {
 
     pub(crate) fn transactions(&self) -> &Transactions {
         &self.transactions
-    }
-
-    pub(crate) fn dead_letters(&self) -> &DeadLetters {
-        &self.dead_letters
     }
 
     pub(crate) fn take_warnings(&mut self) -> Vec<String> {

@@ -29,6 +29,12 @@ impl Queue {
         limits.are_passed(left + self.retained.len() as u64, left_bytes + self.retained.body_bytes())
     }
 
+    /// Whether this many more messages and bytes would be rejected, or would make the queue drop its oldest.
+    pub(crate) fn overflows(&self, messages: u64, bytes: u64) -> bool {
+        let passed = |limits: Limits| limits.are_passed(self.ready() as u64 + messages, self.ready_bytes() + bytes);
+        self.refuses(messages, bytes) || self.rules.limits.is_some_and(passed)
+    }
+
     pub(crate) fn rejects_publishes(&self) -> bool {
         self.rules.limits.is_some_and(|limits| limits.overflow != Overflow::DropHead)
     }

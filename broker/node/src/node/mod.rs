@@ -209,6 +209,8 @@ impl Node {
             (ControlEvent::HandOver { reply, .. }, _) => _ = reply.send(Err(cx.not_primary())),
             (ControlEvent::Administer(_, reply), _) => _ = reply.send(Err(cx.not_primary())),
             (ControlEvent::ReadDefinitions { reply, .. }, _) => _ = reply.send(Err(cx.not_primary())),
+            (ControlEvent::Move(request, reply), Role::Primary(role)) => role.request_move(*request, reply),
+            (ControlEvent::Move(_, reply), _) => _ = reply.send(Err(cx.not_primary())),
             (ControlEvent::Follow(epoch, primary), _) => self.follow_without_lease(epoch, primary),
             (ControlEvent::Shutdown, _) => self.stop(),
             (ControlEvent::PrepareHibernation, _) => self.hibernation.announce(cx.now, &cx.shared),

@@ -8,6 +8,7 @@ mod jobs;
 mod lease_writer;
 mod loads;
 mod membership;
+mod moves;
 mod scrubber;
 mod streams;
 mod switchover;
@@ -32,6 +33,7 @@ use self::jobs::{Executor, Job, Jobs};
 pub(crate) use self::lease_writer::Demotion;
 use self::lease_writer::LeaseWriter;
 use self::loads::{LoadedMessages, LoadedPart, Loads};
+use self::moves::Moves;
 use self::scrubber::Scrubber;
 use self::streams::Streams;
 use self::switchover::Switchover;
@@ -57,6 +59,7 @@ pub(crate) struct PrimaryRole {
     jobs: Jobs,
     clients: Clients,
     admin_replies: AdminReplies,
+    moves: Moves,
     streams: Streams,
     catch_ups: CatchUps,
     loads: Loads,
@@ -124,6 +127,7 @@ impl PrimaryRole {
             outputs: Vec::new(),
             out: Outputs::default(),
             arena: BytesMut::with_capacity(ARENA_BYTES),
+            moves: Moves::new(lease.continuity().since),
             lease_writer: LeaseWriter::new(lease, version, cluster_version, cx),
             jobs: Jobs::default(),
             clients: Clients::default(),
@@ -187,6 +191,7 @@ impl PrimaryRole {
             || self.more_to_evict
             || self.has_runnable_jobs(cx)
             || self.jobs.may_wake_parked(&cx.core)
+            || self.moves.has_work()
             || self.catch_ups.is_encoding()
     }
 
@@ -400,6 +405,7 @@ impl PrimaryRole {
         if self.has_runnable_jobs(cx) {
             self.run_jobs(cx, Jobs::resume);
         }
+        self.drive_moves(cx);
         self.more_to_deliver = cx.core.deliver(&mut self.out);
     }
 
@@ -459,6 +465,7 @@ impl PrimaryRole {
                 }
                 cx.core.handle_committed(committed, confirmable, &mut self.out);
                 self.admin_replies.release(cx.core.confirmable());
+                self.moves.handle_committed(cx.core.confirmable());
                 self.clients.release_uploads(committed);
                 self.jobs.handle_committed(committed);
             }

@@ -1,4 +1,7 @@
 //! Administrative commands: `plan` validates one and turns it into changes, and `administer` writes those.
 
 pub(crate) mod administer;
+pub(crate) mod browse;
+pub(crate) mod move_selection;
+pub(crate) mod moving;
 pub(crate) mod plan;

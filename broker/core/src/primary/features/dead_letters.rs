@@ -16,6 +16,7 @@ use crate::bounds::{EXPIRIES_PER_TURN, MAX_UNCOMMITTED_DEAD_LETTERS_BYTES};
 use crate::command::ConnectionId;
 use crate::context::Context;
 use crate::effect::{Outputs, PartLoad};
+use crate::primary::features::part_copy::PartCopy;
 use crate::primary::session::origin::Origin;
 use crate::queue::Queue;
 use crate::queue::entry::Entry;
@@ -46,15 +47,6 @@ pub(crate) struct PendingLetters {
     /// The first one, if it is large.
     copy: Option<PartCopy>,
     is_runnable: bool,
-}
-
-/// A large message that is being copied into new parts.
-#[derive(Debug)]
-struct PartCopy {
-    parts: Arc<[PartRef]>,
-    copied: Vec<PartRef>,
-    /// The next part is being read.
-    reading: bool,
 }
 
 impl DeadLetters {
@@ -161,21 +153,20 @@ impl DeadLetters {
 
     pub(crate) fn wants_part(&self, load: PartLoad) -> bool {
         let copy = self.of(load.queue).and_then(|pending| pending.copy.as_ref());
-        copy.is_some_and(|copy| copy.reading && copy.parts.get(copy.copied.len()) == Some(&load.part))
+        copy.is_some_and(|copy| copy.wants(load.part))
     }
 
     /// The wanted part has been written again, at `index`.
     pub(crate) fn note_copied(&mut self, load: PartLoad, index: Index) {
         self.note_written(index, load.part.bytes.into());
         if let Some(copy) = self.pending.get_mut(&load.queue).and_then(|pending| pending.copy.as_mut()) {
-            copy.copied.push(PartRef { index, bytes: load.part.bytes });
-            copy.reading = false;
+            copy.note_copied(load.part, index);
         }
         self.wake(load.queue);
     }
 
     pub(crate) fn copied_parts(&self) -> impl Iterator<Item = &PartRef> {
-        self.pending.values().flat_map(|pending| &pending.copy).flat_map(|copy| &copy.copied)
+        self.pending.values().flat_map(|pending| &pending.copy).flat_map(PartCopy::copied)
     }
 
     // ---- rejections
@@ -222,7 +213,7 @@ impl DeadLetters {
         for (id, pending) in &self.pending {
             assert!(state.queue(*id).is_some(), "the dead letters of deleted queue {id} are kept");
             assert_eq!(pending.order.len(), pending.known.len(), "the pending dead letters of queue {id}");
-            let continues = pending.copy.as_ref().is_some_and(|copy| copy.reading)
+            let continues = pending.copy.as_ref().is_some_and(PartCopy::is_reading)
                 || pending.is_runnable && self.runnable.contains(id)
                 || pending.first().is_some_and(|(index, _)| awaits_load(*id, index));
             assert!(continues, "the pending dead letters of queue {id} are stuck");
@@ -250,12 +241,7 @@ impl PendingLetters {
 
     /// Continues to copy the first message, which has these parts. Returns `true` once all are copied.
     pub(crate) fn copy_parts(&mut self, queue: QueueId, parts: Arc<[PartRef]>, out: &mut Outputs) -> bool {
-        let copy = self.copy.get_or_insert(PartCopy { parts, copied: Vec::new(), reading: false });
-        let Some(part) = copy.parts.get(copy.copied.len()).copied() else { return true };
-        if !std::mem::replace(&mut copy.reading, true) {
-            out.part_loads.push(PartLoad { queue, part });
-        }
-        false
+        self.copy.get_or_insert(PartCopy::new(parts)).advance(queue, out)
     }
 
     /// Whether the first message is committed and has to be read from the log.
@@ -275,6 +261,6 @@ impl PendingLetters {
     }
 
     fn take_copied(&mut self) -> Option<Arc<[PartRef]>> {
-        self.copy.take().map(|copy| copy.copied).filter(|copied| !copied.is_empty()).map(Arc::from)
+        self.copy.take()?.into_copied()
     }
 }

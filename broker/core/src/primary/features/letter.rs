@@ -112,6 +112,24 @@ pub(crate) fn mark_client_deaths(properties: &Properties) -> Option<Properties> 
     Some(marked.encode())
 }
 
+/// Where a message was when it was last dead-lettered.
+#[derive(Debug)]
+pub(crate) struct LastDeath {
+    pub(crate) queue: ShortStr,
+    /// The exchange and the routing key with which it had reached that queue.
+    pub(crate) address: Option<(ShortStr, ShortStr)>,
+}
+
+/// Reads the newest `x-death` entry. A client may have written it, so it can have any shape.
+pub(crate) fn last_death(properties: &Properties) -> Option<LastDeath> {
+    let headers = properties.headers()?;
+    let death = headers.get(DEATHS)?.as_array()?.first()?.as_table()?;
+    let name = |value: &FieldValue| ShortStr::new(value.as_bytes()?.clone());
+    let routing_key = death.get("routing-keys").and_then(FieldValue::as_array).and_then(|keys| name(keys.first()?));
+    let address = death.get("exchange").and_then(name).zip(routing_key);
+    Some(LastDeath { queue: name(death.get("queue")?)?, address })
+}
+
 fn is_from_broker(death: &FieldTable) -> bool {
     death.iter().next().is_some_and(|(name, _)| name.as_bytes() == COUNT.as_bytes())
 }

@@ -1,6 +1,6 @@
 //! Requests messages that are not in memory from the log, and takes them in when they arrive.
 //!
-//! A queue makes a request when a consumer, a `basic.get` or a dead letter waits for a message, and ahead of that while it
+//! A queue makes a request when a consumer, a `basic.get`, a dead letter or a move waits for a message, and ahead of that while it
 //! delivers. It has one batch in flight at a time. All batches together are bounded too, and queues beyond that take turns.
 
 use std::collections::{BTreeSet, VecDeque};
@@ -14,6 +14,7 @@ use crate::context::Context;
 use crate::effect::{Load, Outputs};
 use crate::primary::consumers::dispatch::Consumers;
 use crate::primary::features::dead_letters::DeadLetters;
+use crate::primary::features::moves::Moves;
 use crate::primary::session::origin::Origin;
 use crate::queue::Queue;
 use crate::queue::entry::Entry;
@@ -69,6 +70,7 @@ impl Loads {
         queue: &mut Queue,
         consumers: &Consumers,
         dead_letters: &DeadLetters,
+        moves: &Moves,
         cx: &Context,
         out: &mut Outputs,
     ) {
@@ -79,7 +81,8 @@ impl Loads {
         let for_gets = self.queues.get(&id).is_some_and(|loads| loads.gets.iter().any(|get| get.is_due(cx)));
         let for_consumers = consumers.has_any(id) && !queue.has_enough_ahead(consumers.has_ready(id));
         let letters = dead_letters.of(id).filter(|pending| pending.needs_load(queue, cx.committed));
-        if !for_gets && !for_consumers && letters.is_none() {
+        let moving = moves.loading(queue);
+        if !for_gets && !for_consumers && letters.is_none() && moving.is_none() {
             return;
         }
         let loads = self.queues.entry(id).or_default();
@@ -98,6 +101,7 @@ impl Loads {
         if for_gets || for_consumers {
             queue.look_ahead(cx.committed, Some(&mut batch));
         }
+        moving.into_iter().for_each(|moving| moving.fill_load(queue, &mut batch));
         if !batch.indexes.is_empty() {
             queue.extend_reach();
             batch.indexes.sort_unstable();

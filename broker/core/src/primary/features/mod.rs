@@ -8,6 +8,8 @@ pub(crate) mod expiry;
 pub(crate) mod length_limits;
 pub(crate) mod letter;
 pub(crate) mod loads;
+pub(crate) mod moves;
+pub(crate) mod part_copy;
 pub(crate) mod retries;
 pub(crate) mod router;
 pub(crate) mod settlements;

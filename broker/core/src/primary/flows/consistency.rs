@@ -27,8 +27,8 @@ impl Primary {
 
         let held = self.sessions.channels().filter_map(Channel::transaction).flat_map(|it| &it.published);
         let held = held.flat_map(|held| held.routed.message.parts.as_deref().unwrap_or_default());
-        let mut parts: Vec<_> =
-            self.uploads.parts().chain(held).chain(self.dead_letters.copied_parts()).copied().collect();
+        let copied = self.dead_letters.copied_parts().chain(self.moves.copied_parts());
+        let mut parts: Vec<_> = self.uploads.parts().chain(held).chain(copied).copied().collect();
         parts.sort_unstable_by_key(|part| part.index);
         assert_eq!(state.parts().unclaimed().collect::<Vec<_>>(), parts, "each unclaimed part has one owner");
 

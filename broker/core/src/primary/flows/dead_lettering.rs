@@ -40,6 +40,10 @@ impl Primary {
     pub(crate) fn handle_part_loaded(&mut self, load: PartLoad, body: Body, out: &mut Outputs) {
         if self.dead_letters.wants_part(load) {
             self.dead_letters.note_copied(load, self.state.write(Record::Part { body }, out));
+        } else if self.moves.wants_part(load) {
+            let index = self.state.write(Record::Part { body }, out);
+            self.dead_letters.note_written(index, load.part.bytes.into());
+            self.moves.note_copied(load, index);
         }
     }
 

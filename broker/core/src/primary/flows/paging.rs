@@ -2,7 +2,7 @@
 
 use understudy_record::{Index, Message, QueueId};
 
-use crate::effect::{EffectKind, Outputs};
+use crate::effect::{EffectKind, Outputs, PartLoad};
 use crate::primary::Primary;
 use crate::primary::features::loads::LoadedGet;
 use crate::primary::session::deliveries::Settlement;
@@ -14,6 +14,7 @@ impl Primary {
     }
 
     pub(crate) fn handle_loaded(&mut self, id: QueueId, messages: Vec<(Index, Message)>, out: &mut Outputs) {
+        self.moves.note_loaded(id, &messages);
         let Some(gets) = self.loads.receive(id, messages, &mut self.state, &mut self.dead_letters, &self.cx) else {
             return;
         };
@@ -24,10 +25,14 @@ impl Primary {
         self.load_throttled(out);
     }
 
+    pub(crate) fn wants_part(&self, load: PartLoad) -> bool {
+        self.dead_letters.wants_part(load) || self.moves.wants_part(load)
+    }
+
     /// Requests the messages that the queue needs next, if any.
     pub(in crate::primary) fn load(&mut self, id: QueueId, out: &mut Outputs) {
         if let Some(queue) = self.state.queue_mut(id) {
-            self.loads.request(queue, &self.consumers, &self.dead_letters, &self.cx, out);
+            self.loads.request(queue, &self.consumers, &self.dead_letters, &self.moves, &self.cx, out);
         }
     }
 

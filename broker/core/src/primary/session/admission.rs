@@ -8,7 +8,7 @@ use understudy_record::{Index, ShortStr, VhostId};
 use crate::command::{Account, ConnectionId, ConnectionInfo};
 use crate::context::Context;
 use crate::error::{self, Failure};
-use crate::primary::session::access::{Access, Rules};
+use crate::primary::session::access::{Access, Kind, Need, Rules};
 use crate::primary::session::connection::Connection;
 use crate::primary::session::sessions::Sessions;
 use crate::state::State;
@@ -61,6 +61,19 @@ impl Admission {
         {
             connection.access = self.access_of(&connection.info, connection.vhost, state);
         }
+    }
+
+    /// Checks the permissions of a user who acts without a connection.
+    pub(crate) fn check(
+        &mut self,
+        info: &ConnectionInfo,
+        vhost: VhostId,
+        needs: &[(Need, Kind, &ShortStr)],
+        state: &State,
+    ) -> Result<(), Failure> {
+        let mut access = self.access_of(info, vhost, state);
+        let Some(mut check) = access.checker(state, vhost, &info.user) else { return Ok(()) };
+        needs.iter().try_for_each(|(need, kind, name)| check.of(*need, *kind, name))
     }
 
     pub(crate) fn forget_vhost(&mut self, vhost: VhostId) {
