@@ -74,6 +74,9 @@ pub const ADMINISTRATION_SINCE: u32 = 3;
 /// The cluster version from which queues and exchanges can deduplicate. Older replicas do not know the records.
 pub const DEDUPLICATION_SINCE: u32 = 3;
 
+/// The cluster version from which `x-consistent-hash` and `x-delayed-message` exchanges can be declared.
+pub const EXTENDED_EXCHANGES_SINCE: u32 = 4;
+
 /// The cluster version from which delivery marks, and the first consumers of auto-delete queues, are logged.
 pub const DELIVERY_MARKS_SINCE: u32 = 4;
 

@@ -7,7 +7,7 @@ use crate::record::{
 };
 use crate::snapshot::HeldMessage;
 use crate::wire::{Reader, Writer};
-use crate::{Body, Index, QueueId};
+use crate::{Body, Index, QueueId, ShortStr};
 
 pub(crate) fn write_message(w: &mut Writer<'_>, message: &Message) {
     w.bool(message.persistent).short(message.exchange.as_bytes()).short(message.routing_key.as_bytes());
@@ -132,15 +132,23 @@ pub(crate) fn read_any_replicate(r: &mut Reader) -> Result<Replicate, RecordErro
     }
 }
 
-pub(crate) fn write_exchange(w: &mut Writer<'_>, tags: [u8; 3], spec: &ExchangeSpec) {
+/// The kinds from this number on need cluster version 4, so they have a tag of their own.
+const FIRST_EXTENDED_KIND: u8 = 6;
+
+/// The tag `extended` is followed by the replication mode and the deduplication flag.
+pub(crate) fn write_exchange(w: &mut Writer<'_>, tags: [u8; 3], extended: u8, spec: &ExchangeSpec) {
     let kind = match spec.kind {
         ExchangeKind::Direct => 1,
         ExchangeKind::Fanout => 2,
         ExchangeKind::Topic => 3,
         ExchangeKind::Headers => 4,
         ExchangeKind::MessageDeduplication => 5,
+        ExchangeKind::ConsistentHash => 6,
     };
-    let w = write_replicate(w, tags, spec.replicate, spec.deduplicates);
+    let w = match kind {
+        FIRST_EXTENDED_KIND.. => write_replicate(w, [extended; 3], spec.replicate, true).bool(spec.deduplicates),
+        _ => write_replicate(w, tags, spec.replicate, spec.deduplicates),
+    };
     w.short(spec.name.as_bytes()).u8(kind).bool(spec.durable).bool(spec.auto_delete).bool(spec.internal);
     w.bytes(&spec.arguments);
 }
@@ -159,6 +167,25 @@ pub(crate) fn read_exchange(
         5 if deduplicates => ExchangeKind::MessageDeduplication,
         other => return Err(RecordError::Malformed { what: "exchange kind", value: other.into() }),
     };
+    read_exchange_settings(r, name, kind, replicate, deduplicates)
+}
+
+pub(crate) fn read_extended_exchange(r: &mut Reader) -> Result<ExchangeSpec, RecordError> {
+    let (replicate, deduplicates, name) = (read_any_replicate(r)?, r.bool()?, r.short()?);
+    let kind = match r.u8()? {
+        6 => ExchangeKind::ConsistentHash,
+        other => return Err(RecordError::Malformed { what: "exchange kind", value: other.into() }),
+    };
+    read_exchange_settings(r, name, kind, replicate, deduplicates)
+}
+
+fn read_exchange_settings(
+    r: &mut Reader,
+    name: ShortStr,
+    kind: ExchangeKind,
+    replicate: Replicate,
+    deduplicates: bool,
+) -> Result<ExchangeSpec, RecordError> {
     Ok(ExchangeSpec {
         name,
         kind,

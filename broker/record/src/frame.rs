@@ -190,9 +190,14 @@ impl Frame {
     /// Cheap: nothing is decoded.
     pub fn since(&self) -> Option<ClusterVersion> {
         let tag = *self.head.get(FRAME_HEADER_BYTES)?;
-        match self.kind {
-            FrameKind::Record => Record::since(tag),
-            FrameKind::Base => BasePiece::since(tag),
+        let (since, in_vhost): (fn(u8) -> _, _) = match self.kind {
+            FrameKind::Record => (Record::since, Record::IN_VHOST),
+            FrameKind::Base => (BasePiece::since, BasePiece::IN_VHOST),
+        };
+        // The wrapped tag follows the virtual host's ID, and may be newer than the wrapper.
+        match self.head.get(FRAME_HEADER_BYTES + 1 + size_of::<u64>()).filter(|_| tag == in_vhost) {
+            Some(wrapped) => Some(since(tag)?.max(since(*wrapped)?)),
+            None => since(tag),
         }
     }
 

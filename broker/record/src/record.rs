@@ -8,8 +8,8 @@ use bytes::{Bytes, BytesMut};
 
 use crate::admin::Admin;
 use crate::fields::{
-    read_any_replicate, read_binding, read_exchange, read_message, read_queue, read_replicate, read_settled,
-    write_binding, write_exchange, write_message, write_queue, write_settled,
+    read_any_replicate, read_binding, read_exchange, read_extended_exchange, read_message, read_queue, read_replicate,
+    read_settled, write_binding, write_exchange, write_message, write_queue, write_settled,
 };
 use crate::keys::{read_seen, write_seen};
 use crate::marks::{DeliveryMark, read_marks, write_marks};
@@ -287,6 +287,8 @@ pub enum ExchangeKind {
     Headers,
     /// A fanout that drops messages which it has seen.
     MessageDeduplication,
+    /// Routes each message to one destination, chosen by a hash. Binding keys are weights.
+    ConsistentHash,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -358,7 +360,7 @@ impl Record {
     const SCRUB: u8 = 29;
     const TIME: u8 = 30;
 
-    const IN_VHOST: u8 = 42;
+    pub(crate) const IN_VHOST: u8 = 42;
 
     /// Of what drops duplicates, with how much of it is replicated.
     const QUEUE_DECLARE_DEDUPLICATING: u8 = 70;
@@ -370,6 +372,8 @@ impl Record {
     const CONSUMED: u8 = 82;
     const RETAIN: u8 = 83;
     const SESSION: u8 = 96;
+    /// An exchange of a kind that cluster version 4 introduced.
+    const EXCHANGE_DECLARE_EXTENDED: u8 = 110;
 
     /// A record of this tag may stand in a [`Self::In`].
     const fn is_of_a_vhost(tag: u8) -> bool {
@@ -383,6 +387,7 @@ impl Record {
                 | Self::EXCHANGE_DECLARE_AS
                 | Self::QUEUE_DECLARE_DEDUPLICATING
                 | Self::EXCHANGE_DECLARE_DEDUPLICATING
+                | Self::EXCHANGE_DECLARE_EXTENDED
         )
     }
 
@@ -417,7 +422,8 @@ impl Record {
             Self::EpochStart { primary, in_sync } => _ = w.u8(Self::EPOCH_START).identity(primary).members(in_sync),
             Self::InSyncSet { members } => _ = w.u8(Self::IN_SYNC_SET).members(members),
             Self::ExchangeDeclare(spec) => {
-                write_exchange(w, [3, Self::EXCHANGE_DECLARE_AS, Self::EXCHANGE_DECLARE_DEDUPLICATING], spec);
+                let tags = [3, Self::EXCHANGE_DECLARE_AS, Self::EXCHANGE_DECLARE_DEDUPLICATING];
+                write_exchange(w, tags, Self::EXCHANGE_DECLARE_EXTENDED, spec);
             }
             Self::ExchangeDelete { name } => _ = w.u8(4).short(name.as_bytes()),
             Self::QueueDeclare(spec) => {
@@ -504,6 +510,7 @@ impl Record {
                 let replicate = read_any_replicate(&mut r)?;
                 Self::ExchangeDeclare(read_exchange(&mut r, replicate, true)?)
             }
+            Self::EXCHANGE_DECLARE_EXTENDED => Self::ExchangeDeclare(read_extended_exchange(&mut r)?),
             4 => Self::ExchangeDelete { name: r.short()? },
             5 => Self::QueueDeclare(read_queue(&mut r, Replicate::All, false)?),
             Self::QUEUE_DECLARE_AS => {
@@ -583,6 +590,7 @@ impl ExchangeKind {
             b"topic" => Some(Self::Topic),
             b"headers" => Some(Self::Headers),
             b"x-message-deduplication" => Some(Self::MessageDeduplication),
+            b"x-consistent-hash" => Some(Self::ConsistentHash),
             _ => None,
         }
     }
@@ -594,6 +602,7 @@ impl ExchangeKind {
             Self::Topic => "topic",
             Self::Headers => "headers",
             Self::MessageDeduplication => "x-message-deduplication",
+            Self::ConsistentHash => "x-consistent-hash",
         }
     }
 }

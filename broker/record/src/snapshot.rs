@@ -6,8 +6,8 @@ use bytes::{Bytes, BytesMut};
 
 use crate::admin::{Admin, read_vhost, write_vhost};
 use crate::fields::{
-    read_any_replicate, read_binding, read_exchange, read_held, read_message, read_parts, read_queue, read_replicate,
-    write_binding, write_exchange, write_held, write_message, write_parts, write_queue,
+    read_any_replicate, read_binding, read_exchange, read_extended_exchange, read_held, read_message, read_parts,
+    read_queue, read_replicate, write_binding, write_exchange, write_held, write_message, write_parts, write_queue,
 };
 use crate::keys::{read_keys, write_keys};
 use crate::marks::{DeliveryMark, read_marks, write_marks};
@@ -179,7 +179,7 @@ impl BasePiece {
     pub(crate) const EXPIRING_MESSAGE: u8 = 18;
     pub(crate) const EXPIRING_MESSAGE_IN_PARTS: u8 = 19;
     const VHOST: u8 = 20;
-    const IN_VHOST: u8 = 21;
+    pub(crate) const IN_VHOST: u8 = 21;
     const ADMIN: u8 = 22;
     const DEDUPLICATING_EXCHANGE: u8 = 23;
     const DEDUPLICATING_QUEUE: u8 = 24;
@@ -192,10 +192,12 @@ impl BasePiece {
     const CONSUMED: u8 = 32;
     const RETAINED: u8 = 33;
     const PROPERTY_SIZES: u8 = 34;
+    const EXTENDED_EXCHANGE: u8 = 50;
 
     /// A piece of this tag may stand in a [`Self::In`].
     const fn is_of_a_vhost(tag: u8) -> bool {
         matches!(tag, 2 | 3 | 4 | 13 | 14 | Self::DEDUPLICATING_EXCHANGE | Self::DEDUPLICATING_QUEUE | Self::KEYS)
+            || tag == Self::EXTENDED_EXCHANGE
     }
 
     /// Itself, or what it says of that virtual host.
@@ -225,7 +227,9 @@ impl BasePiece {
                     .list(epochs, |w, start| _ = w.position(*start))
                     .members(in_sync);
             }
-            Self::Exchange(spec) => write_exchange(w, [2, 13, Self::DEDUPLICATING_EXCHANGE], spec),
+            Self::Exchange(spec) => {
+                write_exchange(w, [2, 13, Self::DEDUPLICATING_EXCHANGE], Self::EXTENDED_EXCHANGE, spec)
+            }
             Self::Queue { id, spec } => write_queue(w, [3, 14, Self::DEDUPLICATING_QUEUE], Some(*id), spec),
             Self::Vhost { id, spec } => write_vhost(w.u8(Self::VHOST).vhost(*id), spec),
             Self::In { vhost, piece } => piece.encode_meta(w.u8(Self::IN_VHOST).vhost(*vhost).0),
@@ -300,6 +304,7 @@ impl BasePiece {
                 let replicate = read_any_replicate(&mut r)?;
                 Self::Exchange(read_exchange(&mut r, replicate, true)?)
             }
+            Self::EXTENDED_EXCHANGE => Self::Exchange(read_extended_exchange(&mut r)?),
             3 => Self::Queue { id: r.queue()?, spec: read_queue(&mut r, Replicate::All, false)? },
             14 => {
                 let replicate = read_replicate(&mut r)?;

@@ -33,10 +33,10 @@ struct Deleted {
 
 impl BindingIndex {
     /// The binding's source must be in `exchanges` and must have no equal live binding.
-    pub(crate) fn insert(&mut self, exchanges: &mut Exchanges, binding: Binding) {
+    pub(crate) fn insert(&mut self, exchanges: &mut Exchanges, binding: Binding, destination_name: &ShortStr) {
         let Some(source) = exchanges.get_mut(&binding.source) else { return };
         let bound = self.list.push(binding);
-        source.bind(&bound);
+        source.bind(&bound, destination_name);
         self.by_destination.entry(bound.destination.clone()).or_default().insert(bound);
     }
 

@@ -15,6 +15,7 @@ use crate::policy::keys;
 use crate::policy::selection::Settings;
 use crate::routing::batch::RoutingBatch;
 use crate::routing::binding_list::{Bound, Like};
+use crate::routing::consistent_hash::HashRoutes;
 use crate::routing::dedup_keys::{KeyRules, Keys, headers_of};
 use crate::routing::header_index::HeaderIndex;
 use crate::routing::topic::TopicTrie;
@@ -56,6 +57,7 @@ enum Routes {
     Closed,
     Topic(TopicTrie),
     Headers(Box<HeaderIndex>),
+    Hash(Box<HashRoutes>),
 }
 
 /// A message being routed. Its headers are decoded when an exchange first needs them.
@@ -91,7 +93,7 @@ impl<'a> Routed<'a> {
         std::iter::once(self.routing_key).chain(self.more_keys.iter().copied())
     }
 
-    fn headers(&self) -> &FieldTable {
+    pub(crate) fn headers(&self) -> &FieldTable {
         self.headers.get_or_init(|| headers_of(self.properties))
     }
 }
@@ -104,6 +106,7 @@ impl Exchange {
             ExchangeKind::Fanout | ExchangeKind::MessageDeduplication => Routes::Fanout,
             ExchangeKind::Topic => Routes::Topic(TopicTrie::default()),
             ExchangeKind::Headers => Routes::Headers(Box::default()),
+            ExchangeKind::ConsistentHash => Routes::Hash(Box::new(HashRoutes::new(&spec.arguments))),
         };
         let alternate = own_alternate(&spec);
         let keys = spec.deduplicates.then(|| Box::new(Keys::new(KeyRules::of(&spec.arguments))));
@@ -160,13 +163,14 @@ impl Exchange {
     }
 
     /// An equal binding, which can only be a hidden one, keeps its route until [`Self::unbind`].
-    pub(crate) fn bind(&mut self, binding: &Arc<Bound>) {
+    pub(crate) fn bind(&mut self, binding: &Arc<Bound>, destination_name: &ShortStr) {
         self.bindings.replace(binding.clone());
         match &mut self.routes {
             Routes::Direct(by_key) => by_key.entry(binding.routing_key.clone()).or_default().insert(binding.clone()),
             Routes::Fanout | Routes::Closed => {}
             Routes::Topic(trie) => trie.insert(binding.clone()),
             Routes::Headers(index) => index.insert(binding.clone()),
+            Routes::Hash(routes) => routes.insert(binding, destination_name),
         }
     }
 
@@ -180,6 +184,7 @@ impl Exchange {
             Routes::Fanout | Routes::Closed => {}
             Routes::Topic(trie) => trie.remove(binding),
             Routes::Headers(index) => index.remove(binding),
+            Routes::Hash(routes) => routes.remove(binding),
         }
     }
 
@@ -197,7 +202,13 @@ impl Exchange {
     }
 
     /// Calls `found` once for each binding that matches `message`. Returns the search steps, not counting those calls.
-    pub(crate) fn for_each_match<'a>(&'a self, message: &Routed<'_>, found: impl FnMut(&'a Arc<Bound>)) -> usize {
+    /// Only a consistent-hash exchange uses `is_live`, because a hidden binding must not displace a live one.
+    pub(crate) fn for_each_match<'a>(
+        &'a self,
+        message: &Routed<'_>,
+        is_live: impl Fn(&Bound) -> bool,
+        found: impl FnMut(&'a Arc<Bound>),
+    ) -> usize {
         match &self.routes {
             Routes::Direct(by_key) => {
                 message.keys().filter_map(|key| by_key.get(key)).flat_map(ArcSet::iter).for_each(found);
@@ -212,6 +223,10 @@ impl Exchange {
             Routes::Closed => 0,
             Routes::Headers(index) if index.is_empty() => 0,
             Routes::Headers(index) => index.for_each_match(message.headers(), found),
+            Routes::Hash(routes) => {
+                routes.choose(message, is_live).into_iter().for_each(found);
+                routes.len()
+            }
         }
     }
 }
@@ -239,10 +254,10 @@ mod tests {
             for routing_key in ["a", "b"].map(ShortStr::from_static) {
                 let (source, destination) = (exchange.spec.name.clone(), Destination::Queue(QueueId(Index(1))));
                 let binding = Binding { source, destination, routing_key, arguments: Bytes::new() };
-                exchange.bind(&BindingList::default().push(binding));
+                exchange.bind(&BindingList::default().push(binding), &ShortStr::from_static("q"));
             }
             let mut found = Vec::new();
-            exchange.for_each_match(&routed, |binding| found.push(binding.routing_key.to_string()));
+            exchange.for_each_match(&routed, |_| true, |binding| found.push(binding.routing_key.to_string()));
             found.sort();
             assert_eq!(found, ["a", "b"], "{}", exchange.spec.name);
         }

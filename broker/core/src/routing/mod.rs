@@ -5,6 +5,7 @@ pub(crate) mod bcc_storage;
 pub(crate) mod binding_index;
 pub(crate) mod binding_list;
 pub(crate) mod cc_bcc;
+pub(crate) mod consistent_hash;
 pub(crate) mod dedup_keys;
 pub(crate) mod exchange;
 pub(crate) mod header_index;

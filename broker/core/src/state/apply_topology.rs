@@ -113,12 +113,14 @@ impl State {
     }
 
     pub(crate) fn bind(&mut self, index: Index, vhost: VhostId, binding: &Binding) -> Result<(), ApplyError> {
-        if let Destination::Queue(id) = &binding.destination
-            && self.known_queue(index, *id)?.vhost != vhost
-        {
-            return Err(ApplyError::UnknownQueue { index, queue: *id });
-        }
-        self.vhost_mut(index, vhost)?.bind(index, binding)
+        let destination_name = match &binding.destination {
+            Destination::Queue(id) => match self.known_queue(index, *id)? {
+                queue if queue.vhost == vhost => queue.spec.name.clone(),
+                _ => return Err(ApplyError::UnknownQueue { index, queue: *id }),
+            },
+            Destination::Exchange(name) => name.clone(),
+        };
+        self.vhost_mut(index, vhost)?.bind(index, binding, &destination_name)
     }
 
     pub(crate) fn administer(&mut self, index: Index, change: &Admin) -> Result<(), ApplyError> {

@@ -306,6 +306,7 @@ impl Digest {
             ExchangeKind::Topic => 3,
             ExchangeKind::Headers => 4,
             ExchangeKind::MessageDeduplication => 5,
+            ExchangeKind::ConsistentHash => 6,
         };
         let flags = [spec.durable, spec.auto_delete, spec.internal];
         self.bytes(spec.name.as_bytes()).word(kind).flags(flags).bytes(&spec.arguments)

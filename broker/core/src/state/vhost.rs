@@ -97,7 +97,12 @@ impl Vhost {
     }
 
     /// A destination queue must exist and belong to this virtual host.
-    pub(crate) fn bind(&mut self, index: Index, binding: &Binding) -> Result<(), ApplyError> {
+    pub(crate) fn bind(
+        &mut self,
+        index: Index,
+        binding: &Binding,
+        destination_name: &ShortStr,
+    ) -> Result<(), ApplyError> {
         if let Destination::Exchange(name) = &binding.destination
             && !self.exchanges.contains_key(name)
         {
@@ -110,7 +115,7 @@ impl Vhost {
             return Err(ApplyError::Binding { index, source_exchange: binding.source.clone() });
         }
         let binding = detached_binding(source.spec.name.clone(), binding);
-        self.bindings.insert(&mut self.exchanges, binding);
+        self.bindings.insert(&mut self.exchanges, binding, destination_name);
         Ok(())
     }
 
@@ -223,8 +228,9 @@ impl Vhost {
         let Some(exchange) = self.exchanges.get(name) else { return 0 };
         let (mut taken, mut steps) = (false, 0);
         if !exchange.drops(self.id, message) {
-            steps = exchange.for_each_match(message, |binding| {
-                if !self.bindings.is_live(binding) {
+            let is_live = |bound: &Bound| self.bindings.is_live(bound);
+            steps = exchange.for_each_match(message, is_live, |binding| {
+                if !is_live(binding) {
                     return;
                 }
                 taken = true;

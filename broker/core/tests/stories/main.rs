@@ -10,6 +10,7 @@ mod answers;
 mod blind_keys;
 mod client_deaths;
 mod confirms;
+mod consistent_hash;
 mod consumers;
 mod dead_letters;
 mod deduplication;

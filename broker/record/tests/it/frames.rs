@@ -74,6 +74,7 @@ fn exchange() -> impl Strategy<Value = ExchangeSpec> {
         ExchangeKind::Topic,
         ExchangeKind::Headers,
         ExchangeKind::MessageDeduplication,
+        ExchangeKind::ConsistentHash,
     ];
     (short(), prop::sample::select(kinds.to_vec()), any::<[bool; 4]>(), replicate(), bytes(50)).prop_map(
         |(name, kind, [durable, auto_delete, internal, deduplicates], replicate, arguments)| ExchangeSpec {

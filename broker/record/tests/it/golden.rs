@@ -1077,3 +1077,31 @@ fn keys_of_messages() {
     "#]],
     );
 }
+
+#[test]
+fn consistent_hash_exchange() {
+    let spec = exchange(ExchangeKind::ConsistentHash);
+    let (record, piece) = (Record::ExchangeDeclare(spec.clone()), BasePiece::Exchange(spec));
+    check_record(
+        &record,
+        &expect![[r#"
+            6e00000265780601000104000000016b
+            7401
+        "#]],
+    );
+    check_piece(
+        &piece,
+        &expect![[r#"
+            3200000265780601000104000000016b
+            7401
+        "#]],
+    );
+    let position = Position::new(Epoch(1), Index(9));
+    for vhost in [VhostId::DEFAULT, VhostId(Index(5))] {
+        let frames = [
+            Frame::record(position, Index(0), &record.clone().within(vhost), &mut BytesMut::new()),
+            Frame::base(position, Index(0), &piece.clone().within(vhost), &mut BytesMut::new()),
+        ];
+        assert_eq!(frames.map(|frame| frame.since().map(|version| version.0)), [Some(4); 2], "in {vhost}");
+    }
+}

@@ -11,6 +11,7 @@ use crate::primary::Primary;
 use crate::primary::methods::lookup::{exchange_named, refuse_default_exchange};
 use crate::primary::session::connection::Channel;
 use crate::primary::session::origin::{Caller, Origin};
+use crate::routing::consistent_hash::parse_weight;
 use crate::routing::headers::HeaderMatch;
 use crate::state::State;
 
@@ -43,6 +44,9 @@ impl BindRequest {
         refuse_default_exchange(&self.source)?;
         let exchange = exchange_named(state, vhost, &self.source)?;
         let table = arguments::decode(&self.arguments).ok_or_else(error::malformed_table)?;
+        if exchange.spec.kind == ExchangeKind::ConsistentHash {
+            parse_weight(&self.routing_key)?;
+        }
         match table.get("x-match").filter(|_| exchange.spec.kind == ExchangeKind::Headers) {
             None => Ok(()),
             Some(FieldValue::Text(mode)) if HeaderMatch::is_valid_mode(mode) => Ok(()),

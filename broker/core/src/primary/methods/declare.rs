@@ -17,11 +17,12 @@ use crate::primary::Primary;
 use crate::primary::features::unused::SERVER_NAMED;
 use crate::primary::methods::deduplication::deduplicates;
 use crate::primary::methods::equivalence::{assert_same_exchange, assert_same_queue};
+use crate::primary::methods::exchange_types::{check_exchange_type, enforced_arguments};
 use crate::primary::methods::lookup::{amqp_count, exchange_named, refuse_default_exchange};
 use crate::primary::methods::selective::{replication, replication_of_exclusive};
 use crate::primary::session::access::{Kind, Need};
 use crate::primary::session::origin::{Caller, Origin};
-use crate::unenforced::{ENFORCED_ON_EXCHANGES, arguments_without_effect};
+use crate::unenforced::arguments_without_effect;
 
 #[derive(Debug)]
 pub(crate) struct ExchangeRequest {
@@ -64,9 +65,10 @@ impl Primary {
             return Ok(exchange.declared);
         }
         refuse_reserved_name("exchange", &wanted.name)?;
+        check_exchange_type(&self.cx, kind, &table, &object)?;
         arguments::check_exchange_name(ALTERNATE_EXCHANGE, &table, &object)?;
         self.check_forwarding(by, Kind::Exchange, &wanted.name, table.get(ALTERNATE_EXCHANGE))?;
-        if let Some(warning) = arguments_without_effect(&wanted.arguments, ENFORCED_ON_EXCHANGES) {
+        if let Some(warning) = arguments_without_effect(&wanted.arguments, &enforced_arguments(&wanted)) {
             self.warnings.warn(&object, &warning, &self.cx);
         }
         Ok(self.state.write(Record::ExchangeDeclare(wanted).within(vhost), out))

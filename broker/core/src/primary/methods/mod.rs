@@ -6,6 +6,7 @@ pub(crate) mod declare;
 pub(crate) mod deduplication;
 pub(crate) mod dispatch;
 pub(crate) mod equivalence;
+pub(crate) mod exchange_types;
 pub(crate) mod lookup;
 pub(crate) mod publish;
 pub(crate) mod purge;
