@@ -144,6 +144,7 @@ pub(crate) fn write_exchange(w: &mut Writer<'_>, tags: [u8; 3], extended: u8, sp
         ExchangeKind::Headers => 4,
         ExchangeKind::MessageDeduplication => 5,
         ExchangeKind::ConsistentHash => 6,
+        ExchangeKind::DelayedMessage => 7,
     };
     let w = match kind {
         FIRST_EXTENDED_KIND.. => write_replicate(w, [extended; 3], spec.replicate, true).bool(spec.deduplicates),
@@ -174,6 +175,7 @@ pub(crate) fn read_extended_exchange(r: &mut Reader) -> Result<ExchangeSpec, Rec
     let (replicate, deduplicates, name) = (read_any_replicate(r)?, r.bool()?, r.short()?);
     let kind = match r.u8()? {
         6 => ExchangeKind::ConsistentHash,
+        7 => ExchangeKind::DelayedMessage,
         other => return Err(RecordError::Malformed { what: "exchange kind", value: other.into() }),
     };
     read_exchange_settings(r, name, kind, replicate, deduplicates)

@@ -289,6 +289,9 @@ pub enum ExchangeKind {
     MessageDeduplication,
     /// Routes each message to one destination, chosen by a hash. Binding keys are weights.
     ConsistentHash,
+    /// Holds messages for their delay, and then routes them as the kind in its arguments. Its declaration also creates the
+    /// internal queue that holds them, whose ID is the record's index, and its deletion deletes that queue.
+    DelayedMessage,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -591,6 +594,7 @@ impl ExchangeKind {
             b"headers" => Some(Self::Headers),
             b"x-message-deduplication" => Some(Self::MessageDeduplication),
             b"x-consistent-hash" => Some(Self::ConsistentHash),
+            b"x-delayed-message" => Some(Self::DelayedMessage),
             _ => None,
         }
     }
@@ -603,6 +607,7 @@ impl ExchangeKind {
             Self::Headers => "headers",
             Self::MessageDeduplication => "x-message-deduplication",
             Self::ConsistentHash => "x-consistent-hash",
+            Self::DelayedMessage => "x-delayed-message",
         }
     }
 }

@@ -58,6 +58,10 @@ pub enum Variant {
     AcceptWhenFull,
     /// Snapshots do not say which messages are retained dead letters.
     ForgetRetained,
+    /// A new primary releases all delayed messages at once.
+    ReleaseAtPromotion,
+    /// A delayed message is published first, and leaves its exchange by a separate record.
+    SplitRelease,
     /// A message is delivered before a committed delivery mark covers it.
     DeliverBeforeMark,
     /// Rule 4: commits stop waiting for a slow backup that the Lease still lists.
@@ -95,7 +99,7 @@ pub enum Variant {
 }
 
 impl Variant {
-    pub const ALL: [Self; 44] = [
+    pub const ALL: [Self; 46] = [
         Self::ElectOutsider,
         Self::AcknowledgeAtOnce,
         Self::UnknownIsRefused,
@@ -123,6 +127,8 @@ impl Variant {
         Self::UnboundedExcess,
         Self::AcceptWhenFull,
         Self::ForgetRetained,
+        Self::ReleaseAtPromotion,
+        Self::SplitRelease,
         Self::DeliverBeforeMark,
         Self::EvictWithoutLease,
         Self::RejoinAfterStop,

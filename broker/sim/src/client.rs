@@ -23,7 +23,7 @@ use understudy_record::{Body, Epoch};
 use self::consumer::Gets;
 use self::transactor::OpenTransaction;
 use crate::bodies::Label;
-use crate::ledger::{DEAD_LETTER_QUEUES, INBOX, MessageId, PILE, REFUSING, RING, TIMED, WORK};
+use crate::ledger::{DEAD_LETTER_QUEUES, DUE, INBOX, MessageId, PILE, REFUSING, RING, TIMED, WORK};
 use crate::machine::ClientEnd;
 use crate::network::Place;
 use crate::world::{ForProcess, Happening, World};
@@ -142,6 +142,7 @@ impl World {
             .chain((0..self.plan.consumers).map(|n| Kind::Consumer(WORK[n % WORK.len()])))
             .chain(bounded.filter(|(_, is_consumed)| *is_consumed).map(|(queue, _)| Kind::Consumer(queue)))
             .chain(workload.transactions.then_some(Kind::Transactor))
+            .chain(workload.delays.then_some(Kind::Consumer(DUE)))
             .chain([Kind::Purger])
             .collect();
         kinds.shuffle(&mut self.rng);
@@ -359,6 +360,7 @@ impl World {
         }
         self.ledger.deliver(id, queue, redelivered, self.epoch_of(key.client), self.schedule.now)?;
         self.ledger.came_of(id, attempt)?;
+        self.counts.clients.delayed_delivered += u64::from(queue == DUE);
         self.counts.clients.large_delivered += u64::from(!parts.is_empty());
         Ok(id)
     }

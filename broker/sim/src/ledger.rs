@@ -24,6 +24,10 @@ pub(crate) const LATE: &str = "late";
 /// exchange lets through once. Nobody consumes from them.
 pub(crate) const ONCE: [&str; 2] = ["once-in-queue", "once-by-exchange"];
 pub(crate) const ONCE_EXCHANGE: &str = "once";
+/// A delayed-message exchange.
+pub(crate) const DELAYING: &str = "delaying";
+/// Where that exchange releases its messages.
+pub(crate) const DUE: &str = "due";
 /// Where consumers note how far they have acknowledged.
 pub(crate) const MARKS: &str = "marks";
 /// To both work queues.
@@ -112,9 +116,9 @@ impl Ledger {
         id
     }
 
-    /// One that expires, at the earliest `due`.
-    pub(crate) fn publish_timed(&mut self, due: Duration) -> MessageId {
-        let id = self.publish(&[TIMED]);
+    /// A message that expires in `queue`, or is released to it, at the earliest `due`.
+    pub(crate) fn publish_timed(&mut self, queue: &'static str, due: Duration) -> MessageId {
+        let id = self.publish(&[queue]);
         if let Some(sent) = self.sent.get_mut(&id) {
             sent.due = Some(due);
         }
@@ -222,6 +226,9 @@ impl Ledger {
         }
         if !sent.queues.contains(&queue) {
             return Err(format!("message {id} came from {queue}, and was sent to {:?}", sent.queues));
+        }
+        if let Some(due) = sent.due.filter(|due| queue == DUE && now + WALL_CLOCKS_DIFFER < *due) {
+            return Err(format!("message {id} was delayed until {due:?} and came at {now:?}"));
         }
         let newest = sent.epochs.entry(queue).or_insert(epoch);
         let is_overtaken = epoch < *newest;

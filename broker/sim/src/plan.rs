@@ -170,7 +170,7 @@ impl Plan {
         // Deliveries write records that only the newest version has.
         plan.consumers = plan.consumers.max(1);
         // The checks of these workloads expect guarantees that cluster version 4 introduced.
-        (plan.workload.transactions, plan.workload.retains_letters) = (false, false);
+        (plan.workload.transactions, plan.workload.retains_letters, plan.workload.delays) = (false, false, false);
         plan
     }
 

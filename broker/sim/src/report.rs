@@ -174,6 +174,7 @@ pub struct ClientCounts {
     pub inherited_over_limit: u64,
     /// Dead letters that waited for their target.
     pub letters_retained: u64,
+    pub delayed_delivered: u64,
 }
 
 impl ClientCounts {
@@ -182,7 +183,7 @@ impl ClientCounts {
         self.clone().named().into_iter().filter(|(count, _)| **count == 0).map(|(_, name)| name).collect()
     }
 
-    fn named(&mut self) -> [(&mut u64, &'static str); 14] {
+    fn named(&mut self) -> [(&mut u64, &'static str); 15] {
         [
             (&mut self.committed, "transactions committed"),
             (&mut self.rolled_back, "rolled back"),
@@ -198,6 +199,7 @@ impl ClientCounts {
             (&mut self.refused, "publishes refused at a limit"),
             (&mut self.inherited_over_limit, "queues inherited over their limit"),
             (&mut self.letters_retained, "dead letters retained"),
+            (&mut self.delayed_delivered, "delayed messages delivered"),
         ]
     }
 }

@@ -7,7 +7,7 @@ use understudy_record::Index;
 use crate::network::Place;
 use crate::world::World;
 
-/// Of each transaction and each batch of dead letters: about one death in a run.
+/// Of each transaction and each batch of dead letters or delayed messages: about one death in a run.
 const PROBABILITY: f64 = 0.01;
 
 /// The most records that are lost before and including the decision.
@@ -17,7 +17,8 @@ impl World {
     /// The primary has made the record `decision` in this turn.
     pub(crate) fn plan_torn_send(&mut self, place: Place, decision: Index) {
         let plan = &self.plan;
-        let is_eligible = plan.workload.transactions && !plan.faults.is_empty() && !plan.is_scripted() && !self.is_calm;
+        let has_transactions = plan.workload.transactions || plan.workload.delays;
+        let is_eligible = has_transactions && !plan.faults.is_empty() && !plan.is_scripted() && !self.is_calm;
         if is_eligible && self.rng.random_bool(PROBABILITY) && self.may_end(place.machine) {
             self.last_to_send = Some(Index(decision.0.saturating_sub(self.rng.random_range(0..=MOST_LOST))));
         }

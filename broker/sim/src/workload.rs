@@ -4,7 +4,9 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
-use crate::ledger::{DEAD, INBOX, INBOX_DEAD, LATE, MARKS, ONCE, OUTBOX, PILE, REFUSING, RING, RING_DEAD, TIMED, WORK};
+use crate::ledger::{
+    DEAD, DUE, INBOX, INBOX_DEAD, LATE, MARKS, ONCE, OUTBOX, PILE, REFUSING, RING, RING_DEAD, TIMED, WORK,
+};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Workload {
@@ -25,6 +27,8 @@ pub(crate) struct Workload {
     pub(crate) retains_letters: bool,
     /// Publishers keep replacing a bound queue of their own, so the topology changes while snapshots are read.
     pub(crate) changes_topology: bool,
+    /// Publishers send messages through a delayed-message exchange, whose queue has a consumer.
+    pub(crate) delays: bool,
 }
 
 impl Workload {
@@ -40,6 +44,7 @@ impl Workload {
             most_gets: if rng.random_bool(0.05) { 1 } else { 64 },
             retains_letters: rng.random_bool(0.25),
             changes_topology: rng.random_bool(0.2),
+            delays: rng.random_bool(0.4),
         }
     }
 
@@ -51,6 +56,7 @@ impl Workload {
         if self.bounded_queues {
             queues.extend([RING, RING_DEAD, REFUSING]);
         }
+        queues.extend(self.delays.then_some(DUE));
         queues
     }
 }

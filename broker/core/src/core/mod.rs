@@ -1,6 +1,7 @@
 //! The crate's public interface: a replica's state in one of two roles. This file has the role, the settings and the log;
-//! `snapshots`, `serving` and `stats` have the other methods.
+//! `snapshots`, `serving`, `stats` and `delayed` have the other methods.
 
+pub(crate) mod delayed;
 pub(crate) mod serving;
 pub(crate) mod snapshots;
 pub(crate) mod stats;

@@ -48,7 +48,7 @@ impl Core {
         let (state, primary) = (self.state(), self.primary());
         let (depth, sessions) = (state.queues().depth(), primary.map(Primary::sessions));
         Stats {
-            queues: state.queues().len(),
+            queues: state.queues().len() - state.counts().internal,
             exchanges: state.vhosts().iter().map(|vhost| vhost.exchanges.len()).sum(),
             messages_ready: depth.ready,
             messages_unacked: depth.unacked,
@@ -73,7 +73,7 @@ impl Core {
             message_bytes: queue.bytes(),
             consumers: self.primary().map_or(0, |primary| primary.consumers().count(queue.id)),
         };
-        self.state().queues().oldest_first().map(stats).collect()
+        self.state().queues().oldest_first().filter(|queue| !queue.is_internal()).map(stats).collect()
     }
 
     /// The total of the messages in [`Self::backlogs`].

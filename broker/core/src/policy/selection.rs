@@ -260,7 +260,8 @@ impl Policies {
     }
 
     pub(crate) fn of_queue(&self, spec: &QueueSpec) -> Settings<'_> {
-        if self.is_empty() {
+        // Only internal queues have no name.
+        if self.is_empty() || spec.name.is_empty() {
             return Settings::default();
         }
         let arguments = arguments::decode(&spec.arguments).unwrap_or_default();

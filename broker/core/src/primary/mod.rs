@@ -70,7 +70,8 @@ pub(crate) struct Primary {
 impl Primary {
     /// Takes over a replica's state. [`Self::start`] must follow.
     pub(crate) fn new(mut state: State, cx: Context) -> Self {
-        state.queues_mut().values_mut().for_each(Queue::hand_out_from_start);
+        // An internal queue hands nothing out, and sorting its deadlines again would prolong the failover.
+        state.queues_mut().values_mut().filter(|queue| !queue.is_internal()).for_each(Queue::hand_out_from_start);
         Self {
             sessions: Sessions::default(),
             links: Links::default(),

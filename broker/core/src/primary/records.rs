@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use understudy_record::{
-    Binding, Destination, Index, Message, PartRef, QueueId, Record, SeenKey, SessionChange, ShortStr, Stamp, VhostId,
-};
+use understudy_record::{Binding, Index, Message, PartRef, QueueId, Record, SeenKey, SessionChange, Stamp, VhostId};
 
 use crate::bounds::{DELIVERY_MARKS_SINCE, EXPIRING_SINCE, SEEN_PER_RECORD};
 use crate::context::Context;
@@ -92,14 +90,16 @@ impl State {
         records.fold(None, |_, record| Some(self.write(record, out)))
     }
 
-    /// Logs the time if one of the messages, or its deduplication key, may expire. All replicas then compute the same deadline.
+    /// Logs the time if one of the messages, or its deduplication key, gets a deadline. All replicas then compute the same one.
     pub(super) fn write_time(&mut self, messages: &[RoutedMessage], cx: &Context, out: &mut Outputs) {
         if cx.time.wall_ms == self.wall_ms() || cx.cluster_version < EXPIRING_SINCE {
             return;
         }
-        let any_timed = self.counts().expiring > 0 || self.counts().deduplicating > 0;
+        let any_timed = self.counts().expiring > 0 || self.counts().deduplicating > 0 || self.counts().internal > 0;
         let is_timed = |queue: &Queue| {
-            queue.rules.message_ttl.is_some() || queue.keys.as_ref().is_some_and(|keys| keys.outlive_messages())
+            queue.rules.message_ttl.is_some()
+                || queue.is_internal()
+                || queue.keys.as_ref().is_some_and(|keys| keys.outlive_messages())
         };
         let expires = |routed: &RoutedMessage| {
             Placement::of(&routed.message.properties).expiration.is_some()
@@ -115,25 +115,6 @@ impl State {
         let is_first = |queue: &Queue| !queue.had_consumer && queue.spec.auto_delete && !queue.spec.exclusive;
         if cx.cluster_version >= DELIVERY_MARKS_SINCE && self.queue(id).is_some_and(is_first) {
             self.write(Record::Consumed { queue: id }, out);
-        }
-    }
-
-    /// Deletes an exchange that exists, and the auto-delete exchanges that thereby lose their last binding.
-    pub(super) fn write_exchange_delete(&mut self, vhost: VhostId, name: ShortStr, out: &mut Outputs) {
-        let sources = self.vhost(vhost).sources_of(&Destination::Exchange(name.clone()));
-        self.write(Record::ExchangeDelete { name }.within(vhost), out);
-        self.write_auto_deletes(vhost, sources, out);
-    }
-
-    /// Deletes the auto-delete exchanges among `candidates` that have no binding left.
-    pub(super) fn write_auto_deletes(&mut self, vhost: VhostId, mut candidates: Vec<ShortStr>, out: &mut Outputs) {
-        while let Some(name) = candidates.pop() {
-            let here = self.vhost(vhost);
-            let exchange = here.exchanges.get(&name);
-            if exchange.is_some_and(|exchange| exchange.spec.auto_delete && !here.has_bindings(exchange)) {
-                candidates.extend(here.sources_of(&Destination::Exchange(name.clone())));
-                self.write(Record::ExchangeDelete { name }.within(vhost), out);
-            }
         }
     }
 

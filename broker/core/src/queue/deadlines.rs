@@ -84,12 +84,16 @@ impl Deadlines {
         chain.into_iter().chain(due).min()
     }
 
-    /// The ready messages that have expired at `now`, in no particular order.
+    /// The ready messages that have expired at `now`, by deadline and then by index.
     pub(crate) fn due(&self, cursor: u64, now: u64) -> impl Iterator<Item = u64> {
-        let chain = self.chain.iter_after(cursor).take_while(move |(_, deadline)| deadline.get() <= now);
-        let due = self.due.iter().take_while(move |(deadline, _)| deadline.get() <= now);
+        let mut chain = self.chain.iter_after(cursor).map(|(index, deadline)| (*deadline, index)).peekable();
+        let mut due = self.due.iter().copied().peekable();
         // A requeued message of the chain is not above the cursor, so it is not returned twice.
-        chain.map(|(index, _)| index).chain(due.map(|(_, index)| *index))
+        let merged = std::iter::from_fn(move || match due.peek() {
+            Some(other) => chain.next_if(|next| next < other).or_else(|| due.next()),
+            None => chain.next(),
+        });
+        merged.take_while(move |(deadline, _)| deadline.get() <= now).map(|(_, index)| index)
     }
 
     pub(crate) fn is_empty(&self) -> bool {

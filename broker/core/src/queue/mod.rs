@@ -7,6 +7,7 @@ pub(crate) mod deadlines;
 pub(crate) mod entry;
 pub(crate) mod evict;
 pub(crate) mod image;
+pub(crate) mod internal;
 pub(crate) mod lane;
 pub(crate) mod lane_mark;
 pub(crate) mod length;
@@ -27,7 +28,9 @@ use std::sync::Arc;
 
 use hashbrown::{HashMap, HashSet};
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::{DeathReason as Reason, Index, Message, QueueId, QueueSpec, Rejection, Replicate, VhostId};
+use understudy_record::{
+    DeathReason as Reason, Index, Message, QueueId, QueueSpec, Rejection, Replicate, ShortStr, VhostId,
+};
 
 use crate::collections::slots::Slots;
 use crate::policy::selection::Settings;
@@ -47,6 +50,8 @@ pub(crate) struct Queue {
     pub(crate) rules: QueueRules,
     /// The deduplication keys, if deduplication is enabled.
     pub(crate) keys: Option<Box<Keys>>,
+    /// Set for an [`internal`] queue.
+    delaying_exchange: Option<Box<ShortStr>>,
     /// Logged for auto-delete queues only.
     pub(crate) had_consumer: bool,
     /// Messages that a transaction has rejected and that are not dead-lettered yet.
@@ -84,6 +89,7 @@ impl Queue {
             id,
             rules: QueueRules::of(&spec.arguments, Settings::default()),
             keys: spec.deduplicates.then(|| Box::new(Keys::new(KeyRules::of(&spec.arguments)))),
+            delaying_exchange: internal::delaying_exchange(&spec).map(Box::new),
             vhost,
             spec,
             had_consumer: false,
@@ -363,7 +369,7 @@ impl Queue {
         self.lanes().filter_map(Lane::first_deadline).min()
     }
 
-    /// The ready messages that have expired at `now`, in no particular order.
+    /// The ready messages that have expired at `now`, lane by lane, earliest first.
     pub(crate) fn due(&self, now: u64) -> impl Iterator<Item = Index> {
         self.lanes().flat_map(move |lane| lane.due(now))
     }
@@ -413,8 +419,8 @@ fn merged<'a, I: Iterator<Item = (u64, &'a Entry)>>(
 mod tests {
     use bytes::Bytes;
     use understudy_protocol::FieldTable;
+    use understudy_record::Body;
     use understudy_record::HeldMessage;
-    use understudy_record::{Body, ShortStr};
 
     use super::*;
     use crate::queue::snapshot::Arrival;

@@ -24,6 +24,7 @@ pub(crate) struct Queues {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Depth {
+    /// Excludes delayed messages.
     pub(crate) ready: usize,
     pub(crate) unacked: usize,
     pub(crate) retained: usize,
@@ -41,7 +42,8 @@ struct Slot {
 impl Depth {
     fn of(queue: &Queue) -> Self {
         let replicated = if queue.is_replicated() { queue.len() } else { 0 };
-        Self { ready: queue.ready(), unacked: queue.unacked(), retained: queue.retained.len(), replicated }
+        let ready = if queue.is_internal() { 0 } else { queue.ready() };
+        Self { ready, unacked: queue.unacked(), retained: queue.retained.len(), replicated }
     }
 
     fn replacing(self, old: Self, new: Self) -> Self {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hashbrown::{HashMap, HashSet};
 use understudy_protocol::{FieldTable, FieldValue};
-use understudy_record::{Binding, ExchangeKind, ExchangeSpec, Index, Replicate, ShortStr, VhostId};
+use understudy_record::{Binding, ExchangeKind, ExchangeSpec, Index, QueueId, Replicate, ShortStr, VhostId};
 
 use crate::arguments::{self, ALTERNATE_EXCHANGE};
 use crate::collections::arc_set::{ArcSet, remove_from};
@@ -17,6 +17,7 @@ use crate::routing::batch::RoutingBatch;
 use crate::routing::binding_list::{Bound, Like};
 use crate::routing::consistent_hash::HashRoutes;
 use crate::routing::dedup_keys::{KeyRules, Keys, headers_of};
+use crate::routing::delay::{delay_ms, routing_kind};
 use crate::routing::header_index::HeaderIndex;
 use crate::routing::topic::TopicTrie;
 
@@ -46,6 +47,8 @@ pub(crate) struct Exchange {
     alternate: Option<ShortStr>,
     /// The deduplication keys, if deduplication is enabled.
     pub(crate) keys: Option<Box<Keys>>,
+    /// The internal queue of a delayed-message exchange.
+    pub(crate) delay_queue: Option<QueueId>,
 }
 
 #[derive(Debug)]
@@ -100,17 +103,18 @@ impl<'a> Routed<'a> {
 
 impl Exchange {
     pub(crate) fn new(spec: ExchangeSpec, declared: Index) -> Self {
-        let routes = match spec.kind {
+        let routes = match routing_kind(spec.kind, &spec.arguments) {
             _ if spec.name.as_bytes() == FAILOVER.as_bytes() => Routes::Closed,
             ExchangeKind::Direct => Routes::Direct(HashMap::new()),
-            ExchangeKind::Fanout | ExchangeKind::MessageDeduplication => Routes::Fanout,
+            // A delayed exchange gets here only without a valid type, which no primary writes.
+            ExchangeKind::Fanout | ExchangeKind::DelayedMessage | ExchangeKind::MessageDeduplication => Routes::Fanout,
             ExchangeKind::Topic => Routes::Topic(TopicTrie::default()),
             ExchangeKind::Headers => Routes::Headers(Box::default()),
             ExchangeKind::ConsistentHash => Routes::Hash(Box::new(HashRoutes::new(&spec.arguments))),
         };
         let alternate = own_alternate(&spec);
         let keys = spec.deduplicates.then(|| Box::new(Keys::new(KeyRules::of(&spec.arguments))));
-        Self { spec, declared, bindings: HashSet::new(), routes, alternate, keys }
+        Self { spec, declared, bindings: HashSet::new(), routes, alternate, keys, delay_queue: None }
     }
 
     /// The built-in exchanges of the virtual host that record `created` added.
@@ -186,6 +190,11 @@ impl Exchange {
             Routes::Headers(index) => index.remove(binding),
             Routes::Hash(routes) => routes.remove(binding),
         }
+    }
+
+    /// The queue in which the message has to wait before this exchange routes it.
+    pub(crate) fn delays(&self, message: &Routed<'_>) -> Option<QueueId> {
+        self.delay_queue.filter(|_| delay_ms(message.headers()).is_some())
     }
 
     /// Whether the exchange drops the message as a duplicate. Records the outcome in the message's batch.

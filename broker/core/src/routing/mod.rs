@@ -7,6 +7,7 @@ pub(crate) mod binding_list;
 pub(crate) mod cc_bcc;
 pub(crate) mod consistent_hash;
 pub(crate) mod dedup_keys;
+pub(crate) mod delay;
 pub(crate) mod exchange;
 pub(crate) mod header_index;
 pub(crate) mod headers;

@@ -14,7 +14,7 @@ use crate::routing::dedup_keys::headers_of;
 use crate::state::State;
 use crate::state::apply_topology::TOPOLOGY_WORK;
 use crate::state::error::ApplyError;
-use crate::state::incoming::{Arriving, Placement, Residency};
+use crate::state::incoming::{Arriving, Placement, Residency, release_time};
 use crate::state::parts::release;
 use crate::state::vhost::Vhost;
 
@@ -179,7 +179,10 @@ impl State {
         self.tally.publish(index, targets.len() + here.len(), bytes, resident.as_ref());
         for target in targets.iter().chain(here) {
             let Some(queue) = self.queues.get_mut(target) else { continue };
-            let expires = placement.deadline(queue, self.wall_ms);
+            let expires = match queue.is_internal() {
+                true => release_time(headers.get_or_init(|| headers_of(properties)), self.wall_ms),
+                false => placement.deadline(queue, self.wall_ms),
+            };
             if let Some(keys) = &mut queue.keys {
                 let before = keys.len();
                 keys.note(index, headers.get_or_init(|| headers_of(properties)), self.wall_ms);

@@ -44,8 +44,8 @@ impl State {
                 self.vhost_mut(sync_point, vhost)?.declare_exchange(sync_point, &spec)
             }
             (SnapshotState::Topology { sync_point }, BasePiece::Queue { id, spec }) => {
-                let named = self.vhost_mut(sync_point, vhost)?.names.contains_key(&spec.name);
-                if named || self.queues.contains_key(&id) {
+                self.check_new_queue(sync_point, vhost, &spec)?;
+                if self.queues.contains_key(&id) {
                     return Err(ApplyError::Exists { index: sync_point, name: spec.name });
                 }
                 if id.0 > sync_point {

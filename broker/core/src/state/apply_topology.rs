@@ -28,9 +28,11 @@ impl State {
     /// Applies a topology record within one virtual host.
     pub(super) fn change(&mut self, index: Index, vhost: VhostId, record: &Record) -> Result<(), ApplyError> {
         match record {
-            Record::ExchangeDeclare(spec) => self.vhost_mut(index, vhost)?.declare_exchange(index, spec),
+            Record::ExchangeDeclare(spec) => self.declare_exchange(index, vhost, spec),
             Record::ExchangeDelete { name } => {
+                let delay_queue = self.vhost_mut(index, vhost)?.delay_queue(name);
                 self.remembered -= self.vhost_mut(index, vhost)?.delete_exchange(index, name)?;
+                self.delete_delay_queue(delay_queue);
                 self.note_unbinding(vhost);
                 Ok(())
             }
@@ -42,9 +44,7 @@ impl State {
     }
 
     fn declare_queue(&mut self, index: Index, vhost: VhostId, spec: &QueueSpec) -> Result<(), ApplyError> {
-        if self.vhost_mut(index, vhost)?.names.contains_key(&spec.name) {
-            return Err(ApplyError::Exists { index, name: spec.name.clone() });
-        }
+        self.check_new_queue(index, vhost, spec)?;
         self.add_queue(Queue::new(vhost, QueueId(index), detached_queue(spec)));
         Ok(())
     }
@@ -56,14 +56,23 @@ impl State {
         }
         self.counts.add(&queue);
         if let Some(vhost) = self.vhosts.get_mut(queue.vhost) {
-            vhost.names.insert(queue.spec.name.clone(), queue.id);
-            vhost.sorted_names.insert(queue.spec.name.clone(), queue.id);
+            if let Some(exchange) = queue.delaying_exchange().and_then(|name| vhost.exchanges.get_mut(name)) {
+                exchange.delay_queue = Some(queue.id);
+            } else {
+                vhost.names.insert(queue.spec.name.clone(), queue.id);
+                vhost.sorted_names.insert(queue.spec.name.clone(), queue.id);
+            }
         }
         self.queues.insert(queue);
     }
 
     pub(super) fn delete_queue(&mut self, index: Index, id: QueueId) -> Result<(), ApplyError> {
-        let queue = self.take_out_queue(id).ok_or(ApplyError::UnknownQueue { index, queue: id })?;
+        // An internal queue is deleted only with its exchange.
+        let is_declared = !self.known_queue(index, id)?.is_internal();
+        let queue = is_declared
+            .then(|| self.take_out_queue(id))
+            .flatten()
+            .ok_or(ApplyError::UnknownQueue { index, queue: id })?;
         if let Some(vhost) = self.vhosts.get_mut(queue.vhost) {
             vhost.names.remove(&queue.spec.name);
             vhost.sorted_names.remove(&queue.spec.name);
@@ -75,7 +84,7 @@ impl State {
     }
 
     /// Leaves the queue's name and bindings in its virtual host, for the caller to remove.
-    fn take_out_queue(&mut self, id: QueueId) -> Option<Queue> {
+    pub(super) fn take_out_queue(&mut self, id: QueueId) -> Option<Queue> {
         let mut queue = self.queues.remove(&id)?;
         self.counts.remove(&queue);
         self.sessions.forget_queue(id);
@@ -138,7 +147,7 @@ impl State {
             Admin::VhostDelete { vhost: id } => {
                 let vhost = self.vhosts.remove(*id).ok_or(ApplyError::UnknownVhost { index, vhost: *id })?;
                 self.remembered -= vhost.remembered();
-                for queue in vhost.names.into_values() {
+                for queue in vhost.queue_ids() {
                     if let Some(queue) = self.take_out_queue(queue) {
                         self.deleted.extend(queue.into_entries());
                     }

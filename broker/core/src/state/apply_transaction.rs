@@ -31,7 +31,8 @@ impl State {
         }
         let (targets, parts, bytes) = ([targets, here].concat(), message.parts.clone(), message_bytes(message));
         let placement = Placement::of(&message.properties);
-        let properties = if self.counts.deduplicating > 0 { message.properties.clone() } else { Bytes::new() };
+        let needs_headers = self.counts.deduplicating > 0 || self.counts.internal > 0;
+        let properties = if needs_headers { message.properties.clone() } else { Bytes::new() };
         let message = (keep == Residency::Resident).then(|| Arc::new(message.clone()));
         self.staged.push(Staged { index, targets, bytes, parts, placement, properties, message });
         Ok(())

@@ -30,11 +30,14 @@ impl State {
     pub(crate) fn assert_consistent(&self, is_loading: impl Fn(QueueId) -> bool) {
         self.queues.assert_consistent();
         self.queues.values().for_each(|queue| queue.assert_ahead_consistent(is_loading(queue.id)));
-        let names: usize = self.vhosts.iter().map(|vhost| vhost.names.len()).sum();
+        let names: usize = self.vhosts.iter().map(|vhost| vhost.queue_ids().count()).sum();
         assert_eq!(self.queues.len(), names, "each queue has one name");
         for queue in self.queues.values() {
-            let named = self.vhosts.get(queue.vhost).and_then(|vhost| vhost.names.get(&queue.spec.name));
-            assert_eq!(named, Some(&queue.id), "its virtual host knows it by its name");
+            let named = self.vhosts.get(queue.vhost).and_then(|vhost| match queue.delaying_exchange() {
+                Some(exchange) => vhost.delay_queue(exchange),
+                None => vhost.names.get(&queue.spec.name).copied(),
+            });
+            assert_eq!(named, Some(queue.id), "its virtual host knows it by its name");
             let settings = self.vhost(queue.vhost).policies.of_queue(&queue.spec);
             assert_eq!(queue.rules, QueueRules::of(&queue.spec.arguments, settings), "the rules of queue {}", queue.id);
         }

@@ -3,6 +3,7 @@
 use understudy_record::{BasePiece, Binding, Destination, QueueType, ShortStr, UserSpec, VhostId};
 
 use crate::definitions::{BindingDefinition, Definitions, Login, UserDefinition, VhostDefinition};
+use crate::queue::internal::delaying_exchange;
 use crate::routing::exchange::FAILOVER;
 use crate::state::State;
 
@@ -50,7 +51,7 @@ impl State {
             let Some(vhost) = self.vhosts.get(vhost).map(|vhost| vhost.name().clone()) else { continue };
             match piece {
                 BasePiece::Exchange(spec) => definitions.exchanges.push((vhost, spec)),
-                BasePiece::Queue { spec, .. } if !spec.exclusive => {
+                BasePiece::Queue { spec, .. } if !spec.exclusive && delaying_exchange(&spec).is_none() => {
                     definitions.queues.push((vhost, spec));
                 }
                 BasePiece::Binding(binding) if binding.source.as_bytes() != FAILOVER.as_bytes() => {

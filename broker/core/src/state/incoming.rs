@@ -4,10 +4,11 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use understudy_protocol::Properties;
+use understudy_protocol::{FieldTable, Properties};
 use understudy_record::{Index, Message, PartRef, QueueId};
 
 use crate::queue::Queue;
+use crate::routing::delay::delay_ms;
 
 /// Whether incoming messages stay in memory. Either way they are in the log, or about to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +24,7 @@ pub(crate) struct Arriving<'a> {
     pub(crate) bytes: u32,
     pub(crate) parts: Option<&'a Arc<[PartRef]>>,
     pub(crate) placement: Placement,
-    /// Needed only by deduplicating queues.
+    /// Needed only by deduplicating and internal queues.
     pub(crate) properties: &'a Bytes,
     /// Set if the message stays in memory.
     pub(crate) resident: Option<Arc<Message>>,
@@ -38,7 +39,7 @@ pub(crate) struct Staged {
     /// Reserved, so that no other message can claim them.
     pub(super) parts: Option<Arc<[PartRef]>>,
     pub(super) placement: Placement,
-    /// Empty unless a deduplicating queue exists.
+    /// Empty unless a deduplicating or internal queue exists.
     pub(super) properties: Bytes,
     /// Set if the message stays in memory.
     pub(super) message: Option<Arc<Message>>,
@@ -74,4 +75,9 @@ impl Placement {
         let lives = queue.rules.message_ttl.into_iter().chain(self.expiration).min()?;
         (wall_ms > 0).then(|| NonZeroU64::new(wall_ms.saturating_add(lives)))?
     }
+}
+
+/// The deadline of a delayed message, which is never `None`. `wall_ms` was rounded down, so one millisecond is added.
+pub(crate) fn release_time(headers: &FieldTable, wall_ms: u64) -> Option<NonZeroU64> {
+    NonZeroU64::new(wall_ms.saturating_add(delay_ms(headers).unwrap_or(0)).saturating_add(1))
 }

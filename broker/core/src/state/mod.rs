@@ -5,6 +5,7 @@
 
 pub(crate) mod accounts;
 pub(crate) mod apply;
+pub(crate) mod apply_delay;
 pub(crate) mod apply_features;
 pub(crate) mod apply_snapshot;
 pub(crate) mod apply_topology;
@@ -112,6 +113,7 @@ pub(crate) struct QueueCounts {
     /// Queues with a message TTL.
     pub(crate) expiring: usize,
     pub(crate) deduplicating: usize,
+    pub(crate) internal: usize,
 }
 
 impl QueueCounts {
@@ -129,6 +131,7 @@ impl QueueCounts {
             (&mut self.limited, queue.rules.limits.is_some()),
             (&mut self.expiring, queue.rules.message_ttl.is_some()),
             (&mut self.deduplicating, queue.keys.is_some()),
+            (&mut self.internal, queue.is_internal()),
         ];
         counts.into_iter().filter_map(|(count, is_used)| is_used.then_some(count))
     }

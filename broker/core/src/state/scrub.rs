@@ -307,6 +307,7 @@ impl Digest {
             ExchangeKind::Headers => 4,
             ExchangeKind::MessageDeduplication => 5,
             ExchangeKind::ConsistentHash => 6,
+            ExchangeKind::DelayedMessage => 7,
         };
         let flags = [spec.durable, spec.auto_delete, spec.internal];
         self.bytes(spec.name.as_bytes()).word(kind).flags(flags).bytes(&spec.arguments)

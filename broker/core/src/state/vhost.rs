@@ -36,7 +36,7 @@ pub(crate) struct Vhost {
     pub(crate) default_queue_type: QueueType,
     pub(crate) policies: Policies,
     pub(crate) exchanges: Exchanges,
-    /// Queue IDs by name.
+    /// Queue IDs by name. Internal queues have no name.
     pub(crate) names: HashMap<ShortStr, QueueId>,
     /// The same in sorted order, for matching policies.
     pub(crate) sorted_names: SortedNames,
@@ -137,6 +137,15 @@ impl Vhost {
 
     // ---- reading
 
+    /// Includes the internal queues. Unordered.
+    pub(crate) fn queue_ids(&self) -> impl Iterator<Item = QueueId> {
+        self.names.values().copied().chain(self.exchanges.values().filter_map(|exchange| exchange.delay_queue))
+    }
+
+    pub(crate) fn delay_queue(&self, exchange: &ShortStr) -> Option<QueueId> {
+        self.exchanges.get(exchange)?.delay_queue
+    }
+
     pub(crate) fn has_deleted_bindings(&self) -> bool {
         self.bindings.has_deleted()
     }
@@ -226,6 +235,10 @@ impl Vhost {
             return message.keys().count();
         }
         let Some(exchange) = self.exchanges.get(name) else { return 0 };
+        if let Some(queue) = exchange.delays(message) {
+            targets.push(queue);
+            return 0;
+        }
         let (mut taken, mut steps) = (false, 0);
         if !exchange.drops(self.id, message) {
             let is_live = |bound: &Bound| self.bindings.is_live(bound);

@@ -14,6 +14,7 @@ mod consistent_hash;
 mod consumers;
 mod dead_letters;
 mod deduplication;
+mod delayed;
 mod deleted_sources;
 mod desk;
 mod direct_replies;

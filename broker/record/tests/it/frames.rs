@@ -75,6 +75,7 @@ fn exchange() -> impl Strategy<Value = ExchangeSpec> {
         ExchangeKind::Headers,
         ExchangeKind::MessageDeduplication,
         ExchangeKind::ConsistentHash,
+        ExchangeKind::DelayedMessage,
     ];
     (short(), prop::sample::select(kinds.to_vec()), any::<[bool; 4]>(), replicate(), bytes(50)).prop_map(
         |(name, kind, [durable, auto_delete, internal, deduplicates], replicate, arguments)| ExchangeSpec {

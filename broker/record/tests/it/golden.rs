@@ -1105,3 +1105,11 @@ fn consistent_hash_exchange() {
         assert_eq!(frames.map(|frame| frame.since().map(|version| version.0)), [Some(4); 2], "in {vhost}");
     }
 }
+
+#[test]
+fn delayed_message_exchange() {
+    let spec =
+        ExchangeSpec { replicate: Replicate::Nothing, deduplicates: true, ..exchange(ExchangeKind::DelayedMessage) };
+    check_record(&Record::ExchangeDeclare(spec.clone()), &expect![""]);
+    check_piece(&BasePiece::Exchange(spec), &expect![""]);
+}

@@ -6,7 +6,7 @@ use understudy_record::ShortStr;
 
 use super::publisher::Draft;
 use super::{Action, Kind, PREFETCH, SessionKey};
-use crate::ledger::{DEAD_LETTER_QUEUES, MARKS, MessageId, PILE, REFUSING, RING, WORK};
+use crate::ledger::{DEAD_LETTER_QUEUES, DUE, MARKS, MessageId, PILE, REFUSING, RING, WORK};
 use crate::world::World;
 
 /// A drainer's current batch of `basic.get`s.
@@ -109,8 +109,9 @@ impl World {
         }
         let commands = self.acknowledge(key, received);
         self.say(key, commands);
-        // Only dead letters can still arrive. Any other queue that was reported empty must be empty.
-        if DEAD_LETTER_QUEUES.contains(&self.channel(key).kind.queue()) {
+        // Only dead letters and delayed messages can still arrive. Any other queue that was reported empty must be empty.
+        let queue = self.channel(key).kind.queue();
+        if DEAD_LETTER_QUEUES.contains(&queue) || queue == DUE {
             self.later(key, Action::Get, 100..400);
         }
     }

@@ -1,4 +1,4 @@
-//! Publishing with confirms: plain, expiring and deduplicated messages, bursts to bounded queues, and large messages.
+//! Publishing with confirms: plain, expiring, delayed and deduplicated messages, bursts to bounded queues, and large messages.
 
 use std::time::Duration;
 
@@ -7,17 +7,17 @@ use rand::Rng;
 use understudy_core::{Command, Publish};
 use understudy_record::{Body, ShortStr};
 
-use super::topology::{expiring, keyed, persistent, replace_queue};
+use super::topology::{delayed, expiring, keyed, persistent, replace_queue};
 use super::{Action, SessionKey};
 use crate::bodies::Label;
-use crate::ledger::{FANOUT, MessageId, ONCE, ONCE_EXCHANGE, PILE, REFUSING, RING, TIMED, WORK};
+use crate::ledger::{DELAYING, DUE, FANOUT, MessageId, ONCE, ONCE_EXCHANGE, PILE, REFUSING, RING, TIMED, WORK};
 use crate::report::Situation;
 use crate::world::World;
 
 /// A publisher with this many unconfirmed messages waits.
 const WINDOW: usize = 40;
 
-/// Of what expires, in ms: long enough for another primary to come meanwhile.
+/// Of what expires or is delayed, in ms: long enough for another primary to come meanwhile.
 const LONGEST_LIFE_MS: u64 = 3_000;
 
 const MOST_PARTS: u8 = 4;
@@ -80,9 +80,14 @@ impl World {
     }
 
     fn next_draft(&mut self) -> Option<Draft> {
+        if self.plan.workload.delays && self.rng.random_bool(0.2) {
+            let delay = Duration::from_millis(self.rng.random_range(1..LONGEST_LIFE_MS));
+            let message = self.ledger.publish_timed(DUE, self.schedule.now + delay);
+            return Some(Draft { exchange: DELAYING, properties: delayed(delay), ..Draft::to(DUE, message) });
+        }
         if self.rng.random_bool(0.1) {
             let lives = Duration::from_millis(self.rng.random_range(0..LONGEST_LIFE_MS));
-            let message = self.ledger.publish_timed(self.schedule.now + lives);
+            let message = self.ledger.publish_timed(TIMED, self.schedule.now + lives);
             return Some(Draft { properties: expiring(lives), ..Draft::to(TIMED, message) });
         }
         if self.rng.random_bool(0.1) {

@@ -8,8 +8,8 @@ use understudy_record::ShortStr;
 
 use super::PREFETCH;
 use crate::ledger::{
-    DEAD, FANOUT, INBOX, INBOX_DEAD, LATE, LIMIT, MessageId, ONCE, ONCE_EXCHANGE, REFUSING, RING, RING_DEAD, TIMED,
-    WORK,
+    DEAD, DELAYING, DUE, FANOUT, INBOX, INBOX_DEAD, LATE, LIMIT, MessageId, ONCE, ONCE_EXCHANGE, REFUSING, RING,
+    RING_DEAD, TIMED, WORK,
 };
 use crate::workload::Workload;
 
@@ -56,6 +56,20 @@ pub(super) fn declares(workload: Workload, is_early: bool) -> Vec<Command> {
         no_wait: true,
         arguments: Bytes::new(),
     }));
+    if workload.delays {
+        topology.push(Command::ExchangeDeclare {
+            name: text(DELAYING),
+            kind: text("x-delayed-message"),
+            passive: false,
+            durable: true,
+            auto_delete: false,
+            internal: false,
+            no_wait: true,
+            arguments: argument("x-delayed-type", &long_string("direct")),
+        });
+        let (queue, exchange, routing_key) = (text(DUE), text(DELAYING), text(DUE));
+        topology.push(Command::QueueBind { queue, exchange, routing_key, no_wait: true, arguments: Bytes::new() });
+    }
     topology
 }
 
@@ -144,10 +158,17 @@ fn long_string(text: &str) -> Vec<u8> {
 
 /// Persistent, with the key by which duplicates are known.
 pub(super) fn keyed(message: MessageId) -> Bytes {
-    let headers = argument("x-deduplication-header", &long_string(&message.to_string()));
+    persistent_with(&argument("x-deduplication-header", &long_string(&message.to_string())))
+}
+
+pub(super) fn delayed(by: Duration) -> Bytes {
+    persistent_with(&argument("x-delay", &[&[b'I'][..], &(by.as_millis() as u32).to_be_bytes()].concat()))
+}
+
+fn persistent_with(headers: &[u8]) -> Bytes {
     let mut properties = vec![0x30, 0x00];
     properties.extend_from_slice(&(headers.len() as u32).to_be_bytes());
-    properties.extend_from_slice(&headers);
+    properties.extend_from_slice(headers);
     properties.push(2);
     properties.into()
 }

@@ -84,7 +84,7 @@ impl Primary {
     fn delete_vhost(&mut self, vhost: VhostId, out: &mut Outputs) {
         let failure = error::deleted("vhost", self.state.vhost(vhost).name());
         let closed = self.end_connections(|connection| connection.vhost == vhost, out);
-        let queues: BTreeSet<QueueId> = self.state.vhost(vhost).names.values().copied().collect();
+        let queues: BTreeSet<QueueId> = self.state.vhost(vhost).queue_ids().collect();
         let gate = self.state.write(Record::Admin(Admin::VhostDelete { vhost }), out);
         // No consumer is left to cancel.
         queues.into_iter().for_each(|id| _ = self.forget_queue(id, gate, out));

@@ -80,14 +80,17 @@ impl Expiries {
                 work -= 1;
                 continue;
             }
-            let dies = queue.rules.dead_letter.is_some();
+            let dies = queue.rules.dead_letter.is_some() || queue.is_internal();
             let room = if dies { dead_letters.room(id) } else { usize::MAX };
             let mut due: Vec<Index> = queue.due(now).take(EXPIRIES_PER_TURN.min(work).min(room)).collect();
             work -= due.len().max(1);
             due.retain(|index| {
                 *index <= cx.committed && !consumers.is_fresh(id, *index) && !dead_letters.is_pending(id, *index)
             });
-            due.sort_unstable();
+            // Delayed messages are released in the order of their deadlines.
+            if !queue.is_internal() {
+                due.sort_unstable();
+            }
             // A due message that stays waits for its commit, for its consumer, or for the letters before it.
             let not_before = if dies || due.is_empty() { now + RECHECK_MS } else { 0 };
             if dies {

@@ -14,6 +14,8 @@ use understudy_record::{DeathReason as Reason, Message, ShortStr};
 use crate::queue::rules::DeadLetterTo;
 use crate::routing::bcc_storage;
 use crate::routing::cc_bcc;
+use crate::routing::dedup_keys::headers_of;
+use crate::routing::delay::negate_delay;
 
 const DEATHS: &str = "x-death";
 const COUNT: &str = "count";
@@ -76,6 +78,14 @@ impl Letter {
             ..message.clone()
         };
         Self { message, more_keys, deaths, reason: death.reason }
+    }
+
+    /// A delayed message that is due. It keeps its exchange, routing keys and expiration, and has no death to record.
+    pub(crate) fn released(message: &Message) -> Self {
+        let mut more_keys = cc_bcc::keys(&headers_of(&message.properties), cc_bcc::CC).unwrap_or_default();
+        more_keys.extend(bcc_storage::read(&message.properties));
+        let message = Message { properties: negate_delay(&message.properties), ..message.clone() };
+        Self { message, more_keys, deaths: Vec::new(), reason: Reason::Expired }
     }
 
     /// Whether the message was dead-lettered from `queue` before, and no client has rejected or published it since. It

@@ -7,6 +7,8 @@
 //! | A target or exchange knows its deduplication key | dropped there | dropped there |
 //!
 //! A full target with `reject-publish-dlx` dead-letters an at-most-once letter in turn.
+//!
+//! A delayed message that is due counts as an at-least-once letter of its internal queue, but is dropped if it has no route.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeSet, VecDeque};
@@ -103,8 +105,11 @@ impl<'a> Router<'a> {
 
     // ---- dead letters
 
-    /// `queue` has a dead-letter exchange.
+    /// `queue` has a dead-letter exchange, or is internal.
     pub(crate) fn letter(&self, queue: &Queue, message: &Message, reason: Reason) -> Letter {
+        if queue.is_internal() {
+            return Letter::released(message);
+        }
         let to = queue.rules.dead_letter.as_ref().expect("the caller has checked for a dead-letter exchange");
         Letter::new(message, Death { queue: &queue.spec.name, reason, time: self.cx.time.wall_ms / 1000 }, to)
     }
@@ -113,6 +118,7 @@ impl<'a> Router<'a> {
     pub(crate) fn route_without_exchange(&self, queue: &Queue) -> Option<Routing> {
         let exchanges = &self.state.vhost(queue.vhost).exchanges;
         match &queue.rules.dead_letter {
+            _ if queue.is_internal() => None,
             Some(to) if to.exchange.is_empty() || exchanges.contains_key(&to.exchange) => None,
             _ if self.retains_letters(queue) => Some(Err(Obstacle::NoRoute)),
             _ => Some(Ok(Vec::new())),
@@ -121,7 +127,7 @@ impl<'a> Router<'a> {
 
     /// Routes the letter of the message at `index` in `source`.
     pub(crate) fn route_letter(&self, source: &Queue, index: Index, letter: Letter, batch: &RoutingBatch) -> Routing {
-        if !source.rules.dead_letters_at_least_once() {
+        if !source.rules.dead_letters_at_least_once() && !source.is_internal() {
             return Ok(self.route_at_most_once(source, letter, batch));
         }
         let targets = self.letter_targets(source, &letter, batch);
@@ -131,7 +137,7 @@ impl<'a> Router<'a> {
             let moves_within = |id: QueueId| id == source.id && source.retained.reason(index).is_some();
             let is_full = |id: &QueueId| !moves_within(*id) && self.is_full_for(*id, &letter.message, batch);
             let obstacle = match targets.is_empty() {
-                true => (!batch.is_duplicate()).then_some(Obstacle::NoRoute),
+                true => (!batch.is_duplicate() && !source.is_internal()).then_some(Obstacle::NoRoute),
                 false => targets.iter().any(is_full).then_some(Obstacle::TargetFull),
             };
             if let Some(obstacle) = obstacle {
@@ -163,7 +169,8 @@ impl<'a> Router<'a> {
     }
 
     fn retains_letters(&self, queue: &Queue) -> bool {
-        queue.rules.dead_letters_at_least_once() && self.cx.cluster_version >= RETAINED_LETTERS_SINCE
+        queue.is_internal()
+            || queue.rules.dead_letters_at_least_once() && self.cx.cluster_version >= RETAINED_LETTERS_SINCE
     }
 
     fn route_at_most_once(&self, source: &Queue, letter: Letter, batch: &RoutingBatch) -> Vec<RoutedMessage> {
@@ -190,7 +197,7 @@ impl<'a> Router<'a> {
     fn letter_targets(&self, source: &Queue, letter: &Letter, batch: &RoutingBatch) -> Vec<QueueId> {
         let Message { routing_key, properties, exchange, .. } = &letter.message;
         let routed = Routed::new(routing_key, &letter.more_keys, properties, batch);
-        let mut targets = self.state.route(source.vhost, exchange, &routed);
+        let mut targets = self.state.route(source.vhost, source.delaying_exchange().unwrap_or(exchange), &routed);
         targets.retain(|id| self.state.queue(*id).is_some_and(|queue| !letter.forms_cycle(&queue.spec.name)));
         targets
     }

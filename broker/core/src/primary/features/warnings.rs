@@ -65,6 +65,9 @@ impl Warnings {
 
     pub(crate) fn report_retained(&mut self, id: QueueId, obstacle: Obstacle, state: &State, cx: &Context) {
         let warning = match obstacle {
+            _ if state.queue(id).is_some_and(Queue::is_internal) => {
+                "delayed messages that are due stay in this exchange until their target queues have room"
+            }
             Obstacle::NoRoute => {
                 "dead letters have no route and stay in this queue; create the dead-letter exchange and bind a queue to it"
             }
@@ -94,7 +97,9 @@ impl Warnings {
 
     fn warn_once(&mut self, id: QueueId, kind: OncePerQueue, warning: &str, state: &State, cx: &Context) {
         if let Some(queue) = state.queue(id).filter(|_| self.reported.insert((id, kind))) {
-            self.warn(&error::queue(state.vhost(queue.vhost).name(), &queue.spec.name), warning, cx);
+            let vhost = state.vhost(queue.vhost).name();
+            let exchange = queue.delaying_exchange().map(|name| error::exchange(vhost, name));
+            self.warn(&exchange.unwrap_or_else(|| error::queue(vhost, &queue.spec.name)), warning, cx);
         }
     }
 }

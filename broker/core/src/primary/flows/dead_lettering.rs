@@ -1,5 +1,5 @@
 //! Writes pending dead letters. A message and its letter change places in one transaction, so neither a failover nor a restart
-//! leaves both or neither.
+//! leaves both or neither. Delayed messages are released in the same way, as the letters of an internal queue.
 
 use understudy_record::{Body, DeathReason as Reason, Index, QueueId, Record, Settled};
 

@@ -1,6 +1,6 @@
-//! Deletes queues, on request or automatically, and removes what the components keep for them.
+//! Deletes queues and exchanges, on request or automatically, and removes what the components keep for them.
 
-use understudy_record::{Destination, Index, QueueId, Record};
+use understudy_record::{Destination, Index, QueueId, Record, ShortStr, VhostId};
 
 use crate::effect::{EffectKind, Outputs};
 use crate::primary::Primary;
@@ -29,8 +29,40 @@ impl Primary {
         let sources = self.state.vhost(vhost).sources_of(&Destination::Queue(id));
         let gate = self.state.write(Record::QueueDelete { queue: id }, out);
         let cancels = self.forget_queue(id, gate, out);
-        self.state.write_auto_deletes(vhost, sources, out);
+        self.write_auto_deletes(vhost, sources, out);
         cancels
+    }
+
+    /// Deletes an exchange that exists, and the auto-delete exchanges that thereby lose their last binding.
+    pub(in crate::primary) fn write_exchange_delete(&mut self, vhost: VhostId, name: ShortStr, out: &mut Outputs) {
+        let sources = self.delete_one_exchange(vhost, name, out);
+        self.write_auto_deletes(vhost, sources, out);
+    }
+
+    /// Deletes the auto-delete exchanges among `candidates` that have no binding left.
+    pub(in crate::primary) fn write_auto_deletes(
+        &mut self,
+        vhost: VhostId,
+        mut candidates: Vec<ShortStr>,
+        out: &mut Outputs,
+    ) {
+        while let Some(name) = candidates.pop() {
+            let here = self.state.vhost(vhost);
+            let exchange = here.exchanges.get(&name);
+            if exchange.is_some_and(|exchange| exchange.spec.auto_delete && !here.has_bindings(exchange)) {
+                candidates.extend(self.delete_one_exchange(vhost, name, out));
+            }
+        }
+    }
+
+    /// The exchange's delayed messages are deleted with it. Returns the exchanges that had a binding to it.
+    fn delete_one_exchange(&mut self, vhost: VhostId, name: ShortStr, out: &mut Outputs) -> Vec<ShortStr> {
+        let here = self.state.vhost(vhost);
+        let (sources, delay_queue) = (here.sources_of(&Destination::Exchange(name.clone())), here.delay_queue(&name));
+        let gate = self.state.write(Record::ExchangeDelete { name }.within(vhost), out);
+        // An internal queue has no consumers to cancel.
+        delay_queue.into_iter().for_each(|id| _ = self.forget_queue(id, gate, out));
+        sources
     }
 
     /// Removes the queue from every component, after the record `gate` has deleted it.

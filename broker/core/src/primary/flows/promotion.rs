@@ -21,6 +21,11 @@ impl Primary {
         if !is_broken(Variant::ForgetRejections) {
             self.resume_rejections(out);
         }
+        if is_broken(Variant::ReleaseAtPromotion) {
+            for queue in self.state.queues().oldest_first().filter(|queue| queue.is_internal()) {
+                queue.due(u64::MAX).for_each(|index| self.dead_letters.add(queue.id, index, Reason::Expired));
+            }
+        }
         self.keep_excess_messages();
         self.retries = Retries::new(&self.state);
         self.state.queues().values().for_each(|queue| self.expiries.watch(queue));
@@ -54,7 +59,7 @@ impl Primary {
             for name in specs.map(|spec| spec.name.clone()).collect::<BTreeSet<_>>() {
                 // An auto-delete exchange may have been deleted with an earlier one.
                 if self.state.vhost(vhost).exchanges.contains_key(&name) {
-                    self.state.write_exchange_delete(vhost, name, out);
+                    self.write_exchange_delete(vhost, name, out);
                 }
             }
         }

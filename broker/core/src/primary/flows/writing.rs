@@ -35,7 +35,10 @@ impl Primary {
             return Some(self.write_publish(only, out));
         }
         self.state.write_time(&routed, &self.cx, out);
-        let (first, is_staged) = (self.state.last_index().next(), !is_broken(Variant::SplitTransaction));
+        let is_release = |it: &Settled| self.state.queue(it.queue).is_some_and(|queue| queue.is_internal());
+        let is_split =
+            is_broken(Variant::SplitTransaction) || is_broken(Variant::SplitRelease) && settled.iter().any(is_release);
+        let (first, is_staged) = (self.state.last_index().next(), !is_split);
         let mut published = Vec::with_capacity(routed.len());
         for RoutedMessage { message, targets, seen: own } in routed {
             seen.extend(own);

@@ -12,6 +12,7 @@ use crate::primary::methods::lookup::{exchange_named, refuse_default_exchange};
 use crate::primary::session::connection::Channel;
 use crate::primary::session::origin::{Caller, Origin};
 use crate::routing::consistent_hash::parse_weight;
+use crate::routing::delay::routing_kind;
 use crate::routing::headers::HeaderMatch;
 use crate::state::State;
 
@@ -44,10 +45,11 @@ impl BindRequest {
         refuse_default_exchange(&self.source)?;
         let exchange = exchange_named(state, vhost, &self.source)?;
         let table = arguments::decode(&self.arguments).ok_or_else(error::malformed_table)?;
-        if exchange.spec.kind == ExchangeKind::ConsistentHash {
+        let kind = routing_kind(exchange.spec.kind, &exchange.spec.arguments);
+        if kind == ExchangeKind::ConsistentHash {
             parse_weight(&self.routing_key)?;
         }
-        match table.get("x-match").filter(|_| exchange.spec.kind == ExchangeKind::Headers) {
+        match table.get("x-match").filter(|_| kind == ExchangeKind::Headers) {
             None => Ok(()),
             Some(FieldValue::Text(mode)) if HeaderMatch::is_valid_mode(mode) => Ok(()),
             Some(FieldValue::Text(mode)) => Err(precondition_failed(format!(
@@ -135,7 +137,7 @@ impl Primary {
                 self.unlocked_queue(vhost, &queue.spec.name, Some(origin))?;
             }
             self.state.write(Record::Unbind(binding).within(vhost), out);
-            self.state.write_auto_deletes(vhost, vec![source], out);
+            self.write_auto_deletes(vhost, vec![source], out);
         }
         Ok(self.state.topology_index())
     }

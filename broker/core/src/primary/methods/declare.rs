@@ -22,6 +22,7 @@ use crate::primary::methods::lookup::{amqp_count, exchange_named, refuse_default
 use crate::primary::methods::selective::{replication, replication_of_exclusive};
 use crate::primary::session::access::{Kind, Need};
 use crate::primary::session::origin::{Caller, Origin};
+use crate::routing::delay::routing_kind;
 use crate::unenforced::arguments_without_effect;
 
 #[derive(Debug)]
@@ -58,7 +59,7 @@ impl Primary {
         let here = self.state.vhost(vhost);
         let object = error::exchange(here.name(), &name);
         let replicate = replication(&self.cx, &table, here.policies.of(Target::Exchange, &name), &object)?;
-        let deduplicates = deduplicates(&self.cx, Some(kind), &table, &object)?;
+        let deduplicates = deduplicates(&self.cx, Some(routing_kind(kind, &arguments)), &table, &object)?;
         let wanted = ExchangeSpec { name, kind, durable, auto_delete, internal, replicate, deduplicates, arguments };
         if let Ok(exchange) = exchange_named(&self.state, vhost, &wanted.name) {
             assert_same_exchange(&wanted, &table, &exchange.spec, &object)?;
@@ -91,7 +92,7 @@ impl Primary {
             if if_unused && here.has_bindings(exchange) {
                 return Err(error::in_use(error::exchange(here.name(), &name)));
             }
-            self.state.write_exchange_delete(vhost, name, out);
+            self.write_exchange_delete(vhost, name, out);
         }
         Ok(self.state.topology_index())
     }

@@ -2,13 +2,14 @@
 //!
 //! As in RabbitMQ, only a new exchange is validated. A redeclaration may differ in these arguments, and the first ones stay.
 
-use understudy_protocol::FieldTable;
-use understudy_record::{ExchangeKind, ExchangeSpec};
+use understudy_protocol::{FieldTable, FieldValue};
+use understudy_record::{ExchangeKind, ExchangeSpec, ShortStr};
 
 use crate::bounds::EXTENDED_EXCHANGES_SINCE;
 use crate::context::Context;
-use crate::error::{Failure, precondition_failed};
+use crate::error::{self, Failure, precondition_failed};
 use crate::routing::consistent_hash::{HASH_HEADER, HASH_PROPERTY, HashInput};
+use crate::routing::delay::{DELAYED_TYPE, routing_kind};
 use crate::unenforced::ENFORCED_ON_EXCHANGES;
 
 /// `object` names the exchange in errors, such as `exchange 'x' in vhost '/'`.
@@ -18,7 +19,7 @@ pub(super) fn check_exchange_type(
     table: &FieldTable,
     object: &str,
 ) -> Result<(), Failure> {
-    if kind != ExchangeKind::ConsistentHash {
+    if !matches!(kind, ExchangeKind::ConsistentHash | ExchangeKind::DelayedMessage) {
         return Ok(());
     }
     if cx.cluster_version < EXTENDED_EXCHANGES_SINCE {
@@ -29,13 +30,27 @@ pub(super) fn check_exchange_type(
             cx.cluster_version
         )));
     }
-    HashInput::parse(table).map(drop)
+    let kind = if kind == ExchangeKind::DelayedMessage { delayed_type(table)? } else { kind };
+    if kind == ExchangeKind::ConsistentHash { HashInput::parse(table).map(drop) } else { Ok(()) }
+}
+
+fn delayed_type(table: &FieldTable) -> Result<ExchangeKind, Failure> {
+    let name = table.get(DELAYED_TYPE).and_then(FieldValue::as_bytes).cloned().and_then(ShortStr::new);
+    let name = name
+        .ok_or_else(|| precondition_failed("Invalid argument, 'x-delayed-type' must be an existing exchange type"))?;
+    match ExchangeKind::from_name(name.as_bytes()).ok_or_else(|| error::unknown_exchange_type(&name))? {
+        ExchangeKind::DelayedMessage => {
+            Err(precondition_failed("Invalid argument, 'x-delayed-message' can't be used for 'x-delayed-type'"))
+        }
+        kind => Ok(kind),
+    }
 }
 
 /// The arguments that have an effect on this exchange, apart from those that also apply to queues.
 pub(super) fn enforced_arguments(spec: &ExchangeSpec) -> Vec<&'static str> {
     let mut enforced = ENFORCED_ON_EXCHANGES.to_vec();
-    if spec.kind == ExchangeKind::ConsistentHash {
+    enforced.extend((spec.kind == ExchangeKind::DelayedMessage).then_some(DELAYED_TYPE));
+    if routing_kind(spec.kind, &spec.arguments) == ExchangeKind::ConsistentHash {
         enforced.extend([HASH_HEADER, HASH_PROPERTY]);
     }
     enforced

@@ -1,0 +1,47 @@
+//! The internal queue in which an `x-delayed-message` exchange holds its pending messages.
+//!
+//! It is created and deleted by the exchange's own records. It is replicated, paged out, checkpointed and scrubbed like any other
+//! queue. Its name is empty, which no declared queue's can be, and its virtual host does not list it. Clients, policies and
+//! limits therefore cannot reach it.
+//!
+//! A message's deadline in this queue is the end of its delay. The primary releases it as it would dead-letter an expired
+//! message: one transaction removes it and publishes it to its destinations.
+
+use understudy_protocol::{FieldTable, FieldValue};
+use understudy_record::{QueueSpec, Replicate, ShortStr};
+
+use crate::arguments;
+use crate::queue::Queue;
+
+/// The argument that names the queue's exchange. Snapshots store it.
+const EXCHANGE: &str = "exchange";
+
+/// The scrub covers this value, so it must not change.
+pub(crate) fn delay_queue_spec(exchange: &ShortStr) -> QueueSpec {
+    QueueSpec {
+        name: ShortStr::EMPTY,
+        durable: true,
+        exclusive: false,
+        auto_delete: false,
+        replicate: Replicate::All,
+        deduplicates: false,
+        arguments: arguments::encode(&FieldTable::new().with(EXCHANGE, exchange.clone())),
+    }
+}
+
+/// The exchange of an internal queue. `None` for any other queue.
+pub(crate) fn delaying_exchange(spec: &QueueSpec) -> Option<ShortStr> {
+    let table = spec.name.is_empty().then(|| arguments::decode(&spec.arguments))??;
+    table.get(EXCHANGE).and_then(FieldValue::as_bytes).cloned().and_then(ShortStr::new)
+}
+
+impl Queue {
+    /// Whether the queue must be left out of everything that users see.
+    pub(crate) fn is_internal(&self) -> bool {
+        self.delaying_exchange.is_some()
+    }
+
+    pub(crate) fn delaying_exchange(&self) -> Option<&ShortStr> {
+        self.delaying_exchange.as_deref()
+    }
+}
