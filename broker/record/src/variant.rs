@@ -58,6 +58,10 @@ pub enum Variant {
     AcceptWhenFull,
     /// Snapshots do not say which messages are retained dead letters.
     ForgetRetained,
+    /// A new primary releases all delayed messages at once.
+    ReleaseAtPromotion,
+    /// A delayed message is published first, and leaves its exchange by a separate record.
+    SplitRelease,
     /// A message is delivered before a committed delivery mark covers it.
     DeliverBeforeMark,
     /// Rule 4: commits stop waiting for a slow backup that the Lease still lists.
@@ -127,6 +131,8 @@ impl Variant {
         Self::UnboundedExcess,
         Self::AcceptWhenFull,
         Self::ForgetRetained,
+        Self::ReleaseAtPromotion,
+        Self::SplitRelease,
         Self::DeliverBeforeMark,
         Self::EvictWithoutLease,
         Self::RejoinAfterStop,

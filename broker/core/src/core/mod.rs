@@ -2,6 +2,9 @@
 //! `snapshots`, `serving`, `message_tools` and `stats` have the other methods.
 
 pub(crate) mod message_tools;
+//! `snapshots`, `serving`, `stats` and `delayed` have the other methods.
+
+pub(crate) mod delayed;
 pub(crate) mod serving;
 pub(crate) mod snapshots;
 pub(crate) mod stats;

@@ -36,7 +36,7 @@ pub(crate) struct Vhost {
     pub(crate) default_queue_type: QueueType,
     pub(crate) policies: Policies,
     pub(crate) exchanges: Exchanges,
-    /// Queue IDs by name.
+    /// Queue IDs by name. Internal queues have no name.
     pub(crate) names: HashMap<ShortStr, QueueId>,
     /// The same in sorted order, for matching policies.
     pub(crate) sorted_names: SortedNames,
@@ -97,7 +97,12 @@ impl Vhost {
     }
 
     /// A destination queue must exist and belong to this virtual host.
-    pub(crate) fn bind(&mut self, index: Index, binding: &Binding) -> Result<(), ApplyError> {
+    pub(crate) fn bind(
+        &mut self,
+        index: Index,
+        binding: &Binding,
+        destination_name: &ShortStr,
+    ) -> Result<(), ApplyError> {
         if let Destination::Exchange(name) = &binding.destination
             && !self.exchanges.contains_key(name)
         {
@@ -110,7 +115,7 @@ impl Vhost {
             return Err(ApplyError::Binding { index, source_exchange: binding.source.clone() });
         }
         let binding = detached_binding(source.spec.name.clone(), binding);
-        self.bindings.insert(&mut self.exchanges, binding);
+        self.bindings.insert(&mut self.exchanges, binding, destination_name);
         Ok(())
     }
 
@@ -131,6 +136,15 @@ impl Vhost {
     }
 
     // ---- reading
+
+    /// Includes the internal queues. Unordered.
+    pub(crate) fn queue_ids(&self) -> impl Iterator<Item = QueueId> {
+        self.names.values().copied().chain(self.exchanges.values().filter_map(|exchange| exchange.delay_queue))
+    }
+
+    pub(crate) fn delay_queue(&self, exchange: &ShortStr) -> Option<QueueId> {
+        self.exchanges.get(exchange)?.delay_queue
+    }
 
     pub(crate) fn has_deleted_bindings(&self) -> bool {
         self.bindings.has_deleted()
@@ -221,10 +235,15 @@ impl Vhost {
             return message.keys().count();
         }
         let Some(exchange) = self.exchanges.get(name) else { return 0 };
+        if let Some(queue) = exchange.delays(message) {
+            targets.push(queue);
+            return 0;
+        }
         let (mut taken, mut steps) = (false, 0);
         if !exchange.drops(self.id, message) {
-            steps = exchange.for_each_match(message, |binding| {
-                if !self.bindings.is_live(binding) {
+            let is_live = |bound: &Bound| self.bindings.is_live(bound);
+            steps = exchange.for_each_match(message, is_live, |binding| {
+                if !is_live(binding) {
                     return;
                 }
                 taken = true;

@@ -17,11 +17,13 @@ use crate::primary::Primary;
 use crate::primary::features::unused::SERVER_NAMED;
 use crate::primary::methods::deduplication::deduplicates;
 use crate::primary::methods::equivalence::{assert_same_exchange, assert_same_queue};
+use crate::primary::methods::exchange_types::{check_exchange_type, enforced_arguments};
 use crate::primary::methods::lookup::{amqp_count, exchange_named, refuse_default_exchange};
 use crate::primary::methods::selective::{replication, replication_of_exclusive};
 use crate::primary::session::access::{Kind, Need};
 use crate::primary::session::origin::{Caller, Origin};
-use crate::unenforced::{ENFORCED_ON_EXCHANGES, arguments_without_effect};
+use crate::routing::delay::routing_kind;
+use crate::unenforced::arguments_without_effect;
 
 #[derive(Debug)]
 pub(crate) struct ExchangeRequest {
@@ -57,16 +59,17 @@ impl Primary {
         let here = self.state.vhost(vhost);
         let object = error::exchange(here.name(), &name);
         let replicate = replication(&self.cx, &table, here.policies.of(Target::Exchange, &name), &object)?;
-        let deduplicates = deduplicates(&self.cx, Some(kind), &table, &object)?;
+        let deduplicates = deduplicates(&self.cx, Some(routing_kind(kind, &arguments)), &table, &object)?;
         let wanted = ExchangeSpec { name, kind, durable, auto_delete, internal, replicate, deduplicates, arguments };
         if let Ok(exchange) = exchange_named(&self.state, vhost, &wanted.name) {
             assert_same_exchange(&wanted, &table, &exchange.spec, &object)?;
             return Ok(exchange.declared);
         }
         refuse_reserved_name("exchange", &wanted.name)?;
+        check_exchange_type(&self.cx, kind, &table, &object)?;
         arguments::check_exchange_name(ALTERNATE_EXCHANGE, &table, &object)?;
         self.check_forwarding(by, Kind::Exchange, &wanted.name, table.get(ALTERNATE_EXCHANGE))?;
-        if let Some(warning) = arguments_without_effect(&wanted.arguments, ENFORCED_ON_EXCHANGES) {
+        if let Some(warning) = arguments_without_effect(&wanted.arguments, &enforced_arguments(&wanted)) {
             self.warnings.warn(&object, &warning, &self.cx);
         }
         Ok(self.state.write(Record::ExchangeDeclare(wanted).within(vhost), out))
@@ -89,7 +92,7 @@ impl Primary {
             if if_unused && here.has_bindings(exchange) {
                 return Err(error::in_use(error::exchange(here.name(), &name)));
             }
-            self.state.write_exchange_delete(vhost, name, out);
+            self.write_exchange_delete(vhost, name, out);
         }
         Ok(self.state.topology_index())
     }
