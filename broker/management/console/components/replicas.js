@@ -1,0 +1,48 @@
+// The replicas with their role, lag and catch-up progress.
+
+import { bytes, count, duration, plural } from "../lib/format.js";
+import { html } from "../lib/vendor.js";
+import { badge } from "./values.js";
+
+/** @import { CatchUp, Cluster, Replica } from "../lib/types.js" */
+
+const ROLES = /** @type {const} */ ({
+  primary: ["Primary", "accent"],
+  backup: ["Backup", ""],
+  "catching-up": ["Catching up", "warn"],
+  unreachable: ["Unreachable", "bad"],
+});
+
+/** @param {CatchUp} progress */
+function catchUp({ place, bytes_done, bytes: total, queues_done, queues, remaining_seconds }) {
+  if (place > 0) return html`<p class="muted">Waiting for its catch-up, number ${place} in line</p>`;
+  const left = remaining_seconds === null ? "" : `, about ${duration(remaining_seconds)} left`;
+  const queuesDone = `${count(queues_done)} of ${plural(queues, "queue")}`;
+  return html`<progress aria-label="Catch-up" value=${bytes_done} max=${Math.max(total, 1)}></progress>
+    <p class="muted">${bytes(bytes_done)} of ${bytes(total)}, ${queuesDone}${left}</p>`;
+}
+
+/** @type {(replica: Replica, cluster: Cluster) => string} */
+function detail({ role, lag_records }, cluster) {
+  if (role === "primary") return `Primary for ${duration(cluster.primary_for_ms / 1000)}`;
+  return lag_records === null ? "Lag unknown" : `Lag ${plural(lag_records, "record")}`;
+}
+
+/** @param {{cluster: Cluster}} props */
+export function Replicas({ cluster }) {
+  const byName = [...cluster.replicas].sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
+  const items = byName.map((replica) => {
+    const [role, tone] = ROLES[replica.role] ?? [replica.role, ""];
+    return html`<li key=${replica.name} class="card replica ${tone}">
+      <div><strong class="name">${replica.name}</strong>${badge(role, tone)}</div>
+      <div>
+        <span class="muted">${detail(replica, cluster)}</span>
+        <span class="state ${replica.in_sync && !replica.slow ? "good" : "warn"}">
+          ${replica.in_sync ? "In sync" : "Not in sync"}${replica.slow && ", slow"}
+        </span>
+      </div>
+      ${replica.catch_up && catchUp(replica.catch_up)}
+    </li>`;
+  });
+  return html`<ul class="replicas" aria-label="Replicas">${items}</ul>`;
+}

@@ -1,0 +1,44 @@
+// Declares an exchange.
+
+import { FormDialog } from "../components/dialog.js";
+import { Checkbox, Field, parseObject, Select } from "../components/form.js";
+import { VhostField } from "../components/vhosts.js";
+import { path, request } from "../lib/api.js";
+import { navigate } from "../lib/route.js";
+import { html, useState } from "../lib/vendor.js";
+
+const ROUTING_TYPES = ["direct", "fanout", "topic", "headers"];
+const TYPES = [...ROUTING_TYPES, "x-delayed-message", "x-consistent-hash", "x-message-deduplication"];
+
+/** @param {import("../components/form.js").Values} values */
+async function create({ vhost, name, type, delayedType, durable, autoDelete, internal, args }) {
+  const body = {
+    type,
+    durable: Boolean(durable),
+    auto_delete: Boolean(autoDelete),
+    internal: Boolean(internal),
+    arguments: { "x-delayed-type": delayedType, ...parseObject("Arguments", args) },
+  };
+  await request("PUT", path`exchanges/${vhost}/${name}`, { body });
+  navigate("exchange", { vhost, name });
+  return `Declared the exchange ${name}.`;
+}
+
+export function CreateExchangeDialog() {
+  const [type, setType] = useState(TYPES[0]);
+  return html`<${FormDialog} title="Create exchange" action="Create" onSubmit=${create}>
+    <${Field} label="Name" name="name" required />
+    <${VhostField} />
+    <${Select} label="Type" name="type" options=${TYPES} onChange=${setType} />
+    ${
+      type === "x-delayed-message" &&
+      html`<${Select} label="Routing after the delay"
+      name="delayedType" options=${ROUTING_TYPES} />`
+    }
+    <${Checkbox} label="Durable" name="durable" initial />
+    <${Checkbox} label="Delete when the last binding is removed" name="autoDelete" />
+    <${Checkbox} label="Internal: clients cannot publish to it" name="internal" />
+    <${Field} label="Arguments" name="args" rows=${2}
+      hint='Optional JSON object, such as {"alternate-exchange": "unrouted"}.' />
+  <//>`;
+}

@@ -1,0 +1,124 @@
+// The fields of the management API's objects that the console reads.
+
+/** @typedef {import("preact").ComponentChildren} Content */
+/** @typedef {Record<string, unknown>} Fields An AMQP field table, or a policy's definition. */
+/** @typedef {{sample: number, timestamp: number}} Sample */
+/** @typedef {{rate: number, samples?: Sample[]}} Details */
+/** @typedef {{publish_details?: Details, deliver_get_details?: Details, ack_details?: Details}} MessageStats */
+
+/**
+ * @template T
+ * @typedef {{items: T[], page: number, page_count: number, page_size: number, filtered_count: number}} Page
+ */
+
+/**
+ * @typedef {object} Overview
+ * @property {MessageStats} [message_stats]
+ * @property {{messages_ready?: number, messages_unacknowledged?: number, messages_ready_details?: Details,
+ *   messages_unacknowledged_details?: Details}} [queue_totals]
+ * @property {{queues?: number, connections?: number, consumers?: number}} [object_totals]
+ */
+
+/**
+ * @typedef {object} Cluster
+ * @property {string} name
+ * @property {string} primary
+ * @property {number} epoch
+ * @property {number} cluster_version
+ * @property {number} min_in_sync
+ * @property {number} primary_for_ms
+ * @property {Replica[]} replicas
+ * @property {{severity: "critical" | "warning", reason: string, message: string}[]} problems
+ * @property {Failover[]} failovers
+ */
+
+/** @typedef {{epoch: number, primary: string, previous: string | null, at: number}} Failover */
+
+/**
+ * @typedef {object} Replica
+ * @property {string} name
+ * @property {"primary" | "backup" | "catching-up" | "unreachable"} role
+ * @property {boolean} in_sync
+ * @property {boolean} slow
+ * @property {number | null} lag_records
+ * @property {CatchUp | null} catch_up
+ */
+
+/**
+ * @typedef {{queues_done: number, queues: number, bytes_done: number, bytes: number,
+ *   remaining_seconds: number | null, place: number}} CatchUp
+ */
+
+/**
+ * @typedef {object} Queue
+ * @property {string} name
+ * @property {string} vhost
+ * @property {string} type
+ * @property {boolean} durable
+ * @property {boolean} auto_delete
+ * @property {boolean} exclusive
+ * @property {Fields} arguments
+ * @property {string | null} [policy]
+ * @property {string | null} [operator_policy]
+ * @property {Fields} [effective_policy_definition]
+ * @property {number} consumers
+ * @property {number} messages_ready
+ * @property {number} messages_unacknowledged
+ * @property {number} message_bytes
+ * @property {MessageStats} [message_stats]
+ * @property {number} [oldest_message_age_seconds]
+ * @property {number} dead_letters_waiting
+ * @property {"all" | "configuration" | "none"} replication
+ * @property {Consumer[]} [consumer_details]
+ */
+
+/**
+ * @typedef {{consumer_tag: string, ack_required: boolean, prefetch_count: number, active?: boolean, exclusive: boolean,
+ *   channel_details?: {name?: string, user?: string}}} Consumer
+ */
+
+/**
+ * @typedef {object} Message
+ * @property {string} id
+ * @property {"ready" | "unacknowledged" | "dead-letter"} state
+ * @property {number} delivery_count
+ * @property {boolean} redelivered
+ * @property {string} exchange
+ * @property {string} routing_key
+ * @property {Fields & {headers?: Fields}} properties
+ * @property {string} payload
+ * @property {"string" | "base64"} payload_encoding
+ * @property {number} payload_bytes
+ * @property {boolean} truncated
+ */
+
+/**
+ * @typedef {{name: string, vhost: string, type: string, durable: boolean, auto_delete: boolean, internal: boolean,
+ *   arguments: Fields, policy?: string | null, messages_delayed?: number}} Exchange
+ */
+
+/**
+ * @typedef {{vhost: string, source: string, destination: string, destination_type: "queue" | "exchange",
+ *   routing_key: string, arguments: Fields, properties_key: string}} Binding
+ */
+
+/**
+ * @typedef {{name: string, vhost: string, user: string, state?: string, ssl?: boolean, channels?: number,
+ *   connected_at?: number, client_properties?: Fields}} Connection
+ */
+
+/**
+ * @typedef {{id: string, state: "attached" | "detached" | "awaited", user: string | null, vhost: string | null,
+ *   timeout_ms: number, connection: string | null, channels: number, consumers: number,
+ *   messages_unacknowledged: number}} Session
+ */
+
+/** @typedef {{name: string, tags: string[]}} User */
+/** @typedef {{user: string, vhost: string, configure: string, write: string, read: string}} Permission */
+
+/**
+ * @typedef {{name: string, vhost: string, pattern: string, "apply-to": string, priority: number,
+ *   definition: Fields}} Policy
+ */
+
+export {};
