@@ -9,7 +9,7 @@ unexport MAKEFLAGS
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 
 .DEFAULT_GOAL := help
-.PHONY: help demo chaos test unit sim sim-broken clients transparent conformance behaviours programs fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-storage bench-growth bench-gateway need clean made-up
+.PHONY: help demo chaos test unit sim sim-broken clients transparent conformance behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-storage bench-growth bench-gateway need clean made-up
 .PHONY: check check-all install dist dist-check cargo-install-check interface-check upgrade-check e2e-main lint-rust lint-scripts doc deny
 
 help: ## List the targets
@@ -54,7 +54,7 @@ check-all: need ## Run every check with a fresh, printed seed; CHECK_SEED=N repe
 		"behaviours BEHAVIOURS=--gateway" "behaviours BEHAVIOURS='--gateway --kill-every 3'" \
 		"conformance CONFORMANCE=--gateway" "conformance CONFORMANCE='--gateway --kill-every 3'" \
 		"programs PROGRAMS='--seed $$seed'" \
-		e2e upgrade-check cargo-install-check
+		console e2e upgrade-check cargo-install-check
 
 test: unit clients transparent ## Run the Rust tests and the client library tests; needs no Kubernetes
 
@@ -103,6 +103,9 @@ conformance: release ## Run third-party test suites against Understudy and Rabbi
 
 programs: release ## Test Celery, Spring and other frameworks through a failover: PROGRAMS="--verbose celery", or --oracle for RabbitMQ
 	e2e/programs/run $(PROGRAMS)
+
+console: release ## Test the web console in headless Chromium: CONSOLE="--only redrive", or --screenshot for the README's picture
+	e2e/console/run $(CONSOLE)
 
 FUZZ ?= 1000000
 
