@@ -9,6 +9,18 @@ import { html } from "../lib/vendor.js";
 /** @import { User } from "../lib/types.js" */
 
 /**
+ * Saving a user replaces all of it, so a password is kept only by sending its hash back.
+ * @param {string} name
+ */
+async function currentHash(name) {
+  /** @type {{password_hash?: string, hashing_algorithm?: string}} */
+  const { password_hash, hashing_algorithm } = await request("GET", path`users/${name}`);
+  // The built-in guest has no stored hash, so saving it without a password would end its login.
+  if (name === "guest" && !password_hash) throw new Error("Set a password for guest to change it.");
+  return { password_hash, hashing_algorithm };
+}
+
+/**
  * Without `user`, it creates one.
  * @param {{user?: User, existing: User[]}} props
  */
@@ -17,7 +29,8 @@ export function UserDialog({ user, existing }) {
   async function onSubmit({ name = user?.name ?? "", password, tags }) {
     if (!user && existing.some((other) => other.name === name))
       throw new Error("A user with this name already exists.");
-    const body = { password: password || undefined, tags: tags.split(/[\s,]+/).filter(Boolean) };
+    const secret = password ? { password } : await currentHash(name);
+    const body = { ...secret, tags: tags.split(/[\s,]+/).filter(Boolean) };
     await request("PUT", path`users/${name}`, { body });
     const current = account.get();
     if (password && current?.name === name)

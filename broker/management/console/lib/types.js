@@ -25,7 +25,7 @@
  * @property {string} primary
  * @property {number} epoch
  * @property {number} cluster_version
- * @property {number} min_in_sync
+ * @property {number | null} min_in_sync
  * @property {number} primary_for_ms
  * @property {Replica[]} replicas
  * @property {{severity: "critical" | "warning", reason: string, message: string}[]} problems

@@ -32,9 +32,10 @@ const FAILOVER_COLUMNS = [
 function Problems({ cluster: { problems, replicas, min_in_sync } }) {
   const reconnecting = useReconnecting();
   const inSync = replicas.filter(({ in_sync }) => in_sync).length;
+  const needed = min_in_sync !== null && `Confirms need ${min_in_sync}.`;
   const healthy = html`<p class="callout good">
     <strong>No problems</strong>
-    <span>${inSync} of ${plural(replicas.length, "replica")} in sync. Confirms need ${min_in_sync}.</span>
+    <span>${inSync} of ${plural(replicas.length, "replica")} in sync. ${needed}</span>
   </p>`;
   const unknown = html`<p class="callout"><strong>Status unknown</strong>
     <span>The last report had no problems.</span></p>`;
