@@ -23,6 +23,10 @@ pub(crate) struct DevOptions {
     /// Also run a gateway on this port, which keeps clients connected through a failover. 0 picks a free port
     #[arg(long, value_name = "P")]
     pub(crate) gateway_port: Option<u16>,
+    /// Port of the web console and the management API. 0 picks a free port (default: 15672, or a free port if that is
+    /// taken)
+    #[arg(long, value_name = "P")]
+    pub(crate) management_port: Option<u16>,
     /// Minimum number of in-sync replicas needed to confirm a message (default: 2, or 1 with one replica)
     #[arg(long, value_name = "M")]
     pub(crate) min_in_sync: Option<u8>,

@@ -3,7 +3,7 @@
 
 use std::fs::{self, File, TryLockError};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
 use understudy_election::Timings;
@@ -49,6 +49,8 @@ pub(crate) struct Config {
     pub(crate) broker_arguments: Vec<String>,
     pub(crate) brokers: Vec<BrokerAddresses>,
     pub(crate) gateway: Option<SocketAddr>,
+    /// The cluster's management port, already bound.
+    pub(crate) management: TcpListener,
     pub(crate) min_in_sync: u8,
     pub(crate) durability: Durability,
     pub(crate) timings: Timings,
@@ -146,6 +148,8 @@ impl TryFrom<&DevOptions> for Config {
             None => find_broker().ok_or(ConfigError::BrokerNotFound)?,
         };
         let dir = options.dir.as_deref().map_or_else(Directory::temporary, Directory::given)?;
+        // Bound first, so that it is not among the free ports picked below.
+        let management = ports::management_listener(options.management_port, |port| is_chosen_for_amqp(options, port))?;
         let (brokers, gateway) = loop {
             let brokers = allocate_addresses(replicas, options.amqp_port, options.tls)?;
             let Some(port) = options.gateway_port else { break (brokers, None) };
@@ -156,8 +160,9 @@ impl TryFrom<&DevOptions> for Config {
                 return Err(PortError::GatewayOverlap(port).into());
             }
             // Any other overlap is with a port that was picked at random.
-            let addresses =
-                |broker: &BrokerAddresses| [broker.amqp, broker.grpc, broker.http].into_iter().chain(broker.amqps);
+            let addresses = |broker: &BrokerAddresses| {
+                [broker.amqp, broker.grpc, broker.http, broker.management].into_iter().chain(broker.amqps)
+            };
             if !brokers.iter().flat_map(addresses).any(|address| address == gateway) {
                 break (brokers, Some(gateway));
             }
@@ -168,12 +173,21 @@ impl TryFrom<&DevOptions> for Config {
             broker_arguments: options.broker_arguments.clone(),
             brokers,
             gateway,
+            management,
             min_in_sync: min,
             durability: options.durability,
             timings: Timings::default(),
             verbose: options.verbose,
         })
     }
+}
+
+fn is_chosen_for_amqp(options: &DevOptions, port: u16) -> bool {
+    let replicas = u16::from(options.replicas);
+    let blocks = [(Some(options.amqp_port), replicas), (options.tls, replicas), (options.gateway_port, 1)];
+    blocks.into_iter().any(|(first, count)| {
+        first.filter(|first| *first != 0).and_then(|first| port.checked_sub(first)).is_some_and(|at| at < count)
+    })
 }
 
 fn allocate_addresses(replicas: u8, amqp_port: u16, tls: Option<u16>) -> Result<Vec<BrokerAddresses>, PortError> {
@@ -185,7 +199,7 @@ fn allocate_addresses(replicas: u8, amqp_port: u16, tls: Option<u16>) -> Result<
     };
     // Take one block, so that no port is picked twice, and retry if it overlaps the AMQP ports.
     let others = loop {
-        let others = ports::free_ports(2 * u16::from(replicas))?;
+        let others = ports::free_ports(3 * u16::from(replicas))?;
         if !others.iter().any(|port| amqp.contains(port) || amqps.contains(port)) {
             break others;
         }
@@ -196,8 +210,9 @@ fn allocate_addresses(replicas: u8, amqp_port: u16, tls: Option<u16>) -> Result<
         amqps: amqps.get(at).copied().map(loopback),
         grpc: loopback(others[0]),
         http: loopback(others[1]),
+        management: loopback(others[2]),
     };
-    Ok(others.chunks_exact(2).enumerate().map(broker).collect())
+    Ok(others.chunks_exact(3).enumerate().map(broker).collect())
 }
 
 fn find_broker() -> Option<PathBuf> {
@@ -251,14 +266,14 @@ impl Config {
             name: broker.name.clone(),
             program: self.program.clone(),
             arguments,
-            environment: self.known_hosts(),
+            environment: self.environment(broker),
             log: self.dir.log(&broker.name),
             verbose: self.verbose,
         }
     }
 
     /// Environment variables instead of flags, because brokers of earlier releases refuse unknown flags.
-    fn known_hosts(&self) -> Vec<(&'static str, String)> {
+    fn environment(&self, broker: &BrokerAddresses) -> Vec<(&'static str, String)> {
         let list = |address: fn(&BrokerAddresses) -> Option<std::net::SocketAddr>| {
             let entries = self.brokers.iter().map(|broker| Some(format!("{}={}", broker.name, address(broker)?)));
             entries.collect::<Option<Vec<_>>>().map_or("none".to_owned(), |entries| entries.join(","))
@@ -266,6 +281,7 @@ impl Config {
         vec![
             ("UNDERSTUDY_KNOWN_HOSTS", list(|broker| Some(broker.amqp))),
             ("UNDERSTUDY_KNOWN_TLS_HOSTS", list(|broker| broker.amqps)),
+            ("UNDERSTUDY_MANAGEMENT_LISTEN", broker.management.to_string()),
         ]
     }
 
@@ -302,6 +318,7 @@ mod tests {
             amqp_port: 0,
             tls: None,
             gateway_port: None,
+            management_port: Some(0),
             min_in_sync: None,
             durability: Durability::Fsync,
             json: false,
@@ -318,6 +335,28 @@ mod tests {
         let first = ports::free_ports(3).unwrap()[0];
         let error = refused(&DevOptions { amqp_port: first, gateway_port: Some(first + 2), ..options() });
         assert!(error.contains("is also a broker's port"), "{error}");
+    }
+
+    #[test]
+    fn the_management_port_cannot_be_an_amqp_port() {
+        for options in [
+            DevOptions { amqp_port: 20_000, ..options() },
+            DevOptions { tls: Some(20_001), ..options() },
+            DevOptions { gateway_port: Some(20_002), ..options() },
+        ] {
+            let error = refused(&DevOptions { management_port: Some(20_002), ..options });
+            assert!(error.starts_with("--management-port 20002 is also an AMQP port"), "{error}");
+        }
+        assert!(!is_chosen_for_amqp(&DevOptions { amqp_port: 20_000, ..options() }, 20_003));
+    }
+
+    #[test]
+    fn the_management_listener_is_set_by_a_variable_that_earlier_releases_ignore() {
+        let config = Config::try_from(&options()).unwrap();
+        for (broker, launch) in config.brokers.iter().zip(config.launches()) {
+            assert!(launch.environment.contains(&("UNDERSTUDY_MANAGEMENT_LISTEN", broker.management.to_string())));
+            assert!(!launch.arguments.iter().any(|argument| argument.starts_with("--management")));
+        }
     }
 
     fn refused(options: &DevOptions) -> String {
@@ -347,9 +386,12 @@ mod tests {
     #[test]
     fn no_port_is_assigned_twice() {
         let config = Config::try_from(&DevOptions { replicas: 9, ..options() }).unwrap();
-        let ports: std::collections::BTreeSet<_> =
-            config.brokers.iter().flat_map(|broker| [broker.amqp, broker.grpc, broker.http]).collect();
-        assert_eq!(ports.len(), 27);
+        let ports: std::collections::BTreeSet<_> = config
+            .brokers
+            .iter()
+            .flat_map(|broker| [broker.amqp, broker.grpc, broker.http, broker.management])
+            .collect();
+        assert_eq!(ports.len(), 36);
     }
 
     #[test]

@@ -69,6 +69,7 @@ pub(crate) struct BrokerAddresses {
     pub(crate) amqp: SocketAddr,
     pub(crate) amqps: Option<SocketAddr>,
     pub(crate) http: SocketAddr,
+    pub(crate) management: SocketAddr,
 }
 
 pub(crate) struct Plan {
@@ -76,6 +77,8 @@ pub(crate) struct Plan {
     pub(crate) brokers: Vec<BrokerAddresses>,
     /// Only reported, in [`Event::Ready`].
     pub(crate) gateway: Option<SocketAddr>,
+    /// Only reported, in [`Event::Ready`].
+    pub(crate) management: SocketAddr,
     pub(crate) processes_in_set: bool,
     pub(crate) timings: Timings,
     pub(crate) tls: Tls,
@@ -353,7 +356,7 @@ impl<S: LeaseStore> Elector<S> {
         let all_follow = self.plan.brokers.iter().all(|broker| self.is_primary_or_backup(&broker.name));
         if (all_in_sync && all_follow) || now.saturating_sub(since) > READY_WITHOUT_ALL_IN_SYNC {
             self.reported.ready = true;
-            self.events.emit(Event::Ready { brokers, gateway: self.plan.gateway });
+            self.events.emit(Event::Ready { brokers, gateway: self.plan.gateway, management: self.plan.management });
         }
     }
 

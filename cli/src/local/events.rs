@@ -17,6 +17,7 @@ pub(crate) enum Event {
     Ready {
         brokers: Vec<BrokerLine>,
         gateway: Option<SocketAddr>,
+        management: SocketAddr,
     },
     Started {
         name: String,
@@ -74,6 +75,7 @@ enum Line<'a> {
         brokers: &'a [BrokerLine],
         #[serde(skip_serializing_if = "Option::is_none")]
         gateway: Option<SocketAddr>,
+        management: SocketAddr,
     },
     Started {
         name: &'a str,
@@ -90,7 +92,9 @@ impl Event {
     /// Returns one line without a line break, or `None` for events that have no JSON form.
     pub(crate) fn to_json(&self) -> Option<String> {
         let line = match self {
-            Self::Ready { brokers, gateway } => Line::Ready { brokers, gateway: *gateway },
+            Self::Ready { brokers, gateway, management } => {
+                Line::Ready { brokers, gateway: *gateway, management: *management }
+            }
             Self::Started { name, pid } => Line::Started { name, pid: *pid },
             Self::Primary { name, epoch, reason, .. } => Line::Primary { name, epoch: epoch.0, reason },
             _ => return None,
@@ -100,7 +104,7 @@ impl Event {
 
     pub(crate) fn to_text(&self) -> String {
         match self {
-            Self::Ready { brokers, gateway } => ready_text(brokers, *gateway),
+            Self::Ready { brokers, gateway, management } => ready_text(brokers, *gateway, *management),
             Self::Started { name, pid } => format!("{name} started, process {pid}"),
             Self::Primary { name, epoch, reason, elected } => {
                 let within = elected.map(|elected| format!("; elected in {}", milliseconds(elected.within)));
@@ -120,7 +124,7 @@ fn milliseconds(duration: Duration) -> String {
     format!("{:.1} ms", duration.as_secs_f64() * 1000.0)
 }
 
-fn ready_text(brokers: &[BrokerLine], gateway: Option<SocketAddr>) -> String {
+fn ready_text(brokers: &[BrokerLine], gateway: Option<SocketAddr>, management: SocketAddr) -> String {
     let width = brokers.iter().map(|broker| broker.name.len()).max().unwrap_or(0).max("BROKER".len());
     let mut text = format!("\n  {:<width$}  {:<11}  {:<21}  {:<21}  PROCESS\n", "BROKER", "ROLE", "AMQP", "HTTP");
     for BrokerLine { name, pid, amqp, http, role, .. } in brokers {
@@ -134,7 +138,8 @@ fn ready_text(brokers: &[BrokerLine], gateway: Option<SocketAddr>) -> String {
     let encrypted: Vec<_> = brokers.iter().filter_map(|broker| Some(broker.amqps?.to_string())).collect();
     text.push_str(&format!(
         "\nReady. Connect to {}\nAny address works. Give clients all of them, so that they can reconnect when a \
-         broker fails.\nStop with Ctrl-C.\n",
+         broker fails.\nThe console and the management API are at http://{management}/ (user guest, password guest).\n\
+         Stop with Ctrl-C.\n",
         addresses.join("  or  ")
     ));
     if let Some(gateway) = gateway {
@@ -175,6 +180,10 @@ mod tests {
 
     use super::*;
 
+    fn management() -> SocketAddr {
+        ([127, 0, 0, 1], 15672).into()
+    }
+
     fn ready() -> Event {
         let line = |n: u16, role: &str| BrokerLine {
             name: format!("dev-{n}"),
@@ -184,7 +193,7 @@ mod tests {
             http: ([127, 0, 0, 1], 15000 + n).into(),
             role: role.into(),
         };
-        Event::Ready { brokers: vec![line(0, "primary"), line(1, "backup")], gateway: None }
+        Event::Ready { brokers: vec![line(0, "primary"), line(1, "backup")], gateway: None, management: management() }
     }
 
     fn check_json(event: Event, expected: Expect) {
@@ -196,7 +205,7 @@ mod tests {
         check_json(
             ready(),
             expect![[
-                r#"{"event":"ready","brokers":[{"name":"dev-0","pid":4711,"amqp":"127.0.0.1:5672","http":"127.0.0.1:15000","role":"primary"},{"name":"dev-1","pid":4712,"amqp":"127.0.0.1:5673","http":"127.0.0.1:15001","role":"backup"}]}"#
+                r#"{"event":"ready","brokers":[{"name":"dev-0","pid":4711,"amqp":"127.0.0.1:5672","http":"127.0.0.1:15000","role":"primary"},{"name":"dev-1","pid":4712,"amqp":"127.0.0.1:5673","http":"127.0.0.1:15001","role":"backup"}],"management":"127.0.0.1:15672"}"#
             ]],
         );
         check_json(
@@ -225,6 +234,7 @@ mod tests {
 
             Ready. Connect to amqp://guest:guest@127.0.0.1:5672  or  amqp://guest:guest@127.0.0.1:5673
             Any address works. Give clients all of them, so that they can reconnect when a broker fails.
+            The console and the management API are at http://127.0.0.1:15672/ (user guest, password guest).
             Stop with Ctrl-C.
         "#]]
         .assert_eq(&ready().to_text());
@@ -235,7 +245,7 @@ mod tests {
         let Event::Ready { mut brokers, .. } = ready() else { panic!("another event") };
         brokers.truncate(1);
         brokers[0].amqps = Some(([127, 0, 0, 1], 5771).into());
-        let event = Event::Ready { brokers, gateway: None };
+        let event = Event::Ready { brokers, gateway: None, management: management() };
         assert!(event.to_text().contains("\nTLS is available at 127.0.0.1:5771. Trust ca.crt"), "{}", event.to_text());
         assert!(event.to_json().unwrap().contains(r#""amqp":"127.0.0.1:5672","amqps":"127.0.0.1:5771","http""#));
     }
@@ -268,8 +278,15 @@ mod tests {
 
     #[test]
     fn the_gateway_is_reported_if_there_is_one() {
-        let event = Event::Ready { brokers: Vec::new(), gateway: Some(([127, 0, 0, 1], 5670).into()) };
-        assert_eq!(event.to_json().unwrap(), r#"{"event":"ready","brokers":[],"gateway":"127.0.0.1:5670"}"#);
+        let event = Event::Ready {
+            brokers: Vec::new(),
+            gateway: Some(([127, 0, 0, 1], 5670).into()),
+            management: management(),
+        };
+        assert_eq!(
+            event.to_json().unwrap(),
+            r#"{"event":"ready","brokers":[],"gateway":"127.0.0.1:5670","management":"127.0.0.1:15672"}"#
+        );
         assert!(event.to_text().contains("gateway at amqp://guest:guest@127.0.0.1:5670"));
     }
 }

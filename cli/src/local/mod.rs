@@ -7,6 +7,7 @@ pub(crate) mod cluster_file;
 mod config;
 mod elector;
 mod events;
+mod management;
 mod observed;
 pub(crate) mod pki;
 mod ports;
@@ -32,6 +33,7 @@ use crate::arguments::Durability;
 use crate::control::Tls;
 use elector::{Elector, Plan};
 use events::Events;
+use management::ManagementProxy;
 use supervisor::{ClusterFileWriter, Listeners, Supervisor};
 
 /// How long the gateway may take to close its clients and end their sessions when the cluster stops.
@@ -42,6 +44,7 @@ pub(crate) struct LocalCluster {
     supervisor: Supervisor,
     elector: JoinHandle<()>,
     gateway: Option<Gateway>,
+    _management: ManagementProxy,
     /// Declared last, so that a temporary directory is deleted after the brokers are stopped.
     config: Config,
 }
@@ -56,6 +59,12 @@ impl LocalCluster {
         let brokers: Vec<_> = config.brokers.iter().map(|broker| broker.amqp).collect();
         let gateway = config.gateway.map(|listen| Gateway::start(understudy_gateway::Config::plain(&brokers, listen)));
         let gateway = gateway.transpose().context("cannot start the gateway on --gateway-port")?;
+        let upstreams = config.brokers.iter().map(|broker| (broker.name.clone(), broker.management)).collect();
+        let management = config
+            .management
+            .try_clone()
+            .and_then(|listener| ManagementProxy::start(listener, upstreams, LocalLease::new(config.dir.lease())))
+            .context("cannot serve the management port")?;
         let (events, reported) = Events::channel();
         let store = LocalLease::new(config.dir.lease());
         let before = store.read().await.context("cannot read the Lease in the cluster's directory")?;
@@ -63,6 +72,7 @@ impl LocalCluster {
             cluster: config::CLUSTER.into(),
             brokers: config.brokers.clone(),
             gateway: config.gateway,
+            management: config.management.local_addr()?,
             processes_in_set: config.durability == Durability::Replicated,
             timings: config.timings,
             tls: Tls::read(&config.dir.tls())?,
@@ -71,7 +81,7 @@ impl LocalCluster {
         let cluster_file = Arc::new(ClusterFileWriter::new(config.dir.path(), config.cluster_file()));
         let supervisor = Supervisor::start(config.launches(), &Listeners { elector: inputs, events, cluster_file });
         let elector = tokio::spawn(elector.run());
-        Ok((Self { supervisor, elector, gateway, config }, reported))
+        Ok((Self { supervisor, elector, gateway, _management: management, config }, reported))
     }
 
     /// See [`Supervisor::signal`].

@@ -2,7 +2,8 @@
 //!
 //! Free ports are taken from *below* the kernel's ephemeral range. Inside it, an outgoing connection could take a dead
 //! broker's port before the restart, and a client that retries a closed port could connect to itself. Ports are not
-//! reserved: a broker that cannot bind logs the error and is restarted.
+//! reserved: a broker that cannot bind logs the error and is restarted. The management port is the exception, because
+//! this process serves it.
 
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -11,6 +12,8 @@ use std::time::{Duration, Instant};
 
 /// Stays above the commonly used service ports.
 const LOWEST: u16 = 10_000;
+/// RabbitMQ's port. It is never picked for a broker, because another local cluster may be about to take it.
+const DEFAULT_MANAGEMENT_PORT: u16 = 15_672;
 /// The Linux default.
 const USUAL_EPHEMERAL_START: u16 = 32_768;
 /// The brokers of a supervisor that was just killed may still hold their ports.
@@ -36,6 +39,13 @@ pub(crate) enum PortError {
         "cannot use port {port} on 127.0.0.1 for the gateway ({reason}); free it, or choose another --gateway-port"
     )]
     GatewayTaken { port: u16, reason: String },
+    #[error("--management-port {0} is also an AMQP port of a broker or the gateway; choose another port")]
+    ManagementOverlap(u16),
+    #[error(
+        "cannot use port {port} on 127.0.0.1 for the management API ({reason}); free it, or choose another \
+         --management-port (0 picks a free port)"
+    )]
+    ManagementTaken { port: u16, reason: String },
     #[error("--amqp-port {first} leaves no room for {count} brokers below port 65536")]
     OutOfRange { first: u16, count: u16 },
     #[error("cannot find {count} consecutive free ports between {} and {} on 127.0.0.1", range.start, range.end)]
@@ -56,14 +66,42 @@ pub(crate) fn amqp_ports(first: u16, brokers: &[String]) -> Result<Vec<u16>, Por
     let end = first.checked_add(count.saturating_sub(1)).ok_or_else(out_of_range)?;
     let deadline = Instant::now() + RELEASE_TIMEOUT;
     for (port, broker) in (first..=end).zip(brokers) {
-        while let Err(error) = TcpListener::bind(loopback(port)) {
-            if error.kind() != ErrorKind::AddrInUse || Instant::now() > deadline {
-                return Err(PortError::Taken { port, broker: broker.clone(), reason: error.to_string() });
-            }
-            std::thread::sleep(POLL_INTERVAL);
+        if let Err(error) = bind_by(port, deadline) {
+            return Err(PortError::Taken { port, broker: broker.clone(), reason: error.to_string() });
         }
     }
     Ok((first..=end).collect())
+}
+
+/// Waits until `deadline` for a port that is in use.
+fn bind_by(port: u16, deadline: Instant) -> std::io::Result<TcpListener> {
+    loop {
+        match TcpListener::bind(loopback(port)) {
+            Err(error) if error.kind() == ErrorKind::AddrInUse && Instant::now() <= deadline => {
+                std::thread::sleep(POLL_INTERVAL);
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
+/// Binds the `requested` port, or else the default or any free port. The caller keeps the listener, so no other process
+/// can take the port. `is_amqp` identifies the ports that the user chose for AMQP.
+pub(crate) fn management_listener(
+    requested: Option<u16>,
+    is_amqp: impl Fn(u16) -> bool,
+) -> Result<TcpListener, PortError> {
+    let port = match requested {
+        Some(port) if is_amqp(port) => return Err(PortError::ManagementOverlap(port)),
+        Some(port) => port,
+        None if is_amqp(DEFAULT_MANAGEMENT_PORT) => 0,
+        None => match TcpListener::bind(loopback(DEFAULT_MANAGEMENT_PORT)) {
+            Ok(listener) => return Ok(listener),
+            Err(_) => 0,
+        },
+    };
+    bind_by(port, Instant::now() + RELEASE_TIMEOUT)
+        .map_err(|error| PortError::ManagementTaken { port, reason: error.to_string() })
 }
 
 /// Like [`amqp_ports`], but avoids the plaintext ports.
@@ -95,6 +133,9 @@ pub(crate) fn free_ports(count: u16) -> Result<Vec<u16>, PortError> {
     let offset = rand::random_range(0..room);
     for step in 0..room {
         let start = range.start + (offset + step) % room;
+        if (start..start + count).contains(&DEFAULT_MANAGEMENT_PORT) {
+            continue;
+        }
         let listeners: Result<Vec<_>, _> =
             (start..start + count).map(|port| TcpListener::bind(loopback(port))).collect();
         if listeners.is_ok() {
@@ -159,6 +200,28 @@ mod tests {
         });
         assert_eq!(amqp_ports(port, &names(1)), Ok(vec![port]));
         freed.join().unwrap();
+    }
+
+    #[test]
+    fn clusters_that_start_together_get_different_management_ports() {
+        let threads = [(); 4].map(|()| std::thread::spawn(|| management_listener(None, |_| false).unwrap()));
+        let listeners = threads.map(|thread| thread.join().unwrap());
+        let ports = std::collections::BTreeSet::from(listeners.each_ref().map(|it| it.local_addr().unwrap().port()));
+        assert_eq!(ports.len(), 4);
+    }
+
+    #[test]
+    fn the_default_management_port_yields_to_amqp() {
+        let listener = management_listener(None, |port| port == DEFAULT_MANAGEMENT_PORT).unwrap();
+        assert_ne!(listener.local_addr().unwrap().port(), DEFAULT_MANAGEMENT_PORT);
+    }
+
+    #[test]
+    fn a_requested_management_port_that_is_taken_is_an_error() {
+        let first = management_listener(Some(0), |_| false).unwrap();
+        let port = first.local_addr().unwrap().port();
+        let error = management_listener(Some(port), |_| false).unwrap_err().to_string();
+        assert!(error.contains(&format!("port {port} ")) && error.contains("--management-port"), "{error}");
     }
 
     #[test]

@@ -99,6 +99,7 @@ fn dev_options(options: &DemoOptions) -> DevOptions {
         broker_bin: options.broker_bin.clone(),
         tls: None,
         gateway_port: options.uses_gateway().then_some(0),
+        management_port: Some(0),
         broker_arguments: Vec::new(),
         verbose: options.verbose,
     }

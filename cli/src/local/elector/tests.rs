@@ -138,12 +138,20 @@ async fn rig() -> Rig {
             .serve_with_incoming(TcpListenerStream::new(listener));
         let server = tokio::spawn(async move { serving.await.unwrap() });
         brokers.push(Broker { send_status, promoted, server });
-        addresses.push(BrokerAddresses { name: ReplicaName::new(name), grpc, amqp: grpc, amqps: None, http: grpc });
+        addresses.push(BrokerAddresses {
+            name: ReplicaName::new(name),
+            grpc,
+            amqp: grpc,
+            amqps: None,
+            http: grpc,
+            management: grpc,
+        });
     }
     let plan = Plan {
         cluster: "dev".into(),
         brokers: addresses,
         gateway: None,
+        management: ([127, 0, 0, 1], 15672).into(),
         processes_in_set: false,
         timings: Timings::default(),
         tls: Tls::read(&tls_dir).unwrap(),
