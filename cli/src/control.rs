@@ -47,9 +47,9 @@ pub(crate) fn client(address: SocketAddr, tls: &Tls) -> Result<ControlClient<Cha
 }
 
 /// Connects now, so that a failure to connect can be told apart from a request that may have been received.
-pub(crate) async fn connected(address: SocketAddr, tls: &Tls) -> Result<ControlClient<Channel>, ControlError> {
+pub(crate) async fn connected(address: SocketAddr, tls: &Tls) -> Result<Channel, ControlError> {
     let dialled = endpoint(address, tls)?.connect().await;
-    Ok(ControlClient::new(dialled.map_err(|source| ControlError::Unreachable { address, source })?))
+    dialled.map_err(|source| ControlError::Unreachable { address, source })
 }
 
 pub(crate) fn role_name(role: Role) -> &'static str {

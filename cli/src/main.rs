@@ -21,6 +21,7 @@ use clap::{CommandFactory, Parser};
 use understudy_text::escape;
 
 use arguments::{Arguments, Command};
+use commands::admin::management::{self, Kind};
 use commands::{admin, completion, demo, dev, logs, overrides, perf, report, status, switchover};
 
 fn main() -> ExitCode {
@@ -41,6 +42,11 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Status(options) => runtime.block_on(status::run(options)),
         Command::Switchover(options) => runtime.block_on(switchover::switchover(options)),
         Command::Force(options) => runtime.block_on(switchover::force(options)),
+        Command::Queue(options) => runtime.block_on(management::queue(options)),
+        Command::Exchange(options) => runtime.block_on(management::list(Kind::Exchanges, options)),
+        Command::Binding(options) => runtime.block_on(management::list(Kind::Bindings, options)),
+        Command::Connection(options) => runtime.block_on(management::list(Kind::Connections, options)),
+        Command::Consumer(options) => runtime.block_on(management::list(Kind::Consumers, options)),
         Command::Vhost(options) => runtime.block_on(admin::vhost(options)),
         Command::User(options) => runtime.block_on(admin::user(options)),
         Command::Permission(options) => runtime.block_on(admin::permission(options)),

@@ -31,6 +31,7 @@ mod large;
 mod leaving;
 mod limits;
 mod min_in_sync;
+mod queue_commands;
 mod refusals;
 mod relay;
 mod scrub;

@@ -7,10 +7,12 @@ use clap::{Parser, Subcommand};
 mod administration;
 mod kubernetes;
 mod local;
+mod queues;
 
 pub(crate) use administration::*;
 pub(crate) use kubernetes::*;
 pub(crate) use local::*;
+pub(crate) use queues::*;
 
 #[derive(Debug, Parser)]
 #[command(name = "understudy", bin_name = bin_name(), version, about = "Understudy: a hot-standby AMQP broker")]
@@ -49,6 +51,16 @@ pub(crate) enum Command {
     Report(ReportOptions),
     /// Run a load test against a cluster's Service, as a Job in its namespace
     Perf(PerfOptions),
+    /// Inspect queues; peek at, move, redrive or purge their messages
+    Queue(QueueOptions),
+    /// List exchanges
+    Exchange(ListOnlyOptions),
+    /// List bindings
+    Binding(ListOnlyOptions),
+    /// List client connections
+    Connection(ListOnlyOptions),
+    /// List consumers
+    Consumer(ListOnlyOptions),
     /// Manage virtual hosts
     Vhost(VhostOptions),
     /// Manage users, their passwords and their tags
@@ -133,6 +145,19 @@ mod tests {
         assert!(parse("understudy policy set p ^a {} --priority -1 --apply-to queues --operator --dir x").is_ok());
         assert!(parse("understudy policy set p ^a --dir x").is_err());
         assert!(parse("understudy policy clear p --operator --vhost shop -c orders").is_ok());
+    }
+
+    #[test]
+    fn queue_commands_reject_empty_names_and_ambiguous_selections() {
+        let parse = |line: &str| Arguments::try_parse_from(line.split(' '));
+        assert!(parse("understudy queue move a b --id 1 --id 2 --vhost shop --json -c orders -n shop").is_ok());
+        assert!(parse("understudy consumer list --vhost shop --json --dir x").is_ok());
+        assert!(parse("understudy queue move a b --id 1 --count 2 --dir x").is_err());
+        assert!(parse("understudy queue move a --dir x").is_err());
+        assert!(parse("understudy queue redrive a --count 0 --dir x").is_err());
+        assert!(parse("understudy queue peek a --count 501 --dir x").is_err());
+        assert!(parse("understudy queue delete  --yes --dir x").is_err(), "an empty name");
+        assert!(parse("understudy queue purge a --yes").is_err(), "no cluster");
     }
 
     #[test]

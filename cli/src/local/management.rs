@@ -23,7 +23,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Prevents a busy loop while the process has no free file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
-const UNAVAILABLE: &str = r#"{"error":"service_unavailable","reason":"No broker accepts management requests. The brokers are starting, or their release has no management API."}"#;
+const UNAVAILABLE: &str = r#"{"error":"unavailable","reason":"No broker accepts management requests. The brokers are starting, or their release has no management API."}"#;
 
 /// Dropping it closes all connections.
 pub(super) struct ManagementProxy(JoinHandle<()>);
@@ -174,6 +174,6 @@ mod tests {
         let response = ask(port).await;
         let (head, body) = response.split_once("\r\n\r\n").unwrap();
         assert!(head.starts_with("HTTP/1.1 503 "), "{head}");
-        assert_eq!(serde_json::from_str::<serde_json::Value>(body).unwrap()["error"], "service_unavailable");
+        assert_eq!(serde_json::from_str::<serde_json::Value>(body).unwrap()["error"], "unavailable");
     }
 }

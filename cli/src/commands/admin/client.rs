@@ -42,8 +42,8 @@ pub(super) struct BatchResult {
     pub(super) failure: Option<anyhow::Error>,
 }
 
-struct Primary {
-    client: ControlClient<Channel>,
+pub(super) struct Primary {
+    pub(super) channel: Channel,
     /// Forwarding stops when this is dropped.
     _forward: Option<PortForward>,
 }
@@ -98,10 +98,14 @@ impl Target {
         call: impl AsyncFn(&mut ControlClient<Channel>) -> Result<T, tonic::Status>,
     ) -> Result<T, RequestError> {
         // The closure owns the connection, which closes when the call ends.
-        with_primary(|| self.primary(), async |mut primary: Primary| call(&mut primary.client).await).await
+        with_primary(
+            || self.primary(),
+            async |primary: Primary| call(&mut ControlClient::new(primary.channel.clone())).await,
+        )
+        .await
     }
 
-    async fn primary(&self) -> Result<Primary, ConnectError> {
+    pub(super) async fn primary(&self) -> Result<Primary, ConnectError> {
         match self {
             Self::Local(dir) => local(dir).await,
             Self::Kubernetes { kube_options, name } => connect_forwarded(kube_options, name).await,
@@ -143,21 +147,21 @@ async fn local(dir: &Path) -> Result<Primary, ConnectError> {
     let Some((broker, _)) = query::primary(&file, &replies) else {
         return Err(ConnectError::Transient(anyhow!("the cluster has no primary")));
     };
-    let client = connected(broker.grpc, &tls).await?;
-    Ok(Primary { client, _forward: None })
+    let channel = connected(broker.grpc, &tls).await?;
+    Ok(Primary { channel, _forward: None })
 }
 
 async fn connect_forwarded(kube_options: &KubeOptions, name: &str) -> Result<Primary, ConnectError> {
     let kubernetes = Kubernetes::connect(kube_options).await?;
     let (pod, tls) = primary_of(&kubernetes, name).await?;
     let forward = port_forward::start(kube_options, &kubernetes.namespace, &pod).await?;
-    let client = connected(forward.address, &tls).await?;
-    Ok(Primary { client, _forward: Some(forward) })
+    let channel = connected(forward.address, &tls).await?;
+    Ok(Primary { channel, _forward: Some(forward) })
 }
 
 /// An unreachable broker is a transient error. The status may still name a primary that has just died, and kubectl
 /// still forwards to its pod. No request has been sent yet, so it is safe to retry with its successor.
-async fn connected(address: SocketAddr, tls: &Tls) -> Result<ControlClient<Channel>, ConnectError> {
+async fn connected(address: SocketAddr, tls: &Tls) -> Result<Channel, ConnectError> {
     control::connected(address, tls).await.map_err(|error| match error {
         ControlError::Unreachable { .. } => ConnectError::Transient(error.into()),
         ControlError::Read { .. } | ControlError::Certificates { .. } => ConnectError::Permanent(error.into()),

@@ -1,8 +1,11 @@
 //! `understudy vhost`, `user`, `permission`, `limit`, `policy` and `definitions`. The primary applies every change.
+//!
+//! [`management`] has the commands for queues and clients, which reach the primary in the same way.
 
 mod changes;
 mod client;
 mod lists;
+pub(crate) mod management;
 mod port_forward;
 mod retry;
 

@@ -66,11 +66,11 @@ where
 }
 
 impl RequestError {
-    fn not_sent(error: anyhow::Error) -> Self {
+    pub(super) fn not_sent(error: anyhow::Error) -> Self {
         Self { error, may_be_applied: false }
     }
 
-    fn maybe_applied(error: anyhow::Error) -> Self {
+    pub(super) fn maybe_applied(error: anyhow::Error) -> Self {
         Self { error, may_be_applied: true }
     }
 }

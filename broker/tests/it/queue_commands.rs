@@ -1,0 +1,80 @@
+//! `understudy queue` and the list commands against real brokers.
+
+use serde_json::Value;
+use understudy_protocol::{FieldTable, ShortStr};
+
+use crate::harness::Cluster;
+
+/// Several batches of a move.
+const BACKLOG: u64 = 3000;
+
+fn json(cluster: &Cluster, arguments: &[&str]) -> Value {
+    let output = cluster.understudy(&[arguments, &["--json"]].concat()).unwrap();
+    serde_json::from_str(&output).unwrap()
+}
+
+fn ready(cluster: &Cluster, queue: &str) -> u64 {
+    json(cluster, &["queue", "show", queue])["messages_ready"].as_u64().unwrap()
+}
+
+fn has(list: &Value, pointer: &str, expected: &str) -> bool {
+    list.as_array().unwrap().iter().any(|item| item.pointer(pointer).is_some_and(|value| value == expected))
+}
+
+#[test]
+fn messages_are_inspected_redriven_moved_and_purged() {
+    let mut cluster = Cluster::start();
+    let mut client = cluster.client();
+    let dead_lettering = FieldTable::new()
+        .with("x-dead-letter-exchange", ShortStr::EMPTY)
+        .with("x-dead-letter-routing-key", ShortStr::from_static("dead/letters"));
+    client.declare_with("orders", dead_lettering).unwrap();
+    client.declare("dead/letters").unwrap();
+    client.declare("parked").unwrap();
+    client.declare("idle").unwrap();
+    client.consume("idle", 7).unwrap();
+    client.select_confirms();
+    client.publish_confirmed("orders", "bad\x1b[2J").unwrap();
+    let rejected = client.get("orders", false).unwrap();
+    client.nack(rejected.delivery_tag, false);
+    for number in 0..BACKLOG {
+        client.publish("orders", number.to_string());
+    }
+    client.await_confirms().unwrap();
+
+    assert_eq!(json(&cluster, &["queue", "list", "--sort", "messages"])[0]["name"], "orders");
+    assert!(has(&json(&cluster, &["exchange", "list", "--vhost", "/"]), "/name", "amq.topic"));
+    assert!(has(&json(&cluster, &["binding", "list", "--vhost", "/"]), "/destination", "orders"));
+    assert!(has(&json(&cluster, &["connection", "list", "--vhost", "/"]), "/user", "guest"));
+    assert!(has(&json(&cluster, &["consumer", "list"]), "/queue/name", "idle"));
+    let error = cluster.understudy(&["queue", "list", "--vhost", "none"]).unwrap_err();
+    assert!(error.contains("there is no virtual host 'none'"), "{error}");
+
+    let peeked = cluster.understudy(&["queue", "peek", "dead/letters"]).unwrap();
+    assert!(peeked.contains("Header x-death:") && peeked.contains(r"  | bad\u{1b}[2J"), "{peeked}");
+    assert_eq!(cluster.understudy(&["queue", "redrive", "dead/letters"]).unwrap(), "moved 1 of 1 message\n");
+    assert_eq!([ready(&cluster, "dead/letters"), ready(&cluster, "orders")], [0, BACKLOG + 1]);
+
+    let first = json(&cluster, &["queue", "peek", "orders", "--count", "1"])["items"][0].clone();
+    assert_eq!(first["payload"], "0");
+    assert_eq!(
+        json(&cluster, &["queue", "move", "orders", "parked", "--id", first["id"].as_str().unwrap()])["moved"],
+        1
+    );
+
+    // The command waits for the next primary.
+    let primary = cluster.primary();
+    cluster.brokers[primary].kill();
+    assert_eq!(json(&cluster, &["queue", "move", "orders", "parked"])["total"], BACKLOG);
+    assert_eq!([ready(&cluster, "orders"), ready(&cluster, "parked")], [0, BACKLOG + 1]);
+
+    let error = cluster.understudy(&["queue", "purge", "parked"]).unwrap_err();
+    assert!(error.contains("currently 3001 messages") && error.contains("pass --yes"), "{error}");
+    cluster.understudy(&["queue", "delete", "parked", "--if-empty", "--yes"]).unwrap_err();
+    assert_eq!(ready(&cluster, "parked"), BACKLOG + 1);
+    cluster.understudy(&["queue", "purge", "parked", "--yes"]).unwrap();
+    assert_eq!(ready(&cluster, "parked"), 0);
+    cluster.understudy(&["queue", "delete", "parked", "--if-empty", "--yes"]).unwrap();
+    let error = cluster.understudy(&["queue", "show", "parked"]).unwrap_err();
+    assert!(error.contains("there is no queue 'parked'"), "{error}");
+}

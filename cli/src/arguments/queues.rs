@@ -1,0 +1,144 @@
+//! Arguments of the commands that inspect queues, exchanges, bindings and clients, and that act on queued messages.
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, Subcommand, ValueEnum, value_parser};
+
+use super::administration::TargetOptions;
+
+#[derive(Debug, Args)]
+pub(crate) struct QueueOptions {
+    #[command(subcommand)]
+    pub(crate) command: QueueCommand,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum QueueCommand {
+    /// List queues with their message and consumer counts
+    List {
+        /// Sort order
+        #[arg(long, value_enum, default_value_t = QueueSort::Name)]
+        sort: QueueSort,
+        #[command(flatten)]
+        list: ListOptions,
+    },
+    /// Show a queue's counts, rates, settings and consumers
+    Show {
+        #[command(flatten)]
+        queue: OneQueue,
+    },
+    /// Print a queue's oldest messages without changing their order or delivery counts
+    Peek {
+        #[command(flatten)]
+        queue: OneQueue,
+        /// Maximum number of messages, from 1 to 500
+        #[arg(long, value_name = "N", default_value_t = 10, value_parser = value_parser!(u16).range(1..=500))]
+        count: u16,
+        /// Start after the message with this ID
+        #[arg(long, value_name = "ID")]
+        after: Option<u64>,
+        /// Maximum number of bytes to print of each body
+        #[arg(long, value_name = "BYTES", default_value_t = 4096)]
+        truncate: u32,
+    },
+    /// Move ready messages to another queue; each message moves atomically, also across a failover
+    Move {
+        #[command(flatten)]
+        queue: OneQueue,
+        /// Name of the destination queue, in the same virtual host
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
+        destination: String,
+        #[command(flatten)]
+        selection: Selection,
+    },
+    /// Move dead letters back to the queues that they came from
+    Redrive {
+        #[command(flatten)]
+        queue: OneQueue,
+        #[command(flatten)]
+        selection: Selection,
+    },
+    /// Delete a queue's ready messages; unacknowledged messages stay
+    Purge {
+        #[command(flatten)]
+        queue: OneQueue,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Delete a queue with its messages and bindings, and cancel its consumers
+    Delete {
+        #[command(flatten)]
+        queue: OneQueue,
+        /// Fail if the queue has messages
+        #[arg(long)]
+        if_empty: bool,
+        /// Fail if the queue has consumers
+        #[arg(long)]
+        if_unused: bool,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum QueueSort {
+    /// By virtual host and name
+    Name,
+    /// Most messages first
+    Messages,
+    /// Oldest message first
+    Age,
+}
+
+/// Arguments of the commands that act on one queue.
+#[derive(Debug, Args)]
+pub(crate) struct OneQueue {
+    /// Name of the queue
+    #[arg(value_name = "QUEUE", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) name: String,
+    /// Virtual host of the queue
+    #[arg(long, value_name = "VHOST", default_value = "/", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) vhost: String,
+    /// Print JSON instead of text
+    #[arg(long)]
+    pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) target: TargetOptions,
+}
+
+/// Selects the messages to move.
+#[derive(Debug, Default, Args)]
+pub(crate) struct Selection {
+    /// Move only the oldest N ready messages (default: all that are ready when the command starts)
+    #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..), conflicts_with = "ids")]
+    pub(crate) count: Option<u64>,
+    /// Move only the message with this ID, as `queue peek` prints it; can be repeated
+    #[arg(long = "id", value_name = "ID")]
+    pub(crate) ids: Vec<u64>,
+}
+
+/// Arguments of the commands whose only subcommand is `list`.
+#[derive(Debug, Args)]
+pub(crate) struct ListOnlyOptions {
+    #[command(subcommand)]
+    pub(crate) command: ListCommand,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ListCommand {
+    /// Print the list as a table or as JSON
+    List(ListOptions),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ListOptions {
+    /// List only this virtual host (default: all)
+    #[arg(long, value_name = "VHOST", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) vhost: Option<String>,
+    /// Print JSON instead of a table
+    #[arg(long)]
+    pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) target: TargetOptions,
+}

@@ -1,0 +1,194 @@
+//! Fetches lists page by page and formats them as tables.
+
+use anyhow::{anyhow, bail};
+use serde_json::Value;
+
+use super::api::{Api, Refusal, Transport, encode};
+use super::format::{age, cell, rate};
+use crate::arguments::QueueSort;
+use crate::output::columns;
+
+/// The largest page that the API returns.
+const PAGE_SIZE: usize = 500;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Queues,
+    Exchanges,
+    Bindings,
+    Connections,
+    Consumers,
+}
+
+/// A title, a JSON pointer and a format.
+type Column = (&'static str, &'static str, fn(&Value) -> String);
+
+const QUEUES: &[Column] = &[
+    ("VHOST", "/vhost", cell),
+    ("NAME", "/name", cell),
+    ("TYPE", "/type", cell),
+    ("READY", "/messages_ready", cell),
+    ("UNACKED", "/messages_unacknowledged", cell),
+    ("CONSUMERS", "/consumers", cell),
+    ("OLDEST", "/oldest_message_age_seconds", age),
+    ("PUBLISHED", "/message_stats/publish_details/rate", rate),
+    ("DELIVERED", "/message_stats/deliver_get_details/rate", rate),
+];
+const EXCHANGES: &[Column] = &[
+    ("VHOST", "/vhost", cell),
+    ("NAME", "/name", cell),
+    ("TYPE", "/type", cell),
+    ("DURABLE", "/durable", cell),
+    ("DELAYED", "/messages_delayed", cell),
+    ("POLICY", "/policy", cell),
+    ("ARGUMENTS", "/arguments", cell),
+];
+const BINDINGS: &[Column] = &[
+    ("VHOST", "/vhost", cell),
+    ("SOURCE", "/source", cell),
+    ("TYPE", "/destination_type", cell),
+    ("DESTINATION", "/destination", cell),
+    ("ROUTING-KEY", "/routing_key", cell),
+    ("ARGUMENTS", "/arguments", cell),
+];
+const CONNECTIONS: &[Column] = &[
+    ("VHOST", "/vhost", cell),
+    ("NAME", "/name", cell),
+    ("USER", "/user", cell),
+    ("STATE", "/state", cell),
+    ("CHANNELS", "/channels", cell),
+    ("TLS", "/ssl", cell),
+    ("CLIENT-NAME", "/client_properties/connection_name", cell),
+];
+const CONSUMERS: &[Column] = &[
+    ("VHOST", "/queue/vhost", cell),
+    ("QUEUE", "/queue/name", cell),
+    ("TAG", "/consumer_tag", cell),
+    ("CHANNEL", "/channel_details/name", cell),
+    ("PREFETCH", "/prefetch_count", cell),
+    ("ACKS", "/ack_required", cell),
+    ("ACTIVE", "/active", cell),
+];
+
+impl Kind {
+    /// The pages are read one after another, so the list is not an atomic snapshot.
+    pub(super) async fn fetch(self, api: &Api<impl Transport>, vhost: Option<&str>) -> anyhow::Result<Vec<Value>> {
+        let path = self.path(vhost);
+        let mut all = Vec::new();
+        for number in 1_u64.. {
+            let mut page = match (api.read(&format!("{path}?page={number}&page_size={PAGE_SIZE}")).await, vhost) {
+                // Some routes have no pages.
+                (Ok(Value::Array(items)), _) => return Ok(items),
+                (Ok(page), _) => page,
+                // The list has shrunk since the previous page.
+                (Err(error), _) if Refusal::is_page_out_of_range(&error) => {
+                    break;
+                }
+                (Err(error), Some(vhost)) if Refusal::is_not_found(&error) => {
+                    bail!("there is no virtual host '{vhost}'; run `understudy vhost list`")
+                }
+                (Err(error), _) => return Err(error),
+            };
+            let items = page.get_mut("items").and_then(Value::as_array_mut);
+            all.append(items.ok_or_else(|| anyhow!("the broker's response to {path} is not a list"))?);
+            if number >= page["page_count"].as_u64().unwrap_or(0) {
+                break;
+            }
+        }
+        Ok(all)
+    }
+
+    pub(super) fn table(self, items: &[Value]) -> String {
+        let layout = match self {
+            Self::Queues => QUEUES,
+            Self::Exchanges => EXCHANGES,
+            Self::Bindings => BINDINGS,
+            Self::Connections => CONNECTIONS,
+            Self::Consumers => CONSUMERS,
+        };
+        let mut rows = vec![Vec::from_iter(layout.iter().map(|(title, ..)| (*title).to_owned()))];
+        for item in items {
+            let field = |pointer| item.pointer(pointer).unwrap_or(&Value::Null);
+            rows.push(layout.iter().map(|(_, pointer, format)| format(field(pointer))).collect());
+        }
+        columns(&rows)
+    }
+
+    fn path(self, vhost: Option<&str>) -> String {
+        let collection = match self {
+            Self::Queues => "queues",
+            Self::Exchanges => "exchanges",
+            Self::Bindings => "bindings",
+            Self::Connections => "connections",
+            Self::Consumers => "consumers",
+        };
+        match vhost.map(encode) {
+            None => format!("/api/{collection}"),
+            Some(vhost) if self == Self::Connections => format!("/api/vhosts/{vhost}/{collection}"),
+            Some(vhost) => format!("/api/{collection}/{vhost}"),
+        }
+    }
+}
+
+pub(super) fn sort_queues(queues: &mut [Value], sort: QueueSort) {
+    let figure = |queue: &Value| match sort {
+        QueueSort::Name => 0.0,
+        QueueSort::Messages => queue["messages"].as_f64().unwrap_or(0.0),
+        QueueSort::Age => queue["oldest_message_age_seconds"].as_f64().unwrap_or(-1.0),
+    };
+    let by_name = |a: &Value, b: &Value, key: &str| a[key].as_str().cmp(&b[key].as_str());
+    queues.sort_by(|a, b| {
+        figure(b).total_cmp(&figure(a)).then_with(|| by_name(a, b, "vhost")).then_with(|| by_name(a, b, "name"))
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use expect_test::expect;
+    use serde_json::json;
+
+    use super::super::script::{answer, ok, scripted};
+    use super::*;
+
+    #[tokio::test]
+    async fn all_pages_are_read_even_if_the_list_shrinks() {
+        let page = |item: u8, count: u8| ok(json!({"items": [item], "page_count": count}));
+        let api = scripted([page(1, 2), page(2, 2)]);
+        assert_eq!(Kind::Queues.fetch(&api, Some("/")).await.unwrap(), [1, 2]);
+        let expected = "GET /api/queues/%2F?page=1&page_size=500\nGET /api/queues/%2F?page=2&page_size=500\n";
+        assert_eq!(api.0.requests.take(), expected);
+
+        let api = scripted([page(1, 2), answer(400, json!({"reason": "page_out_of_range: page 2 of 1"}))]);
+        assert_eq!(Kind::Queues.fetch(&api, None).await.unwrap(), [1]);
+        assert_eq!(Kind::Bindings.fetch(&scripted([ok(json!([1, 2]))]), None).await.unwrap(), [1, 2]);
+    }
+
+    #[tokio::test]
+    async fn an_unknown_virtual_host_is_named() {
+        let api = scripted([answer(404, json!({"reason": "Not Found"}))]);
+        let error = Kind::Connections.fetch(&api, Some("shop")).await.unwrap_err();
+        assert_eq!(error.to_string(), "there is no virtual host 'shop'; run `understudy vhost list`");
+        assert!(api.0.requests.take().starts_with("GET /api/vhosts/shop/connections?"));
+    }
+
+    #[test]
+    fn queues_are_sorted_and_their_names_escaped() {
+        let mut queues = [
+            json!({"vhost": "/", "name": "a\u{1b}[2J", "type": "classic", "messages": 0, "messages_ready": 0}),
+            json!({"vhost": "/", "name": "orders", "type": "quorum", "messages": 12, "messages_ready": 10,
+                "messages_unacknowledged": 2, "consumers": 1, "oldest_message_age_seconds": 75,
+                "message_stats": {"publish_details": {"rate": 2.5}, "deliver_get_details": {"rate": 0}}}),
+        ];
+        for (sort, first) in [(QueueSort::Age, "quorum"), (QueueSort::Name, "classic"), (QueueSort::Messages, "quorum")]
+        {
+            sort_queues(&mut queues, sort);
+            assert_eq!(queues[0]["type"], first, "{sort:?}");
+        }
+        expect![[r#"
+            VHOST  NAME        TYPE     READY  UNACKED  CONSUMERS  OLDEST  PUBLISHED  DELIVERED
+            /      orders      quorum   10     2        1          1m15s   2.5/s      0.0/s
+            /      a\u{1b}[2J  classic  0      -        -          -       -          -
+        "#]]
+        .assert_eq(&Kind::Queues.table(&queues));
+    }
+}

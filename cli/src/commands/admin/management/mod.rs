@@ -1,0 +1,97 @@
+//! `understudy queue`, `exchange`, `binding`, `connection` and `consumer`. They send management API requests to the
+//! primary's gRPC port, so they need neither a password nor the HTTP listener.
+
+mod api;
+mod details;
+mod format;
+mod grpc;
+mod listing;
+mod removal;
+#[cfg(test)]
+mod script;
+mod transfer;
+
+use std::process::ExitCode;
+
+use serde_json::Value;
+
+use crate::arguments::{ListCommand, ListOnlyOptions, ListOptions, OneQueue, QueueCommand, QueueOptions, QueueSort};
+use crate::output;
+use api::{Api, QueueName};
+use grpc::Grpc;
+pub(crate) use listing::Kind;
+use removal::Removal;
+use transfer::{Progress, Transfer};
+
+pub(crate) async fn queue(options: QueueOptions) -> anyhow::Result<ExitCode> {
+    match options.command {
+        QueueCommand::List { sort, list } => print_list(Kind::Queues, list, Some(sort)).await,
+        QueueCommand::Show { queue } => {
+            let (api, queue, json) = open(queue)?;
+            let found = api.read(&queue.path()).await.map_err(|error| queue.explain(error))?;
+            print(json, &found, || details::queue(&found))
+        }
+        QueueCommand::Peek { queue, count, after, truncate } => {
+            let (api, queue, json) = open(queue)?;
+            let after = after.map(|id| format!("&after={id}")).unwrap_or_default();
+            let path = format!("{}/messages?count={count}&truncate={truncate}{after}", queue.path());
+            let page = api.read(&path).await.map_err(|error| queue.explain(error))?;
+            print(json, &page, || details::messages(&page))
+        }
+        QueueCommand::Move { queue, destination, selection } => {
+            move_messages(queue, Transfer { destination: Some(destination), selection }).await
+        }
+        QueueCommand::Redrive { queue, selection } => {
+            move_messages(queue, Transfer { destination: None, selection }).await
+        }
+        QueueCommand::Purge { queue, yes } => remove(queue, Removal::Purge, yes).await,
+        QueueCommand::Delete { queue, if_empty, if_unused, yes } => {
+            remove(queue, Removal::Delete { if_empty, if_unused }, yes).await
+        }
+    }
+}
+
+pub(crate) async fn list(kind: Kind, options: ListOnlyOptions) -> anyhow::Result<ExitCode> {
+    let ListCommand::List(options) = options.command;
+    print_list(kind, options, None).await
+}
+
+async fn print_list(kind: Kind, options: ListOptions, sort: Option<QueueSort>) -> anyhow::Result<ExitCode> {
+    let api = Api(Grpc::new(options.target.try_into()?));
+    let mut items = kind.fetch(&api, options.vhost.as_deref()).await?;
+    if let Some(sort) = sort {
+        listing::sort_queues(&mut items, sort);
+    }
+    let items = Value::Array(items);
+    print(options.json, &items, || kind.table(format::items(&items)))
+}
+
+async fn move_messages(queue: OneQueue, transfer: Transfer) -> anyhow::Result<ExitCode> {
+    let (api, queue, json) = open(queue)?;
+    let mut progress = Progress::new();
+    let outcome = transfer.run(&api, &queue, |done, total| progress.show(done, total)).await;
+    progress.finish();
+    let report = outcome?;
+    print(json, &serde_json::to_value(&report)?, || report.to_text())?;
+    Ok(if report.is_clean() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+async fn remove(queue: OneQueue, removal: Removal, yes: bool) -> anyhow::Result<ExitCode> {
+    let (api, queue, json) = open(queue)?;
+    if !yes {
+        removal.confirm(&api, &queue).await?;
+    }
+    removal.apply(&api, &queue).await?;
+    print(json, &removal.to_json(&queue), || removal.to_text(&queue))
+}
+
+/// Returns the API, the queue, and whether to print JSON.
+fn open(options: OneQueue) -> anyhow::Result<(Api<Grpc>, QueueName, bool)> {
+    let OneQueue { name, vhost, json, target } = options;
+    Ok((Api(Grpc::new(target.try_into()?)), QueueName { vhost, name }, json))
+}
+
+fn print(as_json: bool, json: &Value, text: impl FnOnce() -> String) -> anyhow::Result<ExitCode> {
+    output::print(&if as_json { format::json(json) } else { text() })?;
+    Ok(ExitCode::SUCCESS)
+}
