@@ -246,3 +246,49 @@ tests:
               summary: The Understudy operator repeatedly fails to reconcile
               description: Spec changes may not be applied. The operator's log and the Ready condition of the affected clusters give the reason.
               runbook_url: https://understudy.dev/docs/troubleshooting.md#reconciliation-fails
+  - name: old messages, across a failover
+    interval: 1m
+    input_series:
+      - { series: 'understudy_queue_oldest_message_age_seconds{namespace="a", cluster="b", pod="b-0", vhost="/", queue="slow"}', values: "7200x5 stale" }
+      - { series: 'understudy_queue_consumers{namespace="a", cluster="b", pod="b-0", vhost="/", queue="slow"}', values: "1x5 stale" }
+      - { series: 'understudy_queue_oldest_message_age_seconds{namespace="a", cluster="b", pod="b-1", vhost="/", queue="slow"}', values: "_x6 7200x20" }
+      - { series: 'understudy_queue_consumers{namespace="a", cluster="b", pod="b-1", vhost="/", queue="slow"}', values: "_x6 1x20" }
+      - { series: 'understudy_queue_oldest_message_age_seconds{namespace="a", cluster="b", pod="b-0", vhost="/", queue="fresh"}', values: "30x26" }
+      - { series: 'understudy_queue_consumers{namespace="a", cluster="b", pod="b-0", vhost="/", queue="fresh"}', values: "1x26" }
+      - { series: 'understudy_queue_oldest_message_age_seconds{namespace="a", cluster="b", pod="b-0", vhost="/", queue="abandoned"}', values: "7200x26" }
+      - { series: 'understudy_queue_consumers{namespace="a", cluster="b", pod="b-0", vhost="/", queue="abandoned"}', values: "0x26" }
+    alert_rule_test:
+      - { eval_time: 9m, alertname: UnderstudyQueueMessagesOld, exp_alerts: [] }
+      - eval_time: 11m
+        alertname: UnderstudyQueueMessagesOld
+        exp_alerts:
+          - exp_labels: { namespace: a, cluster: b, vhost: /, queue: slow, severity: warning }
+            exp_annotations:
+              summary: The oldest message in queue slow (vhost /) of a/b is 2h 0m 0s old
+              description: Its consumers are too slow or stuck. Run `understudy queue show` and `understudy queue peek` to find the cause.
+              runbook_url: https://understudy.dev/docs/troubleshooting.md#old-messages
+  - name: a backlog without consumers, and queues that are empty, consumed or polled
+    interval: 1m
+    input_series:
+      - { series: 'understudy_queue_messages_ready{namespace="a", cluster="b", pod="b-0", vhost="/", queue="abandoned"}', values: "40x40" }
+      - { series: 'understudy_queue_consumers{namespace="a", cluster="b", pod="b-0", vhost="/", queue="abandoned"}', values: "0x40" }
+      - { series: 'understudy_queue_delivered_total{namespace="a", cluster="b", pod="b-0", vhost="/", queue="abandoned"}', values: "9x40" }
+      - { series: 'understudy_queue_messages_ready{namespace="a", cluster="b", pod="b-0", vhost="/", queue="empty"}', values: "0x40" }
+      - { series: 'understudy_queue_consumers{namespace="a", cluster="b", pod="b-0", vhost="/", queue="empty"}', values: "0x40" }
+      - { series: 'understudy_queue_delivered_total{namespace="a", cluster="b", pod="b-0", vhost="/", queue="empty"}', values: "9x40" }
+      - { series: 'understudy_queue_messages_ready{namespace="a", cluster="b", pod="b-0", vhost="/", queue="consumed"}', values: "40x40" }
+      - { series: 'understudy_queue_consumers{namespace="a", cluster="b", pod="b-0", vhost="/", queue="consumed"}', values: "1x40" }
+      - { series: 'understudy_queue_delivered_total{namespace="a", cluster="b", pod="b-0", vhost="/", queue="consumed"}', values: "9x40" }
+      - { series: 'understudy_queue_messages_ready{namespace="a", cluster="b", pod="b-0", vhost="/", queue="polled"}', values: "40x40" }
+      - { series: 'understudy_queue_consumers{namespace="a", cluster="b", pod="b-0", vhost="/", queue="polled"}', values: "0x40" }
+      - { series: 'understudy_queue_delivered_total{namespace="a", cluster="b", pod="b-0", vhost="/", queue="polled"}', values: "0+5x40" }
+    alert_rule_test:
+      - { eval_time: 29m, alertname: UnderstudyQueueWithoutConsumers, exp_alerts: [] }
+      - eval_time: 35m
+        alertname: UnderstudyQueueWithoutConsumers
+        exp_alerts:
+          - exp_labels: { namespace: a, cluster: b, vhost: /, queue: abandoned, severity: warning }
+            exp_annotations:
+              summary: Queue abandoned (vhost /) of a/b has ready messages (40) and no consumers
+              description: No client has taken a message from the queue for 30 minutes. Start its consumers, or move or purge the messages.
+              runbook_url: https://understudy.dev/docs/troubleshooting.md#queue-without-consumers

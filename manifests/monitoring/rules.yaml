@@ -126,6 +126,31 @@ spec:
             summary: "{{ $labels.namespace }}/{{ $labels.pod }} runs a broker version that is incompatible with its cluster"
             description: The replica cannot join the cluster until it runs a compatible image. Its log names the version that it needs.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#upgrade-needed
+    - name: understudy-queues
+      # Only the primary reports these metrics. Dropping `pod` keeps an alert's identity across a failover.
+      rules:
+        - alert: UnderstudyQueueMessagesOld
+          expr: |
+            max by (namespace, cluster, vhost, queue) (understudy_queue_oldest_message_age_seconds) > 3600
+            and max by (namespace, cluster, vhost, queue) (understudy_queue_consumers) > 0
+          for: 10m
+          labels: { severity: warning }
+          annotations:
+            summary: "The oldest message in queue {{ $labels.queue }} (vhost {{ $labels.vhost }}) of {{ $labels.namespace }}/{{ $labels.cluster }} is {{ $value | humanizeDuration }} old"
+            description: Its consumers are too slow or stuck. Run `understudy queue show` and `understudy queue peek` to find the cause.
+            runbook_url: https://understudy.dev/docs/troubleshooting.md#old-messages
+        - alert: UnderstudyQueueWithoutConsumers
+          # Excludes queues that are polled with basic.get.
+          expr: |
+            max by (namespace, cluster, vhost, queue) (understudy_queue_messages_ready) > 0
+            and max by (namespace, cluster, vhost, queue) (understudy_queue_consumers) == 0
+            unless sum by (namespace, cluster, vhost, queue) (rate(understudy_queue_delivered_total[5m])) > 0
+          for: 30m
+          labels: { severity: warning }
+          annotations:
+            summary: "Queue {{ $labels.queue }} (vhost {{ $labels.vhost }}) of {{ $labels.namespace }}/{{ $labels.cluster }} has ready messages ({{ $value }}) and no consumers"
+            description: No client has taken a message from the queue for 30 minutes. Start its consumers, or move or purge the messages.
+            runbook_url: https://understudy.dev/docs/troubleshooting.md#queue-without-consumers
     - name: understudy-certificates
       rules:
         - alert: UnderstudyCertificateExpires
