@@ -17,9 +17,9 @@ pub use amount::{Amount, AmountError, Quantity};
 pub use spec::{
     BackupConnections, Broker, BrokerCluster, BrokerClusterSpec, ClientCertificates, ClientTls, Clients,
     ConfigMapKeyRef, Day, Durability, Failover, Gateway, GatewayResources, IssuerRef, LocalRef, LogFormat, LoginFrom,
-    MaintenanceWindow, Memory, Metadata, Monitoring, NetworkPolicies, Plaintext, PodMonitor, PodTemplate, Primary,
-    Promotion, PullPolicy, Replicate, Replication, Resources, Retention, SaslMechanism, Scheduling, SecretKeyRef,
-    Service, ServiceType, Spread, Storage, TlsVersion, Toleration, TopologySpread, TrafficPolicy, Update,
+    MaintenanceWindow, Management, Memory, Metadata, Monitoring, NetworkPolicies, Plaintext, PodMonitor, PodTemplate,
+    Primary, Promotion, PullPolicy, Replicate, Replication, Resources, Retention, SaslMechanism, Scheduling,
+    SecretKeyRef, Service, ServiceType, Spread, Storage, TlsVersion, Toleration, TopologySpread, TrafficPolicy, Update,
     UpdateStrategy, Users, WhatToDo, WhenUnsatisfiable,
 };
 pub use status::{
@@ -29,6 +29,7 @@ pub use status::{
 pub use validated::{
     BrokerOptions, ClientSettings, ClusterName, DEFAULT_MAX_CATCH_UPS, DEFAULT_MEMORY_WATERMARK, FENCED_ANNOTATION,
     FORCE_PRIMARY_ANNOTATION, FORCE_RECOVERY_ANNOTATION, FailoverTimes, GatewaySettings, HIBERNATION_ANNOTATION,
-    InvalidCluster, MAINTENANCE_ANNOTATION, MAX_NAME_BYTES, Mistake, Orders, RECONCILE_ANNOTATION, ResourceAmounts,
-    SWITCHOVER_ANNOTATION, ServicePorts, UpdateWindows, ValidatedCluster,
+    InvalidCluster, MAINTENANCE_ANNOTATION, MANAGEMENT_PORT, MANAGEMENT_TLS_PORT, MAX_NAME_BYTES, ManagementSettings,
+    Mistake, Orders, RECONCILE_ANNOTATION, ResourceAmounts, SWITCHOVER_ANNOTATION, ServicePorts, UpdateWindows,
+    ValidatedCluster,
 };

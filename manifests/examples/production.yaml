@@ -231,6 +231,14 @@ spec:
       - days: [Saturday, Sunday]
         start: "02:00"
         duration: 180m
+  management:
+    # Serve the management API and the console, over HTTPS on port 15671 and, if passwords may be sent without TLS,
+    # over HTTP on port 15672.
+    enabled: true
+    # Keep these ports off the load balancer. The Service payments-any has them inside Kubernetes.
+    addToService: false
+    # Maximum number of queues with their own Prometheus metrics.
+    queueMetrics: 1000
   monitoring:
     # Requires the Prometheus Operator.
     podMonitor:

@@ -10,6 +10,7 @@ mod clients;
 mod contents;
 mod failover;
 mod gateway;
+mod management;
 mod operation;
 mod pods;
 mod resources;
@@ -30,6 +31,7 @@ pub use clients::{
 pub use contents::{ConfigMapKeyRef, Users};
 pub use failover::{Failover, Primary, Promotion, Replicate, Replication};
 pub use gateway::{Gateway, GatewayResources};
+pub use management::Management;
 pub use operation::{Day, MaintenanceWindow, Monitoring, NetworkPolicies, PodMonitor, Update, UpdateStrategy};
 pub use pods::{
     LocalRef, Metadata, PodTemplate, PullPolicy, Scheduling, Spread, Toleration, TopologySpread, WhenUnsatisfiable,
@@ -162,6 +164,9 @@ pub struct BrokerClusterSpec {
     /// deletes the gateways. Default: no gateways.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<Gateway>,
+    /// The management API, the web console and per-queue metrics.
+    #[serde(default)]
+    pub management: Management,
     /// The initial user, which has full access to every virtual host. The operator publishes its `username`,
     /// `password`, `host`, `port` and `uri` in the Secret `NAME-user`.
     #[serde(default)]
@@ -214,6 +219,7 @@ impl Default for BrokerClusterSpec {
             service: Service::default(),
             clients: Clients::default(),
             gateway: None,
+            management: Management::default(),
             users: Users::default(),
             definitions: None,
             failover: Failover::default(),

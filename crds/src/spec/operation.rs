@@ -83,8 +83,9 @@ pub struct PodMonitor {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NetworkPolicies {
-    /// Create a NetworkPolicy that restricts the replication port to this cluster's brokers and the operator. The AMQP
-    /// and metrics ports stay open. Gateways get a NetworkPolicy that opens only those ports. Default: `true`.
+    /// Create a NetworkPolicy that restricts the replication port to this cluster's brokers and the operator. The AMQP,
+    /// management and metrics ports stay open. Gateways get a NetworkPolicy that opens only their AMQP and metrics
+    /// ports. Default: `true`.
     #[serde(default = "enabled")]
     pub enabled: bool,
 }

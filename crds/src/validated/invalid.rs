@@ -95,4 +95,14 @@ pub enum InvalidCluster {
     GatewayMechanisms,
     #[error("spec.gateway.brokerServerName: {0:?} is not a valid DNS name: use letters, digits, '-' and '.'")]
     GatewayServerName(String),
+    #[error(
+        "spec.management.enabled is true, but spec.clients allows no passwords without TLS: configure \
+         spec.clients.tls or remove spec.management.enabled"
+    )]
+    ManagementNeedsTls,
+    #[error(
+        "spec.service uses the management port {0} for AMQP: choose another amqpPort or amqpsPort, or remove \
+         spec.management.addToService"
+    )]
+    ManagementPortTaken(u16),
 }

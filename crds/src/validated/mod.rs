@@ -5,6 +5,7 @@ mod broker;
 mod clients;
 mod gateway;
 mod invalid;
+mod management;
 mod orders;
 mod pods;
 mod times;
@@ -27,6 +28,7 @@ pub use broker::BrokerOptions;
 pub use clients::{ClientSettings, ServicePorts};
 pub use gateway::GatewaySettings;
 pub use invalid::InvalidCluster;
+pub use management::{MANAGEMENT_PORT, MANAGEMENT_TLS_PORT, ManagementSettings};
 pub use orders::{
     FENCED_ANNOTATION, HIBERNATION_ANNOTATION, MAINTENANCE_ANNOTATION, Mistake, Orders, RECONCILE_ANNOTATION,
 };
@@ -123,6 +125,7 @@ pub struct ValidatedCluster {
     pub service_ports: ServicePorts,
     pub clients: ClientSettings,
     pub gateway: Option<GatewaySettings>,
+    pub management: ManagementSettings,
     pub broker: BrokerOptions,
     /// Somebody else's, with a user's name and password.
     pub users_secret: Option<String>,
@@ -187,6 +190,7 @@ impl ValidatedCluster {
         let memory_watermark = amounts::parse_memory_watermark(spec.memory.watermark_percent)?;
         let max_catch_ups = amounts::parse_max_catch_ups(spec.replication.max_catch_ups)?;
         let clients = clients::parse(&spec.clients)?;
+        let service_ports = clients::parse_service(&spec.service)?;
         let valid = Self {
             name,
             namespace,
@@ -209,8 +213,9 @@ impl ValidatedCluster {
             scheduling: spec.scheduling.clone(),
             pod_template: spec.pod_template.clone(),
             service: spec.service.clone(),
-            service_ports: clients::parse_service(&spec.service)?,
+            service_ports,
             gateway: spec.gateway.as_ref().map(|given| gateway::parse(given, &clients)).transpose()?,
+            management: management::parse(&spec.management, &clients, service_ports)?,
             clients,
             broker: broker::parse(&spec.broker)?,
             users_secret: spec.users.secret_name.clone(),

@@ -4,6 +4,7 @@
 
 mod examples;
 mod gateway;
+mod management;
 mod parse;
 mod reference;
 mod schema;

@@ -113,6 +113,12 @@ fn an_empty_spec_is_a_cluster_of_three() {
                 sasl_tls_only: [],
             },
             gateway: None,
+            management: ManagementSettings {
+                plaintext: true,
+                tls: false,
+                add_to_service: None,
+                queue_metrics: None,
+            },
             broker: BrokerOptions {
                 segment_bytes: None,
                 checkpoint_bytes: None,

@@ -18,6 +18,7 @@ mod lease_contended;
 mod lease_deleted;
 mod leaving;
 mod lost_node;
+mod management;
 mod manifests;
 mod mistakes;
 mod network;

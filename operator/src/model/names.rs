@@ -25,6 +25,8 @@ pub const AMQP_PORT: i32 = 5672;
 pub const AMQPS_PORT: i32 = 5671;
 pub const GRPC_PORT: i32 = 7672;
 pub const HTTP_PORT: i32 = 15692;
+pub const MANAGEMENT_PORT: i32 = understudy_crds::MANAGEMENT_PORT as i32;
+pub const MANAGEMENT_TLS_PORT: i32 = understudy_crds::MANAGEMENT_TLS_PORT as i32;
 
 /// Names of everything that belongs to one cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]

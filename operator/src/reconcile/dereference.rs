@@ -3,7 +3,7 @@
 //! cluster's other objects, and what people order, do not depend on it.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{ConfigMap, Event, PersistentVolumeClaim, Pod, Secret};
+use k8s_openapi::api::core::v1::{ConfigMap, Event, PersistentVolumeClaim, Pod, Secret, Service};
 use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, ListParams};
 use kube::{Client, ResourceExt};
 use serde_json::Value;
@@ -26,6 +26,9 @@ const CERTIFICATE_KEYS: [&str; 2] = ["tls.crt", "tls.key"];
 #[derive(Clone, Debug, Default)]
 pub struct Observed {
     pub stateful_set: Option<StatefulSet>,
+    /// The Services `NAME` and `NAME-any`, which an administrator may have exposed manually.
+    pub failover_service: Option<Service>,
+    pub any_service: Option<Service>,
     pub user_secret: Option<Secret>,
     pub tls_secret: Option<Secret>,
     pub authority_secret: Option<Secret>,
@@ -106,6 +109,7 @@ pub async fn dereference(client: &Client, cluster: &ValidatedCluster) -> Result<
     let read = |what| move |source| DereferenceError::Read { what, source: Box::new(source) };
     let secrets: Api<Secret> = Api::namespaced(client.clone(), namespace);
     let sets: Api<StatefulSet> = Api::namespaced(client.clone(), namespace);
+    let services: Api<Service> = Api::namespaced(client.clone(), namespace);
     let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
     let stateful_set = sets.get_opt(&names.stateful_set()).await.map_err(read("the StatefulSet"))?;
     let of_cluster = ListParams::default().labels(&selector_text(name)).limit(MAX_CLAIMS);
@@ -158,6 +162,8 @@ pub async fn dereference(client: &Client, cluster: &ValidatedCluster) -> Result<
             _ => None,
         },
         stateful_set,
+        failover_service: services.get_opt(&names.failover_service()).await.map_err(read("the primary's Service"))?,
+        any_service: services.get_opt(&names.any_service()).await.map_err(read("the Service of all brokers"))?,
         user_secret: secrets.get_opt(&names.user_secret()).await.map_err(read("the user Secret"))?,
         tls_secret: secrets.get_opt(&names.tls_secret()).await.map_err(read("the replication certificate Secret"))?,
         authority_secret: secrets

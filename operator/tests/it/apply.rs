@@ -430,10 +430,10 @@ async fn a_port_goes_with_the_last_pod_that_serves_it() {
             .map(|port| port["name"].as_str().unwrap().to_owned())
             .collect()
     };
-    assert_eq!(ports(SERVICE), ["amqp"]);
+    assert_eq!(ports(SERVICE), ["amqp", "management"]);
     let encrypted = json!({"clients": {"plaintext": "Refuse", "tls": {}}});
     reconcile(&api, "u-1", encrypted.clone()).await.unwrap();
-    assert_eq!(ports(SERVICE), ["amqp", "amqps"], "no pod has the new template yet");
+    assert_eq!(ports(SERVICE), ["amqp", "amqps", "management", "management-tls"], "no pod has the new template yet");
 
     let old = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "orders-0"},
         "spec": {"containers": [{"name": "broker", "ports": [{"name": "amqp", "containerPort": 5672}]}]}});
@@ -446,7 +446,11 @@ async fn a_port_goes_with_the_last_pod_that_serves_it() {
         reconcile_with(&api.client(), "u-1", encrypted.clone()).await.unwrap();
         ports(SERVICE)
     };
-    assert_eq!(after_a_while(2, 1).await, ["amqp", "amqps"]);
-    assert_eq!(after_a_while(3, 0).await, ["amqp", "amqps"], "the controller has not seen the template");
-    assert_eq!(after_a_while(3, 1).await, ["amqps"]);
+    assert_eq!(after_a_while(2, 1).await, ["amqp", "amqps", "management-tls"]);
+    assert_eq!(
+        after_a_while(3, 0).await,
+        ["amqp", "amqps", "management-tls"],
+        "the controller has not seen the template"
+    );
+    assert_eq!(after_a_while(3, 1).await, ["amqps", "management-tls"]);
 }

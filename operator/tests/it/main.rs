@@ -6,6 +6,7 @@ mod access;
 mod apply;
 mod fake;
 mod gateway;
+mod management;
 mod manifests;
 mod monitoring;
 mod objects;

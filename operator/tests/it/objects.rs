@@ -77,6 +77,7 @@ fn everything_set() {
         "replication": {"catchUpBandwidth": "50Mi", "maxCatchUps": 2, "default": "configuration"},
         "update": {"strategy": "Supervised"},
         "monitoring": {"podMonitor": {"labels": {"prometheus": "main"}, "interval": "15s"}},
+        "management": {"enabled": true, "addToService": true, "queueMetrics": 200},
         "networkPolicies": {"enabled": false},
     });
     expect_file!["golden/everything-set.yaml"].assert_eq(&yaml(&built(spec, &Observed::default())));

@@ -687,6 +687,34 @@ spec:
                   type: object
                 maxItems: 8
                 type: array
+              management:
+                default: {}
+                description: The management API, the web console and per-queue metrics.
+                properties:
+                  addToService:
+                    description: |-
+                      Add the management ports to the Service that routes to the primary. If that Service is reachable from outside
+                      Kubernetes, this exposes the API there. Default: true only for a ClusterIP Service without external IPs and
+                      without `service.annotations` or `service.labels`.
+                    nullable: true
+                    type: boolean
+                  enabled:
+                    description: |-
+                      Serve the management API and the console: HTTP on port 15672 and, with `clients.tls`, HTTPS on port 15671. Port
+                      15672 stays closed unless `clients` allows passwords without TLS. The command line needs neither port. A change
+                      starts a rolling update. Default: true, unless `clients.saslMechanisms` allows no password logins.
+                    nullable: true
+                    type: boolean
+                  queueMetrics:
+                    description: |-
+                      Maximum number of queues with their own Prometheus metrics. The queues with the most messages are chosen, and
+                      `0` turns these metrics off. Independent of `enabled`. A change starts a rolling update. Default: `1000`.
+                    format: int32
+                    maximum: 100000.0
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                type: object
               memory:
                 default:
                   watermarkPercent: 80
@@ -752,8 +780,9 @@ spec:
                   enabled:
                     default: true
                     description: |-
-                      Create a NetworkPolicy that restricts the replication port to this cluster's brokers and the operator. The AMQP
-                      and metrics ports stay open. Gateways get a NetworkPolicy that opens only those ports. Default: `true`.
+                      Create a NetworkPolicy that restricts the replication port to this cluster's brokers and the operator. The AMQP,
+                      management and metrics ports stay open. Gateways get a NetworkPolicy that opens only their AMQP and metrics
+                      ports. Default: `true`.
                     type: boolean
                 type: object
               podTemplate:

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::discovery::v1::{EndpointPort, EndpointSlice};
 use understudy_crds::ValidatedCluster;
 
-use super::service::{CLIENT_PORTS, app_protocol};
+use super::service::{CLIENT_PORTS, MANAGEMENT_PORTS, app_protocol};
 use crate::model::names::{EPOCH_ANNOTATION, Names, metadata};
 
 pub(super) fn empty(cluster: &ValidatedCluster) -> EndpointSlice {
@@ -25,7 +25,7 @@ pub(crate) fn slice_ports() -> Vec<EndpointPort> {
         protocol: Some("TCP".into()),
         app_protocol: app_protocol(name),
     };
-    CLIENT_PORTS.into_iter().map(port).collect()
+    CLIENT_PORTS.into_iter().chain(MANAGEMENT_PORTS).map(port).collect()
 }
 
 /// The Service it belongs to, and that no controller of Kubernetes' own may touch it.

@@ -9,6 +9,7 @@ mod endpoint_slice;
 mod expiry;
 mod foreign;
 mod gateway;
+mod management;
 mod network_policy;
 mod overlay;
 mod password;
@@ -113,6 +114,10 @@ pub fn build(
     let names = Names::of(&cluster.name);
     let certificates = certificates::build(cluster, observed, now)?;
     let ports = service::ports_for_now(cluster, observed);
+    let with_amqp = |management| [ports.clone(), management].concat();
+    let all_ports = with_amqp(management::ports_for_now(cluster, observed));
+    let failover_ports = with_amqp(management::failover_service_ports(cluster, observed));
+    let any_ports = with_amqp(management::any_service_ports(cluster, observed));
     let mut failures = Vec::new();
     // What a new pod would wait for without a word is looked at before one is made.
     let is_new = observed.stateful_set.is_none();
@@ -139,9 +144,9 @@ pub fn build(
     }
     objects.extend([
         prepare(&settings::build(cluster), Mode::Apply)?,
-        prepare(&service::nodes(cluster, &ports), Mode::Apply)?,
-        prepare(&service::failover(cluster, &ports), Mode::Apply)?,
-        prepare(&service::any(cluster, &ports), Mode::Apply)?,
+        prepare(&service::nodes(cluster, &all_ports), Mode::Apply)?,
+        prepare(&service::failover(cluster, &failover_ports), Mode::Apply)?,
+        prepare(&service::any(cluster, &any_ports), Mode::Apply)?,
         prepare(&endpoint_slice::empty(cluster), Mode::CreateOnly)?,
         // Before the Secret of its name is written: two would write it in turns.
         foreign::certificate(cluster),
@@ -170,7 +175,9 @@ pub fn build(
         None => absent::<PodDisruptionBudget>(names.disruption_budget()),
     });
     objects.push(match cluster.network_policy {
-        true => prepare(&network_policy::build(cluster, &ports, target.operator_namespace.as_deref()), Mode::Apply)?,
+        true => {
+            prepare(&network_policy::build(cluster, &all_ports, target.operator_namespace.as_deref()), Mode::Apply)?
+        }
         false => absent::<NetworkPolicy>(names.network_policy()),
     });
     objects.push(match stateful_set::build(target, observed) {

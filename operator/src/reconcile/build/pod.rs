@@ -20,7 +20,7 @@ use understudy_crds::{
 };
 
 use super::service::client_ports;
-use super::settings;
+use super::{management, settings};
 use crate::model::names::{
     AMQP_PORT, AMQPS_PORT, BROKER_CONTAINER, DATA_VOLUME, GRPC_PORT, HTTP_PORT, Names, selector,
 };
@@ -70,7 +70,13 @@ pub(super) fn build(target: &Target, names: &Names) -> PodSpec {
 
 fn container(target: &Target) -> Container {
     let cluster = &target.cluster;
-    let client_ports = client_ports(cluster).into_iter().map(|(name, number)| port(name, number));
+    let ports = client_ports(cluster).into_iter().chain([("grpc", GRPC_PORT), ("http", HTTP_PORT)]);
+    let environment = [
+        field("POD_NAME", "metadata.name"),
+        field("POD_NAMESPACE", "metadata.namespace"),
+        field("POD_IP", "status.podIP"),
+        field("NODE_NAME", "spec.nodeName"),
+    ];
     let mut mounts = vec![
         mount(DATA_VOLUME, DATA_DIR, false),
         mount(TLS, TLS_DIR, true),
@@ -88,13 +94,8 @@ fn container(target: &Target) -> Container {
         image: Some(target.image.clone()),
         image_pull_policy: Some(cluster.image_pull_policy.as_str().into()),
         args: Some(arguments(cluster)),
-        env: Some(vec![
-            field("POD_NAME", "metadata.name"),
-            field("POD_NAMESPACE", "metadata.namespace"),
-            field("POD_IP", "status.podIP"),
-            field("NODE_NAME", "spec.nodeName"),
-        ]),
-        ports: Some(client_ports.chain([port("grpc", GRPC_PORT), port("http", HTTP_PORT)]).collect()),
+        env: Some(environment.into_iter().chain(management::environment(cluster)).collect()),
+        ports: Some(ports.chain(management::ports(cluster)).map(|(name, number)| port(name, number)).collect()),
         resources: Some(requirements(&cluster.resources)),
         security_context: Some(container_security()),
         volume_mounts: Some(mounts),

@@ -7,7 +7,8 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use understudy_crds::{ServicePorts, ServiceType, ValidatedCluster};
 
 use crate::model::names::{
-    AMQP_PORT, AMQPS_PORT, BROKER_CONTAINER, GRPC_PORT, HTTP_PORT, Names, metadata, selector_labels,
+    AMQP_PORT, AMQPS_PORT, BROKER_CONTAINER, GRPC_PORT, HTTP_PORT, MANAGEMENT_PORT, MANAGEMENT_TLS_PORT, Names,
+    metadata, selector_labels,
 };
 use crate::reconcile::dereference::Observed;
 
@@ -49,7 +50,11 @@ pub(super) fn configured(
     }
     metadata.annotations = Some(given.annotations.clone()).filter(|annotations| !annotations.is_empty());
     let ports = ports.iter().map(|(name, target)| ServicePort {
-        port: if *name == AMQPS { numbers.amqps } else { numbers.amqp }.into(),
+        port: match *name {
+            AMQP => numbers.amqp.into(),
+            AMQPS => numbers.amqps.into(),
+            _ => *target,
+        },
         ..port(name, *target)
     });
     Service {
@@ -82,9 +87,13 @@ pub(super) fn any(cluster: &ValidatedCluster, ports: &[ClientPort]) -> Service {
 const AMQP: &str = "amqp";
 const AMQPS: &str = "amqps";
 const GRPC: &str = "grpc";
+const MANAGEMENT: &str = "management";
+const MANAGEMENT_TLS: &str = "management-tls";
 
-/// All there may be.
+/// The AMQP ports of brokers and gateways.
 pub(super) const CLIENT_PORTS: [ClientPort; 2] = [(AMQP, AMQP_PORT), (AMQPS, AMQPS_PORT)];
+pub(super) const MANAGEMENT_PORTS: [ClientPort; 2] =
+    [(MANAGEMENT, MANAGEMENT_PORT), (MANAGEMENT_TLS, MANAGEMENT_TLS_PORT)];
 
 /// Those of a pod that is made of the spec.
 pub(super) fn client_ports(cluster: &ValidatedCluster) -> Vec<ClientPort> {
@@ -94,9 +103,12 @@ pub(super) fn client_ports(cluster: &ValidatedCluster) -> Vec<ClientPort> {
 
 /// Those, and what pods serve that are older than the spec, or that are made of what the StatefulSet still says.
 pub(super) fn ports_for_now(cluster: &ValidatedCluster, observed: &Observed) -> Vec<ClientPort> {
-    let served: Vec<i32> = broker_specs(observed).flat_map(container_ports).collect();
     let wanted = client_ports(cluster);
-    CLIENT_PORTS.into_iter().filter(|port| wanted.contains(port) || served.contains(&port.1)).collect()
+    CLIENT_PORTS.into_iter().filter(|port| wanted.contains(port) || any_broker_serves(observed, port)).collect()
+}
+
+pub(super) fn any_broker_serves(observed: &Observed, (_, number): &ClientPort) -> bool {
+    broker_specs(observed).flat_map(container_ports).any(|served| served == *number)
 }
 
 pub(super) fn all_brokers_serve(observed: &Observed, port: i32) -> bool {
@@ -131,6 +143,8 @@ pub(super) fn app_protocol(port: &str) -> Option<String> {
     match port {
         AMQP | AMQPS => Some(port.to_owned()),
         GRPC => Some("tls".to_owned()),
+        MANAGEMENT => Some("http".to_owned()),
+        MANAGEMENT_TLS => Some("https".to_owned()),
         _ => None,
     }
 }

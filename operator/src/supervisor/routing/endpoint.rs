@@ -189,6 +189,15 @@ mod tests {
     }
 
     #[test]
+    fn a_slice_of_an_earlier_release_gets_the_management_ports() {
+        let mut released = live(7, "10.0.0.7");
+        released.ports.get_or_insert_default().retain(|port| port.port < Some(15_000));
+        let Step::Replace(written) = step(&released, &at(7, "10.0.0.7")) else { panic!("no replace") };
+        let names = Vec::from_iter(written.ports.into_iter().flatten().filter_map(|port| port.name));
+        assert_eq!(names, ["amqp", "amqps", "management", "management-tls"]);
+    }
+
+    #[test]
     fn an_empty_slice_and_none_at_all() {
         let mut empty = live(0, "10.0.0.7");
         empty.endpoints.clear();

@@ -219,6 +219,11 @@ spec:
     port: 5671
     protocol: TCP
     targetPort: 5671
+  - appProtocol: https
+    name: management-tls
+    port: 15671
+    protocol: TCP
+    targetPort: 15671
   - appProtocol: tls
     name: grpc
     port: 7672
@@ -263,6 +268,11 @@ spec:
     port: 443
     protocol: TCP
     targetPort: 5671
+  - appProtocol: https
+    name: management-tls
+    port: 15671
+    protocol: TCP
+    targetPort: 15671
   type: LoadBalancer
 ---
 apiVersion: v1
@@ -288,6 +298,11 @@ spec:
     port: 5671
     protocol: TCP
     targetPort: 5671
+  - appProtocol: https
+    name: management-tls
+    port: 15671
+    protocol: TCP
+    targetPort: 15671
   selector:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/name: understudy
@@ -323,6 +338,14 @@ ports:
 - appProtocol: amqps
   name: amqps
   port: 5671
+  protocol: TCP
+- appProtocol: http
+  name: management
+  port: 15672
+  protocol: TCP
+- appProtocol: https
+  name: management-tls
+  port: 15671
   protocol: TCP
 ---
 apiVersion: cert-manager.io/v1
@@ -513,6 +536,10 @@ spec:
             fieldRef:
               apiVersion: v1
               fieldPath: spec.nodeName
+        - name: UNDERSTUDY_MANAGEMENT_TLS_LISTEN
+          value: 0.0.0.0:15671
+        - name: UNDERSTUDY_QUEUE_METRICS
+          value: '200'
         - name: RUST_LOG
           value: debug
         image: registry.example/broker:1
@@ -534,6 +561,9 @@ spec:
           protocol: TCP
         - containerPort: 15692
           name: http
+          protocol: TCP
+        - containerPort: 15671
+          name: management-tls
           protocol: TCP
         readinessProbe:
           failureThreshold: 3

@@ -215,6 +215,11 @@ spec:
     port: 5672
     protocol: TCP
     targetPort: 5672
+  - appProtocol: http
+    name: management
+    port: 15672
+    protocol: TCP
+    targetPort: 15672
   - appProtocol: tls
     name: grpc
     port: 7672
@@ -252,6 +257,11 @@ spec:
     port: 5672
     protocol: TCP
     targetPort: 5672
+  - appProtocol: http
+    name: management
+    port: 15672
+    protocol: TCP
+    targetPort: 15672
 ---
 apiVersion: v1
 kind: Service
@@ -276,6 +286,11 @@ spec:
     port: 5672
     protocol: TCP
     targetPort: 5672
+  - appProtocol: http
+    name: management
+    port: 15672
+    protocol: TCP
+    targetPort: 15672
   selector:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/name: understudy
@@ -311,6 +326,14 @@ ports:
 - appProtocol: amqps
   name: amqps
   port: 5671
+  protocol: TCP
+- appProtocol: http
+  name: management
+  port: 15672
+  protocol: TCP
+- appProtocol: https
+  name: management-tls
+  port: 15671
   protocol: TCP
 ---
 # absent: Certificate orders-client-tls
@@ -359,6 +382,8 @@ spec:
   ingress:
   - ports:
     - port: 5672
+      protocol: TCP
+    - port: 15672
       protocol: TCP
     - port: 15692
       protocol: TCP
@@ -456,6 +481,8 @@ spec:
             fieldRef:
               apiVersion: v1
               fieldPath: spec.nodeName
+        - name: UNDERSTUDY_MANAGEMENT_LISTEN
+          value: 0.0.0.0:15672
         image: understudy/broker:dev
         imagePullPolicy: IfNotPresent
         livenessProbe:
@@ -475,6 +502,9 @@ spec:
           protocol: TCP
         - containerPort: 15692
           name: http
+          protocol: TCP
+        - containerPort: 15672
+          name: management
           protocol: TCP
         readinessProbe:
           failureThreshold: 3

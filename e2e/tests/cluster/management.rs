@@ -1,0 +1,60 @@
+//! The management API is reachable through the Services, also after a failover.
+
+use anyhow::{Context, Result, ensure};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::Value;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use understudy_e2e::{Cluster, eventually, kill_process, with_temp_ns};
+
+use crate::{PATIENCE, small};
+
+/// A connection to a dead primary's address may hang until kube-proxy has the new one.
+const REQUEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a cluster: make e2e"]
+async fn the_api_answers_through_the_services_across_a_failover() {
+    with_temp_ns("management", |space| async move {
+        let cluster = space.create_cluster(small()).await?;
+        cluster.ready().await?;
+        await_api(&cluster).await?;
+        let epoch = cluster.epoch().await?;
+        kill_process(&cluster, &[cluster.primary().await?.name.to_string()])?;
+        cluster.ready_after(epoch).await?;
+        await_api(&cluster).await
+    })
+    .await;
+}
+
+/// Waits until the API names the current primary at `NAME` and at `NAME-any`.
+async fn await_api(cluster: &Cluster) -> Result<()> {
+    let hosts = |host: &str, _: &str| vec![host.to_owned(), host.replacen('.', "-any.", 1)];
+    let target = cluster.target_at(hosts).await?;
+    let credentials = STANDARD.encode(format!("{}:{}", target.user, target.password));
+    for host in &target.addresses {
+        eventually(format!("the API at {host} to name the primary"), PATIENCE, async || {
+            let reported = timeout(REQUEST_TIMEOUT, read_cluster(host, &credentials)).await??;
+            let primary = cluster.primary().await?.name.to_string();
+            ensure!(reported["primary"] == primary, "the primary is {primary}, but the API reports {reported}");
+            Ok(())
+        })
+        .await?;
+    }
+    Ok(())
+}
+
+async fn read_cluster(host: &str, credentials: &str) -> Result<Value> {
+    let mut stream = TcpStream::connect((host, 15_672)).await?;
+    let request = format!(
+        "GET /api/understudy/cluster HTTP/1.0\r\nHost: {host}:15672\r\nAuthorization: Basic {credentials}\r\n\r\n"
+    );
+    stream.write_all(request.as_bytes()).await?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await?;
+    let (head, body) = response.split_once("\r\n\r\n").context("the response is incomplete")?;
+    ensure!(head.split(' ').nth(1) == Some("200"), "{response}");
+    Ok(serde_json::from_str(body)?)
+}
