@@ -4,6 +4,7 @@ mod arguments;
 mod clients;
 mod error;
 mod known_hosts;
+mod management;
 #[cfg(test)]
 mod reference;
 mod settings;
@@ -23,6 +24,7 @@ pub(crate) use arguments::{BackupConnections, Durability, Promotion};
 pub(crate) use clients::{Clients, Mechanism};
 pub use error::ConfigError;
 use known_hosts::KnownHosts;
+use management::Management;
 pub(crate) use settings::{SettingsError, SettingsFile};
 
 /// Of the memory limit, for bodies: the rest is for the index, buffers, and what is on its way.
@@ -91,6 +93,7 @@ pub struct Config {
     /// The gRPC address that this replica gives to the others, if it knows its IP address.
     pub(crate) own_address: Option<SocketAddr>,
     pub(crate) known_hosts: KnownHosts,
+    pub(crate) management: Management,
 }
 
 /// The address of each replica, for one kind of port.
@@ -190,6 +193,7 @@ impl TryFrom<Arguments> for Config {
             (None, None) => Users::OpenGuest,
             (None, Some(beyond)) => return Err(ConfigError::GuestBeyondLoopback(beyond)),
         };
+        given.management.check(&users, clients.tls.is_some())?;
         let max = understudy_record::MAX_BODY_BYTES;
         if given.max_message_size == 0 || given.max_message_size > max as u64 {
             return Err(ConfigError::MessageSize { value: given.max_message_size, max });
@@ -199,6 +203,7 @@ impl TryFrom<Arguments> for Config {
         let memory = Memory::resolve(limit, given.memory_budget, given.memory_watermark)?;
         Ok(Self {
             known_hosts: KnownHosts::new(given.known_hosts, &name, &peers, &clients)?,
+            management: given.management,
             name,
             cluster: given.cluster,
             data_dir: given.data_dir,

@@ -1,7 +1,7 @@
 //! Health and metrics over HTTP. Health asks this broker only: never the API server, never a peer.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use axum::Router;
@@ -12,6 +12,7 @@ use axum::routing::get;
 
 use understudy_journal::Progress;
 
+use crate::management::QueueMetrics;
 use crate::metrics::Metrics;
 use understudy_node::{RoleStatus, Shared};
 
@@ -25,6 +26,7 @@ pub(crate) struct Health {
     pub(crate) started: Instant,
     /// Milliseconds after `started` at which the core thread last turned.
     pub(crate) heartbeat: Arc<AtomicU64>,
+    pub(crate) queue_metrics: Arc<OnceLock<QueueMetrics>>,
 }
 
 pub(crate) fn router(health: Health) -> Router {
@@ -87,8 +89,13 @@ async fn metrics(State(health): State<Health>) -> impl IntoResponse {
     let usage = *health.shared.usage.borrow();
     let shared = &health.shared;
     health.metrics.set_sessions(shared.sessions());
-    match health.metrics.render(&status, &usage, &shared.checkpoints, &shared.slow_backups(), shared.retained_letters())
-    {
+    let own =
+        health.metrics.render(&status, &usage, &shared.checkpoints, &shared.slow_backups(), shared.retained_letters());
+    let of_queues = match health.queue_metrics.get() {
+        Some(metrics) => metrics.render().await,
+        None => Ok(Vec::new()),
+    };
+    match own.and_then(|own| Ok([own, of_queues?].concat())) {
         Ok(text) => (StatusCode::OK, [("content-type", "text/plain; version=0.0.4")], text),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, [("content-type", "text/plain")], error.to_string().into()),
     }

@@ -18,6 +18,7 @@ mod inspect;
 mod journal_thread;
 mod kubernetes;
 mod lease_requests;
+mod management;
 mod metrics;
 mod open_log;
 mod parent;

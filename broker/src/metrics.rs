@@ -399,8 +399,10 @@ mod tests {
         metrics.received_bytes();
         metrics.follower_inconsistencies.with_label_values(&["orders-1"]).inc();
         metrics.follower_slow.with_label_values(&["orders-1"]).set(0);
-        let families = metrics.registry.gather();
-        assert_eq!(families.len(), 54);
+        let mut families = metrics.registry.gather();
+        families.extend(crate::management::example_queue_metrics());
+        families.sort_by(|one, other| one.name().cmp(other.name()));
+        assert_eq!(families.len(), 62);
         if let Ok(file) = std::env::var("UNDERSTUDY_BROKER_METRICS") {
             std::fs::write(file, TextEncoder::new().encode_to_string(&families).unwrap()).unwrap();
         }

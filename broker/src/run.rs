@@ -1,7 +1,7 @@
 //! Startup and shutdown of the broker process. [`serve`] lists the steps in dependency order.
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
@@ -23,7 +23,7 @@ use crate::amqp::{Amqp, Authenticator, ClientCertificate, Discovery, Doorway, En
 use crate::around::{Around, LogReads};
 use crate::aside::{Aside, stand_aside};
 use crate::checkpoint_thread::CheckpointHandle;
-use crate::config::{Clients, Config, LeasePlace};
+use crate::config::{Config, LeasePlace};
 use crate::core_thread::CoreThread;
 use crate::elector::BackupElector;
 use crate::fence;
@@ -31,6 +31,7 @@ use crate::http::Health;
 use crate::journal_thread::{JournalHandle, Queued};
 use crate::kubernetes::Announcer;
 use crate::lease_requests::{self, LeaseRequests};
+use crate::management::{Management, QueueMetrics};
 use crate::metrics::Metrics;
 use crate::open_log;
 use crate::peers::{
@@ -85,7 +86,7 @@ async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
     broker.serve_health()?;
     let grpc = listen(config.grpc_listen, "grpc-listen")?;
     // Report a port conflict before the data directory is touched.
-    drop(ClientListeners::bind(&config.clients)?);
+    drop(ClientListeners::bind(&config)?);
 
     let (journal, recovered) = match broker.open_log().await? {
         Ok(opened) => opened,
@@ -93,7 +94,7 @@ async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
     };
     let me = Identity { name: config.name.clone(), store: journal.store_id(), process: broker.process };
     // Bound only now, so that an earlier client is refused at once and tries its next address.
-    let listeners = ClientListeners::bind(&config.clients)?;
+    let listeners = ClientListeners::bind(&config)?;
     tracing::info!(%me, version = env!("CARGO_PKG_VERSION"), "starting");
     Sampler::new(&config, broker.shared.clone(), broker.events.clone()).start()?;
 
@@ -119,12 +120,14 @@ async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
     })?;
 
     let amqp = broker.amqp(clients, reader);
-    serve_peers(broker.control(lease.clone()), &broker.tls, grpc, &amqp, catch_ups);
+    let control = broker.control(lease.clone());
+    let management = broker.management(&amqp, &control, amqps.as_ref());
+    serve_peers(control, &broker.tls, grpc, &amqp, management.clone(), catch_ups);
     broker.start_elector(lease);
     if let Some(client) = kubernetes {
         broker.announce_role(client);
     }
-    broker.serve_clients(amqp, listeners, amqps);
+    broker.serve_clients(amqp, management, listeners, amqps);
     tokio::spawn(pass_signals(broker.events.clone()));
     broker.wait_for_shutdown(ended, &unwritten).await
 }
@@ -145,6 +148,8 @@ struct Broker {
     events: mpsc::Sender<Event>,
     addresses: AddressBook,
     dialer: Dialer,
+    /// Set once the log is open.
+    queue_metrics: Arc<OnceLock<QueueMetrics>>,
 }
 
 impl Broker {
@@ -182,6 +187,7 @@ impl Broker {
             events,
             addresses,
             dialer,
+            queue_metrics: Arc::default(),
         };
         Ok((broker, amqps))
     }
@@ -194,6 +200,7 @@ impl Broker {
             metrics: self.metrics.clone(),
             started: self.started,
             heartbeat: self.heartbeat.clone(),
+            queue_metrics: self.queue_metrics.clone(),
         };
         tokio::spawn(async move { axum::serve(listener, crate::http::router(health)).await });
         Ok(())
@@ -300,7 +307,16 @@ impl Broker {
             metrics: self.metrics.clone(),
             uploads: Arc::default(),
             reader,
+            connections: Arc::default(),
         })
+    }
+
+    fn management(&self, amqp: &Arc<Amqp>, control: &ControlService, amqps: Option<&Amqps>) -> Arc<Management> {
+        let tls_metrics = amqps.map(|(_, metrics)| metrics.clone());
+        let (config, dialer) = (self.config.clone(), self.dialer.clone());
+        let management = Management::start(config, amqp.clone(), control.clone(), dialer, tls_metrics, BEHAVES_AS.1);
+        self.queue_metrics.get_or_init(|| management.queue_metrics());
+        management
     }
 
     /// Starts this replica's elector, and the watches of the Lease and the settings file that it shares with the core thread.
@@ -338,7 +354,19 @@ impl Broker {
         tokio::spawn(announcer.run());
     }
 
-    fn serve_clients(&self, amqp: Arc<Amqp>, listeners: ClientListeners, amqps: Option<Amqps>) {
+    fn serve_clients(
+        &self,
+        amqp: Arc<Amqp>,
+        management: Arc<Management>,
+        listeners: ClientListeners,
+        amqps: Option<Amqps>,
+    ) {
+        if let Some(listener) = listeners.management {
+            tokio::spawn(management.clone().listen(listener, None));
+        }
+        if let (Some(listener), Some((certificate, _))) = (listeners.management_tls, &amqps) {
+            tokio::spawn(management.listen(listener, Some(certificate.acceptor())));
+        }
         let doorway = Arc::new(Doorway {
             amqp,
             shared: self.shared.clone(),
@@ -372,19 +400,19 @@ impl Broker {
 struct ClientListeners {
     plain: Option<TcpListener>,
     tls: Option<TcpListener>,
+    management: Option<TcpListener>,
+    management_tls: Option<TcpListener>,
 }
 
 impl ClientListeners {
-    fn bind(clients: &Clients) -> anyhow::Result<Self> {
-        let plain = match clients.amqp_listen {
-            Some(address) => Some(listen(address, "amqp-listen")?),
-            None => None,
-        };
-        let tls = match &clients.tls {
-            Some(tls) => Some(listen(tls.listen, "amqps-listen")?),
-            None => None,
-        };
-        Ok(Self { plain, tls })
+    fn bind(Config { clients, management, .. }: &Config) -> anyhow::Result<Self> {
+        let bind = |address: Option<_>, option| address.map(|address| listen(address, option)).transpose();
+        Ok(Self {
+            plain: bind(clients.amqp_listen, "amqp-listen")?,
+            tls: bind(clients.tls.as_ref().map(|tls| tls.listen), "amqps-listen")?,
+            management: bind(management.listen, "management-listen")?,
+            management_tls: bind(management.tls_listen, "management-tls-listen")?,
+        })
     }
 }
 
@@ -439,7 +467,14 @@ fn server_config(config: &Config) -> ServerConfig {
     }
 }
 
-fn serve_peers(control: ControlService, tls: &Tls, listener: TcpListener, amqp: &Arc<Amqp>, catch_ups: Arc<Bandwidth>) {
+fn serve_peers(
+    control: ControlService,
+    tls: &Tls,
+    listener: TcpListener,
+    amqp: &Arc<Amqp>,
+    management: Arc<Management>,
+    catch_ups: Arc<Bandwidth>,
+) {
     let ControlService { cluster, events, shared, addresses, .. } = &control;
     let door = shared.door.subscribe();
     let replica =
@@ -449,8 +484,11 @@ fn serve_peers(control: ControlService, tls: &Tls, listener: TcpListener, amqp: 
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let incoming = tls.incoming(listener);
     let hibernation = HibernationServer::new(HibernationService { events: events.clone() });
-    let router =
-        server_builder().add_service(replica).add_service(hibernation).add_service(ControlServer::new(control));
+    let router = server_builder()
+        .add_service(replica)
+        .add_service(hibernation)
+        .add_service(management.into_service())
+        .add_service(ControlServer::new(control));
     tokio::spawn(async move {
         if let Err(error) = router.serve_with_incoming(incoming).await {
             tracing::error!(

@@ -6,6 +6,7 @@ use understudy_record::{
 };
 
 use crate::arguments;
+use crate::command::ConnectionId;
 use crate::definitions::BindingDefinition;
 use crate::policy::keys::keys_without_effect;
 use crate::unenforced::{ENFORCED_ON_EXCHANGES, ENFORCED_ON_QUEUES, arguments_without_effect, without_effect};
@@ -97,6 +98,13 @@ pub enum AdminCommand {
     SetGlobalParameter {
         name: ShortStr,
         value: String,
+    },
+    /// Replaces the description and tags of an existing virtual host.
+    DescribeVhost(VhostSpec),
+    /// Closes a client's connection with code 320 and this text, and ends its session. It may be closed already.
+    CloseConnection {
+        id: ConnectionId,
+        reason: String,
     },
 }
 

@@ -11,6 +11,16 @@ pub const DEFAULT_VHOST: &str = "/";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId(pub u64);
 
+impl ConnectionId {
+    /// IDs from this one on are for the connections on which the broker carries out administrators' requests. Limits on
+    /// connections and channels neither count nor refuse them.
+    pub const FIRST_INTERNAL: Self = Self(1 << 63);
+
+    pub(crate) fn is_internal(self) -> bool {
+        self >= Self::FIRST_INTERNAL
+    }
+}
+
 /// A client's request. Commands arrive in the order sent. `no_wait` suppresses the reply, but an error still closes the
 /// channel.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -260,9 +270,11 @@ impl ConnectionInfo {
 /// Clients cannot declare queues or exchanges whose names start with this.
 pub(crate) const RESERVED_PREFIX: &[u8] = b"amq.";
 
-/// Whether the name is that of the pseudo-queue for direct reply-to.
+/// The pseudo-queue for direct reply-to.
+pub(crate) const REPLY_TO: &str = "amq.rabbitmq.reply-to";
+
 pub(crate) fn is_pseudo_queue(name: &ShortStr) -> bool {
-    name.as_bytes() == b"amq.rabbitmq.reply-to"
+    name.as_bytes() == REPLY_TO.as_bytes()
 }
 
 /// Starts the names that direct replies are published to.

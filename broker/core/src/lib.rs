@@ -45,6 +45,7 @@
 //! | `error` | AMQP reply codes and error texts |
 //! | `arguments` | Validation and comparison of argument tables |
 //! | `definitions` | Types for exported definitions and logins |
+//! | `inspection` | Descriptions of queues, exchanges and clients, and message counts |
 //! | `collections` | Data structures that are independent of AMQP |
 //! | `policy` | Policy keys, patterns and selection |
 //! | `unenforced` | Warnings about arguments and policy keys without effect |
@@ -95,6 +96,7 @@ mod core;
 mod definitions;
 mod effect;
 mod error;
+mod inspection;
 mod move_command;
 mod policy;
 mod primary;
@@ -114,6 +116,10 @@ pub use core::Core;
 pub use core::stats::{QueueStats, Stats};
 pub use definitions::{BindingDefinition, Definitions, Login, UserDefinition, VhostDefinition};
 pub use effect::{AmqpError, CloseOutcome, Effect, EffectKind, Load, Outputs, PartLoad, SessionEffect};
+pub use inspection::{
+    AppliedPolicies, ChannelDescription, ConnectionDescription, ConsumerDescription, ExchangeDescription,
+    QueueDescription, QueueFigures, SessionDescription, Traffic, UserAccess,
+};
 pub use move_command::{
     MoveCursor, MoveOutcome, MoveProgress, MoveRefusal, MoveReport, MoveRequest, MoveSelection, MoveTarget, SkipReason,
 };

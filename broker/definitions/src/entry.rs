@@ -1,4 +1,4 @@
-//! Reads the fields of one entry in a definitions file. It accepts the spellings that exports, templates and scripts produce.
+//! Reads the fields of one entry in a definitions file, or of an HTTP request. It accepts the spellings that exports, templates and scripts produce.
 //! An error names the field and never quotes its value, which may be a password.
 
 use serde_json::{Map, Value};
@@ -7,43 +7,43 @@ use serde_json::{Map, Value};
 const OFF_WHEN_FALSE: [&str; 3] = ["exclusive", "protected_from_deletion", "tracing"];
 
 /// The fields that have not been read yet. A field that is `null` counts as omitted.
-pub(crate) struct Entry(Map<String, Value>);
+pub struct Entry(Map<String, Value>);
 
 impl Entry {
-    pub(crate) fn new(mut fields: Map<String, Value>) -> Self {
+    pub fn new(mut fields: Map<String, Value>) -> Self {
         fields.retain(|_, value| !value.is_null());
         Self(fields)
     }
 
-    pub(crate) fn text(&mut self, field: &str) -> Result<String, String> {
+    pub fn text(&mut self, field: &str) -> Result<String, String> {
         self.optional_text(field)?.ok_or_else(|| format!("field '{field}' is missing"))
     }
 
-    pub(crate) fn text_or(&mut self, field: &str, default: &str) -> Result<String, String> {
+    pub fn text_or(&mut self, field: &str, default: &str) -> Result<String, String> {
         Ok(self.optional_text(field)?.unwrap_or_else(|| default.to_owned()))
     }
 
-    pub(crate) fn optional_text(&mut self, field: &str) -> Result<Option<String>, String> {
+    pub fn optional_text(&mut self, field: &str) -> Result<Option<String>, String> {
         self.read(field, "a string", |value| value.as_str().map(str::to_owned))
     }
 
     /// Any JSON value.
-    pub(crate) fn optional_value(&mut self, field: &str) -> Option<Value> {
+    pub fn optional_value(&mut self, field: &str) -> Option<Value> {
         self.0.remove(field)
     }
 
     /// A boolean, or one in quotes.
-    pub(crate) fn flag_or(&mut self, field: &str, default: bool) -> Result<bool, String> {
+    pub fn flag_or(&mut self, field: &str, default: bool) -> Result<bool, String> {
         let parse = |value: Value| value.as_bool().or_else(|| value.as_str()?.to_ascii_lowercase().parse().ok());
         Ok(self.read(field, "true or false", parse)?.unwrap_or(default))
     }
 
-    pub(crate) fn integer_or(&mut self, field: &str, default: i64) -> Result<i64, String> {
+    pub fn integer_or(&mut self, field: &str, default: i64) -> Result<i64, String> {
         Ok(self.read(field, "an integer", |value| integer(&value))?.unwrap_or(default))
     }
 
     /// An object, or a list of `[name, value]` pairs, as Erlang and PHP write one. Empty if omitted.
-    pub(crate) fn table(&mut self, field: &str) -> Result<Map<String, Value>, String> {
+    pub fn table(&mut self, field: &str) -> Result<Map<String, Value>, String> {
         let pair = |pair: &Value| match pair.as_array()?.as_slice() {
             [Value::String(name), value] => Some((name.clone(), value.clone())),
             _ => None,
@@ -57,7 +57,7 @@ impl Entry {
     }
 
     /// A list, or one string with commas, as older RabbitMQ versions write tags.
-    pub(crate) fn tags(&mut self) -> Result<Option<Vec<String>>, String> {
+    pub fn tags(&mut self) -> Result<Option<Vec<String>>, String> {
         self.read("tags", "a list of strings", |value| {
             let tags: Vec<&str> = match &value {
                 Value::Array(tags) => tags.iter().map(Value::as_str).collect::<Option<_>>()?,

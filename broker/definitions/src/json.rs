@@ -13,7 +13,7 @@ pub fn from_arguments(arguments: &Bytes) -> Map<String, Value> {
     from_table(&FieldTable::from_bytes(&whole.into()).unwrap_or_default())
 }
 
-fn from_table(table: &FieldTable) -> Map<String, Value> {
+pub fn from_table(table: &FieldTable) -> Map<String, Value> {
     table.iter().map(|(name, value)| (name.to_text().into_owned(), from_value(value))).collect()
 }
 
@@ -46,7 +46,9 @@ pub fn to_arguments(map: &Map<String, Value>) -> Result<Bytes, String> {
     Ok(whole.slice(whole.len().min(4)..))
 }
 
-fn to_table(map: &Map<String, Value>) -> Result<FieldTable, String> {
+/// # Errors
+/// If a name is too long.
+pub fn to_table(map: &Map<String, Value>) -> Result<FieldTable, String> {
     let entry = |(name, value): (&String, &Value)| {
         let short = ShortStr::try_from(name.as_str());
         Ok((short.map_err(|_| format!("argument name is too long: {name}"))?, to_value(value)?))

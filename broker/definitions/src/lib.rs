@@ -14,10 +14,11 @@ mod sections;
 use argon2::Argon2;
 use argon2::password_hash::{PasswordHasher, SaltString};
 
+pub use entry::Entry;
 pub use export::export;
-pub use json::{from_arguments, to_arguments};
+pub use json::{from_arguments, from_table, to_arguments, to_table};
 pub use passwords::PlainPasswords;
-pub use plan::{Plan, plan};
+pub use plan::{Plan, plan, plan_sections};
 pub use report::Report;
 
 /// Of an argon2id hash, which RabbitMQ does not know.
@@ -29,7 +30,7 @@ const SHA512: &str = "rabbit_password_hashing_sha512";
 #[error("the password cannot be hashed: {0}")]
 pub struct HashError(String);
 
-/// With argon2id, in PHC form, and a new salt each time. No broker ever sees a password that is set.
+/// With argon2id, in PHC form, and a new salt each time.
 ///
 /// # Errors
 /// If it is longer than argon2 takes, 4 GiB.

@@ -1,6 +1,7 @@
 //! The changes that a definitions file asks for, and the report on what became of them.
 
 use serde::de::Error as _;
+use serde_json::{Map, Value};
 use understudy_proto::admin_change::Change;
 use understudy_proto::admin_outcome::Kind;
 use understudy_proto::{AdminChange, AdminOutcome};
@@ -32,7 +33,17 @@ pub fn plan(text: &[u8], vhost: &str, has_open_guest: bool) -> Result<Plan, serd
     Ok(sections::read(serde_json::from_str(&text)?, vhost, has_open_guest))
 }
 
+/// As [`plan`], for a file that is parsed already.
+pub fn plan_sections(sections: Map<String, Value>, vhost: &str, has_open_guest: bool) -> Plan {
+    sections::read(sections, vhost, has_open_guest)
+}
+
 impl Plan {
+    /// The invalid entries, one line each.
+    pub fn refused(&self) -> &[String] {
+        &self.refused
+    }
+
     pub(crate) fn push(&mut self, subject: String, change: Change) {
         self.changes.push((subject, change));
     }
@@ -106,7 +117,7 @@ impl Plan {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     use super::*;
 

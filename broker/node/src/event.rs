@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use tokio::sync::{Notify, mpsc, oneshot};
 use understudy_core::{
-    AdminCommand, AmqpError, BacklogCursor, ChannelId, Command, ConnectionId, ConnectionInfo, Definitions, Effect,
-    MoveOutcome, MoveRequest, PartLoad, Refusal,
+    AdminCommand, AmqpError, BacklogCursor, ChannelId, Command, ConnectionId, ConnectionInfo, Core, Definitions,
+    Effect, MoveOutcome, MoveRequest, PartLoad, Refusal,
 };
 use understudy_election::Stored;
 use understudy_journal::{CheckpointError, Finished, Obsolete};
@@ -282,6 +282,27 @@ pub enum LeaseEvent {
     Answer(Epoch, LeaseAnswer),
 }
 
+/// A function that runs on the core thread. It delays all clients, so it must take no more than a few milliseconds.
+pub struct Inspection(Box<dyn FnOnce(&Core) + Send>);
+
+impl Inspection {
+    /// Also returns the receiver of the function's result.
+    pub fn new<T: Send + 'static>(read: impl FnOnce(&Core) -> T + Send + 'static) -> (Self, oneshot::Receiver<T>) {
+        let (reply, answer) = oneshot::channel();
+        (Self(Box::new(|core| _ = reply.send(read(core)))), answer)
+    }
+
+    pub(crate) fn run(self, core: &Core) {
+        self.0(core);
+    }
+}
+
+impl std::fmt::Debug for Inspection {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Inspection")
+    }
+}
+
 #[derive(Debug)]
 pub enum ControlEvent {
     HandOver {
@@ -295,6 +316,8 @@ pub enum ControlEvent {
     Administer(Vec<AdminCommand>, AdminReply<AdminOutcomes>),
     /// `topology`: with exchanges, queues and bindings.
     ReadDefinitions { topology: bool, reply: AdminReply<Definitions> },
+    /// Reads the state of a primary. Any other replica drops it unanswered.
+    Inspect(Inspection),
     /// There is no Lease, and this replica says that it is the primary of that epoch.
     Follow(Epoch, ReplicaName),
     /// Stop gracefully.

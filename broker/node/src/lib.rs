@@ -29,7 +29,8 @@ pub mod wire;
 pub use config::{NodeConfig, Settings};
 pub use event::{
     AdminOutcomes, AdminReply, BacklogReply, BacklogRequest, BacklogSender, CheckpointEvent, ClientEvent, ControlEvent,
-    Event, FollowerEvent, Installed, JournalEvent, LeaseEvent, Outbox, Outgoing, ToPrimary, Upload, UpstreamEvent,
+    Event, FollowerEvent, Inspection, Installed, JournalEvent, LeaseEvent, Outbox, Outgoing, ToPrimary, Upload,
+    UpstreamEvent,
 };
 pub use io::{Surroundings, Target};
 pub use node::Node;

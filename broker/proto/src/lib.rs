@@ -1,7 +1,8 @@
-//! The gRPC messages and services, generated from `proto/understudy.proto`, and the reading of a broker's status and of
+//! The gRPC messages and services, generated from the files in `proto/`, and the reading of a broker's status and of
 //! its alarms, which three parties share. Otherwise wire types only: each side turns them into its own at the edge.
 
 mod alarms;
+mod definitions;
 mod said;
 
 pub use said::{ReadError, Said, identity, read, wire_identity};

@@ -72,6 +72,12 @@ pub enum Admin {
         name: ShortStr,
         value: String,
     },
+    /// Replaces both.
+    VhostDescription {
+        vhost: VhostId,
+        description: String,
+        tags: Vec<ShortStr>,
+    },
 }
 
 /// Both types are replicated alike. The type decides which policies apply to a queue.
@@ -233,6 +239,7 @@ impl Admin {
     const POLICY_DELETE: u8 = 61;
     const DEFAULT_QUEUE_TYPE: u8 = 84;
     const GLOBAL_PARAMETER: u8 = 85;
+    const VHOST_DESCRIPTION: u8 = 86;
 
     /// Whether a record with this tag is one.
     pub(crate) const fn is_tag(tag: u8) -> bool {
@@ -244,6 +251,7 @@ impl Admin {
                     | Self::POLICY_DELETE
                     | Self::DEFAULT_QUEUE_TYPE
                     | Self::GLOBAL_PARAMETER
+                    | Self::VHOST_DESCRIPTION
         )
     }
 
@@ -298,6 +306,9 @@ impl Admin {
             }
             Self::GlobalParameter { name, value } => {
                 w.u8(Self::GLOBAL_PARAMETER).short(name.as_bytes()).text(value);
+            }
+            Self::VhostDescription { vhost, description, tags } => {
+                write_tags(w.u8(Self::VHOST_DESCRIPTION).vhost(*vhost).text(description), tags);
             }
         }
     }
@@ -361,6 +372,9 @@ impl Admin {
                 Self::DefaultQueueType { vhost, queue_type }
             }
             Self::GLOBAL_PARAMETER => Self::GlobalParameter { name: r.short()?, value: r.text()? },
+            Self::VHOST_DESCRIPTION => {
+                Self::VhostDescription { vhost: r.vhost()?, description: r.text()?, tags: read_tags(r)? }
+            }
             tag => return Err(RecordError::UnknownTag { tag }),
         })
     }

@@ -586,17 +586,18 @@ impl Record {
 }
 
 impl ExchangeKind {
+    pub const ALL: &[Self] = &[
+        Self::Direct,
+        Self::Fanout,
+        Self::Topic,
+        Self::Headers,
+        Self::MessageDeduplication,
+        Self::ConsistentHash,
+        Self::DelayedMessage,
+    ];
+
     pub fn from_name(name: &[u8]) -> Option<Self> {
-        match name {
-            b"direct" => Some(Self::Direct),
-            b"fanout" => Some(Self::Fanout),
-            b"topic" => Some(Self::Topic),
-            b"headers" => Some(Self::Headers),
-            b"x-message-deduplication" => Some(Self::MessageDeduplication),
-            b"x-consistent-hash" => Some(Self::ConsistentHash),
-            b"x-delayed-message" => Some(Self::DelayedMessage),
-            _ => None,
-        }
+        Self::ALL.iter().copied().find(|kind| kind.name().as_bytes() == name)
     }
 
     pub fn name(self) -> &'static str {

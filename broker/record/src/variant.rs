@@ -103,7 +103,7 @@ pub enum Variant {
 }
 
 impl Variant {
-    pub const ALL: [Self; 46] = [
+    pub const ALL: [Self; 48] = [
         Self::ElectOutsider,
         Self::AcknowledgeAtOnce,
         Self::UnknownIsRefused,

@@ -120,7 +120,7 @@ impl Record {
             1..=15 => Some(ClusterVersion(1)),
             16..=29 => Some(ClusterVersion(2)),
             30 | 40..=50 | 60..=61 | 70..=72 => Some(ClusterVersion(3)),
-            80..=85 | 95..=96 | 110 => Some(ClusterVersion(4)),
+            80..=86 | 95..=96 | 110 => Some(ClusterVersion(4)),
             #[cfg(feature = "made-up-version")]
             Self::MADE_UP => Some(ClusterVersion::NEWEST),
             _ => None,

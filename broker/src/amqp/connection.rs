@@ -19,6 +19,7 @@ use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use understudy_core::{Account, Command, ConnectionId, SessionCommand};
+use understudy_management::Registration;
 use understudy_protocol::{
     ChannelId, End, Event, Method, MethodId, ReplyCode, ServerConfig, ServerConnection, connection,
 };
@@ -31,6 +32,7 @@ use super::socket::{Untaken, Written, part, sleep_until, write_all_of, write_som
 use super::traffic::Traffic;
 use super::worker_credit::WorkerCredit;
 use super::{Amqp, Peer};
+use crate::config::Mechanism;
 use understudy_node::{ClientEvent, Flow, Outbox, Outgoing, Upload, effect_cost, wire};
 
 /// Encoded bytes waiting for the socket above which no more effects are taken from the outbox.
@@ -79,6 +81,9 @@ pub(super) struct Connection {
     /// Who has logged in.
     user: String,
     account: Account,
+    mechanism: Mechanism,
+    /// Its entry in the management API.
+    listing: Option<Registration>,
     blocked: bool,
     /// The client has sent `connection.close`, and the answer waits for a commit.
     closing: bool,
@@ -116,6 +121,8 @@ impl Connection {
             place: None,
             user: String::new(),
             account: Account::default(),
+            mechanism: Mechanism::Plain,
+            listing: None,
             blocked: false,
             closing: false,
             ended: false,
@@ -287,8 +294,9 @@ impl Connection {
                 self.protocol.unblock();
                 self.blocked = false;
             }
-            _ => {}
+            _ => return,
         }
+        self.listing.iter().for_each(|listing| listing.set_blocked(self.blocked));
     }
 
     /// What has been read, up to a publish that must wait. What stands behind it, a close included, stays where it is: else
@@ -503,6 +511,7 @@ impl Connection {
     }
 
     async fn deregister(&mut self) {
+        self.listing = None;
         if std::mem::take(&mut self.registered) {
             _ = self.amqp.clients.send(ClientEvent::Closed { id: self.id }).await;
         }

@@ -53,7 +53,7 @@ impl Telling {
 impl Failures {
     /// Writes down what came to nothing, within bounds.
     pub(super) fn tell(&self, peer: &Peer, what: &str) {
-        if let Some(remark) = self.note(peer.ip, Instant::now()).remark() {
+        if let Some(remark) = self.note(peer.ip(), Instant::now()).remark() {
             tracing::info!(%peer, "{what}{remark}");
         }
     }
@@ -116,7 +116,7 @@ impl Logins {
 
     /// First come, first served; but of those that have failed often at most one is in the line.
     pub(super) async fn turn(&self, peer: &Peer) -> HashingTurn<'_> {
-        let own = match self.failures.is_notorious(peer.ip, Instant::now()) {
+        let own = match self.failures.is_notorious(peer.ip(), Instant::now()) {
             true => self.notorious.acquire().await.ok(),
             false => None,
         };
@@ -125,7 +125,7 @@ impl Logins {
 
     /// Writes it down, within bounds, and waits for as long as the answer has to.
     pub(super) async fn refuse(&self, peer: &Peer, user: &str, reason: &str) {
-        if let Some(remark) = self.failures.note(peer.ip, Instant::now()).remark() {
+        if let Some(remark) = self.failures.note(peer.ip(), Instant::now()).remark() {
             // A stranger's words: escaped, and not at their length.
             let user: String = user.chars().take(SHOWN_NAME).collect();
             tracing::warn!(%peer, ?user, "login refused: {reason}{remark}");

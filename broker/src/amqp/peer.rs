@@ -3,6 +3,7 @@
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
+use understudy_management::Client;
 use understudy_proto as wire;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -10,7 +11,9 @@ pub(crate) struct Peer {
     /// Where it is, and through whom, for people.
     address: String,
     /// `None`: a relaying replica did not say.
-    pub(super) ip: Option<IpAddr>,
+    pub(super) socket: Option<SocketAddr>,
+    /// The relaying replica.
+    pub(super) via: Option<String>,
     pub(super) tls: bool,
     /// Of a certificate that was verified.
     pub(super) certificate_name: Option<String>,
@@ -18,7 +21,7 @@ pub(crate) struct Peer {
 
 impl Peer {
     pub(super) fn plain(address: SocketAddr) -> Self {
-        Self { address: address.to_string(), ip: Some(address.ip()), tls: false, certificate_name: None }
+        Self { address: address.to_string(), socket: Some(address), via: None, tls: false, certificate_name: None }
     }
 
     pub(super) fn encrypted(address: SocketAddr, certificate_name: Option<String>) -> Self {
@@ -30,10 +33,19 @@ impl Peer {
     pub(crate) fn relayed(first: &wire::RelayBytes) -> Self {
         Self {
             address: format!("{} (via {})", first.client, first.via),
-            ip: first.client.parse::<SocketAddr>().ok().map(|address| address.ip()),
+            socket: first.client.parse().ok(),
+            via: Some(first.via.clone()),
             tls: first.tls,
             certificate_name: Some(first.certificate_name.clone()).filter(|name| first.tls && !name.is_empty()),
         }
+    }
+
+    pub(super) fn of_http(client: &Client) -> Self {
+        Self { address: client.to_string(), via: client.via.clone(), tls: client.tls, ..Self::plain(client.address) }
+    }
+
+    pub(super) fn ip(&self) -> Option<IpAddr> {
+        self.socket.map(|socket| socket.ip())
     }
 
     pub(crate) fn to_relay(&self, via: &str) -> wire::RelayBytes {
@@ -65,7 +77,7 @@ mod tests {
         {
             let relayed = Peer::relayed(&peer.to_relay("a-1"));
             assert_eq!(relayed.to_string(), "10.0.0.7:4711 (via a-1)");
-            assert_eq!(Peer { address: peer.address.clone(), ..relayed }, peer);
+            assert_eq!(Peer { address: peer.address.clone(), via: None, ..relayed }, peer);
         }
         let without_tls = wire::RelayBytes { certificate_name: "orders".into(), ..wire::RelayBytes::default() };
         assert_eq!(Peer::relayed(&without_tls).certificate_name, None);

@@ -9,6 +9,7 @@ use understudy_record::Replicate;
 
 use super::clients::ClientArguments;
 use super::known_hosts::KnownHostsArguments;
+use super::management::Management;
 use crate::logging::LogFormat;
 
 /// Run one replica of a hot-standby AMQP 0-9-1 broker cluster.
@@ -173,6 +174,8 @@ pub struct Arguments {
     pub(super) clients: ClientArguments,
     #[command(flatten)]
     pub(super) known_hosts: KnownHostsArguments,
+    #[command(flatten)]
+    pub(super) management: Management,
 }
 
 impl Arguments {

@@ -61,4 +61,10 @@ pub enum ConfigError {
          or a HOST:PORT that contains {{name}}, or none"
     )]
     KnownHost { option: &'static str, entry: String },
+    #[error(
+        "--open-guest lets anyone who can connect log in as guest, so the management API must listen on a loopback address, not {0}"
+    )]
+    ManagementBeyondLoopback(SocketAddr),
+    #[error("--management-tls-listen uses the certificate of the AMQPS listener: set --amqps-listen too")]
+    ManagementWithoutCertificate,
 }

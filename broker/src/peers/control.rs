@@ -25,6 +25,7 @@ const DEFAULT_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a hand-over may take before its caller is told that it did not happen.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
 
+#[derive(Clone)]
 pub(crate) struct ControlService {
     pub(crate) cluster: String,
     /// Empty outside Kubernetes.

@@ -48,6 +48,19 @@ const ARROWS: &[(&str, &[&str], bool)] = &[
         false,
     ),
     (
+        "understudy-management",
+        &[
+            "understudy-core",
+            "understudy-definitions",
+            "understudy-journal",
+            "understudy-node",
+            "understudy-proto",
+            "understudy-protocol",
+            "understudy-record",
+        ],
+        false,
+    ),
+    (
         "understudy-sim",
         &[
             "understudy-allocator",
@@ -70,6 +83,7 @@ const ARROWS: &[(&str, &[&str], bool)] = &[
             "understudy-election",
             "understudy-journal",
             "understudy-lease",
+            "understudy-management",
             "understudy-net",
             "understudy-node",
             "understudy-proto",

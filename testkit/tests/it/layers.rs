@@ -5,8 +5,8 @@ use std::path::Path;
 use crate::imports::{imported_modules, violations};
 
 // Each list has all modules of one folder. A module may import only those listed before it.
-const CORE: &str = "bounds work context command effect error arguments definitions collections policy unenforced \
-                    admin_command move_command routing queue state primary core";
+const CORE: &str = "bounds work context command effect error arguments definitions inspection collections policy \
+                    unenforced admin_command move_command routing queue state primary core";
 /// The components come before the type `Primary`, so they cannot use it.
 const PRIMARY: &str = "records session consumers features Primary flows methods resume admin";
 const OPERATOR: &str =

@@ -1,10 +1,9 @@
 //! The crate's public interface: a replica's state in one of two roles. This file has the role, the settings and the log;
-//! `snapshots`, `serving`, `message_tools` and `stats` have the other methods.
-
-pub(crate) mod message_tools;
-//! `snapshots`, `serving`, `stats` and `delayed` have the other methods.
+//! the modules below have the other methods.
 
 pub(crate) mod delayed;
+pub(crate) mod inspect;
+pub(crate) mod message_tools;
 pub(crate) mod serving;
 pub(crate) mod snapshots;
 pub(crate) mod stats;

@@ -20,6 +20,7 @@ use understudy_protocol::{FieldTable, FieldValue};
 use understudy_record::{Admin, ApplyTo, PolicySpec, QueueSpec, Replicate, ShortStr, VhostId};
 
 use crate::arguments::{self, QUEUE_TYPE, replicate_named};
+use crate::inspection::AppliedPolicies;
 use crate::policy::keys::{self, LEADER_LOCATOR, replicate_key};
 use crate::policy::name_prefix::literal_prefix;
 use crate::policy::pattern::{Regex, pattern_error};
@@ -285,6 +286,16 @@ impl<'a> Settings<'a> {
     /// The operator policy's value overrides the policy's.
     pub(crate) fn text(self, key: &str) -> Option<&'a str> {
         self.values(key).filter_map(FieldValue::as_str).last()
+    }
+
+    pub(crate) fn describe(self) -> AppliedPolicies {
+        let mut definition = FieldTable::new();
+        for (key, value) in self.0.into_iter().flatten().flat_map(|policy| policy.definition.iter()) {
+            let least = self.number(&key.to_text()).and_then(|least| i64::try_from(least).ok());
+            definition.insert(key.clone(), least.map_or_else(|| value.clone(), FieldValue::I64));
+        }
+        let [policy, operator_policy] = self.0.map(|policy| Some(policy?.spec.name.clone()));
+        AppliedPolicies { policy, operator_policy, definition }
     }
 
     pub(crate) fn replicate(self) -> Option<Replicate> {

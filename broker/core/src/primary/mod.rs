@@ -16,6 +16,7 @@ use hashbrown::HashMap;
 use understudy_record::{Index, QueueId};
 
 use crate::context::Context;
+use crate::inspection::TrafficCounter;
 use crate::primary::consumers::dispatch::Consumers;
 use crate::primary::consumers::marks::Marks;
 use crate::primary::features::ack_timeouts::AckTimeouts;
@@ -63,6 +64,7 @@ pub(crate) struct Primary {
     length_limits: LengthLimits,
     unused: Unused,
     warnings: Warnings,
+    traffic: TrafficCounter,
     /// What `amq.failover` announced last.
     membership: Option<Membership>,
     /// The end of the log after each queue's last purge.
@@ -94,6 +96,7 @@ impl Primary {
             length_limits: LengthLimits::default(),
             unused: Unused::default(),
             warnings: Warnings::default(),
+            traffic: TrafficCounter::default(),
             membership: None,
             last_purges: HashMap::new(),
             state,
@@ -114,6 +117,10 @@ impl Primary {
         &self.sessions
     }
 
+    pub(crate) fn admission(&self) -> &Admission {
+        &self.admission
+    }
+
     pub(crate) fn links(&self) -> &Links {
         &self.links
     }
@@ -124,6 +131,10 @@ impl Primary {
 
     pub(crate) fn transactions(&self) -> &Transactions {
         &self.transactions
+    }
+
+    pub(crate) fn traffic(&self) -> &TrafficCounter {
+        &self.traffic
     }
 
     pub(crate) fn take_warnings(&mut self) -> Vec<String> {

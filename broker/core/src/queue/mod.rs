@@ -33,6 +33,7 @@ use understudy_record::{
 };
 
 use crate::collections::slots::Slots;
+use crate::inspection::TrafficCounter;
 use crate::policy::selection::Settings;
 use crate::queue::claims::Restraints;
 use crate::queue::entry::Entry;
@@ -56,6 +57,7 @@ pub(crate) struct Queue {
     pub(crate) had_consumer: bool,
     /// Messages that a transaction has rejected and that are not dead-lettered yet.
     pub(crate) rejected: BTreeMap<Index, Rejection>,
+    pub(crate) traffic: TrafficCounter,
     /// The lane for priority 0, usually the only one.
     lane: Lane,
     /// The lanes for priorities from 1 up, created on demand.
@@ -94,6 +96,7 @@ impl Queue {
             spec,
             had_consumer: false,
             rejected: BTreeMap::new(),
+            traffic: TrafficCounter::default(),
             lane: Lane::default(),
             upper_lanes: Vec::new(),
             retained: Retained::default(),
@@ -239,6 +242,7 @@ impl Queue {
 
     /// `expires` is the message's deadline, in Unix milliseconds.
     pub(crate) fn push(&mut self, index: Index, entry: Entry, priority: u8, expires: Option<NonZeroU64>) {
+        self.traffic.note_published();
         self.lane_for(priority).push(index, entry, expires);
     }
 
@@ -303,8 +307,9 @@ impl Queue {
 
     // ---- handing out, on the primary
 
-    /// Makes all messages ready again, for a new primary.
+    /// Makes all messages ready again and restarts the message counts, for a new primary.
     pub(crate) fn hand_out_from_start(&mut self) {
+        self.traffic = TrafficCounter::default();
         self.lanes_mut().for_each(Lane::hand_out_from_start);
     }
 

@@ -89,6 +89,7 @@ impl Accounts {
             | Admin::VhostDelete { .. }
             | Admin::VhostLimits { .. }
             | Admin::DefaultQueueType { .. }
+            | Admin::VhostDescription { .. }
             | Admin::GlobalParameter { .. }
             | Admin::PolicyPut { .. }
             | Admin::PolicyDelete { .. } => {}
@@ -157,6 +158,12 @@ impl Accounts {
 
     pub(crate) fn permission(&self, user: &ShortStr, vhost: VhostId) -> Option<&Permission> {
         self.permissions.get(&(user.clone(), vhost))
+    }
+
+    /// The virtual hosts in which the user has permissions.
+    pub(crate) fn vhosts_of(&self, user: &ShortStr) -> impl Iterator<Item = VhostId> {
+        let all = (user.clone(), VhostId::DEFAULT)..=(user.clone(), VhostId(Index(u64::MAX)));
+        self.permissions.range(all).map(|((_, vhost), _)| *vhost)
     }
 
     pub(crate) fn permissions(&self) -> impl Iterator<Item = (&ShortStr, VhostId, &Permission)> {

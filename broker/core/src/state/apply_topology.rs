@@ -1,6 +1,6 @@
 //! Applies the records that change virtual hosts, exchanges, queues, bindings, accounts and policies.
 
-use understudy_record::{Admin, Binding, Destination, Index, QueueId, QueueSpec, Record, VhostId};
+use understudy_record::{Admin, Binding, Destination, Index, QueueId, QueueSpec, Record, ShortStr, VhostId};
 
 use crate::policy::selection::AffectedNames;
 use crate::queue::Queue;
@@ -166,6 +166,10 @@ impl State {
             Admin::VhostLimits { vhost, limits } => self.vhost_mut(index, *vhost)?.limits = *limits,
             Admin::DefaultQueueType { vhost, queue_type } => {
                 self.vhost_mut(index, *vhost)?.default_queue_type = *queue_type;
+            }
+            Admin::VhostDescription { vhost, description, tags } => {
+                let spec = &mut self.vhost_mut(index, *vhost)?.spec;
+                (spec.description, spec.tags) = (description.clone(), tags.iter().map(ShortStr::detached).collect());
             }
             Admin::GlobalParameter { name, value } if value.is_empty() => _ = self.global_parameters.remove(name),
             Admin::GlobalParameter { name, value } => _ = self.global_parameters.insert(name.detached(), value.clone()),

@@ -286,6 +286,9 @@ impl Digest {
                 self.word(8).word(vhost.0.0).bytes(queue_type.name().as_bytes())
             }
             Admin::GlobalParameter { name, value } => self.word(9).bytes(name.as_bytes()).bytes(value.as_bytes()),
+            Admin::VhostDescription { vhost, description, tags } => {
+                self.word(10).word(vhost.0.0).bytes(description.as_bytes()).names(tags)
+            }
             Admin::PolicyDelete { .. }
             | Admin::VhostCreate(_)
             | Admin::VhostDelete { .. }

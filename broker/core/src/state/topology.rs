@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use understudy_record::{
     Admin, BasePiece, Binding, Destination, Index, PartRef, QueueId, QueueType, ShortStr, VhostId, VhostLimits,
+    VhostSpec,
 };
 
 use crate::bounds::SELECTIVE_REPLICATION_SINCE;
@@ -135,7 +136,14 @@ impl State {
         let types =
             vhosts.map(|vhost| Admin::DefaultQueueType { vhost: vhost.id, queue_type: vhost.default_queue_type });
         let parameters = self.global_parameters.iter();
-        types.chain(parameters.map(|(name, value)| Admin::GlobalParameter { name: name.clone(), value: value.clone() }))
+        let parameters =
+            parameters.map(|(name, value)| Admin::GlobalParameter { name: name.clone(), value: value.clone() });
+        // The other virtual hosts have a piece of their own.
+        let VhostSpec { description, tags, .. } = self.vhost(VhostId::DEFAULT).spec.clone();
+        let is_described = !description.is_empty() || !tags.is_empty();
+        let description =
+            is_described.then_some(Admin::VhostDescription { vhost: VhostId::DEFAULT, description, tags });
+        types.chain(parameters).chain(description)
     }
 
     /// The start of cluster version 4, the parts that no message has claimed, and the time.

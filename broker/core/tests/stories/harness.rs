@@ -700,6 +700,7 @@ fn describe_admin(change: &Admin) -> String {
             format!("delete {} {name} in @{vhost}", if *operator { "operator policy" } else { "policy" })
         }
         Admin::DefaultQueueType { vhost, queue_type } => format!("default type {} in @{vhost}", queue_type.name()),
+        Admin::VhostDescription { vhost, description, .. } => format!("description '{description}' of @{vhost}"),
         Admin::GlobalParameter { name, value } => format!("global parameter {name} '{value}'"),
         Admin::UserLimits { user, limits } => {
             format!("limit {user} to {:?} connections, {:?} channels", limits.max_connections, limits.max_channels)

@@ -244,6 +244,10 @@ fn admin() -> impl Strategy<Value = AdminCommand> {
         2 => Just(delete_vhost("shop")),
         1 => prop_oneof![Just(QueueType::Classic), Just(QueueType::Quorum)]
             .prop_map(|queue_type| AdminCommand::SetDefaultQueueType { vhost: short("shop"), queue_type }),
+        1 => (prop_oneof![Just("/"), Just("shop")], prop_oneof![Just(""), Just("text")]).prop_map(|(name, text)| {
+            let spec = understudy_record::VhostSpec { name: short(name), description: text.to_owned(), tags: Vec::new() };
+            AdminCommand::DescribeVhost(spec)
+        }),
         1 => prop_oneof![Just(""), Just("1")]
             .prop_map(|value| AdminCommand::SetGlobalParameter { name: short("p"), value: value.to_owned() }),
         4 => Just(add_user("anna")),

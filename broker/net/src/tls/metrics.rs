@@ -12,6 +12,11 @@ pub struct AmqpsMetrics {
 }
 
 impl AmqpsMetrics {
+    /// When the current certificate chain expires, in Unix seconds.
+    pub fn certificate_expires(&self) -> i64 {
+        self.not_after.get()
+    }
+
     /// # Errors
     /// If `registry` already has them.
     pub fn register(registry: &Registry) -> Result<Self, prometheus::Error> {

@@ -206,6 +206,8 @@ impl Node {
             (ControlEvent::ReadDefinitions { topology, reply }, Role::Primary(_)) => {
                 _ = reply.send(Ok(cx.core.definitions(topology)));
             }
+            (ControlEvent::Inspect(inspection), Role::Primary(_)) => inspection.run(&cx.core),
+            (ControlEvent::Inspect(_), _) => {}
             (ControlEvent::HandOver { reply, .. }, _) => _ = reply.send(Err(cx.not_primary())),
             (ControlEvent::Administer(_, reply), _) => _ = reply.send(Err(cx.not_primary())),
             (ControlEvent::ReadDefinitions { reply, .. }, _) => _ = reply.send(Err(cx.not_primary())),

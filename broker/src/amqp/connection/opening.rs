@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
-use understudy_core::{Account, ConnectionInfo};
+use understudy_core::ConnectionInfo;
 use understudy_node::ClientEvent;
 use understudy_protocol::{ReplyCode, connection, sasl};
 use understudy_record::ShortStr;
@@ -14,11 +14,11 @@ use understudy_node::wire;
 impl Connection {
     pub(super) async fn authenticate(&mut self, mechanism: &ShortStr, response: Bytes) {
         let offered = self.amqp.options.mechanisms.on(self.peer.tls, self.peer.certificate_name.is_some());
-        if !{ offered }.any(|offered| offered.name().as_bytes() == mechanism.as_bytes()) {
+        let Some(chosen) = { offered }.find(|offered| offered.name().as_bytes() == mechanism.as_bytes()) else {
             let error = sasl::SaslError::UnknownMechanism(wire::text_of(mechanism)).to_string();
             self.amqp.logins.refuse(&self.peer, "", &error).await;
             return self.protocol.refuse_authentication(self.now(), &error);
-        }
+        };
         let (user, account, reason) = match &self.peer.certificate_name {
             Some(name) if mechanism.as_bytes() == sasl::EXTERNAL.as_bytes() => (
                 name.clone(),
@@ -29,7 +29,7 @@ impl Connection {
                 Ok(credentials) => {
                     let user = String::from_utf8_lossy(&credentials.user).into_owned();
                     // Without an answer the handshake runs out of time.
-                    let Some(account) = self.verify(credentials).await else { return };
+                    let Some(account) = self.amqp.verify(&self.peer, credentials).await else { return };
                     (user, account, "wrong user or password")
                 }
                 Err(error) => {
@@ -40,7 +40,7 @@ impl Connection {
         };
         if let Some(account) = account {
             tracing::debug!(peer = %self.peer, %user, "logged in");
-            (self.user, self.account) = (user, account);
+            (self.user, self.account, self.mechanism) = (user, account, chosen);
             self.protocol.accept_authentication(self.now());
         } else {
             self.amqp.metrics.refused_logins.inc();
@@ -51,19 +51,6 @@ impl Connection {
             );
             self.protocol.refuse_authentication(self.now(), &text);
         }
-    }
-
-    /// Where the user is known from, if the password is right. One that has to be hashed waits for its turn; `None` after as
-    /// long as the handshake may take.
-    async fn verify(&self, credentials: sasl::Credentials) -> Option<Option<Account>> {
-        let authenticator = self.amqp.authenticator.clone();
-        let sasl::Credentials { user, password } = credentials;
-        if authenticator.is_quick(&user, &password) {
-            return Some(authenticator.verify(&user, &password));
-        }
-        let turn = tokio::time::timeout(self.amqp.options.handshake_timeout, self.amqp.logins.turn(&self.peer)).await;
-        let _turn = turn.ok()?;
-        Some(tokio::task::spawn_blocking(move || authenticator.verify(&user, &password)).await.unwrap_or(None))
     }
 
     pub(super) async fn open(&mut self, virtual_host: &ShortStr) {
@@ -88,6 +75,7 @@ impl Connection {
         match answered.await {
             Ok(Ok(())) => {
                 self.registered = true;
+                self.listing = Some(self.amqp.connections.register(self.id, self.describe()));
                 let known_hosts = self.amqp.discovery.known_hosts(self.peer.tls);
                 self.protocol.open_connection_with_hosts(self.now(), &known_hosts);
             }
@@ -102,6 +90,24 @@ impl Connection {
             }
             // Not the primary, or no longer: its word stands in the outbox.
             Err(_) => {}
+        }
+    }
+
+    fn describe(&self) -> understudy_management::Connection {
+        let options = &self.amqp.options;
+        let listener = if self.peer.tls { options.tls.as_ref().map(|tls| tls.listen) } else { options.amqp_listen };
+        let properties = self.protocol.client_properties().to_bytes();
+        understudy_management::Connection {
+            peer: self.peer.socket,
+            entry_node: self.peer.via.clone().unwrap_or_else(|| self.amqp.shared.status.borrow().me.name.to_string()),
+            port: listener.map_or(0, |address| address.port()),
+            tls: self.peer.tls,
+            certificate_name: self.peer.certificate_name.clone(),
+            mechanism: self.mechanism.name(),
+            channel_max: self.protocol.channel_max(),
+            frame_max: self.protocol.frame_max(),
+            heartbeat_seconds: self.protocol.heartbeat_seconds(),
+            client_properties: Bytes::copy_from_slice(properties.get(4..).unwrap_or_default()),
         }
     }
 }

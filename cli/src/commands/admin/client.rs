@@ -76,17 +76,7 @@ impl Target {
             let mut parts = client.read_definitions(request).await?.into_inner();
             let mut whole = proto::Definitions::default();
             while let Some(part) = parts.message().await? {
-                whole.open_guest |= part.open_guest;
-                whole.vhosts.extend(part.vhosts);
-                whole.users.extend(part.users);
-                whole.permissions.extend(part.permissions);
-                whole.topic_permissions.extend(part.topic_permissions);
-                whole.policies.extend(part.policies);
-                whole.exchanges.extend(part.exchanges);
-                whole.queues.extend(part.queues);
-                whole.bindings.extend(part.bindings);
-                whole.default_queue_types.extend(part.default_queue_types);
-                whole.global_parameters.extend(part.global_parameters);
+                whole.append(part);
             }
             Ok(whole)
         });

@@ -57,6 +57,11 @@ impl Primary {
                     self.state.write_bind(vhost, binding, out);
                 }
             }
+            AdminCommand::CloseConnection { id, reason } => {
+                let closed = self.end_connections(|other, _| other == id, out);
+                self.closes.force_after(self.state.last_index(), closed, error::connection_forced(reason));
+                self.closes.emit_forced(self.cx.committed, out);
+            }
             command => self.write_changes(planner.plan(command)?, out),
         }
         Ok(())
@@ -83,7 +88,7 @@ impl Primary {
 
     fn delete_vhost(&mut self, vhost: VhostId, out: &mut Outputs) {
         let failure = error::deleted("vhost", self.state.vhost(vhost).name());
-        let closed = self.end_connections(|connection| connection.vhost == vhost, out);
+        let closed = self.end_connections(|_, connection| connection.vhost == vhost, out);
         let queues: BTreeSet<QueueId> = self.state.vhost(vhost).queue_ids().collect();
         let gate = self.state.write(Record::Admin(Admin::VhostDelete { vhost }), out);
         // No consumer is left to cancel.
@@ -94,16 +99,20 @@ impl Primary {
 
     fn delete_user(&mut self, name: &ShortStr, out: &mut Outputs) {
         let is_of_user =
-            |it: &Connection| it.info.account != Account::Elsewhere && it.info.user.as_bytes() == name.as_bytes();
+            |_, it: &Connection| it.info.account != Account::Elsewhere && it.info.user.as_bytes() == name.as_bytes();
         let closed = self.end_connections(is_of_user, out);
         let gate = self.state.write(Record::Admin(Admin::UserDelete { name: name.clone() }), out);
         self.closes.force_after(gate, closed, error::deleted("user", name));
     }
 
     /// Releases what the connections hold and ignores their further commands. Returns them in order.
-    fn end_connections(&mut self, ends: impl Fn(&Connection) -> bool, out: &mut Outputs) -> Vec<ConnectionId> {
+    fn end_connections(
+        &mut self,
+        ends: impl Fn(ConnectionId, &Connection) -> bool,
+        out: &mut Outputs,
+    ) -> Vec<ConnectionId> {
         let mut ended: Vec<_> =
-            self.sessions.iter().filter(|(_, it)| !it.failed && ends(it)).map(|(id, _)| id).collect();
+            self.sessions.iter().filter(|(id, it)| !it.failed && ends(*id, it)).map(|(id, _)| id).collect();
         ended.sort_unstable();
         for id in &ended {
             self.sessions.get_mut(*id).into_iter().for_each(|connection| connection.failed = true);

@@ -86,10 +86,20 @@ impl Planner<'_> {
                 here => self.setting("a default queue type", Admin::DefaultQueueType { vhost: here.id, queue_type })?,
             },
             AdminCommand::SetGlobalParameter { name, value } => self.set_global_parameter(name, value)?,
-            // `administer` passes these to the AMQP methods.
-            AdminCommand::DeclareExchange { .. } | AdminCommand::DeclareQueue { .. } | AdminCommand::Bind(_) => {
-                Vec::new()
-            }
+            AdminCommand::DescribeVhost(spec) => match self.vhost(&spec.name)? {
+                here if here.spec == spec => Vec::new(),
+                here => {
+                    let VhostSpec { description, tags, .. } = spec;
+                    check_size(&description, &tags)?;
+                    let change = Admin::VhostDescription { vhost: here.id, description, tags };
+                    self.setting("changing a virtual host's description or tags", change)?
+                }
+            },
+            // `administer` carries these out itself.
+            AdminCommand::DeclareExchange { .. }
+            | AdminCommand::DeclareQueue { .. }
+            | AdminCommand::Bind(_)
+            | AdminCommand::CloseConnection { .. } => Vec::new(),
         };
         if changes.is_empty() { Ok(changes) } else { self.check_version().map(|()| changes) }
     }

@@ -10,6 +10,8 @@ use hashbrown::HashMap;
 use understudy_record::{Index, QueueId, ShortStr};
 
 use crate::bounds::MAX_LOOK_AHEAD;
+use crate::command::{REPLY_TO, is_reply_queue};
+use crate::inspection::ConsumerDescription;
 use crate::primary::consumers::turns::{ByPriority, Place, Turns};
 use crate::primary::session::connection::Channel;
 use crate::primary::session::deliveries::Unacked;
@@ -101,6 +103,31 @@ impl Consumers {
 
     pub(crate) fn tag(&self, id: ConsumerId) -> Option<&ShortStr> {
         self.by_id.get(&id).map(|consumer| &consumer.spec.tag)
+    }
+
+    pub(crate) fn of_queue(&self, queue: QueueId) -> impl Iterator<Item = ConsumerId> {
+        self.queues.get(&queue).into_iter().flat_map(|queue| queue.all.iter())
+    }
+
+    pub(crate) fn describe(&self, id: ConsumerId, state: &State) -> Option<ConsumerDescription> {
+        let Consumer { spec, unacked, .. } = self.by_id.get(&id)?;
+        let (queue, single_active) = (state.queue(spec.queue)?, self.queues.get(&spec.queue)?.single_active);
+        // The name of a session's reply queue is the secret that addresses it.
+        let name =
+            if is_reply_queue(&queue.spec.name) { ShortStr::from_static(REPLY_TO) } else { queue.spec.name.clone() };
+        Some(ConsumerDescription {
+            connection: spec.origin.connection,
+            channel: spec.origin.channel,
+            tag: spec.tag.clone(),
+            vhost: state.vhost(queue.vhost).name().clone(),
+            queue: name,
+            no_ack: spec.no_ack,
+            exclusive: spec.exclusive,
+            prefetch: spec.prefetch,
+            priority: spec.priority,
+            unacknowledged: *unacked,
+            is_single_active: single_active.map(|active| active == SingleActive::Active(id)),
+        })
     }
 
     pub(crate) fn has_any(&self, queue: QueueId) -> bool {

@@ -22,6 +22,10 @@ impl ByPriority {
         self.0.len()
     }
 
+    pub(crate) fn iter(&self) -> impl Iterator<Item = ConsumerId> {
+        self.0.iter().map(|(_, id)| *id)
+    }
+
     pub(crate) fn insert(&mut self, id: ConsumerId, priority: i64) {
         self.0.insert((Reverse(priority), id));
     }

@@ -143,6 +143,8 @@ impl Primary {
         let delivery = DeliveryId { queue: id, index, requeues: entry.delivery_count };
         let Subscription { origin, tag, no_ack, in_session, .. } =
             self.consumers.note_delivered(consumer).ok_or(TurnEnd::Idle)?;
+        queue.traffic.note_delivered();
+        self.traffic.note_delivered();
         self.state.hand_out(id, index);
         let channel = self.sessions.channel(*origin);
         let delivery_tag = match (no_ack, in_session) {

@@ -150,6 +150,8 @@ impl Primary {
         let (redelivered, delivery_count) = self.marks.redelivery(&self.state, queue, index, entry.delivery_count);
         let (message, message_count) = (entry.message().cloned(), amqp_count(queue.ready() - 1));
         let get = Get { queue: id, index, no_ack, delivery_tag, redelivered, delivery_count, message_count };
+        queue.traffic.note_delivered();
+        self.traffic.note_delivered();
         self.state.hand_out(id, index);
         let gate = self.marks.gate_for_get(id, index, &mut self.state, &self.cx, out).map(|gate| gate.max(earliest));
         // A get that waits for a switchover, or a no-ack get that waits for its mark, is treated like one of a stored message,

@@ -33,6 +33,7 @@ impl Primary {
         let parts = self.uploads.take(origin);
         let checked = self.check_publish(caller, &publish);
         let (more_keys, stored) = checked.inspect_err(|_| self.state.write_discard(parts.as_ref(), out))?;
+        self.traffic.note_published();
         let batch = RoutingBatch::at(self.cx.time.wall_ms);
         let routed = Routed::new(&publish.routing_key, &more_keys, &publish.properties, &batch);
         let mut targets = self.state.route(vhost, &publish.exchange, &routed);

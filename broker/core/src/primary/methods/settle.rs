@@ -1,6 +1,7 @@
 //! `basic.ack`, `basic.nack`, `basic.reject` and `basic.recover`.
 
 use understudy_protocol::DeliveryTag;
+use understudy_record::QueueId;
 
 use crate::error::{self, Failure};
 use crate::primary::Primary;
@@ -42,6 +43,13 @@ impl Primary {
         }
     }
 
+    pub(super) fn count_acknowledgement(&self, queue: QueueId, settlement: Settlement) {
+        if settlement == Settlement::Dequeue {
+            self.traffic.note_acknowledged();
+            self.state.queue(queue).inspect(|queue| queue.traffic.note_acknowledged());
+        }
+    }
+
     pub(super) fn settle_now(
         &mut self,
         origin: Origin,
@@ -57,6 +65,7 @@ impl Primary {
             false => (Some(channel.deliveries.take_one(tag)?), Vec::new()),
         };
         for unacked in one.into_iter().chain(many.iter().map(|(_, unacked)| *unacked)) {
+            self.count_acknowledgement(unacked.queue, settlement);
             self.note_settled(unacked.queue, unacked.index, settlement);
             self.consumers.note_settled(origin, unacked, was_at_limit, &mut self.sessions);
         }

@@ -139,6 +139,7 @@ impl Primary {
         let (mut outcome, mut settled) = (Outcome::default(), Settlements::default());
         for (_, unacked @ Unacked { queue: id, index, .. }, settlement) in held {
             self.consumers.note_settled(origin, unacked, was_at_limit, &mut self.sessions);
+            self.count_acknowledgement(id, settlement);
             let Some(queue) = self.state.queue(id) else { continue };
             let fate = Fate::of(queue, index, settlement);
             if fate != Fate::Requeued && self.state.counts().deduplicating > 0 {

@@ -38,12 +38,10 @@ impl Admission {
         let vhost = state.vhosts().named(&info.vhost).filter(|vhost| vhost.id.0 <= self.promoted_at.max(cx.committed));
         let vhost = vhost.ok_or_else(|| error::no_vhost(&info.vhost))?;
         // A connection whose socket is gone does not count here, because this one may be about to resume its session.
-        check_connection_limits(
-            &info,
-            vhost.id,
-            || sessions.iter().map(|(_, it)| it).filter(|it| !it.is_detached),
-            state,
-        )?;
+        let others = || sessions.of_clients().map(|(_, it)| it).filter(|it| !it.is_detached);
+        if !id.is_internal() {
+            check_connection_limits(&info, vhost.id, others, state)?;
+        }
         let is_permitted = |user: ShortStr| state.accounts().permission(&user, vhost.id).is_some();
         if !has_full_access(state, &info) && !info.user_name().is_some_and(is_permitted) {
             return Err(error::vhost_refused(vhost.name(), &info.user, ""));
@@ -74,6 +72,25 @@ impl Admission {
         let mut access = self.access_of(info, vhost, state);
         let Some(mut check) = access.checker(state, vhost, &info.user) else { return Ok(()) };
         needs.iter().try_for_each(|(need, kind, name)| check.of(*need, *kind, name))
+    }
+
+    /// As [`Self::check`] for reading one queue, without keeping the rules that it compiles.
+    pub(crate) fn check_read(
+        &self,
+        info: &ConnectionInfo,
+        vhost: VhostId,
+        queue: &ShortStr,
+        state: &State,
+    ) -> Result<(), Failure> {
+        if has_full_access(state, info) {
+            return Ok(());
+        }
+        let rules = info.user_name().map(|user| {
+            let known = self.rules.get(&(user.clone(), vhost)).cloned();
+            known.unwrap_or_else(|| Arc::new(Rules::new(state, &user, vhost)))
+        });
+        let mut access = Access::by(&rules.unwrap_or_default());
+        access.checker(state, vhost, &info.user).map_or(Ok(()), |mut check| check.of(Need::Read, Kind::Queue, queue))
     }
 
     pub(crate) fn forget_vhost(&mut self, vhost: VhostId) {
@@ -115,11 +132,12 @@ pub(crate) fn check_connection_limits<'a, I: Iterator<Item = &'a Connection>>(
 
 /// Fails if the connection's user has reached the limit of channels.
 pub(crate) fn check_channel_limit(id: ConnectionId, sessions: &Sessions, state: &State) -> Result<(), Failure> {
-    let Some(Connection { info, .. }) = sessions.get(id).filter(|_| state.accounts().has_users()) else {
+    let Some(Connection { info, .. }) = sessions.get(id).filter(|_| state.accounts().has_users() && !id.is_internal())
+    else {
         return Ok(());
     };
     let Some(limit) = stored_user(state, info).and_then(|user| user.limits.max_channels) else { return Ok(()) };
-    let of_user = sessions.iter().filter(|(_, other)| other.info.is_same_user(info));
+    let of_user = sessions.of_clients().filter(|(_, other)| other.info.is_same_user(info));
     let open: usize = of_user.map(|(_, other)| other.channels.len()).sum();
     if open as u64 >= limit { Err(error::too_many_channels(&info.user, limit)) } else { Ok(()) }
 }

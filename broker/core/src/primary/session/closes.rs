@@ -3,7 +3,7 @@
 //! Acknowledgements, rejections and unconfirmed publishes have no reply of their own, so clients take `close-ok` to mean that
 //! these took effect. It therefore waits until they are committed, although the channel's state is freed at once.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use understudy_protocol::{ChannelId, MethodId};
@@ -23,8 +23,8 @@ pub(crate) struct Closes {
     /// Their rejected messages are not dead-lettered yet, so the index to wait for is not known.
     awaiting_dead_letters: VecDeque<Close>,
     awaiting_commit: VecDeque<(Index, Close)>,
-    /// Connections that the broker closes once the deletion of their user or virtual host is committed.
-    forced: BTreeMap<Index, (Vec<ConnectionId>, AmqpError)>,
+    /// Connections that the broker closes once the cause, such as the deletion of their user, is committed. In log order.
+    forced: VecDeque<(Index, Vec<ConnectionId>, AmqpError)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -58,12 +58,11 @@ impl Closes {
     }
 
     pub(crate) fn force_after(&mut self, gate: Index, connections: Vec<ConnectionId>, failure: Failure) {
-        self.forced.insert(gate, (connections, failure.of(MethodId::NONE)));
+        self.forced.push_back((gate, connections, failure.of(MethodId::NONE)));
     }
 
     pub(crate) fn emit_forced(&mut self, committed: Index, out: &mut Outputs) {
-        while let Some(first) = self.forced.first_entry().filter(|first| *first.key() <= committed) {
-            let (connections, error) = first.remove();
+        while let Some((_, connections, error)) = self.forced.pop_front_if(|(gate, ..)| *gate <= committed) {
             for connection in connections {
                 Origin { connection, channel: ChannelId(0) }
                     .emit(EffectKind::CloseConnection { error: error.clone() }, out);

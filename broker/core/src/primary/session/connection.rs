@@ -6,8 +6,9 @@ use understudy_protocol::ChannelId;
 use understudy_record::{Index, QueueId, ShortStr, VhostId};
 
 use crate::bounds::MAX_UNACKED_PER_CHANNEL;
-use crate::command::{Command, ConnectionInfo};
+use crate::command::{Command, ConnectionId, ConnectionInfo};
 use crate::error::{self, Failure, precondition_failed};
+use crate::inspection::{ChannelDescription, ConnectionDescription};
 use crate::primary::session::access::{Access, Kind, Need};
 use crate::primary::session::confirms::Confirms;
 use crate::primary::session::deliveries::{Deliveries, Settlement, Unacked};
@@ -93,6 +94,17 @@ impl Connection {
         self.waiting_bytes
     }
 
+    pub(crate) fn describe(&self, id: ConnectionId) -> ConnectionDescription {
+        let open = self.channels.iter().filter(|(_, channel)| !channel.closing);
+        ConnectionDescription {
+            id,
+            user: self.info.user.clone(),
+            vhost: self.info.vhost.clone(),
+            session: self.link.as_ref().map(|link| link.session),
+            channels: open.map(|(number, channel)| channel.describe(*number)).collect(),
+        }
+    }
+
     pub(crate) fn open_channel(&mut self, channel: ChannelId) {
         self.channels.entry(channel).or_default();
     }
@@ -118,6 +130,21 @@ impl Connection {
 impl Channel {
     pub(crate) fn transaction(&self) -> Option<&Transaction> {
         self.transaction.as_deref()
+    }
+
+    fn describe(&self, number: ChannelId) -> ChannelDescription {
+        ChannelDescription {
+            number,
+            confirms: self.confirms.is_some(),
+            transactional: self.transaction.is_some(),
+            prefetch: self.prefetch.per_consumer(),
+            shared_prefetch: self.prefetch.shared(),
+            consumers: self.consumers.len(),
+            unacknowledged: self.deliveries.len(),
+            unconfirmed: self.confirms.as_ref().map_or(0, Confirms::waiting),
+            uncommitted_publishes: self.transaction().map_or(0, |transaction| transaction.published.len()),
+            uncommitted_settlements: self.transaction().map_or(0, |transaction| transaction.settled.len()),
+        }
     }
 
     pub(crate) fn replies(&self) -> &VecDeque<Reply> {

@@ -35,6 +35,10 @@ impl Prefetch {
         self.per_consumer
     }
 
+    pub(crate) fn shared(&self) -> u16 {
+        self.shared
+    }
+
     /// Free places under the shared limit; `usize::MAX` without one.
     pub(crate) fn room(&self) -> usize {
         if self.shared == 0 { usize::MAX } else { usize::from(self.shared).saturating_sub(self.used) }

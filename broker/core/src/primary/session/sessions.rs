@@ -43,6 +43,11 @@ impl Sessions {
         self.connections.iter().map(|(id, connection)| (*id, connection))
     }
 
+    /// Without the broker's internal connections.
+    pub(crate) fn of_clients(&self) -> impl Iterator<Item = (ConnectionId, &Connection)> {
+        self.iter().filter(|(id, _)| !id.is_internal())
+    }
+
     pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut Connection> {
         self.connections.values_mut()
     }
@@ -112,6 +117,10 @@ impl Sessions {
     /// Whether the queue is exclusive to another connection. `by` is `None` for an administrator.
     pub(crate) fn is_locked(&self, queue: QueueId, by: Option<Origin>) -> bool {
         self.owners.get(&queue).is_some_and(|owner| by.is_none_or(|origin| origin.connection != *owner))
+    }
+
+    pub(crate) fn owner(&self, queue: QueueId) -> Option<ConnectionId> {
+        self.owners.get(&queue).copied()
     }
 
     pub(crate) fn has_owner(&self, queue: QueueId) -> bool {

@@ -1,0 +1,186 @@
+//! The methods that describe a primary to administrators. They change nothing.
+//!
+//! A list is read in two steps, so that the caller can spread it over several turns: first all IDs, which is fast, then the
+//! descriptions of some. Objects that have disappeared in between are left out.
+
+use understudy_protocol::MethodId;
+use understudy_record::{Binding, Destination, QueueId, SessionId, ShortStr};
+
+use crate::command::{Account, ConnectionId, ConnectionInfo, is_reply_queue};
+use crate::core::Core;
+use crate::effect::AmqpError;
+use crate::error;
+use crate::inspection::{
+    ConnectionDescription, ConsumerDescription, ExchangeDescription, QueueDescription, QueueFigures,
+    SessionDescription, Traffic, UserAccess,
+};
+use crate::policy::selection::Target;
+use crate::primary::session::origin::ConsumerId;
+use crate::queue::Queue;
+use crate::routing::exchange::Exchange;
+use crate::state::vhost::Vhost;
+
+impl Core {
+    /// `None` if the user has been deleted.
+    pub fn user_access(&self, user: &ShortStr, account: Account) -> Option<UserAccess> {
+        let (state, accounts) = (self.state(), self.state().accounts());
+        match account {
+            Account::Elsewhere => Some(UserAccess::Full),
+            Account::OpenGuest => accounts.has_open_guest().then_some(UserAccess::Full),
+            Account::Recorded => {
+                let vhosts = accounts.vhosts_of(user).filter_map(|id| Some(state.vhosts().get(id)?.name().clone()));
+                Some(UserAccess::Stored { tags: accounts.user(user)?.tags.clone(), vhosts: vhosts.collect() })
+            }
+        }
+    }
+
+    /// # Errors
+    /// If the user has no read permission on the queue, whether or not that exists.
+    pub fn check_read(&self, user: &ConnectionInfo, queue: &ShortStr) -> Result<(), AmqpError> {
+        let found = self.primary().zip(self.state().vhosts().named(&user.vhost));
+        let (primary, vhost) = found.ok_or_else(|| error::no_vhost(&user.vhost).of(MethodId::NONE))?;
+        primary
+            .admission()
+            .check_read(user, vhost.id, queue, self.state())
+            .map_err(|failure| failure.of(MethodId::NONE))
+    }
+
+    pub fn vhost_names(&self) -> Vec<ShortStr> {
+        self.state().vhosts().iter().map(|vhost| vhost.name().clone()).collect()
+    }
+
+    pub fn has_vhost(&self, name: &ShortStr) -> bool {
+        self.state().vhosts().named(name).is_some()
+    }
+
+    /// JSON text.
+    pub fn global_parameter(&self, name: &ShortStr) -> Option<String> {
+        self.state().global_parameters().get(name).cloned()
+    }
+
+    pub fn traffic(&self) -> Traffic {
+        self.primary().map(|primary| primary.traffic().read()).unwrap_or_default()
+    }
+
+    // ---- queues
+
+    /// Of one virtual host or of all, in no particular order.
+    pub fn queue_ids(&self, vhost: Option<&ShortStr>) -> Vec<QueueId> {
+        self.vhosts_named(vhost).flat_map(|vhost| vhost.names.values().copied()).collect()
+    }
+
+    pub fn find_queue(&self, vhost: &ShortStr, name: &ShortStr) -> Option<QueueId> {
+        let id = *self.state().vhosts().named(vhost)?.names.get(name)?;
+        self.visible_queue(id).map(|queue| queue.id)
+    }
+
+    /// `None` also for a queue that the broker keeps for its own purposes.
+    pub fn queue_figures(&self, id: QueueId) -> Option<QueueFigures> {
+        let queue = self.visible_queue(id)?;
+        Some(QueueFigures {
+            id,
+            vhost: self.state().vhost(queue.vhost).name().clone(),
+            name: queue.spec.name.clone(),
+            ready: queue.ready() as u64,
+            unacknowledged: queue.unacked() as u64,
+            retained: queue.retained.len() as u64,
+            bytes: queue.bytes(),
+            consumers: self.primary().map_or(0, |primary| primary.consumers().count(id)) as u64,
+            oldest: (queue.len() > 0).then(|| queue.entries().next()).flatten().map(|(index, _)| index),
+            traffic: queue.traffic.read(),
+        })
+    }
+
+    pub fn describe_queue(&self, id: QueueId) -> Option<QueueDescription> {
+        let queue = self.visible_queue(id)?;
+        let target = if queue.rules.is_quorum { Target::Quorum } else { Target::Classic };
+        Some(QueueDescription {
+            figures: self.queue_figures(id)?,
+            spec: queue.spec.clone(),
+            is_quorum: queue.rules.is_quorum,
+            policies: self.state().vhost(queue.vhost).policies.of(target, &queue.spec.name).describe(),
+            owner: self.primary().and_then(|primary| primary.sessions().owner(id)),
+        })
+    }
+
+    // ---- exchanges and bindings
+
+    /// Each with its virtual host, in no particular order. The default exchange is not included.
+    pub fn exchange_names(&self, vhost: Option<&ShortStr>) -> Vec<(ShortStr, ShortStr)> {
+        let mut names = Vec::new();
+        for vhost in self.vhosts_named(vhost) {
+            let visible = vhost.exchanges.values().filter(|exchange| self.is_visible(exchange));
+            names.extend(visible.map(|exchange| (vhost.name().clone(), exchange.spec.name.clone())));
+        }
+        names
+    }
+
+    pub fn describe_exchange(&self, vhost: &ShortStr, name: &ShortStr) -> Option<ExchangeDescription> {
+        let here = self.state().vhosts().named(vhost)?;
+        let exchange = here.exchanges.get(name).filter(|exchange| self.is_visible(exchange))?;
+        let policies = here.policies.of(Target::Exchange, name).describe();
+        Some(ExchangeDescription { vhost: vhost.clone(), spec: exchange.spec.clone(), policies })
+    }
+
+    /// The virtual host's bindings as of now, oldest first. Making the iterator is fast, and another thread may read it.
+    pub fn bindings(&self, vhost: &ShortStr) -> impl Iterator<Item = Binding> + Send + use<> {
+        self.state().vhosts().named(vhost).map(Vhost::binding_snapshot).into_iter().flatten()
+    }
+
+    /// In no particular order.
+    pub fn bindings_to(&self, vhost: &ShortStr, destination: &Destination) -> Vec<Binding> {
+        self.vhosts_named(Some(vhost)).flat_map(|vhost| vhost.bindings_to(destination)).cloned().collect()
+    }
+
+    // ---- clients
+
+    pub fn describe_connection(&self, id: ConnectionId) -> Option<ConnectionDescription> {
+        Some(self.primary()?.sessions().get(id).filter(|connection| !connection.failed)?.describe(id))
+    }
+
+    /// In no particular order.
+    pub fn consumers_of_queue(&self, queue: QueueId) -> Vec<ConsumerDescription> {
+        let ids = self.primary().into_iter().flat_map(|primary| primary.consumers().of_queue(queue));
+        ids.filter_map(|id| self.describe_consumer(id)).collect()
+    }
+
+    pub fn consumers_of_connection(&self, id: ConnectionId) -> Vec<ConsumerDescription> {
+        let connection = self.primary().and_then(|primary| primary.sessions().get(id));
+        let channels = connection.into_iter().flat_map(|connection| connection.channels().values());
+        channels.flat_map(|channel| channel.consumers.values()).filter_map(|id| self.describe_consumer(*id)).collect()
+    }
+
+    /// Oldest first.
+    pub fn session_ids(&self) -> Vec<SessionId> {
+        self.state().session_table().ids()
+    }
+
+    pub fn describe_session(&self, id: SessionId) -> Option<SessionDescription> {
+        let (primary, timeout_ms) = (self.primary()?, self.state().session_table().get(id)?.timeout_ms);
+        let connection = primary.links().connection_of(id).and_then(|id| Some((id, primary.sessions().get(id)?)));
+        Some(SessionDescription {
+            id,
+            timeout_ms,
+            is_detached: connection.is_some_and(|(_, connection)| connection.is_detached),
+            connection: connection.map(|(id, connection)| connection.describe(id)),
+        })
+    }
+
+    fn describe_consumer(&self, id: ConsumerId) -> Option<ConsumerDescription> {
+        self.primary()?.consumers().describe(id, self.state())
+    }
+
+    fn vhosts_named(&self, name: Option<&ShortStr>) -> impl Iterator<Item = &Vhost> {
+        let vhosts = self.state().vhosts();
+        let all = name.is_none().then(|| vhosts.iter()).into_iter().flatten();
+        all.chain(name.and_then(|name| vhosts.named(name)))
+    }
+
+    fn visible_queue(&self, id: QueueId) -> Option<&Queue> {
+        self.state().queue(id).filter(|queue| !is_reply_queue(&queue.spec.name))
+    }
+
+    fn is_visible(&self, exchange: &Exchange) -> bool {
+        !exchange.is_failover() || self.state().is_version_4()
+    }
+}

@@ -1,0 +1,152 @@
+//! Descriptions of a primary's queues, exchanges and clients, for administrators. They are copies, and may include changes
+//! that are not committed yet.
+
+use std::cell::Cell;
+
+use understudy_protocol::{ChannelId, FieldTable};
+use understudy_record::{ExchangeSpec, Index, QueueId, QueueSpec, SessionId, ShortStr};
+
+use crate::command::ConnectionId;
+
+/// Message counts since this primary's promotion.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Traffic {
+    /// For a queue, the messages that it took. In total, the publishes of clients.
+    pub published: u64,
+    /// To consumers and by `basic.get`, including redeliveries.
+    pub delivered: u64,
+    pub acknowledged: u64,
+}
+
+/// Counts through a shared reference, because borrowing a queue mutably marks it as changed.
+#[derive(Debug, Default)]
+pub(crate) struct TrafficCounter {
+    published: Cell<u64>,
+    delivered: Cell<u64>,
+    acknowledged: Cell<u64>,
+}
+
+impl TrafficCounter {
+    pub(crate) fn note_published(&self) {
+        self.published.update(|count| count + 1);
+    }
+
+    pub(crate) fn note_delivered(&self) {
+        self.delivered.update(|count| count + 1);
+    }
+
+    pub(crate) fn note_acknowledged(&self) {
+        self.acknowledged.update(|count| count + 1);
+    }
+
+    pub(crate) fn read(&self) -> Traffic {
+        Traffic {
+            published: self.published.get(),
+            delivered: self.delivered.get(),
+            acknowledged: self.acknowledged.get(),
+        }
+    }
+}
+
+/// The part of a queue's description that is cheap enough to collect for every queue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QueueFigures {
+    pub id: QueueId,
+    pub vhost: ShortStr,
+    pub name: ShortStr,
+    pub ready: u64,
+    pub unacknowledged: u64,
+    /// Dead letters that wait for a target. They are neither ready nor unacknowledged.
+    pub retained: u64,
+    /// Bodies and properties of all its messages.
+    pub bytes: u64,
+    pub consumers: u64,
+    /// The record of its oldest message.
+    pub oldest: Option<Index>,
+    pub traffic: Traffic,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct QueueDescription {
+    pub figures: QueueFigures,
+    pub spec: QueueSpec,
+    pub is_quorum: bool,
+    pub policies: AppliedPolicies,
+    /// The connection of an exclusive queue.
+    pub owner: Option<ConnectionId>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct AppliedPolicies {
+    pub policy: Option<ShortStr>,
+    pub operator_policy: Option<ShortStr>,
+    /// The keys of both, combined.
+    pub definition: FieldTable,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct ExchangeDescription {
+    pub vhost: ShortStr,
+    pub spec: ExchangeSpec,
+    pub policies: AppliedPolicies,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConnectionDescription {
+    pub id: ConnectionId,
+    pub user: String,
+    pub vhost: ShortStr,
+    pub session: Option<SessionId>,
+    pub channels: Vec<ChannelDescription>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ChannelDescription {
+    pub number: ChannelId,
+    pub confirms: bool,
+    pub transactional: bool,
+    /// The limit of each new consumer, and that of all together. 0: none.
+    pub prefetch: u16,
+    pub shared_prefetch: u16,
+    pub consumers: usize,
+    pub unacknowledged: usize,
+    pub unconfirmed: usize,
+    /// Publishes and settlements in the open transaction.
+    pub uncommitted_publishes: usize,
+    pub uncommitted_settlements: usize,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConsumerDescription {
+    pub connection: ConnectionId,
+    pub channel: ChannelId,
+    pub tag: ShortStr,
+    pub vhost: ShortStr,
+    pub queue: ShortStr,
+    pub no_ack: bool,
+    pub exclusive: bool,
+    pub prefetch: u16,
+    pub priority: i64,
+    pub unacknowledged: u32,
+    /// Set on a queue with a single active consumer: whether this is the active one.
+    pub is_single_active: Option<bool>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SessionDescription {
+    pub id: SessionId,
+    pub timeout_ms: u32,
+    /// `None` if the session has not reached this primary yet.
+    pub connection: Option<ConnectionDescription>,
+    /// Its connection's socket is gone.
+    pub is_detached: bool,
+}
+
+/// What decides a user's access to administrative interfaces.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum UserAccess {
+    /// A user of the users file, or the built-in `guest`.
+    Full,
+    /// `vhosts` are those in which the user has permissions.
+    Stored { tags: Vec<ShortStr>, vhosts: Vec<ShortStr> },
+}

@@ -1,0 +1,109 @@
+//! What a user's tags allow, as in RabbitMQ. AMQP permissions are checked by the core.
+
+use understudy_core::{Account, ConnectionInfo, UserAccess};
+use understudy_record::ShortStr;
+
+use crate::error::{ApiError, Result};
+
+const ADMINISTRATOR: &str = "administrator";
+const MONITORING: &str = "monitoring";
+const POLICYMAKER: &str = "policymaker";
+const MANAGEMENT: &str = "management";
+
+/// What a route needs. If its path names a virtual host, the first three also concern that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Need {
+    /// Any of the four tags, and permissions in the virtual host unless the user is a monitor.
+    Viewer,
+    /// Any of the four tags, and permissions in the virtual host.
+    Member,
+    /// `policymaker` with permissions in the virtual host, or `administrator`.
+    Policymaker,
+    Monitor,
+    Administrator,
+}
+
+/// The logged-in user of one request.
+#[derive(Clone, Debug)]
+pub(crate) struct User {
+    name: String,
+    account: Account,
+    tags: Vec<String>,
+    /// Those in which it has permissions, sorted. `None`: all.
+    vhosts: Option<Vec<ShortStr>>,
+}
+
+impl User {
+    pub(crate) fn new(name: String, account: Account, access: UserAccess) -> Self {
+        match access {
+            UserAccess::Full => Self { name, account, tags: vec![ADMINISTRATOR.to_owned()], vhosts: None },
+            UserAccess::Stored { tags, mut vhosts } => {
+                vhosts.sort_unstable();
+                Self { name, account, tags: tags.iter().map(ToString::to_string).collect(), vhosts: Some(vhosts) }
+            }
+        }
+    }
+
+    pub(crate) fn administrator(name: &str) -> Self {
+        Self::new(name.to_owned(), Account::Elsewhere, UserAccess::Full)
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(crate) fn account(&self) -> Account {
+        self.account
+    }
+
+    pub(crate) fn tags(&self) -> &[String] {
+        &self.tags
+    }
+
+    pub(crate) fn connection_info(&self, vhost: ShortStr) -> ConnectionInfo {
+        ConnectionInfo { user: self.name.clone(), account: self.account, vhost, consumer_cancel_notify: false }
+    }
+
+    pub(crate) fn is_administrator(&self) -> bool {
+        self.has_tag(&[ADMINISTRATOR])
+    }
+
+    pub(crate) fn is_monitor(&self) -> bool {
+        self.has_tag(&[ADMINISTRATOR, MONITORING])
+    }
+
+    pub(crate) fn is_member(&self, vhost: &[u8]) -> bool {
+        self.vhosts.as_ref().is_none_or(|vhosts| vhosts.binary_search_by(|own| own.as_bytes().cmp(vhost)).is_ok())
+    }
+
+    /// Whether the virtual host's objects appear in the user's lists.
+    pub(crate) fn sees(&self, vhost: &[u8]) -> bool {
+        self.is_monitor() || self.is_member(vhost)
+    }
+
+    /// Whether the user may see the connections, channels and sessions of `owner`.
+    pub(crate) fn sees_clients_of(&self, owner: &str) -> bool {
+        self.is_monitor() || self.name == owner
+    }
+
+    pub(crate) fn check(&self, need: Need, vhost: Option<&ShortStr>) -> Result<()> {
+        let is_member = vhost.is_none_or(|vhost| self.is_member(vhost.as_bytes()));
+        let refusal = match need {
+            _ if !self.has_tag(&[ADMINISTRATOR, MONITORING, POLICYMAKER, MANAGEMENT]) => "Not management user",
+            Need::Administrator if !self.is_administrator() => "Not administrator user",
+            Need::Monitor if !self.is_monitor() => "Not monitor user",
+            Need::Policymaker if !self.has_tag(&[ADMINISTRATOR, POLICYMAKER]) => "Not policymaker user",
+            Need::Policymaker if !is_member && !self.is_administrator() => NO_VHOST,
+            Need::Viewer if !is_member && !self.is_monitor() => NO_VHOST,
+            Need::Member if !is_member => NO_VHOST,
+            _ => return Ok(()),
+        };
+        Err(ApiError::unauthorised(refusal))
+    }
+
+    fn has_tag(&self, any_of: &[&str]) -> bool {
+        self.tags.iter().any(|tag| any_of.contains(&tag.as_str()))
+    }
+}
+
+const NO_VHOST: &str = "User not authorised to access virtual host";

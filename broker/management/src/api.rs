@@ -1,0 +1,194 @@
+//! The way of a request: find the route, check its origin, log in, check access, run the handler, and log a change.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
+use http::{HeaderMap, HeaderValue, Request, StatusCode};
+use tokio::sync::mpsc;
+use understudy_core::Account;
+use understudy_journal::LogReader;
+use understudy_node::{ClientEvent, Event, Shared};
+use understudy_record::ShortStr;
+
+use crate::access::User;
+use crate::call::Call;
+use crate::connections::Connections;
+use crate::cross_site;
+use crate::error::{ApiError, Result};
+use crate::host::{Client, Host, NodeReport};
+use crate::logins::Logins;
+use crate::primary::Primary;
+use crate::response::Response;
+use crate::routes::Routes;
+use crate::statistics::{QueueMetrics, Statistics};
+
+/// The largest request body, as in RabbitMQ. The caller of [`Api::handle`] enforces it while reading.
+pub const MAX_BODY_BYTES: usize = 10 << 20;
+
+/// How long a request may wait, mostly for its commit.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The channels to this process's replica.
+pub struct Replica {
+    pub events: mpsc::Sender<Event>,
+    pub clients: mpsc::Sender<ClientEvent>,
+    pub shared: Arc<Shared>,
+    pub reader: LogReader,
+}
+
+pub struct Settings {
+    pub cluster: String,
+    /// The version of RabbitMQ that clients should assume.
+    pub compatible_version: &'static str,
+    /// There is no users file, so the built-in user `guest` can log in.
+    pub admits_guest: bool,
+    pub max_message_bytes: u64,
+    pub max_connections: usize,
+}
+
+/// The sender of a request.
+#[derive(Clone, Debug)]
+pub enum Caller {
+    /// Logs in with the request's `Authorization` header.
+    Client(Client),
+    /// Has shown the cluster's gRPC certificate, and has full access. The text names it in the log.
+    Administrator(String),
+}
+
+pub struct Api {
+    host: Box<dyn Host>,
+    primary: Primary,
+    settings: Settings,
+    connections: Arc<Connections>,
+    statistics: Statistics,
+    logins: Logins,
+    routes: Routes,
+}
+
+impl Api {
+    /// Also starts the task that samples rates.
+    pub fn start(
+        host: Box<dyn Host>,
+        replica: Replica,
+        settings: Settings,
+        connections: Arc<Connections>,
+    ) -> Arc<Self> {
+        let (primary, statistics, logins) = (Primary::new(replica), Statistics::default(), Logins::default());
+        let api = Arc::new(Self { host, primary, settings, connections, statistics, logins, routes: Routes::new() });
+        let sampler = api.clone();
+        tokio::spawn(async move { sampler.statistics.keep_up(&sampler.primary).await });
+        api
+    }
+
+    /// Answers a request under `/api`. A replica that is not the primary answers 503.
+    pub async fn handle(self: &Arc<Self>, caller: Caller, request: Request<Bytes>) -> Response {
+        // The console has its own login form, and does not want the browser's.
+        let challenges = !request.headers().contains_key("x-requested-with");
+        // A task of its own, so that a change is finished and logged even if the client disconnects.
+        let outcome =
+            tokio::spawn(self.clone().answer(caller, request)).await.unwrap_or_else(|error| Err(error.into()));
+        let mut response = outcome.unwrap_or_else(ApiError::into_response);
+        if challenges && response.status() == StatusCode::UNAUTHORIZED {
+            response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"Understudy\""));
+        }
+        response
+    }
+
+    /// This process's report, in any role.
+    pub fn report(&self) -> NodeReport {
+        NodeReport { failovers: self.statistics.failovers(), ..self.host.own_report() }
+    }
+
+    /// The figures of at most `limit` queues, the deepest first. Empty unless this replica is the primary.
+    pub async fn queue_metrics(&self, limit: usize) -> Arc<QueueMetrics> {
+        self.statistics.queue_metrics(&self.primary, limit).await
+    }
+
+    pub(crate) fn host(&self) -> &dyn Host {
+        &*self.host
+    }
+
+    pub(crate) fn primary(&self) -> &Primary {
+        &self.primary
+    }
+
+    pub(crate) fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    pub(crate) fn connections(&self) -> &Connections {
+        &self.connections
+    }
+
+    pub(crate) fn statistics(&self) -> &Statistics {
+        &self.statistics
+    }
+
+    async fn answer(self: Arc<Self>, caller: Caller, request: Request<Bytes>) -> Result<Response> {
+        let (user, client) = match &caller {
+            Caller::Administrator(name) => (User::administrator(name), "gRPC".to_owned()),
+            Caller::Client(client) => {
+                cross_site::check_origin(request.method(), request.headers())?;
+                (self.log_in(client, request.headers()).await?, client.to_string())
+            }
+        };
+        let (name, method, path) = (user.name().to_owned(), request.method().clone(), request.uri().path().to_owned());
+        let outcome = tokio::time::timeout(TIMEOUT, self.run(user, caller, request)).await;
+        let response = outcome.unwrap_or_else(|_| Err(self.timed_out())).unwrap_or_else(ApiError::into_response);
+        if !method.is_safe() {
+            let status = response.status().as_u16();
+            tracing::info!(user = ?name, %client, %method, ?path, status, "management request");
+        }
+        Ok(response)
+    }
+
+    async fn run(self: &Arc<Self>, user: User, caller: Caller, request: Request<Bytes>) -> Result<Response> {
+        let (route, parameters) = self.routes.find(request.method(), request.uri().path())?;
+        let via = if let Caller::Client(client) = caller { client.via } else { None };
+        let call = Call::new(self.clone(), user, via, parameters, request);
+        let vhost = call.optional("vhost");
+        call.user().check(route.need, vhost.as_ref())?;
+        if let Some(vhost) = vhost
+            && !self.primary.inspect(move |core| core.has_vhost(&vhost)).await?
+        {
+            return Err(ApiError::not_found());
+        }
+        (route.handler)(call).await
+    }
+
+    async fn log_in(&self, client: &Client, headers: &HeaderMap) -> Result<User> {
+        let missing =
+            || ApiError::unauthorised("Login failed: send a user name and password with HTTP Basic authentication");
+        let (name, password) = credentials(headers).ok_or_else(missing)?;
+        let attempt = self.logins.begin(client.address.ip(), &name, &password)?;
+        let refused = || ApiError::unauthorised("Login failed");
+        let account = self.host.authenticate(client, &name, &password).await.ok_or_else(refused)?;
+        if self.logins.succeed(attempt) {
+            tracing::info!(user = ?name, %client, "logged in to the management API");
+        }
+        if account == Account::OpenGuest {
+            cross_site::check_host_is_local(headers)?;
+        }
+        // A name in the users file may be longer, and is not looked up.
+        let stored = ShortStr::try_from(name.as_str()).unwrap_or_default();
+        let access = self.primary.inspect(move |core| core.user_access(&stored, account)).await?;
+        Ok(User::new(name, account, access.ok_or_else(refused)?))
+    }
+
+    fn timed_out(&self) -> ApiError {
+        let cause = self.primary.confirms_held().map(|held| format!(" ({held})")).unwrap_or_default();
+        let seconds = TIMEOUT.as_secs();
+        ApiError::unavailable(format!("no answer within {seconds} s{cause}; a change may still be applied"))
+    }
+}
+
+fn credentials(headers: &HeaderMap) -> Option<(String, Vec<u8>)> {
+    let (scheme, encoded) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    let decoded = STANDARD.decode(encoded.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
+    let mut halves = decoded.splitn(2, |byte| *byte == b':');
+    Some((String::from_utf8(halves.next()?.to_vec()).ok()?, halves.next()?.to_vec()))
+}

@@ -1,0 +1,106 @@
+//! What the AMQP connections' tasks know and the core does not: addresses, negotiated limits and client properties.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use understudy_core::ConnectionId;
+
+use crate::statistics::unix_millis;
+
+/// An open AMQP connection.
+#[derive(Clone, Debug)]
+pub struct Connection {
+    /// `None` if a proxying backup did not say.
+    pub peer: Option<SocketAddr>,
+    /// The broker that the client is connected to, which may be a proxying backup.
+    pub entry_node: String,
+    /// The primary's port for this kind of connection.
+    pub port: u16,
+    pub tls: bool,
+    pub certificate_name: Option<String>,
+    pub mechanism: &'static str,
+    pub channel_max: u16,
+    pub frame_max: u32,
+    pub heartbeat_seconds: u16,
+    /// An encoded AMQP table, without its length.
+    pub client_properties: Bytes,
+}
+
+/// The open connections of this broker.
+#[derive(Default)]
+pub struct Connections(Mutex<BTreeMap<ConnectionId, Arc<Registered>>>);
+
+pub(crate) struct Registered {
+    connection: Connection,
+    /// Unix time in milliseconds.
+    connected_at: u64,
+    is_blocked: AtomicBool,
+}
+
+/// Keeps a connection listed until it is dropped.
+pub struct Registration {
+    id: ConnectionId,
+    entry: Arc<Registered>,
+    connections: Arc<Connections>,
+}
+
+impl Connections {
+    pub fn register(self: &Arc<Self>, id: ConnectionId, connection: Connection) -> Registration {
+        let entry =
+            Arc::new(Registered { connection, connected_at: unix_millis(), is_blocked: AtomicBool::new(false) });
+        self.table().insert(id, entry.clone());
+        Registration { id, entry, connections: self.clone() }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.table().len()
+    }
+
+    pub(crate) fn get(&self, id: ConnectionId) -> Option<Arc<Registered>> {
+        self.table().get(&id).cloned()
+    }
+
+    /// Oldest first.
+    pub(crate) fn all(&self) -> Vec<(ConnectionId, Arc<Registered>)> {
+        self.table().iter().map(|(id, entry)| (*id, entry.clone())).collect()
+    }
+
+    fn table(&self) -> MutexGuard<'_, BTreeMap<ConnectionId, Arc<Registered>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Registered {
+    pub(crate) fn connection(&self) -> &Connection {
+        &self.connection
+    }
+
+    pub(crate) fn name(&self) -> String {
+        let Connection { peer, entry_node, port, .. } = &self.connection;
+        format!("{} -> {entry_node}:{port}", peer.map_or_else(|| "unknown".to_owned(), |peer| peer.to_string()))
+    }
+
+    pub(crate) fn connected_at(&self) -> u64 {
+        self.connected_at
+    }
+
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.is_blocked.load(Ordering::Relaxed)
+    }
+}
+
+impl Registration {
+    /// Whether the client has been told that it must not publish.
+    pub fn set_blocked(&self, blocked: bool) {
+        self.entry.is_blocked.store(blocked, Ordering::Relaxed);
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        self.connections.table().remove(&self.id);
+    }
+}

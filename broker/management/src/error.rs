@@ -1,0 +1,80 @@
+//! Errors, in RabbitMQ's format: a status, a short `error` and a `reason`.
+
+use http::StatusCode;
+use serde_json::json;
+use understudy_core::AmqpError;
+use understudy_protocol::ReplyCode;
+
+use crate::response::{self, Response};
+
+pub(crate) type Result<T> = std::result::Result<T, ApiError>;
+
+/// A refused or failed request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ApiError {
+    status: StatusCode,
+    error: &'static str,
+    reason: String,
+}
+
+impl ApiError {
+    pub fn new(status: StatusCode, error: &'static str, reason: impl Into<String>) -> Self {
+        Self { status, error, reason: reason.into() }
+    }
+
+    pub fn bad_request(reason: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, "bad_request", reason)
+    }
+
+    /// The request may succeed if it is repeated.
+    pub fn unavailable(reason: impl Into<String>) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", reason)
+    }
+
+    pub fn primary_changed() -> Self {
+        Self::unavailable("the primary changed during the request; a change may or may not have been applied")
+    }
+
+    /// Clients compare both texts.
+    pub fn not_found() -> Self {
+        Self::new(StatusCode::NOT_FOUND, "Object Not Found", "Not Found")
+    }
+
+    /// RabbitMQ answers 401 also to a user who is logged in and lacks a right.
+    pub(crate) fn unauthorised(reason: impl Into<String>) -> Self {
+        Self::new(StatusCode::UNAUTHORIZED, "not_authorised", reason)
+    }
+
+    pub(crate) fn internal(reason: impl ToString) -> Self {
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal_error", reason.to_string())
+    }
+
+    pub fn into_response(self) -> Response {
+        response::with_status(self.status, &json!({"error": self.error, "reason": self.reason}))
+    }
+}
+
+/// The readers of request bodies describe an invalid field in a string.
+impl From<String> for ApiError {
+    fn from(reason: String) -> Self {
+        Self::bad_request(reason)
+    }
+}
+
+impl From<AmqpError> for ApiError {
+    fn from(error: AmqpError) -> Self {
+        let reason = understudy_node::wire::bare(&error.text, error.code).to_owned();
+        match error.code {
+            ReplyCode::NotFound => Self::new(StatusCode::NOT_FOUND, "not_found", reason),
+            ReplyCode::AccessRefused | ReplyCode::NotAllowed => Self::unauthorised(reason),
+            ReplyCode::ConnectionForced => Self::unavailable(reason),
+            _ => Self::bad_request(reason),
+        }
+    }
+}
+
+impl From<tokio::task::JoinError> for ApiError {
+    fn from(error: tokio::task::JoinError) -> Self {
+        Self::internal(error)
+    }
+}

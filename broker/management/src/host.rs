@@ -1,0 +1,104 @@
+//! What the API needs from the broker process around it.
+
+use std::fmt;
+use std::net::SocketAddr;
+
+use serde::{Deserialize, Serialize};
+use understudy_core::Account;
+use understudy_proto::{AdminChange, AdminOutcome, Definitions};
+use understudy_record::{Epoch, ReplicaName};
+
+use crate::error::ApiError;
+
+#[async_trait::async_trait]
+pub trait Host: Send + Sync {
+    /// Checks a password. A wrong one is logged and answered late, with `None`.
+    async fn authenticate(&self, client: &Client, user: &str, password: &[u8]) -> Option<Account>;
+
+    /// Returns one outcome per change, once the changes are committed.
+    async fn administer(&self, changes: Vec<AdminChange>) -> Result<Vec<AdminOutcome>, ApiError>;
+
+    /// `topology`: with exchanges, queues and bindings.
+    async fn definitions(&self, topology: bool) -> Result<Definitions, ApiError>;
+
+    /// Returns the new epoch and primary.
+    async fn switch_over(&self, from: Epoch, to: Option<String>) -> Result<(u64, String), ApiError>;
+
+    /// This process's report. The API adds the failovers.
+    fn own_report(&self) -> NodeReport;
+
+    /// Another replica's report, or `None` if it does not answer promptly.
+    async fn peer_report(&self, name: &ReplicaName) -> Option<NodeReport>;
+}
+
+/// The other end of an HTTP connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Client {
+    pub address: SocketAddr,
+    /// The backup that the client is connected to, if it is not connected to this broker.
+    pub via: Option<String>,
+    pub tls: bool,
+}
+
+impl fmt::Display for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.address)?;
+        self.via.iter().try_for_each(|via| write!(f, " (via {via})"))
+    }
+}
+
+/// One broker process as it sees itself. Replicas exchange it as JSON, so fields may be added but not changed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeReport {
+    pub version: String,
+    pub process_id: u32,
+    pub uptime_ms: u64,
+    pub processors: usize,
+    pub memory_bytes: u64,
+    pub memory_watermark_bytes: u64,
+    pub memory_alarm: bool,
+    pub disk_free_bytes: u64,
+    pub disk_watermark_bytes: u64,
+    pub disk_alarm: bool,
+    /// `None` where the operating system does not tell.
+    pub open_files: Option<u64>,
+    pub open_files_limit: Option<u64>,
+    pub listeners: Vec<Listener>,
+    /// When the certificate for clients expires, in Unix seconds.
+    pub certificate_expires: Option<i64>,
+    pub catch_up: Option<Progress>,
+    /// Why the replica cannot follow the primary, if it knows.
+    pub obstacle: Option<String>,
+    pub failovers: Vec<Failover>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Listener {
+    /// In RabbitMQ's terms: `amqp`, `amqp/ssl`, `http`, `https` and so on.
+    pub protocol: String,
+    pub address: SocketAddr,
+}
+
+/// The progress of a catch-up.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Progress {
+    pub queues_done: u64,
+    pub queues: u64,
+    pub bytes_done: u64,
+    pub bytes: u64,
+    pub remaining_seconds: Option<u64>,
+    /// Its position among the backups that wait for a snapshot, from 1. 0: it does not wait.
+    pub place: u64,
+}
+
+/// A change of primary that a process has observed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Failover {
+    pub epoch: u64,
+    pub primary: String,
+    pub previous: String,
+    /// Unix time in milliseconds.
+    pub at: u64,
+}

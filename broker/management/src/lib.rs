@@ -1,0 +1,35 @@
+//! The management HTTP API, compatible with RabbitMQ's, and the files of the web console.
+//!
+//! [`Api::handle`] answers one complete request on the primary. The crate opens no socket: the broker listens, forwards the
+//! requests that reach a backup, and implements [`Host`]. `docs/management-api.md` describes the routes.
+//!
+//! - Reads copy the state out of the core thread in slices (`primary`), and sort and encode it elsewhere (`list`).
+//! - Requests on queues, exchanges, bindings and messages run as AMQP commands of the logged-in user (`direct`), so they have
+//!   AMQP's permissions and errors. Other changes are administrative commands. Both are answered after their commit.
+//! - `routes` has the table of all routes, with the access that each one needs.
+
+mod access;
+mod api;
+mod call;
+mod connections;
+mod console;
+mod cross_site;
+mod direct;
+mod error;
+mod host;
+mod list;
+mod logins;
+mod message;
+mod primary;
+mod response;
+mod routes;
+mod statistics;
+
+pub use api::{Api, Caller, MAX_BODY_BYTES, Replica, Settings};
+pub use connections::{Connection, Connections, Registration};
+pub use console::console_file;
+pub use error::ApiError;
+pub use host::{Client, Failover, Host, Listener, NodeReport, Progress};
+pub use response::Response;
+pub use routes::route_list;
+pub use statistics::{QueueMetrics, QueueSample};

@@ -1,0 +1,142 @@
+//! Messages as JSON and back.
+
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use serde_json::{Map, Value, json};
+use understudy_definitions::{Entry, from_table, to_table};
+use understudy_journal::LogReader;
+use understudy_node::read_part;
+use understudy_protocol::{BasicProperties, Properties};
+use understudy_record::{Index, Message, ShortStr};
+
+use crate::call::{MAX_TABLE_BYTES, short};
+use crate::error::{ApiError, Result};
+
+/// Payload bytes in one response. A list of messages ends early once it has this much.
+pub(crate) const MAX_PAYLOAD_BYTES: usize = 16 << 20;
+
+/// Between two checks whether the local journal has written a record that is committed in memory.
+const WRITE_POLL: Duration = Duration::from_millis(2);
+
+/// The start of the body, of `limit` bytes at most. The parts of a large message are read from the log.
+pub(crate) async fn read_payload(reader: &LogReader, message: &Message, limit: usize) -> Result<Vec<u8>> {
+    let mut payload = Vec::new();
+    for part in message.parts.iter().flat_map(|parts| parts.iter()) {
+        if payload.len() >= limit {
+            break;
+        }
+        written(reader, part.index).await;
+        let (mut reader, index) = (reader.clone(), part.index);
+        let body = tokio::task::spawn_blocking(move || read_part(&mut reader, index)).await?;
+        let gone = || ApiError::unavailable(format!("record {index}, a part of a large message, cannot be read now"));
+        body.ok().flatten().ok_or_else(gone)?.pieces().for_each(|piece| payload.extend_from_slice(piece));
+    }
+    message.body.pieces().for_each(|piece| payload.extend_from_slice(piece));
+    payload.truncate(limit);
+    Ok(payload)
+}
+
+/// Waits until the record can be read.
+pub(crate) async fn written(reader: &LogReader, index: Index) {
+    while reader.last().index < index {
+        tokio::time::sleep(WRITE_POLL).await;
+    }
+}
+
+/// `payload` may be only the start of the body. It is given as text if it is UTF-8, unless `as_base64` is set.
+pub(crate) fn to_json(message: &Message, payload: &[u8], as_base64: bool) -> Value {
+    let is_truncated = (payload.len() as u64) < message.body_bytes();
+    let text = match std::str::from_utf8(payload) {
+        // The cut is inside a character.
+        Err(error) if is_truncated && error.error_len().is_none() => {
+            std::str::from_utf8(&payload[..error.valid_up_to()])
+        }
+        text => text,
+    };
+    let (payload, encoding) = match text {
+        Ok(text) if !as_base64 => (text.to_owned(), "string"),
+        _ => (STANDARD.encode(payload), "base64"),
+    };
+    json!({
+        "exchange": message.exchange.to_text(),
+        "routing_key": message.routing_key.to_text(),
+        "properties": properties_to_json(Properties::from_raw(message.properties.clone()).decode()),
+        "payload": payload,
+        "payload_encoding": encoding,
+        "payload_bytes": message.body_bytes(),
+        "truncated": is_truncated,
+    })
+}
+
+/// Reads `payload` and `payload_encoding`.
+pub(crate) fn payload_from_json(fields: &mut Entry) -> Result<Bytes> {
+    let payload = fields.text("payload")?;
+    match fields.text_or("payload_encoding", "string")?.as_str() {
+        "string" => Ok(payload.into()),
+        "base64" => {
+            Ok(STANDARD.decode(payload).map_err(|error| format!("'payload' is not valid Base64: {error}"))?.into())
+        }
+        _ => Err(ApiError::bad_request("'payload_encoding' must be 'string' or 'base64'")),
+    }
+}
+
+/// Returns the encoded properties.
+pub(crate) fn properties_from_json(object: Map<String, Value>) -> Result<Bytes> {
+    let has_headers = object.get("headers").is_some_and(|headers| !headers.is_null());
+    let mut fields = Entry::new(object);
+    let mut properties = BasicProperties {
+        headers: has_headers.then(|| to_table(&fields.table("headers")?)).transpose()?,
+        delivery_mode: number(&mut fields, "delivery_mode")?,
+        priority: number(&mut fields, "priority")?,
+        timestamp: number(&mut fields, "timestamp")?,
+        ..BasicProperties::default()
+    };
+    for (name, property) in text_properties(&mut properties) {
+        *property = fields.optional_text(name)?.map(|text| short(name, &text)).transpose()?;
+    }
+    let encoded = properties.encode().as_bytes().clone();
+    if encoded.len() > MAX_TABLE_BYTES {
+        return Err(format!("the properties are larger than {MAX_TABLE_BYTES} bytes").into());
+    }
+    // JSON can nest deeper than a consumer may decode.
+    Properties::parse(encoded.clone()).map_err(|error| format!("the properties are invalid: {error}"))?;
+    Ok(encoded)
+}
+
+/// An integer in the range of `T`, or one in quotes.
+pub(crate) fn number<T: TryFrom<u64>>(fields: &mut Entry, name: &str) -> Result<Option<T>> {
+    let Some(value) = fields.optional_value(name) else { return Ok(None) };
+    let number = value.as_u64().or_else(|| value.as_str()?.parse().ok()).and_then(|number| T::try_from(number).ok());
+    number.map(Some).ok_or_else(|| format!("field '{name}' must be a non-negative integer in its range").into())
+}
+
+fn properties_to_json(mut properties: BasicProperties) -> Map<String, Value> {
+    let others = [
+        ("headers", json!(properties.headers.as_ref().map(from_table))),
+        ("delivery_mode", json!(properties.delivery_mode)),
+        ("priority", json!(properties.priority)),
+        ("timestamp", json!(properties.timestamp)),
+    ];
+    let texts =
+        text_properties(&mut properties).map(|(name, text)| (name, json!(text.as_ref().map(ShortStr::to_text))));
+    let present = others.into_iter().chain(texts).filter(|(_, value)| !value.is_null());
+    present.map(|(name, value)| (name.to_owned(), value)).collect()
+}
+
+fn text_properties(properties: &mut BasicProperties) -> [(&'static str, &mut Option<ShortStr>); 10] {
+    [
+        ("content_type", &mut properties.content_type),
+        ("content_encoding", &mut properties.content_encoding),
+        ("correlation_id", &mut properties.correlation_id),
+        ("reply_to", &mut properties.reply_to),
+        ("expiration", &mut properties.expiration),
+        ("message_id", &mut properties.message_id),
+        ("type", &mut properties.kind),
+        ("user_id", &mut properties.user_id),
+        ("app_id", &mut properties.app_id),
+        ("cluster_id", &mut properties.cluster_id),
+    ]
+}

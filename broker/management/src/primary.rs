@@ -1,0 +1,123 @@
+//! Access to this process's replica while it is the primary. In any other role the methods fail with a 503.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use tokio::sync::oneshot;
+use understudy_core::{AdminCommand, ConnectionId, ConnectionInfo, Core, QueueFigures};
+use understudy_journal::LogReader;
+use understudy_node::{AdminReply, ControlEvent, Event, Flow, Inspection, NodeStatus, RoleStatus, Shared};
+use understudy_record::ShortStr;
+
+use crate::api::Replica;
+use crate::direct::Direct;
+use crate::error::{ApiError, Result};
+
+/// Objects per turn of the core thread, about a millisecond's worth: figures of queues, and full descriptions of anything.
+const FIGURES_PER_SLICE: usize = 4096;
+pub(crate) const DESCRIPTIONS_PER_SLICE: usize = 256;
+
+pub(crate) struct Primary {
+    replica: Replica,
+    next_connection: AtomicU64,
+}
+
+impl Primary {
+    pub(crate) fn new(replica: Replica) -> Self {
+        Self { replica, next_connection: AtomicU64::new(ConnectionId::FIRST_INTERNAL.0) }
+    }
+
+    pub(crate) fn shared(&self) -> &Arc<Shared> {
+        &self.replica.shared
+    }
+
+    pub(crate) fn status(&self) -> NodeStatus {
+        self.shared().status.borrow().clone()
+    }
+
+    pub(crate) fn name(&self) -> String {
+        self.shared().status.borrow().me.name.to_string()
+    }
+
+    pub(crate) fn reader(&self) -> LogReader {
+        self.replica.reader.clone()
+    }
+
+    /// Why confirms are held, if they are.
+    pub(crate) fn confirms_held(&self) -> Option<String> {
+        if let RoleStatus::Primary { held, .. } = &self.shared().status.borrow().role { held.clone() } else { None }
+    }
+
+    /// Waits out a short pause of publishers. Fails while they are blocked.
+    pub(crate) async fn may_publish(&self) -> Result<()> {
+        let mut flow = self.shared().flow.subscribe();
+        match &*flow.wait_for(|flow| *flow != Flow::Paused).await.map_err(ApiError::internal)? {
+            Flow::Blocked(reason) => Err(ApiError::unavailable(format!("publishers are blocked: {reason}"))),
+            Flow::Open | Flow::Paused => Ok(()),
+        }
+    }
+
+    pub(crate) async fn connect(&self, info: ConnectionInfo) -> Result<Direct> {
+        let id = ConnectionId(self.next_connection.fetch_add(1, Ordering::Relaxed));
+        Direct::open(self.replica.clients.clone(), id, info).await
+    }
+
+    /// Runs `read` on the core thread.
+    pub(crate) async fn inspect<T: Send + 'static>(&self, read: impl FnOnce(&Core) -> T + Send + 'static) -> Result<T> {
+        let (inspection, answer) = Inspection::new(read);
+        self.send(ControlEvent::Inspect(inspection)).await?;
+        answer.await.map_err(|_| ApiError::primary_changed())
+    }
+
+    /// Describes the objects with these keys, in order and one slice at a time. `describe` yields any number of results for each.
+    pub(crate) async fn describe<K, I>(&self, keys: &[K], describe: fn(&Core, K) -> I) -> Result<Vec<I::Item>>
+    where
+        K: Clone + Send + Sync + 'static,
+        I: IntoIterator<Item: Send> + 'static,
+    {
+        self.in_slices(keys, DESCRIPTIONS_PER_SLICE, describe).await
+    }
+
+    /// The figures of all queues, or those of one virtual host, oldest queue first.
+    pub(crate) async fn queue_figures(&self, vhost: Option<ShortStr>) -> Result<Vec<QueueFigures>> {
+        let mut ids = self.inspect(move |core| core.queue_ids(vhost.as_ref())).await?;
+        // Queues that were created together are close in memory.
+        ids.sort_unstable();
+        self.in_slices(&ids, FIGURES_PER_SLICE, Core::queue_figures).await
+    }
+
+    /// Carries out the commands and waits for their commit. Fails with the first refusal.
+    pub(crate) async fn administer(&self, commands: Vec<AdminCommand>) -> Result<()> {
+        let outcomes = self.ask(|reply| ControlEvent::Administer(commands, reply)).await?;
+        let refusal = outcomes.into_iter().find_map(std::result::Result::err);
+        refusal.map_or(Ok(()), |refusal| Err(ApiError::bad_request(refusal.to_string())))
+    }
+
+    pub(crate) async fn ask<T>(&self, event: impl FnOnce(AdminReply<T>) -> ControlEvent) -> Result<T> {
+        let (reply, answer) = oneshot::channel();
+        self.send(event(reply)).await?;
+        answer.await.map_err(|_| ApiError::primary_changed())?.map_err(ApiError::unavailable)
+    }
+
+    async fn in_slices<K, I>(&self, keys: &[K], size: usize, describe: fn(&Core, K) -> I) -> Result<Vec<I::Item>>
+    where
+        K: Clone + Send + Sync + 'static,
+        I: IntoIterator<Item: Send> + 'static,
+    {
+        let mut all = Vec::with_capacity(keys.len());
+        for slice in keys.chunks(size) {
+            let slice = slice.to_vec();
+            let read = move |core: &Core| {
+                slice.into_iter().for_each(|key| all.extend(describe(core, key)));
+                all
+            };
+            all = self.inspect(read).await?;
+        }
+        Ok(all)
+    }
+
+    async fn send(&self, event: ControlEvent) -> Result<()> {
+        let sent = self.replica.events.send(Event::Control(event)).await;
+        sent.map_err(|_| ApiError::unavailable("the broker is shutting down"))
+    }
+}

@@ -1,0 +1,133 @@
+//! The tools for stuck messages: browsing a queue, and moving or redriving its messages.
+
+use serde_json::{Value, json};
+use understudy_core::{BrowsedMessage, MessageState, MoveRefusal, MoveReport, MoveRequest, MoveSelection, MoveTarget};
+use understudy_definitions::Entry;
+use understudy_node::{ControlEvent, read_messages};
+use understudy_record::Index;
+
+use crate::call::{Call, short};
+use crate::error::{ApiError, Result};
+use crate::message::{self, MAX_PAYLOAD_BYTES, number};
+use crate::response::{self, Response};
+
+const DEFAULT_COUNT: usize = 20;
+const MAX_COUNT: usize = 500;
+const DEFAULT_TRUNCATE: usize = 50_000;
+
+/// The most that is read from the log for one message, apart from the parts of a large one.
+const MAX_READ_BYTES: usize = 1 << 20;
+
+pub(super) async fn list(call: Call) -> Result<Response> {
+    let count = call.number("count")?.unwrap_or(DEFAULT_COUNT);
+    let truncate = call.number("truncate")?.unwrap_or(DEFAULT_TRUNCATE);
+    if !(1..=MAX_COUNT).contains(&count) || truncate > MAX_PAYLOAD_BYTES {
+        return Err(format!("'count' must be from 1 to {MAX_COUNT}, and 'truncate' at most {MAX_PAYLOAD_BYTES}").into());
+    }
+    let (info, queue) = (call.user().connection_info(call.name("vhost")?), call.name("name")?);
+    let after = Index(call.number("after")?.unwrap_or(0));
+    let is_administrator = call.user().is_administrator();
+    let page = call.primary().inspect(move |core| {
+        core.check_read(&info, &queue)?;
+        let described = core.find_queue(&info.vhost, &queue).and_then(|id| core.describe_queue(id));
+        if described.ok_or_else(ApiError::not_found)?.spec.exclusive && !is_administrator {
+            return Err(ApiError::unauthorised("only an administrator may browse an exclusive queue"));
+        }
+        Ok(core.browse(&info.vhost, &queue, after, count))
+    });
+    let page = page.await??.ok_or_else(ApiError::not_found)?;
+    let (mut messages, mut next, mut bytes) = (page.messages, page.next, 0);
+    let is_full = |message: &BrowsedMessage| {
+        bytes += (message.bytes as usize).min(truncate.max(MAX_READ_BYTES));
+        bytes >= MAX_PAYLOAD_BYTES
+    };
+    if let Some(last) = messages.iter().position(is_full).filter(|last| last + 1 < messages.len()) {
+        messages.truncate(last + 1);
+        next = Some(messages[last].index);
+    }
+    load(&call, &mut messages).await?;
+    let (mut items, reader) = (Vec::new(), call.primary().reader());
+    // A message that is still missing has been consumed and compacted meanwhile.
+    for (browsed, message) in messages.iter().filter_map(|browsed| Some((browsed, browsed.message.as_ref()?))) {
+        let mut item = message::to_json(message, &message::read_payload(&reader, message, truncate).await?, false);
+        item["id"] = browsed.index.to_string().into();
+        item["state"] = match browsed.state {
+            MessageState::Ready => "ready",
+            MessageState::Unacknowledged => "unacknowledged",
+            MessageState::DeadLetter => "dead-letter",
+        }
+        .into();
+        (item["delivery_count"], item["redelivered"]) = (browsed.delivery_count.into(), browsed.redelivered.into());
+        items.push(item);
+    }
+    Ok(response::json(&json!({"items": items, "next": next.map(|index| index.to_string())})))
+}
+
+pub(super) async fn move_to_queue(call: Call) -> Result<Response> {
+    let mut fields = call.fields()?;
+    let destination = short("destination", &fields.text("destination")?)?;
+    move_batch(&call, MoveTarget::Queue(destination), fields).await
+}
+
+pub(super) async fn redrive(call: Call) -> Result<Response> {
+    move_batch(&call, MoveTarget::Redrive, call.fields()?).await
+}
+
+/// Reads the messages that are not in memory from the log.
+async fn load(call: &Call, messages: &mut [BrowsedMessage]) -> Result<()> {
+    let stored: Vec<_> = messages.iter_mut().filter(|browsed| browsed.message.is_none()).collect();
+    let (indexes, mut reader): (Vec<_>, _) =
+        (stored.iter().map(|browsed| browsed.index).collect(), call.primary().reader());
+    let Some(last) = indexes.last() else { return Ok(()) };
+    message::written(&reader, *last).await;
+    let read = tokio::task::spawn_blocking(move || read_messages(&mut reader, &indexes)).await?;
+    let read = read.map_err(|error| ApiError::unavailable(format!("cannot read the log: {error}")))?;
+    for (browsed, (_, message)) in stored.into_iter().zip(read) {
+        message.into_iter().for_each(|message| browsed.fill(message));
+    }
+    Ok(())
+}
+
+async fn move_batch(call: &Call, target: MoveTarget, fields: Entry) -> Result<Response> {
+    let request = Box::new(MoveRequest {
+        user: call.user().name().to_owned(),
+        account: call.user().account(),
+        vhost: call.name("vhost")?,
+        source: call.name("name")?,
+        target,
+        selection: selection(fields)?,
+    });
+    let report = call.primary().ask(|reply| ControlEvent::Move(request, reply)).await?;
+    let MoveReport { moved, skipped, total, remaining, cursor } = report?;
+    let skipped = skipped.iter().map(|(id, reason)| json!({"id": id.to_string(), "reason": reason.to_string()}));
+    Ok(response::json(&json!({
+        "moved": moved, "skipped": skipped.collect::<Value>(), "total": total, "remaining": remaining,
+        "cursor": cursor.map(|cursor| cursor.to_string()),
+    })))
+}
+
+fn selection(mut fields: Entry) -> Result<MoveSelection> {
+    if let Some(cursor) = fields.optional_text("cursor")? {
+        return Ok(MoveSelection::Cursor(cursor.parse()?));
+    }
+    match (fields.optional_value("ids"), number(&mut fields, "count")?) {
+        (Some(_), Some(_)) => Err(ApiError::bad_request("give either 'ids' or 'count', not both")),
+        (Some(ids), None) => {
+            let index = |id: &Value| id.as_u64().or_else(|| id.as_str()?.parse().ok()).map(Index);
+            let ids = ids.as_array().and_then(|ids| ids.iter().map(index).collect());
+            ids.map(MoveSelection::Ids)
+                .ok_or_else(|| ApiError::bad_request("field 'ids' must be a list of message IDs"))
+        }
+        (None, count) => Ok(count.map_or(MoveSelection::All, MoveSelection::Oldest)),
+    }
+}
+
+impl From<MoveRefusal> for ApiError {
+    fn from(refusal: MoveRefusal) -> Self {
+        match refusal {
+            MoveRefusal::NotFound(reason) => Self::new(http::StatusCode::NOT_FOUND, "not_found", reason),
+            MoveRefusal::Forbidden(reason) => Self::unauthorised(reason),
+            MoveRefusal::Invalid(reason) => Self::bad_request(reason),
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! Connections, channels, consumers and sessions.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use understudy_core::{
+    AdminCommand, ConnectionDescription, ConnectionId, ConsumerDescription, Core, SessionDescription,
+};
+use understudy_definitions::from_arguments;
+
+use crate::call::Call;
+use crate::connections::Registered;
+use crate::error::{ApiError, Result};
+use crate::list::{self, Row};
+use crate::response::{self, Response};
+
+/// Characters of a close reason. With its prefix it has to fit AMQP's 255 bytes.
+const MAX_REASON: usize = 200;
+
+/// A connection as both its task and the core know it.
+struct Connection {
+    entry: Arc<Registered>,
+    state: ConnectionDescription,
+    node: String,
+}
+
+/// A connection, and the place of one of its channels.
+struct Channel(Arc<Connection>, usize);
+
+struct Consumer(Arc<Connection>, ConsumerDescription);
+
+pub(super) async fn connections(call: Call) -> Result<Response> {
+    list::respond(&call, selected(&call).await?).await
+}
+
+pub(super) async fn connection(call: Call) -> Result<Response> {
+    let connection = selected(&call).await?.pop().ok_or_else(ApiError::not_found)?;
+    Ok(list::respond_with_one(&call, connection.to_json()))
+}
+
+/// Closes one connection, or all of one user.
+pub(super) async fn close(call: Call) -> Result<Response> {
+    let (connections, user) = (selected(&call).await?, call.user());
+    if !user.is_administrator() && connections.iter().any(|connection| connection.state.user != user.name()) {
+        return Err(not_the_owner());
+    }
+    let reason: String =
+        call.header("x-reason").unwrap_or("Closed via management plugin").chars().take(MAX_REASON).collect();
+    let close = |connection: &Arc<Connection>| AdminCommand::CloseConnection {
+        id: connection.state.id,
+        reason: reason.clone(),
+    };
+    call.primary().administer(connections.iter().map(close).collect()).await?;
+    Ok(response::no_content())
+}
+
+pub(super) async fn channels(call: Call) -> Result<Response> {
+    list::respond(&call, selected(&call).await?.iter().flat_map(channels_of).collect()).await
+}
+
+pub(super) async fn channel(call: Call) -> Result<Response> {
+    let name = call.text("channel")?;
+    let (connection, _) = name.rsplit_once(" (").ok_or_else(ApiError::not_found)?;
+    let connection = named(&call, connection).await?;
+    let channel = channels_of(&connection).find(|channel| channel.name() == name).ok_or_else(ApiError::not_found)?;
+    let (id, number) = (connection.state.id, connection.state.channels[channel.1].number);
+    let mut consumers = call.primary().inspect(move |core| core.consumers_of_connection(id)).await?;
+    consumers.retain(|consumer| consumer.channel == number);
+    let mut object = channel.to_json();
+    object["consumer_details"] = consumer_details(&call, consumers).await?;
+    Ok(list::respond_with_one(&call, object))
+}
+
+/// Users see all consumers in their virtual hosts, as they do in a queue's details.
+pub(super) async fn consumers(call: Call) -> Result<Response> {
+    let ids: Vec<_> = call.api().connections().all().into_iter().map(|(id, _)| id).collect();
+    let (mut consumers, vhost) =
+        (call.primary().describe(&ids, Core::consumers_of_connection).await?, call.optional("vhost"));
+    consumers
+        .retain(|it| call.user().sees(it.vhost.as_bytes()) && vhost.as_ref().is_none_or(|vhost| *vhost == it.vhost));
+    list::respond(&call, with_connections(&call, consumers).await?).await
+}
+
+pub(super) async fn sessions(call: Call) -> Result<Response> {
+    let ids = call.primary().inspect(Core::session_ids).await?;
+    let sessions = call.primary().describe(&ids, Core::describe_session).await?;
+    let is_visible = |session: &&SessionDescription| {
+        session.connection.as_ref().map_or(call.user().is_monitor(), |it| call.user().sees_clients_of(&it.user))
+    };
+    let describe = |SessionDescription { id, timeout_ms, connection, is_detached }: &SessionDescription| {
+        let channels = || connection.iter().flat_map(|connection| &connection.channels);
+        let entry = connection.as_ref().and_then(|connection| call.api().connections().get(connection.id));
+        json!({
+            "id": id.0.to_string(),
+            "state": if connection.is_none() { "awaited" } else if *is_detached { "detached" } else { "attached" },
+            "user": connection.as_ref().map(|connection| &connection.user),
+            "vhost": connection.as_ref().map(|connection| connection.vhost.to_text()),
+            "timeout_ms": timeout_ms,
+            "connection": entry.map(|entry| entry.name()),
+            "channels": channels().count(),
+            "consumers": channels().map(|channel| channel.consumers).sum::<usize>(),
+            "messages_unacknowledged": channels().map(|channel| channel.unacknowledged).sum::<usize>(),
+        })
+    };
+    list::respond(&call, sessions.iter().filter(is_visible).map(describe).collect()).await
+}
+
+/// The numbers of connections, channels and consumers that the user may see.
+pub(super) async fn totals(call: &Call) -> Result<[usize; 3]> {
+    let connections = selected(call).await?;
+    let channels = || connections.iter().flat_map(|connection| &connection.state.channels);
+    Ok([connections.len(), channels().count(), channels().map(|channel| channel.consumers).sum()])
+}
+
+pub(super) async fn consumer_details(call: &Call, consumers: Vec<ConsumerDescription>) -> Result<Value> {
+    Ok(with_connections(call, consumers).await?.iter().map(Row::to_json).collect())
+}
+
+pub(super) fn connection_details(entry: &Registered) -> Value {
+    let peer = entry.connection().peer;
+    json!({"name": entry.name(), "peer_host": peer.map(|peer| peer.ip()), "peer_port": peer.map(|peer| peer.port())})
+}
+
+/// The connections that the user may see, narrowed by the connection, user or virtual host in the path.
+async fn selected(call: &Call) -> Result<Vec<Arc<Connection>>> {
+    if let Some(name) = call.optional_text("connection")? {
+        return Ok(vec![named(call, &name).await?]);
+    }
+    let (user, vhost) = (call.optional_text("user")?, call.optional("vhost"));
+    if user.as_ref().is_some_and(|user| !call.user().sees_clients_of(user)) {
+        return Err(not_the_owner());
+    }
+    let mut all = describe(call, call.api().connections().all().into_iter().map(|(id, _)| id).collect()).await?;
+    all.retain(|connection| {
+        call.user().sees_clients_of(&connection.state.user)
+            && user.as_ref().is_none_or(|user| *user == connection.state.user)
+            && vhost.as_ref().is_none_or(|vhost| *vhost == connection.state.vhost)
+    });
+    Ok(all)
+}
+
+async fn named(call: &Call, name: &str) -> Result<Arc<Connection>> {
+    let ids = call.api().connections().all().into_iter().filter(|(_, entry)| entry.name() == name).map(|(id, _)| id);
+    let connection = describe(call, ids.collect()).await?.pop().ok_or_else(ApiError::not_found)?;
+    if call.user().sees_clients_of(&connection.state.user) { Ok(connection) } else { Err(not_the_owner()) }
+}
+
+async fn describe(call: &Call, ids: Vec<ConnectionId>) -> Result<Vec<Arc<Connection>>> {
+    let (states, node) = (call.primary().describe(&ids, Core::describe_connection).await?, call.primary().name());
+    let join = |state: ConnectionDescription| {
+        Some(Arc::new(Connection { entry: call.api().connections().get(state.id)?, state, node: node.clone() }))
+    };
+    Ok(states.into_iter().filter_map(join).collect())
+}
+
+/// Leaves out the consumers of a session that has no connection at present.
+async fn with_connections(call: &Call, consumers: Vec<ConsumerDescription>) -> Result<Vec<Consumer>> {
+    let ids: BTreeSet<_> = consumers.iter().map(|consumer| consumer.connection).collect();
+    let connections = describe(call, ids.into_iter().collect()).await?;
+    let connections: BTreeMap<_, _> = connections.into_iter().map(|it| (it.state.id, it)).collect();
+    let join = |consumer: ConsumerDescription| Some(Consumer(connections.get(&consumer.connection)?.clone(), consumer));
+    Ok(consumers.into_iter().filter_map(join).collect())
+}
+
+fn channels_of(connection: &Arc<Connection>) -> impl Iterator<Item = Channel> + use<> {
+    let connection = connection.clone();
+    (0..connection.state.channels.len()).map(move |place| Channel(connection.clone(), place))
+}
+
+fn not_the_owner() -> ApiError {
+    ApiError::unauthorised("User not authorised to access object")
+}
+
+impl Row for Arc<Connection> {
+    fn to_json(&self) -> Value {
+        let (Connection { entry, state, node }, details) = (&**self, self.entry.connection());
+        let mut object = json!({
+            "node": node, "vhost": state.vhost.to_text(), "user": state.user,
+            "state": if entry.is_blocked() { "blocked" } else { "running" },
+            "type": "network", "protocol": "AMQP 0-9-1",
+            "host": details.entry_node, "port": details.port,
+            "ssl": details.tls, "peer_cert_subject": details.certificate_name, "auth_mechanism": details.mechanism,
+            "channels": state.channels.len(), "channel_max": details.channel_max, "frame_max": details.frame_max,
+            "timeout": details.heartbeat_seconds, "connected_at": entry.connected_at(),
+            "client_properties": from_arguments(&details.client_properties),
+            "session": state.session.map(|session| session.0.to_string()),
+        });
+        if let Some(name) = object["client_properties"]["connection_name"].as_str() {
+            object["user_provided_name"] = name.into();
+        }
+        for (field, value) in connection_details(entry).as_object().into_iter().flatten() {
+            object[field] = value.clone();
+        }
+        object
+    }
+
+    fn name(&self) -> Cow<'_, str> {
+        self.entry.name().into()
+    }
+}
+
+impl Row for Channel {
+    fn to_json(&self) -> Value {
+        let Connection { entry, state, node } = &*self.0;
+        let channel = &state.channels[self.1];
+        json!({
+            "name": self.name(), "number": channel.number.0, "node": node, "user": state.user,
+            "vhost": state.vhost.to_text(), "state": "running",
+            "confirm": channel.confirms, "transactional": channel.transactional, "consumer_count": channel.consumers,
+            "prefetch_count": channel.prefetch, "global_prefetch_count": channel.shared_prefetch,
+            "messages_unacknowledged": channel.unacknowledged, "messages_unconfirmed": channel.unconfirmed,
+            "messages_uncommitted": channel.uncommitted_publishes, "acks_uncommitted": channel.uncommitted_settlements,
+            "connection_details": connection_details(entry),
+        })
+    }
+
+    fn name(&self) -> Cow<'_, str> {
+        format!("{} ({})", self.0.entry.name(), self.0.state.channels[self.1].number.0).into()
+    }
+}
+
+impl Row for Consumer {
+    fn to_json(&self) -> Value {
+        let (Connection { entry, state, node }, consumer) = (&*self.0, &self.1);
+        let peer = entry.connection().peer;
+        json!({
+            "consumer_tag": consumer.tag.to_text(), "ack_required": !consumer.no_ack, "exclusive": consumer.exclusive,
+            "active": consumer.is_single_active != Some(false),
+            "activity_status": match consumer.is_single_active {
+                None => "up",
+                Some(true) => "single_active",
+                Some(false) => "waiting",
+            },
+            "prefetch_count": consumer.prefetch, "messages_unacknowledged": consumer.unacknowledged,
+            "arguments": if consumer.priority == 0 { json!({}) } else { json!({"x-priority": consumer.priority}) },
+            "queue": {"name": consumer.queue.to_text(), "vhost": consumer.vhost.to_text()},
+            "channel_details": {
+                "name": format!("{} ({})", entry.name(), consumer.channel.0), "number": consumer.channel.0,
+                "node": node, "user": state.user, "connection_name": entry.name(),
+                "peer_host": peer.map(|peer| peer.ip()), "peer_port": peer.map(|peer| peer.port()),
+            },
+        })
+    }
+
+    fn name(&self) -> Cow<'_, str> {
+        self.1.tag.to_text()
+    }
+}

@@ -1,0 +1,102 @@
+//! Exchanges. The default exchange is not in the core's state, and is added here.
+
+use std::borrow::Cow;
+
+use serde_json::{Value, json};
+use understudy_core::{AppliedPolicies, Command, Core, ExchangeDescription};
+use understudy_definitions::from_arguments;
+use understudy_record::{ExchangeKind, ShortStr};
+
+use super::{queues, vhosts};
+use crate::call::{Call, arguments, short};
+use crate::error::{ApiError, Result};
+use crate::list::{self, Row};
+use crate::response::{self, Response};
+
+enum Exchange {
+    Default { vhost: ShortStr },
+    Named { description: Box<ExchangeDescription>, delayed: Option<u64> },
+}
+
+pub(super) async fn list(call: Call) -> Result<Response> {
+    let vhost = call.optional("vhost");
+    let mut names = call.primary().inspect(move |core| core.exchange_names(vhost.as_ref())).await?;
+    names.retain(|(vhost, _)| call.user().sees(vhost.as_bytes()));
+    names.extend(vhosts::visible(&call).await?.into_iter().map(|vhost| (vhost, ShortStr::EMPTY)));
+    names.sort_unstable();
+    list::respond(&call, call.primary().describe(&names, describe).await?).await
+}
+
+pub(super) async fn get(call: Call) -> Result<Response> {
+    Ok(list::respond_with_one(&call, find(&call).await?.ok_or_else(ApiError::not_found)?.to_json()))
+}
+
+pub(super) async fn put(call: Call) -> Result<Response> {
+    let mut fields = call.fields()?;
+    let declare = Command::ExchangeDeclare {
+        name: call.exchange("name")?,
+        kind: short("type", &fields.text_or("type", "direct")?)?,
+        passive: false,
+        durable: fields.flag_or("durable", false)?,
+        auto_delete: fields.flag_or("auto_delete", false)?,
+        internal: fields.flag_or("internal", false)?,
+        no_wait: false,
+        arguments: arguments(&mut fields)?,
+    };
+    let existed = find(&call).await?.is_some();
+    call.connect().await?.call(declare).await?;
+    Ok(response::put(existed))
+}
+
+pub(super) async fn delete(call: Call) -> Result<Response> {
+    find(&call).await?.ok_or_else(ApiError::not_found)?;
+    let delete =
+        Command::ExchangeDelete { name: call.exchange("name")?, if_unused: call.flag("if-unused"), no_wait: false };
+    call.connect().await?.call(delete).await?;
+    Ok(response::no_content())
+}
+
+async fn find(call: &Call) -> Result<Option<Exchange>> {
+    let key = (call.name("vhost")?, call.exchange("name")?);
+    call.primary().inspect(move |core| describe(core, key)).await
+}
+
+fn describe(core: &Core, (vhost, name): (ShortStr, ShortStr)) -> Option<Exchange> {
+    if name.is_empty() {
+        return Some(Exchange::Default { vhost });
+    }
+    let description = Box::new(core.describe_exchange(&vhost, &name)?);
+    Some(Exchange::Named { description, delayed: core.delayed_messages(&vhost, &name) })
+}
+
+impl Row for Exchange {
+    fn to_json(&self) -> Value {
+        let (mut object, policies) = match self {
+            Self::Default { vhost } => (
+                json!({
+                    "name": "", "vhost": vhost.to_text(), "type": ExchangeKind::Direct.name(), "durable": true,
+                    "auto_delete": false, "internal": false, "arguments": {},
+                }),
+                &AppliedPolicies::default(),
+            ),
+            Self::Named { description, delayed } => {
+                let ExchangeDescription { vhost, spec, policies } = &**description;
+                let mut object = json!({
+                    "name": spec.name.to_text(), "vhost": vhost.to_text(), "type": spec.kind.name(), "durable": spec.durable,
+                    "auto_delete": spec.auto_delete, "internal": spec.internal, "arguments": from_arguments(&spec.arguments),
+                });
+                delayed.iter().for_each(|count| object["messages_delayed"] = (*count).into());
+                (object, policies)
+            }
+        };
+        queues::add_policies(&mut object, policies);
+        object
+    }
+
+    fn name(&self) -> Cow<'_, str> {
+        match self {
+            Self::Default { .. } => "".into(),
+            Self::Named { description, .. } => description.spec.name.to_text(),
+        }
+    }
+}

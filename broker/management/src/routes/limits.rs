@@ -1,0 +1,62 @@
+//! Limits of virtual hosts and users.
+
+use serde_json::{Value, json};
+use understudy_core::{AdminCommand, Limit, LimitOf};
+
+use super::definitions::Stored;
+use crate::call::Call;
+use crate::error::{ApiError, Result};
+use crate::list;
+use crate::response::{self, Response};
+
+/// Definitions store a virtual host's limits as a parameter of this component.
+pub(super) const VHOST_LIMITS: &str = "vhost-limits";
+
+pub(super) async fn of_vhosts(call: Call) -> Result<Response> {
+    let parameters = Stored::read(&call).await?.matching(&call, "parameters")?;
+    let limits = parameters.iter().filter(|parameter| parameter["component"] == VHOST_LIMITS);
+    list::respond(&call, limits.map(|limit| json!({"vhost": limit["vhost"], "value": limit["value"]})).collect()).await
+}
+
+pub(super) async fn of_users(call: Call) -> Result<Response> {
+    let (stored, wanted) = (Stored::read(&call).await?, call.optional_text("user")?);
+    let is_listed = |user: &&Value| {
+        let name = user["name"].as_str().unwrap_or_default();
+        user["limits"] != json!({}) && call.user().sees_clients_of(name) && wanted.as_ref().is_none_or(|it| it == name)
+    };
+    let limits =
+        stored.section("users").filter(is_listed).map(|user| json!({"user": user["name"], "value": user["limits"]}));
+    list::respond(&call, limits.collect()).await
+}
+
+/// A negative value removes the limit.
+pub(super) async fn put(call: Call) -> Result<Response> {
+    let value = call
+        .fields()?
+        .optional_value("value")
+        .and_then(|value| value.as_i64().or_else(|| value.as_str()?.parse().ok()));
+    let value = value.ok_or_else(|| ApiError::bad_request("field 'value' must be an integer"))?;
+    set(&call, u64::try_from(value).ok()).await
+}
+
+pub(super) async fn delete(call: Call) -> Result<Response> {
+    set(&call, None).await
+}
+
+async fn set(call: &Call, value: Option<u64>) -> Result<Response> {
+    let limit = match call.text("limit")?.as_str() {
+        "max-connections" => Limit::MaxConnections,
+        "max-queues" => Limit::MaxQueues,
+        "max-channels" => Limit::MaxChannels,
+        _ => return Err(ApiError::bad_request("the limit must be max-connections, max-queues or max-channels")),
+    };
+    let of = match call.optional("vhost") {
+        Some(vhost) => LimitOf::Vhost(vhost),
+        None if Stored::read(call).await?.named("users", &call.text("user")?).is_none() => {
+            return Err(ApiError::not_found());
+        }
+        None => LimitOf::User(call.name("user")?),
+    };
+    call.primary().administer(vec![AdminCommand::SetLimit { of, limit, value }]).await?;
+    Ok(response::no_content())
+}

@@ -1,0 +1,109 @@
+//! The overview. Monitors get the cluster's totals with their history; other users get the sums over their own objects.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use understudy_record::ExchangeKind;
+
+use super::{clients, cluster, parameters, queues, vhosts};
+use crate::call::Call;
+use crate::error::Result;
+use crate::list;
+use crate::response::Response;
+use crate::statistics::Sample;
+
+type Figure = (&'static str, fn(&Sample) -> u64);
+
+const TRAFFIC: [Figure; 3] = [
+    ("publish", |sample| sample.traffic.published),
+    ("deliver_get", |sample| sample.traffic.delivered),
+    ("ack", |sample| sample.traffic.acknowledged),
+];
+
+const DEPTHS: [Figure; 3] = [
+    ("messages", |sample| sample.ready + sample.unacknowledged),
+    ("messages_ready", |sample| sample.ready),
+    ("messages_unacknowledged", |sample| sample.unacknowledged),
+];
+
+pub(super) async fn get(call: Call) -> Result<Response> {
+    let (version, node) = (env!("CARGO_PKG_VERSION"), call.primary().name());
+    let mut overview = if call.user().is_monitor() { of_cluster(&call).await? } else { of_user(&call).await? };
+    let types: Value = ExchangeKind::ALL
+        .iter()
+        .map(|kind| json!({"name": kind.name(), "description": kind.name(), "enabled": true}))
+        .collect();
+    let fields = json!({
+        "product_name": "Understudy", "product_version": version, "management_version": version,
+        "rabbitmq_version": call.api().settings().compatible_version,
+        "cluster_name": parameters::displayed_name(&call).await?, "node": node,
+        "disable_stats": false, "rates_mode": "basic", "exchange_types": types,
+    });
+    for (name, value) in fields.as_object().into_iter().flatten() {
+        overview[name] = value.clone();
+    }
+    Ok(list::respond_with_one(&call, overview))
+}
+
+async fn of_cluster(call: &Call) -> Result<Value> {
+    let (stats, traffic, vhosts) =
+        call.primary().inspect(|core| (core.stats(), core.traffic(), core.vhost_names().len())).await?;
+    let (ready, unacknowledged) = (stats.messages_ready as u64, stats.messages_unacked as u64);
+    let now = Sample { at: std::time::Instant::now(), unix_ms: 0, traffic, ready, unacknowledged };
+    let (mut listeners, mut contexts) = (Vec::new(), Vec::new());
+    for (node, report) in cluster::reports(call).await {
+        for listener in report.into_iter().flat_map(|report| report.listeners) {
+            let (ip, port) = (listener.address.ip(), listener.address.port());
+            if matches!(listener.protocol.as_str(), "http" | "https") {
+                contexts
+                    .push(json!({"node": node, "description": "Management", "path": "/", "port": port.to_string()}));
+            }
+            listeners.push(json!({"node": node, "protocol": listener.protocol, "ip_address": ip, "port": port}));
+        }
+    }
+    Ok(json!({
+        "message_stats": with_history(call, &now, TRAFFIC, "msg_rates")?,
+        "queue_totals": with_history(call, &now, DEPTHS, "lengths")?,
+        "object_totals": {
+            // Each virtual host also has a default exchange.
+            "queues": stats.queues, "exchanges": stats.exchanges + vhosts, "connections": call.api().connections().len(),
+            "channels": stats.channels, "consumers": stats.consumers,
+        },
+        "listeners": listeners, "contexts": contexts,
+    }))
+}
+
+async fn of_user(call: &Call) -> Result<Value> {
+    let (queues, vhosts) = (queues::visible(call).await?, vhosts::visible(call).await?);
+    let exchanges =
+        call.primary().describe(&vhosts, |core, vhost| [core.exchange_names(Some(&vhost)).len() + 1]).await?;
+    let ([connections, channels, consumers], mut totals) =
+        (clients::totals(call).await?, queues::totals(queues.iter()));
+    Ok(json!({
+        "message_stats": totals.as_object_mut().and_then(|totals| totals.remove("message_stats")),
+        "queue_totals": totals,
+        "object_totals": {
+            "queues": queues.len(), "exchanges": exchanges.iter().sum::<usize>(), "connections": connections,
+            "channels": channels, "consumers": consumers,
+        },
+        "listeners": [], "contexts": [],
+    }))
+}
+
+/// Each figure with its rate and, if the query has `PREFIX_age`, its samples.
+fn with_history(call: &Call, now: &Sample, figures: [Figure; 3], prefix: &str) -> Result<Value> {
+    let seconds =
+        |suffix| Ok::<_, crate::ApiError>(call.number(&format!("{prefix}_{suffix}"))?.map(Duration::from_secs));
+    let (statistics, step) = (call.api().statistics(), seconds("incr")?.unwrap_or_default());
+    let (samples, latest) = (seconds("age")?.map(|age| statistics.samples(age, step)), statistics.latest());
+    let mut object = json!({});
+    for (name, figure) in figures {
+        let mut details = json!({"rate": latest.map_or(0.0, |[last, before]| last.rate(&before, figure))});
+        if let Some(samples) = &samples {
+            details["samples"] =
+                samples.iter().map(|it| json!({"sample": figure(it), "timestamp": it.unix_ms})).collect();
+        }
+        (object[name], object[format!("{name}_details")]) = (figure(now).into(), details);
+    }
+    Ok(object)
+}

@@ -1,0 +1,95 @@
+//! Parameters of virtual hosts, which are limits and operator policies, and global parameters, which include the cluster's name.
+
+use serde_json::{Value, json};
+use understudy_core::{AdminCommand, Limit, LimitOf};
+use understudy_record::ShortStr;
+
+use super::definitions::{self, Stored};
+use super::limits::VHOST_LIMITS;
+use super::policies::OPERATOR_POLICY;
+use crate::call::Call;
+use crate::error::{ApiError, Result};
+use crate::list;
+use crate::response::{self, Response};
+
+const PARAMETERS: &str = "parameters";
+const GLOBAL: &str = "global_parameters";
+const CLUSTER_NAME: &str = "cluster_name";
+
+pub(super) async fn list(call: Call) -> Result<Response> {
+    list::respond(&call, Stored::read(&call).await?.matching(&call, PARAMETERS)?).await
+}
+
+pub(super) async fn get(call: Call) -> Result<Response> {
+    Ok(list::respond_with_one(&call, find(&call, PARAMETERS).await?.ok_or_else(ApiError::not_found)?))
+}
+
+pub(super) async fn put(call: Call) -> Result<Response> {
+    let component = call.text("component")?;
+    if ![VHOST_LIMITS, OPERATOR_POLICY].contains(&component.as_str()) {
+        return Err(format!("Validation failed: component '{component}' is not supported").into());
+    }
+    let existed = find(&call, PARAMETERS).await?.is_some();
+    definitions::apply(&call, PARAMETERS, definitions::entry(&call, &["component", "vhost", "name"], &["value"])?)
+        .await?;
+    Ok(response::put(existed))
+}
+
+pub(super) async fn delete(call: Call) -> Result<Response> {
+    let (parameter, vhost) = (find(&call, PARAMETERS).await?.ok_or_else(ApiError::not_found)?, call.name("vhost")?);
+    let lift = |limit| AdminCommand::SetLimit { of: LimitOf::Vhost(vhost.clone()), limit, value: None };
+    let commands = match parameter["component"] == VHOST_LIMITS {
+        true => [Limit::MaxConnections, Limit::MaxQueues].map(lift).into(),
+        false => vec![AdminCommand::ClearPolicy { vhost, operator: true, name: call.name("name")? }],
+    };
+    call.primary().administer(commands).await?;
+    Ok(response::no_content())
+}
+
+pub(super) async fn list_global(call: Call) -> Result<Response> {
+    list::respond(&call, Stored::read(&call).await?.matching(&call, GLOBAL)?).await
+}
+
+pub(super) async fn get_global(call: Call) -> Result<Response> {
+    Ok(list::respond_with_one(&call, find(&call, GLOBAL).await?.ok_or_else(ApiError::not_found)?))
+}
+
+pub(super) async fn put_global(call: Call) -> Result<Response> {
+    let value =
+        call.fields()?.optional_value("value").ok_or_else(|| ApiError::bad_request("field 'value' is missing"))?;
+    let existed = find(&call, GLOBAL).await?.is_some();
+    set_global(&call, call.name("name")?, value.to_string()).await?;
+    Ok(response::put(existed))
+}
+
+pub(super) async fn delete_global(call: Call) -> Result<Response> {
+    find(&call, GLOBAL).await?.ok_or_else(ApiError::not_found)?;
+    set_global(&call, call.name("name")?, String::new()).await?;
+    Ok(response::no_content())
+}
+
+pub(super) async fn cluster_name(call: Call) -> Result<Response> {
+    Ok(response::json(&json!({"name": displayed_name(&call).await?})))
+}
+
+/// Changes only the name that the API reports.
+pub(super) async fn set_cluster_name(call: Call) -> Result<Response> {
+    let name = Value::from(call.fields()?.text("name")?);
+    set_global(&call, ShortStr::from_static(CLUSTER_NAME), name.to_string()).await?;
+    Ok(response::no_content())
+}
+
+pub(super) async fn displayed_name(call: &Call) -> Result<String> {
+    let stored = call.primary().inspect(|core| core.global_parameter(&ShortStr::from_static(CLUSTER_NAME))).await?;
+    Ok(stored
+        .and_then(|text| serde_json::from_str(&text).ok())
+        .unwrap_or_else(|| call.api().settings().cluster.clone()))
+}
+
+async fn find(call: &Call, section: &str) -> Result<Option<Value>> {
+    Ok(Stored::read(call).await?.matching(call, section)?.pop())
+}
+
+async fn set_global(call: &Call, name: ShortStr, value: String) -> Result<()> {
+    call.primary().administer(vec![AdminCommand::SetGlobalParameter { name, value }]).await
+}

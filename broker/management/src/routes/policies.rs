@@ -1,0 +1,58 @@
+//! Policies and, with `OPERATOR`, operator policies.
+
+use serde_json::{Value, json};
+use understudy_core::AdminCommand;
+
+use super::definitions::{self, Stored};
+use crate::call::Call;
+use crate::error::{ApiError, Result};
+use crate::list;
+use crate::response::{self, Response};
+
+/// Definitions store an operator policy as a parameter of this component.
+pub(super) const OPERATOR_POLICY: &str = "operator_policy";
+
+pub(super) async fn list<const OPERATOR: bool>(call: Call) -> Result<Response> {
+    list::respond(&call, matching(&call, OPERATOR).await?).await
+}
+
+pub(super) async fn get<const OPERATOR: bool>(call: Call) -> Result<Response> {
+    Ok(list::respond_with_one(&call, matching(&call, OPERATOR).await?.pop().ok_or_else(ApiError::not_found)?))
+}
+
+pub(super) async fn put<const OPERATOR: bool>(call: Call) -> Result<Response> {
+    let mut entry = definitions::entry(&call, &["vhost", "name"], &["pattern", "apply-to", "priority", "definition"])?;
+    let existed = !matching(&call, OPERATOR).await?.is_empty();
+    if OPERATOR {
+        entry.insert("component".to_owned(), OPERATOR_POLICY.into());
+    }
+    definitions::apply(&call, if OPERATOR { "parameters" } else { "policies" }, entry).await?;
+    Ok(response::put(existed))
+}
+
+pub(super) async fn delete<const OPERATOR: bool>(call: Call) -> Result<Response> {
+    matching(&call, OPERATOR).await?.pop().ok_or_else(ApiError::not_found)?;
+    let clear = AdminCommand::ClearPolicy { vhost: call.name("vhost")?, operator: OPERATOR, name: call.name("name")? };
+    call.primary().administer(vec![clear]).await?;
+    Ok(response::no_content())
+}
+
+/// Sorted by virtual host and name.
+async fn matching(call: &Call, operator: bool) -> Result<Vec<Value>> {
+    let mut policies = Stored::read(call).await?.matching(call, if operator { "parameters" } else { "policies" })?;
+    if operator {
+        policies = policies.into_iter().filter(|it| it["component"] == OPERATOR_POLICY).map(from_parameter).collect();
+    }
+    policies.sort_by_cached_key(|policy| ["vhost", "name"].map(|field| policy[field].as_str().map(str::to_owned)));
+    Ok(policies)
+}
+
+fn from_parameter(parameter: Value) -> Value {
+    let value = &parameter["value"];
+    let pairs = value["definition"].as_array().into_iter().flatten();
+    let definition: Value = pairs.filter_map(|pair| Some((pair[0].as_str()?, pair[1].clone()))).collect();
+    json!({
+        "vhost": parameter["vhost"], "name": parameter["name"], "pattern": value["pattern"],
+        "apply-to": value["apply-to"], "priority": value["priority"], "definition": definition,
+    })
+}

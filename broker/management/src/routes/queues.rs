@@ -1,0 +1,189 @@
+//! Queues.
+
+use std::borrow::Cow;
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use understudy_core::{AppliedPolicies, Command, Core, QueueDescription, QueueFigures};
+use understudy_definitions::{from_arguments, from_table};
+use understudy_record::{QueueId, Replicate};
+
+use super::clients;
+use crate::api::Api;
+use crate::call::{Call, arguments};
+use crate::error::{ApiError, Result};
+use crate::list::{self, Row, lookup};
+use crate::response::{self, Response};
+use crate::statistics::{QueueSample, unix_millis};
+
+pub(super) async fn list(call: Call) -> Result<Response> {
+    let selection = list::select(&call, visible(&call).await?).await?;
+    let (api, with_samples) = (call.api().clone(), call.query("lengths_age").is_some());
+    Ok(selection.respond(move |rows: Vec<QueueSample>| {
+        describe(api.clone(), rows.iter().map(|row| row.figures.id).collect(), with_samples)
+    }))
+}
+
+pub(super) async fn get(call: Call) -> Result<Response> {
+    let id = find(&call).await?.ok_or_else(ApiError::not_found)?;
+    let described = describe(call.api().clone(), vec![id], call.query("lengths_age").is_some()).await?;
+    let mut queue = described.into_iter().next().ok_or_else(ApiError::not_found)?;
+    let consumers = call.primary().inspect(move |core| core.consumers_of_queue(id)).await?;
+    queue["consumer_details"] = clients::consumer_details(&call, consumers).await?;
+    Ok(list::respond_with_one(&call, queue))
+}
+
+pub(super) async fn put(call: Call) -> Result<Response> {
+    let mut fields = call.fields()?;
+    let declare = Command::QueueDeclare {
+        name: call.name("name")?,
+        passive: false,
+        durable: fields.flag_or("durable", false)?,
+        exclusive: false,
+        auto_delete: fields.flag_or("auto_delete", false)?,
+        no_wait: false,
+        arguments: arguments(&mut fields)?,
+    };
+    let existed = find(&call).await?.is_some();
+    call.connect().await?.call(declare).await?;
+    Ok(response::put(existed))
+}
+
+pub(super) async fn delete(call: Call) -> Result<Response> {
+    let (if_unused, if_empty) = (call.flag("if-unused"), call.flag("if-empty"));
+    change(&call, Command::QueueDelete { queue: call.name("name")?, if_unused, if_empty, no_wait: false }).await
+}
+
+pub(super) async fn purge(call: Call) -> Result<Response> {
+    change(&call, Command::QueuePurge { queue: call.name("name")?, no_wait: false }).await
+}
+
+/// The queues that the user may see, in the path's virtual host or in all.
+pub(super) async fn visible(call: &Call) -> Result<Vec<QueueSample>> {
+    let mut figures = call.primary().queue_figures(call.optional("vhost")).await?;
+    if !call.user().is_monitor() {
+        figures.retain(|queue| call.user().is_member(queue.vhost.as_bytes()));
+    }
+    Ok(call.api().statistics().complete(figures))
+}
+
+/// The queue that the path names.
+pub(super) async fn find(call: &Call) -> Result<Option<QueueId>> {
+    let (vhost, name) = (call.name("vhost")?, call.name("name")?);
+    call.primary().inspect(move |core| core.find_queue(&vhost, &name)).await
+}
+
+/// The sums of the queues' depths, and of their counts and rates.
+pub(super) fn totals<'a>(queues: impl Iterator<Item = &'a QueueSample> + Clone) -> Value {
+    let count = |figure: fn(&QueueFigures) -> u64| queues.clone().map(|queue| figure(&queue.figures)).sum::<u64>();
+    let rate =
+        |figure: fn(&QueueSample) -> f64| json!({"rate": queues.clone().map(figure).fold(0.0, |sum, rate| sum + rate)});
+    json!({
+        "messages": count(depth),
+        "messages_ready": count(|queue| queue.ready),
+        "messages_unacknowledged": count(|queue| queue.unacknowledged),
+        "message_stats": {
+            "publish": count(|queue| queue.traffic.published),
+            "publish_details": rate(|queue| queue.rates.published),
+            "deliver_get": count(|queue| queue.traffic.delivered),
+            "deliver_get_details": rate(|queue| queue.rates.delivered),
+            "ack": count(|queue| queue.traffic.acknowledged),
+            "ack_details": rate(|queue| queue.rates.acknowledged),
+        },
+    })
+}
+
+/// Adds the names of the policies that apply, if any do.
+pub(super) fn add_policies(object: &mut Value, policies: &AppliedPolicies) {
+    for (field, name) in [("policy", &policies.policy), ("operator_policy", &policies.operator_policy)] {
+        name.iter().for_each(|name| object[field] = name.to_text().into());
+    }
+    object["effective_policy_definition"] = from_table(&policies.definition).into();
+}
+
+async fn change(call: &Call, command: Command) -> Result<Response> {
+    find(call).await?.ok_or_else(ApiError::not_found)?;
+    call.connect().await?.call(command).await?;
+    Ok(response::no_content())
+}
+
+/// `with_samples`: the client asks for a history of the depth. Only the present value is known.
+async fn describe(api: Arc<Api>, ids: Vec<QueueId>, with_samples: bool) -> Result<Vec<Value>> {
+    let queues = api.primary().describe(&ids, Core::describe_queue).await?;
+    let samples = api.statistics().complete(queues.iter().map(|queue| queue.figures.clone()));
+    let node = api.primary().name();
+    let describe = |(queue, sample): (&QueueDescription, &QueueSample)| {
+        let mut object = sample.to_json();
+        object["node"] = node.as_str().into();
+        add_settings(&mut object, queue);
+        if let Some(owner) = queue.owner.and_then(|owner| api.connections().get(owner)) {
+            object["owner_pid_details"] = clients::connection_details(&owner);
+        }
+        for figure in ["messages", "messages_ready", "messages_unacknowledged"].into_iter().filter(|_| with_samples) {
+            object[format!("{figure}_details")] =
+                json!({"samples": [{"sample": object[figure], "timestamp": unix_millis()}]});
+        }
+        object
+    };
+    Ok(queues.iter().zip(&samples).map(describe).collect())
+}
+
+fn add_settings(object: &mut Value, QueueDescription { spec, is_quorum, policies, .. }: &QueueDescription) {
+    object["state"] = "running".into();
+    object["type"] = if *is_quorum { "quorum" } else { "classic" }.into();
+    object["durable"] = spec.durable.into();
+    object["auto_delete"] = spec.auto_delete.into();
+    object["exclusive"] = spec.exclusive.into();
+    object["arguments"] = from_arguments(&spec.arguments).into();
+    object["replication"] = match spec.replicate {
+        Replicate::All => "all",
+        Replicate::Configuration => "configuration",
+        Replicate::Nothing => "none",
+    }
+    .into();
+    add_policies(object, policies);
+}
+
+fn depth(queue: &QueueFigures) -> u64 {
+    queue.ready + queue.unacknowledged
+}
+
+impl Row for QueueSample {
+    fn to_json(&self) -> Value {
+        let mut object = totals(std::iter::once(self));
+        object["name"] = self.name().into();
+        object["vhost"] = self.figures.vhost.to_text().into();
+        object["consumers"] = self.figures.consumers.into();
+        object["message_bytes"] = self.figures.bytes.into();
+        object["dead_letters_waiting"] = self.figures.retained.into();
+        self.oldest_age.iter().for_each(|age| object["oldest_message_age_seconds"] = age.as_secs().into());
+        object
+    }
+
+    fn name(&self) -> Cow<'_, str> {
+        self.figures.name.to_text()
+    }
+
+    /// The usual columns are read directly, because a list may have 100,000 rows.
+    fn field(&self, path: &str) -> Value {
+        match path {
+            "name" => self.name().into(),
+            "vhost" => Value::Null,
+            "messages" => depth(&self.figures).into(),
+            "messages_ready" => self.figures.ready.into(),
+            "messages_unacknowledged" => self.figures.unacknowledged.into(),
+            "message_bytes" => self.figures.bytes.into(),
+            "consumers" => self.figures.consumers.into(),
+            "oldest_message_age_seconds" => self.oldest_age.map(|age| age.as_secs()).into(),
+            "message_stats.publish_details.rate" => self.rates.published.into(),
+            "message_stats.deliver_get_details.rate" => self.rates.delivered.into(),
+            "message_stats.ack_details.rate" => self.rates.acknowledged.into(),
+            _ => lookup(&self.to_json(), path).cloned().unwrap_or_default(),
+        }
+    }
+
+    fn tie_break(&self, other: &Self) -> Ordering {
+        (&self.figures.vhost, &self.figures.name).cmp(&(&other.figures.vhost, &other.figures.name))
+    }
+}

@@ -1,0 +1,169 @@
+//! Figures that need a history: rates, the age of messages, and changes of primary. One task samples them. They are kept in this
+//! process's memory only.
+
+mod ages;
+mod failovers;
+mod rates;
+
+use std::cmp::Reverse;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
+
+use tokio::time::MissedTickBehavior;
+use understudy_core::QueueFigures;
+use understudy_node::RoleStatus;
+
+use self::ages::Ages;
+use self::failovers::Failovers;
+use self::rates::{History, QueueRates, SAMPLE_INTERVAL};
+pub(crate) use self::rates::{Rates, Sample};
+use crate::error::Result;
+use crate::host::Failover;
+use crate::primary::Primary;
+
+/// The resolution of ages and of the times of failovers. Scrapes of per-queue metrics within it share one reading.
+const TICK: Duration = Duration::from_secs(1);
+
+/// A scrape must be answered even if the core thread is stuck, because it shows why.
+const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Default)]
+pub(crate) struct Statistics {
+    state: Mutex<State>,
+    last_metrics: tokio::sync::Mutex<Option<(Instant, Arc<QueueMetrics>)>>,
+}
+
+#[derive(Default)]
+struct State {
+    ages: Ages,
+    failovers: Failovers,
+    history: History,
+    queue_rates: Arc<QueueRates>,
+}
+
+/// A queue's figures with those that come from the history.
+#[derive(Clone, Debug)]
+pub struct QueueSample {
+    pub figures: QueueFigures,
+    /// To a second or 2 %. `None` if the queue is empty.
+    pub oldest_age: Option<Duration>,
+    pub(crate) rates: Rates,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct QueueMetrics {
+    pub queues: Vec<QueueSample>,
+    /// The number of queues beyond the limit.
+    pub omitted: usize,
+}
+
+impl QueueSample {
+    /// Without rates.
+    pub fn new(figures: QueueFigures, oldest_age: Option<Duration>) -> Self {
+        Self { figures, oldest_age, rates: Rates::default() }
+    }
+}
+
+impl Statistics {
+    pub(crate) async fn keep_up(&self, primary: &Primary) {
+        let mut ticks = tokio::time::interval(TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        // The epoch in which this replica is the primary, and when its next sample is due.
+        let mut term = None;
+        loop {
+            let now = ticks.tick().await.into_std();
+            let status = primary.status();
+            let epoch = matches!(status.role, RoleStatus::Primary { .. }).then_some(status.epoch);
+            {
+                let mut state = self.state();
+                state.ages.note(status.last.index, now);
+                state.failovers.note(&status, unix_millis());
+                if epoch != term.map(|(epoch, _)| epoch) {
+                    (state.history, state.queue_rates) = Default::default();
+                    term = epoch.map(|epoch| (epoch, now));
+                }
+            }
+            if let Some((_, due)) = term.as_mut().filter(|(_, due)| *due <= now)
+                && self.sample(primary).await.is_ok()
+            {
+                *due = now + SAMPLE_INTERVAL - TICK / 2;
+            }
+        }
+    }
+
+    pub(crate) fn failovers(&self) -> Vec<Failover> {
+        self.state().failovers.all()
+    }
+
+    /// The cluster's totals over the last `age`, newest first and about `step` apart.
+    pub(crate) fn samples(&self, age: Duration, step: Duration) -> Vec<Sample> {
+        self.state().history.since(age, step)
+    }
+
+    /// The two latest samples of the totals, newest first.
+    pub(crate) fn latest(&self) -> Option<[Sample; 2]> {
+        self.state().history.latest()
+    }
+
+    pub(crate) fn complete(&self, figures: impl IntoIterator<Item = QueueFigures>) -> Vec<QueueSample> {
+        let (state, now) = (self.state(), Instant::now());
+        let complete = |figures: QueueFigures| QueueSample {
+            oldest_age: figures.oldest.map(|index| state.ages.of(index, now)),
+            rates: state.queue_rates.of(figures.id),
+            figures,
+        };
+        figures.into_iter().map(complete).collect()
+    }
+
+    pub(crate) async fn queue_metrics(&self, primary: &Primary, limit: usize) -> Arc<QueueMetrics> {
+        let read = async {
+            let mut last = self.last_metrics.lock().await;
+            if let Some((_, metrics)) = last.as_ref().filter(|(at, _)| at.elapsed() < TICK) {
+                return Some(metrics.clone());
+            }
+            let metrics = Arc::new(busiest(self.complete(primary.queue_figures(None).await.ok()?), limit));
+            Some(last.insert((Instant::now(), metrics)).1.clone())
+        };
+        if limit == 0 || !matches!(primary.shared().status.borrow().role, RoleStatus::Primary { .. }) {
+            return Arc::default();
+        }
+        tokio::time::timeout(METRICS_TIMEOUT, read).await.ok().flatten().unwrap_or_default()
+    }
+
+    async fn sample(&self, primary: &Primary) -> Result<()> {
+        let traffic = primary.inspect(|core| core.traffic()).await?;
+        let (at, unix_ms) = (Instant::now(), unix_millis());
+        let queues = primary.queue_figures(None).await?;
+        let (ready, unacknowledged) =
+            (queues.iter().map(|queue| queue.ready).sum(), queues.iter().map(|queue| queue.unacknowledged).sum());
+        let before = self.state().queue_rates.clone();
+        let queue_rates = Arc::new(tokio::task::spawn_blocking(move || before.next(&queues, at)).await?);
+        let mut state = self.state();
+        state.history.push(Sample { at, unix_ms, traffic, ready, unacknowledged });
+        state.queue_rates = queue_rates;
+        Ok(())
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Keeps the deepest queues. Among equally deep ones, those with traffic come first, then those with consumers, then the oldest.
+fn busiest(mut queues: Vec<QueueSample>, limit: usize) -> QueueMetrics {
+    let omitted = queues.len().saturating_sub(limit);
+    if omitted > 0 {
+        queues.select_nth_unstable_by_key(limit, |QueueSample { figures, rates, .. }| {
+            let depth = figures.ready + figures.unacknowledged + figures.retained;
+            (Reverse(depth), *rates == Rates::default(), figures.consumers == 0, figures.id)
+        });
+        queues.truncate(limit);
+        queues.shrink_to_fit();
+    }
+    QueueMetrics { queues, omitted }
+}
+
+pub(crate) fn unix_millis() -> u64 {
+    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,44 @@
+//! The listeners of the management API, and per-queue metrics.
+
+use std::net::SocketAddr;
+
+use clap::Args;
+
+use super::{ConfigError, Users};
+
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Management")]
+pub(crate) struct Management {
+    /// Address to listen on for the management API and the console over HTTP, such as 0.0.0.0:15672. Default: no
+    /// listener.
+    #[arg(
+        id = "management_listen",
+        long = "management-listen",
+        env = "UNDERSTUDY_MANAGEMENT_LISTEN",
+        value_name = "ADDRESS"
+    )]
+    pub(crate) listen: Option<SocketAddr>,
+    /// Address to listen on for the management API and the console over HTTPS, such as 0.0.0.0:15671. It uses the
+    /// certificate and the TLS settings of --amqps-listen. Default: no listener.
+    #[arg(
+        id = "management_tls_listen",
+        long = "management-tls-listen",
+        env = "UNDERSTUDY_MANAGEMENT_TLS_LISTEN",
+        value_name = "ADDRESS"
+    )]
+    pub(crate) tls_listen: Option<SocketAddr>,
+    /// Number of queues that have metrics of their own, the deepest first. 0 disables per-queue metrics.
+    #[arg(long, env = "UNDERSTUDY_QUEUE_METRICS", value_name = "N", default_value_t = 1000)]
+    pub(crate) queue_metrics: usize,
+}
+
+impl Management {
+    pub(super) fn check(&self, users: &Users, has_certificate: bool) -> Result<(), ConfigError> {
+        let beyond = self.listen.into_iter().chain(self.tls_listen).find(|address| !address.ip().is_loopback());
+        match beyond {
+            Some(address) if *users == Users::OpenGuest => Err(ConfigError::ManagementBeyondLoopback(address)),
+            _ if self.tls_listen.is_some() && !has_certificate => Err(ConfigError::ManagementWithoutCertificate),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! This process's answers to what the API asks of it.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use futures::TryStreamExt;
+use http::StatusCode;
+use rustix::process::{Resource, getrlimit};
+use tonic::{Code, Request, Status};
+use understudy_core::Account;
+use understudy_management::{ApiError, Client, Host, Listener, NodeReport, Progress};
+use understudy_net::tls::AmqpsMetrics;
+use understudy_node::RoleStatus;
+use understudy_proto as wire;
+use understudy_proto::control_server::Control;
+use understudy_proto::management_client::ManagementClient;
+use understudy_record::{Epoch, ReplicaName};
+
+use crate::amqp::Amqp;
+use crate::config::Config;
+use crate::peers::{ControlService, Dialer};
+
+/// A frozen replica delays the pages that show it by this much.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Each report costs a TLS handshake, so requests share it for this long.
+const REPORT_LIFETIME: Duration = Duration::from_secs(1);
+
+type CachedReport = Arc<tokio::sync::Mutex<Option<(Instant, Option<NodeReport>)>>>;
+
+pub(super) struct Process {
+    config: Arc<Config>,
+    amqp: Arc<Amqp>,
+    control: ControlService,
+    dialer: Dialer,
+    tls_metrics: Option<AmqpsMetrics>,
+    reports: Mutex<BTreeMap<ReplicaName, CachedReport>>,
+}
+
+impl Process {
+    pub(super) fn new(
+        config: Arc<Config>,
+        amqp: Arc<Amqp>,
+        control: ControlService,
+        dialer: Dialer,
+        tls_metrics: Option<AmqpsMetrics>,
+    ) -> Self {
+        Self { config, amqp, control, dialer, tls_metrics, reports: Mutex::default() }
+    }
+
+    async fn fetch_report(&self, name: &ReplicaName) -> Option<NodeReport> {
+        let channel = self.dialer.connect(name, &self.config.address_of(name)?).await.ok()?.channel;
+        let report = ManagementClient::new(channel).describe(wire::DescribeRequest {}).await.ok()?;
+        serde_json::from_str(&report.get_ref().json).ok()
+    }
+
+    fn listeners(&self) -> Vec<Listener> {
+        let Config { clients, management, http_listen, grpc_listen, .. } = &*self.config;
+        let all = [
+            ("amqp", clients.amqp_listen),
+            ("amqp/ssl", clients.tls.as_ref().map(|tls| tls.listen)),
+            ("http", management.listen),
+            ("https", management.tls_listen),
+            ("http/prometheus", Some(*http_listen)),
+            ("clustering", Some(*grpc_listen)),
+        ];
+        all.into_iter()
+            .filter_map(|(protocol, address)| Some(Listener { protocol: protocol.to_owned(), address: address? }))
+            .collect()
+    }
+}
+
+#[tonic::async_trait]
+impl Host for Process {
+    async fn authenticate(&self, client: &Client, user: &str, password: &[u8]) -> Option<Account> {
+        self.amqp.verify_http(client, user, password).await
+    }
+
+    async fn administer(&self, changes: Vec<wire::AdminChange>) -> Result<Vec<wire::AdminOutcome>, ApiError> {
+        let reply = self.control.administer(Request::new(wire::AdministerRequest { changes })).await;
+        Ok(reply.map_err(unavailable)?.into_inner().outcomes)
+    }
+
+    async fn definitions(&self, topology: bool) -> Result<wire::Definitions, ApiError> {
+        let parts = self.control.read_definitions(Request::new(wire::ReadDefinitionsRequest { topology })).await;
+        let join = |mut whole: wire::Definitions, part| {
+            whole.append(part);
+            std::future::ready(Ok(whole))
+        };
+        parts.map_err(unavailable)?.into_inner().try_fold(wire::Definitions::default(), join).await.map_err(unavailable)
+    }
+
+    async fn switch_over(&self, from: Epoch, to: Option<String>) -> Result<(u64, String), ApiError> {
+        let request = wire::HandOverRequest { epoch: from.0, to: to.unwrap_or_default(), goes_away: false };
+        match self.control.hand_over(Request::new(request)).await.map(tonic::Response::into_inner) {
+            Ok(wire::HandOverReply { epoch, primary }) => Ok((epoch, primary)),
+            Err(status) if status.code() == Code::FailedPrecondition => {
+                Err(ApiError::new(StatusCode::CONFLICT, "refused", status.message()))
+            }
+            Err(status) => Err(unavailable(status)),
+        }
+    }
+
+    fn own_report(&self) -> NodeReport {
+        let (status, usage) = (self.amqp.shared.status.borrow().clone(), *self.amqp.shared.usage.borrow());
+        let catch_up = if let RoleStatus::Backup { catch_up, .. } = status.role { catch_up } else { None };
+        NodeReport {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            process_id: std::process::id(),
+            uptime_ms: self.amqp.started.elapsed().as_millis() as u64,
+            processors: std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
+            memory_bytes: usage.resident,
+            memory_watermark_bytes: usage.limit / 100 * u64::from(self.config.memory_watermark),
+            memory_alarm: usage.alarms.memory.is_some(),
+            disk_free_bytes: usage.disk_free,
+            disk_watermark_bytes: usage.disk_free_watermark,
+            disk_alarm: usage.alarms.disk.is_some(),
+            // Linux 6.2 and later report the number as the directory's size, without listing it.
+            open_files: std::fs::metadata("/proc/self/fd")
+                .ok()
+                .map(|directory| directory.len())
+                .filter(|count| *count > 0),
+            open_files_limit: getrlimit(Resource::Nofile).current,
+            listeners: self.listeners(),
+            certificate_expires: self.tls_metrics.as_ref().map(AmqpsMetrics::certificate_expires),
+            catch_up: catch_up.map(|progress| Progress {
+                queues_done: progress.queues_done,
+                queues: progress.queues,
+                bytes_done: progress.bytes_done,
+                bytes: progress.bytes,
+                remaining_seconds: progress.remaining.map(|remaining| remaining.as_secs()),
+                place: progress.place,
+            }),
+            obstacle: status.needs_upgrade.or(status.inconsistency).or(status.waits),
+            failovers: Vec::new(),
+        }
+    }
+
+    async fn peer_report(&self, name: &ReplicaName) -> Option<NodeReport> {
+        let cached =
+            self.reports.lock().unwrap_or_else(PoisonError::into_inner).entry(name.clone()).or_default().clone();
+        let mut cached = cached.lock().await;
+        if cached.as_ref().is_none_or(|(at, _)| at.elapsed() >= REPORT_LIFETIME) {
+            let report = tokio::time::timeout(REPORT_TIMEOUT, self.fetch_report(name)).await.ok().flatten();
+            *cached = Some((Instant::now(), report));
+        }
+        cached.as_ref()?.1.clone()
+    }
+}
+
+fn unavailable(status: Status) -> ApiError {
+    ApiError::unavailable(status.message())
+}

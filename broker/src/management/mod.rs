@@ -1,0 +1,65 @@
+//! Connects [`understudy_management`] to the broker process.
+//!
+//! Every broker listens and serves the console's files. Only the primary answers the API: a backup forwards each request over
+//! gRPC (`forward`, `service`).
+
+mod forward;
+mod host;
+mod listener;
+mod queue_metrics;
+mod service;
+
+use std::sync::Arc;
+
+use tokio::sync::Semaphore;
+use understudy_management::{Api, Replica, Settings};
+use understudy_net::tls::AmqpsMetrics;
+
+use self::host::Process;
+pub(crate) use self::queue_metrics::QueueMetrics;
+#[cfg(test)]
+pub(crate) use self::queue_metrics::example as example_queue_metrics;
+use crate::amqp::Amqp;
+use crate::config::{Config, Users};
+use crate::peers::{ControlService, Dialer};
+
+pub(crate) struct Management {
+    api: Arc<Api>,
+    config: Arc<Config>,
+    amqp: Arc<Amqp>,
+    dialer: Dialer,
+    /// One permit for each request that may have a large body in memory.
+    large_bodies: Semaphore,
+}
+
+impl Management {
+    pub(crate) fn start(
+        config: Arc<Config>,
+        amqp: Arc<Amqp>,
+        control: ControlService,
+        dialer: Dialer,
+        tls_metrics: Option<AmqpsMetrics>,
+        compatible_version: &'static str,
+    ) -> Arc<Self> {
+        let replica = Replica {
+            events: control.events.clone(),
+            clients: amqp.clients.clone(),
+            shared: amqp.shared.clone(),
+            reader: amqp.reader.clone(),
+        };
+        let settings = Settings {
+            cluster: config.cluster.clone(),
+            compatible_version,
+            admits_guest: config.users == Users::OpenGuest,
+            max_message_bytes: config.max_message_size,
+            max_connections: config.clients.max_connections,
+        };
+        let host = Process::new(config.clone(), amqp.clone(), control, dialer.clone(), tls_metrics);
+        let api = Api::start(Box::new(host), replica, settings, amqp.connections.clone());
+        Arc::new(Self { api, config, amqp, dialer, large_bodies: Semaphore::new(listener::LARGE_BODIES) })
+    }
+
+    pub(crate) fn queue_metrics(&self) -> QueueMetrics {
+        QueueMetrics::new(self.api.clone(), self.config.management.queue_metrics)
+    }
+}

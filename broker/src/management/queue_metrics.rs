@@ -1,0 +1,98 @@
+//! Metrics per queue. They are built for each scrape, so a deleted queue leaves no series behind.
+
+use std::sync::Arc;
+
+use prometheus::proto::MetricFamily;
+use prometheus::{Encoder, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
+use understudy_management::{Api, QueueSample};
+
+/// A metric's name and help, and its value for a queue.
+type Metric = (&'static str, &'static str, fn(&QueueSample) -> u64);
+
+const GAUGES: [Metric; 4] = [
+    ("queue_messages_ready", "Messages ready for delivery in the queue", |queue| queue.figures.ready),
+    ("queue_messages_unacknowledged", "Messages of the queue that are delivered but not yet acknowledged", |queue| {
+        queue.figures.unacknowledged
+    }),
+    ("queue_consumers", "Consumers of the queue", |queue| queue.figures.consumers),
+    (
+        "queue_oldest_message_age_seconds",
+        "Seconds since the queue's oldest message arrived, at most the broker's uptime; 0 if the queue is empty",
+        |queue| queue.oldest_age.unwrap_or_default().as_secs(),
+    ),
+];
+
+const COUNTERS: [Metric; 3] = [
+    ("queue_published_total", "Messages added to the queue on this primary", |queue| queue.figures.traffic.published),
+    ("queue_delivered_total", "Messages delivered from the queue by this primary, including redeliveries", |queue| {
+        queue.figures.traffic.delivered
+    }),
+    ("queue_acknowledged_total", "Messages of the queue acknowledged on this primary", |queue| {
+        queue.figures.traffic.acknowledged
+    }),
+];
+
+const LABELS: &[&str] = &["vhost", "queue"];
+
+pub(crate) struct QueueMetrics {
+    api: Arc<Api>,
+    limit: usize,
+}
+
+impl QueueMetrics {
+    pub(super) fn new(api: Arc<Api>, limit: usize) -> Self {
+        Self { api, limit }
+    }
+
+    /// In the exposition format.
+    pub(crate) async fn render(&self) -> prometheus::Result<Vec<u8>> {
+        let (metrics, mut text) = (self.api.queue_metrics(self.limit).await, Vec::new());
+        TextEncoder::new().encode(&families(&metrics.queues, metrics.omitted)?, &mut text)?;
+        Ok(text)
+    }
+}
+
+fn families(queues: &[QueueSample], omitted: usize) -> prometheus::Result<Vec<MetricFamily>> {
+    let registry = Registry::new_custom(Some("understudy".into()), None)?;
+    let labelled: Vec<_> = queues
+        .iter()
+        .map(|queue| ([&queue.figures.vhost, &queue.figures.name].map(|name| name.to_text().into_owned()), queue))
+        .collect();
+    for (name, help, value) in GAUGES {
+        let gauges = IntGaugeVec::new(Opts::new(name, help), LABELS)?;
+        labelled.iter().for_each(|(labels, queue)| gauges.with_label_values(labels).set(value(queue).cast_signed()));
+        registry.register(Box::new(gauges))?;
+    }
+    for (name, help, value) in COUNTERS {
+        let counters = IntCounterVec::new(Opts::new(name, help), LABELS)?;
+        labelled.iter().for_each(|(labels, queue)| counters.with_label_values(labels).inc_by(value(queue)));
+        registry.register(Box::new(counters))?;
+    }
+    let without = IntGauge::new(
+        "queues_without_metrics",
+        "Queues beyond the limit of --queue-metrics; 0 on backups, and if that is 0",
+    )?;
+    without.set(i64::try_from(omitted).unwrap_or(i64::MAX));
+    registry.register(Box::new(without))?;
+    Ok(registry.gather())
+}
+
+/// Every family, with one queue.
+#[cfg(test)]
+pub(crate) fn example() -> Vec<MetricFamily> {
+    use understudy_record::{Index, QueueId, ShortStr};
+
+    let figures = understudy_core::QueueFigures {
+        id: QueueId(Index(1)),
+        vhost: ShortStr::from_static("/"),
+        name: ShortStr::from_static("work"),
+        ready: 0,
+        unacknowledged: 0,
+        retained: 0,
+        bytes: 0,
+        consumers: 0,
+        oldest: None,
+        traffic: understudy_core::Traffic::default(),
+    };
+    families(&[QueueSample::new(figures, None)], 0).unwrap()
+}

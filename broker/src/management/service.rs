@@ -1,0 +1,82 @@
+//! The gRPC service through which backups and the command line reach the API.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt, TryStreamExt};
+use http::{HeaderMap, HeaderValue};
+use tonic::{Request, Response, Status};
+use understudy_management::{Caller, Client, MAX_BODY_BYTES};
+use understudy_node::Door;
+use understudy_proto::management_server::ManagementServer;
+use understudy_proto::{self as wire, http_request};
+
+use super::Management;
+
+/// Well below gRPC's default limit on a message, 4 MiB.
+const PIECE_BYTES: usize = 1 << 20;
+
+/// More than an HTTP listener accepts.
+const MAX_HEADERS: usize = 256;
+
+impl Management {
+    pub(crate) fn into_service(self: Arc<Self>) -> ManagementServer<Self> {
+        ManagementServer::from_arc(self).max_decoding_message_size(MAX_BODY_BYTES + PIECE_BYTES)
+    }
+}
+
+#[tonic::async_trait]
+impl wire::management_server::Management for Management {
+    type CallStream = BoxStream<'static, Result<wire::HttpResponse, Status>>;
+
+    async fn call(&self, request: Request<wire::HttpRequest>) -> Result<Response<Self::CallStream>, Status> {
+        let invalid = || Status::invalid_argument("the request has no caller, or an invalid method, target or header");
+        let (caller, request) = from_wire(request.into_inner()).ok_or_else(invalid)?;
+        if *self.amqp.shared.door.borrow() != Door::Here {
+            return Err(Status::failed_precondition(format!("{} is not serving as the primary", self.config.name)));
+        }
+        let (head, body) = self.api.handle(caller, request).await.into_parts();
+        let (status, headers) = (head.status.as_u16().into(), headers_to_wire(&head.headers));
+        let split = |mut data: Bytes| {
+            let next = move || (!data.is_empty()).then(|| data.split_to(data.len().min(PIECE_BYTES)));
+            stream::iter(std::iter::from_fn(next))
+                .map(|body| Ok(wire::HttpResponse { body, ..wire::HttpResponse::default() }))
+        };
+        let broken = |_| Status::unavailable("the primary changed during the response");
+        let pieces = body.into_data_stream().map_err(broken).map_ok(split).try_flatten();
+        let first = wire::HttpResponse { status, headers, body: Bytes::new() };
+        Ok(Response::new(stream::iter([Ok(first)]).chain(pieces).boxed()))
+    }
+
+    async fn describe(&self, _: Request<wire::DescribeRequest>) -> Result<Response<wire::NodeReport>, Status> {
+        let json = serde_json::to_string(&self.api.report()).map_err(|error| Status::internal(error.to_string()))?;
+        Ok(Response::new(wire::NodeReport { json }))
+    }
+}
+
+fn from_wire(sent: wire::HttpRequest) -> Option<(Caller, http::Request<Bytes>)> {
+    let caller = match sent.caller? {
+        http_request::Caller::Administrator(name) => Caller::Administrator(name),
+        http_request::Caller::Client(wire::HttpClient { address, via, tls }) => {
+            Caller::Client(Client { address: address.parse().ok()?, via: Some(via), tls })
+        }
+    };
+    let mut request = http::Request::builder().method(sent.method.as_str()).uri(sent.target).body(sent.body).ok()?;
+    *request.headers_mut() = headers_from_wire(sent.headers)?;
+    Some((caller, request))
+}
+
+pub(super) fn headers_to_wire(headers: &HeaderMap) -> Vec<wire::HttpHeader> {
+    let header = |(name, value): (&http::HeaderName, &HeaderValue)| wire::HttpHeader {
+        name: name.to_string(),
+        value: Bytes::copy_from_slice(value.as_bytes()),
+    };
+    headers.iter().map(header).collect()
+}
+
+pub(super) fn headers_from_wire(headers: Vec<wire::HttpHeader>) -> Option<HeaderMap> {
+    let header =
+        |sent: wire::HttpHeader| Some((sent.name.parse().ok()?, HeaderValue::from_maybe_shared(sent.value).ok()?));
+    (headers.len() <= MAX_HEADERS).then(|| headers.into_iter().map(header).collect())?
+}
