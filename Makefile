@@ -9,7 +9,7 @@ unexport MAKEFLAGS
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 
 .DEFAULT_GOAL := help
-.PHONY: help demo chaos test unit sim sim-broken clients transparent conformance behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-storage bench-growth bench-gateway need clean made-up
+.PHONY: help demo chaos test unit sim sim-broken clients transparent conformance behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-storage bench-growth bench-gateway bench-management need clean made-up
 .PHONY: check check-all install dist dist-check cargo-install-check interface-check upgrade-check e2e-main lint-rust lint-scripts doc deny
 
 help: ## List the targets
@@ -217,6 +217,9 @@ bench-growth: release ## Measure CPU time and stalls with many queues, bindings,
 
 bench-gateway: release ## Measure failover pauses, throughput and memory with the gateway: GATEWAY="kills --kills 20"
 	target/release/understudy-bench gateway $(GATEWAY)
+
+bench-management: release ## Measure the management API with 100,000 queues: MANAGEMENT="--queues 1000"
+	target/release/understudy-bench management $(MANAGEMENT)
 
 clean: ## Delete the build output
 	$(CARGO) clean

@@ -11,6 +11,7 @@ use understudy_bench::limit::LimitPlan;
 use understudy_bench::storage::backlog::BacklogPlan;
 use understudy_bench::storage::catch_up::CatchUpPlan;
 use understudy_bench::storage::growth::{GrowthPlan, Workload};
+use understudy_bench::storage::management::ManagementPlan;
 use understudy_bench::storage::old::OldPlan;
 use understudy_bench::storage::restart::RestartPlan;
 use understudy_bench::storage::steady::SteadyPlan;
@@ -48,6 +49,30 @@ pub(crate) enum Command {
     /// Measure failover pauses, session resumption, throughput and memory with the gateway; exit with 1 if a goal is
     /// missed
     Gateway(gateway::GatewayArgs),
+    /// Measure the management API's response time and its effect on throughput; exit with 1 if a goal is missed
+    Management(ManagementArgs),
+}
+
+#[derive(Args)]
+pub(crate) struct ManagementArgs {
+    /// Number of idle queues
+    #[arg(long, default_value_t = 100_000)]
+    queues: usize,
+    /// Number of pairs of loads, one with polling and one without
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
+    rounds: u16,
+    /// Duration of each load in seconds
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=3600))]
+    seconds: u64,
+    #[command(flatten)]
+    pub(crate) ours: OursArgs,
+}
+
+impl ManagementArgs {
+    pub(crate) fn plan(&self) -> ManagementPlan {
+        let (rounds, duration) = (self.rounds.into(), Duration::from_secs(self.seconds));
+        ManagementPlan { dev: self.ours.plan(3), queues: self.queues, rounds, duration }
+    }
 }
 
 #[derive(Args)]

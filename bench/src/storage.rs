@@ -5,6 +5,7 @@
 pub mod backlog;
 pub mod catch_up;
 pub mod growth;
+pub mod management;
 pub mod old;
 mod queues;
 pub(crate) mod ready;

@@ -292,7 +292,12 @@ impl Broker {
         let options = &self.config.clients;
         let server = server_config(&self.config);
         Arc::new(Amqp {
-            discovery: Discovery::start(self.config.clone(), self.shared.clone(), server.server_properties.clone()),
+            discovery: Discovery::start(
+                self.config.clone(),
+                self.shared.clone(),
+                self.addresses.clone(),
+                server.server_properties.clone(),
+            ),
             server,
             options: options.clone(),
             authenticator: self.authenticator.clone(),

@@ -32,6 +32,7 @@ struct View {
     has_ended: bool,
     brokers: BTreeMap<String, Broker>,
     primary: Option<String>,
+    management: Option<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -64,6 +65,7 @@ pub struct DevPlan {
 enum Line {
     Ready {
         brokers: Vec<ReadyBroker>,
+        management: Option<String>,
     },
     Started {
         name: String,
@@ -155,6 +157,11 @@ impl DevCluster {
     /// Where a broker's health is asked, as host:port.
     pub fn http_of(&self, name: &str) -> Option<String> {
         self.view.lock().expect(UNPOISONED).brokers.get(name).map(|broker| broker.http.clone())
+    }
+
+    /// The address of the management API. `None` for a release without one.
+    pub(crate) fn management(&self) -> Option<String> {
+        self.view.lock().expect(UNPOISONED).management.clone()
     }
 
     /// The processes by name, whenever it is called.
@@ -252,8 +259,8 @@ async fn follow(stdout: ChildStdout, view: Arc<Mutex<View>>) {
 impl View {
     fn take(&mut self, line: Line) {
         match line {
-            Line::Ready { brokers } => {
-                self.is_ready = true;
+            Line::Ready { brokers, management } => {
+                (self.is_ready, self.management) = (true, management);
                 for ReadyBroker { name, pid, amqp, http, role } in brokers {
                     if role.eq_ignore_ascii_case("primary") {
                         self.primary = Some(name.clone());

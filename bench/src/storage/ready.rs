@@ -63,8 +63,13 @@ pub(crate) async fn get(address: &str, path: &str) -> io::Result<String> {
 }
 
 async fn ask(address: &str, path: &str, max_bytes: usize) -> io::Result<Vec<u8>> {
+    ask_with(address, path, "", max_bytes).await
+}
+
+/// `headers` are complete lines.
+pub(super) async fn ask_with(address: &str, path: &str, headers: &str, max_bytes: usize) -> io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect(address).await?;
-    let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+    let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\n{headers}Connection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
     let mut answer = Vec::new();
     stream.take(max_bytes as u64).read_to_end(&mut answer).await?;

@@ -44,7 +44,8 @@ pub struct Announcement {
     pub sessions: bool,
     /// This broker's entry in `known_hosts`.
     pub host: Option<String>,
-    /// `HOST:PORT` of each replica, for the kind of listener (plain or TLS) that the client has connected to.
+    /// `HOST:PORT` of each replica, for the kind of listener (plain or TLS) that the client has connected to. A replica
+    /// may be listed both by name and by IP address.
     pub known_hosts: Vec<String>,
     /// What this broker would send in `connection.start`.
     pub server_properties: FieldTable,

@@ -1,6 +1,7 @@
 //! What this broker tells clients about its cluster: in the AMQP handshake, and to watchers
 //! ([`understudy_protocol::discovery`]). Every broker answers watchers itself, so they do not depend on the primary.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -15,6 +16,7 @@ use understudy_record::version::ClusterVersion;
 
 use super::socket::{part, write_all_of};
 use crate::config::{BackupConnections, Config};
+use crate::peers::AddressBook;
 
 const SESSIONS_SINCE: ClusterVersion = ClusterVersion(4);
 
@@ -24,6 +26,7 @@ const MIN_WATCHERS: usize = 1024;
 pub(crate) struct Discovery {
     config: Arc<Config>,
     shared: Arc<Shared>,
+    addresses: AddressBook,
     /// The server properties that never change.
     properties: FieldTable,
     /// The encoded announcements for the unencrypted and the TLS listener, which all watchers share.
@@ -39,13 +42,21 @@ struct Snapshot {
     accepts_clients: bool,
     sessions: bool,
     replicas: Vec<ReplicaName>,
+    /// Of the replicas, as far as they are known.
+    ips: Vec<IpAddr>,
 }
 
 impl Discovery {
     /// Starts the task that follows the node's status.
-    pub(crate) fn start(config: Arc<Config>, shared: Arc<Shared>, properties: FieldTable) -> Arc<Self> {
+    pub(crate) fn start(
+        config: Arc<Config>,
+        shared: Arc<Shared>,
+        addresses: AddressBook,
+        properties: FieldTable,
+    ) -> Arc<Self> {
         let watchers = Semaphore::new(config.clients.max_connections.max(MIN_WATCHERS));
-        let discovery = Arc::new(Self { config, shared, properties, encoded: watch::Sender::default(), watchers });
+        let discovery =
+            Arc::new(Self { config, shared, addresses, properties, encoded: watch::Sender::default(), watchers });
         discovery.publish(&discovery.snapshot());
         tokio::spawn(discovery.clone().follow());
         discovery
@@ -127,12 +138,14 @@ impl Discovery {
             RoleStatus::Backup { primary: Some(primary), .. } => Some(primary.name.clone()),
             _ => None,
         };
+        let replicas = status.settings.as_ref().unwrap_or(&self.config.settings).replicas.clone();
         Snapshot {
             epoch: status.epoch.0,
             primary,
             accepts_clients: is_here || (is_elsewhere && self.config.backup_connections == BackupConnections::Relay),
             sessions: status.cluster_version >= SESSIONS_SINCE,
-            replicas: status.settings.as_ref().unwrap_or(&self.config.settings).replicas.clone(),
+            ips: replicas.iter().filter_map(|replica| self.addresses.ip_of(replica)).collect(),
+            replicas,
         }
     }
 
@@ -149,6 +162,8 @@ impl Discovery {
         if let Some(primary) = &snapshot.primary {
             server_properties = server_properties.with("primary", primary.as_str());
         }
+        // DNS caches a replaced pod's old address for longer than a rolling update takes to make it the primary.
+        let by_ip = snapshot.ips.iter().filter_map(|ip| known_hosts.at(*ip, tls)).map(|address| address.to_string());
         Announcement {
             cluster: match self.config.namespace() {
                 namespace if namespace.is_empty() => cluster.clone(),
@@ -160,7 +175,7 @@ impl Discovery {
             accepts_clients: snapshot.accepts_clients,
             sessions: snapshot.sessions,
             host: known_hosts.of(name, tls),
-            known_hosts: hosts,
+            known_hosts: hosts.into_iter().chain(by_ip).collect(),
             server_properties,
             is_last: false,
         }

@@ -1,7 +1,7 @@
 //! The addresses at which clients reach each replica. Brokers announce them, and never connect to them.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use clap::Args;
 use understudy_record::ReplicaName;
@@ -29,6 +29,8 @@ pub(super) struct KnownHostsArguments {
 pub(crate) struct KnownHosts {
     plain: Peers,
     tls: Peers,
+    /// The ports of the two listeners, if their hosts are derived from a pattern, and so all replicas have the same ports.
+    common_ports: [Option<u16>; 2],
 }
 
 impl KnownHosts {
@@ -42,7 +44,13 @@ impl KnownHosts {
             let given = given.map(|text| parse(option, &text)).transpose()?;
             Ok(listen.map_or_else(no_hosts, |listen| given.unwrap_or_else(|| derive(own, peers, listen.port()))))
         };
+        let is_derived = |given: &Option<String>| given.is_none() && matches!(peers, Peers::Pattern(_));
+        let common_ports = [
+            clients.amqp_listen.filter(|_| is_derived(&given.known_hosts)).map(|listen| listen.port()),
+            clients.tls.as_ref().filter(|_| is_derived(&given.known_tls_hosts)).map(|tls| tls.listen.port()),
+        ];
         Ok(Self {
+            common_ports,
             plain: hosts("known-hosts", given.known_hosts, clients.amqp_listen)?,
             tls: hosts("known-tls-hosts", given.known_tls_hosts, clients.tls.as_ref().map(|tls| tls.listen))?,
         })
@@ -51,6 +59,11 @@ impl KnownHosts {
     /// `HOST:PORT` of the replica's TLS or unencrypted listener, if it is known.
     pub(crate) fn of(&self, replica: &ReplicaName, tls: bool) -> Option<String> {
         if tls { &self.tls } else { &self.plain }.address_of(replica)
+    }
+
+    /// The listener of the replica at this IP address. `None` if clients reach the replicas by other addresses.
+    pub(crate) fn at(&self, ip: IpAddr, tls: bool) -> Option<SocketAddr> {
+        Some(SocketAddr::new(ip, self.common_ports[usize::from(tls)]?))
     }
 }
 

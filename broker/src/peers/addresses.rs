@@ -2,7 +2,7 @@
 //! operator and from backups that connect. Any of them may be out of date: [`Dialer`](super::Dialer) checks who answers.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use futures::StreamExt;
@@ -41,6 +41,11 @@ impl AddressBook {
     pub(super) fn of(&self, name: &ReplicaName) -> Vec<SocketAddr> {
         let entry = self.entries.borrow().get(name).copied().unwrap_or_default();
         entry.reported.into_iter().chain(entry.in_lease).collect()
+    }
+
+    /// The best known IP address of a replica, which may be this one.
+    pub(crate) fn ip_of(&self, name: &ReplicaName) -> Option<IpAddr> {
+        if *name == self.name { self.own } else { self.of(name).first().copied() }.map(|address| address.ip())
     }
 
     /// Completes at the first change after this call.

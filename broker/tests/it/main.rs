@@ -30,6 +30,7 @@ mod inspect;
 mod large;
 mod leaving;
 mod limits;
+mod management;
 mod min_in_sync;
 mod queue_commands;
 mod refusals;
