@@ -13,7 +13,7 @@ const MANAGEMENT: &str = "management";
 /// What a route needs. If its path names a virtual host, the first three also concern that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
-    /// Any of the four tags, and permissions in the virtual host unless the user is a monitor.
+    /// Any of the four tags, and permissions in the virtual host unless the user is an administrator.
     Viewer,
     /// Any of the four tags, and permissions in the virtual host.
     Member,
@@ -78,7 +78,7 @@ impl User {
 
     /// Whether the virtual host's objects appear in the user's lists.
     pub(crate) fn sees(&self, vhost: &[u8]) -> bool {
-        self.is_monitor() || self.is_member(vhost)
+        self.is_administrator() || self.is_member(vhost)
     }
 
     /// Whether the user may see the connections, channels and sessions of `owner`.
@@ -93,8 +93,7 @@ impl User {
             Need::Administrator if !self.is_administrator() => "Not administrator user",
             Need::Monitor if !self.is_monitor() => "Not monitor user",
             Need::Policymaker if !self.has_tag(&[ADMINISTRATOR, POLICYMAKER]) => "Not policymaker user",
-            Need::Policymaker if !is_member && !self.is_administrator() => NO_VHOST,
-            Need::Viewer if !is_member && !self.is_monitor() => NO_VHOST,
+            Need::Policymaker | Need::Viewer if !is_member && !self.is_administrator() => NO_VHOST,
             Need::Member if !is_member => NO_VHOST,
             _ => return Ok(()),
         };

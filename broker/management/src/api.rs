@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderValue, Request, StatusCode};
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use understudy_core::Account;
 use understudy_journal::LogReader;
 use understudy_node::{ClientEvent, Event, Shared};
@@ -31,6 +31,12 @@ pub const MAX_BODY_BYTES: usize = 10 << 20;
 
 /// How long a request may wait, mostly for its commit.
 const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Requests in progress, including those whose clients have gone. Further ones wait.
+const MAX_REQUESTS: usize = 256;
+
+/// Responses with messages that are being built or sent. Each may take tens of megabytes.
+const MAX_MESSAGE_READS: usize = 4;
 
 /// The channels to this process's replica.
 pub struct Replica {
@@ -67,6 +73,8 @@ pub struct Api {
     statistics: Statistics,
     logins: Logins,
     routes: Routes,
+    requests: Arc<Semaphore>,
+    message_reads: Arc<Semaphore>,
 }
 
 impl Api {
@@ -78,7 +86,17 @@ impl Api {
         connections: Arc<Connections>,
     ) -> Arc<Self> {
         let (primary, statistics, logins) = (Primary::new(replica), Statistics::default(), Logins::default());
-        let api = Arc::new(Self { host, primary, settings, connections, statistics, logins, routes: Routes::new() });
+        let api = Arc::new(Self {
+            host,
+            primary,
+            settings,
+            connections,
+            statistics,
+            logins,
+            routes: Routes::new(),
+            requests: Arc::new(Semaphore::new(MAX_REQUESTS)),
+            message_reads: Arc::new(Semaphore::new(MAX_MESSAGE_READS)),
+        });
         let sampler = api.clone();
         tokio::spawn(async move { sampler.statistics.keep_up(&sampler.primary).await });
         api
@@ -88,9 +106,13 @@ impl Api {
     pub async fn handle(self: &Arc<Self>, caller: Caller, request: Request<Bytes>) -> Response {
         // The console has its own login form, and does not want the browser's.
         let challenges = !request.headers().contains_key("x-requested-with");
+        let (api, permit) = (self.clone(), self.requests.clone().acquire_owned().await);
         // A task of its own, so that a change is finished and logged even if the client disconnects.
-        let outcome =
-            tokio::spawn(self.clone().answer(caller, request)).await.unwrap_or_else(|error| Err(error.into()));
+        let task = tokio::spawn(async move {
+            let _permit = permit;
+            api.answer(caller, request).await
+        });
+        let outcome = task.await.unwrap_or_else(|error| Err(error.into()));
         let mut response = outcome.unwrap_or_else(ApiError::into_response);
         if challenges && response.status() == StatusCode::UNAUTHORIZED {
             response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"Understudy\""));
@@ -106,6 +128,11 @@ impl Api {
     /// The figures of at most `limit` queues, the deepest first. Empty unless this replica is the primary.
     pub async fn queue_metrics(&self, limit: usize) -> Arc<QueueMetrics> {
         self.statistics.queue_metrics(&self.primary, limit).await
+    }
+
+    /// Waits until messages may be read into memory. The permit belongs to the response.
+    pub(crate) async fn begin_message_read(&self) -> Result<OwnedSemaphorePermit> {
+        self.message_reads.clone().acquire_owned().await.map_err(ApiError::internal)
     }
 
     pub(crate) fn host(&self) -> &dyn Host {

@@ -19,6 +19,9 @@ use crate::primary::Primary;
 /// The largest table of arguments or properties: what fits into an AMQP frame of the default size.
 pub(crate) const MAX_TABLE_BYTES: usize = 120 << 10;
 
+/// Parsed JSON can take ninety times its size in memory. Only payloads and definitions may be larger.
+const MAX_OBJECT_BYTES: usize = 256 << 10;
+
 /// The decoded values of a path's placeholders.
 pub(crate) type Parameters = BTreeMap<String, Bytes>;
 
@@ -119,16 +122,19 @@ impl Call {
 
     /// The body as a JSON object. An empty body counts as an empty object.
     pub(crate) fn object(&self) -> Result<Map<String, Value>> {
-        if self.body().is_empty() {
-            return Ok(Map::new());
-        }
-        let invalid = |error| ApiError::bad_request(format!("the body must be a JSON object: {error}"));
-        serde_json::from_slice(self.body()).map_err(invalid)
+        if self.body().is_empty() { Ok(Map::new()) } else { parse_object(self.body()) }
     }
 
     pub(crate) fn fields(&self) -> Result<Entry> {
         self.object().map(Entry::new)
     }
+}
+
+pub(crate) fn parse_object(text: &[u8]) -> Result<Map<String, Value>> {
+    if text.len() > MAX_OBJECT_BYTES {
+        return Err(format!("the JSON object is larger than {MAX_OBJECT_BYTES} bytes").into());
+    }
+    Ok(serde_json::from_slice(text).map_err(|error| format!("the body must be a JSON object: {error}"))?)
 }
 
 pub(crate) fn short(field: &str, text: &str) -> Result<ShortStr> {

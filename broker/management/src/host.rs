@@ -15,6 +15,9 @@ pub trait Host: Send + Sync {
     /// Checks a password. A wrong one is logged and answered late, with `None`.
     async fn authenticate(&self, client: &Client, user: &str, password: &[u8]) -> Option<Account>;
 
+    /// Whether the users file has this name.
+    fn is_file_user(&self, user: &str) -> bool;
+
     /// Returns one outcome per change, once the changes are committed.
     async fn administer(&self, changes: Vec<AdminChange>) -> Result<Vec<AdminOutcome>, ApiError>;
 

@@ -18,6 +18,9 @@ use crate::error::{ApiError, Result};
 /// Payload bytes in one response. A list of messages ends early once it has this much.
 pub(crate) const MAX_PAYLOAD_BYTES: usize = 16 << 20;
 
+/// A payload with more control characters is given as Base64.
+const MAX_ESCAPES: usize = 1000;
+
 /// Between two checks whether the local journal has written a record that is committed in memory.
 const WRITE_POLL: Duration = Duration::from_millis(2);
 
@@ -56,8 +59,10 @@ pub(crate) fn to_json(message: &Message, payload: &[u8], as_base64: bool) -> Val
         }
         text => text,
     };
+    // JSON needs six bytes for most control characters.
+    let escapes = payload.iter().filter(|byte| **byte < b' ' && !byte.is_ascii_whitespace()).count();
     let (payload, encoding) = match text {
-        Ok(text) if !as_base64 => (text.to_owned(), "string"),
+        Ok(text) if !as_base64 && escapes <= MAX_ESCAPES => (text.to_owned(), "string"),
         _ => (STANDARD.encode(payload), "base64"),
     };
     json!({
@@ -71,10 +76,9 @@ pub(crate) fn to_json(message: &Message, payload: &[u8], as_base64: bool) -> Val
     })
 }
 
-/// Reads `payload` and `payload_encoding`.
-pub(crate) fn payload_from_json(fields: &mut Entry) -> Result<Bytes> {
-    let payload = fields.text("payload")?;
-    match fields.text_or("payload_encoding", "string")?.as_str() {
+/// `encoding` is the field `payload_encoding`.
+pub(crate) fn decode_payload(payload: String, encoding: Option<&str>) -> Result<Bytes> {
+    match encoding.unwrap_or("string") {
         "string" => Ok(payload.into()),
         "base64" => {
             Ok(STANDARD.decode(payload).map_err(|error| format!("'payload' is not valid Base64: {error}"))?.into())

@@ -4,12 +4,20 @@ use axum::body::Body;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderValue, StatusCode};
 use serde_json::Value;
+use tokio::sync::OwnedSemaphorePermit;
+
+use crate::held::with_permit;
 
 /// The body of a long list is produced while it is sent.
 pub type Response = http::Response<Body>;
 
 pub(crate) fn json(value: &Value) -> Response {
     with_status(StatusCode::OK, value)
+}
+
+/// Keeps the permit until the body has been sent.
+pub(crate) fn json_with_permit(value: &Value, permit: OwnedSemaphorePermit) -> Response {
+    json_body(with_permit(value.to_string().into_bytes(), permit).into())
 }
 
 pub(crate) fn with_status(status: StatusCode, value: &Value) -> Response {

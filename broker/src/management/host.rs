@@ -77,6 +77,10 @@ impl Host for Process {
         self.amqp.verify_http(client, user, password).await
     }
 
+    fn is_file_user(&self, user: &str) -> bool {
+        self.amqp.authenticator.account_of(user) == Some(Account::Elsewhere)
+    }
+
     async fn administer(&self, changes: Vec<wire::AdminChange>) -> Result<Vec<wire::AdminOutcome>, ApiError> {
         let reply = self.control.administer(Request::new(wire::AdministerRequest { changes })).await;
         Ok(reply.map_err(unavailable)?.into_inner().outcomes)

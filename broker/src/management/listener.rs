@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures::StreamExt;
 use http::{Request, StatusCode};
 use hyper::body::Incoming;
@@ -14,8 +14,8 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
-use tokio::sync::{Semaphore, SemaphorePermit};
-use understudy_management::{ApiError, Client, MAX_BODY_BYTES, Response, console_file};
+use tokio::sync::Semaphore;
+use understudy_management::{ApiError, Client, MAX_BODY_BYTES, Response, console_file, with_permit};
 use understudy_net::tls::Acceptor;
 
 use super::Management;
@@ -36,7 +36,7 @@ const LIFETIME: Duration = Duration::from_secs(300);
 
 /// At most [`LARGE_BODIES`] requests at a time may have more than this.
 const SMALL_BODY_BYTES: usize = 256 << 10;
-pub(super) const LARGE_BODIES: usize = 2;
+pub(super) const LARGE_BODIES: usize = 4;
 
 impl Management {
     pub(crate) async fn listen(self: Arc<Self>, listener: TcpListener, tls: Option<Acceptor>) {
@@ -98,15 +98,15 @@ impl Management {
             ApiError::new(
                 StatusCode::REQUEST_TIMEOUT,
                 "timeout",
-                format!("the body did not arrive within {READ_TIMEOUT:?}"),
+                format!("the body was not read within {READ_TIMEOUT:?}: it is slow, or other large requests are"),
             )
         };
-        let (body, _permit) = tokio::time::timeout(READ_TIMEOUT, self.read_body(body)).await.map_err(late)??;
+        let body = tokio::time::timeout(READ_TIMEOUT, self.read_body(body)).await.map_err(late)??;
         self.route(client, Request::from_parts(head, body)).await
     }
 
-    async fn read_body(&self, body: Incoming) -> Result<(Bytes, Option<SemaphorePermit<'_>>), ApiError> {
-        let (mut pieces, mut whole, mut permit) = (Body::new(body).into_data_stream(), BytesMut::new(), None);
+    async fn read_body(&self, body: Incoming) -> Result<Bytes, ApiError> {
+        let (mut pieces, mut whole, mut permit) = (Body::new(body).into_data_stream(), Vec::new(), None);
         while let Some(piece) = pieces.next().await {
             let piece = piece.map_err(|error| ApiError::bad_request(format!("cannot read the body: {error}")))?;
             if whole.len() + piece.len() > MAX_BODY_BYTES {
@@ -114,10 +114,13 @@ impl Management {
                 return Err(ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "payload_too_large", reason));
             }
             if whole.len() + piece.len() > SMALL_BODY_BYTES && permit.is_none() {
-                permit = self.large_bodies.acquire().await.ok();
+                permit = self.large_bodies.clone().acquire_owned().await.ok();
             }
             whole.extend_from_slice(&piece);
         }
-        Ok((whole.freeze(), permit))
+        Ok(match permit {
+            Some(permit) => with_permit(whole, permit),
+            None => whole.into(),
+        })
     }
 }

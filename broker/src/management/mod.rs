@@ -29,7 +29,7 @@ pub(crate) struct Management {
     amqp: Arc<Amqp>,
     dialer: Dialer,
     /// One permit for each request that may have a large body in memory.
-    large_bodies: Semaphore,
+    large_bodies: Arc<Semaphore>,
 }
 
 impl Management {
@@ -56,7 +56,7 @@ impl Management {
         };
         let host = Process::new(config.clone(), amqp.clone(), control, dialer.clone(), tls_metrics);
         let api = Api::start(Box::new(host), replica, settings, amqp.connections.clone());
-        Arc::new(Self { api, config, amqp, dialer, large_bodies: Semaphore::new(listener::LARGE_BODIES) })
+        Arc::new(Self { api, config, amqp, dialer, large_bodies: Arc::new(Semaphore::new(listener::LARGE_BODIES)) })
     }
 
     pub(crate) fn queue_metrics(&self) -> QueueMetrics {

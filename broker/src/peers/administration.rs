@@ -21,6 +21,9 @@ const DEFINITIONS_PER_MESSAGE: usize = 500;
 /// Changes in one request: some milliseconds of the core thread.
 const MAX_CHANGES: usize = 1000;
 
+/// As much as one gRPC request can carry. An import over HTTP could otherwise exceed the size of a record.
+const MAX_ARGUMENT_BYTES: usize = 4 << 20;
+
 /// Each change, or what is wrong with it.
 pub(super) fn commands(request: wire::AdministerRequest) -> Result<Vec<Result<AdminCommand, String>>, Status> {
     if request.changes.len() > MAX_CHANGES {
@@ -95,7 +98,7 @@ fn command(change: wire::AdminChange) -> Result<AdminCommand, String> {
                 durable: exchange.durable,
                 auto_delete: exchange.auto_delete,
                 internal: exchange.internal,
-                arguments: exchange.arguments,
+                arguments: table(exchange.arguments)?,
             }
         }
         Change::DeclareQueue(queue) => AdminCommand::DeclareQueue {
@@ -103,7 +106,7 @@ fn command(change: wire::AdminChange) -> Result<AdminCommand, String> {
             name: short(queue.name)?,
             durable: queue.durable,
             auto_delete: queue.auto_delete,
-            arguments: queue.arguments,
+            arguments: table(queue.arguments)?,
         },
         Change::Bind(binding) => AdminCommand::Bind(BindingDefinition {
             vhost: name(&binding.vhost)?,
@@ -111,7 +114,7 @@ fn command(change: wire::AdminChange) -> Result<AdminCommand, String> {
             destination: short(binding.destination)?,
             to_queue: binding.to_queue,
             routing_key: short(binding.routing_key)?,
-            arguments: binding.arguments,
+            arguments: table(binding.arguments)?,
         }),
         Change::SetDefaultQueueType(wire::DefaultQueueType { vhost, queue_type }) => {
             let unknown = || format!("queue type '{queue_type}' is not supported; use 'classic' or 'quorum'");
@@ -158,6 +161,13 @@ fn name(text: &str) -> Result<ShortStr, String> {
 
 fn short(octets: Bytes) -> Result<ShortStr, String> {
     ShortStr::new(octets).ok_or_else(|| format!("name or routing key is longer than {} bytes", ShortStr::MAX_BYTES))
+}
+
+fn table(arguments: Bytes) -> Result<Bytes, String> {
+    match arguments.len() > MAX_ARGUMENT_BYTES {
+        true => Err(format!("the arguments are larger than {MAX_ARGUMENT_BYTES} bytes")),
+        false => Ok(arguments),
+    }
 }
 
 fn tags(texts: &[String]) -> Result<Vec<ShortStr>, String> {

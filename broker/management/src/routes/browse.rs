@@ -26,6 +26,7 @@ pub(super) async fn list(call: Call) -> Result<Response> {
     }
     let (info, queue) = (call.user().connection_info(call.name("vhost")?), call.name("name")?);
     let after = Index(call.number("after")?.unwrap_or(0));
+    let permit = call.api().begin_message_read().await?;
     let is_administrator = call.user().is_administrator();
     let page = call.primary().inspect(move |core| {
         core.check_read(&info, &queue)?;
@@ -60,7 +61,7 @@ pub(super) async fn list(call: Call) -> Result<Response> {
         (item["delivery_count"], item["redelivered"]) = (browsed.delivery_count.into(), browsed.redelivered.into());
         items.push(item);
     }
-    Ok(response::json(&json!({"items": items, "next": next.map(|index| index.to_string())})))
+    Ok(response::json_with_permit(&json!({"items": items, "next": next.map(|index| index.to_string())}), permit))
 }
 
 pub(super) async fn move_to_queue(call: Call) -> Result<Response> {

@@ -78,8 +78,10 @@ pub(super) async fn consumers(call: Call) -> Result<Response> {
     let ids: Vec<_> = call.api().connections().all().into_iter().map(|(id, _)| id).collect();
     let (mut consumers, vhost) =
         (call.primary().describe(&ids, Core::consumers_of_connection).await?, call.optional("vhost"));
-    consumers
-        .retain(|it| call.user().sees(it.vhost.as_bytes()) && vhost.as_ref().is_none_or(|vhost| *vhost == it.vhost));
+    consumers.retain(|it| {
+        (call.user().is_monitor() || call.user().sees(it.vhost.as_bytes()))
+            && vhost.as_ref().is_none_or(|vhost| *vhost == it.vhost)
+    });
     list::respond(&call, with_connections(&call, consumers).await?).await
 }
 

@@ -30,7 +30,11 @@ pub(super) async fn node(call: Call) -> Result<Response> {
 }
 
 pub(super) async fn get(call: Call) -> Result<Response> {
-    let reports = reports(&call).await;
+    let mut reports = reports(&call).await;
+    if !call.user().is_monitor() {
+        // It may name a queue of any virtual host.
+        reports.values_mut().flatten().for_each(|report| report.obstacle = None);
+    }
     let (status, shared) = (call.primary().status(), call.primary().shared());
     let RoleStatus::Primary { since, .. } = &status.role else { return Err(ApiError::primary_changed()) };
     let slow = shared.slow_backups();

@@ -41,11 +41,14 @@ pub(super) async fn export(call: Call) -> Result<Response> {
 /// Like RabbitMQ, it keeps an existing object that differs from the file. The log lists those, and what has no effect.
 pub(super) async fn import(call: Call) -> Result<Response> {
     let (stored, text) = (call.api().host().definitions(false).await?, call.body().clone());
-    let vhost = call.optional_text("vhost")?.unwrap_or_else(|| "/".to_owned());
+    let vhost = call.optional_text("vhost")?;
     // Hashing passwords takes a while.
     let read = move || {
-        let plan = plan(&text, &vhost, stored.open_guest)
-            .map_err(|error| format!("the body must be a JSON object: {error}"))?;
+        let plan = match vhost {
+            None => plan(&text, "/", stored.open_guest),
+            Some(vhost) => serde_json::from_slice(&text).map(|file| plan_sections(within_vhost(file), &vhost, false)),
+        };
+        let plan = plan.map_err(|error| format!("the body must be a JSON object: {error}"))?;
         let mut changes = plan.changes();
         plan.plain_passwords().reuse_stored_hashes(&mut changes, &stored.users);
         Ok::<_, ApiError>((plan, changes))
@@ -66,12 +69,7 @@ pub(super) async fn import(call: Call) -> Result<Response> {
 
 /// Imports one entry of a section.
 pub(super) async fn apply(call: &Call, section: &str, entry: Map<String, Value>) -> Result<()> {
-    apply_all(call, json!({section: [entry]})).await
-}
-
-/// Imports the sections of `file`.
-pub(super) async fn apply_all(call: &Call, file: Value) -> Result<()> {
-    let sections = if let Value::Object(sections) = file { sections } else { Map::new() };
+    let sections = Map::from_iter([(section.to_owned(), json!([entry]))]);
     let plan = tokio::task::spawn_blocking(move || plan_sections(sections, "/", false)).await?;
     let changes = plan.changes();
     let report = carry_out(call, plan, changes).await?;
@@ -102,6 +100,14 @@ async fn carry_out(call: &Call, plan: Plan, changes: Vec<understudy_proto::Admin
     Ok(plan.report(outcomes))
 }
 
+/// Drops everything that could reach beyond one virtual host.
+fn within_vhost(mut file: Map<String, Value>) -> Map<String, Value> {
+    file.retain(|section, _| section == "metadata" || OF_VHOST.contains(&section.as_str()));
+    let entries = file.values_mut().filter_map(Value::as_array_mut).flatten().filter_map(Value::as_object_mut);
+    entries.for_each(|entry| _ = entry.remove("vhost"));
+    file
+}
+
 fn of_vhost(mut file: Value, vhost: &str) -> Value {
     let metadata = entries(&mut file, "vhosts").into_iter().find(|entry| entry["name"] == vhost);
     let mut own = json!({"metadata": metadata.unwrap_or_default()["metadata"]});
@@ -124,7 +130,7 @@ impl Stored {
     pub(super) async fn read(call: &Call) -> Result<Self> {
         let definitions = call.api().host().definitions(false).await?;
         let has_open_guest = definitions.open_guest && call.api().settings().admits_guest;
-        let mut file = understudy_definitions::export(definitions);
+        let mut file = tokio::task::spawn_blocking(|| understudy_definitions::export(definitions)).await?;
         if has_open_guest {
             let all = |vhost: &Value| json!({"user": GUEST, "vhost": vhost["name"], "configure": ".*", "write": ".*", "read": ".*"});
             let permissions: Vec<_> = file["vhosts"].as_array().into_iter().flatten().map(all).collect();

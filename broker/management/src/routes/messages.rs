@@ -1,12 +1,15 @@
 //! Publishing and getting single messages, as an AMQP client would.
 
 use bytes::Bytes;
+use serde::Deserialize;
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use understudy_core::{Command, DeliveryTag, EffectKind, Publish};
+use understudy_definitions::Entry;
 use understudy_protocol::ServerConfig;
 use understudy_record::Body;
 
-use crate::call::{Call, short};
+use crate::call::{Call, parse_object, short};
 use crate::error::{ApiError, Result};
 use crate::message::{self, MAX_PAYLOAD_BYTES, number};
 use crate::response::{self, Response};
@@ -14,19 +17,34 @@ use crate::response::{self, Response};
 /// Messages in one `get`. Each may wait for a commit.
 const MAX_COUNT: usize = 1000;
 
+/// The payload may be large, so this body is not parsed into a tree.
+#[derive(Deserialize)]
+struct Published<'a> {
+    routing_key: String,
+    payload: String,
+    payload_encoding: Option<String>,
+    #[serde(borrow)]
+    properties: Option<&'a RawValue>,
+}
+
 /// Answers when the message is confirmed.
 pub(super) async fn publish(call: Call) -> Result<Response> {
-    let mut fields = call.fields()?;
-    let (payload, limit) = (message::payload_from_json(&mut fields)?, call.api().settings().max_message_bytes);
+    let invalid = |error| format!("the body is not a valid message: {error}");
+    let Published { routing_key, payload, payload_encoding, properties } =
+        serde_json::from_slice(call.body()).map_err(invalid)?;
+    let properties =
+        parse_object(format!(r#"{{"properties":{}}}"#, properties.map_or("null", RawValue::get)).as_bytes())?;
+    let (payload, limit) =
+        (message::decode_payload(payload, payload_encoding.as_deref())?, call.api().settings().max_message_bytes);
     if payload.len() as u64 > limit {
         return Err(format!("the payload is larger than the maximum message size of {limit} bytes").into());
     }
     let head = Publish {
         exchange: call.exchange("name")?,
-        routing_key: short("routing_key", &fields.text("routing_key")?)?,
+        routing_key: short("routing_key", &routing_key)?,
         mandatory: true,
         immediate: false,
-        properties: message::properties_from_json(fields.table("properties")?)?,
+        properties: message::properties_from_json(Entry::new(properties).table("properties")?)?,
         body: Body::default(),
     };
     call.primary().may_publish().await?;
@@ -55,7 +73,7 @@ pub(super) async fn get(call: Call) -> Result<Response> {
     };
     let truncate = number(&mut fields, "truncate")?.unwrap_or(usize::MAX);
     let (queue, reader) = (call.name("name")?, call.primary().reader());
-    let mut connection = call.connect().await?;
+    let (permit, mut connection) = (call.api().begin_message_read().await?, call.connect().await?);
     let (mut messages, mut bytes) = (Vec::new(), 0);
     while messages.len() < count && bytes < MAX_PAYLOAD_BYTES {
         let answer = connection.call(Command::BasicGet { queue: queue.clone(), no_ack: false }).await?;
@@ -71,7 +89,7 @@ pub(super) async fn get(call: Call) -> Result<Response> {
     }
     connection.send(Vec::from_iter((!messages.is_empty()).then_some(settle))).await?;
     connection.close().await?;
-    Ok(response::json(&Value::Array(messages)))
+    Ok(response::json_with_permit(&Value::Array(messages), permit))
 }
 
 /// The command that settles all of the channel's deliveries.

@@ -29,6 +29,12 @@ pub(super) async fn put(call: Call) -> Result<Response> {
     if ![VHOST_LIMITS, OPERATOR_POLICY].contains(&component.as_str()) {
         return Err(format!("Validation failed: component '{component}' is not supported").into());
     }
+    let is_known = |name: &String| ["max-connections", "max-queues"].contains(&name.as_str());
+    if component == VHOST_LIMITS && !call.fields()?.table("value")?.keys().all(is_known) {
+        return Err(ApiError::bad_request(
+            "Validation failed: the limits of a virtual host are max-connections and max-queues",
+        ));
+    }
     let existed = find(&call, PARAMETERS).await?.is_some();
     definitions::apply(&call, PARAMETERS, definitions::entry(&call, &["component", "vhost", "name"], &["value"])?)
         .await?;

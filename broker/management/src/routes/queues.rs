@@ -17,7 +17,14 @@ use crate::list::{self, Row, lookup};
 use crate::response::{self, Response};
 use crate::statistics::{QueueSample, unix_millis};
 
+/// Fields that are read only for the queues on the requested page.
+const UNSORTABLE: [&str; 8] =
+    ["type", "durable", "auto_delete", "exclusive", "policy", "operator_policy", "replication", "arguments"];
+
 pub(super) async fn list(call: Call) -> Result<Response> {
+    if let Some(field) = call.query("sort").filter(|field| UNSORTABLE.contains(field)) {
+        return Err(format!("queues cannot be sorted by '{field}'; use a name, a count or a rate").into());
+    }
     let selection = list::select(&call, visible(&call).await?).await?;
     let (api, with_samples) = (call.api().clone(), call.query("lengths_age").is_some());
     Ok(selection.respond(move |rows: Vec<QueueSample>| {
@@ -62,7 +69,7 @@ pub(super) async fn purge(call: Call) -> Result<Response> {
 /// The queues that the user may see, in the path's virtual host or in all.
 pub(super) async fn visible(call: &Call) -> Result<Vec<QueueSample>> {
     let mut figures = call.primary().queue_figures(call.optional("vhost")).await?;
-    if !call.user().is_monitor() {
+    if !call.user().is_administrator() {
         figures.retain(|queue| call.user().is_member(queue.vhost.as_bytes()));
     }
     Ok(call.api().statistics().complete(figures))

@@ -14,7 +14,8 @@ use crate::list;
 use crate::response::{self, Response};
 
 pub(super) async fn list(call: Call) -> Result<Response> {
-    list::respond(&call, describe(&call, |name| call.user().sees(name.as_bytes())).await?).await
+    list::respond(&call, describe(&call, |name| call.user().is_monitor() || call.user().sees(name.as_bytes())).await?)
+        .await
 }
 
 pub(super) async fn get(call: Call) -> Result<Response> {
@@ -76,7 +77,8 @@ pub(super) async fn visible(call: &Call) -> Result<Vec<ShortStr>> {
 
 /// Sorted by name.
 async fn describe(call: &Call, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Value>> {
-    let (stored, queues) = (Stored::read(call).await?, queues::visible(call).await?);
+    let (stored, queues) = (Stored::read(call).await?, call.primary().queue_figures(None).await?);
+    let queues = call.api().statistics().complete(queues);
     let mut by_vhost: BTreeMap<_, Vec<_>> = BTreeMap::new();
     queues.iter().for_each(|queue| by_vhost.entry(queue.figures.vhost.as_bytes()).or_default().push(queue));
     let mut vhosts = BTreeMap::new();

@@ -98,6 +98,17 @@ fn logins_and_changes_are_logged_with_the_user_and_guessing_is_limited() {
 }
 
 #[test]
+fn the_built_in_guest_keeps_its_access_with_a_new_password() {
+    let (_broker, guest) = single();
+    guest.expect(400, "PUT", "/api/users/guest", json!({"password_hash": "!", "tags": "administrator"}));
+    guest.expect(204, "PUT", "/api/users/guest", json!({"password": "new", "tags": "management"}));
+    guest.expect(401, "GET", "/api/whoami", Value::Null);
+    let stored = guest.logged_in(Some("guest:new"));
+    assert_eq!(stored.get("/api/whoami")["tags"], json!(["management"]));
+    stored.expect(201, "PUT", "/api/queues/%2F/work", Value::Null);
+}
+
+#[test]
 fn another_site_cannot_use_a_browsers_login() {
     let (_broker, guest) = single();
     let page = guest.with_header("Host: localhost:15672");

@@ -117,6 +117,9 @@ fn settings_are_exported_imported_and_kept_over_a_restart() {
     let exported = api.get("/api/definitions");
     api.expect(204, "DELETE", "/api/vhosts/shop", Value::Null);
     api.expect(404, "GET", "/api/queues/shop", Value::Null);
+    api.expect(204, "POST", "/api/definitions/%2F", exported.clone());
+    assert_eq!(api.get("/api/queues?columns=vhost,name"), json!([{"vhost": "/", "name": "orders"}]));
+    api.expect(204, "DELETE", "/api/queues/%2F/orders", Value::Null);
     api.expect(204, "POST", "/api/definitions", exported.clone());
 
     broker.kill();
