@@ -418,7 +418,7 @@ fn a_backlog_stays_within_the_memory_budget_and_is_released_in_slices() {
 }
 
 #[test]
-#[ignore = "takes about a minute in a debug build"]
+#[ignore = "takes minutes in a debug build"]
 fn a_million_messages_stay_within_the_memory_budget() {
     release_backlog(1_000_000);
 }

@@ -1110,6 +1110,18 @@ fn consistent_hash_exchange() {
 fn delayed_message_exchange() {
     let spec =
         ExchangeSpec { replicate: Replicate::Nothing, deduplicates: true, ..exchange(ExchangeKind::DelayedMessage) };
-    check_record(&Record::ExchangeDeclare(spec.clone()), &expect![""]);
-    check_piece(&BasePiece::Exchange(spec), &expect![""]);
+    check_record(
+        &Record::ExchangeDeclare(spec.clone()),
+        &expect![[r#"
+            6e02010265780701000104000000016b
+            7401
+        "#]],
+    );
+    check_piece(
+        &BasePiece::Exchange(spec),
+        &expect![[r#"
+            3202010265780701000104000000016b
+            7401
+        "#]],
+    );
 }

@@ -98,7 +98,9 @@ impl DeadLetters {
     /// Keeps a message that was read from the log for its letter. Returns any other message.
     pub(crate) fn keep_loaded(&mut self, queue: &Queue, index: Index, message: Message) -> Option<Message> {
         let pending = self.pending.get_mut(&queue.id).filter(|pending| pending.known.contains(&index));
-        let Some(pending) = pending.filter(|_| !queue.is_wanted(index)) else { return Some(message) };
+        // No consumer needs a delayed message, and in its queue it would be among the first to be evicted again.
+        let is_for_letter = queue.is_internal() || !queue.is_wanted(index);
+        let Some(pending) = pending.filter(|_| is_for_letter) else { return Some(message) };
         pending.loaded.insert(index, message);
         None
     }
