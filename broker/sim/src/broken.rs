@@ -43,6 +43,7 @@ fn scenario_for(variant: Variant) -> Scenario {
         | Variant::NoStamps
         | Variant::ResumeAfterLoss
         | Variant::UntrackedConsumer => Scenario::Sessions,
+        Variant::SplitMove | Variant::MoveOkAtOnce => Scenario::Moves,
         _ => Scenario::Standard,
     }
 }

@@ -7,7 +7,7 @@
 //! (down, slow, answers lost before or after the write took effect, watches that lag), the Lease (deleted, also while those who hold everything are away), clients that
 //! publish, consume, return, purge and delete, also in transactions, with large messages, on several channels and with bounded
 //! queues (`workload`). The checks are in `ledger`, `transactions` and `bodies` (clients), `bounds` (queues), `witness` (logs)
-//! and `versions`. Separate [`Scenario`]s add arbitrary elections, upgrades and resumable sessions.
+//! and `versions`. Separate [`Scenario`]s add arbitrary elections, upgrades, resumable sessions and moves.
 //!
 //! Not simulated: sockets, TLS, Kubernetes' objects other than the Lease, threads of one process running at the same moment.
 //! Only the clients in `sessions` use the AMQP codec.
@@ -28,6 +28,7 @@ mod lease;
 mod ledger;
 mod looks;
 mod machine;
+mod moves;
 mod network;
 mod plan;
 mod report;

@@ -136,6 +136,7 @@ impl Plan {
             Scenario::Elections => Self::elections(rng),
             Scenario::Upgrade => Self::upgrade(rng),
             Scenario::Sessions => Self::sessions(rng),
+            Scenario::Moves => Self::moves(rng),
         }
     }
 
@@ -187,6 +188,24 @@ impl Plan {
         (plan.publishers, plan.consumers) = (1, plan.consumers.min(1));
         plan.publish_every = Duration::from_millis(60);
         Self { scenario: Scenario::Sessions, sessions: Some(SessionPlan::of(rng)), ..plan }
+    }
+
+    /// Half of the runs have the standard faults, and half have many failovers. None has a script.
+    fn moves(rng: &mut StdRng) -> Self {
+        let plan = if rng.random_bool(0.5) { Self::standard(rng) } else { Self::elections(rng) };
+        Self {
+            scenario: Scenario::Moves,
+            pause: plan.pause * 2,
+            stormy: plan.stormy.min(Duration::from_secs(6)),
+            // The standard clients only keep their own checks going.
+            publishers: 1,
+            consumers: plan.consumers.min(1),
+            publish_every: Duration::from_millis(60),
+            absence: false,
+            hung: false,
+            volume: None,
+            ..plan
+        }
     }
 
     fn standard(rng: &mut StdRng) -> Self {

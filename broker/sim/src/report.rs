@@ -91,10 +91,15 @@ pub(crate) enum Situation {
     SessionCount,
     SessionChannelClosed,
     SessionChannelFailed,
+    MoveCompleted,
+    MoveContinued,
+    MoveRepeated,
+    MoveSkipped,
+    TornMove,
 }
 
 /// Each situation, the scenario that must produce it, and its name in the report.
-const SITUATIONS: [(Situation, Scenario, &str); 33] = [
+const SITUATIONS: [(Situation, Scenario, &str); 38] = [
     (Situation::SnapshotQueued, Scenario::Elections, "waits for another backup's snapshot"),
     (Situation::SnapshotResumed, Scenario::Elections, "snapshots resumed"),
     (Situation::ElectionAgainstPrimary, Scenario::Elections, "elections requested against a running primary"),
@@ -128,9 +133,14 @@ const SITUATIONS: [(Situation, Scenario, &str); 33] = [
     (Situation::SessionCount, Scenario::Sessions, "exact counts answered"),
     (Situation::SessionChannelClosed, Scenario::Sessions, "channels of sessions closed"),
     (Situation::SessionChannelFailed, Scenario::Sessions, "channel errors in sessions"),
+    (Situation::MoveCompleted, Scenario::Moves, "moves completed"),
+    (Situation::MoveContinued, Scenario::Moves, "batches moved by a later primary"),
+    (Situation::MoveRepeated, Scenario::Moves, "cursors repeated"),
+    (Situation::MoveSkipped, Scenario::Moves, "messages skipped by moves"),
+    (Situation::TornMove, Scenario::Moves, "primaries killed amid a move"),
 ];
 
-/// How often the situations of replication, upgrades and sessions occurred.
+/// How often the situations of replication, upgrades, sessions and moves occurred.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Situations([u64; SITUATIONS.len()]);
 

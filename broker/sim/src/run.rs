@@ -87,6 +87,7 @@ fn run(world: &mut World) -> Result<(), String> {
     world.note_if_mixed(Situation::PartialUpgrade);
     end_sessions(world)?;
     world.stop_clients();
+    end_moves(world)?;
     let closed_at = world.schedule.now + CLOSES_WITHIN;
     run_until(world, SETTLES_WITHIN, "backups do not get what the primary has", |world| {
         world.schedule.now > closed_at && are_level(world)
@@ -109,6 +110,16 @@ fn end_sessions(world: &mut World) -> Result<(), String> {
     run_until(world, SESSIONS_END_WITHIN, "clients do not finish", |world| world.unfinished_clients().next().is_none())
         .map_err(|why| format!("{:?}: {why}", world.unfinished_clients().collect::<Vec<_>>()))?;
     run_until(world, SESSIONS_END_WITHIN, "abandoned sessions do not end", World::have_sessions_ended)
+}
+
+/// The last move of the `moves` scenario completes, and every message must then be in exactly one queue.
+fn end_moves(world: &mut World) -> Result<(), String> {
+    if world.plan.scenario != Scenario::Moves {
+        return Ok(());
+    }
+    world.finish_moves();
+    run_until(world, SETTLES_WITHIN, "a move does not finish", World::are_moves_finished)?;
+    world.count_moved_messages()
 }
 
 /// The primary's queues are empty, so clients have acknowledged whatever was in them.

@@ -19,6 +19,8 @@ pub enum Scenario {
     Upgrade,
     /// Clients resume their sessions through lost links and failovers.
     Sessions,
+    /// An administrator moves and redrives messages through failovers.
+    Moves,
 }
 
 impl Scenario {

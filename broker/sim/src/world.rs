@@ -22,6 +22,7 @@ use crate::faults::{FaultStep, POWER_IS_BACK};
 use crate::hung::Hung;
 use crate::ledger::Ledger;
 use crate::machine::{Machine, Process};
+use crate::moves::Mover;
 use crate::network::{Link, Network, Place};
 use crate::plan::Plan;
 use crate::report::{Counts, Situation};
@@ -85,6 +86,7 @@ pub(crate) enum Happening {
     To(Place, ForProcess),
     Client(usize, ClientStep),
     Session(sessions::Step),
+    Mover,
     Start(usize, u64),
     /// A machine goes on, if nothing has frozen it anew.
     Thaw(usize),
@@ -110,6 +112,7 @@ pub(crate) struct World {
     pub(crate) operator: Operator,
     pub(crate) clients: Vec<Client>,
     pub(crate) sessions: Sessions,
+    pub(crate) mover: Mover,
     pub(crate) ledger: Ledger,
     pub(crate) transactions: Transactions,
     pub(crate) bounds: Bounds,
@@ -144,6 +147,7 @@ impl World {
             operator: Operator::default(),
             clients: Vec::new(),
             sessions: Sessions::default(),
+            mover: Mover::default(),
             ledger: Ledger::default(),
             transactions: Transactions::default(),
             bounds: Bounds::default(),
@@ -174,6 +178,9 @@ impl World {
         }
         self.start_clients();
         self.start_sessions();
+        if self.plan.scenario == Scenario::Moves {
+            self.schedule.after(Duration::from_millis(200), Happening::Mover);
+        }
         if self.plan.operator {
             self.schedule.after(OPERATOR_LOOKS, Happening::OperatorLooks);
         }
@@ -205,6 +212,7 @@ impl World {
             Happening::To(place, what) => self.deliver(place, what),
             Happening::Client(client, step) => self.client_step(client, step),
             Happening::Session(step) => self.session_step(step),
+            Happening::Mover => self.mover_step(),
             Happening::Start(machine, start) => self.start(machine, start),
             Happening::Thaw(machine) => self.thaw(machine),
             Happening::Fault => {
@@ -262,6 +270,7 @@ impl World {
             }
             Happening::Client(client, _) => (1 << 48) | *client as u64,
             Happening::Session(_) => 7 << 48,
+            Happening::Mover => 8 << 48,
             Happening::Thaw(machine) => (6 << 48) | *machine as u64,
             Happening::Start(machine, _) => (2 << 48) | *machine as u64,
             Happening::Fault
@@ -286,6 +295,7 @@ impl World {
                 | Happening::Upgrade(_)
                 | Happening::Client(..)
                 | Happening::Session(_)
+                | Happening::Mover
                 | Happening::To(_, ForProcess::Client(_) | ForProcess::Link(..) | ForProcess::Checkpoint) => return,
                 Happening::To(place, ForProcess::Message(link, PrimaryMessage::Records(records))) => {
                     let (first, last) = (records.frames.first(), records.frames.last());

@@ -311,7 +311,7 @@ impl Story {
         self.end_step(out)
     }
 
-    fn end_step(&mut self, mut out: Outputs) -> &mut Self {
+    pub(crate) fn end_step(&mut self, mut out: Outputs) -> &mut Self {
         let mut committed = Index(self.log.last().map_or(0, |(index, _)| index.0));
         for _ in 0..MAX_TURNS {
             let more = self.core.deliver(&mut out);

@@ -24,6 +24,7 @@ mod harness;
 mod large;
 mod limits;
 mod memory;
+mod moves;
 mod permissions;
 mod policies;
 mod priorities;

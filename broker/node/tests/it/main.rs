@@ -6,6 +6,7 @@ mod disk_faults;
 mod hibernation;
 mod io;
 mod jobs;
+mod moves;
 mod part_reads;
 mod scene;
 mod switchover;
