@@ -26,6 +26,7 @@ mod harness;
 mod large;
 mod limits;
 mod memory;
+mod moves;
 mod permissions;
 mod policies;
 mod priorities;
