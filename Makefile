@@ -9,7 +9,7 @@ unexport MAKEFLAGS
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 
 .DEFAULT_GOAL := help
-.PHONY: help demo chaos test unit sim sim-broken clients transparent conformance behaviours programs fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-storage bench-growth bench-gateway need clean made-up
+.PHONY: help demo chaos test unit sim sim-broken clients transparent conformance management-suites behaviours programs fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-storage bench-growth bench-gateway need clean made-up
 .PHONY: check check-all install dist dist-check cargo-install-check interface-check upgrade-check e2e-main lint-rust lint-scripts doc deny
 
 help: ## List the targets
@@ -50,6 +50,7 @@ check-all: need ## Run every check with a fresh, printed seed; CHECK_SEED=N repe
 		"chaos CHAOS='--minutes 0.5 --rate 5000 --seed $$seed'" \
 		"behaviours BEHAVIOURS='--only ours --seed $$seed'" \
 		"conformance CONFORMANCE='--only ours --seed $$seed'" \
+		"management-suites MANAGEMENT_SUITES='--only ours'" \
 		"transparent TRANSPARENT='--faults 100 --seed $$seed'" \
 		"behaviours BEHAVIOURS=--gateway" "behaviours BEHAVIOURS='--gateway --kill-every 3'" \
 		"conformance CONFORMANCE=--gateway" "conformance CONFORMANCE='--gateway --kill-every 3'" \
@@ -100,6 +101,9 @@ transparent: release ## Run four clients without reconnect logic through the gat
 
 conformance: release ## Run third-party test suites against Understudy and RabbitMQ: CONFORMANCE="--suite kombu --only ours --seed 7"
 	e2e/conformance/run $(CONFORMANCE)
+
+management-suites: release ## Run third-party HTTP API suites and tools against Understudy and RabbitMQ: MANAGEMENT_SUITES="--suite amqpstorm --only ours"
+	e2e/management/run $(MANAGEMENT_SUITES)
 
 programs: release ## Test Celery, Spring and other frameworks through a failover: PROGRAMS="--verbose celery", or --oracle for RabbitMQ
 	e2e/programs/run $(PROGRAMS)

@@ -49,8 +49,10 @@ class Understudy:
         arguments: Sequence[str] = (),
         gateway: bool = False,
         kill_every: float | None = None,
+        first_port: int | None = None,
     ) -> None:
         self.choose, self.arguments = choose, arguments
+        self.first_port = first_port
         self.gateway, self.kill_every = gateway, kill_every
         self.kills, self.killer, self.killer_error = 0, None, None
         self.leaving = threading.Event()
@@ -61,7 +63,7 @@ class Understudy:
         self.directory = tempfile.TemporaryDirectory(prefix="understudy-suite-")
         self.binary = os.path.join(os.environ["BIN_DIR"], "understudy")
         self.brokers_directory = os.path.join(self.directory.name, "brokers")
-        first = free_ports(range(REPLICAS + 1))
+        first = self.first_port or free_ports(range(REPLICAS + 1))
         self.log = os.path.join(self.directory.name, "supervisor.log")
         with open(self.log, "wb") as log:
             self.process = subprocess.Popen(
@@ -273,15 +275,16 @@ class RabbitMq:
     name = "oracle"
     title = "RabbitMQ"
 
-    def __init__(self, settings=""):
+    def __init__(self, settings="", first_port: int | None = None):
         self.settings = settings
+        self.first_port = first_port
 
     def __enter__(self):
         # Separate from `up`, whose output is captured, so that the user sees the installer's progress.
         if subprocess.run([RABBITMQ_CLUSTER, "install"], stdin=subprocess.DEVNULL).returncode != 0:
             raise BrokerError("RabbitMQ is not installed; see the error above")
         self.directory = tempfile.mkdtemp(prefix="understudy-oracle-")
-        self.port = free_ports(RABBITMQ_PORTS)
+        self.port = self.first_port or free_ports(RABBITMQ_PORTS)
         self.environment = {
             **os.environ,
             "RABBITMQ_CLUSTER_DIR": self.directory,

@@ -202,4 +202,5 @@ def main():
     sys.exit(1 if surprises else 0)
 
 
-main()
+if __name__ == "__main__":
+    main()
