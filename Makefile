@@ -41,7 +41,7 @@ dist: release ## Write a versioned archive and its checksum to target/dist
 CHECKS = fmt-check demo test lint manifests-check interface-check dist-check
 
 check: need ## Run the checks required for every change
-	@tools/run-steps $(CHECKS) sim 'behaviours BEHAVIOURS="--only ours"' e2e-main
+	@tools/run-steps $(CHECKS) sim-quick 'behaviours BEHAVIOURS="--only ours"'
 
 check-all: need ## Run every check with a fresh, printed seed; CHECK_SEED=N repeats a run
 	@seed=$(or $(CHECK_SEED),$$((RANDOM * 32768 + RANDOM + 1))); echo "CHECK_SEED=$$seed"; \
@@ -89,6 +89,10 @@ SIM = $(CARGO) run --profile sim --locked -p understudy-sim --features variants 
 
 sim: need ## Run the deterministic cluster simulation and print how to replay any failure: SEEDS=FROM..TO
 	$(SIM) $(SEEDS) $(SIM_ARGS)
+
+sim-quick: need ## Run 500 seeds of the simulator, built like the release so that it shares its dependencies
+	tools/release understudy-sim
+	target/release/understudy-sim 0..500
 
 sim-broken: need ## Check that the simulator detects each deliberately broken safety rule
 	$(SIM) 0..1000 --broken

@@ -156,7 +156,9 @@ impl Primary {
             Err(SkipReason::Exclusive(queue.spec.name.clone()))
         } else if source.is_replicated() && !queue.is_replicated() {
             Err(SkipReason::Unreplicated(queue.spec.name.clone()))
-        } else if queue.rules.message_ttl == Some(0) && queue.rules.dead_letter.is_none() {
+        } else if queue.rules.message_ttl == Some(0)
+            && matches!(self.router().route_without_exchange(queue), Some(Ok(_)))
+        {
             Err(SkipReason::ZeroTtl(queue.spec.name.clone()))
         } else {
             Ok(queue)

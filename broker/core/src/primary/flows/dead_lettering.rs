@@ -118,7 +118,7 @@ impl Primary {
                     turn.gone.push(index);
                 }
                 Next::Routed(Err(obstacle), more_keys) => {
-                    done += more_keys;
+                    done += more_keys.max(self.state.work().units() - work_before);
                     turn.blocked.push((index, reason, obstacle));
                 }
                 Next::Gone => {}
