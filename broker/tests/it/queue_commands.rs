@@ -1,7 +1,8 @@
 //! `understudy queue` and the list commands against real brokers.
 
 use serde_json::Value;
-use understudy_protocol::{FieldTable, ShortStr};
+use understudy_protocol::FieldTable;
+use understudy_record::ShortStr;
 
 use crate::harness::Cluster;
 

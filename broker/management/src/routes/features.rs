@@ -30,7 +30,7 @@ pub(super) async fn enable(call: Call) -> Result<Response> {
     }
 }
 
-/// The broker has no deprecated features and no extensions.
+/// The broker has no deprecated features, extensions or federation links.
 pub(super) async fn none(_: Call) -> Result<Response> {
     Ok(response::json(&json!([])))
 }

@@ -178,6 +178,8 @@ fn table() -> Vec<Route> {
         GET "deprecated-features" Viewer features::none;
         GET "deprecated-features/used" Viewer features::none;
         GET "extensions" Viewer features::none;
+        GET "federation-links" Monitor features::none;
+        GET "federation-links/{vhost}" Monitor features::none;
     }
 }
 

@@ -51,7 +51,8 @@ async fn of_cluster(call: &Call) -> Result<Value> {
     let (ready, unacknowledged) = (stats.messages_ready as u64, stats.messages_unacked as u64);
     let now = Sample { at: std::time::Instant::now(), unix_ms: 0, traffic, ready, unacknowledged };
     let (mut listeners, mut contexts) = (Vec::new(), Vec::new());
-    for (node, report) in cluster::reports(call).await {
+    // Clients that map protocols to ports keep the last entry, which is then the first replica's.
+    for (node, report) in cluster::reports(call).await.into_iter().rev() {
         for listener in report.into_iter().flat_map(|report| report.listeners) {
             let (ip, port) = (listener.address.ip(), listener.address.port());
             if matches!(listener.protocol.as_str(), "http" | "https") {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use super::{Places, await_some, await_true, free_ports, write_certificates};
+use super::{Client, Places, await_some, await_true, free_ports, write_certificates};
 
 /// An answer over HTTP takes microseconds, except from a process that is stopped.
 const HTTP_TIMEOUT: Duration = Duration::from_millis(500);
@@ -161,6 +161,10 @@ impl Single {
         let broker = settings.start();
         broker.await_ready();
         Self { broker, root, _places: places }
+    }
+
+    pub(crate) fn client(&self) -> Client {
+        Client::guest(self.amqp())
     }
 }
 
