@@ -6,33 +6,44 @@ use std::time::{Duration, Instant};
 
 use understudy_record::Index;
 
-/// Old marks are merged if they are closer than this fraction of their age. About 3,000 marks cover a year.
-const PRECISION: u32 = 128;
+/// Old marks are merged while they span less than this fraction of their age. At most 2,000 marks then cover a year.
+const PRECISION: u32 = 64;
 const THIN_ABOVE: usize = 4096;
 
-/// All records up to the index existed at that time. Both ascend.
+/// In the order of both index and time.
 #[derive(Default)]
-pub(super) struct Ages(Vec<(Index, Instant)>);
+pub(super) struct Ages(Vec<Mark>);
+
+/// The records after the previous mark, up to `last`, were first seen between these two times.
+#[derive(Clone, Copy)]
+struct Mark {
+    last: Index,
+    from: Instant,
+    until: Instant,
+}
 
 impl Ages {
     pub(super) fn note(&mut self, last: Index, now: Instant) {
         // If the log was cut, the first mark beyond its end still holds for the records that remain.
-        let kept = self.0.partition_point(|(index, _)| *index < last);
-        let since = self.0.get(kept).map_or(now, |(_, at)| *at);
+        let kept = self.0.partition_point(|mark| mark.last < last);
+        let mark = self.0.get(kept).map_or(Mark { last, from: now, until: now }, |mark| Mark { last, ..*mark });
         self.0.truncate(kept);
-        self.0.push((last, since));
+        self.0.push(mark);
         if self.0.len() > THIN_ABOVE {
             self.0.dedup_by(|later, earlier| {
-                let is_close = later.1 - earlier.1 <= (now - later.1) / PRECISION;
-                earlier.0 = if is_close { later.0 } else { earlier.0 };
+                let is_close = later.until - earlier.from <= (now - later.until) / PRECISION;
+                if is_close {
+                    (earlier.last, earlier.until) = (later.last, later.until);
+                }
                 is_close
             });
         }
     }
 
+    /// Never more than the true age.
     pub(super) fn of(&self, message: Index, now: Instant) -> Duration {
-        let mark = self.0.get(self.0.partition_point(|(index, _)| *index < message));
-        mark.map_or(Duration::ZERO, |(_, at)| now.duration_since(*at))
+        let mark = self.0.get(self.0.partition_point(|mark| mark.last < message));
+        mark.map_or(Duration::ZERO, |mark| now.duration_since(mark.until))
     }
 }
 

@@ -76,6 +76,6 @@ fn passwords_that_are_restricted_to_tls_work_only_over_https() {
     assert_eq!(api.send("GET", "/api/whoami", "").status, 401);
     let over_tls = |path| api.send_over(connect_tls(address, &authority, None).unwrap(), "GET", path, "").status;
     assert_eq!(over_tls("/api/whoami"), 200);
-    assert_eq!(over_tls("/api/health/checks/certificate-expiration/29/days"), 200);
-    assert_eq!(over_tls("/api/health/checks/certificate-expiration/31/days"), 503);
+    assert_eq!(over_tls("/api/health/checks/certificate-expiration/28/days"), 200);
+    assert_eq!(over_tls("/api/health/checks/certificate-expiration/30/days"), 503);
 }
