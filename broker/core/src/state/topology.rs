@@ -14,7 +14,7 @@ use crate::bounds::SELECTIVE_REPLICATION_SINCE;
 use crate::queue::image::{QueueImage, SnapshotScope};
 use crate::queue::scan::ScanHandle;
 use crate::state::State;
-use crate::state::vhost::Vhost;
+use crate::state::vhost::{DEFAULT_DESCRIPTION, Vhost};
 
 type Pieces = Box<dyn Iterator<Item = BasePiece> + Send + Sync>;
 
@@ -138,9 +138,10 @@ impl State {
         let parameters = self.global_parameters.iter();
         let parameters =
             parameters.map(|(name, value)| Admin::GlobalParameter { name: name.clone(), value: value.clone() });
-        // The other virtual hosts have a piece of their own.
+        // Only if changed, so that the snapshot and the digest of an older cluster stay the same. Other virtual hosts have a
+        // piece of their own.
         let VhostSpec { description, tags, .. } = self.vhost(VhostId::DEFAULT).spec.clone();
-        let is_described = !description.is_empty() || !tags.is_empty();
+        let is_described = description != DEFAULT_DESCRIPTION || !tags.is_empty();
         let description =
             is_described.then_some(Admin::VhostDescription { vhost: VhostId::DEFAULT, description, tags });
         types.chain(parameters).chain(description)

@@ -28,6 +28,9 @@ use crate::work::Work;
 /// Trie nodes, comparisons or matching bindings that make one unit of [`Work`].
 const ROUTING_STEPS_PER_UNIT: usize = 4;
 
+/// Of the default virtual host, until a record replaces it.
+pub(super) const DEFAULT_DESCRIPTION: &str = "Default virtual host";
+
 #[derive(Debug)]
 pub(crate) struct Vhost {
     pub(crate) id: VhostId,
@@ -286,7 +289,7 @@ impl Default for Vhosts {
     fn default() -> Self {
         let name = ShortStr::from_static(DEFAULT_VHOST);
         let by_name = [(name.clone(), VhostId::DEFAULT)].into();
-        let spec = VhostSpec { name, description: "Default virtual host".to_owned(), tags: Vec::new() };
+        let spec = VhostSpec { name, description: DEFAULT_DESCRIPTION.to_owned(), tags: Vec::new() };
         Self { default: Vhost::new(VhostId::DEFAULT, spec), others: BTreeMap::new(), by_name }
     }
 }
