@@ -71,7 +71,11 @@ proptest! {
         octets.splice(0..0, length);
         let bytes = Bytes::from(octets);
         if let Ok(table) = FieldTable::from_bytes(&bytes) {
-            prop_assert_eq!(table.to_bytes(), bytes);
+            // Any non-zero boolean is true, and is written as 1.
+            let written = table.to_bytes();
+            let is_true = |at: usize| at > 0 && bytes[at - 1] == b't' && bytes[at] != 0 && written[at] == 1;
+            prop_assert_eq!(written.len(), bytes.len());
+            prop_assert!((0..bytes.len()).all(|at| written[at] == bytes[at] || is_true(at)), "{written:?}");
         }
     }
 }
