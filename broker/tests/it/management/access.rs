@@ -82,11 +82,11 @@ fn users_see_and_change_only_what_their_permissions_allow() {
 fn logins_and_changes_are_logged_with_the_user_and_guessing_is_limited() {
     let (broker, guest) = single();
     let user = guest.new_user("anna", "management", Some(".*"));
-    user.expect(201, "PUT", "/api/queues/%2F/work", Value::Null);
+    user.expect(201, "PUT", "/api/queues/%2F/jobs", Value::Null);
     let log = broker.log();
     let has = |parts: &[&str]| log.lines().any(|line| parts.iter().all(|part| line.contains(part)));
     assert!(has(&["logged in to the management API", "anna"]), "{log}");
-    assert!(has(&["management request", "anna", "PUT", "/api/queues/%2F/work", "201"]), "{log}");
+    assert!(has(&["management request", "anna", "PUT", "/api/queues/%2F/jobs", "201"]), "{log}");
     assert!(!log.contains("secret"));
 
     let guess = |number| guest.logged_in(Some(&format!("guest:{number}"))).send("GET", "/api/whoami", "").status;
@@ -105,7 +105,7 @@ fn the_built_in_guest_keeps_its_access_with_a_new_password() {
     guest.expect(401, "GET", "/api/whoami", Value::Null);
     let stored = guest.logged_in(Some("guest:new"));
     assert_eq!(stored.get("/api/whoami")["tags"], json!(["management"]));
-    stored.expect(201, "PUT", "/api/queues/%2F/work", Value::Null);
+    stored.expect(201, "PUT", "/api/queues/%2F/jobs", Value::Null);
 }
 
 #[test]
@@ -113,10 +113,10 @@ fn another_site_cannot_use_a_browsers_login() {
     let (_broker, guest) = single();
     let page = guest.with_header("Host: localhost:15672");
     for header in ["Sec-Fetch-Site: cross-site", "Origin: http://other.example"] {
-        page.with_header(header).expect(403, "PUT", "/api/queues/%2F/work", Value::Null);
+        page.with_header(header).expect(403, "PUT", "/api/queues/%2F/jobs", Value::Null);
     }
     guest.with_header("Host: other.example:15672").expect(403, "GET", "/api/queues", Value::Null);
-    page.with_header("Origin: http://localhost:15672").expect(201, "PUT", "/api/queues/%2F/work", Value::Null);
+    page.with_header("Origin: http://localhost:15672").expect(201, "PUT", "/api/queues/%2F/jobs", Value::Null);
 
     let anonymous = guest.logged_in(None);
     assert!(anonymous.send("GET", "/api/whoami", "").head.contains("www-authenticate"));

@@ -18,13 +18,13 @@ fn a_backup_answers_through_a_freeze_and_a_switchover() {
     let (cluster, apis) = start();
     let (old, [backup, _]) = (cluster.primary(), cluster.backups());
     let api = &apis[backup];
-    api.expect(201, "PUT", "/api/queues/%2F/work", json!({"durable": true}));
+    api.expect(201, "PUT", "/api/queues/%2F/jobs", json!({"durable": true}));
     assert_eq!(column(&api.get("/api/nodes"), "running"), json!([true, true, true]));
     api.logged_in(Some("guest:wrong")).expect(401, "GET", "/api/nodes", Value::Null);
 
     cluster.brokers[old].freeze();
     // The read is sent to the frozen primary first, and repeated at its successor.
-    assert_eq!(column(&api.get("/api/queues"), "name"), json!(["work"]));
+    assert_eq!(column(&api.get("/api/queues"), "name"), json!(["jobs"]));
     let state = api.get("/api/understudy/cluster");
     assert_eq!(state["replicas"][old]["role"], "unreachable");
     assert!(column(&state["problems"], "reason").as_array().unwrap().contains(&json!("ReplicaUnreachable")), "{state}");

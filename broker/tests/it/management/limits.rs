@@ -11,9 +11,9 @@ use crate::harness::{Single, free_ports, loopback};
 #[test]
 fn a_bad_request_is_refused_with_its_cause() {
     let (broker, api) = single();
-    broker.client().declare("work").unwrap();
+    broker.client().declare("jobs").unwrap();
     let (long, deep) = ("n".repeat(256), format!("{}1{}", r#"{"a":"#.repeat(100), "}".repeat(100)));
-    let publish = |properties: &str| format!(r#"{{"routing_key":"work","payload":"","properties":{properties}}}"#);
+    let publish = |properties: &str| format!(r#"{{"routing_key":"jobs","payload":"","properties":{properties}}}"#);
     let (queue, exchange) = ("/api/queues/%2F/new", "/api/exchanges/%2F//publish");
     let too_large = "x".repeat(130_000);
     for (method, path, body, status, cause) in [
@@ -47,8 +47,8 @@ fn a_bad_request_is_refused_with_its_cause() {
         ("POST", exchange, publish(&format!(r#"{{"headers": {deep}}}"#)), 400, "properties are invalid"),
         ("POST", exchange, publish(&json!({"headers": {"a": too_large}}).to_string()), 400, "larger than"),
         ("POST", exchange, " ".repeat(MAX_BODY_BYTES + 1), 413, "larger than"),
-        ("POST", "/api/queues/%2F/work/get", r#"{"count": 1, "ackmode": "x"}"#.to_owned(), 400, "'ackmode'"),
-        ("POST", "/api/queues/%2F/work/move", r#"{"destination": "x", "cursor": "?"}"#.to_owned(), 400, "cursor"),
+        ("POST", "/api/queues/%2F/jobs/get", r#"{"count": 1, "ackmode": "x"}"#.to_owned(), 400, "'ackmode'"),
+        ("POST", "/api/queues/%2F/jobs/move", r#"{"destination": "x", "cursor": "?"}"#.to_owned(), 400, "cursor"),
         ("POST", "/api/queues", String::new(), 405, "only GET"),
         ("GET", "/api/queues?page=0", String::new(), 400, "'page'"),
         ("GET", "/api/queues?page=2", String::new(), 400, "page_out_of_range"),
@@ -57,7 +57,7 @@ fn a_bad_request_is_refused_with_its_cause() {
         let answer = api.send(method, path, &body);
         assert!(answer.status == status && answer.body.contains(cause), "{method} {path} {body:.80}: {answer:?}");
     }
-    assert_eq!(api.get("/api/queues?columns=name,messages"), json!([{"name": "work", "messages": 0}]));
+    assert_eq!(api.get("/api/queues?columns=name,messages"), json!([{"name": "jobs", "messages": 0}]));
 }
 
 #[test]

@@ -9,13 +9,13 @@ use crate::harness::{PATIENCE, await_some};
 #[test]
 fn a_queue_reports_its_depth_traffic_consumers_and_policy() {
     let (broker, api) = single();
-    api.expect(201, "PUT", "/api/policies/%2F/short", json!({"pattern": "^w", "definition": {"max-length": 9}}));
+    api.expect(201, "PUT", "/api/policies/%2F/short", json!({"pattern": "^j", "definition": {"max-length": 9}}));
     api.expect(201, "PUT", "/api/operator-policies/%2F/cap", json!({"pattern": "", "definition": {"max-length": 7}}));
     let mut client = broker.client();
-    client.declare("work").unwrap();
+    client.declare("jobs").unwrap();
     client.select_confirms();
-    (0..5).for_each(|_| client.publish_confirmed("work", "body").unwrap());
-    client.consume("work", 2).unwrap();
+    (0..5).for_each(|_| client.publish_confirmed("jobs", "body").unwrap());
+    client.consume("jobs", 2).unwrap();
     let deadline = std::time::Instant::now() + PATIENCE;
     let first = client.next_delivery(deadline).unwrap();
     client.ack(first.delivery_tag, false);
@@ -28,15 +28,15 @@ fn a_queue_reports_its_depth_traffic_consumers_and_policy() {
         "policy": "short", "operator_policy": "cap", "effective_policy_definition": {"max-length": 7},
         "message_stats": {"publish": 5, "deliver_get": 3, "ack": 1},
     });
-    assert_eq!(api.get(&format!("/api/queues/%2F/work?columns={columns}")), expected);
-    assert_eq!(api.get("/api/queues/%2F/work")["consumer_details"][0]["prefetch_count"], 2);
+    assert_eq!(api.get(&format!("/api/queues/%2F/jobs?columns={columns}")), expected);
+    assert_eq!(api.get("/api/queues/%2F/jobs")["consumer_details"][0]["prefetch_count"], 2);
     assert_eq!(column(&api.get("/api/channels"), "messages_unacknowledged"), json!([2]));
     assert_eq!(api.get("/api/overview")["message_stats"]["publish"], 5);
 
-    let labels = r#"{queue="work",vhost="/"}"#;
+    let labels = r#"{queue="jobs",vhost="/"}"#;
     broker.await_metric(&format!("queue_messages_ready{labels}"), 2);
     broker.await_metric(&format!("queue_acknowledged_total{labels}"), 1);
-    let age = || api.get("/api/queues/%2F/work")["oldest_message_age_seconds"].as_u64();
+    let age = || api.get("/api/queues/%2F/jobs")["oldest_message_age_seconds"].as_u64();
     await_some("the oldest message is a second old", || age().filter(|age| *age >= 1));
 }
 
@@ -92,10 +92,10 @@ fn a_binding_is_found_and_deleted_at_its_location() {
 fn a_connection_is_closed_with_a_reason_even_at_the_connection_limit() {
     let (broker, api) = single();
     let mut client = broker.client();
-    client.declare("work").unwrap();
+    client.declare("jobs").unwrap();
     client.select_confirms();
-    client.publish_confirmed("work", "body").unwrap();
-    client.get("work", false).unwrap();
+    client.publish_confirmed("jobs", "body").unwrap();
+    client.get("jobs", false).unwrap();
     api.expect(204, "PUT", "/api/vhost-limits/%2F/max-connections", json!({"value": 1}));
     api.expect(201, "PUT", "/api/queues/%2F/another", Value::Null);
 
@@ -104,7 +104,7 @@ fn a_connection_is_closed_with_a_reason_even_at_the_connection_limit() {
     let end = client.await_ended().to_string();
     assert!(end.contains("CONNECTION_FORCED - maintenance"), "{end}");
     assert_eq!(api.get("/api/connections"), json!([]));
-    assert_eq!(api.get("/api/queues/%2F/work")["messages_ready"], 1);
+    assert_eq!(api.get("/api/queues/%2F/jobs")["messages_ready"], 1);
 }
 
 #[test]
