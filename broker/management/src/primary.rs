@@ -48,6 +48,12 @@ impl Primary {
         if let RoleStatus::Primary { held, .. } = &self.shared().status.borrow().role { held.clone() } else { None }
     }
 
+    /// Waits until everything that is in the log now is committed.
+    pub(crate) async fn await_commit(&self) -> Result<()> {
+        let (end, mut status) = (self.inspect(Core::last_index).await?, self.shared().status.subscribe());
+        status.wait_for(|status| status.committed >= end).await.map(drop).map_err(ApiError::internal)
+    }
+
     /// Waits out a short pause of publishers. Fails while they are blocked.
     pub(crate) async fn may_publish(&self) -> Result<()> {
         let mut flow = self.shared().flow.subscribe();

@@ -45,7 +45,11 @@ impl AddressBook {
 
     /// The best known IP address of a replica, which may be this one.
     pub(crate) fn ip_of(&self, name: &ReplicaName) -> Option<IpAddr> {
-        if *name == self.name { self.own } else { self.of(name).first().copied() }.map(|address| address.ip())
+        self.best(name).map(|address| address.ip())
+    }
+
+    fn best(&self, name: &ReplicaName) -> Option<SocketAddr> {
+        if *name == self.name { self.own } else { self.of(name).first().copied() }
     }
 
     /// Completes at the first change after this call.
@@ -86,8 +90,7 @@ impl AddressBook {
     }
 
     fn of_members(&self, lease: &Lease) -> BTreeMap<ReplicaName, SocketAddr> {
-        let address = |name: &ReplicaName| if *name == self.name { self.own } else { self.of(name).first().copied() };
-        lease.in_sync().iter().filter_map(|member| Some((member.name.clone(), address(&member.name)?))).collect()
+        lease.in_sync().iter().filter_map(|member| Some((member.name.clone(), self.best(&member.name)?))).collect()
     }
 }
 

@@ -26,6 +26,8 @@ pub(super) async fn list(call: Call) -> Result<Response> {
     }
     let (info, queue) = (call.user().connection_info(call.name("vhost")?), call.name("name")?);
     let after = Index(call.number("after")?.unwrap_or(0));
+    // Only committed messages are listed, and a new primary counts none as committed at first.
+    call.primary().await_commit().await?;
     let permit = call.api().begin_message_read().await?;
     let is_administrator = call.user().is_administrator();
     let page = call.primary().inspect(move |core| {
