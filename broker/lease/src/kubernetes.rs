@@ -14,7 +14,8 @@
 //! | renewed | `spec.renewTime`, by the writer's clock |
 //! | incarnation | `metadata.uid` |
 //!
-//! One that has neither holder nor epoch nor set is blank, whoever made it.
+//! A Lease without holder, epoch and set is blank, whoever created it. A copy that was restored from a backup is blank too,
+//! because it describes another moment than the volumes do. The replicas' logs then decide the election (rule 7).
 //!
 //! Needs the verbs `get`, `list`, `watch`, `create` and `update`.
 
@@ -62,13 +63,6 @@ pub fn without_retries(mut config: kube::Config) -> kube::Config {
 /// If there is neither a service account nor a usable kubeconfig.
 pub async fn client_without_retries() -> kube::Result<kube::Client> {
     without_retries(kube::Config::infer().await.map_err(kube::Error::InferConfig)?).try_into()
-}
-
-/// Whether this object is a copy of another Lease, as restored from a backup, to which no primary has written its addresses.
-pub fn is_restored(lease: &KubeLease) -> bool {
-    let addresses = lease.metadata.annotations.as_ref().and_then(|all| all.get(ADDRESSES_ANNOTATION));
-    let written_to = addresses.and_then(|text| text.split_once(',')).map(|(uid, _)| uid);
-    written_to.zip(lease.metadata.uid.as_deref()).is_some_and(|(written_to, uid)| written_to != uid)
 }
 
 /// One named Lease in one namespace.

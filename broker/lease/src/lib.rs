@@ -18,7 +18,7 @@ use understudy_election::{Lease, Stored, Version};
 pub use causes::{api_error_text, with_causes};
 pub use kubernetes::{
     ADDRESSES_ANNOTATION, CONTINUITY_ANNOTATION, DURATION_ANNOTATION, GIVEN_EPOCH_ANNOTATION, IN_SYNC_ANNOTATION,
-    KubernetesLease, VERSION_ANNOTATION, client_without_retries, is_restored, without_retries,
+    KubernetesLease, VERSION_ANNOTATION, client_without_retries, without_retries,
 };
 pub use local::LocalLease;
 

@@ -49,6 +49,8 @@ pub(crate) struct Rules {
 pub(crate) struct Plan {
     pub(crate) pod: ReplicaName,
     pub(crate) node: String,
+    /// The claim has been deleted, and the pod that holds it is no longer lost.
+    pub(crate) has_returned: bool,
     pub(crate) step: Step,
 }
 
@@ -70,8 +72,7 @@ pub(crate) enum Obstacle {
     },
     /// Another replica, possibly the previous replacement, is not in sync yet.
     Other(ReplicaName),
-    /// The claim has been deleted, and the pod that holds it is no longer lost.
-    Returned,
+    Primary,
     /// The last attempt failed.
     Failed(String),
 }
@@ -101,24 +102,34 @@ pub(crate) fn lost_node(
 pub(crate) fn next(replicas: &[Replica], rules: Rules) -> Option<Plan> {
     let lost = replicas.iter().filter_map(|replica| Some((replica, replica.lost.as_ref()?)));
     let (replica, lost) = lost.min_by_key(|(replica, lost)| (replica.in_lease, !lost.is_begun))?;
-    let (active, min_in_sync) = (replicas.iter().filter(|replica| replica.active).count(), rules.min_in_sync.max(1));
-    let other = replicas.iter().find(|other| !other.active && other.lost.is_none());
-    let step = if let Some(state) = rules.suspended {
-        Step::Blocked(Obstacle::Suspended(state))
-    } else if replica.in_lease {
-        Step::Blocked(Obstacle::InLease)
+    let unfit = replica.in_lease.then_some(Obstacle::InLease);
+    let step = step(replicas, &replica.name, unfit, lost.lasted >= rules.after || lost.is_begun, rules);
+    Some(Plan { pod: replica.name.clone(), node: lost.node.clone(), has_returned: false, step })
+}
+
+/// The plan for a pod that runs with a deleted claim. It may be in the in-sync set, because it leaves the set when it stops.
+pub(crate) fn finish(replicas: &[Replica], pod: ReplicaName, node: String, is_primary: bool, rules: Rules) -> Plan {
+    let step = step(replicas, &pod, is_primary.then_some(Obstacle::Primary), true, rules);
+    Plan { pod, node, has_returned: true, step }
+}
+
+/// `unfit` is an obstacle in the state of `pod` itself.
+fn step(replicas: &[Replica], pod: &ReplicaName, unfit: Option<Obstacle>, is_due: bool, rules: Rules) -> Step {
+    let mut others = replicas.iter().filter(|replica| replica.name != *pod);
+    let (active, min_in_sync) = (others.clone().filter(|other| other.active).count(), rules.min_in_sync.max(1));
+    if let Some(obstacle) = rules.suspended.map(Obstacle::Suspended).or(unfit) {
+        Step::Blocked(obstacle)
     } else if active < min_in_sync {
         Step::Blocked(Obstacle::TooFewCopies { active, min_in_sync })
     } else if !rules.confirming {
         Step::Blocked(Obstacle::NotConfirming)
-    } else if lost.lasted < rules.after && !lost.is_begun {
+    } else if !is_due {
         Step::Wait { after: rules.after }
-    } else if let Some(other) = other {
+    } else if let Some(other) = others.find(|other| !other.active && other.lost.is_none()) {
         Step::Blocked(Obstacle::Other(other.name.clone()))
     } else {
         Step::Replace
-    };
-    Some(Plan { pod: replica.name.clone(), node: lost.node.clone(), step })
+    }
 }
 
 impl Plan {
@@ -135,9 +146,9 @@ impl Plan {
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { pod, node, .. } = self;
-        match self.step {
-            Step::Blocked(Obstacle::Returned) => write!(f, "{pod} runs on node {node} with a deleted volume claim")?,
-            _ => write!(f, "{pod} is lost with node {node}")?,
+        match self.has_returned {
+            true => write!(f, "{pod} runs on node {node} with a deleted volume claim")?,
+            false => write!(f, "{pod} is lost with node {node}")?,
         }
         let obstacle = match &self.step {
             Step::Wait { after } => {
@@ -152,12 +163,10 @@ impl fmt::Display for Plan {
             Obstacle::InLease => f.write_str("while it is in the in-sync set"),
             Obstacle::NotConfirming => f.write_str("while no primary confirms messages"),
             Obstacle::TooFewCopies { active, min_in_sync } => {
-                write!(f, "while {active} replicas are in sync and minInSync is {min_in_sync}")
+                write!(f, "while {active} other replicas are in sync and minInSync is {min_in_sync}")
             }
             Obstacle::Other(other) => write!(f, "until {other} is in sync"),
-            Obstacle::Returned => f.write_str(
-                "automatically: its data ends with the pod, so delete the pod while the other replicas are in sync",
-            ),
+            Obstacle::Primary => f.write_str("while it is the primary: run kubectl understudy switchover"),
             Obstacle::Failed(error) => write!(f, "because the last attempt failed: {error}"),
         }
     }
@@ -173,14 +182,27 @@ mod tests {
 
     /// One letter per replica: `A` active, `c` catching up, `L` lost for long enough, `l` lost recently, `b` lost recently with a
     /// deleted claim, `M` lost for long enough but still in the Lease.
-    fn plan(letters: &str, rules: Rules) -> Option<(ReplicaName, Step)> {
+    fn replicas(letters: &str) -> Vec<Replica> {
         let replica = |(ordinal, letter): (u64, char)| {
             let lasted = Duration::from_secs(if letter.is_uppercase() { 600 } else { 599 });
             let lost = Lost { node: "n".into(), lasted, is_begun: letter == 'b' };
             let (in_lease, lost) = ("AM".contains(letter), "LlbM".contains(letter).then_some(lost));
             Replica { name: name(ordinal), in_lease, active: letter == 'A', lost }
         };
-        next(&Vec::from_iter((0..).zip(letters.chars()).map(replica)), rules).map(|plan| (plan.pod, plan.step))
+        (0..).zip(letters.chars()).map(replica).collect()
+    }
+
+    fn plan(letters: &str, rules: Rules) -> Option<(ReplicaName, Step)> {
+        next(&replicas(letters), rules).map(|plan| (plan.pod, plan.step))
+    }
+
+    #[test]
+    fn a_returned_backup_does_not_count_as_a_copy() {
+        let step = |letters, is_primary| finish(&replicas(letters), name(0), "n".into(), is_primary, RULES).step;
+        assert_eq!([step("AAA", false), step("cAA", false)], [Step::Replace, Step::Replace]);
+        assert_eq!(step("AAA", true), Step::Blocked(Obstacle::Primary));
+        assert_eq!(step("AAc", false), Step::Blocked(Obstacle::TooFewCopies { active: 1, min_in_sync: 2 }));
+        assert_eq!(step("AAAc", false), Step::Blocked(Obstacle::Other(name(3))));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! What a supervisor repairs: the Service's slices, a restored Lease, a stale role label and a lost backup.
+//! What a supervisor repairs: the Service's slices, an orphaned Lease, a stale role label and a lost backup.
 
 use http::Method;
 use serde_json::{Value, json};
@@ -71,23 +71,17 @@ async fn there_is_one_slice_for_each_family_of_the_service() {
 }
 
 #[tokio::test]
-async fn an_orphaned_slice_and_lease_are_adopted_and_a_restored_lease_is_deleted() {
-    for (written_to, is_kept) in [("1", true), ("another-uid", false)] {
-        let mut stage = stage(&json!({}), &json!({}));
-        stage.turn().await;
-        let slice = format!("{SLICES}/orders-primary");
-        stage.api.change(&slice, |slice| slice["metadata"]["ownerReferences"] = Value::Null);
-        let addresses = format!("{written_to},orders-0=10.0.0.1:7672");
-        stage
-            .api
-            .change(LEASE, |lease| lease["metadata"]["annotations"]["understudy.dev/addresses"] = addresses.into());
-        stage.api.refuse_nothing();
-        stage.task.adoption.reset();
-        stage.task.routing.recheck();
-        stage.turn().await;
-        let owner = |path| stage.api.get(path).map(|object| object["metadata"]["ownerReferences"][0]["uid"].clone());
-        assert_eq!((owner(&slice), owner(LEASE)), (Some(json!("u-1")), is_kept.then(|| json!("u-1"))));
-    }
+async fn an_orphaned_slice_and_lease_are_adopted() {
+    let mut stage = stage(&json!({}), &json!({}));
+    stage.turn().await;
+    let slice = format!("{SLICES}/orders-primary");
+    stage.api.change(&slice, |slice| slice["metadata"]["ownerReferences"] = Value::Null);
+    stage.api.refuse_nothing();
+    stage.task.adoption.reset();
+    stage.task.routing.recheck();
+    stage.turn().await;
+    let owner = |path| stage.api.get(path).unwrap()["metadata"]["ownerReferences"][0]["uid"].clone();
+    assert_eq!([owner(&slice), owner(LEASE)], [json!("u-1"), json!("u-1")]);
 }
 
 /// `orders-2` is out of the set and stuck terminating on a node that does not respond.
@@ -182,11 +176,17 @@ async fn a_new_operator_finishes_an_interrupted_replacement() {
 }
 
 #[tokio::test]
-async fn a_backup_that_returns_after_the_deletion_of_its_claim_is_reported() {
-    let mut stage = with_lost_backup(&json!({}), &replacing()).await;
-    stage.task.cx.assignment.applied.workload.claims.values_mut().for_each(|claim| claim.is_deleting = true);
-    stage.see_pod(2, PodFacts { node: Some("n2".into()), ready: true, ..pod("p2", "c2") });
-    let condition = told(&mut stage, "BackupReplaced").await.unwrap();
-    assert!(condition.starts_with("ReplacementBlocked: orders-2 runs on node n2 with a deleted"), "{condition}");
-    assert_eq!(exist_after(&mut stage, 100).await, [true, true]);
+async fn a_backup_that_returns_after_the_deletion_of_its_claim_is_replaced_if_enough_others_are_in_sync() {
+    for (min_in_sync, is_kept) in [(2, false), (3, true)] {
+        let mut spec = replacing();
+        spec["minInSync"] = min_in_sync.into();
+        let mut stage = with_lost_backup(&json!({}), &spec).await;
+        stage.task.cx.assignment.applied.workload.claims.values_mut().for_each(|claim| claim.is_deleting = true);
+        stage.see_pod(2, PodFacts { node: Some("n2".into()), ready: true, ..pod("p2", "c2") });
+        assert_eq!(exist_after(&mut stage, 2).await[1], is_kept);
+        if is_kept {
+            let condition = told(&mut stage, "BackupReplaced").await.unwrap();
+            assert!(condition.starts_with("ReplacementBlocked: orders-2 runs on node n2 with a deleted"), "{condition}");
+        }
+    }
 }

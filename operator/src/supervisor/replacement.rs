@@ -17,6 +17,7 @@ use super::job::{API_TIMEOUT, RetryingJob, with_timeout};
 use super::observe::Observer;
 use super::rollout::min_in_sync;
 use crate::model::names::Names;
+use crate::model::pod::PodFacts;
 use crate::model::replacement::{self, Lost, Obstacle, Plan, Replica, Rules, Step};
 
 /// A missing right or a webhook can refuse a deletion for a long time.
@@ -66,7 +67,7 @@ impl Replacement {
             claim,
             pods: cx.api(),
             pod_uid: observer.pods().get(&due.pod)?.uid.clone(),
-            is_scheduled: observer.pods().get(&due.pod)?.node.is_some(),
+            is_forced: observer.pods().get(&due.pod)?.node.is_some() && !due.has_returned,
         };
         self.job.try_start(cx.now()).then_some(async move {
             let result = deletion.run(&due.pod).await;
@@ -84,7 +85,7 @@ impl Replacement {
                 self.deleted = Some(pod_uid);
                 self.last_nodes.remove(&pod);
                 crate::metrics::REPLACEMENTS.with_label_values(&["done"]).inc();
-                let note = format!("deleted {pod} and its volume claim, lost with node {node}; a new pod will resync");
+                let note = format!("deleted {pod} and its volume claim on node {node}; a new pod will resync");
                 cx.events.warning("BackupReplaced", "Replace", note);
             }
             Err(error) => {
@@ -110,20 +111,29 @@ impl Replacement {
             if lost.is_none() {
                 self.lost_since.remove(&name);
             }
-            replicas.push(Replica { in_lease, active: observer.is_active_member(&name, now), lost, name });
+            let is_staying = observer.pods().get(&name).is_some_and(|pod| self.is_staying(pod));
+            replicas.push(Replica { in_lease, active: is_staying && observer.is_active_member(&name, now), lost, name });
         }
         let confirming = observer.serving(now).is_some_and(|primary| primary.confirms_held.is_empty());
         let rules = Rules { after, min_in_sync: min_in_sync(cx, observer), confirming, suspended: suspension(cx) };
-        replacement::next(&replicas, rules)
-            .or_else(|| cx.replicas().into_iter().find_map(|name| self.returned(cx, observer, name)))
+        replacement::next(&replicas, rules).or_else(|| {
+            let plans = cx.replicas().into_iter().filter_map(|name| {
+                let (node, is_primary) = (self.returned_on(cx, observer, &name)?, observer.holder() == Some(&name));
+                Some(replacement::finish(&replicas, name, node, is_primary, rules))
+            });
+            plans.min_by_key(|plan| plan.step != Step::Replace)
+        })
     }
 
-    /// Reports a replica that came back between the deletion of its claim and that of its pod.
-    fn returned(&self, cx: &Context, observer: &Observer, name: ReplicaName) -> Option<Plan> {
-        let pod = observer.pods().get(&name).filter(|pod| !pod.deleting && self.deleted.as_ref() != Some(&pod.uid))?;
+    /// The node of a replica that came back between the deletion of its claim and that of its pod.
+    fn returned_on(&self, cx: &Context, observer: &Observer, name: &ReplicaName) -> Option<String> {
+        let pod = observer.pods().get(name).filter(|pod| self.is_staying(pod))?;
         let claim = cx.workload().claims.get(&Names::of(&cx.cluster().name).claim(name.as_str()))?;
-        let node = pod.node.clone().filter(|_| claim.is_deleting)?;
-        Some(Plan { pod: name, node, step: Step::Blocked(Obstacle::Returned) })
+        pod.node.clone().filter(|_| claim.is_deleting)
+    }
+
+    fn is_staying(&self, pod: &PodFacts) -> bool {
+        !pod.deleting && self.deleted.as_ref() != Some(&pod.uid)
     }
 
     fn assess(&mut self, cx: &Context, observer: &Observer, name: &ReplicaName) -> Option<Lost> {
@@ -172,7 +182,8 @@ struct Deletion {
     claim_uid: String,
     pods: Api<Pod>,
     pod_uid: String,
-    is_scheduled: bool,
+    /// No kubelet will confirm the end of a pod on a lost node. A pending pod may just have been scheduled elsewhere.
+    is_forced: bool,
 }
 
 impl Deletion {
@@ -188,8 +199,7 @@ impl Deletion {
             DeleteParams::default().preconditions(Preconditions { uid: Some(uid.clone()), resource_version: None })
         };
         with_timeout(API_TIMEOUT, self.claims.delete(&self.claim, &only(&self.claim_uid))).await?;
-        // No kubelet will confirm the end of a pod on a lost node. A pending pod may just have been scheduled elsewhere.
-        let params = if self.is_scheduled { only(&self.pod_uid).grace_period(0) } else { only(&self.pod_uid) };
+        let params = if self.is_forced { only(&self.pod_uid).grace_period(0) } else { only(&self.pod_uid) };
         let delete_pod = async {
             match self.pods.delete(pod.as_str(), &params).await {
                 // The pod is gone, or its name belongs to a new one.

@@ -16,7 +16,7 @@ use understudy_lease::LeaseError;
 
 use super::context::{Context, unix_now};
 use super::definitions::Definitions;
-use super::election::adoption::{Adopted, LeaseAdoption};
+use super::election::adoption::LeaseAdoption;
 use super::election::changes::PrimaryChanges;
 use super::election::{Election, Overrides};
 use super::fencing::Fencing;
@@ -61,7 +61,7 @@ pub(super) async fn run(client: Client, channels: Channels, mut assignments: wat
 /// The result of a background job.
 enum Done {
     Published(Published),
-    Adopted(Result<Adopted, String>),
+    Adopted(Result<(), String>),
     Labelled(Result<(), String>),
     Replaced(Replaced),
     AnnotationRemoved(Removed),

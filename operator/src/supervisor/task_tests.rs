@@ -76,7 +76,7 @@ impl Stage {
         let scene = Scene::new();
         task.cx.started = Instant::now() - scene.now;
         task.observer.load(scene);
-        task.adoption.handle_result(&task.cx, Ok(Adopted::Owned));
+        task.adoption.handle_result(&task.cx, Ok(()));
         let mut stage = Self { api, task, may_stop, reconciles };
         for ordinal in 0..3 {
             stage.see_pod(ordinal, PodFacts { ready: true, ..pod(&format!("p{ordinal}"), &format!("c{ordinal}")) });

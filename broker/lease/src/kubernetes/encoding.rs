@@ -36,6 +36,9 @@ pub(super) fn version(object: &KubeLease) -> Result<Version, LeaseError> {
 pub(super) fn decode(object: Option<&KubeLease>) -> Result<Stored, LeaseError> {
     let Some(object) = object else { return Ok(Stored::Absent) };
     let version = version(object)?;
+    if is_restored(object, version.incarnation()) {
+        return Ok(Stored::Blank(version));
+    }
     let spec = object.spec.clone().unwrap_or_default();
     let annotations = object.metadata.annotations.as_ref();
     let annotation = |name: &str| annotations.and_then(|all| all.get(name)).map(String::as_str);
@@ -64,7 +67,11 @@ pub(super) fn decode(object: Option<&KubeLease>) -> Result<Stored, LeaseError> {
 /// Our fields, in an object of which the rest stays as it is.
 pub(super) fn write_into(object: &mut KubeLease, lease: &Lease, incarnation: &Incarnation) -> Result<(), SwapError> {
     let ours = spec(lease)?;
+    let is_restored = is_restored(object, incarnation);
     let all = object.metadata.annotations.get_or_insert_default();
+    if is_restored {
+        all.remove(ADDRESSES_ANNOTATION);
+    }
     all.remove(GIVEN_EPOCH_ANNOTATION);
     all.extend(annotations(lease));
     all.extend(addresses::encode(lease, incarnation).map(|text| (ADDRESSES_ANNOTATION.to_owned(), text)));
@@ -76,6 +83,12 @@ pub(super) fn write_into(object: &mut KubeLease, lease: &Lease, incarnation: &In
     spec.lease_duration_seconds = ours.lease_duration_seconds;
     spec.renew_time = ours.renew_time;
     Ok(())
+}
+
+/// Whether the content was written to another object. The addresses name the object, and a restore changes its UID.
+fn is_restored(object: &KubeLease, incarnation: &Incarnation) -> bool {
+    let text = object.metadata.annotations.as_ref().and_then(|all| all.get(ADDRESSES_ANNOTATION));
+    text.and_then(|text| text.split_once(',')).is_some_and(|(written_to, _)| written_to != incarnation.as_str())
 }
 
 /// None of our fields: see [`Stored::Blank`].

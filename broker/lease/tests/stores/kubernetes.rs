@@ -91,6 +91,20 @@ async fn keeps_what_others_have_put_on_the_object() {
 }
 
 #[tokio::test]
+async fn a_restored_copy_is_blank_until_it_is_written() {
+    let api = FakeApi::default();
+    let store = store(&api);
+    let addresses = [(identity("a").name, "192.0.2.7:7672".parse().unwrap())];
+    begin(&store, &first_lease().with_addresses(addresses.into())).await;
+    held(&store).await;
+    api.change(LEASE, |object| object["metadata"]["uid"] = json!("restored"));
+    let Stored::Blank(version) = store.read().await.unwrap() else { panic!("the copy's content is used") };
+    store.swap(&version, &elected(&first_lease(), "b")).await.unwrap();
+    let (lease, _) = held(&store).await;
+    assert_eq!((lease.holder(), lease.addresses().len()), (Some(&identity("b")), 0));
+}
+
+#[tokio::test]
 async fn a_swap_is_one_request_if_the_version_was_seen_and_two_if_not() {
     let api = FakeApi::default();
     let (one, two) = (store(&api), store(&api));

@@ -3,15 +3,12 @@
 //!
 //! The update changes only metadata and is conditional on the version that was read. The primary sees a conflict and
 //! reads the Lease again (rule 5).
-//!
-//! A Lease that was restored from a backup is deleted instead, because it describes another moment than the volumes do. The
-//! replicas' logs then decide the election (rule 7), as if it had not been restored.
 
 use std::time::Duration;
 
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Client;
-use kube::api::{Api, DeleteParams, PostParams, Preconditions};
+use kube::api::{Api, PostParams};
 use understudy_crds::ValidatedCluster;
 
 use crate::model::names::{Names, labels, owner};
@@ -19,12 +16,6 @@ use crate::reconcile::ownership::{controller, may_adopt};
 use crate::supervisor::context::Context;
 use crate::supervisor::job::{API_TIMEOUT, RETRY_AFTER, RetryingJob, with_timeout};
 use crate::supervisor::observe::Observer;
-
-pub(crate) enum Adopted {
-    /// The Lease needs nothing more.
-    Owned,
-    RestoredCopyDeleted,
-}
 
 #[derive(Default)]
 pub(crate) struct LeaseAdoption {
@@ -37,7 +28,7 @@ impl LeaseAdoption {
         &mut self,
         cx: &Context,
         observer: &Observer,
-    ) -> Option<impl Future<Output = Result<Adopted, String>> + use<>> {
+    ) -> Option<impl Future<Output = Result<(), String>> + use<>> {
         if self.has_owner || observer.lease().is_none() || !self.job.try_start(cx.now()) {
             return None;
         }
@@ -45,14 +36,9 @@ impl LeaseAdoption {
         Some(async move { with_timeout(API_TIMEOUT, adopt(&client, &cluster)).await })
     }
 
-    pub(crate) fn handle_result(&mut self, cx: &Context, result: Result<Adopted, String>) {
+    pub(crate) fn handle_result(&mut self, cx: &Context, result: Result<(), String>) {
         self.job.finish();
         self.has_owner = result.is_ok();
-        if let Ok(Adopted::RestoredCopyDeleted) = result {
-            self.has_owner = false;
-            let note = "deleted a Lease that was restored from a backup; it is rebuilt from the replicas' logs";
-            cx.events.warning("RestoredLeaseDeleted", "Elect", note.into());
-        }
         if let Err(error) = result {
             tracing::debug!(cluster = %cx.cluster().name, error, "failed to set the Lease's owner reference; retrying");
             self.job.set_retry_at(cx.now() + RETRY_AFTER);
@@ -69,22 +55,16 @@ impl LeaseAdoption {
     }
 }
 
-async fn adopt(client: &Client, cluster: &ValidatedCluster) -> Result<Adopted, kube::Error> {
+async fn adopt(client: &Client, cluster: &ValidatedCluster) -> Result<(), kube::Error> {
     let api: Api<Lease> = Api::namespaced(client.clone(), &cluster.namespace);
     let name = Names::of(&cluster.name).lease();
     let Some(lease) = api.get_opt(&name).await?.and_then(|lease| owned(lease, cluster)) else {
-        return Ok(Adopted::Owned);
+        return Ok(());
     };
     if !may_adopt(client, cluster).await? {
-        return Ok(Adopted::Owned);
+        return Ok(());
     }
-    if understudy_lease::is_restored(&lease) {
-        let preconditions =
-            Preconditions { uid: lease.metadata.uid, resource_version: lease.metadata.resource_version };
-        api.delete(&name, &DeleteParams::default().preconditions(preconditions)).await?;
-        return Ok(Adopted::RestoredCopyDeleted);
-    }
-    api.replace(&name, &PostParams::default(), &lease).await.map(|_| Adopted::Owned)
+    api.replace(&name, &PostParams::default(), &lease).await.map(drop)
 }
 
 /// Adds the owner. Returns `None` if the Lease already has a controlling owner, even an earlier cluster.
