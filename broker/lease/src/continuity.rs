@@ -28,6 +28,11 @@ pub(crate) fn decode(lease: Lease, text: Option<&str>, field: &'static str) -> R
     })
 }
 
+/// The epoch of the Lease that `text` was written for.
+pub(crate) fn written_for(text: &str) -> Option<Epoch> {
+    parse(text).map(|(epoch, _)| epoch)
+}
+
 /// Unknown words are ignored, so that a later build can add some.
 fn parse(text: &str) -> Option<(Epoch, Continuity)> {
     let value = |name: &str| text.split(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix('='));

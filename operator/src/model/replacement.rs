@@ -109,6 +109,8 @@ pub(crate) fn next(replicas: &[Replica], rules: Rules) -> Option<Plan> {
 
 /// The plan for a pod that runs with a deleted claim. It may be in the in-sync set, because it leaves the set when it stops.
 pub(crate) fn finish(replicas: &[Replica], pod: ReplicaName, node: String, is_primary: bool, rules: Rules) -> Plan {
+    // Even if it becomes the primary before it stops, and its predecessor leaves, there is another copy.
+    let rules = Rules { min_in_sync: rules.min_in_sync.max(2), ..rules };
     let step = step(replicas, &pod, is_primary.then_some(Obstacle::Primary), true, rules);
     Plan { pod, node, has_returned: true, step }
 }
@@ -163,7 +165,7 @@ impl fmt::Display for Plan {
             Obstacle::InLease => f.write_str("while it is in the in-sync set"),
             Obstacle::NotConfirming => f.write_str("while no primary confirms messages"),
             Obstacle::TooFewCopies { active, min_in_sync } => {
-                write!(f, "while {active} other replicas are in sync and minInSync is {min_in_sync}")
+                write!(f, "while {active} other replicas are in sync and {min_in_sync} are required")
             }
             Obstacle::Other(other) => write!(f, "until {other} is in sync"),
             Obstacle::Primary => f.write_str("while it is the primary: run kubectl understudy switchover"),
@@ -202,6 +204,8 @@ mod tests {
         assert_eq!([step("AAA", false), step("cAA", false)], [Step::Replace, Step::Replace]);
         assert_eq!(step("AAA", true), Step::Blocked(Obstacle::Primary));
         assert_eq!(step("AAc", false), Step::Blocked(Obstacle::TooFewCopies { active: 1, min_in_sync: 2 }));
+        let of_two = finish(&replicas("AA"), name(0), "n".into(), false, Rules { min_in_sync: 1, ..RULES });
+        assert_eq!(of_two.step, Step::Blocked(Obstacle::TooFewCopies { active: 1, min_in_sync: 2 }));
         assert_eq!(step("AAAc", false), Step::Blocked(Obstacle::Other(name(3))));
     }
 

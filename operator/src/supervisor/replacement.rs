@@ -46,9 +46,15 @@ impl Replacement {
         self.current.as_ref()
     }
 
-    /// Returns a job that deletes a backup's claim and pod, if one is due.
-    pub(crate) fn step(&mut self, cx: &Context, observer: &Observer) -> Option<impl Future<Output = Replaced> + use<>> {
-        self.current = self.plan(cx, observer);
+    /// Returns a job that deletes a backup's claim and pod, if one is due. `is_busy`: a rolling update or a switchover counts on
+    /// the running pods.
+    pub(crate) fn step(
+        &mut self,
+        cx: &Context,
+        observer: &Observer,
+        is_busy: bool,
+    ) -> Option<impl Future<Output = Replaced> + use<>> {
+        self.current = self.plan(cx, observer, is_busy);
         let Some(plan) = self.current.as_mut().filter(|plan| plan.step == Step::Replace) else {
             self.failure = None;
             return None;
@@ -97,7 +103,7 @@ impl Replacement {
         self.failure = result.err();
     }
 
-    fn plan(&mut self, cx: &Context, observer: &Observer) -> Option<Plan> {
+    fn plan(&mut self, cx: &Context, observer: &Observer, is_busy: bool) -> Option<Plan> {
         let Some(after) = cx.cluster().replace_lost_backups_after else {
             self.lost_since.clear();
             return None;
@@ -112,11 +118,18 @@ impl Replacement {
                 self.lost_since.remove(&name);
             }
             let is_staying = observer.pods().get(&name).is_some_and(|pod| self.is_staying(pod));
-            replicas.push(Replica { in_lease, active: is_staying && observer.is_active_member(&name, now), lost, name });
+            replicas.push(Replica {
+                in_lease,
+                active: is_staying && observer.is_active_member(&name, now),
+                lost,
+                name,
+            });
         }
         let confirming = observer.serving(now).is_some_and(|primary| primary.confirms_held.is_empty());
         let rules = Rules { after, min_in_sync: min_in_sync(cx, observer), confirming, suspended: suspension(cx) };
         replacement::next(&replicas, rules).or_else(|| {
+            let rules =
+                Rules { suspended: rules.suspended.or(is_busy.then_some("being updated or switching over")), ..rules };
             let plans = cx.replicas().into_iter().filter_map(|name| {
                 let (node, is_primary) = (self.returned_on(cx, observer, &name)?, observer.holder() == Some(&name));
                 Some(replacement::finish(&replicas, name, node, is_primary, rules))

@@ -173,7 +173,12 @@ impl Supervisor {
         self.scale_down.step(&self.cx, &self.observer);
         self.definitions.step(&self.cx, &self.observer, &self.peers);
         self.roll_out();
-        let job = self.replacement.step(&self.cx, &self.observer);
+        let is_switching = self.cx.replicas().any(|name| self.switchover.is_target(self.cx.now(), &name));
+        let is_rolling = matches!(
+            self.rollout.current(),
+            RolloutStep::Delete { .. } | RolloutStep::Switchover { .. } | RolloutStep::Wait { outdated: 1.., .. }
+        );
+        let job = self.replacement.step(&self.cx, &self.observer, is_switching || is_rolling);
         self.spawn(job, Done::Replaced);
         let job = self.role_label.step(&self.cx, &self.observer);
         self.spawn(job, Done::Labelled);

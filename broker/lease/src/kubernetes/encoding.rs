@@ -36,7 +36,7 @@ pub(super) fn version(object: &KubeLease) -> Result<Version, LeaseError> {
 pub(super) fn decode(object: Option<&KubeLease>) -> Result<Stored, LeaseError> {
     let Some(object) = object else { return Ok(Stored::Absent) };
     let version = version(object)?;
-    if is_restored(object, version.incarnation()) {
+    if has_foreign_addresses(object, version.incarnation()) && !is_elected_by_earlier_release(object) {
         return Ok(Stored::Blank(version));
     }
     let spec = object.spec.clone().unwrap_or_default();
@@ -67,7 +67,7 @@ pub(super) fn decode(object: Option<&KubeLease>) -> Result<Stored, LeaseError> {
 /// Our fields, in an object of which the rest stays as it is.
 pub(super) fn write_into(object: &mut KubeLease, lease: &Lease, incarnation: &Incarnation) -> Result<(), SwapError> {
     let ours = spec(lease)?;
-    let is_restored = is_restored(object, incarnation);
+    let is_restored = has_foreign_addresses(object, incarnation);
     let all = object.metadata.annotations.get_or_insert_default();
     if is_restored {
         all.remove(ADDRESSES_ANNOTATION);
@@ -86,9 +86,16 @@ pub(super) fn write_into(object: &mut KubeLease, lease: &Lease, incarnation: &In
 }
 
 /// Whether the content was written to another object. The addresses name the object, and a restore changes its UID.
-fn is_restored(object: &KubeLease, incarnation: &Incarnation) -> bool {
+fn has_foreign_addresses(object: &KubeLease, incarnation: &Incarnation) -> bool {
     let text = object.metadata.annotations.as_ref().and_then(|all| all.get(ADDRESSES_ANNOTATION));
     text.and_then(|text| text.split_once(',')).is_some_and(|(written_to, _)| written_to != incarnation.as_str())
+}
+
+/// The last release keeps the annotations that it does not know. If it has used a restored Lease, the content is current.
+fn is_elected_by_earlier_release(object: &KubeLease) -> bool {
+    let text = object.metadata.annotations.as_ref().and_then(|all| all.get(CONTINUITY_ANNOTATION));
+    let epoch = object.spec.as_ref().and_then(|spec| u64::try_from(spec.lease_transitions?).ok());
+    text.and_then(|text| continuity::written_for(text)).zip(epoch).is_some_and(|(written, epoch)| written.0 != epoch)
 }
 
 /// None of our fields: see [`Stored::Blank`].

@@ -105,6 +105,20 @@ async fn a_restored_copy_is_blank_until_it_is_written() {
 }
 
 #[tokio::test]
+async fn a_restored_copy_counts_once_the_last_release_has_elected_in_it() {
+    let api = FakeApi::default();
+    let store = store(&api);
+    let addresses = [(identity("a").name, "192.0.2.7:7672".parse().unwrap())];
+    begin(&store, &first_lease().with_addresses(addresses.into())).await;
+    api.change(LEASE, |object| {
+        object["metadata"]["uid"] = json!("restored");
+        object["spec"]["leaseTransitions"] = json!(2);
+    });
+    let (lease, _) = held(&store).await;
+    assert_eq!((lease.epoch().0, lease.addresses().len()), (2, 0));
+}
+
+#[tokio::test]
 async fn a_swap_is_one_request_if_the_version_was_seen_and_two_if_not() {
     let api = FakeApi::default();
     let (one, two) = (store(&api), store(&api));
