@@ -40,6 +40,10 @@ pub enum Variant {
     KeepTail,
     /// What was written is reported as durable without a sync.
     ReportUnsynced,
+    /// Preallocated zeros remain at the end of a closed segment.
+    PreallocateBeyondSegment,
+    /// A snapshot begins while records that its state reflects are still held back.
+    SnapshotAheadOfLog,
     /// A new primary ignores the rejections that transactions have logged.
     ForgetRejections,
     /// A transaction's messages are published one by one, ahead of its decision.
@@ -103,7 +107,7 @@ pub enum Variant {
 }
 
 impl Variant {
-    pub const ALL: [Self; 48] = [
+    pub const ALL: [Self; 50] = [
         Self::ElectOutsider,
         Self::AcknowledgeAtOnce,
         Self::UnknownIsRefused,
@@ -122,6 +126,8 @@ impl Variant {
         Self::SnapshotLateQueues,
         Self::KeepTail,
         Self::ReportUnsynced,
+        Self::PreallocateBeyondSegment,
+        Self::SnapshotAheadOfLog,
         Self::ForgetRejections,
         Self::SplitTransaction,
         Self::CommitOkAtOnce,

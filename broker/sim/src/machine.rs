@@ -169,7 +169,8 @@ impl Machine {
             frames.push(frame.clone());
             rebuild.take(frame)
         });
-        let (journal, _) = opened.map_err(|error| error.to_string())?;
+        let (mut journal, _) = opened.map_err(|error| error.to_string())?;
+        journal.set_preallocation(SEGMENT_BYTES / 3);
         let version = journal.cluster_version();
         if !self.build.contains(version) {
             return Ok(None);

@@ -109,6 +109,11 @@ impl Node {
             || self.checkpoints.wants_slice(&self.cx)
     }
 
+    /// When a turn is due even without an event or a tick.
+    pub fn wakes_at(&self) -> Option<Duration> {
+        if let Role::Primary(role) = &self.role { role.wakes_at() } else { None }
+    }
+
     /// `false` while so many jobs are deferred that further [`ClientEvent`]s should stay in their inbox.
     pub fn accepts_client_events(&self) -> bool {
         !matches!(&self.role, Role::Primary(role) if role.is_overloaded())
@@ -184,7 +189,9 @@ impl Node {
         }
         while let Role::Primary(role) = &mut self.role {
             role.request_loads(&mut self.cx);
-            self.write_records();
+            if !role.holds_records(&self.cx) {
+                self.write_records();
+            }
             if !self.carry_out_primary() {
                 break;
             }

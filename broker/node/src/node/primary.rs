@@ -120,7 +120,9 @@ impl Node {
                 None => {}
                 Some(FollowUp::PublishStatus) => self.publish_status(),
                 Some(FollowUp::BeginSnapshot(stream, sync_id)) => {
-                    self.write_records();
+                    if !is_broken(Variant::SnapshotAheadOfLog) {
+                        self.write_records();
+                    }
                     let Role::Primary(role) = &mut self.role else { return false };
                     role.begin_snapshot(stream, sync_id, &mut self.cx);
                 }
