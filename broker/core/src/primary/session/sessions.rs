@@ -53,7 +53,7 @@ impl Sessions {
     }
 
     pub(crate) fn channels(&self) -> impl Iterator<Item = &Channel> {
-        self.connections.values().flat_map(|connection| connection.channels.values())
+        self.connections.values().flat_map(|connection| connection.channels.values().map(Box::as_ref))
     }
 
     pub(crate) fn channels_mut(&mut self) -> impl Iterator<Item = (Origin, &mut Channel)> {
@@ -61,12 +61,12 @@ impl Sessions {
             connection
                 .channels
                 .iter_mut()
-                .map(|(channel, state)| (Origin { connection: *id, channel: *channel }, state))
+                .map(|(channel, state)| (Origin { connection: *id, channel: *channel }, &mut **state))
         })
     }
 
     pub(crate) fn find_channel(&mut self, origin: Origin) -> Option<&mut Channel> {
-        self.get_mut(origin.connection)?.channels.get_mut(&origin.channel)
+        self.get_mut(origin.connection)?.channels.get_mut(&origin.channel).map(Box::as_mut)
     }
 
     /// The channel of the command that is being carried out.
@@ -76,7 +76,11 @@ impl Sessions {
 
     /// `None` if the channel is closed or its client does not read.
     pub(crate) fn writable_channel(&self, origin: Origin) -> Option<&Channel> {
-        self.get(origin.connection).filter(|connection| connection.writable)?.channels.get(&origin.channel)
+        self.get(origin.connection)
+            .filter(|connection| connection.writable)?
+            .channels
+            .get(&origin.channel)
+            .map(Box::as_ref)
     }
 
     pub(super) fn insert(&mut self, id: ConnectionId, connection: Connection) {
@@ -93,7 +97,7 @@ impl Sessions {
         let channel = connection.channels.remove(&origin.channel)?;
         connection.waiting_bytes -= channel.replies.iter().map(Reply::bytes).sum::<usize>();
         self.unconfirmed -= channel.confirms.as_ref().map_or(0, Confirms::waiting);
-        Some(channel)
+        Some(*channel)
     }
 
     /// Takes the state of a channel that has failed. Its waiting replies stay, to be sent before the error, and so do the
