@@ -25,7 +25,8 @@ import (
 const (
 	// Covers the election of a new cluster's first leader, and of a new stream leader.
 	leaderTimeout = 30 * time.Second
-	drainTimeout  = 20 * time.Second
+	// A server that syncs each message needs a long time for a full window.
+	drainTimeout = 60 * time.Second
 	// During a failover, a publish without a reply is repeated after this time.
 	retryTimeout = 100 * time.Millisecond
 	// The number of acknowledged publishes before the leader is killed.

@@ -26,8 +26,6 @@ const TICK: Duration = Duration::from_secs(5);
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
 /// The mean pause before each further attempt to reconnect. The first attempt is immediate.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// An attempt to reconnect is abandoned after this time.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How a client handles the loss of its connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -185,8 +183,8 @@ impl Client {
         }
         loop {
             self.address += 1;
-            let opening = Self::open(&self.target, self.address, &self.declare);
-            if let Ok(Ok(link)) = tokio::time::timeout(ATTEMPT_TIMEOUT, opening).await {
+            // Without a timeout: on a slow machine all clients would reach it together, and none would finish.
+            if let Ok(link) = Self::open(&self.target, self.address, &self.declare).await {
                 self.link = link;
                 return Ok(());
             }

@@ -15,7 +15,7 @@ const SERVERS: u16 = 3;
 /// Covers the first election, and the recovery of a killed server.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The generator's own timeouts for elections and draining add up to less.
-const LOAD_TIMEOUT: Duration = Duration::from_secs(120);
+const LOAD_TIMEOUT: Duration = Duration::from_secs(180);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Dropping it kills the servers and removes their files.
