@@ -117,6 +117,7 @@ async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
     core_thread.spawn(move |now| {
         let mut node = Node::new(now, config.node(), me, Box::new(io), shared, recovered, log_bytes);
         node.set_auto_delete_grace(config.auto_delete_grace);
+        node.set_transient_options(config.transient);
         node
     })?;
 

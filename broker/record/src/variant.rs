@@ -100,10 +100,20 @@ pub enum Variant {
     SplitMove,
     /// A move is answered before it is committed.
     MoveOkAtOnce,
+    /// A former primary keeps its unreplicated messages in replicated queues.
+    KeepUnreplicated,
+    /// A checkpoint does not say which messages are unreplicated.
+    ForgetUnreplicated,
+    /// A confirm from memory also covers the persistent messages that follow it.
+    MergePersistentConfirm,
+    /// Rule 3: a confirm from memory waits for the fastest backup only.
+    ConfirmAtFirstReceipt,
+    /// Rule 4: a newcomer joins although it lacks messages that were confirmed from memory.
+    AdmitBeforeReceipt,
 }
 
 impl Variant {
-    pub const ALL: [Self; 48] = [
+    pub const ALL: [Self; 53] = [
         Self::ElectOutsider,
         Self::AcknowledgeAtOnce,
         Self::UnknownIsRefused,
@@ -152,6 +162,11 @@ impl Variant {
         Self::UntrackedConsumer,
         Self::SplitMove,
         Self::MoveOkAtOnce,
+        Self::KeepUnreplicated,
+        Self::ForgetUnreplicated,
+        Self::MergePersistentConfirm,
+        Self::ConfirmAtFirstReceipt,
+        Self::AdmitBeforeReceipt,
     ];
 }
 

@@ -209,6 +209,9 @@ impl Machine {
             recovered,
             log_bytes,
         );
+        if let Some(transient) = plan.transient {
+            node.set_transient_options(transient.options_of(key));
+        }
         // Every other process defers most requests of more than one command.
         if key.is_multiple_of(2) {
             node.set_slice_work(3);

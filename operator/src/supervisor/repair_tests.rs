@@ -186,7 +186,10 @@ async fn a_backup_that_returns_after_the_deletion_of_its_claim_is_replaced_if_en
         assert_eq!(exist_after(&mut stage, 2).await[1], is_kept);
         if is_kept {
             let condition = told(&mut stage, "BackupReplaced").await.unwrap();
-            assert!(condition.starts_with("ReplacementBlocked: orders-2 runs on node n2 with a deleted"), "{condition}");
+            assert!(
+                condition.starts_with("ReplacementBlocked: orders-2 runs on node n2 with a deleted"),
+                "{condition}"
+            );
         }
     }
 }

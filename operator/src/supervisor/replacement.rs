@@ -112,7 +112,12 @@ impl Replacement {
                 self.lost_since.remove(&name);
             }
             let is_staying = observer.pods().get(&name).is_some_and(|pod| self.is_staying(pod));
-            replicas.push(Replica { in_lease, active: is_staying && observer.is_active_member(&name, now), lost, name });
+            replicas.push(Replica {
+                in_lease,
+                active: is_staying && observer.is_active_member(&name, now),
+                lost,
+                name,
+            });
         }
         let confirming = observer.serving(now).is_some_and(|primary| primary.confirms_held.is_empty());
         let rules = Rules { after, min_in_sync: min_in_sync(cx, observer), confirming, suspended: suspension(cx) };

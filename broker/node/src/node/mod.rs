@@ -23,7 +23,7 @@ use crate::role::Role;
 use crate::shutdown::{Hibernation, Shutdown};
 use crate::{
     ClientEvent, ControlEvent, Event, JournalEvent, LeaseEvent, NodeConfig, Order, Outgoing, RecordedSets, Recovered,
-    Shared, Surroundings, Writer,
+    Shared, Surroundings, TransientOptions, Writer,
 };
 
 /// Units of [`Core::take_work`] in one slice: about 5 ms, and more than a full read of ordinary publishes takes.
@@ -59,10 +59,11 @@ impl Node {
         log_bytes: u64,
     ) -> Self {
         let (core, shutdown, alarms) = (Core::new(0), Shutdown::Running, Alarms::default());
+        let transient = TransientOptions::default();
         let mut node = Self {
             role: Role::Recovering,
             checkpoints: Checkpoints::new(config.checkpoint_bytes, log_bytes),
-            cx: Context { config, me, core, io, shared, shutdown, alarms, slice_work: SLICE_WORK, now },
+            cx: Context { config, transient, me, core, io, shared, shutdown, alarms, slice_work: SLICE_WORK, now },
             lease: LeaseView::default(),
             recorded_sets: RecordedSets::default(),
             divergences: Divergences::default(),
@@ -85,6 +86,14 @@ impl Node {
     /// Takes effect when this replica next becomes the primary.
     pub fn set_auto_delete_grace(&mut self, grace: AutoDeleteGrace) {
         self.auto_delete_grace = grace;
+    }
+
+    /// Call it before the first turn.
+    pub fn set_transient_options(&mut self, options: TransientOptions) {
+        self.cx.transient = options;
+        if let (true, Role::Backup(backup, _)) = (options.confirm_from_memory, &mut self.role) {
+            backup.enable_confirms_from_memory();
+        }
     }
 
     /// Replaces the default size of a slice. A simulation uses a small one, so that small workloads are sliced too.

@@ -119,6 +119,9 @@ impl PrimaryRole {
         let continuous_from = first_continuous.map_or(log.history.last().index.next(), |start| start.index);
         let mut replication = Primary::new(cx.now, config, epoch, log, lease.in_sync().clone());
         replication.set_continuity(lease.continuity());
+        if cx.transient.confirm_from_memory {
+            replication.enable_confirms_from_memory();
+        }
         if cx.shutdown.is_requested() {
             replication.handle_own_leaving();
         }
@@ -469,6 +472,7 @@ impl PrimaryRole {
                 self.clients.release_uploads(committed);
                 self.jobs.handle_committed(committed);
             }
+            PrimaryOutput::Received(received) => cx.core.handle_received(received, &mut self.out),
             PrimaryOutput::Demote { epoch } => return Some(FollowUp::Demote(Demotion { epoch, holder: None })),
             PrimaryOutput::GiveWay(reason) => return Some(FollowUp::Fail(Failure::DamagedLog(reason))),
             PrimaryOutput::CloseClients(reason) => {

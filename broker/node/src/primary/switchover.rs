@@ -142,6 +142,9 @@ impl PrimaryRole {
         if paused_for < PAUSE_IS_SEEN_WITHIN || (!is_drained && paused_for < DRAIN_TIMEOUT) {
             return;
         }
+        if self.replication.may_lack_confirmed(&switchover.successor) {
+            return;
+        }
         switchover.is_submitted = true;
         let successor = switchover.successor.clone();
         let mut reachable: BTreeSet<_> = self.in_sync_backups().map(|backup| backup.identity).collect();

@@ -835,6 +835,11 @@ fn property_sizes() {
 }
 
 #[test]
+fn unreplicated_messages() {
+    check_piece(&BasePiece::Unreplicated { queue: queue(5), messages: vec![Index(42)] }, &expect![""]);
+}
+
+#[test]
 fn consumed() {
     check_record(&Record::Consumed { queue: queue(5) }, &expect!["520500000000000000\n"]);
     check_piece(&BasePiece::Consumed { queue: queue(5) }, &expect!["200500000000000000\n"]);

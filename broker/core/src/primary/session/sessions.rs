@@ -6,7 +6,7 @@ use understudy_record::{Index, QueueId};
 use crate::command::ConnectionId;
 use crate::context::Context;
 use crate::effect::{Effect, EffectKind, Outputs};
-use crate::primary::session::confirms::Confirms;
+use crate::primary::session::confirms::{ConfirmGate, Confirms};
 use crate::primary::session::connection::{Channel, Connection};
 use crate::primary::session::links::Link;
 use crate::primary::session::origin::{ConsumerId, Origin};
@@ -20,6 +20,8 @@ pub(crate) struct Sessions {
     owners: HashMap<QueueId, ConnectionId>,
     commit_gates: Gates,
     confirm_gates: Gates,
+    /// Channels whose next confirm may be sent from memory.
+    receipt_gates: Gates,
     /// Publishes that wait for their confirm, on all channels.
     unconfirmed: usize,
 }
@@ -192,19 +194,29 @@ impl Sessions {
         self.confirm_gates.pop_due(cx.confirmable)
     }
 
+    /// The next channel with a confirm whose record every member of the in-sync set has received.
+    pub(crate) fn pop_received(&mut self, cx: &Context) -> Option<Origin> {
+        self.receipt_gates.pop_due(cx.received)
+    }
+
     // ---- publisher confirms; these do nothing on a channel that is not in confirm mode
 
     pub(crate) fn unconfirmed(&self) -> usize {
         self.unconfirmed
     }
 
-    /// Confirms the channel's latest publish once `gate` is confirmable.
-    pub(crate) fn confirm_after(&mut self, origin: Origin, gate: Index) {
+    /// Confirms the channel's latest publish once `gate` is reached.
+    pub(crate) fn confirm_after(&mut self, origin: Origin, gate: ConfirmGate) {
         let Some(confirms) = &mut self.channel(origin).confirms else { return };
         if confirms.routed(gate) {
-            self.confirm_gates.wait(gate, origin);
+            self.await_confirm(gate, origin);
         }
         self.unconfirmed += 1;
+    }
+
+    fn await_confirm(&mut self, gate: ConfirmGate, origin: Origin) {
+        let gates = if gate.from_memory { &mut self.receipt_gates } else { &mut self.confirm_gates };
+        gates.wait(gate.index, origin);
     }
 
     /// Confirms a publish that no queue took. If no earlier publish waits, consecutive ones share one ack.
@@ -229,9 +241,9 @@ impl Sessions {
 
     pub(crate) fn release_confirms(&mut self, origin: Origin, cx: &Context, out: &mut Outputs) {
         let Some(confirms) = self.find_channel(origin).and_then(|channel| channel.confirms.as_mut()) else { return };
-        let released = confirms.release(cx.confirmable);
+        let released = confirms.release(cx.confirmable, cx.received);
         if let Some(next) = confirms.first_waiting() {
-            self.confirm_gates.wait(next, origin);
+            self.await_confirm(next, origin);
         }
         if let Some((ack, count)) = released {
             self.unconfirmed -= count;
