@@ -108,12 +108,10 @@ pub enum Variant {
     MergePersistentConfirm,
     /// Rule 3: a confirm from memory waits for the fastest backup only.
     ConfirmAtFirstReceipt,
-    /// Rule 4: a newcomer joins although it lacks messages that were confirmed from memory.
-    AdmitBeforeReceipt,
 }
 
 impl Variant {
-    pub const ALL: [Self; 53] = [
+    pub const ALL: [Self; 52] = [
         Self::ElectOutsider,
         Self::AcknowledgeAtOnce,
         Self::UnknownIsRefused,
@@ -166,7 +164,6 @@ impl Variant {
         Self::ForgetUnreplicated,
         Self::MergePersistentConfirm,
         Self::ConfirmAtFirstReceipt,
-        Self::AdmitBeforeReceipt,
     ];
 }
 

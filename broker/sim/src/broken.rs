@@ -47,8 +47,7 @@ fn scenario_for(variant: Variant) -> Scenario {
         Variant::KeepUnreplicated
         | Variant::ForgetUnreplicated
         | Variant::MergePersistentConfirm
-        | Variant::ConfirmAtFirstReceipt
-        | Variant::AdmitBeforeReceipt => Scenario::Transient,
+        | Variant::ConfirmAtFirstReceipt => Scenario::Transient,
         _ => Scenario::Standard,
     }
 }

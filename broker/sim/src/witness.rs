@@ -267,8 +267,11 @@ impl Witness {
         let Some(successor) = lease.holder() else { return Ok(()) };
         let standing = all.iter().find(|standing| standing.identity.as_ref() == Some(successor));
         let Some(store) = standing.and_then(|standing| self.stores.get(&standing.place)) else { return Ok(()) };
-        let is_lacking =
-            |id: &&MessageId| !self.is_abandoned(**id) && !self.records_of(**id).any(|it| store.log.has(it));
+        // A `multiple` ack also spans publishes that were refused, and those have no record.
+        let is_lacking = |id: &&MessageId| {
+            let is_missing = |records: &BTreeSet<RecordId>| !records.iter().any(|record| store.log.has(*record));
+            self.places.get(id).is_some_and(is_missing) && !self.is_abandoned(**id)
+        };
         match self.from_memory.iter().find(is_lacking) {
             Some(id) => {
                 Err(format!("message {id} is confirmed, and the switchover goes to {successor}, which lacks it"))

@@ -116,7 +116,10 @@ fn an_invalid_header_closes_the_channel() {
     for value in [text_value("configuration"), FieldValue::I64(0)] {
         story.say(1, 1, [with_headers("", "q", "m", FieldTable::new().with(HEADER, value))]);
     }
-    story.expect(expect![[r#""#]]);
+    story.expect(expect![[r#"
+        1/1 > channel.close 406 PRECONDITION_FAILED - invalid message: header x-understudy-replicate is 'configuration'; expected all, none or a boolean (60,40)
+        1/1 > channel.close 406 PRECONDITION_FAILED - invalid message: header x-understudy-replicate has type long; expected all, none or a boolean (60,40)
+    "#]]);
 }
 
 #[test]

@@ -836,7 +836,13 @@ fn property_sizes() {
 
 #[test]
 fn unreplicated_messages() {
-    check_piece(&BasePiece::Unreplicated { queue: queue(5), messages: vec![Index(42)] }, &expect![""]);
+    check_piece(
+        &BasePiece::Unreplicated { queue: queue(5), messages: vec![Index(42)] },
+        &expect![[r#"
+        230500000000000000010000002a0000
+        0000000000
+    "#]],
+    );
 }
 
 #[test]

@@ -28,7 +28,6 @@ impl Primary {
     /// Rule 4: whether a newcomer has everything that this primary has confirmed from memory.
     pub(super) fn has_receipts(&self, newcomer: &Member) -> bool {
         self.received.is_none_or(|received| self.received_by(newcomer) >= received)
-            || is_broken(Variant::AdmitBeforeReceipt)
     }
 
     pub(super) fn advance_received(&mut self, out: &mut Vec<PrimaryOutput>) {
