@@ -122,7 +122,7 @@ impl Replacement {
         let confirming = observer.serving(now).is_some_and(|primary| primary.confirms_held.is_empty());
         let rules = Rules { after, min_in_sync: min_in_sync(cx, observer), confirming, suspended: suspension(cx) };
         replacement::next(&replicas, rules).or_else(|| {
-            let plans = cx.replicas().into_iter().filter_map(|name| {
+            let plans = cx.replicas().filter_map(|name| {
                 let (node, is_primary) = (self.returned_on(cx, observer, &name)?, observer.holder() == Some(&name));
                 Some(replacement::finish(&replicas, name, node, is_primary, rules))
             });
