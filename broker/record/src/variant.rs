@@ -104,10 +104,18 @@ pub enum Variant {
     SplitMove,
     /// A move is answered before it is committed.
     MoveOkAtOnce,
+    /// A former primary keeps its unreplicated messages in replicated queues.
+    KeepUnreplicated,
+    /// A checkpoint does not say which messages are unreplicated.
+    ForgetUnreplicated,
+    /// A confirm from memory also covers the persistent messages that follow it.
+    MergePersistentConfirm,
+    /// Rule 3: a confirm from memory waits for the fastest backup only.
+    ConfirmAtFirstReceipt,
 }
 
 impl Variant {
-    pub const ALL: [Self; 50] = [
+    pub const ALL: [Self; 54] = [
         Self::ElectOutsider,
         Self::AcknowledgeAtOnce,
         Self::UnknownIsRefused,
@@ -158,6 +166,10 @@ impl Variant {
         Self::UntrackedConsumer,
         Self::SplitMove,
         Self::MoveOkAtOnce,
+        Self::KeepUnreplicated,
+        Self::ForgetUnreplicated,
+        Self::MergePersistentConfirm,
+        Self::ConfirmAtFirstReceipt,
     ];
 }
 

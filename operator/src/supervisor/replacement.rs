@@ -130,7 +130,7 @@ impl Replacement {
         replacement::next(&replicas, rules).or_else(|| {
             let rules =
                 Rules { suspended: rules.suspended.or(is_busy.then_some("being updated or switching over")), ..rules };
-            let plans = cx.replicas().into_iter().filter_map(|name| {
+            let plans = cx.replicas().filter_map(|name| {
                 let (node, is_primary) = (self.returned_on(cx, observer, &name)?, observer.holder() == Some(&name));
                 Some(replacement::finish(&replicas, name, node, is_primary, rules))
             });
