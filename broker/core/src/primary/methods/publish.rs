@@ -134,7 +134,7 @@ impl Primary {
         if let Some(mode @ (0 | 3..)) = properties.delivery_mode() {
             return Err(precondition_failed(format!("invalid message: {{delivery_mode_unknown,{mode}}}")));
         }
-        let replicate = requested_replication(&properties)?;
+        let replicate = requested_replication(&properties, &self.cx)?;
         let addressed = self.direct_replies.address(caller.origin, &properties)?;
         let changed = mark_client_deaths(addressed.as_ref().unwrap_or(&properties)).or(addressed);
         let keep_blind = self.cx.cluster_version >= bcc_storage::STORED_SINCE;

@@ -69,9 +69,12 @@ pub(crate) fn replication_of_exclusive(cx: &Context) -> Replicate {
 }
 
 /// Whether the message's header asks for replication. `None` without the header.
-pub(super) fn requested_replication(properties: &Properties) -> Result<Option<bool>, Failure> {
+pub(super) fn requested_replication(properties: &Properties, cx: &Context) -> Result<Option<bool>, Failure> {
+    if cx.cluster_version < UNREPLICATED_MESSAGES_SINCE {
+        return Ok(None);
+    }
     // Searching for the name is much cheaper than decoding the headers.
-    let is_name = |bytes: &[u8]| bytes == REPLICATE.as_bytes();
+    let is_name = |bytes: &[u8]| bytes.starts_with(b"x-") && bytes == REPLICATE.as_bytes();
     if !properties.has_headers() || !properties.as_bytes().windows(REPLICATE.len()).any(is_name) {
         return Ok(None);
     }
@@ -103,8 +106,8 @@ pub(super) fn is_unreplicated(routed: &RoutedMessage, requested: Option<bool>, s
     is_wanted && is_possible() && !routed.targets.iter().filter_map(|id| state.queue(*id)).any(needs_replica)
 }
 
-/// Quorum queues treat every message as persistent, as in RabbitMQ.
+/// Quorum queues treat every message as persistent, as in RabbitMQ. A delayed message may be bound for one.
 pub(super) fn is_transient(routed: &RoutedMessage, state: &State) -> bool {
     let mut queues = routed.targets.iter().filter_map(|id| state.queue(*id));
-    !routed.message.persistent && !queues.any(|queue| queue.rules.is_quorum)
+    !routed.message.persistent && !queues.any(|queue| queue.rules.is_quorum || queue.is_internal())
 }
