@@ -15,8 +15,8 @@ fn fill(storage: impl Storage + 'static, last: u64) -> Journal {
     let mut journal = open(storage).journal;
     journal.set_preallocation(STEP);
     for index in 1..=last {
-        journal.append(&[sized(1, index, 0)]).unwrap();
-        journal.sync().unwrap();
+        journal.append(&[sized(1, index, 0)]).expect("the disk works");
+        journal.sync().expect("the disk works");
     }
     journal
 }
@@ -26,8 +26,8 @@ fn zeros_at_end(bytes: &[u8]) -> usize {
 }
 
 fn tail(storage: &SimStorage) -> (String, Vec<u8>) {
-    let name = segments(storage).pop().unwrap();
-    let bytes = storage.read(&name).unwrap();
+    let name = segments(storage).pop().expect("a log has a segment");
+    let bytes = storage.read(&name).expect("it was listed");
     (name, bytes)
 }
 
