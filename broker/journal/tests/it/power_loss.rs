@@ -211,10 +211,10 @@ fn lose_power_everywhere(preallocation: u64) {
             torn += u32::from(found.recovery.cut.is_some());
             // It goes on from there, and what opening found is durable by now.
             let next = follow_up(found.recovery.last);
-            found.journal.append(std::slice::from_ref(&next)).unwrap();
+            found.journal.append(std::slice::from_ref(&next)).expect("the disk works");
             let mut expected = found.frames;
             if seed % 2 == 0 {
-                found.journal.sync().unwrap();
+                found.journal.sync().expect("the disk works");
                 expected.push(next.clone());
             }
             storage.crash(seed + 1);
