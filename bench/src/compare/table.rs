@@ -1,4 +1,5 @@
-//! Formats a [`Comparison`] of Understudy and RabbitMQ for library users. The command prints a [`super::Report`].
+//! The comparison as a table for people: a row a figure, the median of the rounds with their lowest and highest, and the
+//! ratio of ours to RabbitMQ's, taken round by round.
 
 use std::fmt::Write as _;
 

@@ -36,7 +36,6 @@ mod state;
 mod storage;
 mod store;
 mod store_map;
-mod tail;
 
 pub use dir::{DirError, DirStorage};
 pub use draft::{CheckpointError, Checkpointer, Draft, Finished, Obsolete, Pace};

@@ -3,7 +3,6 @@
 
 mod alarms;
 mod caller;
-mod codec;
 mod definitions;
 mod said;
 

@@ -169,8 +169,7 @@ impl Machine {
             frames.push(frame.clone());
             rebuild.take(frame)
         });
-        let (mut journal, _) = opened.map_err(|error| error.to_string())?;
-        journal.set_preallocation(SEGMENT_BYTES / 3);
+        let (journal, _) = opened.map_err(|error| error.to_string())?;
         let version = journal.cluster_version();
         if !self.build.contains(version) {
             return Ok(None);
@@ -210,9 +209,6 @@ impl Machine {
             recovered,
             log_bytes,
         );
-        if let Some(transient) = plan.transient {
-            node.set_transient_options(transient.options_of(key));
-        }
         // Every other process defers most requests of more than one command.
         if key.is_multiple_of(2) {
             node.set_slice_work(3);

@@ -126,9 +126,8 @@ pub struct Replication {
     #[schemars(range(min = 1, max = 8))]
     pub max_catch_ups: i32,
     /// Replication mode of queues and exchanges declared without `x-understudy-replicate`. `all` replicates definitions
-    /// and messages, `persistent` definitions and persistent messages, `configuration` only definitions, and `none`
-    /// nothing. A failover or switchover loses whatever is not replicated, including confirmed messages. Broker images
-    /// that do not support `persistent` fail to start with it. Default: `all`.
+    /// and messages, `configuration` only definitions, and `none` nothing. A failover or switchover loses whatever is
+    /// not replicated, including confirmed messages. Default: `all`.
     #[serde(default)]
     pub default: Replicate,
 }
@@ -143,7 +142,7 @@ impl Default for Replication {
     }
 }
 
-/// Written as clients write it in `x-understudy-replicate`. `persistent` exists only as a default.
+/// Written as clients write it in `x-understudy-replicate`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
@@ -152,7 +151,6 @@ pub enum Replicate {
     All,
     Configuration,
     None,
-    Persistent,
 }
 
 impl Replicate {
@@ -161,7 +159,6 @@ impl Replicate {
             Self::All => "all",
             Self::Configuration => "configuration",
             Self::None => "none",
-            Self::Persistent => "persistent",
         }
     }
 }

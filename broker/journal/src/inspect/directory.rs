@@ -316,7 +316,6 @@ impl CheckpointSeen {
             | BasePiece::Tracked { .. }
             | BasePiece::Retained { .. }
             | BasePiece::PropertySizes { .. }
-            | BasePiece::Unreplicated { .. }
             | BasePiece::Message { .. }
             | BasePiece::Part { .. }
             | BasePiece::QueueDone { .. }

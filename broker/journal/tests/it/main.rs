@@ -7,6 +7,5 @@ mod given_up;
 mod inspect;
 mod log;
 mod power_loss;
-mod preallocation;
 mod stopped;
 mod story;

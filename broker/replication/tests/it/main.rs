@@ -10,7 +10,6 @@ mod forced;
 mod in_sync;
 mod mended;
 mod pair;
-mod receipts;
 mod slow;
 mod store;
 mod turns;

@@ -265,7 +265,7 @@ impl Client {
         self.put_as(exchange, routing_key, mandatory, BasicProperties::default(), body);
     }
 
-    /// The message is persistent unless `properties` has a delivery mode.
+    /// A persistent message.
     fn put_as(
         &mut self,
         exchange: &str,
@@ -275,8 +275,7 @@ impl Client {
         body: impl Into<Bytes>,
     ) {
         let body = Body::new(body.into());
-        let delivery_mode = properties.delivery_mode.or(Some(2));
-        let properties = BasicProperties { delivery_mode, ..properties }.encode();
+        let properties = BasicProperties { delivery_mode: Some(2), ..properties }.encode();
         let message = PublishRef {
             exchange: exchange.as_bytes(),
             routing_key: routing_key.as_bytes(),
