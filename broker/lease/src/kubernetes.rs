@@ -14,8 +14,8 @@
 //! | renewed | `spec.renewTime`, by the writer's clock |
 //! | incarnation | `metadata.uid` |
 //!
-//! A Lease without holder, epoch and set is blank, whoever created it. A copy that was restored from a backup is blank too,
-//! because it describes another moment than the volumes do. The replicas' logs then decide the election (rule 7).
+//! A Lease without holder, epoch and set is blank. A copy that was restored from a backup also counts as blank,
+//! because it may be older or newer than the volumes. The replicas' logs then decide the election (rule 7).
 //!
 //! Needs the verbs `get`, `list`, `watch`, `create` and `update`.
 
