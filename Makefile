@@ -9,7 +9,7 @@ unexport MAKEFLAGS
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 
 .DEFAULT_GOAL := help
-.PHONY: help demo chaos test unit sim sim-quick sim-broken clients transparent conformance management-suites behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-storage bench-growth bench-gateway bench-management need clean made-up
+.PHONY: help demo chaos test unit sim sim-quick sim-broken clients transparent conformance management-suites behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-recovery bench-latency bench-perftest bench-storage bench-growth bench-gateway bench-management need clean made-up
 .PHONY: check check-all install dist dist-check push push-check cargo-install-check interface-check upgrade-check e2e-main e2e-ipv6 lint-rust lint-scripts doc deny
 
 help: ## List the targets
@@ -224,8 +224,17 @@ failovers: need ## Time twenty failovers of each kind on Kubernetes (about 20 mi
 scale: need ## Measure the operator's resource use with 200 clusters on simulated nodes: SCALE="--clusters 50 --silent"
 	e2e/scale/run $(SCALE)
 
-bench: release ## Compare Understudy with RabbitMQ quorum queues on this machine
+bench: release ## Compare this build with the last release, RabbitMQ, NATS and the machine's limit: BENCH="--rows latency --sides understudy,released"
 	target/release/understudy-bench compare $(BENCH)
+
+bench-recovery: release ## Compare this build with the last release on mass reconnection, memory per connection and catch-up
+	target/release/understudy-bench compare --rows reconnect,memory,catchup $(BENCH)
+
+bench-latency: release ## Plot confirm latency against offered load, as text and in target/latency.svg
+	target/release/understudy-bench compare --rows curve --svg target/latency.svg $(BENCH)
+
+bench-perftest: release ## Compare throughput with RabbitMQ's PerfTest as the load generator
+	target/release/understudy-bench compare --rows perftest $(BENCH)
 
 bench-storage: release ## Measure log throughput, restart time, memory and disk use, and checkpoint overhead
 	for what in limit restart backlog old steady; do target/release/understudy-bench $$what || exit; done

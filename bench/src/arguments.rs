@@ -1,12 +1,12 @@
 //! What may be typed, and the plan that it makes. Nothing here runs.
 
+mod compare;
 mod gateway;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use understudy_bench::compare::ComparePlan;
 use understudy_bench::limit::LimitPlan;
 use understudy_bench::storage::backlog::BacklogPlan;
 use understudy_bench::storage::catch_up::CatchUpPlan;
@@ -16,6 +16,8 @@ use understudy_bench::storage::old::OldPlan;
 use understudy_bench::storage::restart::RestartPlan;
 use understudy_bench::storage::steady::SteadyPlan;
 use understudy_bench::{AckPolicy, DevPlan, LoadPlan, MIN_MESSAGE_BYTES, QueuePlan};
+
+pub(crate) use compare::CompareArgs;
 
 #[derive(Parser)]
 #[command(name = "understudy-bench", version, about = "A load generator for AMQP 0-9-1 brokers")]
@@ -28,7 +30,8 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     /// Run a load against existing brokers and report rates, latencies and lost or duplicated messages
     Run(RunArgs),
-    /// Start an Understudy and a RabbitMQ cluster, load them in turn and report the ratios
+    /// Measure this build, the last release, RabbitMQ, NATS JetStream and the machine's limit in turns, and report the
+    /// ratios and goals
     Compare(CompareArgs),
     /// Compare log throughput with a plain write and fdatasync loop, by batch size; no broker is started
     Limit(LimitArgs),
@@ -241,40 +244,6 @@ pub(crate) struct SteadyArgs {
     pub(crate) window: u32,
     #[command(flatten)]
     pub(crate) ours: OursArgs,
-}
-
-#[derive(Args)]
-pub(crate) struct CompareArgs {
-    /// Number of times to repeat the comparison
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=100))]
-    pub(crate) rounds: u16,
-    /// Duration of each load in seconds, including one second of warm-up
-    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u64).range(2..=600))]
-    pub(crate) duration: u64,
-    /// Skip the failover measurement
-    #[arg(long)]
-    pub(crate) no_failover: bool,
-    /// Measure only this broker (default: both)
-    #[arg(long, value_enum)]
-    pub(crate) only: Option<Only>,
-    /// Path of the `understudy` executable that starts the cluster
-    #[arg(long, default_value = "target/release/understudy")]
-    pub(crate) understudy: PathBuf,
-    /// Path of the script that starts and stops RabbitMQ
-    #[arg(long, default_value = "bench/rabbitmq-cluster")]
-    pub(crate) rabbitmq_script: PathBuf,
-    /// Directory for both clusters' temporary data; use a real disk, because fsync affects the results
-    #[arg(long, default_value_os_t = std::env::temp_dir())]
-    pub(crate) dir: PathBuf,
-    /// AMQP port of the first Understudy broker; the others use the following ports
-    #[arg(long, default_value_t = 35672)]
-    pub(crate) understudy_port: u16,
-    /// AMQP port of the first RabbitMQ node; RabbitMQ also uses up to 20 following ports
-    #[arg(long, default_value_t = 25672)]
-    pub(crate) rabbitmq_port: u16,
-    /// Print the results of all rounds as JSON instead of a table
-    #[arg(long)]
-    pub(crate) json: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -525,21 +494,6 @@ impl SteadyArgs {
             backlog: self.backlog,
             backlog_queues: self.backlog_queues as usize,
             backlog_message_bytes: self.backlog_size,
-        }
-    }
-}
-
-impl CompareArgs {
-    pub(crate) fn plan(&self) -> ComparePlan {
-        ComparePlan {
-            rounds: usize::from(self.rounds),
-            duration: Duration::from_secs(self.duration),
-            failover: !self.no_failover,
-            understudy: (self.only != Some(Only::Rabbitmq)).then(|| self.understudy.clone()),
-            rabbitmq_script: (self.only != Some(Only::Understudy)).then(|| self.rabbitmq_script.clone()),
-            dir: self.dir.clone(),
-            understudy_port: self.understudy_port,
-            rabbitmq_port: self.rabbitmq_port,
         }
     }
 }

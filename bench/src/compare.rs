@@ -1,33 +1,33 @@
-//! Ours and RabbitMQ under the same loads, in turns, in one run: the machine's mood hits both. Both clusters run all the
-//! time; the one that is not measured is idle. What comes out are ratios with their spread over the rounds, and the
-//! absolute figures beside them.
+//! Compares this build with the last release, RabbitMQ, NATS JetStream and the machine's limit.
+//!
+//! A [`Row`] is a workload and a [`Side`] is a system that runs it. In each round the sides take turns on every row, so
+//! that changes in the machine's speed affect them alike. Ratios are computed per round. The clusters run throughout,
+//! and are idle while another side is measured.
 
+mod bound;
+mod clients;
+mod curve;
+mod kill;
+mod loads;
+mod perftest;
+mod report;
+mod rows;
+mod stage;
 mod table;
 
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde::Serialize;
-use understudy_loadgen::{
-    Account, Consumer, ConsumerPlan, Ledger, LinkError, LoadPlan, LoadReport, Publisher, PublisherPlan, QueuePlan,
-    create_queue, delete_queue, run_load,
-};
+use understudy_loadgen::{Account, LinkError, LoadReport};
 
-use crate::peers::{DevCluster, DevPlan, Peer, PeerError, RABBITMQ, UNDERSTUDY};
+use crate::peers::{PeerError, RABBITMQ, UNDERSTUDY};
+use report::Sample;
+use stage::Stage;
 
+pub use report::Report;
+pub use rows::{Row, Side};
 pub use table::render;
-
-/// Ours has three replicas, as RabbitMQ's quorum queue has.
-const REPLICAS: u16 = 3;
-/// Messages a second while a leader is killed: far below what either does, so that no backlog is measured.
-const FAILOVER_RATE: u64 = 1000;
-/// A cluster that does not confirm again within this has failed the round.
-const RECOVERY_LIMIT: Duration = Duration::from_secs(30);
-const DRAIN_LIMIT: Duration = Duration::from_secs(20);
-/// Confirmed before the leader is killed.
-const BEFORE_KILL: u64 = 1000;
-/// A node that was started again catches up before the next load.
-const SETTLE: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Debug)]
 pub struct ComparePlan {
@@ -91,153 +91,142 @@ pub struct Comparison {
     pub rabbitmq_version: Option<String>,
 }
 
-/// Runs all rounds. `progress` gets a line for each load. The clusters are stopped in any case, an interrupt included.
+/// The rows and sides to measure, and the settings that [`ComparePlan`] lacks.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Selection {
+    pub rows: Vec<Row>,
+    /// `None` selects every side, and skips the release and NATS if they cannot be installed.
+    pub sides: Option<Vec<Side>>,
+    /// A directory with `understudy` and `understudy-broker`; `None` builds the last release.
+    pub released: Option<PathBuf>,
+    /// Extra arguments of `understudy dev` for [`Side::Understudy`].
+    pub dev_arguments: Vec<String>,
+    /// The same for [`Side::Released`].
+    pub released_dev_arguments: Vec<String>,
+    /// `bench/install`.
+    pub install_script: PathBuf,
+    /// The first of the nine ports that NATS uses.
+    pub nats_port: u16,
+    /// Overrides the consumer's prefetch limit in the load rows.
+    pub prefetch: Option<u16>,
+    /// Makes the AMQP sides publish transient messages in the load rows.
+    pub transient: bool,
+    /// Connections in [`Row::Reconnect`] and [`Row::Memory`].
+    pub clients: usize,
+    /// The backlog of [`Row::Catchup`].
+    pub backlog_bytes: u64,
+}
+
+impl Default for Selection {
+    fn default() -> Self {
+        Self {
+            rows: Row::DEFAULT.to_vec(),
+            sides: None,
+            released: None,
+            dev_arguments: Vec::new(),
+            released_dev_arguments: Vec::new(),
+            install_script: "bench/install".into(),
+            nats_port: 24222,
+            prefetch: None,
+            transient: false,
+            clients: 5000,
+            backlog_bytes: 1 << 30,
+        }
+    }
+}
+
+/// Compares this build with RabbitMQ on the two [`SHAPES`] and a failover. `progress` gets a line for each measurement.
 ///
 /// # Errors
-/// If a cluster does not start, or answers no load at all.
-pub async fn compare(plan: &ComparePlan, mut progress: impl FnMut(String)) -> Result<Comparison, CompareError> {
-    let mut peers = Vec::new();
+/// If a cluster does not start, a measurement fails, or the run is interrupted.
+pub async fn compare(plan: &ComparePlan, progress: impl FnMut(String)) -> Result<Comparison, CompareError> {
+    let selection = Selection {
+        rows: vec![Row::Throughput, Row::Latency, Row::Kill],
+        sides: Some(vec![Side::Understudy, Side::Rabbitmq]),
+        ..Selection::default()
+    };
+    let mut report = compare_selected(plan, &selection, progress).await?;
+    report.take_error().map_or_else(|| Ok(report.comparison()), Err)
+}
+
+/// Runs all rounds. A failed measurement is listed in the report, and the next one runs. The clusters are stopped in
+/// any case.
+///
+/// # Errors
+/// If no selected side can run a selected row, a cluster does not start, or the run is interrupted.
+pub async fn compare_selected(
+    plan: &ComparePlan,
+    selection: &Selection,
+    mut progress: impl FnMut(String),
+) -> Result<Report, CompareError> {
+    let mut stage = Stage::new(plan, selection);
     let outcome = tokio::select! {
-        outcome = compare_peers(plan, &mut peers, &mut progress) => outcome,
+        outcome = run_rounds(&mut stage, &mut progress) => outcome,
         _ = tokio::signal::ctrl_c() => Err(CompareError::Interrupted),
     };
-    Peer::stop_all(peers, progress).await;
+    stage.stop(&mut progress).await;
     outcome
 }
 
-async fn compare_peers(
-    plan: &ComparePlan,
-    peers: &mut Vec<Peer>,
-    progress: &mut impl FnMut(String),
-) -> Result<Comparison, CompareError> {
-    start_peers(plan, peers, progress).await?;
-    let version = Peer::rabbitmq_version(peers).await;
-    let rabbitmq_version = version.map_err(|source| CompareError::Peer { peer: RABBITMQ, source })?;
-    let mut comparison =
-        Comparison { peers: peers.iter().map(|peer| (peer.name(), Vec::new())).collect(), rabbitmq_version };
-    for number in 1..=plan.rounds {
-        let mut rounds = vec![Round::default(); peers.len()];
-        for shape in SHAPES {
-            for (peer, round) in peers.iter().zip(&mut rounds) {
-                let report = run_load(&peer.target(), &load_plan(peer, shape, plan.duration))
-                    .await
-                    .map_err(|source| CompareError::Load { peer: peer.name(), source })?;
-                progress(format!(
-                    "round {number}, {:<11} {}: {:.0} msg/s, confirm {:.2} ms median",
-                    peer.name(),
-                    shape.name,
-                    report.confirmed_rate,
-                    report.confirm.p50_ms
-                ));
-                round.loads.push(report);
+async fn run_rounds(stage: &mut Stage<'_>, progress: &mut impl FnMut(String)) -> Result<Report, CompareError> {
+    let mut report = Report::default();
+    stage.start(&mut report, progress).await?;
+    for round in 1..=stage.plan().rounds {
+        for row in stage.rows() {
+            let mut sides = stage.sides_of(row);
+            // Reversed in every other round, so that no side always inherits another's pending disk writes.
+            if round % 2 == 0 {
+                sides.reverse();
+            }
+            for side in sides {
+                stage.await_idle().await;
+                let outcome = measure(stage, row, side, round).await;
+                let summary =
+                    outcome.as_ref().map_or_else(|error| format!("FAILED: {error}"), |sample| sample.summary(row));
+                progress(format!("round {round}, {:<10} {:<10} {summary}", row.name(), side.name()));
+                report.add(round, row, side, outcome);
+                stage.stop_fresh(progress).await;
             }
         }
-        if plan.failover {
-            for (peer, round) in peers.iter().zip(&mut rounds) {
-                let failover = fail_over(peer).await?;
-                let gap = failover
-                    .gap_ms
-                    .map_or("no confirm before the timeout".to_owned(), |ms| format!("first confirm after {ms:.0} ms"));
-                progress(format!("round {number}, {:<11} leader killed: {gap}", peer.name()));
-                round.failover = Some(failover);
-            }
+    }
+    Ok(report)
+}
+
+async fn measure(stage: &mut Stage<'_>, row: Row, side: Side, round: usize) -> Result<Sample, CompareError> {
+    let measured = match row {
+        Row::Throughput | Row::Latency | Row::Publishers | Row::Large | Row::Small => {
+            loads::measure(stage, side, row.load()).await
         }
-        comparison.peers.iter_mut().zip(rounds).for_each(|((_, all), round)| all.push(round));
-    }
-    Ok(comparison)
-}
-
-async fn start_peers(
-    plan: &ComparePlan,
-    peers: &mut Vec<Peer>,
-    progress: &mut impl FnMut(String),
-) -> Result<(), CompareError> {
-    if let Some(binary) = &plan.understudy {
-        progress(format!("starting {} dev", binary.display()));
-        let dev = DevPlan {
-            binary: binary.clone(),
-            parent: plan.dir.clone(),
-            replicas: REPLICAS,
-            amqp_port: plan.understudy_port,
-            broker_arguments: Vec::new(),
-        };
-        let started = DevCluster::start(&dev).await;
-        peers.push(Peer::Understudy(started.map_err(|source| CompareError::Peer { peer: UNDERSTUDY, source })?));
-    }
-    if let Some(script) = &plan.rabbitmq_script {
-        progress("starting three RabbitMQ nodes (the first run installs RabbitMQ)".to_owned());
-        let started = Peer::start_rabbitmq(script, &plan.dir, plan.rabbitmq_port, REPLICAS).await;
-        peers.push(started.map_err(|source| CompareError::Peer { peer: RABBITMQ, source })?);
-    }
-    Ok(())
-}
-
-fn new_queue(peer: &Peer) -> QueuePlan {
-    let queue_type = match peer {
-        Peer::Understudy(_) => None, // every durable queue is replicated
-        Peer::RabbitMq(_) => Some("quorum".to_owned()),
+        Row::Backup => loads::through_backup(stage, side, round).await,
+        Row::Kill => kill::measure(stage, side).await,
+        Row::Reconnect => clients::reconnect(stage, side).await,
+        Row::Memory => clients::memory(stage, side).await,
+        Row::Catchup => loads::catch_up(stage, side).await,
+        Row::Curve => curve::measure(stage, side).await,
+        Row::Perftest => perftest::measure(stage, side).await,
     };
-    QueuePlan { queue_type, ..QueuePlan::durable(format!("bench-{:016x}", rand::random::<u64>())) }
+    measured.map_err(|failure| failure.of(side))
 }
 
-fn load_plan(peer: &Peer, shape: Shape, duration: Duration) -> LoadPlan {
-    let mut plan = LoadPlan::new(new_queue(peer), duration);
-    plan.publisher.message_bytes = shape.message_bytes;
-    plan.publisher.window = shape.window;
-    plan
+/// A [`CompareError`] without the name of its side.
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error(transparent)]
+    Peer(#[from] PeerError),
+    #[error(transparent)]
+    Load(#[from] LinkError),
 }
 
-/// A publisher and a consumer on nodes that do not lead; the leader is killed under them, and started again.
-async fn fail_over(peer: &Peer) -> Result<Failover, CompareError> {
-    let failed = |source| CompareError::Peer { peer: peer.name(), source };
-    let (target, queue) = (peer.target(), new_queue(peer));
-    create_queue(&target, &queue).await.map_err(|source| CompareError::Load { peer: peer.name(), source })?;
-    let ledger = Ledger::new();
-    // The first address is the leader's, see `target`; its neighbours are not.
-    let consumer = Consumer::start(&ledger, target.clone().starting_at(2), queue.clone(), ConsumerPlan::default());
-    let plan = PublisherPlan { rate: Some(FAILOVER_RATE), ..PublisherPlan::default() };
-    let publisher = Publisher::start(&ledger, target.starting_at(1), queue.clone(), plan);
-    publisher.wait_confirmed(BEFORE_KILL, RECOVERY_LIMIT).await;
-    let killed = kill_leader(peer, &queue.name).await.map_err(failed)?;
-    ledger.note_failure(killed.at);
-    let gap = publisher.recovery(killed.at, RECOVERY_LIMIT).await;
-    publisher.stop(DRAIN_LIMIT).await;
-    ledger.drained(DRAIN_LIMIT).await;
-    consumer.stop().await;
-    repair(peer, &killed).await.map_err(failed)?;
-    delete_queue(&peer.target(), &queue).await.ok(); // a leftover queue does not affect later rounds
-    Ok(Failover { gap_ms: gap.map(|gap| gap.as_secs_f64() * 1e3), account: ledger.account() })
-}
+impl Failure {
+    fn other(cause: impl std::fmt::Display) -> Self {
+        Self::Peer(PeerError::other(cause))
+    }
 
-async fn kill_leader(peer: &Peer, queue: &str) -> Result<Killed, PeerError> {
-    match peer {
-        Peer::Understudy(cluster) => {
-            let (node, _) = cluster.primary().ok_or(PeerError::NoPrimary)?;
-            let pid = cluster.pid_of(&node).ok_or(PeerError::NoPrimary)?;
-            let at = cluster.kill(pid).await?;
-            Ok(Killed { node, pid, at })
-        }
-        Peer::RabbitMq(cluster) => {
-            let (node, pid) = cluster.leader(queue).await?;
-            let at = cluster.kill(pid).await?;
-            Ok(Killed { node, pid, at })
+    fn of(self, side: Side) -> CompareError {
+        match self {
+            Self::Peer(source) => CompareError::Peer { peer: side.name(), source },
+            Self::Load(source) => CompareError::Load { peer: side.name(), source },
         }
     }
-}
-
-/// `understudy dev` starts a dead broker by itself.
-async fn repair(peer: &Peer, killed: &Killed) -> Result<(), PeerError> {
-    match peer {
-        Peer::Understudy(cluster) => cluster.await_restart(&killed.node, killed.pid).await?,
-        Peer::RabbitMq(cluster) => cluster.start_again(&killed.node).await?,
-    }
-    tokio::time::sleep(SETTLE).await;
-    Ok(())
-}
-
-struct Killed {
-    /// Ours by name, RabbitMQ's by address.
-    node: String,
-    pid: u32,
-    at: Instant,
 }

@@ -1,8 +1,8 @@
 //! Measures transparent failover and its cost, with the stand-alone gateway in front of three brokers. Each [`Part`]
 //! starts its own processes and stops them again, also after an interrupt.
 
-mod clients;
-mod faults;
+pub(crate) mod clients;
+pub(crate) mod faults;
 mod pauses;
 mod report;
 mod sessions;
@@ -192,7 +192,7 @@ impl GatewayPlan {
 }
 
 /// Raises the soft limit on open files, which child processes inherit. The gateway has two sockets per session.
-fn allow_files_for(sessions: usize) -> Result<(), GatewayError> {
+pub(crate) fn allow_files_for(sessions: usize) -> Result<(), GatewayError> {
     let needed = 2 * sessions as u64 + SPARE_FILES;
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     if let Some(limit) = maximum.filter(|limit| *limit < needed) {

@@ -1,5 +1,5 @@
-//! Benchmarks that start their own brokers: a comparison with RabbitMQ ([`compare`]), the journal against the raw disk
-//! ([`limit`]), the storage engine under load ([`storage`]), and transparent failover ([`gateway`]).
+//! Benchmarks that start their own brokers: a comparison with other brokers ([`compare`]), the journal against the raw
+//! disk ([`limit`]), the storage engine under load ([`storage`]), and transparent failover ([`gateway`]).
 //!
 //! The load generator is in `understudy-loadgen` and is re-exported here.
 

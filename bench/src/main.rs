@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::Context as _;
 use clap::Parser as _;
 use serde::Serialize;
-use understudy_bench::compare::{compare, render};
+use understudy_bench::compare::compare_selected;
 use understudy_bench::gateway::gateway;
 use understudy_bench::limit::{limit, plot, svg, table};
 use understudy_bench::storage::backlog::backlog;
@@ -22,7 +22,7 @@ use understudy_bench::storage::restart::restart;
 use understudy_bench::storage::steady::steady;
 use understudy_bench::{Target, Tls, run_load};
 
-use arguments::{Cli, Command, LimitArgs, RunArgs};
+use arguments::{Cli, Command, CompareArgs, LimitArgs, RunArgs};
 
 fn main() -> ExitCode {
     let command = Cli::parse().command;
@@ -54,8 +54,7 @@ async fn dispatch(command: Command) -> anyhow::Result<bool> {
     Ok(match command {
         Command::Run(args) => run(args).await?,
         Command::Compare(args) => {
-            let comparison = compare(&args.plan(), progress).await?;
-            print(&comparison, render(&comparison), args.json)?;
+            compare(args).await?;
             true
         }
         Command::Limit(args) => {
@@ -109,6 +108,15 @@ async fn run(args: RunArgs) -> anyhow::Result<bool> {
     let report = run_load(&target, &args.plan()).await.context("cannot start the load")?;
     print(&report, &report, args.json)?;
     Ok(report.unconfirmed == 0 && (args.consumers == 0 || report.account.is_clean()))
+}
+
+/// A missed goal is a result. A failed measurement is an error, which is returned after the other results are printed.
+async fn compare(args: CompareArgs) -> anyhow::Result<()> {
+    let mut report = printed(compare_selected(&args.plan(), &args.selection()?, progress).await?, args.json)?;
+    if let Some(path) = &args.svg {
+        std::fs::write(path, report.svg()).with_context(|| format!("cannot write the plot to {}", path.display()))?;
+    }
+    report.take_error().map_or(Ok(()), |error| Err(anyhow::anyhow!("a measurement failed: {error}")))
 }
 
 async fn measure_limit(args: LimitArgs) -> anyhow::Result<()> {

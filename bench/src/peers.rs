@@ -3,6 +3,7 @@
 
 mod dev;
 mod gateway;
+mod nats;
 mod rabbitmq;
 
 use std::path::{Path, PathBuf};
@@ -13,6 +14,7 @@ use understudy_loadgen::Target;
 
 pub use dev::{DevCluster, DevPlan};
 pub(crate) use gateway::Gateway;
+pub(crate) use nats::{NatsCluster, NatsLoad};
 pub use rabbitmq::RabbitCluster;
 
 pub(crate) const UNDERSTUDY: &str = "understudy";
@@ -34,6 +36,12 @@ pub enum PeerError {
     NoPrimary,
     #[error(transparent)]
     Io(#[from] std::io::Error),
+}
+
+impl PeerError {
+    pub(crate) fn other(cause: impl std::fmt::Display) -> Self {
+        Self::Io(std::io::Error::other(cause.to_string()))
+    }
 }
 
 /// One side of a comparison.

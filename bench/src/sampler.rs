@@ -85,6 +85,18 @@ fn resident_in(status: &str) -> Option<u64> {
     Some(kibibytes << 10)
 }
 
+/// User and system CPU time of a process and of the children that it has waited for; `None` if it is gone.
+pub(crate) fn cpu_time(pid: u32) -> Option<Duration> {
+    cpu_time_in(&std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
+}
+
+/// Fields 14 to 17, in hundredths of a second. Field 2 is the command's name, which may contain anything.
+fn cpu_time_in(stat: &str) -> Option<Duration> {
+    let mut fields = stat.rsplit_once(')')?.1.split_ascii_whitespace().skip(11);
+    let ticks: Option<u64> = (0..4).map(|_| fields.next()?.parse::<u64>().ok()).sum();
+    Some(Duration::from_millis(ticks? * 10))
+}
+
 /// What a directory's files take of the disk, in bytes. Those that go while it looks count as gone.
 ///
 /// # Errors
@@ -119,6 +131,13 @@ mod tests {
         assert_eq!(resident_in("Name:\tx\nVmHWM:\t  9 kB\nVmRSS:\t    12 kB\nRssAnon:\t 1 kB\n"), Some(12 << 10));
         assert_eq!(resident_in("Name:\tzombie\n"), None);
         assert!(resident_bytes(std::process::id()).is_some_and(|bytes| bytes > 1 << 16));
+    }
+
+    #[test]
+    fn cpu_time_includes_waited_children() {
+        let stat = "7 (a) b) S 1 7 7 0 -1 4194304 90 0 0 0 100 20 3 4 20 0 1 0";
+        assert_eq!(cpu_time_in(stat), Some(Duration::from_millis(1270)));
+        assert_eq!(cpu_time_in("7 (a) S 1"), None);
     }
 
     #[test]

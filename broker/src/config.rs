@@ -17,10 +17,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use understudy_core::AutoDeleteGrace;
-use understudy_node::{NodeConfig, Settings};
+use understudy_node::{NodeConfig, Settings, TransientOptions};
 use understudy_record::{ReplicaName, Replicate};
 
 pub use arguments::Arguments;
+use arguments::ReplicateDefault;
 pub(crate) use arguments::{BackupConnections, Durability, Promotion};
 pub(crate) use clients::{Clients, Mechanism};
 pub use error::ConfigError;
@@ -93,6 +94,7 @@ pub struct Config {
     pub exit_with_parent: bool,
     pub seed: u64,
     pub(crate) auto_delete_grace: AutoDeleteGrace,
+    pub(crate) transient: TransientOptions,
     /// The gRPC address that this replica gives to the others, if it knows its IP address.
     pub(crate) own_address: Option<SocketAddr>,
     pub(crate) tokens: TokenSettings,
@@ -246,6 +248,11 @@ impl TryFrom<Arguments> for Config {
             exit_with_parent: given.exit_with_parent,
             seed: given.seed.unwrap_or_else(rand::random),
             own_address: own_ip.map(|ip| SocketAddr::new(ip, given.grpc_listen.port())),
+            transient: TransientOptions {
+                unreplicated: given.replicate == ReplicateDefault::Persistent,
+                // With `replicated` durability every message is confirmed from memory already.
+                confirm_from_memory: given.confirm_transient_from_memory && given.durability == Durability::Fsync,
+            },
             auto_delete_grace: AutoDeleteGrace {
                 named: Duration::from_millis(given.auto_delete_grace_ms),
                 server_named: Duration::from_millis(given.server_named_grace_ms),
@@ -367,6 +374,19 @@ mod tests {
         let config = parse(&GOOD).unwrap();
         assert_eq!(config.address_of(&ReplicaName::new("a-1")), Some("127.0.0.1:2".into()));
         assert_eq!(config.address_of(&ReplicaName::new("a-2")), None);
+    }
+
+    #[test]
+    fn transient_messages_get_weaker_guarantees_only_on_request() {
+        let options = |extra: &[&str]| {
+            let config = parse(&[&GOOD[..], extra].concat()).unwrap();
+            (config.replicate, config.transient.unreplicated, config.transient.confirm_from_memory)
+        };
+        let from_memory = "--confirm-transient-from-memory";
+        assert_eq!(options(&[]), (Replicate::All, false, false));
+        assert_eq!(options(&["--replicate=persistent"]), (Replicate::All, true, false));
+        assert_eq!(options(&[from_memory]), (Replicate::All, false, true));
+        assert_eq!(options(&[from_memory, "--durability=replicated"]), (Replicate::All, false, false));
     }
 
     #[test]

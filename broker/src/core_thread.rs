@@ -8,6 +8,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use tokio::sync::{mpsc, watch};
 use understudy_core::Time;
+use understudy_net::socket::sleep_until;
 use understudy_node::{ClientEvent, Event, Node};
 
 /// How often the loop looks at its clocks when nothing happens.
@@ -67,6 +68,7 @@ impl CoreThread {
                 count = self.events.recv_many(&mut events, EVENT_BATCH) => if count == 0 { break },
                 count = self.clients.recv_many(&mut clients, CLIENT_BATCH), if accepts && left.is_empty() => if count == 0 { break },
                 () = std::future::ready(()), if node.has_work() || !left.is_empty() => {}
+                () = sleep_until(node.wakes_at().map(|at| self.started + at)) => {}
             }
             while events.len() < EVENT_BATCH
                 && let Ok(event) = self.events.try_recv()

@@ -10,6 +10,9 @@ use understudy_record::StoreId;
 
 use crate::config::Config;
 
+/// Writing this many zeros delays one sync by about a millisecond.
+const PREALLOCATION_BYTES: u64 = 256 << 10;
+
 pub(crate) async fn open(config: &Arc<Config>, shared: &Arc<Shared>) -> anyhow::Result<(Journal, Recovered)> {
     let (config, shared) = (config.clone(), shared.clone());
     tokio::task::spawn_blocking(move || open_journal(&config, &shared.recovery)).await?
@@ -24,7 +27,9 @@ fn open_journal(config: &Config, progress: &Progress) -> anyhow::Result<(Journal
     let retain_bytes = config.segment_bytes;
     let options = Options { segment_bytes: config.segment_bytes, retain_bytes, ..Options::default() };
     let opened = Journal::open_watched(storage, options, fresh, progress, &mut |frame| rebuild.take(frame));
-    let (journal, recovery) = opened.with_context(|| format!("the log in {} cannot be opened", directory.display()))?;
+    let (mut journal, recovery) =
+        opened.with_context(|| format!("the log in {} cannot be opened", directory.display()))?;
+    journal.set_preallocation(PREALLOCATION_BYTES);
     if let Some(cut) = &recovery.cut {
         tracing::warn!(segment = %cut.segment, offset = cut.offset, bytes = cut.bytes, "truncated an incomplete write at the end of the log");
     }

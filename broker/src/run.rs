@@ -35,8 +35,8 @@ use crate::management::{Management, QueueMetrics};
 use crate::metrics::Metrics;
 use crate::open_log;
 use crate::peers::{
-    AddressBook, Bandwidth, ControlService, Dialer, HibernationService, MAX_MESSAGE_BYTES, ReplicaService, Tls,
-    Upstream, server_builder,
+    AddressBook, Bandwidth, ControlService, Dialer, HibernationService, MAX_MESSAGE_BYTES, RelayPool, ReplicaService,
+    Tls, Upstream, server_builder,
 };
 use crate::resources::Sampler;
 use crate::tokens::Tokens;
@@ -117,6 +117,7 @@ async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
     core_thread.spawn(move |now| {
         let mut node = Node::new(now, config.node(), me, Box::new(io), shared, recovered, log_bytes);
         node.set_auto_delete_grace(config.auto_delete_grace);
+        node.set_transient_options(config.transient);
         node
     })?;
 
@@ -380,7 +381,7 @@ impl Broker {
         let doorway = Arc::new(Doorway {
             amqp,
             shared: self.shared.clone(),
-            dialer: self.dialer.clone(),
+            relays: RelayPool::new(self.dialer.clone()),
             name: self.config.name.to_string(),
             backup_connections: self.config.backup_connections,
             relay_grace: self.config.backup_timeout,

@@ -24,6 +24,11 @@ impl Latencies {
         self.0.saturating_record(u64::try_from(time.as_micros()).unwrap_or(MAX_MICROS));
     }
 
+    /// Records the same latency for `count` messages.
+    pub fn record_many(&mut self, time: Duration, count: u64) {
+        self.0.saturating_record_n(u64::try_from(time.as_micros()).unwrap_or(MAX_MICROS), count);
+    }
+
     pub fn add(&mut self, other: &Self) {
         self.0.add(&other.0).expect("all histograms have the same bounds");
     }

@@ -4,7 +4,7 @@ use std::io;
 use std::pin::Pin;
 use std::time::{Duration, Instant};
 
-use bytes::BytesMut;
+use bytes::{Buf as _, BufMut as _, BytesMut};
 use tokio::time::Sleep;
 use understudy_protocol::{
     ChannelId, ClientConfig, ClientConnection, ClientEnd, ClientEvent, DeliveryTag, GotMessage, HeaderTooLarge, Method,
@@ -16,8 +16,15 @@ use crate::target::{QueuePlan, Target};
 use crate::transport::Transport;
 
 const CHANNEL: ChannelId = ChannelId(1);
-/// About sixty messages of 1 KiB, which keeps the number of reads low at any rate.
-const READ_BYTES: usize = 64 * 1024;
+/// The first read size. It doubles whenever a read fills it, so idle connections stay small.
+const MIN_READ_BYTES: usize = 4 * 1024;
+/// Four messages of 64 KiB. Each read also moves the incomplete frame that the last one left.
+const MAX_READ_BYTES: usize = 256 * 1024;
+/// The connection's output buffer shrinks to 16 KiB after each write, and growing it again costs page faults. A burst
+/// of messages is therefore moved to [`Link::burst`] in pieces of this size.
+const BURST_STEP_BYTES: usize = 12 * 1024;
+/// The connection does not copy longer bodies, so they do not grow its buffer.
+const MAX_BURST_BODY_BYTES: usize = 1024;
 /// Maximum number of outstanding requests; enough to hide the round-trip time.
 const PIPELINE: usize = 64;
 /// How often an idle task checks for a stop request, a confirm timeout or a due heartbeat.
@@ -54,6 +61,9 @@ pub struct Link {
     transport: Transport,
     connection: ClientConnection,
     input: BytesMut,
+    read_bytes: usize,
+    /// Output that precedes the connection's own. It keeps its capacity.
+    burst: BytesMut,
     /// The protocol state machine counts time from here.
     origin: Instant,
     tick: Pin<Box<Sleep>>,
@@ -77,6 +87,11 @@ impl Link {
 
     /// Connects and opens the channel. The caller must apply a timeout.
     pub async fn connect(target: &Target, address: &str) -> Result<Self, LinkError> {
+        Self::connect_with_tick(target, address, TICK).await
+    }
+
+    /// The same, with the period of [`Self::tick_every`] already in effect during the handshake.
+    pub async fn connect_with_tick(target: &Target, address: &str, period: Duration) -> Result<Self, LinkError> {
         let transport = Transport::connect(address, target.tls.as_ref()).await?;
         let config = ClientConfig {
             user: target.user.clone(),
@@ -88,10 +103,12 @@ impl Link {
         let mut link = Self {
             transport,
             connection: ClientConnection::new(Duration::ZERO, config),
-            input: BytesMut::with_capacity(READ_BYTES),
+            input: BytesMut::new(),
+            read_bytes: MIN_READ_BYTES,
+            burst: BytesMut::new(),
             origin: Instant::now(),
-            tick: Box::pin(tokio::time::sleep(TICK)),
-            tick_every: TICK,
+            tick: Box::pin(tokio::time::sleep(period)),
+            tick_every: period,
             has_read: false,
         };
         link.await_event(|event| matches!(event, ClientEvent::Connected { .. }).then_some(())).await?;
@@ -175,9 +192,10 @@ impl Link {
             if self.read()? {
                 return Ok(());
             }
+            let has_output = self.pending_bytes() > 0;
             tokio::select! {
                 biased;
-                ready = self.transport.ready(self.connection.output()) => ready?,
+                ready = self.transport.ready(has_output) => ready?,
                 () = &mut self.tick => {
                     self.tick.as_mut().reset(tokio::time::Instant::now() + self.tick_every);
                     let now = self.origin.elapsed();
@@ -192,16 +210,19 @@ impl Link {
     }
 
     fn write(&mut self) -> io::Result<()> {
-        self.transport.write(self.connection.output())
+        self.transport.write(&mut (&mut self.burst).chain(self.connection.output()))
     }
 
     /// Returns whether data or the end of the stream arrived.
     fn read(&mut self) -> io::Result<bool> {
-        self.input.reserve(self.connection.wanted_bytes(&self.input).max(READ_BYTES));
+        self.input.reserve(self.connection.wanted_bytes(&self.input).max(self.read_bytes));
         match self.transport.read(&mut self.input)? {
             None => return Ok(false),
             Some(0) => self.connection.handle_eof(),
-            Some(_) => {
+            Some(read) => {
+                if read >= self.read_bytes {
+                    self.read_bytes = MAX_READ_BYTES.min(2 * self.read_bytes);
+                }
                 self.has_read = true;
                 self.connection.handle_bytes(self.origin.elapsed(), &mut self.input);
             }
@@ -230,7 +251,12 @@ impl Link {
 
     #[inline]
     pub fn publish(&mut self, message: &PublishRef<'_>) -> Result<(), HeaderTooLarge> {
-        self.connection.publish(CHANNEL, message)
+        self.connection.publish(CHANNEL, message)?;
+        let output = self.connection.output();
+        if output.len() >= BURST_STEP_BYTES && message.body.len() <= MAX_BURST_BODY_BYTES {
+            self.burst.put(output);
+        }
+        Ok(())
     }
 
     #[inline]
@@ -240,7 +266,7 @@ impl Link {
 
     /// Bytes not yet written to the socket.
     pub(crate) fn pending_bytes(&mut self) -> usize {
-        self.connection.output().len()
+        self.burst.len() + self.connection.output().len()
     }
 
     /// Closes gracefully. Returns `true` if the broker replied in time, and so has processed everything sent before.

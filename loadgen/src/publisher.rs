@@ -1,6 +1,7 @@
 //! A publisher that keeps a [`window`] of unconfirmed messages full. After a connection failure it reconnects to the
 //! next address and republishes the unconfirmed messages.
 
+mod schedule;
 mod window;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -19,6 +20,7 @@ use crate::link::{Dialer, Link, LinkError};
 use crate::stamp::{MIN_MESSAGE_BYTES, Stamp};
 use crate::target::{QueuePlan, Target};
 use crate::wait;
+use schedule::Schedule;
 use window::{Sent, Window};
 
 /// Publishing pauses at this much unwritten output, so that a window of large messages is not buffered all at once.
@@ -31,6 +33,9 @@ const SILENCE: Duration = Duration::from_millis(20);
 const MAX_ERRORS: usize = 100;
 /// The interval at which a rate-limited publisher creates messages.
 const PACE: Duration = Duration::from_millis(1);
+/// Confirms wake a publisher without a rate, so its timer only notices a stop request or a timeout. Many publishers with
+/// short ticks would take CPU time from the brokers.
+const IDLE_TICK: Duration = Duration::from_millis(50);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 const UNPOISONED: &str = "no task panics while holding this lock";
@@ -135,8 +140,19 @@ struct Shared {
 
 impl Publisher {
     pub fn start(ledger: &Ledger, target: Target, queue: QueuePlan, plan: PublisherPlan) -> Self {
+        Self::spawn(ledger, target, queue, plan, false)
+    }
+
+    /// Like [`Self::start`], but each message's latency counts from the time at which [`PublisherPlan::rate`] made it
+    /// due, even if a full window or a busy generator delays it. This avoids coordinated omission. Messages are due in
+    /// steps of 0.5 ms, which a thread of the publisher signals.
+    pub fn start_scheduled(ledger: &Ledger, target: Target, queue: QueuePlan, plan: PublisherPlan) -> Self {
+        Self::spawn(ledger, target, queue, plan, true)
+    }
+
+    fn spawn(ledger: &Ledger, target: Target, queue: QueuePlan, plan: PublisherPlan, is_scheduled: bool) -> Self {
         let shared = Arc::new(Shared::default());
-        let state = Task::new(ledger.clone(), shared.clone(), target, queue, plan);
+        let state = Task { is_scheduled, ..Task::new(ledger.clone(), shared.clone(), target, queue, plan) };
         let mut task = JoinSet::new();
         task.spawn(state.run());
         Self { shared, ledger: ledger.clone(), task }
@@ -192,14 +208,20 @@ struct Task {
     producer: ProducerId,
     window: Window,
     properties: Bytes,
-    /// Buffer for message bodies. Most are copied out immediately, so its memory is reused.
+    /// Buffer for stamps. They are copied out immediately, so its memory is reused.
     arena: BytesMut,
-    filler: Vec<u8>,
+    /// The rest of every body, shared by reference.
+    filler: Bytes,
+    /// Reused for each read.
+    confirms: Confirms,
     /// Start of the current wait for a confirm; `None` if no message is outstanding.
     quiet_since: Option<Duration>,
     /// Set at the first connection.
     measure_from: Option<Duration>,
     rate_from: Option<Duration>,
+    is_scheduled: bool,
+    /// Set at the first connection of a scheduled publisher.
+    schedule: Option<Schedule>,
     /// Excludes republished messages.
     created: u64,
     failures_seen: usize,
@@ -222,11 +244,14 @@ impl Task {
             window: Window::new(plan.window),
             properties: properties.as_bytes().clone(),
             arena: BytesMut::new(),
-            filler: vec![b'.'; plan.message_bytes.saturating_sub(MIN_MESSAGE_BYTES)],
+            filler: vec![b'.'; plan.message_bytes.saturating_sub(MIN_MESSAGE_BYTES)].into(),
+            confirms: Confirms::default(),
             plan,
             quiet_since: None,
             measure_from: None,
             rate_from: None,
+            is_scheduled: false,
+            schedule: None,
             created: 0,
             unrecovered: Vec::new(),
             report: PublisherReport::default(),
@@ -268,13 +293,14 @@ impl Task {
     }
 
     async fn serve(&mut self, mut link: Link) -> Result<(), LinkError> {
-        if self.plan.rate.is_some() {
-            link.tick_every(PACE);
-        }
+        link.tick_every(if self.plan.rate.is_some() && !self.is_scheduled { PACE } else { IDLE_TICK });
         link.request(confirm::Select::default().into(), confirm::SelectOk::ID).await?;
         let now = self.ledger.now();
         self.measure_from.get_or_insert(now + self.plan.measure_from);
         self.rate_from.get_or_insert(now);
+        if let Some(rate) = self.plan.rate.filter(|_| self.is_scheduled && self.schedule.is_none()) {
+            self.schedule = Some(Schedule::start(self.ledger.clone(), now, rate)?);
+        }
         let queues = if self.plan.spread_over.is_empty() {
             std::slice::from_ref(&self.queue)
         } else {
@@ -284,9 +310,17 @@ impl Task {
             queues.iter().map(QueuePlan::short_name).collect::<Option<Vec<_>>>().ok_or(LinkError::QueueName)?;
         while !self.is_finished() {
             self.fill(&mut link, &routing_keys)?;
-            link.turn().await?;
-            self.take_events(&mut link)?;
-            self.check_silence(now)?;
+            match &self.schedule {
+                None => link.turn().await?,
+                Some(schedule) => tokio::select! {
+                    biased;
+                    turned = link.turn() => turned?,
+                    () = schedule.next_step() => {}
+                },
+            }
+            let read_at = self.ledger.now();
+            self.take_events(&mut link, read_at)?;
+            self.check_silence(now, read_at)?;
         }
         link.close().await;
         Ok(())
@@ -308,15 +342,15 @@ impl Task {
                 None if new > 0 => {
                     new -= 1;
                     self.created += 1;
-                    now
+                    self.schedule.as_ref().map_or(now, |schedule| schedule.due_time(self.created))
                 }
                 None => break,
             };
             let Some(sequence) = book.send(self.producer) else { break };
             let stamp = Stamp { run: self.ledger.run(), producer: self.producer, sequence, created };
             self.arena.extend_from_slice(&stamp.encode());
-            self.arena.extend_from_slice(&self.filler);
-            let body = Body::new(self.arena.split().freeze());
+            let mut body = Body::new(self.arena.split().freeze());
+            body.push(self.filler.clone());
             let routing_key = routing_keys[(self.report.sent % routing_keys.len() as u64) as usize].as_bytes();
             link.publish(&PublishRef {
                 exchange: b"",
@@ -339,9 +373,10 @@ impl Task {
     }
 
     fn new_messages_allowed(&self, now: Duration) -> u64 {
-        match (self.is_stopping(), self.plan.rate, self.rate_from) {
+        match (self.is_stopping(), &self.schedule, self.plan.rate.zip(self.rate_from)) {
             (true, ..) => 0,
-            (false, Some(rate), Some(from)) => {
+            (false, Some(schedule), _) => schedule.due_by(now).saturating_sub(self.created),
+            (false, None, Some((rate, from))) => {
                 let due = now.saturating_sub(from).as_secs_f64() * rate as f64;
                 (due as u64).saturating_sub(self.created)
             }
@@ -349,9 +384,8 @@ impl Task {
         }
     }
 
-    fn take_events(&mut self, link: &mut Link) -> Result<(), LinkError> {
-        let now = self.ledger.now();
-        let mut confirms = Confirms::default();
+    fn take_events(&mut self, link: &mut Link, now: Duration) -> Result<(), LinkError> {
+        let mut confirms = std::mem::take(&mut self.confirms);
         let outcome = loop {
             match link.poll_event() {
                 Ok(None) => break Ok(()),
@@ -360,6 +394,9 @@ impl Task {
             }
         };
         self.note_confirms(now, &confirms);
+        confirms.confirmed.clear();
+        confirms.nacked.clear();
+        self.confirms = Confirms { latest_sent: Duration::ZERO, ..confirms };
         outcome
     }
 
@@ -438,9 +475,9 @@ impl Task {
         });
     }
 
-    fn check_silence(&self, connected_at: Duration) -> Result<(), LinkError> {
+    fn check_silence(&self, connected_at: Duration, now: Duration) -> Result<(), LinkError> {
         let Some(quiet_since) = self.quiet_since else { return Ok(()) };
-        let silence = self.ledger.now().saturating_sub(quiet_since.max(connected_at));
+        let silence = now.saturating_sub(quiet_since.max(connected_at));
         let is_blocked = self.shared.blocked.load(Ordering::Acquire);
         if silence > self.plan.silence_limit && !is_blocked { Err(LinkError::Silent(silence)) } else { Ok(()) }
     }

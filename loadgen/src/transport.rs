@@ -89,15 +89,15 @@ impl Transport {
     /// Returns the number of bytes read: 0 at the end of the stream, `None` if the read would block.
     pub(crate) fn read(&mut self, input: &mut BytesMut) -> io::Result<Option<usize>> {
         match self {
-            Self::Plain(stream) => unless_blocking(stream.try_read_buf(input)),
+            Self::Plain(stream) => read_plain(stream, input),
             Self::Encrypted(encrypted) => encrypted.read(input),
         }
     }
 
     /// Waits until the socket is readable, or writable while there is output.
-    pub(crate) async fn ready(&self, output: &impl Buf) -> io::Result<()> {
+    pub(crate) async fn ready(&self, has_output: bool) -> io::Result<()> {
         let (stream, writes) = match self {
-            Self::Plain(stream) => (stream, output.has_remaining()),
+            Self::Plain(stream) => (stream, has_output),
             // Output that the session has not accepted is waiting for the handshake, not for the socket.
             Self::Encrypted(encrypted) => (&encrypted.stream, encrypted.session.wants_write()),
         };
@@ -158,6 +158,21 @@ impl Encrypted {
             }
         }
     }
+}
+
+/// A read that leaves room in `input` has emptied the socket. Reporting `WouldBlock` for it clears Tokio's readiness,
+/// which saves the system call that would fail next. Tokio's own `poll_read` does the same.
+fn read_plain(stream: &TcpStream, input: &mut BytesMut) -> io::Result<Option<usize>> {
+    let mut short_read = None;
+    let outcome = stream.try_io(Interest::READABLE, || {
+        let read = stream.try_read_buf(input)?;
+        if read == 0 || input.len() == input.capacity() {
+            return Ok(read);
+        }
+        short_read = Some(read);
+        Err(ErrorKind::WouldBlock.into())
+    });
+    Ok(unless_blocking(outcome)?.or(short_read))
 }
 
 fn write_plain(stream: &TcpStream, output: &mut impl Buf) -> io::Result<()> {

@@ -238,6 +238,8 @@ spec:
     serverNamedGrace: 5s
     # Time allowed for a client to complete the AMQP handshake.
     handshakeTimeout: 10s
+    # Confirm transient messages without waiting for a disk. See docs/data-safety.md.
+    confirmTransientFromMemory: false
     # Tell clients that the product is Understudy instead of RabbitMQ. See docs/compatibility.md.
     announceOwnProduct: false
     # Let a replica serve even if it has diverged from its last primary. Only for recovery; see docs/troubleshooting.md.
@@ -266,7 +268,7 @@ spec:
     catchUpBandwidth: 50Mi
     # Maximum number of backups that resync at the same time.
     maxCatchUps: 1
-    # Replication mode of queues and exchanges without x-understudy-replicate: all, configuration or none.
+    # Replication mode of queues and exchanges without x-understudy-replicate: all, persistent, configuration or none.
     default: all
   update:
     # With Supervised, a rolling update waits for an administrator to perform the final switchover.

@@ -1,5 +1,4 @@
-//! The comparison as a table for people: a row a figure, the median of the rounds with their lowest and highest, and the
-//! ratio of ours to RabbitMQ's, taken round by round.
+//! Formats a [`Comparison`] of Understudy and RabbitMQ for library users. The command prints a [`super::Report`].
 
 use std::fmt::Write as _;
 

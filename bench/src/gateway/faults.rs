@@ -14,13 +14,13 @@ const IN_SYNC_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fault {
+pub(crate) enum Fault {
     Kill,
     Freeze,
 }
 
 /// A fault in effect. Dropping it lets a frozen broker continue, so that it can be stopped.
-pub(super) struct Injected {
+pub(crate) struct Injected {
     fault: Fault,
     broker: String,
     pid: u32,
@@ -30,7 +30,7 @@ pub(super) struct Injected {
 impl Fault {
     /// Signals the primary without yielding, so that no client of this thread runs between [`Injected::at`] and the
     /// signal.
-    pub(super) fn inject(self, cluster: &DevCluster) -> Result<Injected, GatewayError> {
+    pub(crate) fn inject(self, cluster: &DevCluster) -> Result<Injected, GatewayError> {
         let (broker, _) = cluster.primary().ok_or(PeerError::NoPrimary)?;
         let pid = cluster.pid_of(&broker).ok_or(PeerError::NoPrimary)?;
         let at = Instant::now();
@@ -40,12 +40,12 @@ impl Fault {
 }
 
 impl Injected {
-    pub(super) fn at(&self) -> Instant {
+    pub(crate) fn at(&self) -> Instant {
         self.at
     }
 
     /// Waits until the broker has rejoined. Fails if it is the primary again, because then no failover was measured.
-    pub(super) async fn repair(self, cluster: &DevCluster) -> Result<(), GatewayError> {
+    pub(crate) async fn repair(self, cluster: &DevCluster) -> Result<(), GatewayError> {
         let (fault, broker, pid) = (self.fault, self.broker.clone(), self.pid);
         drop(self);
         if fault == Fault::Kill {
@@ -75,7 +75,7 @@ fn signal(pid: u32, signal: Signal) -> Result<(), GatewayError> {
 }
 
 /// Waits until there is one primary and all brokers are in sync with it.
-pub(super) async fn await_in_sync(cluster: &DevCluster) -> Result<(), GatewayError> {
+pub(crate) async fn await_in_sync(cluster: &DevCluster) -> Result<(), GatewayError> {
     let in_sync = async {
         while !is_in_sync(cluster).await {
             tokio::time::sleep(POLL_INTERVAL).await;

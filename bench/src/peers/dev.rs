@@ -95,6 +95,11 @@ impl DevCluster {
     /// # Errors
     /// If it does not start, or is not ready within a minute.
     pub async fn start(plan: &DevPlan) -> Result<Self, PeerError> {
+        Self::start_with(plan, &[]).await
+    }
+
+    /// Passes `dev_arguments` to `understudy dev` itself.
+    pub(crate) async fn start_with(plan: &DevPlan, dev_arguments: &[String]) -> Result<Self, PeerError> {
         let DevPlan { binary, parent, replicas, amqp_port, broker_arguments } = plan;
         let dir = parent.join(format!("understudy-bench-{:016x}", rand::random::<u64>()));
         std::fs::create_dir_all(&dir)?;
@@ -103,6 +108,7 @@ impl DevCluster {
             .arg("dev")
             .args(["--replicas", &replicas.to_string(), "--amqp-port", &amqp_port.to_string(), "--json"])
             .args(broker_arguments.iter().map(|argument| format!("--broker-arg={argument}")))
+            .args(dev_arguments)
             .arg("--dir")
             .arg(dir.join("data"))
             .stdin(Stdio::null())

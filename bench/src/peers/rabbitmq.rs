@@ -68,6 +68,12 @@ impl RabbitCluster {
         found.map(|(_, pid)| pid).ok_or_else(|| PeerError::Ended(format!("the node at {address}")))
     }
 
+    /// The processes of the running nodes.
+    pub(crate) async fn pids(&self) -> Result<Vec<u32>, PeerError> {
+        let lines = self.script(&["status"], COMMAND_LIMIT).await?;
+        lines.lines().map(|line| node_in(line).map(|(_, pid)| pid)).collect()
+    }
+
     /// Kills a node that [`Self::leader`] or [`Self::pid_at`] named with SIGKILL and says when it was done.
     ///
     /// # Errors

@@ -124,7 +124,8 @@ pub async fn catch_up(plan: &CatchUpPlan, mut progress: impl FnMut(String)) -> R
     Ok(CatchUpReport { copy_rate, ..report })
 }
 
-async fn measure(
+/// Measures on a running cluster, and leaves `copy_rate` at 0.
+pub(crate) async fn measure(
     plan: &CatchUpPlan,
     cluster: &DevCluster,
     progress: &mut impl FnMut(String),

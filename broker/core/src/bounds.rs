@@ -80,6 +80,10 @@ pub const MAX_COPIES: usize = 1024;
 /// records.
 pub const SELECTIVE_REPLICATION_SINCE: u32 = 2;
 
+/// The cluster version from which single messages can opt out of replication. An older build would count them as replicated
+/// when it reads its own log.
+pub const UNREPLICATED_MESSAGES_SINCE: u32 = 4;
+
 /// The cluster version from which transactions are logged. Older replicas do not know the records.
 pub const TRANSACTIONS_SINCE: u32 = 2;
 

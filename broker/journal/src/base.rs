@@ -10,10 +10,11 @@ use crate::error::{Failure, JournalError};
 use crate::journal::Log;
 use crate::reader::{Segment, lock};
 use crate::recovery::create_segment;
-use crate::segment::SegmentId;
+use crate::segment::{SEGMENT_HEADER_BYTES, SegmentId};
 use crate::state::{Base, LogState};
 use crate::store::StoreMeta;
 use crate::store_map::StoreMap;
+use crate::tail::Tail;
 
 /// The log in force, put aside while another is filled.
 pub(crate) struct Aside {
@@ -56,7 +57,7 @@ impl Journal {
         }
         let durable = self.sync()?;
         self.usable()?; // the sync's mark may have failed
-        let meta = StoreMeta { generation: self.log.tail_id.generation, flaw: None, ..self.meta };
+        let meta = StoreMeta { generation: self.log.tail.id().generation, flaw: None, ..self.meta };
         let written = meta.write(&*self.storage);
         self.or_fail(written)?;
         self.meta = meta;
@@ -87,21 +88,17 @@ impl Journal {
     }
 
     fn new_log(&self) -> Result<Log, Failure> {
-        let tail_id = SegmentId::log(self.log.tail_id.generation + 1, 0);
+        let tail_id = SegmentId::log(self.log.tail.id().generation + 1, 0);
         let tail = create_segment(&*self.storage, self.meta.id, tail_id, Position::default())?;
-        Ok(Log {
-            state: LogState::awaiting_base(),
-            durable: Position::default(),
-            tail_id,
-            tail,
-            tail_len: crate::segment::SEGMENT_HEADER_BYTES,
-            tail_unsynced: true,
-            names_unsynced: true,
-        })
+        let tail = Tail::new(tail_id, tail, SEGMENT_HEADER_BYTES);
+        let mut log =
+            Log { state: LogState::awaiting_base(), durable: Position::default(), tail, names_unsynced: false };
+        log.require_sync();
+        Ok(log)
     }
 
     fn put_in_front(&mut self, log: Log) {
-        let segment = Segment::new(log.tail_id, log.state.first());
+        let segment = Segment::new(log.tail.id(), log.state.first());
         let log = std::mem::replace(&mut self.log, log);
         let mut shared = lock(&self.shared);
         shared.version += 1;

@@ -72,8 +72,7 @@ impl DirStorage {
     }
 
     fn file(&self, name: &str, options: &OpenOptions) -> io::Result<Arc<dyn StorageFile>> {
-        let path = self.path.join(name);
-        Ok(Arc::new(DirFile { file: options.open(&path)?, path }))
+        Ok(Arc::new(DirFile { file: options.open(self.path.join(name))? }))
     }
 }
 
@@ -83,11 +82,11 @@ impl Storage for DirStorage {
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn StorageFile>> {
-        self.file(name, OpenOptions::new().read(true).append(true).create_new(true))
+        self.file(name, OpenOptions::new().read(true).write(true).create_new(true))
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn StorageFile>> {
-        self.file(name, OpenOptions::new().read(true).append(true))
+        self.file(name, OpenOptions::new().read(true).write(true))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -113,27 +112,33 @@ impl Storage for DirStorage {
 }
 
 struct DirFile {
-    /// Writes go to its end, wherever it is.
+    /// Not in append mode, in which Linux ignores the offset of a write.
     file: File,
-    path: PathBuf,
 }
 
 impl StorageFile for DirFile {
-    fn append(&self, mut slices: &mut [IoSlice<'_>]) -> io::Result<()> {
+    fn append(&self, slices: &mut [IoSlice<'_>]) -> io::Result<()> {
+        self.write_at(slices, (&self.file).seek(io::SeekFrom::End(0))?)
+    }
+
+    fn write_at(&self, mut slices: &mut [IoSlice<'_>], mut offset: u64) -> io::Result<()> {
         IoSlice::advance_slices(&mut slices, 0); // drops leading empty ones: a write of nothing returns 0
         while !slices.is_empty() {
-            match (&self.file).write_vectored(slices) {
+            match rustix::io::pwritev(&self.file, slices, offset) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(count) => IoSlice::advance_slices(&mut slices, count),
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
+                Ok(count) => {
+                    IoSlice::advance_slices(&mut slices, count);
+                    offset += count as u64;
+                }
+                Err(rustix::io::Errno::INTR) => {}
+                Err(error) => return Err(error.into()),
             }
         }
         Ok(())
     }
 
     fn rewrite(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        OpenOptions::new().write(true).open(&self.path)?.write_all_at(bytes, offset)
+        self.write_at(&mut [IoSlice::new(bytes)], offset)
     }
 
     fn sync_data(&self) -> io::Result<()> {

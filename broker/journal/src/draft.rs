@@ -31,6 +31,9 @@ const COPY_BYTES: u64 = 1 << 20;
 /// Pieces given to one vectored write: what a kernel takes at once.
 const SLICES_PER_WRITE: usize = 1024;
 
+/// Compaction gathers about this many bytes for one write.
+const WRITE_BYTES: u64 = 64 << 10;
+
 /// Space given back in one step, in bytes.
 const SHRINK_BYTES: u64 = 4 << 20;
 
@@ -498,7 +501,8 @@ impl<'a> Copies<'a> {
 
     fn add(&mut self, indexes: &[Index], frames: &[Frame], pace: Pace<'_>) -> Result<(), CheckpointError> {
         let storage = &*self.maker.storage;
-        for (index, frame) in indexes.iter().zip(frames) {
+        let mut copies = indexes.iter().zip(frames).peekable();
+        while copies.peek().is_some() {
             if self.open.as_ref().is_some_and(|(_, segment, _)| segment.len >= self.maker.options.segment_bytes) {
                 self.close(None)?;
             }
@@ -512,15 +516,21 @@ impl<'a> Copies<'a> {
                     self.open.insert((file, Segment::new(id, self.next), self.next))
                 }
             };
-            let mut slices: Vec<_> = frame.pieces().map(|piece| IoSlice::new(piece)).collect();
-            let name = segment.id.name();
+            let (mut slices, start) = (Vec::new(), segment.len);
+            let end = self.maker.options.segment_bytes.min(start + WRITE_BYTES);
+            for (index, frame) in copies.by_ref() {
+                slices.extend(frame.pieces().map(|piece| IoSlice::new(piece)));
+                segment.note(*index, segment.len);
+                segment.len += frame.len() as u64;
+                *last = *index;
+                if segment.len >= end {
+                    break;
+                }
+            }
+            let (name, bytes) = (segment.id.name(), segment.len - start);
             for slices in slices.chunks_mut(SLICES_PER_WRITE) {
                 file.append(slices).map_err(Failure::of(storage, "write", &name))?;
             }
-            segment.note(*index, segment.len);
-            let bytes = frame.len() as u64;
-            segment.len += bytes;
-            *last = *index;
             self.bytes += bytes;
             self.unsynced += bytes;
             if self.unsynced >= SYNC_BYTES {

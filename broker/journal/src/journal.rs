@@ -7,17 +7,18 @@ use understudy_record::variant::{Variant, is_broken};
 use understudy_record::version::ClusterVersion;
 use understudy_record::{Epoch, Frame, FrameKind, Index, LogId, Position, ProcessId, StoreId};
 
+use crate::Storage;
 use crate::base::Aside;
 use crate::checkpoint::{CHECKPOINT_DRAFT_NAME, CHECKPOINT_NAME};
 use crate::draft::{Checkpointer, Finished, Obsolete};
 use crate::error::{Failure, JournalError, OpenError};
 use crate::reader::{LogReader, Segment, Shared, lock};
 use crate::recovery::{self, Progress, Recovery, Visit, create_segment};
-use crate::segment::{Cursor, Item, MARK_BYTES, SegmentId, encode_mark};
+use crate::segment::{Cursor, Item, SegmentId, encode_mark};
 use crate::state::{Base, LogState};
 use crate::store::{Flaw, Stopped, StoreMeta};
 use crate::store_map::StoreMap;
-use crate::{Storage, StorageFile};
+use crate::tail::Tail;
 
 /// Frames given to one vectored write: two pieces each is what a kernel takes at once (1024).
 const FRAMES_PER_WRITE: usize = 512;
@@ -52,6 +53,7 @@ impl Default for Options {
 pub struct Journal {
     pub(crate) storage: Arc<dyn Storage>,
     options: Options,
+    preallocation_bytes: u64,
     pub(crate) meta: StoreMeta,
     pub(crate) log: Log,
     /// The store that stays in force while a new one is filled.
@@ -64,10 +66,7 @@ pub struct Journal {
 pub(crate) struct Log {
     pub(crate) state: LogState,
     pub(crate) durable: Position,
-    pub(crate) tail_id: SegmentId,
-    pub(crate) tail: Arc<dyn StorageFile>,
-    pub(crate) tail_len: u64,
-    pub(crate) tail_unsynced: bool,
+    pub(crate) tail: Tail,
     pub(crate) names_unsynced: bool,
 }
 
@@ -109,7 +108,7 @@ impl Journal {
             cut: opened.cut,
         };
         let last = opened.segments.last().expect("an opened log has a segment");
-        let (tail_id, tail_len) = (last.id, last.len);
+        let tail = Tail::new(last.id, opened.tail, last.len);
         let shared = Shared {
             version: 0,
             moves: 0,
@@ -121,17 +120,16 @@ impl Journal {
             first: state.first(),
             last: state.head.last,
         };
-        let log = Log {
-            durable: state.head.last,
-            state,
-            tail_id,
-            tail: opened.tail,
-            tail_len,
-            tail_unsynced: false,
-            names_unsynced: false,
-        };
+        let log = Log { durable: state.head.last, state, tail, names_unsynced: false };
         let shared = Arc::new(Mutex::new(shared));
-        Ok((Self { storage, options, meta: opened.meta, log, aside: None, shared, failure: None }, recovery))
+        let meta = opened.meta;
+        Ok((Self { storage, options, preallocation_bytes: 0, meta, log, aside: None, shared, failure: None }, recovery))
+    }
+
+    /// While batches are small, extends the log with this many zeros at a time, which makes syncs faster. The default is 0. The
+    /// storage must implement [`write_at`](crate::StorageFile::write_at).
+    pub fn set_preallocation(&mut self, bytes: u64) {
+        self.preallocation_bytes = bytes;
     }
 
     pub fn store_id(&self) -> StoreId {
@@ -269,16 +267,26 @@ impl Journal {
 
     /// Returns once everything appended is durable: the last record.
     pub fn sync(&mut self) -> Result<Position, JournalError> {
+        self.sync_and_report(|_| ())
+    }
+
+    /// Like [`sync`](Self::sync), and calls `report` as soon as the log is durable, before the sync mark is written.
+    pub fn sync_and_report(&mut self, report: impl FnOnce(Position)) -> Result<Position, JournalError> {
         self.usable()?;
-        if !self.log.tail_unsynced && !self.log.names_unsynced {
+        if !self.log.tail.is_unsynced() && !self.log.names_unsynced {
+            report(self.log.durable);
             return Ok(self.log.durable);
         }
         if is_broken(Variant::ReportUnsynced) {
-            return Ok(self.log.state.head.last);
+            report(self.last());
+            return Ok(self.last());
         }
-        let synced = self.log.make_durable(&*self.storage);
+        let (storage, log) = (&*self.storage, &mut self.log);
+        let extended = log.tail.preallocate(self.preallocation_bytes, self.options.segment_bytes);
+        let synced = extended.map_err(log.failed(storage, "extend")).and_then(|()| log.make_durable(storage));
         self.or_fail(synced)?;
         self.log.durable = self.log.state.head.last;
+        report(self.log.durable);
         // What was synced stays so, whatever becomes of the mark: a failure here is for the next call to tell.
         let marked = self.mark();
         _ = self.or_fail(marked);
@@ -374,11 +382,11 @@ impl Journal {
     fn write(&mut self, mut frames: &[Frame]) -> Result<(), Failure> {
         let mut before = self.log.state.head.last;
         while !frames.is_empty() {
-            if self.log.tail_len >= self.options.segment_bytes {
+            if self.log.tail.len() >= self.options.segment_bytes {
                 self.roll(before)?;
             }
             let mut len = 0;
-            let room = self.options.segment_bytes.saturating_sub(self.log.tail_len);
+            let room = self.options.segment_bytes.saturating_sub(self.log.tail.len());
             let fits = |frame: &&Frame| {
                 let starts_inside = len < room;
                 len += if starts_inside { frame.len() as u64 } else { 0 };
@@ -396,37 +404,34 @@ impl Journal {
     fn write_to_tail(&mut self, frames: &[Frame], len: u64, before: &mut Position) -> Result<(), Failure> {
         let log = &mut self.log;
         let mut slices: Vec<_> = frames.iter().flat_map(Frame::pieces).map(|piece| IoSlice::new(piece)).collect();
-        log.tail_unsynced = true;
-        if let Err(error) = log.tail.append(&mut slices) {
-            // Best effort: recovery cuts what this leaves behind.
-            _ = log.tail.truncate(log.tail_len);
-            return Err(Failure::of(&*self.storage, "write", &log.tail_id.name())(error));
-        }
+        let mut offset = log.tail.len();
+        log.tail.require_sync();
+        log.tail.write(&mut slices).map_err(log.failed(&*self.storage, "write"))?;
         let Shared { segments, older, .. } = &mut *lock(&self.shared);
         let segment = segments.last_mut().expect("the tail is one of the segments");
         for frame in frames {
-            segment.note(before.index.next(), log.tail_len);
+            segment.note(before.index.next(), offset);
             if let (FrameKind::Base, Some(index)) = (frame.kind, frame.message_index()) {
-                older.note_base_message(index, log.tail_id, log.tail_len);
+                older.note_base_message(index, log.tail.id(), offset);
             }
-            log.tail_len += frame.len() as u64;
+            offset += frame.len() as u64;
             // A base piece has its sync point's position, which no record after it falls behind.
             *before = frame.position.max(*before);
         }
-        assert_eq!(segment.len + len, log.tail_len, "the tail's length as readers and as the writer know it");
-        segment.len = log.tail_len;
+        assert_eq!(segment.len + len, log.tail.len(), "the tail's length as readers and as the writer know it");
+        segment.len = log.tail.len();
         Ok(())
     }
 
     /// Closes the tail segment, durably, and begins the next.
     fn roll(&mut self, before: Position) -> Result<(), Failure> {
-        self.log.tail_unsynced = true; // its last mark is not durable, and a closed segment has no torn tail
+        self.log.tail.require_sync(); // its last mark is not durable, and a closed segment has no torn tail
         self.log.make_durable(&*self.storage)?;
-        let id = SegmentId { sequence: self.log.tail_id.sequence + 1, ..self.log.tail_id };
-        self.log.tail = create_segment(&*self.storage, self.meta.id, id, before)?;
+        let id = SegmentId { sequence: self.log.tail.id().sequence + 1, ..self.log.tail.id() };
+        let file = create_segment(&*self.storage, self.meta.id, id, before)?;
         let segment = Segment::new(id, before.index.next());
-        (self.log.tail_id, self.log.tail_len) = (id, segment.len);
-        (self.log.tail_unsynced, self.log.names_unsynced) = (true, true);
+        self.log.tail = Tail::new(id, file, segment.len);
+        self.log.require_sync();
         lock(&self.shared).segments.push(segment);
         Ok(())
     }
@@ -434,13 +439,9 @@ impl Journal {
     /// Notes in the log that all before this place is durable.
     fn mark(&mut self) -> Result<(), Failure> {
         let log = &mut self.log;
-        let mark = encode_mark(self.meta.id, log.tail_id, log.tail_len);
-        if let Err(error) = log.tail.append(&mut [IoSlice::new(&mark)]) {
-            _ = log.tail.truncate(log.tail_len);
-            return Err(Failure::of(&*self.storage, "write", &log.tail_id.name())(error));
-        }
-        log.tail_len += MARK_BYTES as u64;
-        lock(&self.shared).segments.last_mut().expect("the tail is one of the segments").len = log.tail_len;
+        let mark = encode_mark(self.meta.id, log.tail.id(), log.tail.len());
+        log.tail.write(&mut [IoSlice::new(&mark)]).map_err(log.failed(&*self.storage, "write"))?;
+        lock(&self.shared).segments.last_mut().expect("the tail is one of the segments").len = log.tail.len();
         Ok(())
     }
 
@@ -464,11 +465,11 @@ impl Journal {
             storage.sync_dir().map_err(Failure::of(storage, "sync", "the directory"))?;
         }
         if !removed.is_empty() {
-            self.log.tail = storage.open(&kept.name()).map_err(Failure::of(storage, "open", &kept.name()))?;
+            let file = storage.open(&kept.name()).map_err(Failure::of(storage, "open", &kept.name()))?;
+            self.log.tail = Tail::new(kept, file, offset);
         }
-        (self.log.tail_id, self.log.tail_len) = (kept, offset);
         self.log.tail.truncate(offset).map_err(Failure::of(storage, "cut", &kept.name()))?;
-        (self.log.tail_unsynced, self.log.names_unsynced) = (true, true);
+        self.log.require_sync();
         self.log.make_durable(storage)?;
         self.log.durable = self.log.state.head.last;
         self.mark()
@@ -503,12 +504,25 @@ impl Journal {
 }
 
 impl Log {
+    /// For a tail whose content and name may both be new.
+    pub(crate) fn require_sync(&mut self) {
+        self.tail.require_sync();
+        self.names_unsynced = true;
+    }
+
+    /// Formats the file's name only if there is an error.
+    fn failed<'a>(
+        &self,
+        storage: &'a dyn Storage,
+        action: &'static str,
+    ) -> impl FnOnce(std::io::Error) -> Failure + use<'a> {
+        let id = self.tail.id();
+        move |error| Failure::of(storage, action, &id.name())(error)
+    }
+
     /// Syncs what the tail segment and the directory have not got yet.
     pub(crate) fn make_durable(&mut self, storage: &dyn Storage) -> Result<(), Failure> {
-        if self.tail_unsynced {
-            self.tail.sync_data().map_err(Failure::of(storage, "sync", &self.tail_id.name()))?;
-            self.tail_unsynced = false;
-        }
+        self.tail.sync().map_err(self.failed(storage, "sync"))?;
         if self.names_unsynced {
             storage.sync_dir().map_err(Failure::of(storage, "sync", "the directory"))?;
             self.names_unsynced = false;

@@ -36,6 +36,7 @@ mod state;
 mod storage;
 mod store;
 mod store_map;
+mod tail;
 
 pub use dir::{DirError, DirStorage};
 pub use draft::{CheckpointError, Checkpointer, Draft, Finished, Obsolete, Pace};

@@ -108,6 +108,7 @@ pub(crate) fn open(
     let found = checkpoint.in_force();
     let mut scanned = scan::scan(storage, meta, &files, found, progress, &mut counted)?;
     settle(storage, meta, &mut scanned)?;
+    scanned.cut.take_if(|_| scanned.is_cut_unused);
     let Scanned { order, segments, tail, cut, mut older, .. } = scanned;
     let checkpoint = order.sync_point();
     let mut state = order.state;

@@ -17,6 +17,7 @@ use crate::segment::{
 };
 use crate::store::StoreMeta;
 use crate::store_map::{KeptSegment, StoreMap};
+use crate::tail::is_unused;
 use crate::{OrderError, Storage, StorageFile};
 
 /// What all of the log is, which is right up to `cut`.
@@ -26,6 +27,8 @@ pub(crate) struct Scanned {
     /// The last of them.
     pub(crate) tail: Arc<dyn StorageFile>,
     pub(crate) cut: Option<TornTail>,
+    /// `cut` consists of preallocated zeros, so it is not reported.
+    pub(crate) is_cut_unused: bool,
     pub(crate) older: StoreMap,
     /// Everything in the tail before this place was synced without an error.
     pub(crate) vouched_to: u64,
@@ -65,7 +68,7 @@ pub(crate) fn scan(
     let unread = scan.pass_over(&files.log)?;
     let ids = files.log.get(unread..).unwrap_or_default();
     progress.segments.store(ids.len() as u64, Ordering::Relaxed);
-    let (mut cut, mut tail) = (None, None);
+    let (mut cut, mut is_cut_unused, mut tail) = (None, false, None);
     for &id in ids {
         let file = storage.open(&id.name()).map_err(Failure::of(storage, "open", &id.name()))?;
         let len = file.len().map_err(Failure::of(storage, "measure", &id.name()))?;
@@ -76,6 +79,8 @@ pub(crate) fn scan(
             if !is_last || is_vouched().map_err(Failure::of(storage, "read", &id.name()))? {
                 return Err(scan.damaged(id, offset, reason));
             }
+            is_cut_unused =
+                offset > 0 && is_unused(&*file, offset, len).map_err(Failure::of(storage, "read", &id.name()))?;
             cut = Some(TornTail { segment: id.name(), offset, bytes: len - offset, reason });
         }
         progress.segments_done.fetch_add(1, Ordering::Relaxed);
@@ -87,7 +92,7 @@ pub(crate) fn scan(
         return Err(scan.damaged(id, end, reason));
     }
     let Scan { order, segments, older, vouched_to, .. } = scan;
-    Ok(Scanned { order, segments, tail, cut, older, vouched_to })
+    Ok(Scanned { order, segments, tail, cut, is_cut_unused, older, vouched_to })
 }
 
 /// The checkpoint's pieces are the log's beginning.

@@ -2,7 +2,8 @@
 //! simulations.
 //!
 //! What a power loss may do is as bad as a real file system allows: of the changes a file saw since its last sync any
-//! number survive, the last of them torn at any byte and with sectors of zeros in it; of the changes to the directory
+//! number survive, the last of them torn at any byte and with sectors of zeros in it, and any
+//! subset of the sectors that were overwritten; of the changes to the directory
 //! since its last sync any subset survives, each whole.
 
 use std::collections::BTreeMap;
@@ -71,6 +72,7 @@ struct File {
 #[derive(Clone)]
 enum Change {
     Append(Vec<u8>),
+    Overwrite(usize, Vec<u8>),
     Truncate(usize),
 }
 
@@ -232,8 +234,12 @@ impl File {
     fn lose_power(&mut self, rng: &mut StdRng) {
         let changes = std::mem::take(&mut self.unsynced);
         let survive = rng.random_range(0..=changes.len());
-        for (at, change) in changes.into_iter().take(survive).enumerate() {
+        for (at, change) in changes.into_iter().enumerate() {
             match change {
+                Change::Overwrite(offset, bytes) => self.overwrite_some_sectors(offset, &bytes, rng),
+                // Writes after a truncation go to new blocks, which are unreachable without it.
+                Change::Truncate(_) if at >= survive => break,
+                Change::Append(_) if at >= survive => {}
                 Change::Truncate(len) => self.durable.truncate(len),
                 Change::Append(mut bytes) => {
                     if at + 1 == survive {
@@ -251,6 +257,30 @@ impl File {
         }
         self.data.clone_from(&self.durable);
         self.cached_only.clear();
+    }
+
+    fn overwrite_some_sectors(&mut self, offset: usize, bytes: &[u8], rng: &mut StdRng) {
+        let (mut from, end) = (offset, self.durable.len().min(offset + bytes.len()));
+        while from < end {
+            let to = end.min((from + 1).next_multiple_of(SECTOR_BYTES));
+            if rng.random_ratio(3, 4) {
+                self.durable[from..to].copy_from_slice(&bytes[from - offset..to - offset]);
+            }
+            from = to;
+        }
+    }
+
+    fn overwrite(&mut self, offset: usize, bytes: &[u8]) {
+        self.data[offset..offset + bytes.len()].copy_from_slice(bytes);
+        self.forget_cached_only(offset..offset + bytes.len());
+        self.unsynced.push(Change::Overwrite(offset, bytes.to_vec()));
+    }
+
+    fn forget_cached_only(&mut self, range: Range<usize>) {
+        let parts = |cached: &Range<usize>| {
+            [cached.start..cached.end.min(range.start), cached.start.max(range.end)..cached.end]
+        };
+        self.cached_only = self.cached_only.iter().flat_map(parts).filter(|part| !part.is_empty()).collect();
     }
 }
 
@@ -322,10 +352,20 @@ struct SimFile {
 
 impl StorageFile for SimFile {
     fn append(&self, slices: &mut [IoSlice<'_>]) -> io::Result<()> {
+        let end = self.storage.disk().files[self.id].data.len();
+        self.write_at(slices, end as u64)
+    }
+
+    fn write_at(&self, slices: &mut [IoSlice<'_>], offset: u64) -> io::Result<()> {
         let disk = &mut *self.storage.disk();
         let dies = disk.change()?;
         let mut bytes = Vec::with_capacity(slices.iter().map(|slice| slice.len()).sum());
         slices.iter().for_each(|slice| bytes.extend_from_slice(slice));
+        let file = &mut disk.files[self.id];
+        let inside = bytes.len().min(file.data.len() - offset as usize);
+        if inside > 0 {
+            file.overwrite(offset as usize, bytes.drain(..inside).as_slice());
+        }
         let due = disk.faults.write_error_after == Some(0);
         disk.faults.write_error_after = disk.faults.write_error_after.and_then(|left| left.checked_sub(1));
         let mut outcome = if due { Err(io::Error::other("EIO")) } else { Ok(()) };
@@ -348,7 +388,7 @@ impl StorageFile for SimFile {
         let file = &mut disk.files[self.id];
         let range = offset as usize..offset as usize + bytes.len();
         assert_eq!(file.data.get(range.clone()), Some(bytes), "what is rewritten stands there already");
-        file.cached_only.retain(|cached| cached.start < range.start || cached.end > range.end);
+        file.overwrite(range.start, bytes);
         if dies { Err(no_power()) } else { Ok(()) }
     }
 
@@ -365,14 +405,26 @@ impl StorageFile for SimFile {
         let file = &mut disk.files[self.id];
         if failed.is_err() {
             file.cached_only.push(file.durable.len().min(file.data.len())..file.data.len());
-            file.unsynced.clear();
+            for change in file.unsynced.drain(..) {
+                if let Change::Overwrite(offset, bytes) = change {
+                    // Bytes that a rewrite found on the disk stay there.
+                    let on_disk =
+                        file.durable.iter().skip(offset).zip(&bytes).take_while(|(old, new)| old == new).count();
+                    file.cached_only.push(offset + on_disk..offset + bytes.len());
+                }
+            }
             return failed;
         }
-        let appended = file.unsynced.iter().all(|change| matches!(change, Change::Append(_)));
-        file.unsynced.clear();
-        if appended && file.durable.len() <= file.data.len() {
+        let changes = std::mem::take(&mut file.unsynced);
+        if changes.iter().all(|change| !matches!(change, Change::Truncate(_))) && file.durable.len() <= file.data.len()
+        {
             let durable = file.durable.len();
             file.durable.extend_from_slice(&file.data[durable..]);
+            for change in changes {
+                if let Change::Overwrite(offset, bytes) = change {
+                    file.durable[offset..offset + bytes.len()].copy_from_slice(&bytes);
+                }
+            }
         } else {
             file.durable.clone_from(&file.data);
         }
@@ -413,6 +465,7 @@ impl StorageFile for SimFile {
             *space += file.data.len().saturating_sub(len) as u64;
         }
         file.data.truncate(len);
+        file.forget_cached_only(len..usize::MAX);
         file.unsynced.push(Change::Truncate(len));
         if dies { Err(no_power()) } else { Ok(()) }
     }

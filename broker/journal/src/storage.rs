@@ -27,6 +27,11 @@ pub trait Storage: Send + Sync {
 pub trait StorageFile: Send + Sync {
     /// Writes all the slices at the end, or fails; a failure may leave a part of them. Slices are consumed.
     fn append(&self, slices: &mut [IoSlice<'_>]) -> io::Result<()>;
+    /// Like [`append`](Self::append), but at `offset`, which is within the file.
+    fn write_at(&self, slices: &mut [IoSlice<'_>], offset: u64) -> io::Result<()> {
+        _ = (slices, offset);
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// Writes `bytes`, which stand at `offset` already, once more: a sync that failed may have left them in the cache alone,
     /// marked as written.
     /// A file that is only read refuses.

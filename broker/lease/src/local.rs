@@ -111,9 +111,9 @@ impl LeaseStore for LocalLease {
     fn watch(&self) -> BoxStream<'static, Result<Stored, LeaseError>> {
         unfold((self.dir.clone(), None), |(dir, last)| async move {
             loop {
-                let seen = read(&dir);
-                if last.as_ref() != Some(&seen) {
-                    return Some((seen.clone(), (dir, Some(seen))));
+                let bytes = read_file(&dir);
+                if last.as_ref() != Some(&bytes) {
+                    return Some((bytes.clone().and_then(decode_file), (dir, Some(bytes))));
                 }
                 tokio::time::sleep(POLL).await;
             }
@@ -123,13 +123,20 @@ impl LeaseStore for LocalLease {
 }
 
 fn read(dir: &Path) -> Result<Stored, LeaseError> {
+    read_file(dir).and_then(decode_file)
+}
+
+fn read_file(dir: &Path) -> Result<Option<Vec<u8>>, LeaseError> {
     // Not worth a thread of its own: see POLL.
-    let bytes = match fs::read(dir.join(FILE)) {
-        Ok(bytes) => bytes,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Stored::Absent),
-        Err(error) => return Err(LeaseError::Unavailable { why: format!("{}: {error}", dir.join(FILE).display()) }),
-    };
-    decode(&bytes)
+    match fs::read(dir.join(FILE)) {
+        Ok(bytes) => Ok(Some(bytes)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(LeaseError::Unavailable { why: format!("{}: {error}", dir.join(FILE).display()) }),
+    }
+}
+
+fn decode_file(bytes: Option<Vec<u8>>) -> Result<Stored, LeaseError> {
+    bytes.map_or(Ok(Stored::Absent), |bytes| decode(&bytes))
 }
 
 fn compare_and_swap(dir: &Path, expected: Option<&Version>, next: &OnDisk) -> Result<Version, SwapError> {

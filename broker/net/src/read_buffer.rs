@@ -1,14 +1,17 @@
 //! A connection's read buffer: large while the client sends much, and small again when it has stopped.
 
+use std::mem::MaybeUninit;
+use std::pin::Pin;
+use std::task::{Poll, ready};
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
 /// A busy connection's buffer grows by at least this much. One read's worth of publishes is one batch for the core.
 const BUSY_BYTES: usize = 64 << 10;
 
-/// The same for any other connection. Thousands are idle most of the time.
+/// The most that any other connection reads at once. Thousands are idle most of the time.
 const QUIET_BYTES: usize = 4 << 10;
 
 /// A read of this size makes a connection busy.
@@ -33,16 +36,32 @@ impl ReadBuffer {
 
     /// Appends to the buffer. `missing`: the bytes that its last frame lacks. Nothing is lost if the future is dropped.
     pub async fn read<R: AsyncRead + Unpin>(&mut self, from: &mut R, missing: usize) -> std::io::Result<usize> {
-        let wanted = missing.max(if self.period_ends.is_some() { BUSY_BYTES } else { QUIET_BYTES });
-        if self.bytes.capacity() - self.bytes.len() < wanted / 4 {
-            self.bytes.reserve(wanted);
-        }
-        let count = from.read_buf(&mut self.bytes).await?;
+        let count = if self.period_ends.is_none() && missing <= QUIET_BYTES {
+            self.read_quietly(from).await?
+        } else {
+            let wanted = missing.max(BUSY_BYTES);
+            if self.bytes.capacity() - self.bytes.len() < wanted / 4 {
+                self.bytes.reserve(wanted);
+            }
+            from.read_buf(&mut self.bytes).await?
+        };
         if count >= LARGE_READ_BYTES {
             self.had_large_read = true;
             self.period_ends.get_or_insert_with(|| Instant::now() + PERIOD);
         }
         Ok(count)
+    }
+
+    /// Reads onto the stack, so that no memory is reserved during the wait.
+    async fn read_quietly<R: AsyncRead + Unpin>(&mut self, from: &mut R) -> std::io::Result<usize> {
+        std::future::poll_fn(|context| {
+            let mut space = [MaybeUninit::uninit(); QUIET_BYTES];
+            let mut read = ReadBuf::uninit(&mut space);
+            ready!(Pin::new(&mut *from).poll_read(context, &mut read))?;
+            self.bytes.extend_from_slice(read.filled());
+            Poll::Ready(Ok(read.filled().len()))
+        })
+        .await
     }
 
     /// When to call [`Self::shrink`].

@@ -14,7 +14,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// the connection, and takes from it what it was told last.
 pub async fn part<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(reading: &mut R, writing: &mut W) {
     let goodbye = async {
-        let mut rest = [0; 4096];
+        let mut rest = vec![0; 4096]; // an array would be part of every connection's task
         if writing.shutdown().await.is_ok() {
             while matches!(reading.read(&mut rest).await, Ok(1..)) {}
         }

@@ -255,8 +255,9 @@ impl Checkpoints {
             }
             if !chunk.messages.is_empty() {
                 let sizes = cx.core.property_sizes(queue, &chunk.messages);
+                let unreplicated = cx.core.unreplicated_messages(queue, &chunk.messages);
                 pieces.push(BasePiece::Held { queue, messages: chunk.messages });
-                pieces.extend(sizes);
+                pieces.extend(sizes.into_iter().chain(unreplicated));
             }
             if chunk.done {
                 pieces.push(BasePiece::QueueDone { queue });

@@ -32,6 +32,17 @@ pub struct NodeConfig {
     pub accept_differences: bool,
 }
 
+/// Weaker guarantees for transient messages. By default they are treated like persistent ones. Replicas may have different
+/// values: the primary's apply.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TransientOptions {
+    /// Replicate them only if their header or their queue asks for that.
+    pub unreplicated: bool,
+    /// Confirm them once every member of the in-sync set has received them. A backup without it delays these confirms until it
+    /// has synced.
+    pub confirm_from_memory: bool,
+}
+
 /// Settings that change at run time. Replicas may briefly have different values: none affects what is committed or who may be
 /// elected from a Lease. If the Lease is gone, all `replicas` must answer before a recovery, which also waits for any other
 /// member that a log names.

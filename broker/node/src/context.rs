@@ -7,7 +7,7 @@ use understudy_core::Core;
 use understudy_record::{Alarms, Identity};
 
 use crate::shutdown::Shutdown;
-use crate::{NodeConfig, Shared, Surroundings};
+use crate::{NodeConfig, Shared, Surroundings, TransientOptions};
 
 /// The cost of encoding one exchange, queue or binding for a snapshot, in units of work.
 const TOPOLOGY_ITEM_WORK: usize = 8;
@@ -15,6 +15,7 @@ const TOPOLOGY_ITEM_WORK: usize = 8;
 /// State that every role uses.
 pub(crate) struct Context {
     pub(crate) config: NodeConfig,
+    pub(crate) transient: TransientOptions,
     pub(crate) me: Identity,
     pub(crate) core: Core,
     pub(crate) io: Box<dyn Surroundings>,

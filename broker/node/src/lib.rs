@@ -26,7 +26,7 @@ mod upstream;
 
 pub mod wire;
 
-pub use config::{NodeConfig, Settings};
+pub use config::{NodeConfig, Settings, TransientOptions};
 pub use event::{
     AdminOutcomes, AdminReply, BacklogReply, BacklogRequest, BacklogSender, CheckpointEvent, ClientEvent, ControlEvent,
     Event, FollowerEvent, Inspection, Installed, JournalEvent, LeaseEvent, Outbox, Outgoing, ToPrimary, Upload,

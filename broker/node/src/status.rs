@@ -124,6 +124,32 @@ impl NodeStatus {
         }
     }
 
+    /// The status without the positions and counts that change with every message.
+    pub fn without_progress(&self) -> Self {
+        const ORDINARY_SYNC_MS: u64 = 100;
+        let mut status = self.clone();
+        (status.last.index, status.durable.index, status.committed) = Default::default();
+        if status.journal_stalled_ms < ORDINARY_SYNC_MS {
+            status.journal_stalled_ms = 0;
+        }
+        if let RoleStatus::Primary {
+            followers,
+            connections,
+            ready,
+            unacknowledged,
+            resident_bytes,
+            remembered_keys,
+            ..
+        } = &mut status.role
+        {
+            (*connections, *ready, *unacknowledged, *resident_bytes, *remembered_keys) = Default::default();
+            followers.iter_mut().for_each(|follower| follower.durable = Index(0));
+        }
+        // Electors compare the positions of replicas without a primary.
+        let has_primary = matches!(self.role, RoleStatus::Primary { .. } | RoleStatus::Backup { primary: Some(_), .. });
+        if has_primary { status } else { self.clone() }
+    }
+
     pub fn is_clean(&self) -> bool {
         match &self.role {
             RoleStatus::Recovering | RoleStatus::Outdated | RoleStatus::Fenced | RoleStatus::Ended => false,

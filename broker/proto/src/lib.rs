@@ -3,6 +3,7 @@
 
 mod alarms;
 mod caller;
+mod codec;
 mod definitions;
 mod said;
 

@@ -62,6 +62,12 @@ impl Output {
         }
     }
 
+    /// Makes room for frames with bodies of these sizes, so that the buffer is not copied as it grows.
+    pub fn reserve(&mut self, bodies: impl Iterator<Item = usize>) {
+        const HEAD_BYTES: usize = 128;
+        self.small.reserve(bodies.map(|body| HEAD_BYTES + if body <= COPY_BYTES { body } else { 0 }).sum());
+    }
+
     pub(crate) fn total(&self) -> u64 {
         self.total
     }

@@ -17,6 +17,7 @@ impl Body {
         Self { first: bytes, rest: Vec::new() }
     }
 
+    #[inline]
     pub fn push(&mut self, piece: Bytes) {
         if piece.is_empty() {
         } else if self.first.is_empty() {
@@ -27,6 +28,7 @@ impl Body {
     }
 
     /// In bytes.
+    #[inline]
     pub fn len(&self) -> usize {
         self.first.len() + self.rest.iter().map(Bytes::len).sum::<usize>()
     }
@@ -48,6 +50,11 @@ impl Body {
         let mut whole = BytesMut::with_capacity(self.len());
         self.pieces().for_each(|piece| whole.extend_from_slice(piece));
         whole.freeze()
+    }
+
+    /// [`Self::to_contiguous`] without a reference count.
+    pub(crate) fn into_contiguous(self) -> Bytes {
+        if self.rest.is_empty() { self.first } else { self.to_contiguous() }
     }
 }
 
@@ -97,6 +104,7 @@ impl Rope {
     }
 
     /// Copies the first `into.len()` bytes without taking them; `false` if there are not so many.
+    #[inline]
     pub fn peek(&self, into: &mut [u8]) -> bool {
         if into.len() > self.len {
             return false;
@@ -114,9 +122,14 @@ impl Rope {
     }
 
     /// Takes the first `count` bytes as pieces, without copying; `None` if there are not so many.
+    #[inline]
     pub fn take(&mut self, count: usize) -> Option<Body> {
         if count > self.len {
             return None;
+        }
+        if let Some(front) = self.pieces.front_mut().filter(|front| front.len() > count) {
+            self.len -= count;
+            return Some(Body::new(front.split_to(count)));
         }
         let mut body = Body::default();
         let mut wanted = count;

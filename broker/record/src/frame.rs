@@ -104,6 +104,7 @@ impl Frame {
     }
 
     /// Whole length on disk, in bytes.
+    #[inline]
     pub fn len(&self) -> usize {
         self.head.len() + self.body.len()
     }
@@ -133,7 +134,7 @@ impl Frame {
             return Ok(None);
         }
         let whole = "a rope as long as the frame gives the frame";
-        let head = stream.take(head_len).expect(whole).to_contiguous();
+        let head = stream.take(head_len).expect(whole).into_contiguous();
         let body = stream.take(header.body_len).expect(whole);
         let computed = checksum(&head[4..], &body);
         if computed != header.crc {
@@ -188,6 +189,7 @@ impl Frame {
 
     /// From which version of the cluster on such a frame may be written; `None` for a kind that this build does not know.
     /// Cheap: nothing is decoded.
+    #[inline]
     pub fn since(&self) -> Option<ClusterVersion> {
         let tag = *self.head.get(FRAME_HEADER_BYTES)?;
         let (since, in_vhost): (fn(u8) -> _, _) = match self.kind {
@@ -249,6 +251,7 @@ impl Frame {
     ///
     /// # Errors
     /// If the frame cannot be decoded.
+    #[inline]
     pub fn for_followers(self) -> Result<Self, RecordError> {
         if self.kind != FrameKind::Record || !self.head.get(FRAME_HEADER_BYTES).copied().is_some_and(Record::is_here) {
             return Ok(self);
@@ -258,6 +261,7 @@ impl Frame {
     }
 
     /// The in-sync set that this frame puts into force, if it is one that does (rule 7). Cheap for all others.
+    #[inline]
     pub fn in_sync_set(&self) -> Option<Vec<Member>> {
         match (self.kind, self.head.get(FRAME_HEADER_BYTES)) {
             (FrameKind::Record, Some(&(Record::EPOCH_START | Record::IN_SYNC_SET))) => match self.decode_record() {

@@ -51,8 +51,9 @@ pub enum Record {
         targets: Vec<QueueId>,
         message: Message,
     },
-    /// A [`Self::Publish`] that also, or only, goes to queues whose messages are not replicated: `here` is which. Only the
-    /// log of the primary that wrote it has this record: see [`Self::for_followers`].
+    /// A [`Self::Publish`] whose message is not replicated in the queues `here`. From cluster version 4 these may be
+    /// replicated queues, which lose the message at the [`Self::EpochStart`] of another store. Only the log of the primary that
+    /// wrote it has this record: see [`Self::for_followers`].
     PublishHere {
         targets: Vec<QueueId>,
         here: Vec<QueueId>,

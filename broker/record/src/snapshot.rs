@@ -77,6 +77,11 @@ pub enum BasePiece {
         queue: QueueId,
         sizes: Vec<(Index, u32)>,
     },
+    /// Messages of a replicated queue that only this store has. In checkpoints, after the [`Self::Held`] with these messages.
+    Unreplicated {
+        queue: QueueId,
+        messages: Vec<Index>,
+    },
     /// The topology is whole; from here on live records and backlog may follow in any order.
     TopologyEnd,
     /// A virtual host other than the default one.
@@ -192,6 +197,7 @@ impl BasePiece {
     const CONSUMED: u8 = 32;
     const RETAINED: u8 = 33;
     const PROPERTY_SIZES: u8 = 34;
+    const UNREPLICATED: u8 = 35;
     const EXTENDED_EXCHANGE: u8 = 50;
 
     /// A piece of this tag may stand in a [`Self::In`].
@@ -251,6 +257,7 @@ impl BasePiece {
                     .u64(queue.0.0)
                     .list(sizes, |w, (index, bytes)| _ = w.u64(index.0).u32(*bytes));
             }
+            Self::Unreplicated { queue, messages } => _ = w.u8(Self::UNREPLICATED).u64(queue.0.0).indexes(messages),
             Self::Keys { of, keys } => write_keys(w.u8(Self::KEYS), of, keys),
             Self::Message { queue, index, delivery_count, expires_ms, message } => {
                 w.u8(match (*expires_ms > 0, message.parts.is_some()) {
@@ -344,6 +351,7 @@ impl BasePiece {
                 queue: r.queue()?,
                 sizes: (0..r.count(12)?).map(|_| Ok((r.index()?, r.u32()?))).collect::<Result<_, RecordError>>()?,
             },
+            Self::UNREPLICATED => Self::Unreplicated { queue: r.queue()?, messages: r.indexes()? },
             tag @ (Self::MESSAGE
             | Self::MESSAGE_IN_PARTS
             | Self::EXPIRING_MESSAGE

@@ -40,6 +40,10 @@ pub enum Variant {
     KeepTail,
     /// What was written is reported as durable without a sync.
     ReportUnsynced,
+    /// Preallocated zeros remain at the end of a closed segment.
+    PreallocateBeyondSegment,
+    /// A snapshot begins while records that its state reflects are still held back.
+    SnapshotAheadOfLog,
     /// A new primary ignores the rejections that transactions have logged.
     ForgetRejections,
     /// A transaction's messages are published one by one, ahead of its decision.
@@ -100,10 +104,18 @@ pub enum Variant {
     SplitMove,
     /// A move is answered before it is committed.
     MoveOkAtOnce,
+    /// A former primary keeps its unreplicated messages in replicated queues.
+    KeepUnreplicated,
+    /// A checkpoint does not say which messages are unreplicated.
+    ForgetUnreplicated,
+    /// A confirm from memory also covers the persistent messages that follow it.
+    MergePersistentConfirm,
+    /// Rule 3: a confirm from memory waits for the fastest backup only.
+    ConfirmAtFirstReceipt,
 }
 
 impl Variant {
-    pub const ALL: [Self; 48] = [
+    pub const ALL: [Self; 54] = [
         Self::ElectOutsider,
         Self::AcknowledgeAtOnce,
         Self::UnknownIsRefused,
@@ -122,6 +134,8 @@ impl Variant {
         Self::SnapshotLateQueues,
         Self::KeepTail,
         Self::ReportUnsynced,
+        Self::PreallocateBeyondSegment,
+        Self::SnapshotAheadOfLog,
         Self::ForgetRejections,
         Self::SplitTransaction,
         Self::CommitOkAtOnce,
@@ -152,6 +166,10 @@ impl Variant {
         Self::UntrackedConsumer,
         Self::SplitMove,
         Self::MoveOkAtOnce,
+        Self::KeepUnreplicated,
+        Self::ForgetUnreplicated,
+        Self::MergePersistentConfirm,
+        Self::ConfirmAtFirstReceipt,
     ];
 }
 

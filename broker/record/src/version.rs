@@ -8,7 +8,7 @@
 //! | 1 | everything up to large messages in parts |
 //! | 2 | transactions, records withheld from replicas that do not need them, records of the scrub |
 //! | 3 | the time, messages that expire, priorities in checkpoints; virtual hosts, users, permissions, limits, policies; message de-duplication |
-//! | 4 | delivery marks; which auto-delete queues have had a consumer; the log ID on the replication stream; fetching several queues in one request; rejections in transactions; retained dead letters; property sizes in checkpoints; default queue types; global parameters; look-around in patterns; `BCC` keys stored with a message's properties; client sessions; consistent-hash and delayed-message exchanges |
+//! | 4 | delivery marks; which auto-delete queues have had a consumer; the log ID on the replication stream; fetching several queues in one request; rejections in transactions; retained dead letters; property sizes in checkpoints; default queue types; global parameters; look-around in patterns; `BCC` keys stored with a message's properties; client sessions; consistent-hash and delayed-message exchanges; unreplicated messages in replicated queues |
 //!
 //! A new kind of record gets the next version that has not been released, a row here, and its place in `Record::since` or
 //! `BasePiece::since`. A build that a rolling upgrade may start from must know the version before: `OLDEST` moves up no
@@ -147,7 +147,7 @@ impl BasePiece {
             1..=12 => Some(ClusterVersion(1)),
             13..=15 => Some(ClusterVersion(2)),
             16..=25 => Some(ClusterVersion(3)),
-            30..=34 | 40..=42 | 50 => Some(ClusterVersion(4)),
+            30..=35 | 40..=42 | 50 => Some(ClusterVersion(4)),
             _ => None,
         }
     }

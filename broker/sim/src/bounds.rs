@@ -35,7 +35,11 @@ impl Bounds {
     pub(crate) fn check_record(&mut self, epoch: Epoch, core: &Core, record: &Record) -> Result<(), String> {
         let term = self.terms.entry(epoch).or_default();
         match record {
-            Record::Publish { message, .. } if message.routing_key.as_bytes() == RING.as_bytes() => term.added += 1,
+            Record::Publish { message, .. } | Record::PublishHere { message, .. }
+                if message.routing_key.as_bytes() == RING.as_bytes() =>
+            {
+                term.added += 1;
+            }
             Record::Requeue { queue, messages } if stats(core, RING).is_some_and(|ring| ring.id == *queue) => {
                 term.added += messages.len();
             }

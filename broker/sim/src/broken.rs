@@ -44,6 +44,10 @@ fn scenario_for(variant: Variant) -> Scenario {
         | Variant::ResumeAfterLoss
         | Variant::UntrackedConsumer => Scenario::Sessions,
         Variant::SplitMove | Variant::MoveOkAtOnce => Scenario::Moves,
+        Variant::KeepUnreplicated
+        | Variant::ForgetUnreplicated
+        | Variant::MergePersistentConfirm
+        | Variant::ConfirmAtFirstReceipt => Scenario::Transient,
         _ => Scenario::Standard,
     }
 }

@@ -59,6 +59,11 @@ impl World {
         let answer = self.api.serve(request.clone());
         if let LeaseAnswer::Written(_) = answer {
             self.lease_written(before.as_ref())?;
+            if let (Asker::Keeper(..), Some(before), Some(lease)) = (&asker, &before, self.api.lease())
+                && before.holder() != lease.holder()
+            {
+                self.witness.check_successor(lease, &self.standings())?;
+            }
         }
         if !lost {
             let delay = self.delay();
@@ -92,16 +97,18 @@ impl World {
             self.check_replaced_volume(&lease)?;
             self.note_continuity(&lease);
             let standings = self.standings();
+            self.witness.note_continuity(&lease);
             self.witness.lease_changed(&lease, &standings)?;
         }
         self.spread_lease();
         Ok(())
     }
 
-    /// Repeats the check of the in-sync set after an `event` that can remove records from a log. Only two scenarios
+    /// Repeats the check of the in-sync set after an `event` that can remove records from a log. Only three scenarios
     /// do this, because it goes through every confirmed message.
     pub(crate) fn recheck_members(&self, event: &str) -> Result<(), String> {
-        let Some(lease) = self.api.lease().filter(|_| self.plan.scenario.is_about_replication()) else { return Ok(()) };
+        let is_checked = self.plan.scenario.is_about_replication() || self.plan.transient.is_some();
+        let Some(lease) = self.api.lease().filter(|_| is_checked) else { return Ok(()) };
         self.witness.lease_changed(lease, &self.standings()).map_err(|why| format!("after {event}, {why}"))
     }
 

@@ -92,6 +92,19 @@ struct Sent {
     maybe_purged: bool,
     /// A purge has.
     purged: bool,
+    /// It is missing, and its confirm allowed that: see `transient`.
+    excused: bool,
+}
+
+impl Sent {
+    /// The queues in which it ends up.
+    fn last_queues(&self) -> impl Iterator<Item = &'static str> {
+        self.queues.iter().map(|queue| if *queue == TIMED { LATE } else { *queue })
+    }
+
+    fn is_lost_from(&self, queue: &str) -> bool {
+        self.confirmed && !self.released.contains(queue) && !(queue == PILE && self.maybe_purged)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -342,24 +355,34 @@ impl Ledger {
         }
     }
 
+    /// The messages for which [`Self::check_drained`] would report a loss.
+    pub(crate) fn missing(&self) -> Vec<MessageId> {
+        let is_missing = |sent: &Sent| sent.rejected || sent.last_queues().any(|queue| sent.is_lost_from(queue));
+        self.sent.iter().filter(|(_, sent)| is_missing(sent)).map(|(id, _)| *id).collect()
+    }
+
+    pub(crate) fn excuse(&mut self, id: MessageId) {
+        if let Some(sent) = self.sent.get_mut(&id) {
+            sent.excused = true;
+        }
+    }
+
     /// After everything that is left was drained.
     ///
     /// # Errors
     /// If a confirmed message left its queue without a reason. `fair`: nothing went wrong in this run, so each came once.
     pub(crate) fn check_drained(&self, fair: bool) -> Result<(), String> {
-        for (id, sent) in &self.sent {
+        for (id, sent) in self.sent.iter().filter(|(_, sent)| !sent.excused) {
             if sent.rejected {
                 return Err(format!("message {id} was rejected, and is neither among the dead nor came again"));
             }
-            for queue in &sent.queues {
-                let queue = if *queue == TIMED { &LATE } else { queue };
+            for queue in sent.last_queues() {
                 let came = sent.deliveries.get(queue).copied().unwrap_or(0);
-                let excused = *queue == PILE && sent.maybe_purged;
-                if !sent.released.contains(queue) && sent.confirmed && !excused {
+                if sent.is_lost_from(queue) {
                     return Err(format!("message {id} of {queue} was confirmed and is lost"));
                 }
                 // Transactions have their own, stricter check.
-                if fair && came > 1 && *queue != INBOX && !self.returned.contains(&(*id, *queue)) {
+                if fair && came > 1 && queue != INBOX && !self.returned.contains(&(*id, queue)) {
                     return Err(format!("message {id} of {queue} came {came} times though nothing went wrong"));
                 }
             }

@@ -7,7 +7,8 @@
 //! (down, slow, answers lost before or after the write took effect, watches that lag), the Lease (deleted, also while those who hold everything are away), clients that
 //! publish, consume, return, purge and delete, also in transactions, with large messages, on several channels and with bounded
 //! queues (`workload`). The checks are in `ledger`, `transactions` and `bodies` (clients), `bounds` (queues), `witness` (logs)
-//! and `versions`. Separate [`Scenario`]s add arbitrary elections, upgrades, resumable sessions and moves.
+//! and `versions`. Separate [`Scenario`]s add arbitrary elections, upgrades, resumable sessions, moves and
+//! transient messages.
 //!
 //! Not simulated: sockets, TLS, Kubernetes' objects other than the Lease, threads of one process running at the same moment.
 //! Only the clients in `sessions` use the AMQP codec.
@@ -39,6 +40,7 @@ mod sessions;
 mod streams;
 mod torn_send;
 mod transactions;
+mod transient;
 mod turn;
 mod upgrade;
 mod versions;

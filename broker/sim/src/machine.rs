@@ -169,7 +169,8 @@ impl Machine {
             frames.push(frame.clone());
             rebuild.take(frame)
         });
-        let (journal, _) = opened.map_err(|error| error.to_string())?;
+        let (mut journal, _) = opened.map_err(|error| error.to_string())?;
+        journal.set_preallocation(SEGMENT_BYTES / 3);
         let version = journal.cluster_version();
         if !self.build.contains(version) {
             return Ok(None);
@@ -209,6 +210,9 @@ impl Machine {
             recovered,
             log_bytes,
         );
+        if let Some(transient) = plan.transient {
+            node.set_transient_options(transient.options_of(key));
+        }
         // Every other process defers most requests of more than one command.
         if key.is_multiple_of(2) {
             node.set_slice_work(3);

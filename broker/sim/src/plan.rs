@@ -11,6 +11,7 @@ use understudy_record::ReplicaName;
 
 use crate::scenario::Scenario;
 use crate::sessions::SessionPlan;
+use crate::transient::TransientPlan;
 use crate::upgrade::Upgrade;
 use crate::volumes::Replacement;
 use crate::workload::Workload;
@@ -123,6 +124,7 @@ pub struct Plan {
     pub(crate) disturbs_connections: bool,
     pub(crate) upgrade: Option<Upgrade>,
     pub(crate) sessions: Option<SessionPlan>,
+    pub(crate) transient: Option<TransientPlan>,
 }
 
 pub(crate) const LEASE_DURATION: Duration = Duration::from_millis(2000);
@@ -137,6 +139,7 @@ impl Plan {
             Scenario::Upgrade => Self::upgrade(rng),
             Scenario::Sessions => Self::sessions(rng),
             Scenario::Moves => Self::moves(rng),
+            Scenario::Transient => Self::transient(rng),
         }
     }
 
@@ -201,6 +204,21 @@ impl Plan {
             publishers: 1,
             consumers: plan.consumers.min(1),
             publish_every: Duration::from_millis(60),
+            absence: false,
+            hung: false,
+            volume: None,
+            ..plan
+        }
+    }
+
+    /// Half of the runs have the standard faults, and half have many failovers. In most, disks also fall behind the network.
+    fn transient(rng: &mut StdRng) -> Self {
+        let mut plan = if rng.random_bool(0.5) { Self::standard(rng) } else { Self::elections(rng) };
+        plan.faults.extend([Fault::StallDisk, Fault::SlowDisk].into_iter().filter(|_| rng.random_bool(0.5)));
+        Self {
+            scenario: Scenario::Transient,
+            transient: Some(TransientPlan::of(rng, plan.replicated_only)),
+            stormy: plan.stormy.min(Duration::from_secs(6)),
             absence: false,
             hung: false,
             volume: None,
@@ -277,6 +295,7 @@ impl Plan {
             disturbs_connections: false,
             upgrade: None,
             sessions: None,
+            transient: None,
         }
     }
 

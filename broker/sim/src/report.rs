@@ -96,10 +96,14 @@ pub(crate) enum Situation {
     MoveRepeated,
     MoveSkipped,
     TornMove,
+    Withheld,
+    UnreplicatedLost,
+    ConfirmedBeforeSync,
+    MemoryConfirmLost,
 }
 
 /// Each situation, the scenario that must produce it, and its name in the report.
-const SITUATIONS: [(Situation, Scenario, &str); 38] = [
+const SITUATIONS: [(Situation, Scenario, &str); 42] = [
     (Situation::SnapshotQueued, Scenario::Elections, "waits for another backup's snapshot"),
     (Situation::SnapshotResumed, Scenario::Elections, "snapshots resumed"),
     (Situation::ElectionAgainstPrimary, Scenario::Elections, "elections requested against a running primary"),
@@ -138,9 +142,13 @@ const SITUATIONS: [(Situation, Scenario, &str); 38] = [
     (Situation::MoveRepeated, Scenario::Moves, "cursors repeated"),
     (Situation::MoveSkipped, Scenario::Moves, "messages skipped by moves"),
     (Situation::TornMove, Scenario::Moves, "primaries killed amid a move"),
+    (Situation::Withheld, Scenario::Transient, "messages not replicated"),
+    (Situation::UnreplicatedLost, Scenario::Transient, "of those lost with their primary"),
+    (Situation::ConfirmedBeforeSync, Scenario::Transient, "confirms before any sync"),
+    (Situation::MemoryConfirmLost, Scenario::Transient, "confirms from memory lost to a restarted primary"),
 ];
 
-/// How often the situations of replication, upgrades, sessions and moves occurred.
+/// How often the situations of the additional scenarios occurred.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Situations([u64; SITUATIONS.len()]);
 

@@ -93,11 +93,13 @@ fn run(world: &mut World) -> Result<(), String> {
         world.schedule.now > closed_at && are_level(world)
     })?;
     compare_states(world)?;
+    world.check_unreplicated_dropped()?;
     world.start_drainers();
     world.drain_session_queues();
     run_until(world, DRAINS_WITHIN, "what is left cannot be drained", is_drained)?;
     world.transactions.check(&world.ledger, &mut world.counts.clients)?;
     world.check_sessions_drained()?;
+    world.excuse_losses();
     world.ledger.check_drained(world.plan.is_fair())
 }
 

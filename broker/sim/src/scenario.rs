@@ -21,6 +21,8 @@ pub enum Scenario {
     Sessions,
     /// An administrator moves and redrives messages through failovers.
     Moves,
+    /// Some messages are not replicated, or are confirmed from memory.
+    Transient,
 }
 
 impl Scenario {

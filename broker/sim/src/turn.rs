@@ -121,6 +121,7 @@ impl World {
             let record = frame.decode_record().map_err(|error| format!("record {}: {error}", frame.position))?;
             self.witness.note_record(place.machine, frame, &record);
             self.check_session_record(frame, &record)?;
+            self.check_withheld(epoch, &record)?;
             self.check_move_record(place, frames, &record)?;
             if self.plan.workload.bounded_queues
                 && let Some(process) = &self.machines[place.machine].process

@@ -1,6 +1,6 @@
 //! What no client sees: each replica's log as it was ordered and made durable, compared with what the rules promise. One
 //! primary an epoch; committed logs are prefixes of one another; what is confirmed is on every member of the set that is in
-//! force.
+//! force. `transient` states what holds for a confirm from memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +24,19 @@ struct Mirror {
     floor: Index,
 }
 
+impl Mirror {
+    fn has(&self, (index, sum): RecordId) -> bool {
+        index <= self.covered || self.records.get(&index).is_some_and(|(_, found)| *found == sum)
+    }
+
+    fn has_durably(&self, record: RecordId) -> bool {
+        self.has(record) && record.0 <= self.covered.max(self.durable)
+    }
+}
+
+/// A record's index and checksum.
+type RecordId = (Index, u64);
+
 #[derive(Debug, Default)]
 struct Store {
     log: Mirror,
@@ -33,6 +46,8 @@ struct Store {
     compared: Index,
     /// Messages of the transaction that it is writing as primary.
     staged: Vec<MessageId>,
+    /// Records that an earlier process had only in memory, and that the store has not received again.
+    forgotten: BTreeSet<RecordId>,
 }
 
 #[derive(Debug, Default)]
@@ -41,8 +56,14 @@ pub(crate) struct Witness {
     committed: BTreeMap<Index, (Epoch, u64)>,
     writers: BTreeMap<Epoch, Identity>,
     /// The record by which each message enters its queues, in any log.
-    places: BTreeMap<MessageId, BTreeSet<(Index, u64)>>,
+    places: BTreeMap<MessageId, BTreeSet<RecordId>>,
     confirmed: BTreeSet<MessageId>,
+    /// The confirmed messages that need not be on any disk.
+    from_memory: BTreeSet<MessageId>,
+    /// Records that the cluster may have given up, although they were confirmed from memory.
+    abandoned: BTreeSet<RecordId>,
+    /// The epoch of the last election that did not come from an in-sync set.
+    continuous_since: Epoch,
 }
 
 /// A replica as it stands to the set: where it is, and who it is now.
@@ -62,7 +83,10 @@ impl Witness {
         for frame in records() {
             log.records.insert(frame.position.index, (frame.position.epoch, checksum(frame)));
         }
-        self.stores.insert(place, Store { log, ..Store::default() });
+        let Store { log: earlier, mut forgotten, .. } = self.stores.remove(&place).unwrap_or_default();
+        let unsynced = earlier.records.range(earlier.durable.next()..).map(|(index, (_, sum))| (*index, *sum));
+        forgotten.extend(unsynced.filter(|record| !log.has(*record)));
+        self.stores.insert(place, Store { log, forgotten, ..Store::default() });
     }
 
     /// What `who` wrote as primary is on its disk, or on its way to others.
@@ -79,11 +103,14 @@ impl Witness {
 
     /// The primary at `place` has made `record`. The other replicas get the same frame.
     pub(crate) fn note_record(&mut self, place: usize, frame: &Frame, record: &Record) {
-        let staged = &mut self.stores.entry(place).or_default().staged;
+        let Store { staged, forgotten, .. } = self.stores.entry(place).or_default();
         let mut enters =
             |id: MessageId| _ = self.places.entry(id).or_default().insert((frame.position.index, checksum(frame)));
         match record {
-            Record::Publish { message, .. } => Label::of(&message.body).into_iter().for_each(|label| enters(label.id)),
+            Record::EpochStart { .. } => self.abandoned.append(forgotten),
+            Record::Publish { message, .. } | Record::PublishHere { message, .. } => {
+                Label::of(&message.body).into_iter().for_each(|label| enters(label.id));
+            }
             // The other staged messages are dead letters.
             Record::Staged { message, .. }
                 if [INBOX, OUTBOX].map(str::as_bytes).contains(&message.routing_key.as_bytes()) =>
@@ -114,6 +141,7 @@ impl Witness {
                         }
                         continue;
                     }
+                    store.forgotten.remove(&(frame.position.index, sum));
                     log.records.insert(frame.position.index, (frame.position.epoch, sum));
                 }
             }
@@ -145,6 +173,7 @@ impl Witness {
             JournalEvent::BaseCompleted(_) => {
                 if let Some(log) = store.building.take() {
                     store.compared = store.compared.min(log.covered);
+                    store.forgotten.retain(|record| !log.has(*record));
                     store.log = log;
                 }
             }
@@ -196,8 +225,19 @@ impl Witness {
     ///
     /// # Errors
     /// If it is not on every member of the set in force.
-    pub(crate) fn confirmed(&mut self, id: MessageId, lease: Option<&Lease>, all: &[Standing]) -> Result<(), String> {
-        self.confirmed.insert(id);
+    pub(crate) fn confirmed(
+        &mut self,
+        id: MessageId,
+        from_memory: bool,
+        lease: Option<&Lease>,
+        all: &[Standing],
+    ) -> Result<(), String> {
+        if !from_memory {
+            self.from_memory.remove(&id);
+        }
+        if self.confirmed.insert(id) && from_memory {
+            self.from_memory.insert(id);
+        }
         match lease {
             Some(lease) => self.check_members(lease, all, [id].iter()),
             None => Ok(()),
@@ -208,6 +248,54 @@ impl Witness {
     /// If a member of the set lacks something that was confirmed.
     pub(crate) fn lease_changed(&self, lease: &Lease, all: &[Standing]) -> Result<(), String> {
         self.check_members(lease, all, self.confirmed.iter())
+    }
+
+    /// The recovery of a deleted Lease compares only what is on disk, so it may give up any record that is not committed.
+    pub(crate) fn note_continuity(&mut self, lease: &Lease) {
+        let since = lease.continuity().since;
+        if std::mem::replace(&mut self.continuous_since, since) != since {
+            let is_committed = |(index, sum): &RecordId| self.committed.get(index).is_some_and(|(_, it)| it == sum);
+            self.abandoned.extend(self.places.values().flatten().filter(|record| !is_committed(record)));
+        }
+    }
+
+    /// A primary has named its successor in `lease`.
+    ///
+    /// # Errors
+    /// If that process lacks a message that was confirmed from memory.
+    pub(crate) fn check_successor(&self, lease: &Lease, all: &[Standing]) -> Result<(), String> {
+        let Some(successor) = lease.holder() else { return Ok(()) };
+        let standing = all.iter().find(|standing| standing.identity.as_ref() == Some(successor));
+        let Some(store) = standing.and_then(|standing| self.stores.get(&standing.place)) else { return Ok(()) };
+        // A `multiple` ack also spans publishes that were refused, and those have no record.
+        let is_lacking = |id: &&MessageId| {
+            let is_missing = |records: &BTreeSet<RecordId>| !records.iter().any(|record| store.log.has(*record));
+            self.places.get(id).is_some_and(is_missing) && !self.is_abandoned(**id)
+        };
+        match self.from_memory.iter().find(is_lacking) {
+            Some(id) => {
+                Err(format!("message {id} is confirmed, and the switchover goes to {successor}, which lacks it"))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Whether the message was confirmed from memory, and may be lost.
+    pub(crate) fn is_abandoned(&self, id: MessageId) -> bool {
+        self.from_memory.contains(&id) && self.records_of(id).any(|record| self.abandoned.contains(&record))
+    }
+
+    pub(crate) fn is_on_any_disk(&self, id: MessageId) -> bool {
+        self.stores.values().any(|store| self.records_of(id).any(|record| store.log.has_durably(record)))
+    }
+
+    pub(crate) fn has_other_store_written_since(&self, epoch: Epoch) -> bool {
+        let store = self.writers.get(&epoch).map(|writer| writer.store);
+        self.writers.range(epoch..).any(|(_, writer)| Some(writer.store) != store)
+    }
+
+    fn records_of(&self, id: MessageId) -> impl Iterator<Item = RecordId> {
+        self.places.get(&id).into_iter().flatten().copied()
     }
 
     fn check_members<'a>(
@@ -232,11 +320,13 @@ impl Witness {
             for id in ids.clone() {
                 let Some(places) = self.places.get(id) else { continue };
                 let log = &store.log;
-                let holds = places.iter().any(|(index, sum)| {
-                    let there = log.records.get(index).is_some_and(|(_, found)| found == sum);
-                    *index <= log.covered || there && (of_process || *index <= log.durable)
+                let from_memory = self.from_memory.contains(id);
+                let holds = places.iter().any(|record| match (from_memory, of_process) {
+                    (true, _) => log.has(*record) || store.forgotten.contains(record),
+                    (false, true) => log.has(*record),
+                    (false, false) => log.has_durably(*record),
                 });
-                if !holds {
+                if !holds && !self.is_abandoned(*id) {
                     return Err(format!(
                         "message {id} is confirmed, and member {member} of the set of epoch {} does not hold it \
                          (records {places:?}, covered to {}, durable to {})",

@@ -30,6 +30,7 @@ use crate::scenario::Scenario;
 use crate::schedule::Schedule;
 use crate::sessions::{self, LinkId, Sessions};
 use crate::transactions::Transactions;
+use crate::transient::Transients;
 use crate::upgrade::{PREVIOUS_BUILD, Upgrade};
 use crate::versions::Versions;
 use crate::volumes::Volumes;
@@ -115,6 +116,7 @@ pub(crate) struct World {
     pub(crate) mover: Mover,
     pub(crate) ledger: Ledger,
     pub(crate) transactions: Transactions,
+    pub(crate) transients: Transients,
     pub(crate) bounds: Bounds,
     /// The primary that is taking its turn dies after sending this record: see `torn_send`.
     pub(crate) last_to_send: Option<Index>,
@@ -150,6 +152,7 @@ impl World {
             mover: Mover::default(),
             ledger: Ledger::default(),
             transactions: Transactions::default(),
+            transients: Transients::default(),
             bounds: Bounds::default(),
             last_to_send: None,
             witness: Witness::default(),

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
-use understudy_core::{Account, Command, ConnectionId, SessionCommand};
+use understudy_core::{Account, Command, ConnectionId, EffectKind, SessionCommand};
 use understudy_management::Registration;
 use understudy_protocol::{ChannelId, End, Event, MethodId, ReplyCode, ServerConfig, ServerConnection};
 use understudy_record::Body;
@@ -138,7 +138,7 @@ impl Connection {
         let clients = self.amqp.clients.clone();
         let upload = self.outbox.upload.clone();
         let mut buffer = ReadBuffer::default();
-        let mut outgoing = Vec::with_capacity(OUTBOX_BATCH);
+        let mut outgoing = Vec::new();
         // TLS may hold back what it was given.
         let mut unflushed = false;
         let mut untaken = Untaken::default();
@@ -310,8 +310,10 @@ impl Connection {
             && let Some(event) = self.protocol.poll_event()
         {
             match event {
-                Event::Authenticate { mechanism, response, .. } => self.authenticate(&mechanism, response).await,
-                Event::Open { virtual_host } => self.open(&virtual_host).await,
+                Event::Authenticate { mechanism, response, .. } => {
+                    Box::pin(self.authenticate(&mechanism, response)).await
+                }
+                Event::Open { virtual_host } => Box::pin(self.open(&virtual_host)).await,
                 Event::ChannelOpen(channel) => self.push(channel, Command::ChannelOpen),
                 Event::ChannelClose(channel) => self.push(channel, Command::ChannelClose),
                 Event::PublishBegin(channel, head) => self.push(channel, wire::publish_begin(head)),
@@ -440,6 +442,10 @@ impl Connection {
     fn take(&mut self, now: Duration, message: Outgoing) {
         match message {
             Outgoing::Effects(effects) => {
+                self.protocol.output().reserve(effects.iter().filter_map(|effect| match &effect.kind {
+                    EffectKind::BasicDeliver { message, .. } => Some(message.body.len()),
+                    _ => None,
+                }));
                 let mut bytes = 0;
                 let mut effects = effects.into_iter();
                 for effect in effects.by_ref() {

@@ -39,7 +39,7 @@ use understudy_protocol::ServerConfig;
 
 use crate::config::{BackupConnections, Clients, Mechanism};
 use crate::metrics::Metrics;
-use crate::peers::{Dialer, Way, relay};
+use crate::peers::{RelayPool, Way, relay};
 use crate::tokens::Tokens;
 use understudy_node::{ClientEvent, Door, Flow, Shared};
 
@@ -85,7 +85,7 @@ pub(crate) struct Amqp {
 pub(crate) struct Doorway {
     pub(crate) amqp: Arc<Amqp>,
     pub(crate) shared: Arc<Shared>,
-    pub(crate) dialer: Dialer,
+    pub(crate) relays: RelayPool,
     pub(crate) name: String,
     pub(crate) backup_connections: BackupConnections,
     /// What a primary that is one no longer has to close the clients that are relayed to it.
@@ -154,7 +154,8 @@ impl Doorway {
                         };
                         match encryption {
                             None => doorway.admit(stream, Peer::plain(address), place).await,
-                            Some(encryption) => doorway.encrypt(stream, address, &encryption, place).await,
+                            // Boxed, like the other rare paths, so that an ordinary connection's task is small.
+                            Some(encryption) => Box::pin(doorway.encrypt(stream, address, &encryption, place)).await,
                         }
                     });
                 }
@@ -174,7 +175,7 @@ impl Doorway {
         place: OwnedSemaphorePermit,
     ) {
         match encryption.acceptor.accept(stream).await {
-            Ok((stream, name)) => self.admit(stream, Peer::encrypted(address, name), place).await,
+            Ok((stream, name)) => self.admit(Box::new(stream), Peer::encrypted(address, name), place).await,
             Err(reason) => {
                 encryption.metrics.failed_handshakes.inc();
                 let peer = Peer::encrypted(address, None);
@@ -190,7 +191,7 @@ impl Doorway {
     {
         let stream = Peeked::new(stream).await;
         if stream.is_watcher() {
-            self.amqp.discovery.serve(stream.into_inner(), peer.tls, place).await;
+            Box::pin(self.amqp.discovery.serve(stream.into_inner(), peer.tls, place)).await;
         } else {
             self.receive(stream, peer).await;
         }
@@ -210,23 +211,23 @@ impl Doorway {
                 return;
             };
             match (open, self.backup_connections) {
-                (Door::Here, _) => return self.amqp.clone().serve(stream, peer).await,
+                (Door::Here, _) => return Box::pin(self.amqp.clone().serve(stream, peer)).await,
                 (Door::At { name, .. }, BackupConnections::Refuse) | (Door::Elsewhere(name), _) => {
                     let text = format!("{} is a backup; the primary is {name}", self.name);
                     let server = self.amqp.server_for(&peer);
-                    return connection::refuse(stream, server, self.amqp.started, &text).await;
+                    return Box::pin(connection::refuse(stream, server, self.amqp.started, &text)).await;
                 }
                 (Door::At { name, address }, BackupConnections::Relay) => {
                     let opened = || self.amqp.metrics.relayed_connections.inc();
                     let way = Way {
-                        dialer: &self.dialer,
+                        pool: &self.relays,
                         name: name.clone(),
                         address,
                         door: self.shared.door.subscribe(),
                         deadline,
                         grace: self.relay_grace,
                     };
-                    match relay(stream, way, peer.to_relay(&self.name), opened).await {
+                    match Box::pin(relay(stream, way, peer.to_relay(&self.name), opened)).await {
                         Ok(()) => return,
                         // Nothing was read from the client yet: it may go another way.
                         Err((unread, reason)) if tokio::time::Instant::now() < deadline => {

@@ -53,6 +53,10 @@ pub struct Arguments {
     /// When a persistent message is confirmed.
     #[arg(long, value_enum, default_value_t = Durability::Fsync)]
     pub(super) durability: Durability,
+    /// Confirm a transient message once it is in the memory of every in-sync replica, without waiting for a disk. Such a
+    /// message can be lost if a replica crashes before writing it and then becomes the primary.
+    #[arg(long)]
+    pub(super) confirm_transient_from_memory: bool,
     /// File of settings that are reloaded without a restart. Its lines replicas=N, min-in-sync=N and
     /// consumer-timeout-ms=N override the flags of the same names.
     #[arg(long, value_name = "FILE")]
@@ -86,7 +90,7 @@ pub struct Arguments {
     /// How this broker handles client connections while it is a backup.
     #[arg(long, value_enum, default_value_t = BackupConnections::Relay)]
     pub(super) backup_connections: BackupConnections,
-    /// Replication mode of queues and exchanges declared without x-understudy-replicate.
+    /// Replication mode of queues, exchanges and messages without x-understudy-replicate.
     #[arg(long, value_enum, default_value_t = ReplicateDefault::All)]
     pub(super) replicate: ReplicateDefault,
     /// Maximum size of a message body in bytes.
@@ -223,12 +227,14 @@ pub enum ReplicateDefault {
     Configuration,
     /// Replicate nothing. A change of primary loses the definitions and the messages, even if confirmed.
     None,
+    /// Replicate definitions and persistent messages. A change of primary loses transient messages, even if confirmed.
+    Persistent,
 }
 
 impl From<ReplicateDefault> for Replicate {
     fn from(given: ReplicateDefault) -> Self {
         match given {
-            ReplicateDefault::All => Self::All,
+            ReplicateDefault::All | ReplicateDefault::Persistent => Self::All,
             ReplicateDefault::Configuration => Self::Configuration,
             ReplicateDefault::None => Self::Nothing,
         }

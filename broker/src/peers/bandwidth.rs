@@ -13,7 +13,7 @@ const CREDIT: Duration = Duration::from_millis(50);
 
 /// While live traffic goes on, all catch-ups together rest for so many times what it took to make a part of a backlog. Where the
 /// core thread, the disk or the processors are busy that is long, so they give way the more, the less there is to share.
-const REST: u32 = 3;
+const REST: u32 = 1;
 
 /// Yet no longer: a replica that is not in the set protects nobody, and on a busy machine the time that a part took is mostly
 /// its wait for the core thread.

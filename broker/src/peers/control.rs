@@ -21,6 +21,8 @@ use understudy_node::{AdminReply, ControlEvent, Event, LeaseEvent, RoleStatus, S
 
 /// Between two statuses at least, however fast things change: a watcher needs no more.
 const SHORTEST_INTERVAL: Duration = Duration::from_millis(10);
+/// The same while only positions and counts change.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 const DEFAULT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long a hand-over may take before its caller is told that it did not happen.
@@ -56,14 +58,22 @@ impl wire::control_server::Control for ControlService {
                 let snapshot = watch.borrow_and_update().clone();
                 let mut status = convert::status_to_wire(&snapshot, &cluster, started.elapsed());
                 status.namespace.clone_from(&namespace);
+                status.relay_streams = super::tls::RELAY_STREAMS;
                 status.slow_backups = shared.slow_backups().iter().map(ToString::to_string).collect();
                 if sender.send(Ok(status)).await.is_err() {
                     return;
                 }
                 tokio::time::sleep(SHORTEST_INTERVAL).await; // coalesces a burst of changes
-                // A change, or the interval: both lead to the next status. An error: the broker ends.
-                if let Ok(Err(_)) = tokio::time::timeout(interval, watch.changed()).await {
-                    return;
+                let (sent, sent_at) = (snapshot.without_progress(), Instant::now());
+                let mut due = sent_at + interval;
+                while let Ok(changed) = tokio::time::timeout_at(due.into(), watch.changed()).await {
+                    if changed.is_err() {
+                        return; // the broker ends
+                    }
+                    if watch.borrow().without_progress() != sent {
+                        break;
+                    }
+                    due = due.min(sent_at + PROGRESS_INTERVAL);
                 }
             }
         });

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use tonic::Status as RpcStatus;
 use understudy_proto::{self as wire, wire_identity};
 use understudy_record::version::{ClusterVersion, VersionRange};
@@ -53,8 +53,23 @@ fn position(from: wire::Position) -> Position {
     Position { epoch: Epoch(from.epoch), index: Index(from.index) }
 }
 
+/// The receiver joins all pieces, so their boundaries are free. Runs of small ones are copied together, which is cheaper than a
+/// reference count and a field for each.
 fn frames_to_wire(frames: &[Frame]) -> Vec<Bytes> {
-    frames.iter().flat_map(Frame::pieces).cloned().collect()
+    const SMALL_BYTES: usize = 256;
+    let (mut pieces, mut run) = (Vec::new(), BytesMut::new());
+    for frame in frames {
+        if frame.body().len() <= SMALL_BYTES {
+            frame.pieces().for_each(|piece| run.extend_from_slice(piece));
+            continue;
+        }
+        if !run.is_empty() {
+            pieces.push(run.split().freeze());
+        }
+        pieces.extend(frame.pieces().cloned());
+    }
+    pieces.extend((!run.is_empty()).then(|| run.freeze()));
+    pieces
 }
 
 /// Checks every frame's checksum; slices, does not copy, where a frame lies in one piece.

@@ -100,8 +100,7 @@ impl Dialer {
     }
 
     async fn attempt(&self, name: &ReplicaName, address: SocketAddr) -> Result<Connection, String> {
-        let endpoint = self.tls.endpoint(&address.to_string()).map_err(|error| describe(&error))?;
-        let channel = endpoint.connect().await.map_err(|error| describe(&error))?;
+        let channel = self.tls.connect(address).await.map_err(|error| describe(&error))?;
         let refused = |status: tonic::Status| status.message().to_owned();
         let mut control = ControlClient::new(channel.clone());
         let mut statuses = control.watch(wire::WatchRequest { interval_ms: 0 }).await.map_err(refused)?.into_inner();

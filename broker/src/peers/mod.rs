@@ -10,7 +10,10 @@ mod convert;
 mod dial;
 mod hibernation;
 mod relay;
+mod relay_pool;
+mod relayed;
 mod replica;
+mod socket;
 mod tls;
 mod upstream;
 
@@ -21,6 +24,7 @@ pub(crate) use convert::status_to_wire;
 pub(crate) use dial::Dialer;
 pub(crate) use hibernation::HibernationService;
 pub(crate) use relay::{Way, relay};
+pub(crate) use relay_pool::RelayPool;
 pub(crate) use replica::ReplicaService;
 pub(crate) use tls::{Tls, server_builder};
 pub(crate) use upstream::Upstream;

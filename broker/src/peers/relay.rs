@@ -4,30 +4,30 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use futures::{Stream, StreamExt};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream};
+use bytes::Bytes;
+use futures::StreamExt;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, Streaming};
+use tonic::Streaming;
+use understudy_net::read_buffer::ReadBuffer;
+use understudy_net::socket::sleep_until;
 use understudy_node::Door;
 use understudy_proto as wire;
 use understudy_proto::replica_client::ReplicaClient;
 use understudy_record::ReplicaName;
 
-use super::{Dialer, MAX_MESSAGE_BYTES};
-use crate::amqp::{Amqp, Peer, part};
-
-/// What is read from one side before it is passed on.
-const PIECE_BYTES: usize = 64 << 10;
+use super::MAX_MESSAGE_BYTES;
+use super::relay_pool::{RelayPool, Seat};
+use crate::amqp::part;
 
 /// Pieces on their way in one direction; fullness reaches the sender's socket.
-const PIECES_IN_FLIGHT: usize = 16;
+pub(super) const PIECES_IN_FLIGHT: usize = 4;
 
 /// To whom a client is relayed, and until when.
 pub(crate) struct Way<'a> {
-    pub(crate) dialer: &'a Dialer,
+    pub(crate) pool: &'a RelayPool,
     pub(crate) name: ReplicaName,
     pub(crate) address: String,
     pub(crate) door: watch::Receiver<Door>,
@@ -50,25 +50,31 @@ pub(crate) async fn relay<S: AsyncRead + AsyncWrite + Send + Unpin>(
     first: wire::RelayBytes,
     opened: impl FnOnce(),
 ) -> Result<(), (S, String)> {
-    let (sender, answer) = match way.open(first).await {
+    let (seat, sender, answer) = match Box::pin(way.open(first)).await {
         Ok(stream) => stream,
         Err(reason) => return Err((client, reason)),
     };
     opened();
     let (mut reading, mut writing) = tokio::io::split(client);
     let upward = async {
-        let mut buffer = BytesMut::with_capacity(PIECE_BYTES);
-        while reading.read_buf(&mut buffer).await.is_ok_and(|count| count > 0) {
-            let data = buffer.split().freeze();
-            if sender.send(wire::RelayBytes { data, ..wire::RelayBytes::default() }).await.is_err() {
-                return;
+        let mut buffer = ReadBuffer::default();
+        loop {
+            let shrinks_at = buffer.shrinks_at();
+            tokio::select! {
+                read = buffer.read(&mut reading, 0) => {
+                    if !matches!(read, Ok(1..)) || sender.send(buffer.bytes().split().freeze()).await.is_err() {
+                        return;
+                    }
+                }
+                () = sleep_until(shrinks_at) => {
+                    buffer.shrink(std::time::Instant::now());
+                }
             }
-            buffer.reserve(PIECE_BYTES);
         }
     };
     let downward = async {
         let mut answer = answer;
-        while let Ok(Some(piece)) = answer.message().await {
+        while let Ok(Some(piece)) = answer.message().await.inspect_err(|_| seat.retire()) {
             // TLS holds octets back until it is told not to.
             if writing.write_all(&piece.data).await.is_err() || writing.flush().await.is_err() {
                 return;
@@ -79,6 +85,7 @@ pub(crate) async fn relay<S: AsyncRead + AsyncWrite + Send + Unpin>(
         () = upward => {}
         () = downward => {}
         () = way.is_over() => {
+            seat.retire();
             let name = &way.name;
             tracing::info!("closing a proxied client connection: {name} is no longer the primary and does not respond");
         }
@@ -91,7 +98,7 @@ impl Way<'_> {
     async fn open(&self, first: wire::RelayBytes) -> Result<Opened, String> {
         let mut door = self.door.clone();
         tokio::select! {
-            opened = open(self.dialer, &self.name, &self.address, first) => opened,
+            opened = open(self.pool, &self.name, &self.address, first) => opened,
             () = tokio::time::sleep_until(self.deadline) => Err("it does not respond".to_owned()),
             Ok(_) = door.wait_for(|door| self.leads_elsewhere(door)) => Err("it is no longer the primary".to_owned()),
         }
@@ -121,52 +128,20 @@ impl Way<'_> {
     }
 }
 
-type Opened = (mpsc::Sender<wire::RelayBytes>, Streaming<wire::RelayBytes>);
+type Opened = (Arc<Seat>, mpsc::Sender<Bytes>, Streaming<wire::RelayBytes>);
 
-/// Without a limit of its own: after a failover thousands come at once, and a dial that is given up begins anew behind the others.
-async fn open(dialer: &Dialer, name: &ReplicaName, address: &str, first: wire::RelayBytes) -> Result<Opened, String> {
-    let channel = dialer.connect(name, address).await?.channel;
-    let mut replica = ReplicaClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
+/// Without a limit of its own: after a failover thousands come at once, and a dial that is given up would start again behind the
+/// others.
+async fn open(pool: &RelayPool, name: &ReplicaName, address: &str, first: wire::RelayBytes) -> Result<Opened, String> {
+    let seat = Arc::new(pool.seat(name, address).await?);
+    let mut replica = ReplicaClient::new(seat.channel()).max_decoding_message_size(MAX_MESSAGE_BYTES);
     let (sender, pieces) = mpsc::channel(PIECES_IN_FLIGHT);
-    sender.send(first).await.map_err(|error| error.to_string())?;
-    let answer = replica.relay(ReceiverStream::new(pieces)).await.map_err(|status| status.message().to_owned())?;
-    Ok((sender, answer.into_inner()))
-}
-
-/// The primary's end: serves the relayed client like one of its own.
-pub(super) fn serve_relayed(
-    amqp: &Arc<Amqp>,
-    client: Peer,
-    first: Bytes,
-    mut incoming: Streaming<wire::RelayBytes>,
-) -> impl Stream<Item = Result<wire::RelayBytes, Status>> + Send + 'static {
-    let (outer, inner) = tokio::io::duplex(PIECE_BYTES * 4);
-    let (mut reading, mut writing): (tokio::io::ReadHalf<DuplexStream>, tokio::io::WriteHalf<DuplexStream>) =
-        tokio::io::split(outer);
-    tokio::spawn(amqp.clone().serve(inner, client));
-    let upward = tokio::spawn(async move {
-        if writing.write_all(&first).await.is_err() {
-            return;
-        }
-        while let Ok(Some(piece)) = incoming.message().await {
-            if writing.write_all(&piece.data).await.is_err() {
-                return;
-            }
-        }
-        _ = writing.shutdown().await;
+    // A blocked client's data occupies the connection's window even after that client has gone, so the request keeps the seat.
+    let held = seat.clone();
+    let pieces = ReceiverStream::new(pieces).map(move |data| {
+        let _held = &held;
+        wire::RelayBytes { data, ..wire::RelayBytes::default() }
     });
-    let (sender, pieces) = mpsc::channel(PIECES_IN_FLIGHT);
-    tokio::spawn(async move {
-        let mut buffer = BytesMut::with_capacity(PIECE_BYTES);
-        while reading.read_buf(&mut buffer).await.is_ok_and(|count| count > 0) {
-            let data = buffer.split().freeze();
-            if sender.send(wire::RelayBytes { data, ..wire::RelayBytes::default() }).await.is_err() {
-                // The client is gone. Writes of the connection fail only once both halves are dropped, and the other task
-                // keeps its half for as long as a blocked connection does not read.
-                return upward.abort();
-            }
-            buffer.reserve(PIECE_BYTES);
-        }
-    });
-    ReceiverStream::new(pieces).map(Ok)
+    let answer = replica.relay(tokio_stream::once(first).chain(pieces)).await.inspect_err(|_| seat.retire());
+    Ok((seat, sender, answer.map_err(|status| status.message().to_owned())?.into_inner()))
 }

@@ -193,7 +193,7 @@ impl wire::replica_server::Replica for ReplicaService {
             .await?
             .ok_or_else(|| Status::invalid_argument("the proxy stream ended before its first message"))?;
         let client = Peer::relayed(&first);
-        let outgoing = super::relay::serve_relayed(&self.amqp, client, first.data, incoming);
+        let outgoing = super::relayed::serve(&self.amqp, client, first.data, incoming);
         Ok(Response::new(Box::pin(outgoing)))
     }
 }

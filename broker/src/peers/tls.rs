@@ -3,27 +3,28 @@
 //! The files are looked at every few seconds, by content, as the kubelet swaps them. What has changed is used for connections that
 //! begin then, once it has stood still for a moment and makes sense; connections that stand are not touched.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use hyper_util::rt::TokioIo;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{RootCertStore, ServerConfig};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 
+use super::socket::PeerSocket;
+
 /// Every certificate of a cluster carries this name, so that a replica is known by its authority, wherever it is reached.
 const CERTIFICATE_NAME: &str = "localhost";
-
-/// A connection attempt to a replica that does not answer.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A connection that carries a call and brings nothing for so long is asked whether anybody is there; without an answer
 /// it ends. Whoever is behind it may be gone without a word: a node that lost its power, a link that was cut.
@@ -33,7 +34,14 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The stream's own window, so that a batch of records is not held back by the default of 64 KiB.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
-const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
+
+/// Proxied clients that may share a connection. The connection's window covers all of their streams' windows, so blocked
+/// publishers cannot hold up the others.
+pub(super) const RELAY_STREAMS: u32 = 128;
+const CONNECTION_WINDOW_BYTES: u32 = 2 * RELAY_STREAMS * STREAM_WINDOW_BYTES - 1;
+
+/// The largest HTTP/2 frame. Each frame takes at least one system call, and the default is 16 KiB.
+const FRAME_BYTES: u32 = 256 << 10;
 
 /// Of a connection that brings backlogs: what is on its way of one queue, and of all. Little, so that it stands in nobody's
 /// way in the network; more would only help where the round trip is long.
@@ -128,7 +136,7 @@ impl Tls {
     pub(crate) fn incoming(
         &self,
         listener: TcpListener,
-    ) -> ReceiverStream<Result<TlsStream<TcpStream>, std::io::Error>> {
+    ) -> ReceiverStream<Result<TlsStream<PeerSocket>, std::io::Error>> {
         let (done, connections) = mpsc::channel(1);
         let tls = self.clone();
         tokio::spawn(async move {
@@ -137,7 +145,7 @@ impl Tls {
                 let Ok(turn) = turns.clone().acquire_owned().await else { return };
                 let stream = tokio::select! {
                     accepted = listener.accept() => match accepted {
-                        Ok((stream, _)) => stream,
+                        Ok((stream, _)) => PeerSocket::new(stream),
                         Err(error) => {
                             tracing::warn!("cannot accept a gRPC connection: {error}");
                             tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -146,11 +154,10 @@ impl Tls {
                     },
                     () = done.closed() => return,
                 };
-                // Acknowledgements and records are small and must not wait for one another.
-                _ = stream.set_nodelay(true);
                 let (acceptor, done) = (TlsAcceptor::from(tls.current.borrow().server.clone()), done.clone());
                 tokio::spawn(async move {
-                    if let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
+                    if let Ok(Ok(mut stream)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
+                        stream.get_mut().1.set_buffer_limit(Some(2 * FRAME_BYTES as usize));
                         drop(turn);
                         _ = done.send(Ok(stream)).await; // nobody serves any more
                     }
@@ -160,8 +167,11 @@ impl Tls {
         ReceiverStream::new(connections)
     }
 
-    /// Nothing is dialled yet.
-    pub(crate) fn endpoint(&self, address: &str) -> Result<Endpoint, tonic::transport::Error> {
+    pub(super) async fn connect(&self, address: SocketAddr) -> Result<Channel, tonic::transport::Error> {
+        self.endpoint(address)?.connect_with_connector(tower::service_fn(move |_| dial(address))).await
+    }
+
+    fn endpoint(&self, address: SocketAddr) -> Result<Endpoint, tonic::transport::Error> {
         let material = self.current.borrow().clone();
         let tls = ClientTlsConfig::new()
             .ca_certificate(material.authority.clone())
@@ -169,8 +179,9 @@ impl Tls {
             .domain_name(CERTIFICATE_NAME);
         Ok(Endpoint::from_shared(format!("https://{address}"))?
             .tls_config(tls)?
-            .connect_timeout(CONNECT_TIMEOUT)
-            .tcp_nodelay(true)
+            .max_frame_size(FRAME_BYTES)
+            // Otherwise clients that disconnect abruptly would eventually end a shared connection.
+            .http2_max_local_error_reset_streams(None)
             .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
             .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
@@ -179,11 +190,16 @@ impl Tls {
 
     /// A connection of its own for backlogs, so that no live record waits behind one; dialled when it is first needed. Who
     /// calls over it limits that himself.
-    pub(crate) fn backlog_channel(&self, address: &str) -> Result<Channel, tonic::transport::Error> {
+    pub(crate) fn backlog_channel(&self, address: SocketAddr) -> Result<Channel, tonic::transport::Error> {
         let endpoint = self.endpoint(address)?;
         let endpoint = endpoint.initial_stream_window_size(BACKLOG_STREAM_WINDOW_BYTES);
-        Ok(endpoint.initial_connection_window_size(BACKLOG_CONNECTION_WINDOW_BYTES).connect_lazy())
+        let endpoint = endpoint.initial_connection_window_size(BACKLOG_CONNECTION_WINDOW_BYTES);
+        Ok(endpoint.connect_with_connector_lazy(tower::service_fn(move |_| dial(address))))
     }
+}
+
+async fn dial(address: SocketAddr) -> std::io::Result<TokioIo<PeerSocket>> {
+    PeerSocket::connect(address).await.map(TokioIo::new)
 }
 
 /// ca.crt, tls.crt and tls.key.
@@ -246,6 +262,9 @@ pub(crate) fn server_builder() -> tonic::transport::Server {
     tonic::transport::Server::builder()
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .max_frame_size(FRAME_BYTES)
+        // All clients on a shared connection may give up at once.
+        .http2_max_pending_accept_reset_streams(Some(2 * RELAY_STREAMS as usize))
         .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
 }
@@ -259,10 +278,10 @@ mod tests {
     async fn is_let_in(client: &Tls, server: &Tls) -> bool {
         use tokio_stream::StreamExt;
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
+        let address = listener.local_addr().unwrap();
         let mut incoming = server.incoming(listener);
-        let endpoint = client.endpoint(&address).unwrap();
-        let dial = tokio::spawn(async move { endpoint.connect().await.is_ok() });
+        let client = client.clone();
+        let dial = tokio::spawn(async move { client.connect(address).await.is_ok() });
         let came = tokio::time::timeout(Duration::from_millis(500), incoming.next()).await;
         dial.abort();
         matches!(came, Ok(Some(Ok(_))))

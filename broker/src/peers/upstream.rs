@@ -99,7 +99,7 @@ impl UpstreamShared {
                 Ok(Err(reason)) => return failed(true, reason),
                 Err(_) => return failed(false, no_answer(DIAL_TIMEOUT)),
             };
-        let backlogs = match self.dialer.tls().backlog_channel(&connection.address.to_string()) {
+        let backlogs = match self.dialer.tls().backlog_channel(connection.address) {
             Ok(channel) => channel,
             Err(error) => return failed(true, with_causes(&error)),
         };

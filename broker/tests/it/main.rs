@@ -46,6 +46,7 @@ mod tls;
 mod tokens;
 mod traffic;
 mod transactions;
+mod transient;
 mod user_text;
 mod versions;
 mod volumes;

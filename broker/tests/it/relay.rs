@@ -1,11 +1,13 @@
 //! Any broker is a door: a client at a backup is served by the primary, or is told who that is.
 
 use std::collections::BTreeSet;
-use std::time::Instant;
+use std::io::Write;
+use std::net::TcpStream;
+use std::time::{Duration, Instant};
 
 use understudy_protocol::{ClientConfig, ClientEnd, basic};
 
-use crate::harness::raw::{Raw, handshake, method};
+use crate::harness::raw::{Raw, frame, handshake, header, method};
 use crate::harness::{Client, Cluster, PATIENCE, SilentDoor, await_some, await_true, drain_numbers, loopback, short};
 
 #[test]
@@ -35,6 +37,49 @@ fn a_client_at_a_backup_sees_the_same_broker() {
     assert_eq!(cluster.brokers[first].metric("connections"), Some(0), "a backup serves nobody itself");
     publisher.close();
     cluster.brokers[first].await_metric("relayed_connections_total", 1);
+}
+
+#[test]
+fn relayed_clients_share_connections_to_the_primary() {
+    let cluster = Cluster::start();
+    let (primary, backup) = (&cluster.brokers[cluster.primary()], &cluster.brokers[cluster.backups()[0]]);
+    let files = || std::fs::read_dir(format!("/proc/{}/fd", primary.pid())).unwrap().count();
+    let before = files();
+    let mut clients: Vec<Client> = (0..300).map(|_| Client::guest(backup.amqp())).collect();
+    assert!(files() < before + 20, "{} files for 300 clients", files() - before);
+    clients.drain(..299).for_each(Client::close);
+    clients[0].declare("work").unwrap();
+}
+
+/// Together they fill more than one stream's window of their shared connection.
+#[test]
+fn blocked_publishers_hold_up_no_other_relayed_client_and_are_released_when_they_hang_up() {
+    let mut cluster = Cluster::start_with(|settings| settings.min_in_sync = 3);
+    let [backup, other] = cluster.backups();
+    let address = cluster.brokers[backup].amqp();
+    let mut consumer = Client::guest(address);
+    consumer.declare("work").unwrap();
+    consumer.select_confirms();
+    consumer.publish_confirmed("work", "first").unwrap();
+    cluster.brokers[other].kill();
+    consumer.await_blocked();
+
+    let publish = method(1, basic::Publish { routing_key: short("work"), ..Default::default() });
+    let message = [publish, header(60_000), frame(3, 1, &[7; 60_000])].concat();
+    let flood = || {
+        let mut socket = TcpStream::connect(address).unwrap();
+        socket.set_write_timeout(Some(Duration::from_secs(2))).unwrap();
+        socket.write_all(&handshake("/")).unwrap();
+        let sent = std::iter::repeat_with(|| socket.write_all(&message)).take_while(Result::is_ok).count();
+        assert!(sent * message.len() > 6 << 20, "the stream's window was not filled: {sent} messages");
+        socket
+    };
+    let publishers = [flood(), flood(), flood()];
+    assert_eq!(consumer.get("work", false).unwrap().body.to_contiguous(), "first");
+    let primary = &cluster.brokers[cluster.primary()];
+    assert_eq!(primary.metric("connections"), Some(4));
+    drop(publishers);
+    primary.await_metric("connections", 1);
 }
 
 #[test]

@@ -33,6 +33,9 @@ pub(crate) struct DevOptions {
     /// When a persistent message is confirmed
     #[arg(long, value_enum, default_value_t = Durability::Fsync)]
     pub(crate) durability: Durability,
+    /// Confirm a transient message once it is in the memory of every in-sync replica, without waiting for a disk
+    #[arg(long)]
+    pub(crate) confirm_transient_from_memory: bool,
     /// Print events as one JSON object per line; all other output goes to standard error
     #[arg(long)]
     pub(crate) json: bool,

@@ -53,6 +53,7 @@ pub(crate) struct Config {
     pub(crate) management: TcpListener,
     pub(crate) min_in_sync: u8,
     pub(crate) durability: Durability,
+    pub(crate) confirm_transient_from_memory: bool,
     pub(crate) timings: Timings,
     pub(crate) verbose: bool,
 }
@@ -176,6 +177,7 @@ impl TryFrom<&DevOptions> for Config {
             management,
             min_in_sync: min,
             durability: options.durability,
+            confirm_transient_from_memory: options.confirm_transient_from_memory,
             timings: Timings::default(),
             verbose: options.verbose,
         })
@@ -251,6 +253,7 @@ impl Config {
         let mut arguments: Vec<String> =
             with_value.into_iter().flat_map(|(flag, value)| [flag.into(), value]).collect();
         arguments.extend(["--open-guest".into(), "--exit-with-parent".into()]);
+        arguments.extend(self.confirm_transient_from_memory.then(|| "--confirm-transient-from-memory".into()));
         if let Some(amqps) = broker.amqps {
             let file = |name: &str| self.dir.amqps().join(name).display().to_string();
             let with_value = [
@@ -321,6 +324,7 @@ mod tests {
             management_port: Some(0),
             min_in_sync: None,
             durability: Durability::Fsync,
+            confirm_transient_from_memory: false,
             json: false,
             broker_bin: Some("/bin/sh".into()),
             broker_arguments: Vec::new(),
@@ -356,6 +360,15 @@ mod tests {
         for (broker, launch) in config.brokers.iter().zip(config.launches()) {
             assert!(launch.environment.contains(&("UNDERSTUDY_MANAGEMENT_LISTEN", broker.management.to_string())));
             assert!(!launch.arguments.iter().any(|argument| argument.starts_with("--management")));
+        }
+    }
+
+    #[test]
+    fn brokers_confirm_from_memory_only_on_request() {
+        for enabled in [false, true] {
+            let config = Config::try_from(&DevOptions { confirm_transient_from_memory: enabled, ..options() }).unwrap();
+            let launch = config.launches().into_iter().next().unwrap();
+            assert_eq!(launch.arguments.contains(&"--confirm-transient-from-memory".to_owned()), enabled);
         }
     }
 

@@ -45,6 +45,11 @@ pub struct Broker {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[0-9]+(ms|s|m)$"), length(max = 10))]
     pub handshake_timeout: Option<String>,
+    /// Confirm a transient message once it is in the memory of every in-sync replica, without waiting for a disk. Such
+    /// a message can be lost if a replica crashes before writing it and then becomes the primary. Broker images that do
+    /// not support `--confirm-transient-from-memory` fail to start with it. Default: `false`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub confirm_transient_from_memory: bool,
     /// Tell clients that the product is Understudy, with its own version, instead of RabbitMQ 3.13.7. Some clients,
     /// such as Celery and NServiceBus, choose features by that name. Default: `false`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -126,8 +126,9 @@ pub struct Replication {
     #[schemars(range(min = 1, max = 8))]
     pub max_catch_ups: i32,
     /// Replication mode of queues and exchanges declared without `x-understudy-replicate`. `all` replicates definitions
-    /// and messages, `configuration` only definitions, and `none` nothing. A failover or switchover loses whatever is
-    /// not replicated, including confirmed messages. Default: `all`.
+    /// and messages, `persistent` definitions and persistent messages, `configuration` only definitions, and `none`
+    /// nothing. A failover or switchover loses whatever is not replicated, including confirmed messages. Broker images
+    /// that do not support `persistent` fail to start with it. Default: `all`.
     #[serde(default)]
     pub default: Replicate,
 }
@@ -142,7 +143,7 @@ impl Default for Replication {
     }
 }
 
-/// Written as clients write it in `x-understudy-replicate`.
+/// Written as clients write it in `x-understudy-replicate`. `persistent` exists only as a default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
@@ -151,6 +152,7 @@ pub enum Replicate {
     All,
     Configuration,
     None,
+    Persistent,
 }
 
 impl Replicate {
@@ -159,6 +161,7 @@ impl Replicate {
             Self::All => "all",
             Self::Configuration => "configuration",
             Self::None => "none",
+            Self::Persistent => "persistent",
         }
     }
 }

@@ -26,6 +26,7 @@ pub struct BrokerOptions {
     /// Zero keeps the queue.
     pub server_named_grace: Option<Duration>,
     pub handshake_timeout: Option<Duration>,
+    pub confirm_transient_from_memory: bool,
     pub announce_own_product: bool,
     pub accept_differences: bool,
     pub log_format: LogFormat,
@@ -66,6 +67,7 @@ pub(super) fn parse(broker: &Broker) -> Result<BrokerOptions, InvalidCluster> {
             MINUTE * 1440,
         )?,
         handshake_timeout: time("spec.broker.handshakeTimeout", &broker.handshake_timeout, MINUTE / 60, MINUTE * 2)?,
+        confirm_transient_from_memory: broker.confirm_transient_from_memory,
         announce_own_product: broker.announce_own_product,
         accept_differences: broker.accept_differences,
         log_format: broker.log_format,

@@ -155,6 +155,7 @@ fn an_empty_spec_is_a_cluster_of_three() {
                 auto_delete_grace: None,
                 server_named_grace: None,
                 handshake_timeout: None,
+                confirm_transient_from_memory: false,
                 announce_own_product: false,
                 accept_differences: false,
                 log_format: Text,
@@ -374,6 +375,7 @@ fn replication_has_its_limits() {
     let parsed = parse("replication: {catchUpBandwidth: 50Mi, maxCatchUps: 2, default: configuration}");
     assert_eq!((parsed.catch_up_bandwidth, parsed.max_catch_ups), (Some(50 << 20), 2));
     assert_eq!(parsed.replicate, Replicate::Configuration);
+    assert_eq!(parse("replication: {default: persistent}").replicate.as_str(), "persistent");
     refused(
         "replication: {catchUpBandwidth: 0}",
         expect!["spec.replication.catchUpBandwidth is zero: set a positive quantity"],

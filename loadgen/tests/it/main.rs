@@ -267,3 +267,22 @@ async fn whom_no_trusted_authority_has_certified_gets_no_load() {
     let refused = run_load(&by_another_name, &plan).await.unwrap_err().to_string();
     assert!(refused.contains("not valid for name"), "{refused}");
 }
+
+#[tokio::test]
+async fn a_scheduled_publisher_counts_a_stall_in_every_message_that_it_delays() {
+    const STALL: Duration = Duration::from_millis(400);
+    let broker = FakeBroker::start(&Shared::default(), Behaviour::Right).await;
+    let (ledger, target) = (Ledger::new(), Target::local([broker.address.clone()]));
+    // All messages are due within half of the stall, and the window admits one at a time.
+    let plan = PublisherPlan { window: 1, rate: Some(1000), limit: Some(200), ..PublisherPlan::default() };
+    let publisher = Publisher::start_scheduled(&ledger, target, QueuePlan::durable("q"), plan);
+    assert!(publisher.wait_confirmed(1, LIMIT).await);
+    let delayed = 200 - publisher.confirmed();
+    // The broker runs on this thread.
+    std::thread::sleep(STALL);
+    assert!(publisher.wait_confirmed(200, LIMIT).await);
+    let latency = publisher.stop(LIMIT).await.latency;
+    assert_eq!(latency.count(), 200);
+    assert!(delayed > 100, "only {delayed} messages were left for the stall");
+    assert!(latency.quantile(0.5) >= STALL / 2, "{}", latency.summary());
+}

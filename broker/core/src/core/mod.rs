@@ -88,6 +88,12 @@ impl Core {
         }
     }
 
+    /// On a primary: transient messages may be [confirmed from memory](Self::set_confirm_from_memory) up to `received`. It only
+    /// grows. Nothing else is released before the commit.
+    pub fn handle_received(&mut self, received: Index, out: &mut Outputs) {
+        self.on_primary(|primary| primary.handle_received(received, out));
+    }
+
     /// The index up to which publishes may be confirmed.
     pub fn confirmable(&self) -> Index {
         self.shared().1.confirmable
@@ -140,6 +146,16 @@ impl Core {
     /// For new queues and exchanges that have no such argument or policy.
     pub fn set_default_replication(&mut self, replicate: Replicate) {
         self.cx_mut().default_replication = replicate;
+    }
+
+    /// With `false`, a transient message is replicated only if its header or its queue asks for that. Default: `true`.
+    pub fn set_replicate_transient(&mut self, replicate: bool) {
+        self.cx_mut().replicates_transient = replicate;
+    }
+
+    /// With `true`, [`Self::handle_received`] releases the confirms of transient messages. Default: `false`.
+    pub fn set_confirm_from_memory(&mut self, enabled: bool) {
+        self.cx_mut().confirms_from_memory = enabled;
     }
 
     /// How long a channel may leave a delivery unacknowledged. `None`: without limit.

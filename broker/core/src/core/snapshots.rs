@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{BacklogCursor, BasePiece, HeldMessage, Index, PartRef, QueueId};
 
 use crate::bounds::{BINDINGS_PER_SLICE, MESSAGES_PER_SLICE};
 use crate::core::Core;
 use crate::queue::Queue;
+use crate::queue::entry::Entry;
 use crate::queue::image::SnapshotScope;
 use crate::state::backlog::{BacklogChunk, HeldChunk};
 use crate::state::error::ApplyError;
@@ -62,13 +64,14 @@ impl Core {
 
     /// The same for the messages that a backup gets.
     pub fn backlogs(&self) -> Vec<(QueueId, u64, u64)> {
-        let queues = self.queues().into_iter();
-        queues.map(|queue| if self.state().is_unreplicated(queue.0) { (queue.0, 0, 0) } else { queue }).collect()
+        let queues = self.state().queues().oldest_first();
+        queues.map(|queue| (queue.id, queue.replicated_len() as u64, queue.replicated_bytes())).collect()
     }
 
     /// The next part of a queue's backlog: the messages up to `sync_point` that are still there, newest first, each after its
     /// parts. Those that are not in memory come without their content. The first item that crosses `max_bytes` is the last, so
-    /// a large message takes several chunks. A deleted or unreplicated queue is done at once.
+    /// a large message takes several chunks. Unreplicated messages are omitted, and a deleted or unreplicated queue is done
+    /// at once.
     pub fn backlog_chunk(
         &self,
         queue: QueueId,
@@ -90,6 +93,15 @@ impl Core {
         let known = self.state().queue(queue).filter(|known| known.limits_bytes() && self.state().is_version_4())?;
         let sizes = messages.iter().map(|message| (message.index, known.property_size(message.index)));
         Some(BasePiece::PropertySizes { queue, sizes: sizes.filter(|(_, bytes)| *bytes > 0).collect() })
+    }
+
+    /// The piece that follows a checkpoint's [`BasePiece::Held`] with these messages, if some of them are unreplicated.
+    pub fn unreplicated_messages(&self, queue: QueueId, messages: &[HeldMessage]) -> Option<BasePiece> {
+        let known = self.state().queue(queue).filter(|known| known.has_unreplicated())?;
+        let is_marked = |index: &Index| known.entry(*index).is_some_and(Entry::is_unreplicated);
+        let messages: Vec<_> = messages.iter().map(|message| message.index).filter(is_marked).collect();
+        let is_needed = !messages.is_empty() && !is_broken(Variant::ForgetUnreplicated);
+        is_needed.then_some(BasePiece::Unreplicated { queue, messages })
     }
 
     /// For a checkpoint's topology: the store whose messages the unreplicated queues hold.

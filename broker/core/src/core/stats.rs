@@ -147,7 +147,7 @@ impl Core {
         self.state().text(false)
     }
 
-    /// The same with the messages of unreplicated queues.
+    /// The same with the unreplicated messages.
     pub fn own_text(&self) -> String {
         self.state().text(true)
     }

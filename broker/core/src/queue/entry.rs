@@ -15,7 +15,8 @@ use crate::bounds::LARGE_RESIDENT_BYTES;
 #[derive(Debug)]
 pub(crate) struct Entry {
     message: Option<Arc<Message>>,
-    /// The size in bytes plus one, which leaves zero to represent an empty slot. The top bit is [`LARGE`].
+    /// The size in bytes plus one, which leaves zero to represent an empty slot. The top bits are [`LARGE`] and
+    /// [`UNREPLICATED`].
     weight: NonZeroU32,
     /// The number of times the message was requeued.
     pub(crate) delivery_count: u32,
@@ -24,8 +25,11 @@ pub(crate) struct Entry {
 /// The bit of `weight` that marks a message whose body has parts.
 const LARGE: u32 = 1 << 31;
 
-/// The largest size that an entry can represent. No message comes near it.
-const MAX_WEIGHT: u32 = LARGE - 2;
+/// The bit of `weight` that marks a message which the backups lack although its queue is replicated.
+const UNREPLICATED: u32 = 1 << 30;
+
+/// The largest size that an entry can represent: twice that of the largest body.
+const MAX_WEIGHT: u32 = UNREPLICATED - 2;
 
 impl Entry {
     pub(crate) fn resident(message: Arc<Message>, bytes: u32) -> Self {
@@ -42,12 +46,24 @@ impl Entry {
 
     /// The size of body and properties.
     pub(crate) fn bytes(&self) -> u32 {
-        (self.weight.get() & !LARGE) - 1
+        (self.weight.get() & !(LARGE | UNREPLICATED)) - 1
     }
 
     /// Whether the body has parts.
     pub(crate) fn is_large(&self) -> bool {
         self.weight.get() & LARGE != 0
+    }
+
+    /// Always `false` in an unreplicated queue.
+    pub(crate) fn is_unreplicated(&self) -> bool {
+        self.weight.get() & UNREPLICATED != 0
+    }
+
+    /// Returns `false` if it was marked already.
+    pub(super) fn mark_unreplicated(&mut self) -> bool {
+        let is_new = !self.is_unreplicated();
+        self.weight |= UNREPLICATED;
+        is_new
     }
 
     /// The bytes that the message counts for when resident. The parts of a large message are never in memory.
@@ -93,8 +109,10 @@ mod tests {
     fn the_heaviest_weight_is_still_a_weight() {
         for large in [false, true] {
             for (bytes, expected) in [(0, 0), (7, 7), (u32::MAX, MAX_WEIGHT)] {
-                let entry = Entry::stored(bytes, 0, large);
-                assert_eq!((entry.bytes(), entry.is_large()), (expected, large));
+                let mut entry = Entry::stored(bytes, 0, large);
+                assert_eq!((entry.bytes(), entry.is_large(), entry.is_unreplicated()), (expected, large, false));
+                assert!(entry.mark_unreplicated());
+                assert_eq!((entry.bytes(), entry.is_large(), entry.is_unreplicated()), (expected, large, true));
             }
         }
     }

@@ -9,7 +9,7 @@ use crate::queue::Queue;
 /// The reader that a snapshot is made for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotScope {
-    /// Another replica. The messages of unreplicated queues are omitted.
+    /// Another replica. Unreplicated messages are omitted.
     Replicated,
     /// This replica, from a checkpoint.
     Local,
@@ -26,9 +26,12 @@ pub(crate) struct QueueImage {
 
 impl QueueImage {
     pub(crate) fn of(queue: &Queue, scope: SnapshotScope) -> Self {
-        let (mut backlog, mut further) = ((queue.id, 0, 0), Vec::new());
+        let backlog = match scope {
+            SnapshotScope::Replicated => (queue.id, queue.replicated_len() as u64, queue.replicated_bytes()),
+            SnapshotScope::Local => (queue.id, queue.len() as u64, queue.bytes()),
+        };
+        let mut further = Vec::new();
         if scope == SnapshotScope::Local || queue.is_replicated() {
-            backlog = (queue.id, queue.len() as u64, queue.bytes());
             further.extend(queue.key_pieces());
             further.extend(queue.rejection_pieces());
         }

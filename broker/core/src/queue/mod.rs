@@ -21,6 +21,7 @@ pub(crate) mod scan;
 pub(crate) mod snapshot;
 pub(crate) mod table;
 pub(crate) mod tally;
+pub(crate) mod unreplicated;
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -41,6 +42,7 @@ use crate::queue::lane::Lane;
 use crate::queue::residency::{Listed, ReadAheadDepth};
 use crate::queue::retained::Retained;
 use crate::queue::rules::QueueRules;
+use crate::queue::unreplicated::UnreplicatedCount;
 use crate::routing::dedup_keys::{KeyRules, Keys};
 
 #[derive(Debug)]
@@ -64,6 +66,7 @@ pub(crate) struct Queue {
     upper_lanes: Vec<Lane>,
     /// Dead letters that wait for a target. They are in no lane.
     pub(crate) retained: Retained,
+    unreplicated: UnreplicatedCount,
     /// Set while this queue's messages from a snapshot are still arriving.
     backlog: Option<Backlog>,
     /// Requeues since each snapshot that is being sent, by (snapshot position, message). The snapshot must carry the
@@ -100,6 +103,7 @@ impl Queue {
             lane: Lane::default(),
             upper_lanes: Vec::new(),
             retained: Retained::default(),
+            unreplicated: UnreplicatedCount::default(),
             backlog: None,
             returns_since_sync: HashMap::new(),
             reach: ReadAheadDepth::default(),
@@ -113,7 +117,7 @@ impl Queue {
         Self { backlog: Some(Backlog { sync_point, ..Backlog::default() }), ..Self::new(vhost, id, spec) }
     }
 
-    /// Whether the queue's messages are replicated.
+    /// Whether the queue's messages are replicated. Single ones may still be [`unreplicated`].
     pub(crate) fn is_replicated(&self) -> bool {
         self.spec.replicate == Replicate::All
     }
@@ -247,7 +251,7 @@ impl Queue {
     }
 
     pub(crate) fn remove(&mut self, index: Index) -> Option<Entry> {
-        let removed = self.remove_from_lane(index).or_else(|| self.retained.remove(index));
+        let removed = self.take_entry(index);
         self.rejected.remove(&index);
         if let Some(keys) = &mut self.keys {
             keys.left(index);
@@ -259,6 +263,12 @@ impl Queue {
             backlog.gone.insert(index);
         }
         removed
+    }
+
+    fn take_entry(&mut self, index: Index) -> Option<Entry> {
+        let entry = self.remove_from_lane(index).or_else(|| self.retained.remove(index))?;
+        self.unreplicated.note_removed(&entry);
+        Some(entry)
     }
 
     /// The first step of retaining a message. Unlike [`Self::remove`], it keeps the deduplication key.
@@ -291,14 +301,15 @@ impl Queue {
 
     pub(crate) fn purge(&mut self, up_to: Index, except: &[Index], mut gone: impl FnMut(Index, Entry)) {
         let except: HashSet<Index> = except.iter().copied().collect();
-        let mut keys = self.keys.take();
+        let (mut keys, mut unreplicated) = (self.keys.take(), self.unreplicated);
         self.lanes_mut().for_each(|lane| {
             lane.purge(up_to, &except, &mut |index, entry| {
                 keys.iter_mut().for_each(|keys| keys.left(index));
+                unreplicated.note_removed(&entry);
                 gone(index, entry);
             });
         });
-        self.keys = keys;
+        (self.keys, self.unreplicated) = (keys, unreplicated);
         self.rejected.retain(|index, _| *index > up_to || except.contains(index));
         if let Some(backlog) = &mut self.backlog {
             backlog.purges.push((up_to, except));
@@ -381,6 +392,7 @@ impl Queue {
 
     pub(crate) fn assert_consistent(&self) {
         self.lanes().for_each(Lane::assert_consistent);
+        self.assert_unreplicated_counted();
         self.keys.iter().for_each(|keys| keys.assert_consistent(|index| self.contains(index)));
         assert_eq!(self.unacked(), self.unacked_indexes().len(), "unacked of queue {}", self.id);
     }

@@ -52,6 +52,10 @@ impl Retained {
         self.letters.get(&index).map(|letter| &letter.entry)
     }
 
+    pub(super) fn entry_mut(&mut self, index: Index) -> Option<&mut Entry> {
+        self.letters.get_mut(&index).map(|letter| &mut letter.entry)
+    }
+
     pub(crate) fn reason(&self, index: Index) -> Option<Reason> {
         self.letters.get(&index).map(|letter| letter.reason)
     }

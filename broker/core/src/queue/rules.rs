@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use understudy_protocol::{FieldTable, FieldValue};
-use understudy_record::ShortStr;
+use understudy_record::{Replicate, ShortStr};
 
 use crate::arguments::{
     self, AT_LEAST_ONCE, CONSUMER_TIMEOUT, DEAD_LETTER_EXCHANGE, DEAD_LETTER_ROUTING_KEY, DEAD_LETTER_STRATEGY,
-    DELIVERY_LIMIT, EXPIRES, MAX_LENGTH, MAX_LENGTH_BYTES, MAX_PRIORITY, MESSAGE_TTL, OVERFLOW, Overflow,
+    DELIVERY_LIMIT, EXPIRES, MAX_LENGTH, MAX_LENGTH_BYTES, MAX_PRIORITY, MESSAGE_TTL, OVERFLOW, Overflow, REPLICATE,
     SINGLE_ACTIVE_CONSUMER,
 };
 use crate::policy::keys;
@@ -34,6 +34,8 @@ pub(crate) struct QueueRules {
     pub(crate) expires: Option<u64>,
     /// Declared as a quorum queue.
     pub(crate) is_quorum: bool,
+    /// An argument or a policy asks for full replication, which overrides the cluster's default for transient messages.
+    pub(crate) asks_full_replication: bool,
 }
 
 /// The destination of a queue's dead letters.
@@ -67,6 +69,7 @@ impl QueueRules {
         let timeouts = number(CONSUMER_TIMEOUT).into_iter().chain(settings.number(keys::CONSUMER_TIMEOUT));
         let strategy = table.get(DEAD_LETTER_STRATEGY).and_then(FieldValue::as_str);
         let overflow = overflow.unwrap_or_default();
+        let mode = table.get(REPLICATE).and_then(FieldValue::as_str).and_then(arguments::replicate_named);
         Self {
             limits: Limits::new(length, bytes, overflow),
             asks_at_least_once: strategy.or(settings.text(keys::DEAD_LETTER_STRATEGY)) == Some(AT_LEAST_ONCE),
@@ -75,6 +78,7 @@ impl QueueRules {
             delivery_limit: delivery_limit.map(|limit| u32::try_from(limit).unwrap_or(u32::MAX)),
             single_active_consumer: flag(SINGLE_ACTIVE_CONSUMER),
             is_quorum: by_policy,
+            asks_full_replication: mode.or_else(|| settings.replicate()) == Some(Replicate::All),
             consumer_timeout: timeouts.filter(|timeout| *timeout > 0).min(),
             message_ttl: least(MESSAGE_TTL, keys::MESSAGE_TTL),
             max_priority: number(MAX_PRIORITY).map_or(0, |most| u8::try_from(most).unwrap_or(u8::MAX)),

@@ -28,7 +28,7 @@ pub(crate) struct Depth {
     pub(crate) ready: usize,
     pub(crate) unacked: usize,
     pub(crate) retained: usize,
-    /// All messages of replicated queues.
+    /// The messages that the backups have.
     pub(crate) replicated: usize,
 }
 
@@ -41,7 +41,7 @@ struct Slot {
 
 impl Depth {
     fn of(queue: &Queue) -> Self {
-        let replicated = if queue.is_replicated() { queue.len() } else { 0 };
+        let replicated = queue.replicated_len();
         let ready = if queue.is_internal() { 0 } else { queue.ready() };
         Self { ready, unacked: queue.unacked(), retained: queue.retained.len(), replicated }
     }

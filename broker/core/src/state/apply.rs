@@ -5,6 +5,7 @@
 use std::cell::OnceCell;
 use std::sync::Arc;
 
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Admin, Index, Message, QueueId, Record, VhostId};
 
 use crate::bounds::MESSAGES_PER_SLICE;
@@ -41,6 +42,9 @@ impl State {
             Record::Time { wall_ms } => self.wall_ms = *wall_ms,
             Record::EpochStart { primary, .. } => {
                 self.writers = [self.writers[1], Some(primary.store)];
+                if self.has_new_writer() && !is_broken(Variant::KeepUnreplicated) {
+                    self.drop_unreplicated();
+                }
                 self.staged = Vec::new();
                 self.seen = Vec::new();
                 self.parts.discard_all();
@@ -146,7 +150,17 @@ impl State {
             resident,
         };
         self.take_in(index, targets, here, arriving);
+        here.iter().for_each(|id| self.queues.get_mut(id).into_iter().for_each(|queue| queue.mark_unreplicated(index)));
         Ok(())
+    }
+
+    /// Removes the unreplicated messages from replicated queues. Only the previous primary's store has any.
+    fn drop_unreplicated(&mut self) {
+        let ids: Vec<_> = self.queues.values().filter(|it| it.has_unreplicated()).map(|queue| queue.id).collect();
+        for id in ids {
+            let Some(queue) = self.queues.get_mut(&id) else { continue };
+            queue.drop_unreplicated(|index, entry| release(&mut self.tally, &mut self.parts, index, &entry));
+        }
     }
 
     pub(crate) fn check_publish(

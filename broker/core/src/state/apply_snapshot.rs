@@ -92,6 +92,12 @@ impl State {
                 self.set_property_sizes(queue, sizes);
                 Ok(())
             }
+            (SnapshotState::Backlog { .. }, BasePiece::Unreplicated { queue, messages }) => {
+                if let Some(queue) = self.queues.get_mut(&queue) {
+                    messages.into_iter().for_each(|index| queue.mark_unreplicated(index));
+                }
+                Ok(())
+            }
             (SnapshotState::Topology { sync_point }, BasePiece::Consumed { queue }) => {
                 self.known_queue_mut(sync_point, queue)?.had_consumer = true;
                 Ok(())

@@ -98,8 +98,16 @@ impl State {
         let Some(queue) = self.queues.get(&id).filter(|queue| queue.is_replicated()) else { return chunk };
         let mut entries = queue.entries_down_from(from.before.min(sync_point.next())).peekable();
         let mut room = max_bytes as u64;
-        while chunk.items.len() < max_items && room > 0 {
+        // Omitted messages count towards the limit, which also bounds the work. A chunk may therefore be empty.
+        let mut omitted = 0;
+        while chunk.items.len() + omitted < max_items && room > 0 {
             let Some((index, entry)) = entries.peek().copied() else { break };
+            if entry.is_unreplicated() {
+                entries.next();
+                omitted += 1;
+                chunk.next = index.into();
+                continue;
+            }
             if let Some(parts) = self.parts.of(index).filter(|_| entry.is_large()) {
                 chunk.held.push(parts.clone());
                 let whole = chunk.add_parts(index, parts, &mut room, max_items);

@@ -93,13 +93,16 @@ impl State {
         queues.sort_by_key(|queue| queue.id);
         let mut large: BTreeMap<Index, u32> = BTreeMap::new();
         for queue in queues.into_iter().filter(|queue| whole || queue.is_replicated()) {
-            for (index, entry) in queue.entries() {
+            for (index, entry) in queue.entries().filter(|(_, entry)| whole || !entry.is_unreplicated()) {
                 if entry.is_large() {
                     *large.entry(index).or_default() += 1;
                 }
                 write!(out, "{} holds {index} x{} of {} bytes", queue.id, entry.delivery_count, entry.bytes())?;
                 let (priority, expires) = (queue.priority_of(index), queue.expires(index));
                 writeln!(out, ", priority {priority}, expires {expires:?}")?;
+                if entry.is_unreplicated() {
+                    writeln!(out, "unreplicated")?;
+                }
                 if let Some(reason) = queue.retained.reason(index) {
                     writeln!(out, "retained as {}", reason.name())?;
                 }

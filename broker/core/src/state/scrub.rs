@@ -150,8 +150,8 @@ impl State {
         StateDigest::Topology { exchanges, queues: self.queues.len() as u64, digest: digest.finish() }
     }
 
-    /// The digest and the number of the messages in `from..to`. It stops after `most` messages, and the digest's `to`
-    /// is then the index at which the rest begins.
+    /// The digest of the replicated messages in `from..to`, and the number of messages visited. It stops after `most`
+    /// of those, and the digest's `to` is then the index at which the rest begins.
     fn queue_digest(&self, queue: &Queue, from: Index, to: Index, most: usize) -> (StateDigest, usize) {
         let mut digest = Digest::default();
         if from == Index(0) {
@@ -170,13 +170,17 @@ impl State {
                 digest = queue.rejected.keys().fold(digest, |digest, message| digest.word(message.0));
             }
         }
-        let (mut messages, mut end) = (0, to);
+        let (mut visited, mut messages, mut end) = (0, 0, to);
         // The messages of an unreplicated queue exist on one replica only.
         let shared = |(index, _): &(Index, _)| *index < to && queue.is_replicated();
         for (index, entry) in queue.entries_from(from).take_while(shared) {
-            if messages == most {
+            if visited == most {
                 end = index;
                 break;
+            }
+            visited += 1;
+            if entry.is_unreplicated() {
+                continue;
             }
             digest = digest.message(index, entry);
             if let Some(expires) = queue.expires(index) {
@@ -192,7 +196,7 @@ impl State {
             messages += 1;
         }
         let (queue, digest) = (queue.id, digest.finish());
-        (StateDigest::Queue { queue, from, to: end, messages: messages as u64, digest }, messages)
+        (StateDigest::Queue { queue, from, to: end, messages, digest }, visited)
     }
 
     /// An order-independent digest of the bindings to `destination`. It visits each of them.

@@ -311,6 +311,14 @@ impl Story {
         self.end_step(out)
     }
 
+    /// Every member of the in-sync set has the log in memory up to `received`.
+    pub(crate) fn receive_to(&mut self, received: u64) -> &mut Self {
+        writeln!(self.text, "received {received}").unwrap();
+        let mut out = Outputs::default();
+        self.core.handle_received(Index(received), &mut out);
+        self.end_step(out)
+    }
+
     pub(crate) fn end_step(&mut self, mut out: Outputs) -> &mut Self {
         let mut committed = Index(self.log.last().map_or(0, |(index, _)| index.0));
         for _ in 0..MAX_TURNS {
@@ -440,8 +448,9 @@ pub(crate) fn checkpoint(core: &Core, sync_point: Index) -> Vec<BasePiece> {
         pieces.extend(parts);
         pieces.push(BasePiece::Keys { of: KeyedBy::Queue(queue), keys: chunk.keys });
         let sizes = core.property_sizes(queue, &chunk.messages);
+        let unreplicated = core.unreplicated_messages(queue, &chunk.messages);
         pieces.push(BasePiece::Held { queue, messages: chunk.messages });
-        pieces.extend(sizes);
+        pieces.extend(sizes.into_iter().chain(unreplicated));
         pieces.push(BasePiece::QueueDone { queue });
     }
     pieces.push(BasePiece::End { floor: sync_point });

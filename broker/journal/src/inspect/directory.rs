@@ -316,6 +316,7 @@ impl CheckpointSeen {
             | BasePiece::Tracked { .. }
             | BasePiece::Retained { .. }
             | BasePiece::PropertySizes { .. }
+            | BasePiece::Unreplicated { .. }
             | BasePiece::Message { .. }
             | BasePiece::Part { .. }
             | BasePiece::QueueDone { .. }

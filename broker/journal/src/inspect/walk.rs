@@ -14,6 +14,7 @@ use crate::recovery::TornTail;
 use crate::segment::{Cursor, HeaderError, Item, SEGMENT_HEADER_BYTES, ScanError, SegmentId, SegmentKind, vouched};
 use crate::storage::read_full;
 use crate::store::StoreMeta;
+use crate::tail::is_unused;
 use crate::{Storage, StorageFile};
 
 /// What stands next in a segment.
@@ -212,8 +213,13 @@ impl Reader<'_> {
                 }
             };
             if wrong.is_some() && tail && !self.is_vouched(&*file, id, offset, end)? {
+                let is_unused = is_unused(&*file, offset, end).map_err(Failure::of(self.storage, "read", &name))?;
                 let torn = |reason| TornTail { segment: name, offset, bytes: end - offset, reason };
-                return Ok(Reading { cut: wrong.map(torn), ..reading });
+                return Ok(Reading { cut: wrong.filter(|_| !is_unused).map(torn), ..reading });
+            }
+            // A running broker may have overwritten preallocated zeros since they were read.
+            if tail && !is_read && Cursor::new(file.clone(), self.store, id, offset, end).next().is_ok() {
+                break;
             }
             reading.end = cursor.offset();
             let Some(mut reason) = wrong else { continue };

@@ -342,7 +342,7 @@ fn a_torn_tail_is_foretold_and_no_damage() {
     let storage = rich();
     let tail = segments(&storage).into_iter().rfind(|name| name.starts_with("log-")).expect("a tail");
     let whole = storage.read(&tail).expect("there");
-    for junk in [vec![0xa5; 700], vec![0; 3], vec![1; 40]] {
+    for junk in [vec![0xa5; 700], vec![0, 0, 1], vec![1; 40]] {
         storage.overwrite(&tail, &[&whole[..], &junk].concat());
         for depth in [Depth::Opening, Depth::Everything] {
             let found = look(&storage, depth);

@@ -7,5 +7,6 @@ mod given_up;
 mod inspect;
 mod log;
 mod power_loss;
+mod preallocation;
 mod stopped;
 mod story;

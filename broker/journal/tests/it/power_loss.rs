@@ -153,12 +153,13 @@ fn carry_out(journal: &mut Journal, step: &Step) -> Result<(), JournalError> {
 }
 
 /// Runs the workload until power fails; `None` if it did not.
-fn run(storage: &SimStorage) -> (Promises, bool) {
+fn run(storage: &SimStorage, preallocation: u64) -> (Promises, bool) {
     let mut promises = Promises::default();
     let Ok(mut found) = try_open(storage.clone()) else {
         assert!(storage.is_dead(), "opening failed with the power on");
         return (promises, false);
     };
+    found.journal.set_preallocation(preallocation);
     for step in workload() {
         promises.before(&step);
         match carry_out(&mut found.journal, &step) {
@@ -183,13 +184,22 @@ fn follow_up(last: Position) -> Frame {
 
 #[test]
 fn what_was_durable_is_there_whenever_power_fails() {
+    lose_power_everywhere(0);
+}
+
+#[test]
+fn what_was_durable_is_there_whenever_power_fails_in_preallocated_space() {
+    lose_power_everywhere(64 << 10);
+}
+
+fn lose_power_everywhere(preallocation: u64) {
     let (mut points, mut crashes, mut torn) = (0, 0_u32, 0_u32);
     for point in 0.. {
         let mut whole = false;
         for seed in 0..SEEDS {
             let storage = SimStorage::new();
             storage.set_faults(Faults { power_loss_at: Some(point), ..Faults::default() });
-            let (promises, done) = run(&storage);
+            let (promises, done) = run(&storage, preallocation);
             whole = done;
             storage.crash(seed);
             crashes += 1;
@@ -201,10 +211,10 @@ fn what_was_durable_is_there_whenever_power_fails() {
             torn += u32::from(found.recovery.cut.is_some());
             // It goes on from there, and what opening found is durable by now.
             let next = follow_up(found.recovery.last);
-            found.journal.append(std::slice::from_ref(&next)).unwrap();
+            found.journal.append(std::slice::from_ref(&next)).expect("the disk works");
             let mut expected = found.frames;
             if seed % 2 == 0 {
-                found.journal.sync().unwrap();
+                found.journal.sync().expect("the disk works");
                 expected.push(next.clone());
             }
             storage.crash(seed + 1);
@@ -243,7 +253,7 @@ fn the_same_seed_tells_the_same_story() {
     let story = |seed| {
         let storage = SimStorage::new();
         storage.set_faults(Faults { power_loss_at: Some(60), ..Faults::default() });
-        run(&storage);
+        run(&storage, 0);
         storage.crash(seed);
         segments(&storage).iter().map(|name| storage.read(name).unwrap()).collect::<Vec<_>>()
     };

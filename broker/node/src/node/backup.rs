@@ -29,7 +29,10 @@ impl Node {
         };
         let Recovered { core, log, recorded_sets, inconsistency } = recovered;
         tracing::info!(last = %log.history.last(), applied = %log.applied, epoch = %log.known_epoch, "recovered the local log");
-        let backup = Backup::new(self.cx.now, config, log);
+        let mut backup = Backup::new(self.cx.now, config, log);
+        if self.cx.transient.confirm_from_memory {
+            backup.enable_confirms_from_memory();
+        }
         self.cx.core = core;
         if let Some(divergence) = inconsistency {
             tracing::error!("the state has diverged from the primary's, so a full resync follows: {}", divergence.text);

@@ -23,7 +23,7 @@ use crate::role::Role;
 use crate::shutdown::{Hibernation, Shutdown};
 use crate::{
     ClientEvent, ControlEvent, Event, JournalEvent, LeaseEvent, NodeConfig, Order, Outgoing, RecordedSets, Recovered,
-    Shared, Surroundings, Writer,
+    Shared, Surroundings, TransientOptions, Writer,
 };
 
 /// Units of [`Core::take_work`] in one slice: about 5 ms, and more than a full read of ordinary publishes takes.
@@ -59,10 +59,11 @@ impl Node {
         log_bytes: u64,
     ) -> Self {
         let (core, shutdown, alarms) = (Core::new(0), Shutdown::Running, Alarms::default());
+        let transient = TransientOptions::default();
         let mut node = Self {
             role: Role::Recovering,
             checkpoints: Checkpoints::new(config.checkpoint_bytes, log_bytes),
-            cx: Context { config, me, core, io, shared, shutdown, alarms, slice_work: SLICE_WORK, now },
+            cx: Context { config, transient, me, core, io, shared, shutdown, alarms, slice_work: SLICE_WORK, now },
             lease: LeaseView::default(),
             recorded_sets: RecordedSets::default(),
             divergences: Divergences::default(),
@@ -87,6 +88,14 @@ impl Node {
         self.auto_delete_grace = grace;
     }
 
+    /// Call it before the first turn.
+    pub fn set_transient_options(&mut self, options: TransientOptions) {
+        self.cx.transient = options;
+        if let (true, Role::Backup(backup, _)) = (options.confirm_from_memory, &mut self.role) {
+            backup.enable_confirms_from_memory();
+        }
+    }
+
     /// Replaces the default size of a slice. A simulation uses a small one, so that small workloads are sliced too.
     pub fn set_slice_work(&mut self, units: usize) {
         self.cx.slice_work = units.max(1);
@@ -107,6 +116,11 @@ impl Node {
         matches!(&self.role, Role::Primary(role) if role.has_work(&self.cx))
             || self.cx.core.has_deleted()
             || self.checkpoints.wants_slice(&self.cx)
+    }
+
+    /// When a turn is due even without an event or a tick.
+    pub fn wakes_at(&self) -> Option<Duration> {
+        if let Role::Primary(role) = &self.role { role.wakes_at() } else { None }
     }
 
     /// `false` while so many jobs are deferred that further [`ClientEvent`]s should stay in their inbox.
@@ -184,7 +198,9 @@ impl Node {
         }
         while let Role::Primary(role) = &mut self.role {
             role.request_loads(&mut self.cx);
-            self.write_records();
+            if !role.holds_records(&self.cx) {
+                self.write_records();
+            }
             if !self.carry_out_primary() {
                 break;
             }

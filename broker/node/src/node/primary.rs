@@ -34,6 +34,8 @@ impl Node {
             return;
         }
         self.cx.core.set_default_replication(self.cx.config.replicate);
+        self.cx.core.set_replicate_transient(!self.cx.transient.unreplicated);
+        self.cx.core.set_confirm_from_memory(self.cx.transient.confirm_from_memory);
         self.cx.core.set_time(Time { wall_ms: self.wall_ms, steady: self.cx.now });
         self.set_consumer_timeout();
         self.cx.core.set_auto_delete_grace(self.auto_delete_grace);
@@ -120,7 +122,9 @@ impl Node {
                 None => {}
                 Some(FollowUp::PublishStatus) => self.publish_status(),
                 Some(FollowUp::BeginSnapshot(stream, sync_id)) => {
-                    self.write_records();
+                    if !is_broken(Variant::SnapshotAheadOfLog) {
+                        self.write_records();
+                    }
                     let Role::Primary(role) = &mut self.role else { return false };
                     role.begin_snapshot(stream, sync_id, &mut self.cx);
                 }

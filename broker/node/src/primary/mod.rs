@@ -6,6 +6,7 @@ mod catch_ups;
 mod clients;
 mod jobs;
 mod lease_writer;
+mod linger;
 mod loads;
 mod membership;
 mod moves;
@@ -32,6 +33,7 @@ pub use self::clients::cost;
 use self::jobs::{Executor, Job, Jobs};
 pub(crate) use self::lease_writer::Demotion;
 use self::lease_writer::LeaseWriter;
+use self::linger::Linger;
 use self::loads::{LoadedMessages, LoadedPart, Loads};
 use self::moves::Moves;
 use self::scrubber::Scrubber;
@@ -54,6 +56,7 @@ pub(crate) struct PrimaryRole {
     outputs: Vec<PrimaryOutput>,
     /// The same for the core.
     out: Outputs,
+    linger: Linger,
     arena: BytesMut,
     lease_writer: LeaseWriter,
     jobs: Jobs,
@@ -119,6 +122,9 @@ impl PrimaryRole {
         let continuous_from = first_continuous.map_or(log.history.last().index.next(), |start| start.index);
         let mut replication = Primary::new(cx.now, config, epoch, log, lease.in_sync().clone());
         replication.set_continuity(lease.continuity());
+        if cx.transient.confirm_from_memory {
+            replication.enable_confirms_from_memory();
+        }
         if cx.shutdown.is_requested() {
             replication.handle_own_leaving();
         }
@@ -126,6 +132,7 @@ impl PrimaryRole {
             replication,
             outputs: Vec::new(),
             out: Outputs::default(),
+            linger: Linger::default(),
             arena: BytesMut::with_capacity(ARENA_BYTES),
             moves: Moves::new(lease.continuity().since),
             lease_writer: LeaseWriter::new(lease, version, cluster_version, cx),
@@ -222,6 +229,11 @@ impl PrimaryRole {
     }
 
     pub(crate) fn handle_client(&mut self, event: ClientEvent, cx: &mut Context) -> Result<(), Failure> {
+        match &event {
+            ClientEvent::Commands { commands, .. } => self.linger.note_commands(commands),
+            ClientEvent::Writable { .. } => {}
+            _ => self.linger.cut_short(),
+        }
         let (clients, core, out) = (&mut self.clients, &mut cx.core, &mut self.out);
         let job = match event {
             ClientEvent::Opened { outbox, .. } if self.is_isolated => {
@@ -413,8 +425,18 @@ impl PrimaryRole {
         self.loads.request(&mut self.out, &self.replication, &mut *cx.io);
     }
 
+    /// Whether the core's new records are to wait for more, until [`Self::wakes_at`].
+    pub(crate) fn holds_records(&mut self, cx: &Context) -> bool {
+        !self.is_giving_up_role(cx) && !cx.shutdown.is_requested() && self.linger.holds(cx.now, &self.out.records)
+    }
+
+    pub(crate) fn wakes_at(&self) -> Option<Duration> {
+        self.linger.ends_at()
+    }
+
     /// Encodes the core's new records for the journal and the backups. Returns the frames and their size in bytes.
     pub(crate) fn write_records(&mut self, cx: &mut Context) -> Option<(Vec<Frame>, usize)> {
+        self.linger.reset();
         if self.out.records.is_empty() {
             return None;
         }
@@ -469,6 +491,7 @@ impl PrimaryRole {
                 self.clients.release_uploads(committed);
                 self.jobs.handle_committed(committed);
             }
+            PrimaryOutput::Received(received) => cx.core.handle_received(received, &mut self.out),
             PrimaryOutput::Demote { epoch } => return Some(FollowUp::Demote(Demotion { epoch, holder: None })),
             PrimaryOutput::GiveWay(reason) => return Some(FollowUp::Fail(Failure::DamagedLog(reason))),
             PrimaryOutput::CloseClients(reason) => {

@@ -142,6 +142,9 @@ impl PrimaryRole {
         if paused_for < PAUSE_IS_SEEN_WITHIN || (!is_drained && paused_for < DRAIN_TIMEOUT) {
             return;
         }
+        if self.replication.may_lack_confirmed(&switchover.successor) {
+            return;
+        }
         switchover.is_submitted = true;
         let successor = switchover.successor.clone();
         let mut reachable: BTreeSet<_> = self.in_sync_backups().map(|backup| backup.identity).collect();
@@ -150,7 +153,8 @@ impl PrimaryRole {
         // everything if the successor's process ended before taking the role.
         let is_needed = cx.config.replicated_only || reachable.len() < cx.config.settings.min_in_sync;
         // A process that stops gracefully passes its place on, so it also stays rather than leave the successor as the only member.
-        let is_last_other = cx.config.replicated_only && reachable.len() < 2;
+        let is_unsynced = cx.config.replicated_only || cx.transient.confirm_from_memory && !is_drained;
+        let is_last_other = is_unsynced && reachable.len() < 2;
         if !cx.shutdown.is_requested() && is_needed || is_last_other {
             reachable.insert(cx.me.clone());
         }
@@ -166,11 +170,13 @@ impl PrimaryRole {
         // The Lease writer forgets a successor that is no longer in the Lease's set.
         let reason = if !is_in_sync || (*is_submitted && self.lease_writer.keeper.successor().is_none()) {
             format!("{} has left the in-sync set before it took over", successor.name)
-        } else if !cx.shutdown.is_requested() && !switchover.pauses_publishers(cx.now) {
+        } else if cx.shutdown.is_requested() || switchover.pauses_publishers(cx.now) {
+            return;
+        } else if !is_submitted && self.replication.may_lack_confirmed(successor) {
+            format!("{} has not received all confirmed messages", successor.name)
+        } else {
             let why = self.lease_writer.last_error().unwrap_or("its store does not answer");
             format!("the Lease was not changed within {} s: {why}", SWITCHOVER_TIMEOUT.as_secs())
-        } else {
-            return;
         };
         self.cancel_switchover(reason, cx);
     }

@@ -87,8 +87,8 @@ impl JournalWorker {
             bytes += self.carry_out(order, &mut reports, &mut done, report)?;
         }
         if let Some(writer) = reports.durable {
-            let durable = self.journal.sync().map_err(|error| explain(&error))?;
-            report(JournalEvent::Durable(writer, durable.index));
+            let synced = self.journal.sync_and_report(|durable| report(JournalEvent::Durable(writer, durable.index)));
+            synced.map_err(|error| explain(&error))?;
         }
         if let Some(session) = reports.completed {
             report(JournalEvent::BaseCompleted(session));

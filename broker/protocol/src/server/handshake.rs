@@ -32,7 +32,7 @@ impl ServerConnection {
         let start = connection::Start {
             version_major: 0,
             version_minor: 9,
-            server_properties: self.config.server_properties.clone(),
+            server_properties: std::mem::take(&mut self.config.server_properties),
             mechanisms: self.config.mechanisms.join(" ").into(),
             locales: Bytes::from_static(b"en_US"),
         };

@@ -835,6 +835,17 @@ fn property_sizes() {
 }
 
 #[test]
+fn unreplicated_messages() {
+    check_piece(
+        &BasePiece::Unreplicated { queue: queue(5), messages: vec![Index(42)] },
+        &expect![[r#"
+        230500000000000000010000002a0000
+        0000000000
+    "#]],
+    );
+}
+
+#[test]
 fn consumed() {
     check_record(&Record::Consumed { queue: queue(5) }, &expect!["520500000000000000\n"]);
     check_piece(&BasePiece::Consumed { queue: queue(5) }, &expect!["200500000000000000\n"]);

@@ -157,6 +157,8 @@ enum Building {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Backup {
     config: BackupConfig,
+    /// Records are acknowledged when they arrive, and again when they are durable.
+    acknowledges_receipt: bool,
     /// The highest epoch known, durable before anything is acknowledged under it.
     known_epoch: Epoch,
     /// The highest version of the cluster that this store has heard of.
@@ -192,6 +194,7 @@ impl Backup {
     pub fn new(now: Duration, config: BackupConfig, log: RecoveredLog) -> Self {
         let RecoveredLog { known_epoch, cluster_version, history, first, floor, applied, pending, damaged } = log;
         Self {
+            acknowledges_receipt: config.replicated_only,
             config,
             known_epoch,
             cluster_version,
@@ -212,6 +215,12 @@ impl Backup {
             damaged,
             has_followed: false,
         }
+    }
+
+    /// Lets the primary confirm from memory without waiting for this replica's disk, at the cost of one more acknowledgement
+    /// per batch.
+    pub fn enable_confirms_from_memory(&mut self) {
+        self.acknowledges_receipt = true;
     }
 
     // Getters.
@@ -465,7 +474,7 @@ impl Backup {
         records.frames.iter().for_each(|frame| self.history.extend(frame.position));
         self.committed = self.committed.max(records.committed);
         self.known_committed = self.known_committed.max(records.committed);
-        let due = records.frames.is_empty() || self.config.replicated_only;
+        let due = records.frames.is_empty() || self.acknowledges_receipt;
         let at_once = is_broken(Variant::AcknowledgeAtOnce);
         if due && self.epoch_is_durable || at_once {
             let received = self.history.last().index;

@@ -106,6 +106,7 @@ impl Primary {
             last_progress: now,
             last_sent: now,
             has_acknowledged: false,
+            received: Index(0),
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
         };
@@ -147,6 +148,9 @@ impl Primary {
         if follower.floor.is_some() {
             let safe = if self.config.replicated_only { ack.received } else { ack.durable };
             self.commit.handle_durable(ack.epoch, &follower.member, safe);
+            if ack.epoch == self.epoch {
+                follower.received = follower.received.max(ack.received);
+            }
         }
         self.note_received(now, stream, ack.received);
         self.pump(now, stream, out);

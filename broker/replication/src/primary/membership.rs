@@ -69,15 +69,15 @@ impl Primary {
         if let Some(newcomer) = self.commit.awaited().cloned() {
             let stream = self.followers.iter().find(|(_, follower)| follower.member == newcomer);
             let Some(stream) = stream.map(|(stream, _)| *stream) else { return self.commit.forget_newcomer() };
-            match self.commit.propose_awaited() {
-                Ok(set) => out.push(PrimaryOutput::ProposeSet(set)),
-                Err(ProposeError::NotCaughtUp { .. })
+            match self.has_receipts(&newcomer).then(|| self.commit.propose_awaited()) {
+                Some(Ok(set)) => out.push(PrimaryOutput::ProposeSet(set)),
+                None | Some(Err(ProposeError::NotCaughtUp { .. }))
                     if now.saturating_sub(self.awaiting_since) >= self.config.backup_timeout =>
                 {
                     self.commit.forget_newcomer();
                     self.close(now, stream, "the backup did not catch up in time to join the in-sync set", out);
                 }
-                Err(_) => {}
+                None | Some(Err(_)) => {}
             }
             return;
         }

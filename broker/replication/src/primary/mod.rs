@@ -8,6 +8,7 @@ mod followers;
 mod hold;
 mod membership;
 mod pace;
+mod receipts;
 mod streams;
 mod syncs;
 mod versions;
@@ -90,6 +91,8 @@ pub enum PrimaryOutput {
         committed: Index,
         confirmable: Index,
     },
+    /// Transient messages may be confirmed up to this index. Only after [`Primary::enable_confirms_from_memory`].
+    Received(Index),
     /// Another primary of a higher epoch exists (rule 5).
     Demote {
         epoch: Epoch,
@@ -135,6 +138,8 @@ struct Follower {
     last_sent: Duration,
     /// On this stream: its journal has answered since it came.
     has_acknowledged: bool,
+    /// The last record that it has acknowledged as received on this stream, with a complete log.
+    received: Index,
     /// Sent and not yet durable there: last index and bytes of each message.
     in_flight: VecDeque<(Index, usize)>,
     in_flight_bytes: usize,
@@ -161,6 +166,8 @@ pub struct Primary {
     member: Member,
     commit: Commit,
     confirmable: Index,
+    /// How far transient messages may have been confirmed from memory. `None`: that is disabled.
+    received: Option<Index>,
     history: History,
     /// From the Lease that elected this primary. Without it, followers are not checked against earlier epochs.
     continuity: Option<Continuity>,
@@ -213,6 +220,7 @@ impl Primary {
             epoch,
             member,
             confirmable: Index(0),
+            received: None,
             history,
             continuity: None,
             log_first,
@@ -479,6 +487,7 @@ impl Primary {
             self.confirmable = confirmable;
             out.push(PrimaryOutput::Committed { committed, confirmable });
         }
+        self.advance_received(out);
         self.admit(now, out);
     }
 }

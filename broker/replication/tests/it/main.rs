@@ -10,6 +10,7 @@ mod forced;
 mod in_sync;
 mod mended;
 mod pair;
+mod receipts;
 mod slow;
 mod store;
 mod turns;

@@ -188,6 +188,7 @@ impl Step<'_> {
                 PrimaryOutput::TakeBase(..) => unreachable!("no log is cut, so none is needed: {output:?}"),
                 PrimaryOutput::GiveWay(_) => unreachable!("no log is damaged: {output:?}"),
                 PrimaryOutput::EndSync(_) | PrimaryOutput::CloseClients(_) | PrimaryOutput::ServeClients => {}
+                PrimaryOutput::Received(_) => unreachable!("the model does not confirm from memory"),
             }
         }
     }

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use understudy_core::RESUME_GRACE;
-use understudy_protocol::{ChannelId, FieldTable, confirm, tx};
+use understudy_protocol::{BasicProperties, ChannelId, FieldTable, Publish, confirm, tx};
 use understudy_record::{Index, Record, SessionChange};
-use understudy_session::Request::OpenChannel;
+use understudy_session::Request::{self, OpenChannel};
 use understudy_session::{MAX_BUFFERED_REQUESTS, Session, SessionConfig};
 
 use crate::pair::{Pair, TIMEOUT};
@@ -181,4 +181,20 @@ fn an_ended_session_does_not_continue_in_a_later_one_with_its_secret() {
     assert_eq!(pair.core.sessions(), (1, 0));
     (pair.clients[0].is_away, pair.clients[1].is_away) = (false, true);
     assert_eq!(pair.say(0, 1, []), "failed 320");
+}
+
+#[test]
+fn a_session_resumes_without_the_unreplicated_messages_of_a_shared_queue() {
+    let headers = Some(FieldTable::new().with("x-understudy-replicate", "none"));
+    let properties = BasicProperties { headers, ..BasicProperties::default() }.encode();
+    let local = |queue, body| Request::Publish(Publish { properties: properties.clone(), ..message(queue, body) });
+    let mut pair = Pair::new(1);
+    let declares = [OpenChannel, declare_exclusive("own"), declare("q")];
+    assert_eq!(pair.say(0, 1, declares), "own has 0; q has 0");
+    let requests = [local("q", "a"), local("q", "b"), publish("q", "c"), local("own", "d"), get("q", false)];
+    assert_eq!(pair.say(0, 1, requests), "got a");
+    assert_eq!(pair.queues(), "own 1/0; q 2/1");
+    pair.fail_over(Index(0));
+    assert_eq!(pair.say(0, 1, [ack(1, false), get("q", true), get("own", true)]), "got c; got d");
+    assert_eq!(pair.queues(), "own 0/0; q 0/0");
 }

@@ -11,6 +11,7 @@ use understudy_record::{Body, Epoch};
 use super::ClientStep;
 use crate::ledger::MessageId;
 use crate::network::Place;
+use crate::report::Situation;
 use crate::world::{ForProcess, Happening, World};
 
 /// The outcome of reading a delivery's parts.
@@ -59,7 +60,7 @@ impl World {
             connection.down_at = connection.down_at.max(now + delay);
             let at = connection.down_at;
             if let Outgoing::Effects(effects) = &outgoing {
-                effects.iter().try_for_each(|effect| self.check_promise(client, effect))?;
+                effects.iter().try_for_each(|effect| self.check_promise(client, place, effect))?;
             }
             self.schedule.at(at, Happening::Client(client, ClientStep::Hears(id, outgoing)));
         }
@@ -67,7 +68,7 @@ impl World {
     }
 
     /// The messages of a confirm or a `commit-ok` must be on every member of the in-sync set.
-    fn check_promise(&mut self, client: usize, effect: &Effect) -> Result<(), String> {
+    fn check_promise(&mut self, client: usize, place: Place, effect: &Effect) -> Result<(), String> {
         let Some(key) = self.key_of(client, effect.channel) else { return Ok(()) };
         let messages: Vec<MessageId> = match effect.kind {
             EffectKind::PublisherAck { delivery_tag, multiple } => {
@@ -80,7 +81,15 @@ impl World {
             _ => return Ok(()),
         };
         let standings = self.standings();
-        messages.into_iter().try_for_each(|message| self.witness.confirmed(message, self.api.lease(), &standings))
+        let is_confirm = matches!(effect.kind, EffectKind::PublisherAck { .. });
+        for message in messages {
+            let from_memory = is_confirm && self.may_confirm_from_memory(message, place.process);
+            self.witness.confirmed(message, from_memory, self.api.lease(), &standings)?;
+            if from_memory && !self.witness.is_on_any_disk(message) {
+                self.counts.situations.note(Situation::ConfirmedBeforeSync);
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn client_hears(&mut self, client: usize, id: ConnectionId, outgoing: Outgoing) -> Result<(), String> {

@@ -10,7 +10,7 @@ use understudy_record::{Body, ShortStr};
 use super::topology::{delayed, expiring, keyed, persistent, replace_queue};
 use super::{Action, SessionKey};
 use crate::bodies::Label;
-use crate::ledger::{DELAYING, DUE, FANOUT, MessageId, ONCE, ONCE_EXCHANGE, PILE, REFUSING, RING, TIMED, WORK};
+use crate::ledger::{DELAYING, DUE, FANOUT, MARKS, MessageId, ONCE, ONCE_EXCHANGE, PILE, REFUSING, RING, TIMED, WORK};
 use crate::report::Situation;
 use crate::world::World;
 
@@ -126,12 +126,15 @@ impl World {
 
     /// One publish, which the commands of a large message precede now and then.
     pub(super) fn commands_of(&mut self, draft: Draft) -> Vec<Command> {
+        // A mark's confirm has to show that the acknowledgements before it are committed.
+        let is_mark = draft.routing_key == MARKS;
+        let properties = if is_mark { draft.properties } else { self.choose_mode(draft.label.id, draft.properties) };
         let head = Publish {
             exchange: ShortStr::from_static(draft.exchange),
             routing_key: ShortStr::from_static(draft.routing_key),
             mandatory: false,
             immediate: false,
-            properties: draft.properties,
+            properties,
             body: Body::default(),
         };
         let is_large = self.rng.random_bool(self.plan.workload.large_share);

@@ -379,6 +379,8 @@ impl World {
             return Ok(());
         }
         let standings = self.standings();
-        confirmed.into_iter().try_for_each(|message| self.witness.confirmed(message, self.api.lease(), &standings))
+        confirmed
+            .into_iter()
+            .try_for_each(|message| self.witness.confirmed(message, false, self.api.lease(), &standings))
     }
 }

@@ -265,7 +265,7 @@ impl Client {
         self.put_as(exchange, routing_key, mandatory, BasicProperties::default(), body);
     }
 
-    /// A persistent message.
+    /// The message is persistent unless `properties` has a delivery mode.
     fn put_as(
         &mut self,
         exchange: &str,
@@ -275,7 +275,8 @@ impl Client {
         body: impl Into<Bytes>,
     ) {
         let body = Body::new(body.into());
-        let properties = BasicProperties { delivery_mode: Some(2), ..properties }.encode();
+        let delivery_mode = properties.delivery_mode.or(Some(2));
+        let properties = BasicProperties { delivery_mode, ..properties }.encode();
         let message = PublishRef {
             exchange: exchange.as_bytes(),
             routing_key: routing_key.as_bytes(),

@@ -95,6 +95,7 @@ fn dev_options(options: &DemoOptions) -> DevOptions {
         amqp_port: 0,
         min_in_sync: None,
         durability: options.durability,
+        confirm_transient_from_memory: false,
         json: options.json,
         broker_bin: options.broker_bin.clone(),
         tls: None,

@@ -174,6 +174,12 @@ spec:
                     maxLength: 32
                     pattern: ^[0-9]+(\.[0-9]+)?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                     x-kubernetes-int-or-string: true
+                  confirmTransientFromMemory:
+                    description: |-
+                      Confirm a transient message once it is in the memory of every in-sync replica, without waiting for a disk. Such
+                      a message can be lost if a replica crashes before writing it and then becomes the primary. Broker images that do
+                      not support `--confirm-transient-from-memory` fail to start with it. Default: `false`.
+                    type: boolean
                   handshakeTimeout:
                     description: |-
                       Time allowed for a client to complete the AMQP handshake, up to `connection.open`. From `1s` to `2m`. Default:
@@ -1404,12 +1410,14 @@ spec:
                     default: all
                     description: |-
                       Replication mode of queues and exchanges declared without `x-understudy-replicate`. `all` replicates definitions
-                      and messages, `configuration` only definitions, and `none` nothing. A failover or switchover loses whatever is
-                      not replicated, including confirmed messages. Default: `all`.
+                      and messages, `persistent` definitions and persistent messages, `configuration` only definitions, and `none`
+                      nothing. A failover or switchover loses whatever is not replicated, including confirmed messages. Broker images
+                      that do not support `persistent` fail to start with it. Default: `all`.
                     enum:
                     - all
                     - configuration
                     - none
+                    - persistent
                     type: string
                   maxCatchUps:
                     default: 1

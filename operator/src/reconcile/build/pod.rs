@@ -192,7 +192,7 @@ fn arguments(cluster: &ValidatedCluster) -> Vec<String> {
     arguments.extend(numbers.iter().filter_map(|(name, number)| number.map(|number| format!("--{name}={number}"))));
     match cluster.replicate {
         Replicate::All => {}
-        Replicate::Configuration | Replicate::None => {
+        Replicate::Configuration | Replicate::None | Replicate::Persistent => {
             arguments.push(format!("--replicate={}", cluster.replicate.as_str()));
         }
     }
@@ -211,6 +211,9 @@ fn arguments(cluster: &ValidatedCluster) -> Vec<String> {
         if !words.is_empty() {
             arguments.push(format!("--{option}={}", words.join(",")));
         }
+    }
+    if cluster.broker.confirm_transient_from_memory {
+        arguments.push("--confirm-transient-from-memory".into());
     }
     if cluster.broker.announce_own_product {
         arguments.push("--announce-own-product".into());

@@ -513,6 +513,7 @@ spec:
         - --promotion=manual
         - --sasl-mechanisms=PLAIN,EXTERNAL
         - --sasl-tls-only=PLAIN
+        - --confirm-transient-from-memory
         - --announce-own-product
         - --accept-differences
         - --amqps-listen=0.0.0.0:5671

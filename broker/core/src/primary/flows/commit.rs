@@ -24,6 +24,16 @@ impl Primary {
             self.release_replies(origin, out);
             self.sessions.release_confirms(origin, &self.cx, out);
         }
+        if self.cx.confirms_from_memory {
+            self.handle_received(self.cx.confirmable, out);
+        }
+    }
+
+    pub(crate) fn handle_received(&mut self, received: Index, out: &mut Outputs) {
+        self.cx.received = self.cx.received.max(received);
+        while let Some(origin) = self.sessions.pop_received(&self.cx) {
+            self.sessions.release_confirms(origin, &self.cx, out);
+        }
     }
 
     pub(crate) fn await_close(&mut self, origin: Origin) {

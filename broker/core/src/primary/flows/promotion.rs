@@ -72,6 +72,9 @@ impl Primary {
             if self.state.queue_mut(queue).is_some_and(|queue| queue.hand_out_early(message)) {
                 let reason = if at_delivery_limit { Reason::DeliveryLimit } else { Reason::Rejected };
                 self.dead_letters.add(queue, message, reason);
+            } else if self.state.queue(queue).is_some_and(|queue| !queue.contains(message)) {
+                // The message was unreplicated and is lost. This removes its rejection on every replica.
+                self.state.write_dequeue(queue, vec![message], out);
             }
         }
         // The look-ahead covers only messages above the cursor, which has now passed ready ones.

@@ -19,6 +19,15 @@ impl Primary {
         index
     }
 
+    /// Writes a publish whose message the backups do not get. It has no deduplication keys.
+    pub(in crate::primary) fn write_unreplicated(&mut self, routed: RoutedMessage, out: &mut Outputs) -> Index {
+        self.state.write_time(std::slice::from_ref(&routed), &self.cx, out);
+        let RoutedMessage { message, targets, .. } = routed;
+        let index = self.state.write(Record::PublishHere { targets: Vec::new(), here: targets.clone(), message }, out);
+        targets.into_iter().for_each(|id| self.note_published(id, index));
+        index
+    }
+
     /// Writes messages and settlements so that all take effect with one record, which it returns. `None` if there is nothing
     /// to write. `seen`: the keys that messages which reached no queue leave at exchanges.
     pub(in crate::primary) fn write_transaction(

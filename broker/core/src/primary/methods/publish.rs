@@ -14,7 +14,9 @@ use crate::error::{self, Failure, precondition_failed};
 use crate::primary::Primary;
 use crate::primary::features::letter::mark_client_deaths;
 use crate::primary::methods::lookup::exchange_named;
+use crate::primary::methods::selective::{is_transient, is_unreplicated, requested_replication};
 use crate::primary::session::admission::stored_user;
+use crate::primary::session::confirms::ConfirmGate;
 use crate::primary::session::connection::HeldPublish;
 use crate::primary::session::origin::Caller;
 use crate::routing::batch::{RoutedMessage, RoutingBatch};
@@ -27,12 +29,23 @@ use crate::state::accounts::User;
 /// Users with this tag may set `user_id` to another user's name.
 const IMPERSONATOR: &[u8] = b"impersonator";
 
+/// What validation has read from a publish.
+pub(super) struct Checked {
+    /// The `CC` and `BCC` keys.
+    more_keys: Vec<ShortStr>,
+    /// The properties to store, if they differ from the client's.
+    stored: Option<Bytes>,
+    /// The value of the header `x-understudy-replicate`.
+    replicate: Option<bool>,
+}
+
 impl Primary {
     pub(super) fn publish(&mut self, caller: Caller, publish: Publish, out: &mut Outputs) -> Result<(), Failure> {
         let Caller { origin, vhost } = caller;
         let parts = self.uploads.take(origin);
         let checked = self.check_publish(caller, &publish);
-        let (more_keys, stored) = checked.inspect_err(|_| self.state.write_discard(parts.as_ref(), out))?;
+        let Checked { more_keys, stored, replicate } =
+            checked.inspect_err(|_| self.state.write_discard(parts.as_ref(), out))?;
         self.traffic.note_published();
         let batch = RoutingBatch::at(self.cx.time.wall_ms);
         let routed = Routed::new(&publish.routing_key, &more_keys, &publish.properties, &batch);
@@ -64,8 +77,14 @@ impl Primary {
             if !is_broken(Variant::NoStamps) {
                 self.arm_stamp(origin, Vec::new);
             }
-            let index = self.write_publish(RoutedMessage { message, targets, seen }, out);
-            self.sessions.confirm_after(origin, index);
+            let routed = RoutedMessage { message, targets, seen };
+            // The original of a duplicate may be persistent, and not on disk yet.
+            let from_memory = self.cx.confirms_from_memory && !is_duplicate && is_transient(&routed, &self.state);
+            let index = match is_unreplicated(&routed, replicate, &self.state, &self.cx) {
+                true => self.write_unreplicated(routed, out),
+                false => self.write_publish(routed, out),
+            };
+            self.sessions.confirm_after(origin, ConfirmGate { index, from_memory });
         } else {
             let is_returned = mandatory && is_unrouted;
             // Dropping a message can be repeated, but a return or a direct reply cannot.
@@ -79,7 +98,9 @@ impl Primary {
             self.state.write_armed_stamp(out);
             // The confirm waits while a failover could undo the reason for dropping: the topology, or a duplicate's original.
             match if is_duplicate || remembered { self.state.last_index() } else { self.state.topology_index() } {
-                gate if gate > self.cx.confirmable => self.sessions.confirm_after(origin, gate),
+                index if index > self.cx.confirmable => {
+                    self.sessions.confirm_after(origin, ConfirmGate { index, from_memory: false });
+                }
                 _ => self.sessions.confirm_now(origin, out),
             }
         }
@@ -93,12 +114,7 @@ impl Primary {
         mandatory.then(|| EffectKind::BasicReturn { code, text: code.name().to_owned(), message: Arc::new(message) })
     }
 
-    /// Validates a publish. Returns its `CC` and `BCC` keys, and the properties to store if they differ from the client's.
-    pub(super) fn check_publish(
-        &self,
-        caller: Caller,
-        publish: &Publish,
-    ) -> Result<(Vec<ShortStr>, Option<Bytes>), Failure> {
+    pub(super) fn check_publish(&self, caller: Caller, publish: &Publish) -> Result<Checked, Failure> {
         if publish.immediate {
             return Err(error::not_implemented("immediate=true"));
         }
@@ -118,11 +134,12 @@ impl Primary {
         if let Some(mode @ (0 | 3..)) = properties.delivery_mode() {
             return Err(precondition_failed(format!("invalid message: {{delivery_mode_unknown,{mode}}}")));
         }
+        let replicate = requested_replication(&properties, &self.cx)?;
         let addressed = self.direct_replies.address(caller.origin, &properties)?;
         let changed = mark_client_deaths(addressed.as_ref().unwrap_or(&properties)).or(addressed);
         let keep_blind = self.cx.cluster_version >= bcc_storage::STORED_SINCE;
         let (more_keys, stripped) = cc_bcc::of(changed.as_ref().unwrap_or(&properties), keep_blind)?;
-        Ok((more_keys, stripped.or(changed.map(|changed| changed.as_bytes().clone()))))
+        Ok(Checked { more_keys, stored: stripped.or(changed.map(|changed| changed.as_bytes().clone())), replicate })
     }
 
     /// The `full` queues reject the message and may dead-letter it; the others still take it. The parts of a large message go

@@ -32,7 +32,8 @@ pub(crate) struct Connection {
     /// Its socket is gone, and it only keeps its session's state.
     pub(crate) is_detached: bool,
     pub(super) access: Access,
-    pub(super) channels: BTreeMap<ChannelId, Channel>,
+    /// Boxed, because a map allocates room for eleven values and most connections have one channel.
+    pub(super) channels: BTreeMap<ChannelId, Box<Channel>>,
     /// Memory taken by the waiting replies of all its channels.
     pub(super) waiting_bytes: usize,
     pub(super) exclusive_queues: BTreeSet<QueueId>,
@@ -86,7 +87,7 @@ impl Connection {
         Self { info, vhost, access, writable, failed, link, is_detached, channels, waiting_bytes: 0, exclusive_queues }
     }
 
-    pub(crate) fn channels(&self) -> &BTreeMap<ChannelId, Channel> {
+    pub(crate) fn channels(&self) -> &BTreeMap<ChannelId, Box<Channel>> {
         &self.channels
     }
 

@@ -6,7 +6,7 @@ use understudy_record::{Index, QueueId};
 use crate::command::ConnectionId;
 use crate::context::Context;
 use crate::effect::{Effect, EffectKind, Outputs};
-use crate::primary::session::confirms::Confirms;
+use crate::primary::session::confirms::{ConfirmGate, Confirms};
 use crate::primary::session::connection::{Channel, Connection};
 use crate::primary::session::links::Link;
 use crate::primary::session::origin::{ConsumerId, Origin};
@@ -20,6 +20,8 @@ pub(crate) struct Sessions {
     owners: HashMap<QueueId, ConnectionId>,
     commit_gates: Gates,
     confirm_gates: Gates,
+    /// Channels whose next confirm may be sent from memory.
+    receipt_gates: Gates,
     /// Publishes that wait for their confirm, on all channels.
     unconfirmed: usize,
 }
@@ -53,7 +55,7 @@ impl Sessions {
     }
 
     pub(crate) fn channels(&self) -> impl Iterator<Item = &Channel> {
-        self.connections.values().flat_map(|connection| connection.channels.values())
+        self.connections.values().flat_map(|connection| connection.channels.values().map(Box::as_ref))
     }
 
     pub(crate) fn channels_mut(&mut self) -> impl Iterator<Item = (Origin, &mut Channel)> {
@@ -61,12 +63,12 @@ impl Sessions {
             connection
                 .channels
                 .iter_mut()
-                .map(|(channel, state)| (Origin { connection: *id, channel: *channel }, state))
+                .map(|(channel, state)| (Origin { connection: *id, channel: *channel }, &mut **state))
         })
     }
 
     pub(crate) fn find_channel(&mut self, origin: Origin) -> Option<&mut Channel> {
-        self.get_mut(origin.connection)?.channels.get_mut(&origin.channel)
+        self.get_mut(origin.connection)?.channels.get_mut(&origin.channel).map(Box::as_mut)
     }
 
     /// The channel of the command that is being carried out.
@@ -76,7 +78,11 @@ impl Sessions {
 
     /// `None` if the channel is closed or its client does not read.
     pub(crate) fn writable_channel(&self, origin: Origin) -> Option<&Channel> {
-        self.get(origin.connection).filter(|connection| connection.writable)?.channels.get(&origin.channel)
+        self.get(origin.connection)
+            .filter(|connection| connection.writable)?
+            .channels
+            .get(&origin.channel)
+            .map(Box::as_ref)
     }
 
     pub(super) fn insert(&mut self, id: ConnectionId, connection: Connection) {
@@ -93,7 +99,7 @@ impl Sessions {
         let channel = connection.channels.remove(&origin.channel)?;
         connection.waiting_bytes -= channel.replies.iter().map(Reply::bytes).sum::<usize>();
         self.unconfirmed -= channel.confirms.as_ref().map_or(0, Confirms::waiting);
-        Some(channel)
+        Some(*channel)
     }
 
     /// Takes the state of a channel that has failed. Its waiting replies stay, to be sent before the error, and so do the
@@ -192,19 +198,29 @@ impl Sessions {
         self.confirm_gates.pop_due(cx.confirmable)
     }
 
+    /// The next channel with a confirm whose record every member of the in-sync set has received.
+    pub(crate) fn pop_received(&mut self, cx: &Context) -> Option<Origin> {
+        self.receipt_gates.pop_due(cx.received)
+    }
+
     // ---- publisher confirms; these do nothing on a channel that is not in confirm mode
 
     pub(crate) fn unconfirmed(&self) -> usize {
         self.unconfirmed
     }
 
-    /// Confirms the channel's latest publish once `gate` is confirmable.
-    pub(crate) fn confirm_after(&mut self, origin: Origin, gate: Index) {
+    /// Confirms the channel's latest publish once `gate` is reached.
+    pub(crate) fn confirm_after(&mut self, origin: Origin, gate: ConfirmGate) {
         let Some(confirms) = &mut self.channel(origin).confirms else { return };
         if confirms.routed(gate) {
-            self.confirm_gates.wait(gate, origin);
+            self.await_confirm(gate, origin);
         }
         self.unconfirmed += 1;
+    }
+
+    fn await_confirm(&mut self, gate: ConfirmGate, origin: Origin) {
+        let gates = if gate.from_memory { &mut self.receipt_gates } else { &mut self.confirm_gates };
+        gates.wait(gate.index, origin);
     }
 
     /// Confirms a publish that no queue took. If no earlier publish waits, consecutive ones share one ack.
@@ -229,9 +245,9 @@ impl Sessions {
 
     pub(crate) fn release_confirms(&mut self, origin: Origin, cx: &Context, out: &mut Outputs) {
         let Some(confirms) = self.find_channel(origin).and_then(|channel| channel.confirms.as_mut()) else { return };
-        let released = confirms.release(cx.confirmable);
+        let released = confirms.release(cx.confirmable, cx.received);
         if let Some(next) = confirms.first_waiting() {
-            self.confirm_gates.wait(next, origin);
+            self.await_confirm(next, origin);
         }
         if let Some((ack, count)) = released {
             self.unconfirmed -= count;

@@ -32,7 +32,7 @@ impl Uploads {
         let unfinished: u64 = others.map(|(_, parts)| part_bytes(parts)).sum();
         let channels = sessions.get(origin.connection).into_iter().flat_map(|connection| connection.channels.values());
         let uncommitted: u64 =
-            channels.filter_map(Channel::transaction).map(|transaction| transaction.part_bytes).sum();
+            channels.map(Box::as_ref).filter_map(Channel::transaction).map(|transaction| transaction.part_bytes).sum();
         if unfinished + uncommitted >= MAX_UNCLAIMED_BYTES_PER_CONNECTION {
             return Err(error::too_many_unclaimed_parts(MAX_UNCLAIMED_BYTES_PER_CONNECTION));
         }

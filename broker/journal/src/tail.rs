@@ -1,0 +1,123 @@
+//! The segment that is being written.
+//!
+//! Syncing a file that has grown also commits the file system's metadata, which about doubles the time of a small sync. While
+//! batches are small, the tail is therefore extended with zeros, and later batches overwrite them. Zeros are neither a frame
+//! nor a mark, so recovery removes them like a torn tail. They never reach beyond the size at which the segment is closed.
+
+use std::io::{self, IoSlice};
+use std::sync::Arc;
+
+use understudy_record::variant::{Variant, is_broken};
+
+use crate::StorageFile;
+use crate::segment::SegmentId;
+use crate::storage::read_full;
+
+static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
+
+/// Zeros are written only if they have room for this many batches. For larger batches, writing twice costs more than it saves.
+const BATCHES_PER_STEP: u64 = 8;
+
+pub(crate) struct Tail {
+    id: SegmentId,
+    file: Arc<dyn StorageFile>,
+    /// The end of the last frame or mark.
+    len: u64,
+    /// The length of the file, including zeros.
+    file_len: u64,
+    /// `len` at the last sync.
+    synced_len: u64,
+    /// A moving average of the bytes per sync.
+    usual_batch: u64,
+    is_unsynced: bool,
+}
+
+impl Tail {
+    /// `file` is exactly `len` bytes long.
+    pub(crate) fn new(id: SegmentId, file: Arc<dyn StorageFile>, len: u64) -> Self {
+        Self { id, file, len, file_len: len, synced_len: len, usual_batch: 0, is_unsynced: false }
+    }
+
+    pub(crate) fn id(&self) -> SegmentId {
+        self.id
+    }
+
+    pub(crate) fn len(&self) -> u64 {
+        self.len
+    }
+
+    /// Whether anything but a mark waits for a sync.
+    pub(crate) fn is_unsynced(&self) -> bool {
+        self.is_unsynced
+    }
+
+    /// Makes the next [`Self::sync`] reach the disk.
+    pub(crate) fn require_sync(&mut self) {
+        self.is_unsynced = true;
+    }
+
+    /// Writes after the last frame or mark.
+    pub(crate) fn write(&mut self, slices: &mut [IoSlice<'_>]) -> io::Result<()> {
+        let bytes: u64 = slices.iter().map(|slice| slice.len() as u64).sum();
+        let written =
+            if self.len < self.file_len { self.file.write_at(slices, self.len) } else { self.file.append(slices) };
+        if written.is_err() {
+            // If this fails too, recovery removes the partial write.
+            _ = self.truncate(self.len);
+            return written;
+        }
+        self.len += bytes;
+        self.file_len = self.file_len.max(self.len);
+        Ok(())
+    }
+
+    pub(crate) fn truncate(&mut self, len: u64) -> io::Result<()> {
+        (self.len, self.file_len, self.synced_len) = (len, len, self.synced_len.min(len));
+        self.file.truncate(len)
+    }
+
+    /// Call it before a sync. Adds up to `step` zeros if batches are small and another like this one would not fit.
+    pub(crate) fn preallocate(&mut self, step: u64, segment_bytes: u64) -> io::Result<()> {
+        let batch = self.len - self.synced_len;
+        self.usual_batch = (self.usual_batch * 7 + batch) / 8;
+        let limit = if is_broken(Variant::PreallocateBeyondSegment) { u64::MAX } else { segment_bytes };
+        let bytes = step.min(limit.saturating_sub(self.file_len));
+        if bytes == 0 || batch.max(self.usual_batch) > step / BATCHES_PER_STEP || self.file_len - self.len > batch {
+            return Ok(());
+        }
+        let starts = (0..bytes).step_by(ZEROS.len());
+        let mut zeros: Vec<_> =
+            starts.map(|at| IoSlice::new(&ZEROS[..ZEROS.len().min((bytes - at) as usize)])).collect();
+        match self.file.append(&mut zeros) {
+            Ok(()) => self.file_len += bytes,
+            // The remaining space is better used for records.
+            Err(error) if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {
+                self.file.truncate(self.file_len)?
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    pub(crate) fn sync(&mut self) -> io::Result<()> {
+        if self.is_unsynced {
+            self.file.sync_data()?;
+            (self.is_unsynced, self.synced_len) = (false, self.len);
+        }
+        Ok(())
+    }
+}
+
+/// Whether the file has only zeros in `from..to`.
+pub(crate) fn is_unused(file: &dyn StorageFile, mut from: u64, to: u64) -> io::Result<bool> {
+    let mut buffer = vec![0; ZEROS.len()];
+    while from < to {
+        let wanted = (to - from).min(ZEROS.len() as u64) as usize;
+        let filled = read_full(file, &mut buffer[..wanted], from)?;
+        if buffer[..filled] != ZEROS[..filled] {
+            return Ok(false);
+        }
+        from += wanted as u64;
+    }
+    Ok(true)
+}

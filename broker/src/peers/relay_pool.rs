@@ -1,0 +1,89 @@
+//! A backup's connections to the primary for proxied clients. Clients share them, so that a reconnect storm takes few TLS
+//! handshakes. A connection closes with its last client.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared};
+use tonic::transport::Channel;
+use understudy_record::ReplicaName;
+
+use super::Dialer;
+use super::tls::RELAY_STREAMS;
+
+/// New clients keep joining a dial, so one that hangs must end by itself.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A connection, and how many streams its other end allows.
+type Dialed = Result<(Channel, u32), String>;
+
+pub(crate) struct RelayPool {
+    dialer: Dialer,
+    links: Mutex<Vec<Weak<Link>>>,
+}
+
+/// Each client holds one reference.
+struct Link {
+    to: ReplicaName,
+    dial: Shared<BoxFuture<'static, Dialed>>,
+    /// It has failed, or cannot be shared.
+    is_retired: AtomicBool,
+}
+
+/// One client's share of a connection.
+pub(super) struct Seat {
+    channel: Channel,
+    link: Option<Arc<Link>>,
+}
+
+impl RelayPool {
+    pub(crate) fn new(dialer: Dialer) -> Self {
+        Self { dialer, links: Mutex::default() }
+    }
+
+    /// The caller sets the time limit.
+    pub(super) async fn seat(&self, name: &ReplicaName, address: &str) -> Result<Seat, String> {
+        let (link, is_first) = self.join(name, address);
+        let dialed = link.dial.clone().await;
+        let is_shared = dialed.as_ref().is_ok_and(|(_, streams)| *streams >= RELAY_STREAMS);
+        link.is_retired.fetch_or(!is_shared, Ordering::Relaxed);
+        let (channel, _) = dialed?;
+        if is_first || is_shared {
+            return Ok(Seat { channel, link: Some(link) });
+        }
+        // A primary of an earlier release needs a connection for each client.
+        Ok(Seat { channel: Box::pin(self.dialer.connect(name, address)).await?.channel, link: None })
+    }
+
+    /// Returns whether the connection is new.
+    fn join(&self, name: &ReplicaName, address: &str) -> (Arc<Link>, bool) {
+        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        links.retain(|link| link.upgrade().is_some_and(|link| !link.is_retired.load(Ordering::Relaxed)));
+        let has_room = |link: &Arc<Link>| link.to == *name && Arc::strong_count(link) <= RELAY_STREAMS as usize;
+        if let Some(link) = links.iter().filter_map(Weak::upgrade).find(has_room) {
+            return (link, false);
+        }
+        let (dialer, to, address) = (self.dialer.clone(), name.clone(), address.to_owned());
+        let dial = async move {
+            let connection = tokio::time::timeout(DIAL_TIMEOUT, dialer.connect(&to, &address)).await;
+            let connection = connection.map_err(|_| "it does not respond".to_owned())??;
+            Ok((connection.channel, connection.status.relay_streams))
+        };
+        let link = Arc::new(Link { to: name.clone(), dial: dial.boxed().shared(), is_retired: false.into() });
+        links.push(Arc::downgrade(&link));
+        (link, true)
+    }
+}
+
+impl Seat {
+    pub(super) fn channel(&self) -> Channel {
+        self.channel.clone()
+    }
+
+    /// Keeps further clients off this connection. It would reconnect to the same IP address without checking who has it.
+    pub(super) fn retire(&self) {
+        self.link.iter().for_each(|link| link.is_retired.store(true, Ordering::Relaxed));
+    }
+}
