@@ -78,7 +78,9 @@ impl Writers {
             let socket = TcpStream::connect(listener.local_addr()?)?;
             let (accepted, _) = listener.accept()?;
             let thread = std::thread::spawn(move || serve(Channel::open(accepted, server.into())?, &file, writes));
-            writers.push(Writer { channel: Channel::open(socket, client.into())?, acknowledged_bytes: 0, thread });
+            let mut channel = Channel::open(socket, client.into())?;
+            channel.await_greeting()?;
+            writers.push(Writer { channel, acknowledged_bytes: 0, thread });
         }
         Ok(Some(Self(writers)))
     }
@@ -164,6 +166,7 @@ fn serve(mut channel: Channel, file: &File, writes: Writes) -> io::Result<u64> {
     let padding = memory.as_ptr().align_offset(BLOCK_BYTES);
     let batch = &mut memory[padding..];
     let (mut offset, mut synced) = (0, 0_u64);
+    channel.send(&synced.to_be_bytes())?;
     while let Some(length) = channel.receive(batch)? {
         if length == 0 {
             continue;
@@ -234,6 +237,18 @@ impl Channel {
             session.complete_io(&mut socket)?;
         }
         Ok(Self { socket, session, encrypted: vec![0; READ_BYTES] })
+    }
+
+    /// Waits for a writer's first acknowledgement. Data sent earlier could be read with the writer's handshake, and
+    /// [`Self::receive`] would then wait for more.
+    fn await_greeting(&mut self) -> io::Result<()> {
+        let mut greeting = [0; size_of::<u64>()];
+        while self.session.process_new_packets().map_err(io::Error::other)?.plaintext_bytes_to_read() == 0 {
+            if self.session.read_tls(&mut self.socket)? == 0 {
+                return Err(io::Error::other("a writer stopped after its handshake"));
+            }
+        }
+        self.session.reader().read_exact(&mut greeting)
     }
 
     fn send(&mut self, bytes: &[u8]) -> io::Result<()> {

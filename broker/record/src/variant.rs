@@ -108,6 +108,8 @@ pub enum Variant {
     KeepUnreplicated,
     /// A checkpoint does not say which messages are unreplicated.
     ForgetUnreplicated,
+    /// A checkpoint does not name the store that owns the unreplicated messages.
+    ForgetWriter,
     /// A confirm from memory also covers the persistent messages that follow it.
     MergePersistentConfirm,
     /// Rule 3: a confirm from memory waits for the fastest backup only.
@@ -115,7 +117,7 @@ pub enum Variant {
 }
 
 impl Variant {
-    pub const ALL: [Self; 54] = [
+    pub const ALL: [Self; 55] = [
         Self::ElectOutsider,
         Self::AcknowledgeAtOnce,
         Self::UnknownIsRefused,
@@ -168,6 +170,7 @@ impl Variant {
         Self::MoveOkAtOnce,
         Self::KeepUnreplicated,
         Self::ForgetUnreplicated,
+        Self::ForgetWriter,
         Self::MergePersistentConfirm,
         Self::ConfirmAtFirstReceipt,
     ];

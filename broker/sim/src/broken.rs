@@ -46,6 +46,7 @@ fn scenario_for(variant: Variant) -> Scenario {
         Variant::SplitMove | Variant::MoveOkAtOnce => Scenario::Moves,
         Variant::KeepUnreplicated
         | Variant::ForgetUnreplicated
+        | Variant::ForgetWriter
         | Variant::MergePersistentConfirm
         | Variant::ConfirmAtFirstReceipt => Scenario::Transient,
         _ => Scenario::Standard,

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 
-use crate::durability::last_segment;
+use crate::durability::{last_segment, written};
 use crate::harness::{Broker, Client, Cluster, Places, Settings, Single, await_true, loopback, write_certificates};
 
 /// A directory with certificates, and the settings of a broker that was never started there.
@@ -107,7 +107,7 @@ fn damage_in_the_middle_of_the_log() {
     let (broker, data) = used_place();
     let segment = last_segment(&data);
     let mut bytes = fs::read(&segment).unwrap();
-    let middle = bytes.len() / 2;
+    let middle = written(&bytes).len() / 2;
     bytes[middle] ^= 1;
     fs::write(&segment, &bytes).unwrap();
     let name = segment.file_name().unwrap().to_str().unwrap();

@@ -15,6 +15,11 @@ pub(crate) fn last_segment(data: &Path) -> PathBuf {
     names.filter(|path| path.extension().is_some_and(|ending| ending == "seg")).max().expect("a segment")
 }
 
+/// A segment without its trailing zeros, which are preallocated or end its last frame.
+pub(crate) fn written(segment: &[u8]) -> &[u8] {
+    &segment[..segment.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)]
+}
+
 #[test]
 fn what_was_confirmed_outlives_kill_9_and_what_was_acknowledged_stays_gone() {
     let mut broker = Single::start();
@@ -62,7 +67,7 @@ fn a_torn_tail_is_cut_and_reported() {
     client.await_confirms().unwrap();
     broker.kill();
     let segment = last_segment(&broker.settings.data);
-    let whole = std::fs::metadata(&segment).unwrap().len();
+    let before = std::fs::read(&segment).unwrap();
     std::fs::File::options().append(true).open(&segment).unwrap().write_all(&[0xa5; 777]).unwrap();
 
     broker.restart();
@@ -73,7 +78,10 @@ fn a_torn_tail_is_cut_and_reported() {
         .find(|line| line.contains("truncated an incomplete write"))
         .unwrap_or_else(|| panic!("not reported:\n{log}"));
     let name = segment.file_name().unwrap().to_str().unwrap();
-    assert!(cut.contains(name) && cut.contains(&format!("offset={whole}")) && cut.contains("bytes=777"), "{cut}");
+    let field = |name| cut.split(' ').find_map(|word| word.strip_prefix(name)).unwrap().parse::<usize>().unwrap();
+    let (offset, bytes) = (field("offset="), field("bytes="));
+    assert!(cut.contains(name) && offset + bytes == before.len() + 777, "{cut}");
+    assert_eq!(written(&before[..offset]), written(&before), "only zeros and the torn write are cut");
     let expected: BTreeSet<u64> = (0..50).collect();
     assert_eq!(drain_numbers(&mut Client::guest(broker.amqp()), "work"), expected);
 }

@@ -65,7 +65,7 @@ fn blocked_publishers_hold_up_no_other_relayed_client_and_are_released_when_they
     consumer.await_blocked();
 
     let publish = method(1, basic::Publish { routing_key: short("work"), ..Default::default() });
-    let message = [publish, header(60_000), frame(3, 1, &[7; 60_000])].concat();
+    let message = [publish, frame(2, 1, &header(60_000)), frame(3, 1, &[7; 60_000])].concat();
     let flood = || {
         let mut socket = TcpStream::connect(address).unwrap();
         socket.set_write_timeout(Some(Duration::from_secs(2))).unwrap();

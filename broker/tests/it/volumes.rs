@@ -5,6 +5,7 @@ use std::fs;
 use std::ops::Range;
 use std::path::Path;
 
+use crate::durability::written;
 use crate::harness::{Cluster, Settings, await_true, drain_numbers};
 
 type Files = BTreeMap<String, Vec<u8>>;
@@ -165,10 +166,10 @@ fn a_volume_of_another_cluster_is_refused_and_left_unchanged() {
         await_true("a new primary is elected", || cluster.lease().is_some_and(|lease| lease.epoch > epoch));
         cluster.await_set(&[primary, other]);
         assert_holds(&cluster, 0..50);
-        // Opening a log appends a sync mark to it.
+        // Opening a log replaces its preallocated zeros with a sync mark.
         let now = snapshot_running(&cluster, replaced);
         assert_eq!(now["store"], foreign["store"]);
-        assert!(foreign.iter().all(|(name, bytes)| now[name].starts_with(bytes)));
+        assert!(foreign.iter().all(|(name, bytes)| now[name].starts_with(written(bytes))));
     }
 }
 
@@ -194,7 +195,7 @@ fn stopped_with_a_quarantined_log() -> (Cluster, usize, [usize; 2]) {
     publish(&cluster, 0..100);
     let mut files = snapshot_running(&cluster, corrupt);
     let (_, segment) = files.iter_mut().find(|(name, _)| name.ends_with(".seg")).unwrap();
-    let middle = segment.len() / 2;
+    let middle = written(segment).len() / 2;
     segment[middle] ^= 1;
     restore(&mut cluster, corrupt, &files);
     fs::write(cluster.brokers[corrupt].settings.data.join("notes.txt"), "not the broker's").unwrap();

@@ -176,6 +176,23 @@ async fn a_new_operator_finishes_an_interrupted_replacement() {
 }
 
 #[tokio::test]
+async fn a_returned_backup_is_not_replaced_during_a_rolling_update() {
+    let mut stage = with_lost_backup(&json!({}), &replacing()).await;
+    let workload = &mut stage.task.cx.assignment.applied.workload;
+    workload.claims.values_mut().for_each(|claim| claim.is_deleting = true);
+    workload.update_revision = Some("new".into());
+    let updated = |uid, container| PodFacts { revision: Some("new".into()), ready: true, ..pod(uid, container) };
+    stage.see_pod(1, updated("p1", "c1"));
+    stage.see_pod(2, PodFacts { node: Some("n2".into()), ..updated("p2", "c2") });
+    assert!(exist_after(&mut stage, 2).await[1]);
+    let condition = told(&mut stage, "BackupReplaced").await.unwrap();
+    assert!(condition.ends_with("while the cluster is being updated or switching over"), "{condition}");
+
+    stage.see_pod(0, updated("p0", "c0"));
+    assert!(!exist_after(&mut stage, 2).await[1]);
+}
+
+#[tokio::test]
 async fn a_backup_that_returns_after_the_deletion_of_its_claim_is_replaced_if_enough_others_are_in_sync() {
     for (min_in_sync, is_kept) in [(2, false), (3, true)] {
         let mut spec = replacing();

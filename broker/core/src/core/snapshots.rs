@@ -45,8 +45,7 @@ impl Core {
 
     /// Starts reading the same in slices. This step copies the exchanges, users and policies, and the IDs of the queues.
     pub fn begin_topology(&mut self, scope: SnapshotScope) -> TopologyReader {
-        let (state, cx) = self.shared_mut();
-        state.begin_topology(scope, cx.cluster_version)
+        self.state_mut().begin_topology(scope)
     }
 
     /// The next pieces: those of `count` exchanges, queues and bindings at most.
@@ -104,9 +103,15 @@ impl Core {
         is_needed.then_some(BasePiece::Unreplicated { queue, messages })
     }
 
-    /// For a checkpoint's topology: the store whose messages the unreplicated queues hold.
+    /// The number of messages that a backup's snapshot omits from a replicated queue.
+    pub fn omitted_messages(&self, queue: QueueId) -> usize {
+        let known = self.state().queue(queue).filter(|known| known.has_unreplicated());
+        known.map_or(0, |known| known.len() - known.replicated_len())
+    }
+
+    /// For a checkpoint's topology: the store that owns the unreplicated messages.
     pub fn writer(&self) -> Option<BasePiece> {
-        self.state().writer(self.cluster_version())
+        self.state().writer()
     }
 
     /// For a checkpoint's topology: the deduplication keys of unreplicated queues.

@@ -5,12 +5,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{
     Admin, BasePiece, Binding, Destination, Index, PartRef, QueueId, QueueType, ShortStr, VhostId, VhostLimits,
     VhostSpec,
 };
 
-use crate::bounds::SELECTIVE_REPLICATION_SINCE;
 use crate::queue::image::{QueueImage, SnapshotScope};
 use crate::queue::scan::ScanHandle;
 use crate::state::State;
@@ -50,12 +50,12 @@ impl std::fmt::Debug for TopologyReader {
 impl State {
     /// Begins to read the topology as of [`Self::last_index`]. This step copies the exchanges, users, policies and
     /// sessions, and the IDs of the queues.
-    pub(crate) fn begin_topology(&mut self, scope: SnapshotScope, cluster_version: u32) -> TopologyReader {
+    pub(crate) fn begin_topology(&mut self, scope: SnapshotScope) -> TopologyReader {
         let mut head: VecDeque<_> = self.vhosts.iter().flat_map(Vhost::head).collect();
         head.extend(self.limits_and_accounts().map(BasePiece::Admin));
         head.extend(self.vhosts.iter().flat_map(Vhost::key_pieces));
         head.extend(self.cluster_pieces());
-        head.extend(self.writer(cluster_version).filter(|_| scope == SnapshotScope::Local));
+        head.extend(self.writer().filter(|_| scope == SnapshotScope::Local));
         let bindings: Vec<_> = self.vhosts.iter().map(|vhost| (vhost.id, vhost.binding_snapshot())).collect();
         let bindings = bindings
             .into_iter()
@@ -111,10 +111,9 @@ impl State {
         pieces
     }
 
-    /// The store whose messages the unreplicated queues hold.
-    pub(crate) fn writer(&self, cluster_version: u32) -> Option<BasePiece> {
-        let needed = self.counts.unreplicated > 0 || cluster_version >= SELECTIVE_REPLICATION_SINCE;
-        self.writers[1].filter(|_| needed).map(|store| BasePiece::Writer { store })
+    /// The store that owns the unreplicated messages. Every checkpoint needs it, because later records may add such messages.
+    pub(crate) fn writer(&self) -> Option<BasePiece> {
+        self.writers[1].filter(|_| !is_broken(Variant::ForgetWriter)).map(|store| BasePiece::Writer { store })
     }
 
     /// The changes that recreate virtual host limits, users, permissions and stored settings, in an order that can be

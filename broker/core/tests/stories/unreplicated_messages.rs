@@ -174,7 +174,8 @@ fn a_restart_keeps_them_and_another_store_ends_them_everywhere() {
     story.say(1, 1, [local("q", "a"), persistent("q", "b"), local("q", "c")]);
     let next = elected(&story, story.replica(), 2);
     assert_eq!(lengths(&next.core), [1, 0]);
-    for restarted in [story.own(), from_checkpoint(&story.core)] {
+    // The last one wrote its checkpoint as a backup, which is not told the cluster version.
+    for restarted in [story.own(), from_checkpoint(&story.core), from_checkpoint(&story.own())] {
         assert_eq!(lengths(&elected(&story, restarted, 1).core), [3, 0]);
     }
     for mut demoted in [story.own(), from_checkpoint(&story.core)] {
@@ -182,6 +183,15 @@ fn a_restart_keeps_them_and_another_store_ends_them_everywhere() {
         demoted.assert_consistent();
         assert_eq!(demoted.own_text(), next.core.own_text());
     }
+}
+
+#[test]
+fn a_checkpoint_from_before_the_first_one_still_names_their_store() {
+    let mut story = primary_with(&[]);
+    let (mut restarted, covered) = (from_checkpoint(&story.own()), story.log.len());
+    story.say(1, 1, [local("q", "a")]);
+    story.log[covered..].iter().for_each(|(index, record)| restarted.apply(*index, record).unwrap());
+    assert_eq!(lengths(&elected(&story, restarted, 1).core), [1, 0]);
 }
 
 #[test]
@@ -222,6 +232,7 @@ fn a_snapshot_for_a_backup_omits_them_in_bounded_steps() {
     let backlogs = topology.into_backlogs();
     assert_eq!(backlogs, story.replica().queues());
     let (queue, position): (QueueId, Index) = (backlogs[0].0, story.core.begin_sync());
+    assert_eq!(story.core.omitted_messages(queue), 4);
     let mut from = BacklogCursor::from(position.next());
     let chunks = [(); 3].map(|()| {
         let chunk = story.core.backlog_chunk(queue, from, position, usize::MAX, 2);

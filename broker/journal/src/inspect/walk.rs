@@ -36,6 +36,8 @@ struct Reading {
     committed: Index,
     /// Where reading stopped.
     end: u64,
+    /// Preallocated zeros after `end`.
+    unused_bytes: u64,
     /// The file was removed before it was its turn.
     gone: bool,
     cut: Option<TornTail>,
@@ -101,7 +103,7 @@ pub(super) fn all(
             seen.live = census.map(|census| census.of_segment(at));
         }
         let Some(mut reading) = reading else { continue };
-        found.bytes_read += reading.end;
+        found.bytes_read += reading.end + reading.unused_bytes;
         found.committed = found.committed.max(reading.committed);
         seen.gone = reading.gone;
         if seen.gone {
@@ -213,9 +215,11 @@ impl Reader<'_> {
                 }
             };
             if wrong.is_some() && tail && !self.is_vouched(&*file, id, offset, end)? {
-                let is_unused = is_unused(&*file, offset, end).map_err(Failure::of(self.storage, "read", &name))?;
+                if is_unused(&*file, offset, end).map_err(Failure::of(self.storage, "read", &name))? {
+                    return Ok(Reading { unused_bytes: end - offset, ..reading });
+                }
                 let torn = |reason| TornTail { segment: name, offset, bytes: end - offset, reason };
-                return Ok(Reading { cut: wrong.filter(|_| !is_unused).map(torn), ..reading });
+                return Ok(Reading { cut: wrong.map(torn), ..reading });
             }
             // A running broker may have overwritten preallocated zeros since they were read.
             if tail && !is_read && Cursor::new(file.clone(), self.store, id, offset, end).next().is_ok() {

@@ -147,7 +147,8 @@ impl CatchUps {
                         BacklogItem::Part(part) => part.bytes as usize,
                         BacklogItem::Message(message) => message.bytes as usize,
                     };
-                    items += next.chunk.items.len();
+                    // Skipping an unreplicated message is work too.
+                    items += next.chunk.items.len() + cx.core.omitted_messages(next.queue).min(BACKLOG_CHUNK_MESSAGES);
                     bytes += next.chunk.items.iter().map(weigh).sum::<usize>();
                     chunks.push((next, reply));
                 }

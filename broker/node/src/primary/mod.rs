@@ -10,6 +10,7 @@ mod linger;
 mod loads;
 mod membership;
 mod moves;
+mod replicate;
 mod scrubber;
 mod streams;
 mod switchover;
@@ -21,9 +22,7 @@ use understudy_core::{AdminCommand, Core, KEY_BYTES, Outputs, PartLoad};
 use understudy_election::{Lease, Version};
 use understudy_record::version::ClusterVersion;
 use understudy_record::{Epoch, Frame, Index, Member, Position, QueueId, Record, ReplicaName};
-use understudy_replication::{
-    LeaseAnswer, LogReadError, OwnLog, Primary, PrimaryConfig, PrimaryOutput, StreamId, SyncId,
-};
+use understudy_replication::{LeaseAnswer, OwnLog, Primary, PrimaryConfig, PrimaryOutput, StreamId, SyncId};
 
 use self::administration::{AdminJob, AdminReplies};
 use self::allowance::Allowance;
@@ -40,9 +39,9 @@ use self::scrubber::Scrubber;
 use self::streams::Streams;
 use self::switchover::Switchover;
 use crate::context::{Context, Failure};
-use crate::divergence::{DamagedReads, Divergences};
+use crate::divergence::Divergences;
 use crate::frames::{ARENA_BYTES, check_writable, reserve_arena};
-use crate::{AdminOutcomes, AdminReply, ClientEvent, Flow, FollowerEvent, Order, Outgoing, RoleStatus, Shared, Writer};
+use crate::{AdminOutcomes, AdminReply, ClientEvent, Flow, Order, Outgoing, RoleStatus, Shared, Writer};
 
 /// Bytes of uncommitted records above which publishers pause. This bounds the memory that a slow disk or backup can cost.
 const UNCOMMITTED_BYTES: usize = 64 << 20;
@@ -290,58 +289,6 @@ impl PrimaryRole {
         self.clients.close_all(reason);
     }
 
-    pub(crate) fn handle_stream(
-        &mut self,
-        stream: StreamId,
-        event: FollowerEvent,
-        divergences: &mut Divergences,
-        damaged_reads: &mut DamagedReads,
-        cx: &mut Context,
-    ) {
-        let (now, replication, outputs) = (cx.now, &mut self.replication, &mut self.outputs);
-        match event {
-            FollowerEvent::Hello(hello, sender) => {
-                let live_messages = cx.core.replicated_messages() + cx.core.parts();
-                tracing::info!(backup = %hello.follower, last = %hello.history.last(), clean = hello.clean, "a backup connected");
-                self.streams.open(stream, hello.follower.clone(), sender);
-                replication.handle_hello(now, stream, &hello, live_messages, outputs);
-            }
-            FollowerEvent::Acknowledge(ack) => replication.handle_acknowledge(now, stream, ack, outputs),
-            FollowerEvent::Alarms(alarms) => self.streams.set_alarms(stream, alarms),
-            FollowerEvent::Inconsistent { follower: backup, at, reason } => {
-                let replicas = &cx.config.settings.replicas;
-                if replicas.contains(&backup) {
-                    divergences.note_backup(&backup, at, &reason, replicas.len().saturating_sub(1));
-                }
-            }
-            FollowerEvent::CaughtUp(floor) => {
-                if let Some(backup) = self.streams.backup(stream) {
-                    divergences.resolve_backup(&backup.name);
-                }
-                replication.handle_caught_up(now, stream, floor, outputs);
-            }
-            FollowerEvent::Leaving(reason) => {
-                tracing::info!(?stream, "a backup is leaving: {reason}");
-                self.streams.close(stream);
-                replication.handle_leaving(now, stream, outputs);
-            }
-            FollowerEvent::LogRead { from, frames } => {
-                if let Err(LogReadError::Damaged(reason)) = &frames {
-                    damaged_reads.note(&format!("records that a backup lacks cannot be read back: {reason}"));
-                }
-                replication.handle_log_read(now, stream, from, frames, outputs);
-            }
-            FollowerEvent::Backlog { request, reply } => self.catch_ups.fetch(request, reply, replication, cx),
-            FollowerEvent::Backlogs(requests) => self.catch_ups.fetch_batch(requests, replication, cx),
-            FollowerEvent::Closed => {
-                if self.streams.close(stream) {
-                    tracing::info!(?stream, "a backup's stream ended");
-                }
-                replication.handle_stream_closed(now, stream, outputs);
-            }
-        }
-    }
-
     pub(crate) fn handle_lease_seen(&mut self, now: Duration, lease: Option<&Lease>) -> Option<Demotion> {
         let results = self.lease_writer.keeper.handle_seen(lease);
         self.lease_writer.carry_out(now, results, &mut self.replication, &mut self.outputs)
@@ -456,64 +403,6 @@ impl PrimaryRole {
 
     pub(crate) fn take_outputs(&mut self) -> Vec<PrimaryOutput> {
         std::mem::take(&mut self.outputs)
-    }
-
-    pub(crate) fn carry_out(&mut self, output: PrimaryOutput, cx: &mut Context) -> Option<FollowUp> {
-        match output {
-            PrimaryOutput::Send(stream, message) => self.streams.send(stream, message),
-            PrimaryOutput::Close(stream, reason) => {
-                tracing::warn!(?stream, "closing a backup's stream: {reason}");
-                self.streams.close(stream);
-            }
-            PrimaryOutput::ReadLog(stream, from) => {
-                cx.io.read_log(stream, from, self.replication.reads_backlog(stream))
-            }
-            PrimaryOutput::TakeBase(stream, sync_id) => return Some(FollowUp::BeginSnapshot(stream, sync_id)),
-            PrimaryOutput::EndSync(sync_id) => self.catch_ups.end(sync_id, &mut cx.core),
-            PrimaryOutput::ProposeSet(set) => {
-                tracing::info!(set = ?names(set.iter()), "changing the in-sync set");
-                self.lease_writer.keeper.propose(set);
-            }
-            PrimaryOutput::SetInForce(set) => {
-                tracing::info!(set = ?names(set.iter()), "the in-sync set is updated");
-                cx.core.append(Record::InSyncSet { members: set.into_iter().collect() }, &mut self.out);
-                membership::announce(&self.replication, &mut self.out, cx);
-                return Some(FollowUp::PublishStatus);
-            }
-            PrimaryOutput::Committed { committed, confirmable } => {
-                if !self.has_committed {
-                    self.has_committed = true;
-                    tracing::info!(%committed, "the epoch's start is committed");
-                }
-                cx.core.handle_committed(committed, confirmable, &mut self.out);
-                self.admin_replies.release(cx.core.confirmable());
-                self.moves.handle_committed(cx.core.confirmable());
-                self.clients.release_uploads(committed);
-                self.jobs.handle_committed(committed);
-            }
-            PrimaryOutput::Received(received) => cx.core.handle_received(received, &mut self.out),
-            PrimaryOutput::Demote { epoch } => return Some(FollowUp::Demote(Demotion { epoch, holder: None })),
-            PrimaryOutput::GiveWay(reason) => return Some(FollowUp::Fail(Failure::DamagedLog(reason))),
-            PrimaryOutput::CloseClients(reason) => {
-                self.is_isolated = true;
-                tracing::error!("{reason}");
-                // The core outlives these connections, so it must forget them too.
-                let closed = self.clients.ids();
-                self.close_clients(&reason);
-                for id in closed {
-                    if !cx.core.detach(id) {
-                        cx.core.connection_closed(id, &mut self.out);
-                    }
-                }
-                cx.core.keep_excess_messages();
-                return Some(FollowUp::PublishStatus);
-            }
-            PrimaryOutput::ServeClients => {
-                self.is_isolated = false;
-                return Some(FollowUp::PublishStatus);
-            }
-        }
-        None
     }
 
     pub(crate) fn begin_snapshot(&mut self, stream: StreamId, sync_id: SyncId, cx: &mut Context) {

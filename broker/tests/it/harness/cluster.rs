@@ -77,12 +77,19 @@ impl Cluster {
         self.brokers.iter().map(Broker::amqp).collect()
     }
 
+    /// Waits for the primary's own view: a thawed replica still reports its earlier state, and the Lease lists a member before
+    /// the primary knows of it, or while it is not connected.
     #[track_caller]
     pub(crate) fn await_all_in_sync(&self) {
-        for broker in &self.brokers {
-            broker.await_ready();
-        }
-        await_true("the Lease holds all three", || self.lease().is_some_and(|lease| lease.in_sync.len() == 3));
+        self.brokers.iter().for_each(Broker::await_ready);
+        await_some("the primary has both backups in sync", || {
+            let lease = self.lease().filter(|lease| lease.in_sync.len() == 3)?;
+            let primary = self.brokers.iter().find(|broker| broker.settings.name == lease.holder)?;
+            // The call starts a runtime, and the test may be running in one.
+            let status = std::thread::scope(|scope| scope.spawn(|| primary.status().ok()).join()).unwrap()?;
+            let in_sync = status.followers.iter().filter(|backup| backup.in_sync).count();
+            (status.epoch == lease.epoch && in_sync == 2 && self.brokers.iter().all(Broker::is_ready)).then_some(())
+        });
     }
 
     /// The broker that the Lease names and that serves as primary.
