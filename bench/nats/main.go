@@ -34,6 +34,9 @@ const (
 	stampBytes = 8
 	// The smallest message that the AMQP load generator sends.
 	minSize = 32
+	// The server syncs each message but acknowledges in batches. With a larger window, a whole load can pass between two
+	// batches.
+	maxWindow = 500
 )
 
 type server struct {
@@ -86,6 +89,7 @@ func run(text string) error {
 	if len(p.Servers) < 2 || p.Size < minSize || p.Window < 1 || p.Publishers < 1 || p.Duration <= p.WarmUp {
 		return errors.New("invalid -plan: it needs two servers, a size of 32, a window, a publisher and a duration")
 	}
+	p.Window = min(p.Window, maxWindow)
 	leader, err := createStream(p)
 	if err != nil {
 		return fmt.Errorf("cannot create the stream: %w", err)

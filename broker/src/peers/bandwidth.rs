@@ -11,9 +11,9 @@ use understudy_record::Index;
 /// What was not used is kept for so long: a part of a backlog that is late by less is not slowed down for it.
 const CREDIT: Duration = Duration::from_millis(50);
 
-/// While live traffic goes on, all catch-ups together rest for so many times what it took to make a part of a backlog. Where the
-/// core thread, the disk or the processors are busy that is long, so they give way the more, the less there is to share.
-const REST: u32 = 1;
+/// During live traffic, catch-ups pause after each chunk for this share of the time that it took. A chunk takes longer on a busy
+/// primary, so catch-ups yield more there.
+const REST: f64 = 0.25;
 
 /// Yet no longer: a replica that is not in the set protects nobody, and on a busy machine the time that a part took is mostly
 /// its wait for the core thread.
@@ -62,7 +62,7 @@ impl Bandwidth {
         let _turn = self.turn.lock().await;
         let begun = Instant::now();
         let made = making.await;
-        tokio::time::sleep((begun.elapsed() * REST).min(LONGEST_REST)).await;
+        tokio::time::sleep(begun.elapsed().mul_f64(REST).min(LONGEST_REST)).await;
         made
     }
 
