@@ -1,7 +1,7 @@
 //! Connections between replicas: each direction keeps its order, across connections there is none. A direction that is cut
 //! holds what is sent until it is mended.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -47,6 +47,8 @@ pub(crate) struct Fetch {
 pub(crate) struct Network {
     pub(crate) links: BTreeMap<u64, Link>,
     pub(crate) fetches: BTreeMap<u64, Fetch>,
+    /// The fetches whose current request is part of a batch.
+    pub(crate) batched: BTreeSet<u64>,
     /// Nothing gets from the first machine to the second before then.
     cuts: BTreeMap<(usize, usize), Duration>,
     made: u64,

@@ -221,6 +221,7 @@ impl World {
                 let request = |(queue, from)| {
                     let (number, (reply, answer)) = (self.network.number(), tokio::sync::oneshot::channel());
                     self.network.fetches.insert(number, Fetch { link: id, epoch, sync_id, queue, from });
+                    self.network.batched.insert(number);
                     self.process_at(place)?.replies.insert(number, answer);
                     Some((BacklogRequest { epoch, sync_id, queue, from }, reply))
                 };
@@ -275,22 +276,28 @@ impl World {
         let mut there = Vec::new();
         process.replies.retain(|id, reply| match reply.try_recv() {
             Ok(answer) => {
-                there.push((*id, answer));
+                there.push((*id, Some(answer)));
                 false
             }
             Err(tokio::sync::oneshot::error::TryRecvError::Empty) => true,
             Err(tokio::sync::oneshot::error::TryRecvError::Closed) => {
-                there.push((*id, Err("the broker is ending".into())));
+                there.push((*id, None));
                 false
             }
         });
         for (id, answer) in there {
             let (now, delay) = (self.schedule.now, self.delay());
+            let was_batched = self.network.batched.remove(&id);
             let Some(fetch) = self.network.fetches.get_mut(&id) else { continue };
             let Some(link) = self.network.links.get(&fetch.link) else { continue };
             let at = self.network.arrival(place.machine, link.follower.machine, now, delay);
             let (follower, link) = (link.follower, self.network.fetches[&id].link);
-            let what = match answer {
+            if answer.is_none() && was_batched {
+                // The primary answered only the first queues of the batch. The backup asks again for the others.
+                self.schedule.at(at + delay, Happening::To(place, ForProcess::FetchNext(id)));
+                continue;
+            }
+            let what = match answer.unwrap_or_else(|| Err("the broker is ending".into())) {
                 Ok(BacklogReply { as_of, frames, messages, bytes, next, done }) => {
                     let Some(fetch) = self.network.fetches.get_mut(&id) else { continue };
                     let from = std::mem::replace(&mut fetch.from, next);
