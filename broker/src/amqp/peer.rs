@@ -50,6 +50,7 @@ impl Peer {
 
     pub(crate) fn to_relay(&self, via: &str) -> wire::RelayBytes {
         wire::RelayBytes {
+            id: 0,
             client: self.address.clone(),
             via: via.into(),
             tls: self.tls,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
@@ -24,6 +24,9 @@ use crate::amqp::part;
 
 /// Pieces on their way in one direction; fullness reaches the sender's socket.
 pub(super) const PIECES_IN_FLIGHT: usize = 4;
+
+/// How long the primary may take to read what a departed client has sent, and then to answer the request to end its call.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// To whom a client is relayed, and until when.
 pub(crate) struct Way<'a> {
@@ -50,7 +53,8 @@ pub(crate) async fn relay<S: AsyncRead + AsyncWrite + Send + Unpin>(
     first: wire::RelayBytes,
     opened: impl FnOnce(),
 ) -> Result<(), (S, String)> {
-    let (seat, sender, answer) = match Box::pin(way.open(first)).await {
+    let id = rand::random_range(1..u64::MAX);
+    let (seat, sender, answer, drained) = match Box::pin(way.open(wire::RelayBytes { id, ..first })).await {
         Ok(stream) => stream,
         Err(reason) => return Err((client, reason)),
     };
@@ -90,8 +94,19 @@ pub(crate) async fn relay<S: AsyncRead + AsyncWrite + Send + Unpin>(
             tracing::info!("closing a proxied client connection: {name} is no longer the primary and does not respond");
         }
     }
+    drop(sender);
+    tokio::spawn(end_unless_drained(seat, id, drained));
     part(&mut reading, &mut writing).await;
     Ok(())
+}
+
+/// The primary does not read from a blocked publisher, and would keep its connection and its deliveries until publishers are
+/// unblocked. A primary of the last release does not know the request.
+async fn end_unless_drained(seat: Arc<Seat>, id: u64, drained: oneshot::Receiver<()>) {
+    if tokio::time::timeout(DRAIN_TIMEOUT, drained).await.is_err() {
+        let mut replica = ReplicaClient::new(seat.channel());
+        _ = tokio::time::timeout(DRAIN_TIMEOUT, Box::pin(replica.end_relay(wire::EndRelayRequest { id }))).await;
+    }
 }
 
 impl Way<'_> {
@@ -128,7 +143,8 @@ impl Way<'_> {
     }
 }
 
-type Opened = (Arc<Seat>, mpsc::Sender<Bytes>, Streaming<wire::RelayBytes>);
+/// The last part completes once all of the client's bytes have been sent, or the call has ended.
+type Opened = (Arc<Seat>, mpsc::Sender<Bytes>, Streaming<wire::RelayBytes>, oneshot::Receiver<()>);
 
 /// Without a limit of its own: after a failover thousands come at once, and a dial that is given up would start again behind the
 /// others.
@@ -137,11 +153,12 @@ async fn open(pool: &RelayPool, name: &ReplicaName, address: &str, first: wire::
     let mut replica = ReplicaClient::new(seat.channel()).max_decoding_message_size(MAX_MESSAGE_BYTES);
     let (sender, pieces) = mpsc::channel(PIECES_IN_FLIGHT);
     // A blocked client's data occupies the connection's window even after that client has gone, so the request keeps the seat.
-    let held = seat.clone();
+    let (sending, drained) = oneshot::channel::<()>();
+    let held = (seat.clone(), sending);
     let pieces = ReceiverStream::new(pieces).map(move |data| {
         let _held = &held;
         wire::RelayBytes { data, ..wire::RelayBytes::default() }
     });
     let answer = replica.relay(tokio_stream::once(first).chain(pieces)).await.inspect_err(|_| seat.retire());
-    Ok((seat, sender, answer.map_err(|status| status.message().to_owned())?.into_inner()))
+    Ok((seat, sender, answer.map_err(|status| status.message().to_owned())?.into_inner(), drained))
 }

@@ -1,12 +1,14 @@
 //! The primary's end of a proxied client: a `Relay` call as a byte stream, which is served like any client's socket.
 
+use std::collections::HashMap;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 
 use bytes::{Bytes, BytesMut};
-use futures::{Stream, StreamExt};
+use futures::stream::AbortHandle;
+use futures::{FutureExt, Stream, StreamExt};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -20,17 +22,37 @@ use crate::amqp::{Amqp, Peer};
 /// The most bytes in one message to the backup.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// Returns the bytes for the client.
-pub(super) fn serve(
-    amqp: &Arc<Amqp>,
-    client: Peer,
-    first: Bytes,
-    incoming: Streaming<wire::RelayBytes>,
-) -> impl Stream<Item = Result<wire::RelayBytes, Status>> + Send + 'static {
-    let (sender, pieces) = mpsc::channel(PIECES_IN_FLIGHT);
-    let stream = Relayed { incoming, unread: first, outgoing: PollSender::new(sender) };
-    tokio::spawn(amqp.clone().serve(Box::new(stream), client));
-    ReceiverStream::new(pieces).map(|data| Ok(wire::RelayBytes { data, ..wire::RelayBytes::default() }))
+/// The calls in progress, by the IDs that their backups have chosen.
+#[derive(Clone, Default)]
+pub(super) struct RelayedCalls(Arc<Mutex<HashMap<u64, AbortHandle>>>);
+
+impl RelayedCalls {
+    /// Returns the bytes for the client.
+    pub(super) fn serve(
+        &self,
+        amqp: &Arc<Amqp>,
+        first: wire::RelayBytes,
+        incoming: Streaming<wire::RelayBytes>,
+    ) -> impl Stream<Item = Result<wire::RelayBytes, Status>> + Send + use<> {
+        let (sender, pieces) = mpsc::channel(PIECES_IN_FLIGHT);
+        let (pieces, handle) = futures::stream::abortable(ReceiverStream::new(pieces));
+        let (id, client, calls, amqp) = (first.id, Peer::relayed(&first), self.clone(), amqp.clone());
+        if id != 0 {
+            self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(id, handle);
+        }
+        let stream = Box::new(Relayed { incoming, unread: first.data, outgoing: PollSender::new(sender) });
+        tokio::spawn(amqp.serve(stream, client).map(move |()| drop(calls.remove(id))));
+        pieces.map(|data| Ok(wire::RelayBytes { data, ..wire::RelayBytes::default() }))
+    }
+
+    /// The connection's next write fails, as on a closed socket.
+    pub(super) fn end(&self, id: u64) {
+        self.remove(id).iter().for_each(AbortHandle::abort);
+    }
+
+    fn remove(&self, id: u64) -> Option<AbortHandle> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&id)
+    }
 }
 
 struct Relayed {

@@ -12,8 +12,9 @@ use understudy_proto as wire;
 use understudy_record::{Alarms, Epoch, Frame, Index, QueueId, ReplicaName};
 use understudy_replication::{StreamId, SyncId};
 
+use super::relayed::RelayedCalls;
 use super::{AddressBook, Bandwidth, convert};
-use crate::amqp::{Amqp, Peer};
+use crate::amqp::Amqp;
 use crate::metrics::Metrics;
 use understudy_node::{BacklogReply, BacklogRequest, Door, Event, Flow, FollowerEvent};
 
@@ -29,6 +30,7 @@ pub(crate) struct ReplicaService {
     /// For all catch-ups together.
     catch_ups: Arc<Bandwidth>,
     addresses: AddressBook,
+    relayed: RelayedCalls,
     next_stream: AtomicU64,
 }
 
@@ -42,7 +44,8 @@ impl ReplicaService {
         addresses: AddressBook,
     ) -> Self {
         let metrics = amqp.metrics.clone();
-        Self { cluster, events, amqp, door, metrics, catch_ups, addresses, next_stream: AtomicU64::new(1) }
+        let relayed = RelayedCalls::default();
+        Self { cluster, events, amqp, door, metrics, catch_ups, addresses, relayed, next_stream: AtomicU64::new(1) }
     }
 }
 
@@ -192,9 +195,15 @@ impl wire::replica_server::Replica for ReplicaService {
             .message()
             .await?
             .ok_or_else(|| Status::invalid_argument("the proxy stream ended before its first message"))?;
-        let client = Peer::relayed(&first);
-        let outgoing = super::relayed::serve(&self.amqp, client, first.data, incoming);
-        Ok(Response::new(Box::pin(outgoing)))
+        Ok(Response::new(Box::pin(self.relayed.serve(&self.amqp, first, incoming))))
+    }
+
+    async fn end_relay(
+        &self,
+        request: Request<wire::EndRelayRequest>,
+    ) -> Result<Response<wire::EndRelayReply>, Status> {
+        self.relayed.end(request.into_inner().id);
+        Ok(Response::new(wire::EndRelayReply {}))
     }
 }
 
