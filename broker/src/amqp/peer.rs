@@ -50,7 +50,6 @@ impl Peer {
 
     pub(crate) fn to_relay(&self, via: &str) -> wire::RelayBytes {
         wire::RelayBytes {
-            id: 0,
             client: self.address.clone(),
             via: via.into(),
             tls: self.tls,

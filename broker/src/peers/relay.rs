@@ -54,7 +54,7 @@ pub(crate) async fn relay<S: AsyncRead + AsyncWrite + Send + Unpin>(
     opened: impl FnOnce(),
 ) -> Result<(), (S, String)> {
     let id = rand::random_range(1..u64::MAX);
-    let (seat, sender, answer, drained) = match Box::pin(way.open(wire::RelayBytes { id, ..first })).await {
+    let (seat, sender, mut answer, drained) = match Box::pin(way.open(wire::RelayBytes { id, ..first })).await {
         Ok(stream) => stream,
         Err(reason) => return Err((client, reason)),
     };
@@ -77,7 +77,6 @@ pub(crate) async fn relay<S: AsyncRead + AsyncWrite + Send + Unpin>(
         }
     };
     let downward = async {
-        let mut answer = answer;
         while let Ok(Some(piece)) = answer.message().await.inspect_err(|_| seat.retire()) {
             // TLS holds octets back until it is told not to.
             if writing.write_all(&piece.data).await.is_err() || writing.flush().await.is_err() {
@@ -95,17 +94,26 @@ pub(crate) async fn relay<S: AsyncRead + AsyncWrite + Send + Unpin>(
         }
     }
     drop(sender);
-    tokio::spawn(end_unless_drained(seat, id, drained));
+    tokio::spawn(end_unless_drained(seat, id, drained, answer));
     part(&mut reading, &mut writing).await;
     Ok(())
 }
 
 /// The primary does not read from a blocked publisher, and would keep its connection and its deliveries until publishers are
 /// unblocked. A primary of the last release does not know the request.
-async fn end_unless_drained(seat: Arc<Seat>, id: u64, drained: oneshot::Receiver<()>) {
+async fn end_unless_drained(
+    seat: Arc<Seat>,
+    id: u64,
+    drained: oneshot::Receiver<()>,
+    mut answer: Streaming<wire::RelayBytes>,
+) {
     if tokio::time::timeout(DRAIN_TIMEOUT, drained).await.is_err() {
-        let mut replica = ReplicaClient::new(seat.channel());
-        _ = tokio::time::timeout(DRAIN_TIMEOUT, Box::pin(replica.end_relay(wire::EndRelayRequest { id }))).await;
+        let end = async {
+            let ended = ReplicaClient::new(seat.channel()).end_relay(wire::EndRelayRequest { id }).await;
+            // The primary cannot finish its response while that waits for flow-control credit.
+            while ended.is_ok() && matches!(answer.message().await, Ok(Some(_))) {}
+        };
+        _ = tokio::time::timeout(DRAIN_TIMEOUT, Box::pin(end)).await;
     }
 }
 
