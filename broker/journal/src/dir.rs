@@ -89,6 +89,25 @@ impl Storage for DirStorage {
         self.file(name, OpenOptions::new().read(true).write(true))
     }
 
+    #[cfg(target_os = "linux")]
+    fn prefetch(&self, name: &str, ranges: &[std::ops::Range<u64>]) {
+        let Ok(file) = File::open(self.path.join(name)) else { return };
+        // Advice costs a system call per range, and gains nothing for cached data. The last range stands for all.
+        let is_cached = |offset| {
+            let flags = rustix::io::ReadWriteFlags::NOWAIT;
+            rustix::io::preadv2(&file, &mut [io::IoSliceMut::new(&mut [0])], offset, flags).is_ok()
+        };
+        if ranges.last().is_some_and(|last| is_cached(last.start)) {
+            return;
+        }
+        for range in ranges {
+            // Without a length, the advice would cover the rest of the file.
+            if let length @ Some(_) = std::num::NonZeroU64::new(range.end.saturating_sub(range.start)) {
+                _ = rustix::fs::fadvise(&file, range.start, length, rustix::fs::Advice::WillNeed);
+            }
+        }
+    }
+
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         std::fs::rename(self.path.join(from), self.path.join(to))
     }

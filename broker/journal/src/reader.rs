@@ -3,6 +3,7 @@
 //! wrong data: the log's version is compared after each read.
 
 use std::io;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use understudy_record::{Frame, FrameKind, Index, Position, StoreId};
@@ -162,6 +163,13 @@ struct Located {
     until: Option<u64>,
 }
 
+impl Located {
+    /// The distance from `offset` to the message's latest end, or 0 if that is unknown.
+    fn reach(&self) -> u64 {
+        self.until.map_or(0, |until| until.saturating_sub(self.offset))
+    }
+}
+
 pub struct LogReader {
     storage: Arc<dyn Storage>,
     store: StoreId,
@@ -303,12 +311,13 @@ impl LogReader {
     }
 
     fn find_messages(&self, indexes: &[Index]) -> Result<Vec<Option<Frame>>, ReadError> {
+        self.prefetch(indexes)?;
         let mut frames = Vec::with_capacity(indexes.len());
         // Where the last one was, and whether it was a piece of a base.
         let mut at: Option<(SegmentId, Cursor, bool)> = None;
         let mut since = None;
         for &index in indexes {
-            let Some(Located { version, id, end, offset, exact, until }) = self.locate(index)? else {
+            let Some(located @ Located { version, id, end, offset, exact, .. }) = self.locate(index)? else {
                 frames.push(None);
                 continue;
             };
@@ -321,8 +330,7 @@ impl LogReader {
                 !behind && offset <= cursor.offset() + SIGNPOST_BYTES
             };
             let from = |file: Arc<dyn StorageFile>| {
-                let reach = until.map_or(0, |until| until.saturating_sub(offset));
-                Cursor::new(file, self.store, id, offset, end).reading_first(reach)
+                Cursor::new(file, self.store, id, offset, end).reading_first(located.reach())
             };
             let mut cursor = match at.take() {
                 Some((open, cursor, was_exact)) if open == id && near(&cursor, was_exact) => cursor,
@@ -351,6 +359,31 @@ impl LogReader {
             at = Some((id, cursor, exact));
         }
         Ok(frames)
+    }
+
+    /// Lets the disk read scattered messages in parallel. One queue's messages lie between those of other queues, and reading
+    /// them in turn would wait for the disk once per message.
+    fn prefetch(&self, indexes: &[Index]) -> Result<(), ReadError> {
+        let mut segments: Vec<(SegmentId, Vec<Range<u64>>)> = Vec::new();
+        for &index in indexes {
+            let Some(located) = self.locate(index)? else { continue };
+            let length = Cursor::first_read_bytes(located.reach()) as u64;
+            let range = located.offset..located.end.min(located.offset.saturating_add(length));
+            match segments.last_mut().filter(|(id, _)| *id == located.id) {
+                None => segments.push((located.id, vec![range])),
+                Some((_, ranges)) => {
+                    match ranges.last_mut().filter(|last| (last.start..=last.end).contains(&range.start)) {
+                        Some(last) => last.end = last.end.max(range.end),
+                        None => ranges.push(range),
+                    }
+                }
+            }
+        }
+        // The kernel's read-ahead covers a single run.
+        if segments.iter().map(|(_, ranges)| ranges.len()).sum::<usize>() > 1 {
+            segments.iter().for_each(|(id, ranges)| self.storage.prefetch(&id.name(), ranges));
+        }
+        Ok(())
     }
 
     /// Where to look for a message; `None` if no segment's range has it.

@@ -237,8 +237,12 @@ impl Cursor {
 
     /// The first read takes `bytes`, up to [`READ_BYTES`]: what is looked for reaches so far at most, and comes with one read.
     pub(crate) fn reading_first(self, bytes: u64) -> Self {
-        let read_bytes = usize::try_from(bytes).unwrap_or(usize::MAX).clamp(FIRST_READ_BYTES, READ_BYTES);
-        Self { read_bytes, ..self }
+        Self { read_bytes: Self::first_read_bytes(bytes), ..self }
+    }
+
+    /// The size of the first read after [`Self::reading_first`].
+    pub(crate) fn first_read_bytes(bytes: u64) -> usize {
+        usize::try_from(bytes).unwrap_or(usize::MAX).clamp(FIRST_READ_BYTES, READ_BYTES)
     }
 
     pub(crate) fn into_file(self) -> Arc<dyn StorageFile> {

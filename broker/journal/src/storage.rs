@@ -2,6 +2,7 @@
 //! [`SimStorage`](crate::sim::SimStorage) one that loses power on demand. Nothing here retries or hides an error.
 
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// A directory. Names are plain file names. Creating, renaming and removing survive a power loss only after
@@ -13,6 +14,10 @@ pub trait Storage: Send + Sync {
     fn create(&self, name: &str) -> io::Result<Arc<dyn StorageFile>>;
     /// An existing file, to read and to append.
     fn open(&self, name: &str) -> io::Result<Arc<dyn StorageFile>>;
+    /// A hint that these byte ranges of a file are about to be read. It changes no result, so it reports no error.
+    fn prefetch(&self, name: &str, ranges: &[Range<u64>]) {
+        _ = (name, ranges);
+    }
     /// Atomically gives `from` the name `to`, whose earlier file is gone then.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     fn remove(&self, name: &str) -> io::Result<()>;

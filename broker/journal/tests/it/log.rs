@@ -1,6 +1,7 @@
 //! The log's ordinary life: order, epochs, cuts, bases, readers.
 
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -257,10 +258,12 @@ fn a_reader_that_stood_in_a_cut_tail_reads_the_new_one() {
 }
 
 /// A disk on which something happens during the next read.
+#[derive(Default)]
 struct Interrupted {
     disk: SimStorage,
     during_read: Interruption,
     reads: Arc<AtomicUsize>,
+    prefetched: Arc<Mutex<Vec<Range<u64>>>>,
 }
 
 type Interruption = Arc<Mutex<Option<Box<dyn FnOnce() + Send>>>>;
@@ -276,6 +279,9 @@ impl Storage for Interrupted {
     }
     fn open(&self, name: &str) -> io::Result<Arc<dyn StorageFile>> {
         Ok(Arc::new(InterruptedFile(self.disk.open(name)?, self.during_read.clone(), self.reads.clone())))
+    }
+    fn prefetch(&self, _: &str, ranges: &[Range<u64>]) {
+        self.prefetched.lock().expect("nobody panicked").extend_from_slice(ranges);
     }
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.disk.rename(from, to)
@@ -323,7 +329,7 @@ fn read_interrupted_by(
     replay: bool,
 ) -> Result<Vec<Frame>, ReadError> {
     let during_read = Interruption::default();
-    let disk = Interrupted { disk: SimStorage::new(), during_read: during_read.clone(), reads: Arc::default() };
+    let disk = Interrupted { during_read: during_read.clone(), ..Interrupted::default() };
     let mut journal = open(disk).journal;
     journal.append(&records(1, 1..=5)).expect("in order");
     let mut reader = journal.reader();
@@ -362,7 +368,7 @@ fn a_log_that_changes_under_a_reader_is_told() {
 #[test]
 fn a_message_far_from_the_others_comes_with_one_read_and_holds_on_to_no_more_than_itself() {
     let reads = Arc::<AtomicUsize>::default();
-    let disk = Interrupted { disk: SimStorage::new(), during_read: Interruption::default(), reads: reads.clone() };
+    let disk = Interrupted { reads: reads.clone(), ..Interrupted::default() };
     let (mut journal, _) = Journal::open(Arc::new(disk), Options::default(), STORE, &mut |_| Ok(())).expect("opens");
     let written: Vec<Frame> = (1..=100).map(|index| sized(1, index, 5000)).collect();
     journal.append(&written).expect("appends");
@@ -376,6 +382,26 @@ fn a_message_far_from_the_others_comes_with_one_read_and_holds_on_to_no_more_tha
         drop(frame);
         let held = body.try_into_mut().expect("nobody else has it").capacity();
         assert!(held <= len, "{held} bytes are kept for a frame of {len}");
+    }
+}
+
+#[test]
+fn scattered_messages_are_prefetched_and_adjacent_ones_are_not() {
+    let disk = Arc::new(Interrupted::default());
+    let (mut journal, _) = Journal::open(disk.clone(), Options::default(), STORE, &mut |_| Ok(())).unwrap();
+    let written: Vec<Frame> = (1..=100).map(|index| sized(1, index, 5000)).collect();
+    journal.append(&written).unwrap();
+
+    journal.reader().messages(&(1..=100).map(Index).collect::<Vec<_>>()).unwrap();
+    assert_eq!(*disk.prefetched.lock().unwrap(), []);
+
+    journal.reader().messages(&[Index(10), Index(50), Index(90)]).unwrap();
+    let ranges = disk.prefetched.lock().unwrap().clone();
+    assert_eq!(ranges.len(), 3);
+    let length = written[0].len() as u64;
+    for (range, index) in ranges.into_iter().zip([10, 50, 90]) {
+        let middle = index * length - length / 2;
+        assert!(range.contains(&middle) && range.end - range.start < 5 * length, "{range:?} for message {index}");
     }
 }
 
