@@ -73,7 +73,10 @@ impl Surroundings for Around {
     }
 
     fn address_of(&self, replica: &ReplicaName) -> Option<String> {
-        self.config.address_of(replica)
+        match &self.config.standby.replica_of[..] {
+            [] => self.config.address_of(replica),
+            source => Some(source.join(",")),
+        }
     }
 
     fn client_address_of(&self, replica: &ReplicaName, tls: bool) -> Option<String> {

@@ -8,6 +8,7 @@ mod management;
 #[cfg(test)]
 mod reference;
 mod settings;
+mod standby;
 mod tokens;
 
 use std::collections::BTreeMap;
@@ -28,6 +29,7 @@ pub use error::ConfigError;
 use known_hosts::KnownHosts;
 use management::Management;
 pub(crate) use settings::{SettingsError, SettingsFile};
+use standby::Standby;
 pub(crate) use tokens::{KeyLocation, Oidc, TokenSettings};
 
 /// Of the memory limit, for bodies: the rest is for the index, buffers, and what is on its way.
@@ -100,6 +102,7 @@ pub struct Config {
     pub(crate) tokens: TokenSettings,
     pub(crate) known_hosts: KnownHosts,
     pub(crate) management: Management,
+    pub(crate) standby: Standby,
 }
 
 /// The address of each replica, for one kind of port.
@@ -210,6 +213,7 @@ impl TryFrom<Arguments> for Config {
         Ok(Self {
             known_hosts: KnownHosts::new(given.known_hosts, &name, &peers, &clients)?,
             management: given.management,
+            standby: given.standby,
             name,
             cluster: given.cluster,
             data_dir: given.data_dir,

@@ -56,6 +56,14 @@ async fn started(State(health): State<Health>) -> impl IntoResponse {
 }
 
 async fn ready(State(health): State<Health>) -> impl IntoResponse {
+    if let Some(standby) = health.shared.remote().standby {
+        let why = match standby.problem.as_deref() {
+            _ if standby.is_following() => return (StatusCode::OK, "ok\n".to_owned()),
+            _ if standby.is_promoted => "promoted: restart without --replica-of",
+            problem => problem.unwrap_or("copying from the source"),
+        };
+        return (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n"));
+    }
     let status = health.shared.status.borrow();
     if status.is_ready() {
         return (StatusCode::OK, "ok\n".to_owned());
@@ -89,8 +97,14 @@ async fn metrics(State(health): State<Health>) -> impl IntoResponse {
     let usage = *health.shared.usage.borrow();
     let shared = &health.shared;
     health.metrics.set_sessions(shared.sessions());
-    let own =
-        health.metrics.render(&status, &usage, &shared.checkpoints, &shared.slow_backups(), shared.retained_letters());
+    let own = health.metrics.render(
+        &status,
+        &usage,
+        &shared.checkpoints,
+        &shared.slow_backups(),
+        shared.retained_letters(),
+        &shared.remote(),
+    );
     let of_queues = match health.queue_metrics.get() {
         Some(metrics) => metrics.render().await,
         None => Ok(Vec::new()),

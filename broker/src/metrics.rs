@@ -1,9 +1,11 @@
 //! Numbers for Prometheus. The core thread's come from its status snapshot when they are asked for; nothing is counted on
 //! the hot path.
 
+mod remote;
+
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use prometheus::{
     Encoder, Gauge, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
@@ -13,8 +15,9 @@ use understudy_net::tls::AmqpsMetrics;
 use understudy_record::{Frame, ReplicaName};
 use understudy_replication::{CatchUpProgress, PrimaryMessage};
 
+use self::remote::RemoteMetrics;
 use crate::tokens::TokenMetrics;
-use understudy_node::{CheckpointCounts, NodeStatus, RoleStatus, Usage};
+use understudy_node::{CheckpointCounts, NodeStatus, RemoteStatus, RoleStatus, Usage};
 
 pub(crate) struct Metrics {
     registry: Registry,
@@ -61,6 +64,8 @@ pub(crate) struct Metrics {
     sent_bytes: IntCounterVec,
     received_bytes: IntCounterVec,
     catch_up: CatchUpGauges,
+    remote: RemoteMetrics,
+    started: Instant,
     /// Counters that follow others' counts do so one request at a time.
     following: Mutex<()>,
 }
@@ -214,6 +219,8 @@ impl Metrics {
                     "Position of this replica among those waiting to catch up; 0 if it is not waiting",
                 )?,
             },
+            remote: RemoteMetrics::register(&registry)?,
+            started: Instant::now(),
             following: Mutex::new(()),
             registry,
         })
@@ -252,6 +259,7 @@ impl Metrics {
         checkpoints: &CheckpointCounts,
         slow_backups: &[ReplicaName],
         retained_letters: u64,
+        remote: &RemoteStatus,
     ) -> Result<Vec<u8>, prometheus::Error> {
         let number = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
         self.epoch.set(number(status.epoch.0));
@@ -323,6 +331,7 @@ impl Metrics {
         });
         // Another request must not gather between the reset and the new values.
         let _alone = self.following.lock().unwrap_or_else(PoisonError::into_inner);
+        self.remote.set(remote, self.started.elapsed());
         self.follower_slow.reset();
         if let RoleStatus::Primary { followers, .. } = &status.role {
             for name in followers.iter().map(|follower| &follower.identity.name).chain(slow_backups) {
@@ -354,6 +363,7 @@ impl ReplicationBytes {
             | PrimaryMessage::Version(_)
             | PrimaryMessage::LogId(_)
             | PrimaryMessage::Refusal(_)
+            | PrimaryMessage::Lag(_)
             | PrimaryMessage::Waiting(_) => {}
         }
     }
@@ -392,6 +402,9 @@ fn follow(counter: &IntCounter, count: &AtomicU64) {
 
 #[cfg(test)]
 mod tests {
+    use understudy_record::{Identity, ProcessId, StoreId};
+    use understudy_replication::{Lag, ObserverStatus};
+
     use super::*;
 
     /// Writes the scrape to the file in `UNDERSTUDY_BROKER_METRICS`, from which `docs/metrics.md` is generated.
@@ -405,10 +418,15 @@ mod tests {
         metrics.tokens().unwrap().of_issuer("oidc");
         metrics.follower_inconsistencies.with_label_values(&["orders-1"]).inc();
         metrics.follower_slow.with_label_values(&["orders-1"]).set(0);
+        let identity = Identity { name: ReplicaName::new("standby-0"), store: StoreId(1), process: ProcessId(1) };
+        let observer = ObserverStatus { identity, is_connected: true, catching_up: false, lag: Lag::default() };
+        let remote =
+            RemoteStatus { observers: vec![observer], standby: Some(Default::default()), ..Default::default() };
+        metrics.remote.set(&remote, Duration::ZERO);
         let mut families = metrics.registry.gather();
         families.extend(crate::management::example_queue_metrics());
         families.sort_by(|one, other| one.name().cmp(other.name()));
-        assert_eq!(families.len(), 64);
+        assert_eq!(families.len(), 71);
         if let Ok(file) = std::env::var("UNDERSTUDY_BROKER_METRICS") {
             std::fs::write(file, TextEncoder::new().encode_to_string(&families).unwrap()).unwrap();
         }

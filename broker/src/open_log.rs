@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use anyhow::Context;
-use understudy_journal::{DirStorage, Journal, OpenError, Options, Progress, Quarantine};
+use anyhow::{Context, bail};
+use understudy_journal::{DirStorage, Journal, OpenError, Options, Progress, Quarantine, StandbyState};
 use understudy_lease::LeaseStore;
-use understudy_node::{NodeStatus, Rebuild, Recovered, RoleStatus, Shared};
-use understudy_record::StoreId;
+use understudy_node::{NodeStatus, Rebuild, Recovered, RoleStatus, Shared, fork};
+use understudy_record::{Epoch, Frame, LogId, StoreId};
 
 use crate::config::Config;
 
@@ -33,8 +33,36 @@ fn open_journal(config: &Config, progress: &Progress) -> anyhow::Result<(Journal
     if let Some(cut) = &recovery.cut {
         tracing::warn!(segment = %cut.segment, offset = cut.offset, bytes = cut.bytes, "truncated an incomplete write at the end of the log");
     }
+    for frame in prepare_role(config, &mut journal)? {
+        rebuild.take(frame).map_err(anyhow::Error::from_boxed)?;
+    }
     let recovered = rebuild.finish(&journal).map_err(anyhow::Error::msg)?;
     Ok((journal, recovered))
+}
+
+/// Checks that the store and the command line agree on whether this broker is a standby, and completes a promotion or a restore.
+/// Returns the frames that it appended.
+fn prepare_role(config: &Config, journal: &mut Journal) -> anyhow::Result<Vec<Frame>> {
+    let directory = config.data_dir.display();
+    match (config.standby.is_standby(), journal.standby_state()) {
+        (false, None) | (true, Some(StandbyState::Following)) => {}
+        (true, None) if journal.known_epoch() == Epoch(0) => {
+            journal.persist_standby_state(Some(StandbyState::Following))?
+        }
+        (true, None | Some(StandbyState::Promoted)) => bail!(
+            "{directory} holds a cluster's own data, so it cannot be a standby. If it was promoted, start it without \
+             --replica-of. To follow another cluster, use an empty directory"
+        ),
+        (false, Some(StandbyState::Following)) => bail!(
+            "{directory} holds a standby that was not promoted. Start it with --replica-of; to serve from it, then run \
+             `understudy promote`"
+        ),
+        (false, Some(StandbyState::Promoted)) => {
+            tracing::info!(last = %journal.last(), "starting a new cluster from a promoted standby or a backup file");
+            return Ok(fork(journal, &config.name, LogId(rand::random()))?);
+        }
+    }
+    Ok(Vec::new())
 }
 
 pub(crate) fn is_damage(error: &anyhow::Error) -> bool {
@@ -44,6 +72,10 @@ pub(crate) fn is_damage(error: &anyhow::Error) -> bool {
 /// Moves the damaged log into quarantine if the Lease's in-sync set does not include this replica. Otherwise the log may be the
 /// only copy of a confirmed message, and `damage` is returned.
 pub(crate) async fn quarantine(config: &Config, lease: &dyn LeaseStore, damage: anyhow::Error) -> anyhow::Result<()> {
+    // A standby's log may be the last copy of a lost cluster.
+    if config.standby.is_standby() {
+        return Err(damage);
+    }
     let stored = match lease.read().await {
         Ok(stored) => stored,
         Err(error) => {

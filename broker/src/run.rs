@@ -14,7 +14,9 @@ use understudy_net::open_files::allow_many_files;
 use understudy_net::tls::AmqpsMetrics;
 use understudy_node::{ClientEvent, ControlEvent, Event, Node, Recovered, Settings, Shared};
 use understudy_proto::control_server::ControlServer;
+use understudy_proto::disaster_recovery_server::DisasterRecoveryServer;
 use understudy_proto::hibernation_server::HibernationServer;
+use understudy_proto::observation_server::ObservationServer;
 use understudy_proto::replica_server::ReplicaServer;
 use understudy_protocol::{FieldTable, FieldValue, ServerConfig};
 use understudy_record::{Identity, ProcessId, ShortStr, StoreId};
@@ -35,8 +37,8 @@ use crate::management::{Management, QueueMetrics};
 use crate::metrics::Metrics;
 use crate::open_log;
 use crate::peers::{
-    AddressBook, Bandwidth, ControlService, Dialer, HibernationService, MAX_MESSAGE_BYTES, RelayPool, ReplicaService,
-    Tls, Upstream, server_builder,
+    AddressBook, Bandwidth, ControlService, Dialer, DisasterRecoveryService, HibernationService, MAX_MESSAGE_BYTES,
+    RelayPool, ReplicaService, Route, Source, Tls, Upstream, serve_standbys, server_builder,
 };
 use crate::resources::Sampler;
 use crate::tokens::Tokens;
@@ -86,6 +88,7 @@ async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
     let (broker, amqps) = Broker::new(config.clone(), events)?;
     broker.serve_health()?;
     let grpc = listen(&config, config.grpc_listen, "grpc-listen")?;
+    let standby_port = config.standby.listen.map(|address| listen(&config, address, "standby-listen")).transpose()?;
     // Report a port conflict before the data directory is touched.
     drop(ClientListeners::bind(&config)?);
 
@@ -113,23 +116,31 @@ async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
         damage_noted,
         ended: ended_sender,
     };
-    let shared = broker.shared.clone();
+    let (shared, is_standby) = (broker.shared.clone(), config.standby.is_standby());
     core_thread.spawn(move |now| {
         let mut node = Node::new(now, config.node(), me, Box::new(io), shared, recovered, log_bytes);
         node.set_auto_delete_grace(config.auto_delete_grace);
         node.set_transient_options(config.transient);
+        if is_standby {
+            node.set_standby();
+        }
         node
     })?;
 
     let amqp = broker.amqp(clients, reader);
     let control = broker.control(lease.clone());
     let management = broker.management(&amqp, &control, amqps.as_ref());
-    serve_peers(control, &broker.tls, grpc, &amqp, management.clone(), catch_ups);
-    broker.start_elector(lease);
-    if let Some(client) = kubernetes {
-        broker.announce_role(client);
+    broker.serve_peers(control, grpc, standby_port, &amqp, management.clone(), catch_ups);
+    if is_standby {
+        // A client is refused at once, and tries its next address.
+        drop(listeners);
+    } else {
+        broker.start_elector(lease);
+        if let Some(client) = kubernetes {
+            broker.announce_role(client);
+        }
+        broker.serve_clients(amqp, management, listeners, amqps);
     }
-    broker.serve_clients(amqp, management, listeners, amqps);
     tokio::spawn(pass_signals(broker.events.clone()));
     broker.wait_for_shutdown(ended, &unwritten).await
 }
@@ -143,6 +154,9 @@ struct Broker {
     started: Instant,
     process: ProcessId,
     tls: Tls,
+    /// For the standby port, and for this standby's connection to its source.
+    standby_tls: Option<Tls>,
+    source_tls: Option<Tls>,
     metrics: Arc<Metrics>,
     authenticator: Arc<Authenticator>,
     tokens: Arc<Tokens>,
@@ -159,8 +173,10 @@ impl Broker {
     /// Reads the certificates and the users file. It binds no port and does not touch the data directory.
     fn new(config: Arc<Config>, events: mpsc::Sender<Event>) -> anyhow::Result<(Self, Option<Amqps>)> {
         let started = Instant::now();
-        let tls = Tls::read(&config.tls_dir)?;
-        tokio::spawn(tls.clone().keep_up());
+        let tls = watch_tls(&config.tls_dir, "tls-dir")?;
+        let standby_tls = config.standby.tls_dir.as_deref().map(|dir| watch_tls(dir, "standby-tls-dir")).transpose()?;
+        let source_tls =
+            config.standby.source_tls_dir.as_deref().map(|dir| watch_tls(dir, "source-tls-dir")).transpose()?;
         let metrics = Arc::new(Metrics::new()?);
         let amqps = match &config.clients.tls {
             Some(tls) => {
@@ -184,6 +200,8 @@ impl Broker {
             started,
             process,
             tls,
+            standby_tls,
+            source_tls,
             metrics,
             authenticator,
             tokens,
@@ -277,10 +295,14 @@ impl Broker {
         let (reader, checkpointer, stopped) = (journal.reader(), journal.checkpointer(), journal.stopped());
         let journal = JournalHandle::start(journal, events.clone())?;
         let checkpoints = CheckpointHandle::start(checkpointer, config.checkpoint_rate, events.clone())?;
+        let route = match &self.source_tls {
+            Some(tls) => Route::Standby(Source::new(config.standby.replica_of.clone(), tls.clone())),
+            None => Route::Backup(self.dialer.clone()),
+        };
         let upstream = Upstream::new(
             config.cluster.clone(),
             me.clone(),
-            self.dialer.clone(),
+            route,
             events.clone(),
             journal.queued(),
             self.metrics.received_bytes(),
@@ -328,6 +350,50 @@ impl Broker {
         let management = Management::start(config, amqp.clone(), control.clone(), dialer, tls_metrics, BEHAVES_AS.1);
         self.queue_metrics.get_or_init(|| management.queue_metrics());
         management
+    }
+
+    fn serve_peers(
+        &self,
+        control: ControlService,
+        listener: TcpListener,
+        standby_port: Option<TcpListener>,
+        amqp: &Arc<Amqp>,
+        management: Arc<Management>,
+        catch_ups: Arc<Bandwidth>,
+    ) {
+        let ControlService { cluster, events, shared, addresses, .. } = &control;
+        let door = shared.door.subscribe();
+        let replica =
+            ReplicaService::new(cluster.clone(), events.clone(), amqp.clone(), door, catch_ups, addresses.clone());
+        if let Some((listener, tls)) = standby_port.zip(self.standby_tls.as_ref()) {
+            serve_standbys(&replica, tls, listener);
+        }
+        let observation = ObservationServer::new(replica.clone());
+        let recovery = DisasterRecoveryServer::new(DisasterRecoveryService {
+            config: self.config.clone(),
+            control: control.clone(),
+            dialer: self.dialer.clone(),
+            received: self.metrics.received_bytes(),
+        });
+        let replica = ReplicaServer::new(replica)
+            .max_decoding_message_size(MAX_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_MESSAGE_BYTES);
+        let incoming = self.tls.incoming(listener);
+        let hibernation = HibernationServer::new(HibernationService { events: events.clone() });
+        let router = server_builder()
+            .add_service(replica)
+            .add_service(observation)
+            .add_service(recovery)
+            .add_service(hibernation)
+            .add_service(management.into_service())
+            .add_service(ControlServer::new(control));
+        tokio::spawn(async move {
+            if let Err(error) = router.serve_with_incoming(incoming).await {
+                tracing::error!(
+                    "the gRPC server failed; other replicas and the operator cannot reach this broker: {error}"
+                );
+            }
+        });
     }
 
     /// Starts this replica's elector, and the watches of the Lease and the settings file that it shares with the core thread.
@@ -433,6 +499,14 @@ fn listen(config: &Config, address: std::net::SocketAddr, option: &str) -> anyho
         .with_context(|| format!("cannot listen on {address}; choose another address with --{option}"))
 }
 
+/// Reads the certificates in the directory that `option` names, and reloads them when they change.
+fn watch_tls(directory: &std::path::Path, option: &str) -> anyhow::Result<Tls> {
+    let tls = Tls::read(directory)
+        .map_err(|error| anyhow!("{error}; --{option} must hold ca.crt, tls.crt and tls.key, in PEM"))?;
+    tokio::spawn(tls.clone().keep_up());
+    Ok(tls)
+}
+
 fn server_config(config: &Config) -> ServerConfig {
     let short = |text: &'static str| ShortStr::from_static(text);
     let long = |text: &str| FieldValue::Text(bytes::Bytes::copy_from_slice(text.as_bytes()));
@@ -472,37 +546,6 @@ fn server_config(config: &Config) -> ServerConfig {
         max_message_bytes: config.max_message_size,
         ..ServerConfig::default()
     }
-}
-
-fn serve_peers(
-    control: ControlService,
-    tls: &Tls,
-    listener: TcpListener,
-    amqp: &Arc<Amqp>,
-    management: Arc<Management>,
-    catch_ups: Arc<Bandwidth>,
-) {
-    let ControlService { cluster, events, shared, addresses, .. } = &control;
-    let door = shared.door.subscribe();
-    let replica =
-        ReplicaService::new(cluster.clone(), events.clone(), amqp.clone(), door, catch_ups, addresses.clone());
-    let replica = ReplicaServer::new(replica)
-        .max_decoding_message_size(MAX_MESSAGE_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let incoming = tls.incoming(listener);
-    let hibernation = HibernationServer::new(HibernationService { events: events.clone() });
-    let router = server_builder()
-        .add_service(replica)
-        .add_service(hibernation)
-        .add_service(management.into_service())
-        .add_service(ControlServer::new(control));
-    tokio::spawn(async move {
-        if let Err(error) = router.serve_with_incoming(incoming).await {
-            tracing::error!(
-                "the gRPC server failed; other replicas and the operator cannot reach this broker: {error}"
-            );
-        }
-    });
 }
 
 /// Forwards changed settings to the core thread.

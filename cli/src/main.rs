@@ -4,6 +4,7 @@
 //! are shared by the commands. `testkit/tests/it/layers.rs` checks the direction of the imports.
 
 mod arguments;
+mod backup_file;
 mod commands;
 mod control;
 #[cfg(test)]
@@ -53,6 +54,9 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Limit(options) => runtime.block_on(admin::limit(options)),
         Command::Policy(options) => runtime.block_on(admin::policy(options)),
         Command::Definitions(options) => runtime.block_on(admin::definitions(options)),
+        Command::Backup(options) => runtime.block_on(admin::backup::run(options)),
+        Command::Promote(options) => runtime.block_on(admin::promotion::promote(options)),
+        Command::Unseal(options) => runtime.block_on(admin::promotion::unseal(options)),
         Command::Demo(options) => runtime.block_on(demo::run(options)),
         Command::Fence(options) => runtime.block_on(overrides::fence(options)),
         Command::Unfence(options) => runtime.block_on(overrides::unfence(options)),

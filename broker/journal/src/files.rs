@@ -230,6 +230,7 @@ mod tests {
         version: ClusterVersion::FIRST,
         log_id: None,
         stopped: crate::store::Stopped::NONE,
+        standby: None,
     };
 
     /// As found on a disk that has a checkpoint of `generation`, for a log from segment 3 on, with one kept segment of each

@@ -16,7 +16,7 @@ use crate::reader::{LogReader, Segment, Shared, lock};
 use crate::recovery::{self, Progress, Recovery, Visit, create_segment};
 use crate::segment::{Cursor, Item, SegmentId, encode_mark};
 use crate::state::{Base, LogState};
-use crate::store::{Flaw, Stopped, StoreMeta};
+use crate::store::{Flaw, StandbyState, Stopped, StoreMeta};
 use crate::store_map::StoreMap;
 use crate::tail::Tail;
 
@@ -361,6 +361,18 @@ impl Journal {
     pub fn clear_stopped(&mut self) -> Result<(), JournalError> {
         self.usable()?;
         self.replace_meta(StoreMeta { stopped: Stopped::NONE, ..self.meta })
+    }
+
+    /// `None` for the store of an ordinary replica.
+    pub fn standby_state(&self) -> Option<StandbyState> {
+        self.meta.standby
+    }
+
+    /// Syncs the log, then records the state. Durable on return.
+    pub fn persist_standby_state(&mut self, standby: Option<StandbyState>) -> Result<(), JournalError> {
+        self.sync()?;
+        self.usable()?; // the sync's mark may have failed
+        self.replace_meta(StoreMeta { standby, ..self.meta })
     }
 
     fn replace_meta(&mut self, meta: StoreMeta) -> Result<(), JournalError> {

@@ -136,6 +136,7 @@ fn begin(storage: &dyn Storage, id: StoreId, names: &[String]) -> Result<Opened,
         version: ClusterVersion::FIRST,
         log_id: None,
         stopped: Stopped::NONE,
+        standby: None,
     };
     let id = SegmentId::log(0, 0);
     let tail = create_segment(storage, meta.id, id, Position::default())?;

@@ -30,6 +30,25 @@ pub enum Flaw {
     Inconsistent(Index),
 }
 
+/// The state of a store that holds a copy of another cluster's log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StandbyState {
+    /// It follows its source, and must not take part in elections.
+    Following,
+    /// It was promoted, or restored from a backup file. The next process gives the log a new identity.
+    Promoted,
+}
+
+impl StandbyState {
+    /// Reads the state without opening the log. `None` for the store of an ordinary replica.
+    ///
+    /// # Errors
+    /// If there is no store, or its file `store` is damaged.
+    pub fn read(storage: &dyn Storage) -> Result<Option<Self>, OpenError> {
+        StoreMeta::read(storage).map(|meta| meta.standby)
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StoreMeta {
     pub(crate) id: StoreId,
@@ -43,6 +62,7 @@ pub(crate) struct StoreMeta {
     pub(crate) log_id: Option<LogId>,
     /// Earlier builds treat this line in the same way.
     pub(crate) stopped: Stopped,
+    pub(crate) standby: Option<StandbyState>,
 }
 
 /// Processes that stopped gracefully, oldest first. There are several if some stopped before their Lease update was answered.
@@ -65,7 +85,7 @@ impl Stopped {
 
 impl StoreMeta {
     fn encode(&self) -> String {
-        let Self { id, epoch, generation, flaw, version, log_id, stopped } = self;
+        let Self { id, epoch, generation, flaw, version, log_id, stopped, standby } = self;
         // The last line is not there without need: a build that does not know it takes the one before for its own.
         let damaged = match flaw {
             None => "no".to_owned(),
@@ -74,8 +94,13 @@ impl StoreMeta {
         };
         let log_id = log_id.map(|log_id| format!("log {log_id}\n")).unwrap_or_default();
         let stopped: String = stopped.iter().map(|process| format!("stopped {process}\n")).collect();
+        let standby = match standby {
+            None => "",
+            Some(StandbyState::Following) => "standby following\n",
+            Some(StandbyState::Promoted) => "standby promoted\n",
+        };
         let lines = format!(
-            "{TITLE}\nformat {FORMAT}\nid {id}\nepoch {epoch}\ngeneration {generation}\ndamaged {damaged}\nversion {version}\n{log_id}{stopped}"
+            "{TITLE}\nformat {FORMAT}\nid {id}\nepoch {epoch}\ngeneration {generation}\ndamaged {damaged}\nversion {version}\n{log_id}{stopped}{standby}"
         );
         format!("{lines}checksum {:08x}\n", crc32c::crc32c(lines.as_bytes()))
     }
@@ -164,8 +189,16 @@ fn decode(bytes: &[u8]) -> Result<StoreMeta, DecodeError> {
     else {
         return Err(bad);
     };
+    let standby = match optional("standby") {
+        None => None,
+        Some("following") => Some(StandbyState::Following),
+        Some("promoted") => Some(StandbyState::Promoted),
+        Some(_) => return Err(bad),
+    };
     match parsed {
-        (Ok(id), Ok(epoch), Ok(generation)) => Ok(StoreMeta { id, epoch, generation, flaw, version, log_id, stopped }),
+        (Ok(id), Ok(epoch), Ok(generation)) => {
+            Ok(StoreMeta { id, epoch, generation, flaw, version, log_id, stopped, standby })
+        }
         _ => Err(bad),
     }
 }
@@ -182,6 +215,7 @@ mod tests {
         version: ClusterVersion(2),
         log_id: None,
         stopped: Stopped::NONE,
+        standby: None,
     };
 
     #[test]
@@ -212,6 +246,15 @@ mod tests {
         let text = identified.encode();
         assert!(text.contains("\nversion 2\nlog 00000000000000000000000000000abc\nchecksum "), "{text}");
         assert_eq!(decode(text.as_bytes()), Ok(identified));
+    }
+
+    #[test]
+    fn the_standby_state_is_an_optional_line() {
+        for (state, word) in [(StandbyState::Following, "following"), (StandbyState::Promoted, "promoted")] {
+            let meta = StoreMeta { standby: Some(state), ..META };
+            assert!(meta.encode().contains(&format!("\nstandby {word}\nchecksum ")), "{}", meta.encode());
+            assert_eq!(decode(meta.encode().as_bytes()), Ok(meta));
+        }
     }
 
     #[test]

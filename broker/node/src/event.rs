@@ -10,7 +10,7 @@ use understudy_core::{
 };
 use understudy_election::Stored;
 use understudy_journal::{CheckpointError, Finished, Obsolete};
-use understudy_record::{Alarms, Body, Epoch, Frame, Index, Message, QueueId, ReplicaName};
+use understudy_record::{Alarms, Body, Epoch, Frame, Index, LogId, Message, Position, QueueId, ReplicaName};
 use understudy_replication::{
     Acknowledge, Backlog, Hello, LeaseAnswer, LogReadError, PrimaryMessage, Session, StreamId, SyncId,
 };
@@ -212,6 +212,17 @@ pub enum FollowerEvent {
     /// are dropped.
     Backlogs(Vec<(BacklogRequest, BacklogSender)>),
     Closed,
+    Observer(ObserverEvent),
+}
+
+/// A message from an observer. It has a type of its own, so that it can never be taken for a backup's.
+#[derive(Debug)]
+pub enum ObserverEvent {
+    /// The first message. Dropping the sender ends the stream.
+    Hello(Box<Hello>, mpsc::UnboundedSender<PrimaryMessage>),
+    Acknowledge(Acknowledge),
+    CaughtUp(Index),
+    Leaving(String),
 }
 
 pub type BacklogSender = oneshot::Sender<Result<BacklogReply, String>>;
@@ -265,7 +276,7 @@ pub enum ToPrimary {
 pub enum UpstreamEvent {
     Connected(mpsc::UnboundedSender<ToPrimary>),
     Message(PrimaryMessage),
-    /// The next chunk follows once the sender is used or dropped.
+    /// The next chunk follows once the sender is used. Dropping it ends the fetch.
     Backlog(Backlog, oneshot::Sender<()>),
     /// `reset`: the connection broke or was refused, rather than fell silent.
     Closed {
@@ -326,4 +337,10 @@ pub enum ControlEvent {
     PrepareHibernation,
     /// One request of a move or a redrive. The primary answers when a publish would be confirmed.
     Move(Box<MoveRequest>, AdminReply<MoveOutcome>),
+    /// Seals or unseals the cluster. The primary answers once that is confirmable. After sealing, nothing beyond the position in
+    /// the answer is confirmed.
+    Seal(bool, AdminReply<Position>),
+    /// Makes a standby stop following for good, provided that it has that position of that log and is sealed. It answers with the
+    /// end of its log once the decision is on its disk, or with `None` if that condition is not met.
+    PromoteStandby(Option<(LogId, Position)>, AdminReply<Option<Position>>),
 }

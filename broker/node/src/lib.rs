@@ -20,6 +20,7 @@ mod primary;
 mod restart;
 mod role;
 mod shutdown;
+mod standby;
 mod status;
 mod storage;
 mod upstream;
@@ -29,14 +30,16 @@ pub mod wire;
 pub use config::{NodeConfig, Settings, TransientOptions};
 pub use event::{
     AdminOutcomes, AdminReply, BacklogReply, BacklogRequest, BacklogSender, CheckpointEvent, ClientEvent, ControlEvent,
-    Event, FollowerEvent, Inspection, Installed, JournalEvent, LeaseEvent, Outbox, Outgoing, ToPrimary, Upload,
-    UpstreamEvent,
+    Event, FollowerEvent, Inspection, Installed, JournalEvent, LeaseEvent, ObserverEvent, Outbox, Outgoing, ToPrimary,
+    Upload, UpstreamEvent,
 };
 pub use io::{Surroundings, Target};
 pub use node::Node;
 pub use primary::cost as effect_cost;
-pub use status::{CheckpointCounts, Door, Flow, NodeStatus, RoleStatus, Shared, Usage};
+pub use standby::StandbyStatus;
+pub use status::{CheckpointCounts, Door, Flow, NodeStatus, RemoteStatus, RoleStatus, Shared, Usage};
 pub use storage::checkpoint_worker::{Brakes, CheckpointId, CheckpointOrder, CheckpointWorker};
+pub use storage::fork::fork;
 pub use storage::journal_worker::{JournalWorker, Order, Writer};
 pub use storage::log_reads::{ChunkToSend, read_log, read_messages, read_part};
 pub use storage::recorded_sets::RecordedSets;

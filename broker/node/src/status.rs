@@ -10,9 +10,10 @@ use understudy_core::Login;
 use understudy_election::Incarnation;
 use understudy_journal::Progress;
 use understudy_record::version::ClusterVersion;
-use understudy_record::{Alarms, Epoch, Identity, Index, Position, ReplicaName};
-use understudy_replication::{CatchUpProgress, FollowerStatus};
+use understudy_record::{Alarms, Epoch, Identity, Index, LogId, Position, ReplicaName};
+use understudy_replication::{CatchUpProgress, FollowerStatus, ObserverStatus};
 
+use crate::StandbyStatus;
 use crate::config::Settings;
 
 /// The route for new client connections.
@@ -170,6 +171,17 @@ impl NodeStatus {
     }
 }
 
+/// This replica's part in replication between clusters.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RemoteStatus {
+    pub log_id: Option<LogId>,
+    /// Empty unless this replica is the primary.
+    pub observers: Vec<ObserverStatus>,
+    /// `false` unless this replica is the primary.
+    pub is_sealed: bool,
+    pub standby: Option<StandbyStatus>,
+}
+
 /// Totals over installed checkpoints.
 #[derive(Debug, Default)]
 pub struct CheckpointCounts {
@@ -218,6 +230,7 @@ pub struct Shared {
     failure: Mutex<Option<String>>,
     waits: Mutex<Option<String>>,
     slow_backups: Mutex<Vec<ReplicaName>>,
+    remote: Mutex<RemoteStatus>,
 }
 
 impl Shared {
@@ -259,6 +272,7 @@ impl Shared {
             failure: Mutex::new(None),
             waits: Mutex::new(None),
             slow_backups: Mutex::default(),
+            remote: Mutex::default(),
         }
     }
 
@@ -310,6 +324,16 @@ impl Shared {
     pub(crate) fn set_slow_backups(&self, names: Vec<ReplicaName>) {
         if let Ok(mut slow) = self.slow_backups.lock() {
             *slow = names;
+        }
+    }
+
+    pub fn remote(&self) -> RemoteStatus {
+        self.remote.lock().map(|remote| remote.clone()).unwrap_or_default()
+    }
+
+    pub(crate) fn set_remote(&self, status: RemoteStatus) {
+        if let Ok(mut remote) = self.remote.lock() {
+            *remote = status;
         }
     }
 

@@ -78,6 +78,10 @@ pub enum Admin {
         description: String,
         tags: Vec<ShortStr>,
     },
+    /// A sealed cluster serves no clients, so that its standby can take over without loss.
+    Seal {
+        sealed: bool,
+    },
 }
 
 /// Both types are replicated alike. The type decides which policies apply to a queue.
@@ -240,6 +244,7 @@ impl Admin {
     const DEFAULT_QUEUE_TYPE: u8 = 84;
     const GLOBAL_PARAMETER: u8 = 85;
     const VHOST_DESCRIPTION: u8 = 86;
+    const SEAL: u8 = 87;
 
     /// Whether a record with this tag is one.
     pub(crate) const fn is_tag(tag: u8) -> bool {
@@ -252,6 +257,7 @@ impl Admin {
                     | Self::DEFAULT_QUEUE_TYPE
                     | Self::GLOBAL_PARAMETER
                     | Self::VHOST_DESCRIPTION
+                    | Self::SEAL
         )
     }
 
@@ -310,6 +316,7 @@ impl Admin {
             Self::VhostDescription { vhost, description, tags } => {
                 write_tags(w.u8(Self::VHOST_DESCRIPTION).vhost(*vhost).text(description), tags);
             }
+            Self::Seal { sealed } => _ = w.u8(Self::SEAL).bool(*sealed),
         }
     }
 
@@ -375,6 +382,7 @@ impl Admin {
             Self::VHOST_DESCRIPTION => {
                 Self::VhostDescription { vhost: r.vhost()?, description: r.text()?, tags: read_tags(r)? }
             }
+            Self::SEAL => Self::Seal { sealed: r.bool()? },
             tag => return Err(RecordError::UnknownTag { tag }),
         })
     }

@@ -114,10 +114,22 @@ pub enum Variant {
     MergePersistentConfirm,
     /// Rule 3: a confirm from memory waits for the fastest backup only.
     ConfirmAtFirstReceipt,
+    /// An observer receives records that cannot be confirmed yet.
+    ObserveUnconfirmable,
+    /// An observer receives a snapshot of a position that cannot be confirmed yet.
+    ObserveEarlySnapshot,
+    /// An observer is treated as a backup.
+    ObserveAsBackup,
+    /// Confirms wait for the observers.
+    WaitForObserver,
+    /// A promoted standby keeps the ID of its source's log.
+    ForkKeepsLogId,
+    /// A sealed cluster accepts new clients.
+    ServeSealed,
 }
 
 impl Variant {
-    pub const ALL: [Self; 55] = [
+    pub const ALL: [Self; 61] = [
         Self::ElectOutsider,
         Self::AcknowledgeAtOnce,
         Self::UnknownIsRefused,
@@ -173,6 +185,12 @@ impl Variant {
         Self::ForgetWriter,
         Self::MergePersistentConfirm,
         Self::ConfirmAtFirstReceipt,
+        Self::ObserveUnconfirmable,
+        Self::ObserveEarlySnapshot,
+        Self::ObserveAsBackup,
+        Self::WaitForObserver,
+        Self::ForkKeepsLogId,
+        Self::ServeSealed,
     ];
 }
 

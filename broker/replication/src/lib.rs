@@ -22,9 +22,10 @@ pub use commit::{Commit, InSyncSet, ProposeError, SwapOutcome};
 pub use history::{History, OwnLog};
 pub use keeper::{KeeperOutput, LeaseAnswer, LeaseKeeper, LeaseRequest};
 pub use message::{
-    Acknowledge, Backlog, BacklogQueue, Base, HalfBase, Hello, PrimaryMessage, Records, Refusal, Resume, SyncId,
+    Acknowledge, Backlog, BacklogQueue, Base, HalfBase, Hello, Lag, PrimaryMessage, Records, Refusal, Resume, SyncId,
     Waiting, Welcome,
 };
 pub use primary::{
-    FollowerCatchUp, FollowerStatus, Hold, LogReadError, Primary, PrimaryConfig, PrimaryOutput, StreamId,
+    FollowerCatchUp, FollowerStatus, Hold, LogReadError, OBSERVER_TIMEOUTS, ObserverStatus, Primary, PrimaryConfig,
+    PrimaryOutput, StreamId,
 };

@@ -1,5 +1,7 @@
 //! What primary and backup say to each other, as domain values. Their gRPC form is the shell's business.
 
+use std::time::Duration;
+
 use understudy_record::version::{ClusterVersion, VersionRange};
 use understudy_record::{BacklogCursor, Epoch, Frame, Identity, Index, LogId, Position, QueueId};
 
@@ -50,6 +52,18 @@ pub enum PrimaryMessage {
     Waiting(Waiting),
     /// The ID of the primary's log. It precedes a welcome, and the refusal of a follower that holds another log.
     LogId(LogId),
+    /// Only for an observer with a complete log, in every heartbeat interval in which all of the lag is known.
+    Lag(Lag),
+}
+
+/// The confirmable records that an observer has not made durable.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Lag {
+    pub records: u64,
+    /// Their size. It omits records that were confirmable before this primary's first observer connected.
+    pub bytes: u64,
+    /// The age of the oldest one, counted from that moment at the earliest.
+    pub age: Duration,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -98,6 +112,16 @@ pub struct Refusal {
 /// One catch-up, numbered by the primary's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SyncId(pub u64);
+
+impl SyncId {
+    /// Set in the number of an observer's catch-up.
+    pub(crate) const OBSERVER_BIT: u64 = 1 << 63;
+
+    /// Lets the caller keep observers away from a backup's catch-up, and give them a bandwidth of their own.
+    pub fn is_for_observer(self) -> bool {
+        self.0 & Self::OBSERVER_BIT != 0
+    }
+}
 
 /// The topology as of the sync point, and what backlog there is to fetch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

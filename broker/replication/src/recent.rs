@@ -48,12 +48,12 @@ impl Recent {
         index >= self.first
     }
 
-    /// Frames from `from` on, up to about `max_bytes`, at least one if there is one. Only where [`Self::holds`].
-    pub(crate) fn from(&self, from: Index, max_bytes: usize) -> Vec<Frame> {
+    /// Frames from `from` on and before `end`, up to about `max_bytes`, at least one if there is one. Only where [`Self::holds`].
+    pub(crate) fn from(&self, from: Index, end: Index, max_bytes: usize) -> Vec<Frame> {
         let skip = usize::try_from(from.0.saturating_sub(self.first.0)).unwrap_or(usize::MAX);
         let mut room = max_bytes;
         let fits = |frame: &&Frame| {
-            let fits = room > 0;
+            let fits = room > 0 && frame.position.index < end;
             room = room.saturating_sub(frame.len());
             fits
         };

@@ -60,7 +60,7 @@ impl Bounds {
     pub(crate) fn note_turn(&mut self, status: &NodeStatus, core: &Core, counts: &mut ClientCounts) {
         let RoleStatus::Primary { isolated, .. } = status.role else { return };
         let term = self.terms.entry(status.epoch).or_default();
-        if isolated || term.inherited.is_none() {
+        if isolated || core.is_sealed() || term.inherited.is_none() {
             let length = stats(core, RING).map_or(0, |ring| ring.ready + ring.unacked);
             counts.inherited_over_limit += u64::from(term.inherited.is_none() && length > LIMIT);
             term.inherited = Some(length);

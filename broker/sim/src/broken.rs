@@ -49,6 +49,12 @@ fn scenario_for(variant: Variant) -> Scenario {
         | Variant::ForgetWriter
         | Variant::MergePersistentConfirm
         | Variant::ConfirmAtFirstReceipt => Scenario::Transient,
+        Variant::ObserveUnconfirmable
+        | Variant::ObserveEarlySnapshot
+        | Variant::ObserveAsBackup
+        | Variant::WaitForObserver
+        | Variant::ForkKeepsLogId
+        | Variant::ServeSealed => Scenario::Standby,
         _ => Scenario::Standard,
     }
 }

@@ -7,8 +7,8 @@
 //! (down, slow, answers lost before or after the write took effect, watches that lag), the Lease (deleted, also while those who hold everything are away), clients that
 //! publish, consume, return, purge and delete, also in transactions, with large messages, on several channels and with bounded
 //! queues (`workload`). The checks are in `ledger`, `transactions` and `bodies` (clients), `bounds` (queues), `witness` (logs)
-//! and `versions`. Separate [`Scenario`]s add arbitrary elections, upgrades, resumable sessions, moves and
-//! transient messages.
+//! and `versions`. Separate [`Scenario`]s add arbitrary elections, upgrades, resumable sessions, moves,
+//! transient messages and a remote standby.
 //!
 //! Not simulated: sockets, TLS, Kubernetes' objects other than the Lease, threads of one process running at the same moment.
 //! Only the clients in `sessions` use the AMQP codec.
@@ -37,6 +37,7 @@ mod run;
 mod scenario;
 mod schedule;
 mod sessions;
+mod standby;
 mod streams;
 mod torn_send;
 mod transactions;

@@ -140,6 +140,7 @@ impl Plan {
             Scenario::Sessions => Self::sessions(rng),
             Scenario::Moves => Self::moves(rng),
             Scenario::Transient => Self::transient(rng),
+            Scenario::Standby => Self::standby(rng),
         }
     }
 
@@ -218,6 +219,22 @@ impl Plan {
         Self {
             scenario: Scenario::Transient,
             transient: Some(TransientPlan::of(rng, plan.replicated_only)),
+            stormy: plan.stormy.min(Duration::from_secs(6)),
+            absence: false,
+            hung: false,
+            volume: None,
+            ..plan
+        }
+    }
+
+    /// Half of the runs have the standard faults, and half have many failovers. In most, the commit also lags behind the log.
+    fn standby(rng: &mut StdRng) -> Self {
+        let mut plan = if rng.random_bool(0.5) { Self::standard(rng) } else { Self::elections(rng) };
+        plan.faults.extend([Fault::StallDisk, Fault::SlowDisk].into_iter().filter(|_| rng.random_bool(0.5)));
+        // A seal disconnects the clients, which a fair run must not.
+        plan.faults.push(Fault::BreakLink);
+        Self {
+            scenario: Scenario::Standby,
             stormy: plan.stormy.min(Duration::from_secs(6)),
             absence: false,
             hung: false,

@@ -100,10 +100,16 @@ pub(crate) enum Situation {
     UnreplicatedLost,
     ConfirmedBeforeSync,
     MemoryConfirmLost,
+    StandbySnapshot,
+    StandbySnapshotResumed,
+    StandbyResumed,
+    StandbyStalled,
+    StandbyForked,
+    Sealed,
 }
 
 /// Each situation, the scenario that must produce it, and its name in the report.
-const SITUATIONS: [(Situation, Scenario, &str); 42] = [
+const SITUATIONS: [(Situation, Scenario, &str); 48] = [
     (Situation::SnapshotQueued, Scenario::Elections, "waits for another backup's snapshot"),
     (Situation::SnapshotResumed, Scenario::Elections, "snapshots resumed"),
     (Situation::ElectionAgainstPrimary, Scenario::Elections, "elections requested against a running primary"),
@@ -146,6 +152,12 @@ const SITUATIONS: [(Situation, Scenario, &str); 42] = [
     (Situation::UnreplicatedLost, Scenario::Transient, "of those lost with their primary"),
     (Situation::ConfirmedBeforeSync, Scenario::Transient, "confirms before any sync"),
     (Situation::MemoryConfirmLost, Scenario::Transient, "confirms from memory lost to a restarted primary"),
+    (Situation::StandbySnapshot, Scenario::Standby, "snapshots completed by a standby"),
+    (Situation::StandbySnapshotResumed, Scenario::Standby, "snapshots resumed by a standby"),
+    (Situation::StandbyResumed, Scenario::Standby, "logs resumed by a standby"),
+    (Situation::StandbyStalled, Scenario::Standby, "recoveries of a cluster with a stalled standby"),
+    (Situation::StandbyForked, Scenario::Standby, "copies of a standby promoted"),
+    (Situation::Sealed, Scenario::Standby, "seals"),
 ];
 
 /// How often the situations of the additional scenarios occurred.

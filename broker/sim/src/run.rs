@@ -77,7 +77,7 @@ fn run(world: &mut World) -> Result<(), String> {
     }
     world.calm_down();
     let returned = run_until(world, RETURNS_WITHIN, "service has not returned", |world| {
-        is_whole(world) && world.publishers_are_served() && world.is_upgraded()
+        is_whole(world) && world.is_unsealed() && world.publishers_are_served() && world.is_upgraded()
     });
     if returned.is_err() && no_member_is_left(world) {
         world.counts.given_up += 1;
@@ -93,6 +93,7 @@ fn run(world: &mut World) -> Result<(), String> {
         world.schedule.now > closed_at && are_level(world)
     })?;
     compare_states(world)?;
+    end_standby(world)?;
     world.check_unreplicated_dropped()?;
     world.start_drainers();
     world.drain_session_queues();
@@ -122,6 +123,18 @@ fn end_moves(world: &mut World) -> Result<(), String> {
     world.finish_moves();
     run_until(world, SETTLES_WITHIN, "a move does not finish", World::are_moves_finished)?;
     world.count_moved_messages()
+}
+
+/// The standby, which may have been stalled until now, must reach the primary's state.
+fn end_standby(world: &mut World) -> Result<(), String> {
+    if world.standby.is_none() {
+        return Ok(());
+    }
+    world.wake_standby();
+    run_until(world, RETURNS_WITHIN, "the standby does not catch up", |world| {
+        are_level(world) && world.is_standby_level()
+    })?;
+    world.check_standby_at_end()
 }
 
 /// The primary's queues are empty, so clients have acknowledged whatever was in them.

@@ -23,6 +23,8 @@ pub enum Scenario {
     Moves,
     /// Some messages are not replicated, or are confirmed from memory.
     Transient,
+    /// A remote standby follows the cluster, which is sealed now and then. Copies of the standby are promoted.
+    Standby,
 }
 
 impl Scenario {

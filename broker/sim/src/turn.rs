@@ -40,6 +40,9 @@ impl World {
         self.collect_client_links(place)?;
         let process = self.machines[place.machine].process.as_mut().filter(|process| process.key == place.process);
         let Some(process) = process else { return Ok(()) };
+        if let Some(standby) = &mut self.standby {
+            standby.note_confirmable(process.node.core().confirmable());
+        }
         if process.node.has_ended() {
             let (status, flaw) = (process.shared.status.borrow().clone(), process.around.shelf().flaw);
             self.tell(|_| format!("machine {} ends: {:?}", place.machine, status.failure));

@@ -215,6 +215,22 @@ impl Witness {
         Ok(())
     }
 
+    /// # Errors
+    /// If another record is committed at the index of this one.
+    pub(crate) fn check_committed(&self, frame: &Frame) -> Result<(), String> {
+        match self.committed.get(&frame.position.index) {
+            Some((epoch, sum)) if *sum != checksum(frame) => {
+                Err(format!("the standby has record {}, but one of epoch {epoch} is committed there", frame.position))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// A confirmed message that is in no record up to `index`.
+    pub(crate) fn confirmed_after(&self, index: Index) -> Option<MessageId> {
+        self.confirmed.iter().copied().find(|id| self.records_of(*id).next().is_some_and(|(first, _)| first > index))
+    }
+
     /// How many committed records put the message into a queue.
     pub(crate) fn committed_copies(&self, id: MessageId) -> usize {
         let is_committed = |(index, sum): &&(Index, u64)| self.committed.get(index).is_some_and(|(_, it)| it == sum);

@@ -29,6 +29,7 @@ use crate::report::{Counts, Situation};
 use crate::scenario::Scenario;
 use crate::schedule::Schedule;
 use crate::sessions::{self, LinkId, Sessions};
+use crate::standby::Standby;
 use crate::transactions::Transactions;
 use crate::transient::Transients;
 use crate::upgrade::{PREVIOUS_BUILD, Upgrade};
@@ -88,6 +89,7 @@ pub(crate) enum Happening {
     Client(usize, ClientStep),
     Session(sessions::Step),
     Mover,
+    Standby,
     Start(usize, u64),
     /// A machine goes on, if nothing has frozen it anew.
     Thaw(usize),
@@ -114,6 +116,7 @@ pub(crate) struct World {
     pub(crate) clients: Vec<Client>,
     pub(crate) sessions: Sessions,
     pub(crate) mover: Mover,
+    pub(crate) standby: Option<Box<Standby>>,
     pub(crate) ledger: Ledger,
     pub(crate) transactions: Transactions,
     pub(crate) transients: Transients,
@@ -150,6 +153,7 @@ impl World {
             clients: Vec::new(),
             sessions: Sessions::default(),
             mover: Mover::default(),
+            standby: (scenario == Scenario::Standby).then(|| Box::new(Standby::new(seed))),
             ledger: Ledger::default(),
             transactions: Transactions::default(),
             transients: Transients::default(),
@@ -184,6 +188,9 @@ impl World {
         if self.plan.scenario == Scenario::Moves {
             self.schedule.after(Duration::from_millis(200), Happening::Mover);
         }
+        if self.standby.is_some() {
+            self.schedule.after(Duration::from_millis(100), Happening::Standby);
+        }
         if self.plan.operator {
             self.schedule.after(OPERATOR_LOOKS, Happening::OperatorLooks);
         }
@@ -216,6 +223,7 @@ impl World {
             Happening::Client(client, step) => self.client_step(client, step),
             Happening::Session(step) => self.session_step(step),
             Happening::Mover => self.mover_step(),
+            Happening::Standby => self.standby_step(),
             Happening::Start(machine, start) => self.start(machine, start),
             Happening::Thaw(machine) => self.thaw(machine),
             Happening::Fault => {
@@ -274,6 +282,7 @@ impl World {
             Happening::Client(client, _) => (1 << 48) | *client as u64,
             Happening::Session(_) => 7 << 48,
             Happening::Mover => 8 << 48,
+            Happening::Standby => 9 << 48,
             Happening::Thaw(machine) => (6 << 48) | *machine as u64,
             Happening::Start(machine, _) => (2 << 48) | *machine as u64,
             Happening::Fault
@@ -299,6 +308,7 @@ impl World {
                 | Happening::Client(..)
                 | Happening::Session(_)
                 | Happening::Mover
+                | Happening::Standby
                 | Happening::To(_, ForProcess::Client(_) | ForProcess::Link(..) | ForProcess::Checkpoint) => return,
                 Happening::To(place, ForProcess::Message(link, PrimaryMessage::Records(records))) => {
                     let (first, last) = (records.frames.first(), records.frames.last());

@@ -10,6 +10,7 @@ use understudy_record::Replicate;
 use super::clients::ClientArguments;
 use super::known_hosts::KnownHostsArguments;
 use super::management::Management;
+use super::standby::Standby;
 use super::tokens::TokenArguments;
 use crate::logging::LogFormat;
 
@@ -186,6 +187,8 @@ pub struct Arguments {
     pub(super) management: Management,
     #[command(flatten)]
     pub(super) tokens: TokenArguments,
+    #[command(flatten)]
+    pub(super) standby: Standby,
 }
 
 impl Arguments {

@@ -38,6 +38,11 @@ impl Bandwidth {
         Self { limit, passed, seen, is_live, turn: tokio::sync::Mutex::new(()) }
     }
 
+    /// Another budget with the same limit.
+    pub(crate) fn separate(&self) -> Self {
+        Self::new(self.limit)
+    }
+
     /// Grants `bytes`, and says from when on they may go.
     fn grant(&self, now: Instant, bytes: usize) -> Instant {
         let Some(limit) = self.limit else { return now };

@@ -60,6 +60,7 @@ impl wire::control_server::Control for ControlService {
                 status.namespace.clone_from(&namespace);
                 status.relay_streams = super::tls::RELAY_STREAMS;
                 status.slow_backups = shared.slow_backups().iter().map(ToString::to_string).collect();
+                convert::add_remote(&mut status, shared.remote());
                 if sender.send(Ok(status)).await.is_err() {
                     return;
                 }
@@ -187,7 +188,7 @@ impl wire::control_server::Control for ControlService {
 
 impl ControlService {
     /// A question to the core thread that only a primary answers.
-    async fn ask<T>(&self, event: impl FnOnce(AdminReply<T>) -> ControlEvent) -> Result<T, Status> {
+    pub(super) async fn ask<T>(&self, event: impl FnOnce(AdminReply<T>) -> ControlEvent) -> Result<T, Status> {
         let (reply, answer) = oneshot::channel();
         let sent = self.events.send(Event::Control(event(reply))).await;
         sent.map_err(|_| Status::unavailable("the broker is shutting down"))?;

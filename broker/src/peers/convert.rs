@@ -11,11 +11,11 @@ use understudy_record::{
     BacklogCursor, Epoch, Frame, Identity, Index, LogId, Member, Position, QueueId, ReplicaName, Rope,
 };
 use understudy_replication::{
-    Acknowledge, BacklogQueue, Base, CatchUpProgress, FollowerCatchUp, HalfBase, Hello, History, PrimaryMessage,
+    Acknowledge, BacklogQueue, Base, CatchUpProgress, FollowerCatchUp, HalfBase, Hello, History, Lag, PrimaryMessage,
     Records, Refusal, Resume, SyncId, Waiting, Welcome,
 };
 
-use understudy_node::{BacklogReply, NodeStatus, RoleStatus, ToPrimary};
+use understudy_node::{BacklogReply, NodeStatus, RemoteStatus, RoleStatus, ToPrimary};
 
 /// A message says something that no peer of this version says.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -41,15 +41,15 @@ fn identity(from: Option<&wire::Identity>) -> Result<Identity, ConvertError> {
     wire::identity(from).map_err(|error| ConvertError::Field { field: "identity", value: error.to_string() })
 }
 
-fn log_id(text: &str) -> Result<LogId, ConvertError> {
+pub(super) fn log_id(text: &str) -> Result<LogId, ConvertError> {
     text.parse::<LogId>().map_err(|error| ConvertError::Field { field: "log_id", value: error.to_string() })
 }
 
-fn position_to_wire(position: Position) -> wire::Position {
+pub(super) fn position_to_wire(position: Position) -> wire::Position {
     wire::Position { epoch: position.epoch.0, index: position.index.0 }
 }
 
-fn position(from: wire::Position) -> Position {
+pub(super) fn position(from: wire::Position) -> Position {
     Position { epoch: Epoch(from.epoch), index: Index(from.index) }
 }
 
@@ -193,6 +193,7 @@ pub(super) fn primary_message_to_wire(message: PrimaryMessage) -> wire::PrimaryM
             Message::Refusal(wire::Refusal { epoch: refusal.epoch.0, primary: String::new(), reason: refusal.reason })
         }
         PrimaryMessage::LogId(log_id) => Message::LogId(log_id.to_string()),
+        PrimaryMessage::Lag(lag) => Message::Lag(lag_to_wire(lag)),
         PrimaryMessage::Version(version) => Message::Version(version.0),
         PrimaryMessage::Base(base) => Message::Base(wire::Base {
             epoch: base.epoch.0,
@@ -242,6 +243,9 @@ pub(super) fn primary_message(from: wire::PrimaryMessage) -> Result<PrimaryMessa
             PrimaryMessage::Refusal(Refusal { epoch: Epoch(refusal.epoch), reason: refusal.reason })
         }
         Message::LogId(text) => PrimaryMessage::LogId(log_id(&text)?),
+        Message::Lag(wire::Lag { records, bytes, age_ms }) => {
+            PrimaryMessage::Lag(Lag { records, bytes, age: Duration::from_millis(age_ms) })
+        }
         Message::Version(version) => PrimaryMessage::Version(ClusterVersion::said(version)),
         Message::Base(base) => PrimaryMessage::Base(Base {
             epoch: Epoch(base.epoch),
@@ -283,7 +287,7 @@ pub(super) fn cursor(from: Option<wire::BacklogCursor>) -> BacklogCursor {
     BacklogCursor { before: Index(from.before), begun: from.has_begun.then_some((Index(from.begun), parts)) }
 }
 
-fn catch_up_to_wire(progress: CatchUpProgress) -> wire::CatchUp {
+pub(super) fn catch_up_to_wire(progress: CatchUpProgress) -> wire::CatchUp {
     wire::CatchUp {
         queues_done: progress.queues_done,
         queues: progress.queues,
@@ -401,6 +405,29 @@ pub(crate) fn status_to_wire(status: &NodeStatus, cluster: &str, now: Duration) 
         }
     }
     to
+}
+
+fn lag_to_wire(lag: Lag) -> wire::Lag {
+    wire::Lag { records: lag.records, bytes: lag.bytes, age_ms: lag.age.as_millis() as u64 }
+}
+
+pub(super) fn add_remote(to: &mut wire::Status, remote: RemoteStatus) {
+    to.log_id = remote.log_id.map(|id| id.to_string()).unwrap_or_default();
+    to.sealed = remote.is_sealed;
+    let observers = remote.observers.into_iter().map(|observer| wire::Observer {
+        identity: Some(wire_identity(&observer.identity)),
+        connected: observer.is_connected,
+        catching_up: observer.catching_up,
+        lag: Some(lag_to_wire(observer.lag)),
+    });
+    to.observers = observers.collect();
+    to.standby = remote.standby.map(|standby| wire::Standby {
+        complete: standby.complete.map(position_to_wire),
+        lag: standby.lag.zip(standby.lag_age()).map(|((lag, _), age)| lag_to_wire(Lag { age, ..lag })),
+        reported_ms_ago: standby.lag.map_or(0, |(_, since)| since.as_millis() as u64),
+        promoted: standby.is_promoted,
+        problem: standby.problem.unwrap_or_default(),
+    });
 }
 
 pub(super) fn replica_name(text: &str) -> Option<ReplicaName> {

@@ -135,10 +135,10 @@ fn describe(error: &(dyn std::error::Error + 'static)) -> String {
 /// DNS lookups in progress, at most one per name. A lookup cannot be cancelled and occupies a thread of the pool that also reads
 /// the log, so one lookup per dial would use up that pool while DNS is silent.
 #[derive(Clone, Default)]
-struct Lookups(Arc<Mutex<BTreeMap<String, Lookup>>>);
+pub(super) struct Lookups(Arc<Mutex<BTreeMap<String, Lookup>>>);
 
 impl Lookups {
-    fn resolve(&self, host: &str) -> Lookup {
+    pub(super) fn resolve(&self, host: &str) -> Lookup {
         let mut running = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let start = || {
             let (lookups, host) = (self.clone(), host.to_owned());

@@ -10,17 +10,18 @@ use tokio_stream::wrappers::{ReceiverStream, UnboundedReceiverStream};
 use tonic::{Request, Response, Status, Streaming};
 use understudy_proto as wire;
 use understudy_record::{Alarms, Epoch, Frame, Index, QueueId, ReplicaName};
-use understudy_replication::{StreamId, SyncId};
+use understudy_replication::{PrimaryMessage, StreamId, SyncId};
 
 use super::relayed::RelayedCalls;
 use super::{AddressBook, Bandwidth, convert};
 use crate::amqp::Amqp;
-use crate::metrics::Metrics;
+use crate::metrics::{Metrics, ReplicationBytes};
 use understudy_node::{BacklogReply, BacklogRequest, Door, Event, Flow, FollowerEvent};
 
 /// Backlog chunks on their way to one follower.
 const CHUNKS_IN_FLIGHT: usize = 4;
 
+#[derive(Clone)]
 pub(crate) struct ReplicaService {
     pub(crate) cluster: String,
     pub(crate) events: mpsc::Sender<Event>,
@@ -29,9 +30,13 @@ pub(crate) struct ReplicaService {
     metrics: Arc<Metrics>,
     /// For all catch-ups together.
     catch_ups: Arc<Bandwidth>,
+    /// The same for observers, so that they take nothing from a backup's resync.
+    observer_catch_ups: Arc<Bandwidth>,
     addresses: AddressBook,
     relayed: RelayedCalls,
-    next_stream: AtomicU64,
+    next_stream: Arc<AtomicU64>,
+    /// It serves the standby port, whose clients may only read.
+    is_read_only: bool,
 }
 
 impl ReplicaService {
@@ -43,13 +48,53 @@ impl ReplicaService {
         catch_ups: Arc<Bandwidth>,
         addresses: AddressBook,
     ) -> Self {
-        let metrics = amqp.metrics.clone();
-        let relayed = RelayedCalls::default();
-        Self { cluster, events, amqp, door, metrics, catch_ups, addresses, relayed, next_stream: AtomicU64::new(1) }
+        let (metrics, observer_catch_ups) = (amqp.metrics.clone(), Arc::new(catch_ups.separate()));
+        let (relayed, next_stream) = (RelayedCalls::default(), Arc::new(AtomicU64::new(1)));
+        Self {
+            cluster,
+            events,
+            amqp,
+            door,
+            metrics,
+            catch_ups,
+            observer_catch_ups,
+            addresses,
+            relayed,
+            next_stream,
+            is_read_only: false,
+        }
+    }
+
+    pub(super) fn read_only(&self) -> Self {
+        Self { is_read_only: true, ..self.clone() }
+    }
+
+    pub(super) fn next_stream(&self) -> StreamId {
+        StreamId(self.next_stream.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// All standbys share one label, because their names are not this cluster's.
+    pub(super) fn sent_to(&self, name: &str) -> ReplicationBytes {
+        self.metrics.sent_to(&ReplicaName::new(if self.is_read_only { "standby" } else { name }))
+    }
+
+    /// Fails if a client of the standby port names a backup's catch-up.
+    fn bandwidth_of(&self, sync_id: SyncId) -> Result<Arc<Bandwidth>, Status> {
+        match sync_id.is_for_observer() {
+            true => Ok(self.observer_catch_ups.clone()),
+            false => self.check_member().map(|()| self.catch_ups.clone()),
+        }
+    }
+
+    fn check_member(&self) -> Result<(), Status> {
+        match self.is_read_only {
+            true => Err(Status::permission_denied("the standby port is read-only; replicas use the gRPC port")),
+            false => Ok(()),
+        }
     }
 }
 
-type Outgoing<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+pub(super) type Outgoing<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 #[tonic::async_trait]
 impl wire::replica_server::Replica for ReplicaService {
@@ -61,18 +106,15 @@ impl wire::replica_server::Replica for ReplicaService {
         &self,
         request: Request<Streaming<wire::FollowerMessage>>,
     ) -> Result<Response<Self::FollowStream>, Status> {
+        self.check_member()?;
         let mut words = request.into_inner();
-        let Some(wire::FollowerMessage { message: Some(wire::follower_message::Message::Hello(hello)), .. }) =
-            words.message().await?
-        else {
-            return Err(Status::invalid_argument("the first message from a backup must be Hello"));
-        };
+        let hello = read_hello(&mut words).await?;
         let (inconsistent_at, address) = (hello.inconsistent_at, hello.grpc_address.clone());
         let hello = convert::hello(hello, &self.cluster)?;
         self.addresses.report(&hello.follower.name, &address);
         let follower = hello.follower.name.clone();
-        let sent = self.metrics.sent_to(&hello.follower.name);
-        let stream = StreamId(self.next_stream.fetch_add(1, Ordering::Relaxed));
+        let sent = self.sent_to(hello.follower.name.as_str());
+        let stream = self.next_stream();
         let (sender, messages) = mpsc::unbounded_channel();
         let events = self.events.clone();
         if inconsistent_at > 0 {
@@ -115,11 +157,7 @@ impl wire::replica_server::Replica for ReplicaService {
             }
             _ = send(&events, stream, FollowerEvent::Closed).await;
         });
-        let messages = UnboundedReceiverStream::new(messages);
-        Ok(Response::new(Box::pin(messages.map(move |message| {
-            sent.count(&message);
-            Ok(convert::primary_message_to_wire(message))
-        }))))
+        Ok(respond(messages, sent))
     }
 
     async fn fetch_queue(
@@ -128,9 +166,9 @@ impl wire::replica_server::Replica for ReplicaService {
     ) -> Result<Response<Self::FetchQueueStream>, Status> {
         let request = request.into_inner();
         let (sender, chunks) = mpsc::channel(CHUNKS_IN_FLIGHT);
-        let (events, catch_ups) = (self.events.clone(), self.catch_ups.clone());
+        let (events, catch_ups) = (self.events.clone(), self.bandwidth_of(SyncId(request.sync_id))?);
         let follower = request.follower.map(|follower| follower.name).unwrap_or_default();
-        let sent = self.metrics.sent_to(&ReplicaName::new(&follower));
+        let sent = self.sent_to(&follower);
         let flow = self.amqp.flow.clone();
         tokio::spawn(async move {
             let mut from = convert::cursor(request.from);
@@ -142,7 +180,7 @@ impl wire::replica_server::Replica for ReplicaService {
                     from,
                 };
                 // Publishers that are blocked may be waiting for this very replica.
-                let urgent = matches!(*flow.borrow(), Flow::Blocked(_));
+                let urgent = matches!(*flow.borrow(), Flow::Blocked(_)) && !request.sync_id.is_for_observer();
                 let chunk = catch_ups.make(urgent, fetch_chunk(&events, request)).await;
                 let done = chunk.as_ref().map_or(true, |chunk| chunk.done);
                 if let Ok(chunk) = &chunk {
@@ -172,14 +210,15 @@ impl wire::replica_server::Replica for ReplicaService {
             queue: QueueId(Index(queue)),
             from: convert::cursor(from),
         });
-        let urgent = matches!(*self.amqp.flow.borrow(), Flow::Blocked(_));
-        let chunks = self.catch_ups.make(urgent, fetch_chunks(&self.events, requests.collect())).await?;
+        let catch_ups = self.bandwidth_of(SyncId(sync_id))?;
+        let urgent = matches!(*self.amqp.flow.borrow(), Flow::Blocked(_)) && !SyncId(sync_id).is_for_observer();
+        let chunks = catch_ups.make(urgent, fetch_chunks(&self.events, requests.collect())).await?;
         let last = chunks.last().ok_or_else(|| Status::unavailable("not the primary, or no queue was requested"))?;
-        self.catch_ups.note(last.as_of);
+        catch_ups.note(last.as_of);
         let bytes = chunks.iter().flat_map(|chunk| &chunk.frames).map(Frame::len).sum();
-        self.catch_ups.pass(bytes).await;
+        catch_ups.pass(bytes).await;
         let follower = follower.map(|follower| follower.name).unwrap_or_default();
-        self.metrics.sent_to(&ReplicaName::new(&follower)).backlog.inc_by(bytes as u64);
+        self.sent_to(&follower).backlog.inc_by(bytes as u64);
         Ok(Response::new(wire::BacklogChunks { chunks: chunks.into_iter().map(convert::backlog_to_wire).collect() }))
     }
 
@@ -187,6 +226,7 @@ impl wire::replica_server::Replica for ReplicaService {
         &self,
         request: Request<Streaming<wire::RelayBytes>>,
     ) -> Result<Response<Self::RelayStream>, Status> {
+        self.check_member()?;
         if *self.door.borrow() != Door::Here {
             return Err(Status::unavailable("this replica is not serving as the primary"));
         }
@@ -202,12 +242,30 @@ impl wire::replica_server::Replica for ReplicaService {
         &self,
         request: Request<wire::EndRelayRequest>,
     ) -> Result<Response<wire::EndRelayReply>, Status> {
+        self.check_member()?;
         self.relayed.end(request.into_inner().id);
         Ok(Response::new(wire::EndRelayReply {}))
     }
 }
 
-async fn send(events: &mpsc::Sender<Event>, stream: StreamId, event: FollowerEvent) -> Result<(), Status> {
+pub(super) async fn read_hello(words: &mut Streaming<wire::FollowerMessage>) -> Result<wire::Hello, Status> {
+    match words.message().await?.and_then(|word| word.message) {
+        Some(wire::follower_message::Message::Hello(hello)) => Ok(hello),
+        _ => Err(Status::invalid_argument("the first message from a backup must be Hello")),
+    }
+}
+
+pub(super) fn respond(
+    messages: mpsc::UnboundedReceiver<PrimaryMessage>,
+    sent: ReplicationBytes,
+) -> Response<Outgoing<wire::PrimaryMessage>> {
+    Response::new(Box::pin(UnboundedReceiverStream::new(messages).map(move |message| {
+        sent.count(&message);
+        Ok(convert::primary_message_to_wire(message))
+    })))
+}
+
+pub(super) async fn send(events: &mpsc::Sender<Event>, stream: StreamId, event: FollowerEvent) -> Result<(), Status> {
     let sent = events.send(Event::Follower(stream, event)).await;
     sent.map_err(|_| Status::unavailable("the broker is shutting down"))
 }

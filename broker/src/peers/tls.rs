@@ -75,9 +75,9 @@ struct Material {
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TlsError {
-    #[error("cannot read {}: {source}; --tls-dir must hold ca.crt, tls.crt and tls.key", path.display())]
+    #[error("cannot read {}: {source}", path.display())]
     Read { path: PathBuf, source: std::io::Error },
-    #[error("{} {what}; --tls-dir must hold ca.crt, tls.crt and tls.key, in PEM", path.display())]
+    #[error("{} {what}", path.display())]
     Senseless { path: PathBuf, what: String },
 }
 

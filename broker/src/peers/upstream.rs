@@ -1,5 +1,6 @@
-//! A backup's connection to its primary: dialled here, spoken over by the core thread, frames checked on the way in.
+//! The connection of a backup or an observer to its primary: dialled here, spoken over by the core thread, frames checked on the way in.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,12 +12,13 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::transport::Channel;
 use understudy_lease::with_causes;
 use understudy_proto as wire;
+use understudy_proto::observation_client::ObservationClient;
 use understudy_proto::replica_client::ReplicaClient;
 use understudy_record::{BacklogCursor, Epoch, Frame, Index, QueueId};
 use understudy_replication::{Backlog, SyncId};
 
 use super::convert;
-use super::{Dialer, MAX_MESSAGE_BYTES};
+use super::{Dialer, MAX_MESSAGE_BYTES, Source, Tls};
 use crate::journal_thread::Queued;
 use crate::metrics::ReplicationBytes;
 use understudy_node::{Event, Target, ToPrimary, UpstreamEvent};
@@ -33,6 +35,43 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// catch-up bandwidth.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Whose primary to follow, and as what.
+pub(crate) enum Route {
+    Backup(Dialer),
+    /// An observer of this cluster.
+    Observer(Dialer),
+    /// An observer of another cluster.
+    Standby(Source),
+}
+
+impl Route {
+    /// On an error, also returns whether the connection was refused rather than unanswered.
+    async fn connect(&self, target: &Target) -> Result<(Channel, SocketAddr), (bool, String)> {
+        let failed = |reset, reason| (reset, format!("{} at {}: {reason}", target.name, target.address));
+        match self {
+            Self::Standby(source) => source.connect().await.map_err(|reason| (true, reason)),
+            Self::Backup(dialer) | Self::Observer(dialer) => {
+                match tokio::time::timeout(DIAL_TIMEOUT, dialer.connect(&target.name, &target.address)).await {
+                    Ok(Ok(connection)) => Ok((connection.channel, connection.address)),
+                    Ok(Err(reason)) => Err(failed(true, reason)),
+                    Err(_) => Err(failed(false, no_answer(DIAL_TIMEOUT))),
+                }
+            }
+        }
+    }
+
+    fn tls(&self) -> &Tls {
+        match self {
+            Self::Backup(dialer) | Self::Observer(dialer) => dialer.tls(),
+            Self::Standby(source) => source.tls(),
+        }
+    }
+
+    fn own_address(&self) -> Option<SocketAddr> {
+        if let Self::Backup(dialer) = self { dialer.own_address() } else { None }
+    }
+}
+
 pub(crate) struct Upstream {
     shared: Arc<UpstreamShared>,
     runtime: Handle,
@@ -43,7 +82,7 @@ pub(crate) struct Upstream {
 struct UpstreamShared {
     cluster: String,
     me: understudy_record::Identity,
-    dialer: Dialer,
+    route: Route,
     events: mpsc::Sender<Event>,
     /// What waits for this replica's disk.
     queued: Arc<Queued>,
@@ -54,13 +93,13 @@ impl Upstream {
     pub(crate) fn new(
         cluster: String,
         me: understudy_record::Identity,
-        dialer: Dialer,
+        route: Route,
         events: mpsc::Sender<Event>,
         queued: Arc<Queued>,
         received: ReplicationBytes,
         runtime: Handle,
     ) -> Self {
-        let shared = Arc::new(UpstreamShared { cluster, me, dialer, events, queued, received });
+        let shared = Arc::new(UpstreamShared { cluster, me, route, events, queued, received });
         Self { shared, runtime, next_link: 1, task: None }
     }
 
@@ -92,20 +131,14 @@ impl UpstreamShared {
     /// Until the connection ends; returns how.
     async fn follow(self: &Arc<Self>, link: u64, target: &Target) -> UpstreamEvent {
         let closed = |reset, reason| UpstreamEvent::Closed { reset, reason };
-        let failed = |reset, reason| closed(reset, format!("{} at {}: {reason}", target.name, target.address));
-        let connection =
-            match tokio::time::timeout(DIAL_TIMEOUT, self.dialer.connect(&target.name, &target.address)).await {
-                Ok(Ok(connection)) => connection,
-                Ok(Err(reason)) => return failed(true, reason),
-                Err(_) => return failed(false, no_answer(DIAL_TIMEOUT)),
-            };
-        let backlogs = match self.dialer.tls().backlog_channel(connection.address) {
-            Ok(channel) => channel,
-            Err(error) => return failed(true, with_causes(&error)),
+        let (channel, address) = match self.route.connect(target).await {
+            Ok(connection) => connection,
+            Err((reset, reason)) => return closed(reset, reason),
         };
-        let mut client = ReplicaClient::new(connection.channel)
-            .max_decoding_message_size(MAX_MESSAGE_BYTES)
-            .max_encoding_message_size(MAX_MESSAGE_BYTES);
+        let backlogs = match self.route.tls().backlog_channel(address) {
+            Ok(channel) => channel,
+            Err(error) => return closed(true, format!("{} at {address}: {}", target.name, with_causes(&error))),
+        };
         let (sender, words) = mpsc::unbounded_channel();
         self.say(link, UpstreamEvent::Connected(sender)).await;
         let (me, cluster) = (self.clone(), self.cluster.clone());
@@ -119,11 +152,19 @@ impl UpstreamShared {
                     tokio::spawn(me.clone().fetch_batch(Fetch { link, epoch, sync_id }, backlogs.clone(), queues));
                     None
                 }
-                word => Some(convert::to_primary_to_wire(word, &cluster, me.dialer.own_address())),
+                word => Some(convert::to_primary_to_wire(word, &cluster, me.route.own_address())),
             };
             std::future::ready(wire)
         });
-        let mut messages = match client.follow(words).await {
+        let response = match self.route {
+            Route::Backup(_) => {
+                ReplicaClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES).follow(words).await
+            }
+            Route::Observer(_) | Route::Standby(_) => {
+                ObservationClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES).observe(words).await
+            }
+        };
+        let mut messages = match response {
             Ok(response) => response.into_inner(),
             Err(status) => {
                 return closed(true, format!("{} refused the replication stream: {}", target.name, status.message()));
@@ -138,7 +179,7 @@ impl UpstreamShared {
                     }
                     Err(error) => return closed(true, format!("{} sent an invalid message: {error}", target.name)),
                 },
-                Ok(None) => return closed(true, format!("{} ended the stream (epoch {})", target.name, target.epoch)),
+                Ok(None) => return closed(true, format!("{} ended the stream", target.name)),
                 Err(status) => return closed(true, format!("{}: {}", target.name, status.message())),
             }
         }

@@ -31,6 +31,7 @@ const ARROWS: &[(&str, &[&str], bool)] = &[
         false,
     ),
     ("understudy-journal", &["understudy-record"], false),
+    ("understudy-backup-file", &["understudy-core", "understudy-journal", "understudy-record"], false),
     ("understudy-election", &["understudy-record"], true),
     ("understudy-replication", &["understudy-election", "understudy-record"], true),
     ("understudy-lease", &["understudy-election", "understudy-record"], false),
@@ -79,6 +80,7 @@ const ARROWS: &[(&str, &[&str], bool)] = &[
         "understudy-broker",
         &[
             "understudy-allocator",
+            "understudy-backup-file",
             "understudy-core",
             "understudy-election",
             "understudy-journal",
@@ -118,10 +120,12 @@ const ARROWS: &[(&str, &[&str], bool)] = &[
     (
         "understudy",
         &[
+            "understudy-backup-file",
             "understudy-crds",
             "understudy-definitions",
             "understudy-election",
             "understudy-gateway",
+            "understudy-journal",
             "understudy-lease",
             "understudy-loadgen",
             "understudy-proto",

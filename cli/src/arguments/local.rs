@@ -48,6 +48,27 @@ pub(crate) struct DevOptions {
     /// Also print the brokers' logs to standard error
     #[arg(long, short)]
     pub(crate) verbose: bool,
+    #[command(flatten)]
+    pub(crate) recovery: DevRecoveryOptions,
+}
+
+#[derive(Clone, Debug, Default, Args)]
+#[command(next_help_heading = "Backups and standbys")]
+pub(crate) struct DevRecoveryOptions {
+    /// Start a new cluster from this backup file, or - for standard input; --dir must not hold a cluster
+    #[arg(long, value_name = "FILE", conflicts_with = "replica_of")]
+    pub(crate) restore: Option<PathBuf>,
+    /// Accept remote standbys. P is the first broker's port, and 0 picks free ports. Their certificates are in
+    /// DIR/standby-tls
+    #[arg(long, value_name = "P", requires = "dir")]
+    pub(crate) standby_port: Option<u16>,
+    /// Run as a standby of another cluster until `understudy promote`. The value lists that cluster's standby ports, as
+    /// comma-separated HOST:PORT entries
+    #[arg(long, value_name = "ADDRESSES", requires_all = ["source_tls_dir", "dir"])]
+    pub(crate) replica_of: Option<String>,
+    /// Directory with the certificates for --replica-of, such as the source's DIR/standby-tls
+    #[arg(long, value_name = "DIR", requires = "replica_of")]
+    pub(crate) source_tls_dir: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

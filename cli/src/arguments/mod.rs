@@ -8,11 +8,13 @@ mod administration;
 mod kubernetes;
 mod local;
 mod queues;
+mod recovery;
 
 pub(crate) use administration::*;
 pub(crate) use kubernetes::*;
 pub(crate) use local::*;
 pub(crate) use queues::*;
+pub(crate) use recovery::*;
 
 #[derive(Debug, Parser)]
 #[command(name = "understudy", bin_name = bin_name(), version, about = "Understudy: a hot-standby AMQP broker")]
@@ -73,6 +75,12 @@ pub(crate) enum Command {
     Policy(PolicyOptions),
     /// Export or import users, virtual hosts, policies and topology in RabbitMQ's definitions format
     Definitions(DefinitionsOptions),
+    /// Create or verify a backup file, which includes the messages
+    Backup(BackupOptions),
+    /// Turn a remote standby into an independent cluster
+    Promote(PromoteOptions),
+    /// Let a cluster that was sealed for a planned promotion serve clients again
+    Unseal(UnsealOptions),
     /// Freeze and kill the primary of a local cluster under load, and count reconnects, lost messages and duplicates
     Demo(DemoOptions),
     /// Print a shell completion script

@@ -8,29 +8,53 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
 use crate::arguments::DevOptions;
-use crate::local::{Config, Event, LocalCluster};
+use crate::backup_file;
+use crate::local::{self, Config, Event, Events, LocalCluster, LocalStandby};
 
 /// Limits the wait for the last events to be printed, in case the output is blocked.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(options: DevOptions) -> anyhow::Result<ExitCode> {
     let config = Config::try_from(&options)?;
+    if let Some(file) = &options.recovery.restore {
+        eprintln!("restored {}", backup_file::describe(&local::restore(&config, file)?));
+    }
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    let (cluster, events) = LocalCluster::start(config).await?;
-    let printer = print_events(events, options.json);
-    tokio::select! {
-        _ = terminate.recv() => {}
-        _ = interrupt.recv() => {}
-    }
-    eprintln!("stopping");
-    cluster.stop().await;
+    let stop = async {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+        eprintln!("stopping");
+    };
+    let (events, reported) = Events::channel();
+    let printer = print_events(reported, options.json);
+    run_until(stop, config, events).await?;
     // All senders are gone, so the printer ends unless its output is blocked.
     let deadline = Instant::now() + FLUSH_TIMEOUT;
     while !printer.is_finished() && Instant::now() < deadline {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+async fn run_until(stop: impl Future<Output = ()>, config: Config, events: Events) -> anyhow::Result<()> {
+    tokio::pin!(stop);
+    if let Some(standby) = LocalStandby::start(&config, events.clone())? {
+        let is_promoted = tokio::select! {
+            () = standby.await_promotion() => true,
+            () = &mut stop => false,
+        };
+        standby.stop().await;
+        if !is_promoted {
+            return Ok(());
+        }
+    }
+    let cluster = LocalCluster::start_with(config, events).await?;
+    stop.await;
+    cluster.stop().await;
+    Ok(())
 }
 
 /// Prints events until all senders are dropped. Runs on its own thread because standard output may block.

@@ -6,11 +6,13 @@ use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
+use time::OffsetDateTime;
 use understudy_election::Timings;
 use understudy_record::ReplicaName;
 
 use super::cluster_file::{BrokerEntry, ClusterFile};
 use super::elector::BrokerAddresses;
+use super::pki::{self, PkiError};
 use super::ports::{self, PortError, loopback};
 use super::supervisor::Launch;
 use crate::arguments::{DevOptions, Durability};
@@ -56,6 +58,10 @@ pub(crate) struct Config {
     pub(crate) confirm_transient_from_memory: bool,
     pub(crate) timings: Timings,
     pub(crate) verbose: bool,
+    /// One for each broker, or none.
+    pub(crate) standby_ports: Vec<SocketAddr>,
+    /// The addresses and the certificate directory of the cluster to follow.
+    source: Option<(String, PathBuf)>,
 }
 
 /// The cluster's directory. Dropping it releases the lock and deletes a temporary directory.
@@ -96,6 +102,17 @@ impl Directory {
     /// The certificates for AMQP over TLS.
     pub(crate) fn amqps(&self) -> PathBuf {
         self.path.join("amqps")
+    }
+
+    /// The certificates for remote standbys.
+    pub(crate) fn standby_tls(&self) -> PathBuf {
+        self.path.join("standby-tls")
+    }
+
+    /// Whether a cluster has left a Lease or a broker's data here.
+    pub(crate) fn has_cluster(&self) -> bool {
+        let stores = (0..MAX_REPLICAS).map(|n| self.path.join(format!("{CLUSTER}-{n}")));
+        stores.chain([self.lease()]).any(|path| path.exists())
     }
 
     pub(crate) fn lease(&self) -> PathBuf {
@@ -161,14 +178,16 @@ impl TryFrom<&DevOptions> for Config {
                 return Err(PortError::GatewayOverlap(port).into());
             }
             // Any other overlap is with a port that was picked at random.
-            let addresses = |broker: &BrokerAddresses| {
-                [broker.amqp, broker.grpc, broker.http, broker.management].into_iter().chain(broker.amqps)
-            };
             if !brokers.iter().flat_map(addresses).any(|address| address == gateway) {
                 break (brokers, Some(gateway));
             }
         };
+        let used: Vec<_> = brokers.iter().flat_map(addresses).chain(gateway).map(|address| address.port()).collect();
+        let standby_ports =
+            options.recovery.standby_port.map(|first| ports::standby_ports(first, brokers.len(), &used));
         Ok(Self {
+            standby_ports: standby_ports.transpose()?.into_iter().flatten().map(loopback).collect(),
+            source: options.recovery.replica_of.clone().zip(options.recovery.source_tls_dir.clone()),
             dir,
             program,
             broker_arguments: options.broker_arguments.clone(),
@@ -182,6 +201,10 @@ impl TryFrom<&DevOptions> for Config {
             verbose: options.verbose,
         })
     }
+}
+
+fn addresses(broker: &BrokerAddresses) -> impl Iterator<Item = SocketAddr> {
+    [broker.amqp, broker.grpc, broker.http, broker.management].into_iter().chain(broker.amqps)
 }
 
 fn is_chosen_for_amqp(options: &DevOptions, port: u16) -> bool {
@@ -225,6 +248,32 @@ fn find_broker() -> Option<PathBuf> {
 }
 
 impl Config {
+    /// The data directory of the broker that is restored, or that runs as a standby.
+    pub(crate) fn first_store(&self) -> PathBuf {
+        self.dir.data(&self.brokers[0].name)
+    }
+
+    pub(crate) fn ensure_certificates(&self, now: OffsetDateTime) -> Result<(), PkiError> {
+        pki::ensure(&self.dir.tls(), pki::Use::Peers, now)?;
+        if self.brokers.iter().any(|broker| broker.amqps.is_some()) {
+            pki::ensure(&self.dir.amqps(), pki::Use::Clients, now)?;
+        }
+        if !self.standby_ports.is_empty() {
+            pki::ensure(&self.dir.standby_tls(), pki::Use::Peers, now)?;
+        }
+        Ok(())
+    }
+
+    /// `None` without `--replica-of`.
+    pub(crate) fn standby_launch(&self) -> Option<Launch> {
+        let (addresses, tls_dir) = self.source.as_ref()?;
+        let mut launch = self.launch(&self.brokers[0]);
+        launch
+            .arguments
+            .extend([format!("--replica-of={addresses}"), format!("--source-tls-dir={}", tls_dir.display())]);
+        Some(launch)
+    }
+
     pub(crate) fn launches(&self) -> Vec<Launch> {
         self.brokers.iter().map(|broker| self.launch(broker)).collect()
     }
@@ -263,6 +312,14 @@ impl Config {
                 ("--amqps-client-ca", file("ca.crt")),
             ];
             arguments.extend(with_value.into_iter().flat_map(|(flag, value)| [flag.into(), value]));
+        }
+        if let Some((_, listen)) =
+            self.brokers.iter().zip(&self.standby_ports).find(|(other, _)| other.name == broker.name)
+        {
+            arguments.extend([
+                format!("--standby-listen={listen}"),
+                format!("--standby-tls-dir={}", self.dir.standby_tls().display()),
+            ]);
         }
         arguments.extend_from_slice(&self.broker_arguments);
         Launch {
@@ -327,6 +384,7 @@ mod tests {
             confirm_transient_from_memory: false,
             json: false,
             broker_bin: Some("/bin/sh".into()),
+            recovery: Default::default(),
             broker_arguments: Vec::new(),
             verbose: false,
         }

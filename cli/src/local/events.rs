@@ -45,6 +45,16 @@ pub(crate) enum Event {
         names: Vec<String>,
         epoch: Epoch,
     },
+    /// The values of `--replica-of` and `--source-tls-dir` for a standby of this cluster.
+    StandbyPorts {
+        addresses: String,
+        tls_dir: String,
+    },
+    /// Emitted once, when this standby has a complete copy and follows its source.
+    Standby {
+        name: String,
+        http: SocketAddr,
+    },
     /// A problem that the user should know about.
     Note {
         text: String,
@@ -86,6 +96,14 @@ enum Line<'a> {
         epoch: u64,
         reason: &'a str,
     },
+    Source {
+        addresses: &'a str,
+        tls_dir: &'a str,
+    },
+    Standby {
+        name: &'a str,
+        http: SocketAddr,
+    },
 }
 
 impl Event {
@@ -97,6 +115,8 @@ impl Event {
             }
             Self::Started { name, pid } => Line::Started { name, pid: *pid },
             Self::Primary { name, epoch, reason, .. } => Line::Primary { name, epoch: epoch.0, reason },
+            Self::StandbyPorts { addresses, tls_dir } => Line::Source { addresses, tls_dir },
+            Self::Standby { name, http } => Line::Standby { name, http: *http },
             _ => return None,
         };
         Some(serde_json::to_string(&line).expect("strings and numbers are always JSON"))
@@ -115,6 +135,13 @@ impl Event {
             }
             Self::Ended { name, pid, how } => format!("{name} exited, process {pid}: {how}"),
             Self::InSync { names, epoch } => format!("in sync at epoch {epoch}: {}", names.join(", ")),
+            Self::StandbyPorts { addresses, tls_dir } => {
+                format!("a standby can follow this cluster with --replica-of {addresses} --source-tls-dir {tls_dir}")
+            }
+            Self::Standby { name, http } => format!(
+                "{name} has a complete copy and follows the source. It serves no clients until `understudy promote`. Its \
+                 metrics are at http://{http}/metrics"
+            ),
             Self::Note { text } => text.clone(),
         }
     }

@@ -12,6 +12,8 @@ mod observed;
 pub(crate) mod pki;
 mod ports;
 pub(crate) mod query;
+mod restore;
+mod standby;
 mod supervisor;
 
 use std::net::SocketAddr;
@@ -27,12 +29,13 @@ use understudy_gateway::Gateway;
 use understudy_lease::{LeaseStore, LocalLease};
 
 pub(crate) use config::{Config, Directory};
-pub(crate) use events::Event;
+pub(crate) use events::{Event, Events};
+pub(crate) use restore::restore;
+pub(crate) use standby::LocalStandby;
 
 use crate::arguments::Durability;
 use crate::control::Tls;
 use elector::{Elector, Plan};
-use events::Events;
 use management::ManagementProxy;
 use supervisor::{ClusterFileWriter, Listeners, Supervisor};
 
@@ -52,10 +55,12 @@ pub(crate) struct LocalCluster {
 impl LocalCluster {
     /// Starts the brokers, and returns the cluster and its events.
     pub(crate) async fn start(config: Config) -> anyhow::Result<(Self, mpsc::Receiver<Event>)> {
-        pki::ensure(&config.dir.tls(), pki::Use::Peers, OffsetDateTime::now_utc())?;
-        if config.brokers.iter().any(|broker| broker.amqps.is_some()) {
-            pki::ensure(&config.dir.amqps(), pki::Use::Clients, OffsetDateTime::now_utc())?;
-        }
+        let (events, reported) = Events::channel();
+        Ok((Self::start_with(config, events).await?, reported))
+    }
+
+    pub(crate) async fn start_with(config: Config, events: Events) -> anyhow::Result<Self> {
+        config.ensure_certificates(OffsetDateTime::now_utc())?;
         let brokers: Vec<_> = config.brokers.iter().map(|broker| broker.amqp).collect();
         let gateway = config.gateway.map(|listen| Gateway::start(understudy_gateway::Config::plain(&brokers, listen)));
         let gateway = gateway.transpose().context("cannot start the gateway on --gateway-port")?;
@@ -65,7 +70,6 @@ impl LocalCluster {
             .try_clone()
             .and_then(|listener| ManagementProxy::start(listener, upstreams, LocalLease::new(config.dir.lease())))
             .context("cannot serve the management port")?;
-        let (events, reported) = Events::channel();
         let store = LocalLease::new(config.dir.lease());
         let before = store.read().await.context("cannot read the Lease in the cluster's directory")?;
         let plan = Plan {
@@ -78,10 +82,17 @@ impl LocalCluster {
             tls: Tls::read(&config.dir.tls())?,
         };
         let (elector, inputs) = Elector::new(plan, store, before, events.clone());
+        if !config.standby_ports.is_empty() {
+            let addresses: Vec<_> = config.standby_ports.iter().map(SocketAddr::to_string).collect();
+            events.emit(Event::StandbyPorts {
+                addresses: addresses.join(","),
+                tls_dir: config.dir.standby_tls().display().to_string(),
+            });
+        }
         let cluster_file = Arc::new(ClusterFileWriter::new(config.dir.path(), config.cluster_file()));
         let supervisor = Supervisor::start(config.launches(), &Listeners { elector: inputs, events, cluster_file });
         let elector = tokio::spawn(elector.run());
-        Ok((Self { supervisor, elector, gateway, _management: management, config }, reported))
+        Ok(Self { supervisor, elector, gateway, _management: management, config })
     }
 
     /// See [`Supervisor::signal`].

@@ -46,6 +46,10 @@ pub(crate) enum PortError {
          --management-port (0 picks a free port)"
     )]
     ManagementTaken { port: u16, reason: String },
+    #[error(
+        "cannot use {count} ports from --standby-port {first}: one is in use or out of range; choose another port, or 0"
+    )]
+    Standby { first: u16, count: usize },
     #[error("--amqp-port {first} leaves no room for {count} brokers below port 65536")]
     OutOfRange { first: u16, count: u16 },
     #[error("cannot find {count} consecutive free ports between {} and {} on 127.0.0.1", range.start, range.end)]
@@ -113,6 +117,18 @@ pub(crate) fn amqps_ports(first: u16, brokers: &[String], plain: &[u16]) -> Resu
         }
         if first != 0 {
             return Err(PortError::Overlap { first, count: u16::try_from(brokers.len()).unwrap_or(u16::MAX) });
+        }
+    }
+}
+
+/// Like [`amqp_ports`], but avoids the cluster's `other` ports.
+pub(crate) fn standby_ports(first: u16, count: usize, other: &[u16]) -> Result<Vec<u16>, PortError> {
+    loop {
+        match amqp_ports(first, &vec![String::new(); count]) {
+            Ok(found) if !found.iter().any(|port| other.contains(port)) => return Ok(found),
+            _ if first != 0 => return Err(PortError::Standby { first, count }),
+            Ok(_) => {}
+            Err(error) => return Err(error),
         }
     }
 }

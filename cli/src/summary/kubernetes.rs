@@ -27,6 +27,7 @@ pub(crate) fn summarize(cluster: &str, observed: &ObservedCluster) -> Result<Sum
         None
     };
     Ok(Summary {
+        remote: Default::default(),
         cluster: cluster.into(),
         primary: status.primary,
         epoch: status.epoch,

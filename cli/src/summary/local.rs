@@ -5,6 +5,7 @@ use std::path::Path;
 use understudy_proto as proto;
 
 use super::model::{CatchUp, Replica, Summary};
+use super::remote::Remote;
 use crate::control::{Tls, role_name};
 use crate::local::cluster_file::{BrokerEntry, ClusterFile};
 use crate::local::query::{self, Reply};
@@ -22,7 +23,8 @@ fn summarize(file: &ClusterFile, replies: Vec<Reply>) -> Summary {
     let in_sync = primary.map(|(_, status)| query::in_sync(status)).unwrap_or_default();
     let replicas = file.brokers.iter().zip(&replies).map(|(broker, reply)| {
         let in_sync = in_sync.contains(&broker.name);
-        let amqp = Some(broker.amqp.to_string());
+        let is_standby = reply.as_ref().is_ok_and(|status| status.standby.is_some());
+        let amqp = (!is_standby).then(|| broker.amqp.to_string());
         match reply {
             Ok(status) => Replica { amqp, ..replica(broker, status, in_sync, primary.map(|(_, primary)| primary)) },
             Err(message) => Replica {
@@ -35,7 +37,9 @@ fn summarize(file: &ClusterFile, replies: Vec<Reply>) -> Summary {
             },
         }
     });
+    let standby = replies.iter().flatten().find(|status| status.standby.is_some());
     Summary {
+        remote: primary.map(|(_, status)| status).or(standby).map(Remote::of).unwrap_or_default(),
         cluster: file.cluster.clone(),
         primary: primary.map(|(broker, _)| broker.name.clone()),
         epoch: primary.map(|(_, status)| status.epoch),
@@ -53,7 +57,7 @@ fn replica(broker: &BrokerEntry, status: &proto::Status, in_sync: bool, primary:
     let lag = primary.and_then(last_index).map(|last| last.saturating_sub(status.durable));
     Replica {
         name: broker.name.clone(),
-        role: role_name(status.role()).into(),
+        role: if status.standby.is_some() { "standby" } else { role_name(status.role()) }.into(),
         in_sync,
         position: status.last.map(|last| format!("{}:{}", last.epoch, last.index)),
         lag: lag.filter(|_| status.role() != proto::Role::Primary),
@@ -159,6 +163,31 @@ mod tests {
         .assert_eq(&summary.to_text(&View::plain()));
         let json = serde_json::to_value(&summary).unwrap();
         assert_eq!((&json["publishersBlocked"], &json["replicas"][1]["alarms"][0]), (&low.into(), &low.into()));
+    }
+
+    #[test]
+    fn a_source_shows_its_seal_and_observers_and_a_standby_its_lag() {
+        let lag = Some(proto::Lag { records: 900, bytes: 3 << 20, age_ms: 1500 });
+        let identity = Some(proto::Identity { name: "far-0".into(), store: STORE.into(), ..Default::default() });
+        let observers = vec![proto::Observer { identity, connected: false, catching_up: false, lag }];
+        let source = proto::Status { sealed: true, observers, ..status(proto::Role::Primary, 5, 120) };
+        let complete = Some(proto::Position { epoch: 5, index: 20 });
+        let standby = proto::Standby { complete, lag, problem: "no connection".into(), ..Default::default() };
+        let standby = proto::Status { standby: Some(standby), ..status(proto::Role::Idle, 5, 20) };
+        let [source, standby] = [source, standby].map(|status| summarize(&file(), vec![Ok(status)]));
+        expect![[r#"
+            dev  primary dev-0, epoch 5, 0 of 1 in sync
+            └── dev-0  primary  not in sync  at 5:120  127.0.0.1:5672
+
+            Sealed for a planned promotion: clients are refused until `understudy unseal`
+            Observer far-0 (store 00000000): disconnected, lag 1.5 s, 3.0 MiB
+            dev  standby of another cluster
+            └── dev-0  standby  at 5:20
+
+            Standby: complete up to 5:20; lag 1.5 s, 3.0 MiB; no connection
+        "#]]
+        .assert_eq(&(source.to_text(&View::plain()) + &standby.to_text(&View::plain())));
+        assert_eq!(serde_json::to_value(&source).unwrap()["observers"][0]["lag"]["milliseconds"], 1500);
     }
 
     #[tokio::test]

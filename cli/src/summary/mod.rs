@@ -5,6 +5,7 @@ pub(crate) mod kubernetes;
 pub(crate) mod local;
 mod model;
 mod progress;
+mod remote;
 mod text;
 
 pub(crate) use model::Summary;

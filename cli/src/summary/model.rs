@@ -3,6 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::remote::Remote;
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Summary {
@@ -25,6 +27,8 @@ pub(crate) struct Summary {
     pub(crate) last_failover: Option<Failover>,
     /// The last ten, newest first.
     pub(crate) failovers: Vec<Failover>,
+    #[serde(flatten)]
+    pub(crate) remote: Remote,
 }
 
 /// The overrides set by annotations. Local clusters have none.

@@ -3,6 +3,7 @@
 use understudy_text::escape;
 
 use super::model::{CatchUp, Summary};
+use crate::output::mebibytes;
 
 const BAR_CELLS: usize = 20;
 
@@ -13,6 +14,7 @@ impl Summary {
         let mut parts = vec![format!("primary {primary}{epoch}"), format!("in sync {}", self.in_sync.join(" "))];
         parts.extend(self.confirms_held.as_ref().map(|reason| format!("confirms held: {reason}")));
         parts.extend(self.publishers_blocked.as_ref().map(|reason| format!("publishers blocked: {reason}")));
+        parts.extend(self.remote.to_lines());
         for replica in self.replicas.iter().filter(|replica| !replica.in_sync || replica.catch_up.is_some()) {
             let progress = replica.catch_up.map(|catch_up| format!(" {} {}", catch_up.percent(), catch_up.to_text()));
             let message = replica.message.as_ref().map(|message| format!(" ({message})"));
@@ -61,10 +63,6 @@ impl CatchUp {
     fn percent(self) -> String {
         format!("{:.0} %", (self.share() * 100.0).floor())
     }
-}
-
-fn mebibytes(bytes: u64) -> String {
-    format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
 }
 
 #[cfg(test)]

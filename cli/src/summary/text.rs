@@ -69,7 +69,7 @@ impl Summary {
         text.push_str(&self.heading(view));
         text.push_str(&self.branches(view));
         let good: Vec<&str> = self.conditions.iter().filter(|c| self.is_good(c)).map(|c| c.kind.as_str()).collect();
-        let mut more = String::new();
+        let mut more: String = self.remote.to_lines().iter().map(|line| format!("{}\n", escape(line))).collect();
         if !good.is_empty() {
             more.push_str(&format!("Conditions OK: {}\n", good.join(", ")));
         }
@@ -153,6 +153,9 @@ impl Summary {
     }
 
     fn heading(&self, view: &View) -> String {
+        if self.remote.is_standby() {
+            return format!("{}  standby of another cluster\n", view.paint(Style::Bold, &self.cluster));
+        }
         let mut parts = match &self.primary {
             Some(primary) => vec![format!("primary {primary}")],
             None => vec![view.paint(Style::Bad, "no primary")],
@@ -239,10 +242,11 @@ impl Replica {
         let role = match self.role.to_ascii_lowercase().as_str() {
             "primary" => Style::Bold,
             "unreachable" | "absent" | "ended" => Style::Bad,
-            "backup" => Style::Plain,
+            "backup" | "standby" => Style::Plain,
             _ => Style::Warning,
         };
         let set = match (self.in_sync, fenced.contains(&self.name)) {
+            _ if self.role == "standby" => (Style::Plain, ""),
             (true, _) => (Style::Good, "in sync"),
             (false, true) => (Style::Warning, "fenced"),
             (false, false) => (Style::Warning, "not in sync"),

@@ -105,6 +105,11 @@ impl Core {
         self.state().is_amid_transaction()
     }
 
+    /// Whether the log has an [`Admin::Seal`](understudy_record::Admin::Seal) in force. The caller then refuses clients.
+    pub fn is_sealed(&self) -> bool {
+        self.state().is_sealed()
+    }
+
     /// Starts a scrub of the whole state, oldest queue first.
     pub fn begin_scrub(&self) -> ScrubPass {
         self.state().begin_scrub()

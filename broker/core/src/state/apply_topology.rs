@@ -171,6 +171,7 @@ impl State {
                 let spec = &mut self.vhost_mut(index, *vhost)?.spec;
                 (spec.description, spec.tags) = (description.clone(), tags.iter().map(ShortStr::detached).collect());
             }
+            Admin::Seal { sealed } => self.is_sealed = *sealed,
             Admin::GlobalParameter { name, value } if value.is_empty() => _ = self.global_parameters.remove(name),
             Admin::GlobalParameter { name, value } => _ = self.global_parameters.insert(name.detached(), value.clone()),
             change => {

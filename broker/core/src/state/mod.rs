@@ -87,6 +87,7 @@ pub(crate) struct State {
     unmarked_up_to: Option<Index>,
     /// JSON text by name.
     global_parameters: BTreeMap<ShortStr, String>,
+    is_sealed: bool,
     sessions: SessionTable,
 }
 
@@ -168,6 +169,10 @@ impl State {
 
     pub(crate) fn accounts(&self) -> &Accounts {
         &self.accounts
+    }
+
+    pub(crate) fn is_sealed(&self) -> bool {
+        self.is_sealed
     }
 
     pub(crate) fn global_parameters(&self) -> &BTreeMap<ShortStr, String> {

@@ -293,6 +293,7 @@ impl Digest {
             Admin::VhostDescription { vhost, description, tags } => {
                 self.word(10).word(vhost.0.0).bytes(description.as_bytes()).names(tags)
             }
+            Admin::Seal { sealed } => self.word(11).flags([*sealed]),
             Admin::PolicyDelete { .. }
             | Admin::VhostCreate(_)
             | Admin::VhostDelete { .. }

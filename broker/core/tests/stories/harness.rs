@@ -710,6 +710,7 @@ fn describe_admin(change: &Admin) -> String {
         }
         Admin::DefaultQueueType { vhost, queue_type } => format!("default type {} in @{vhost}", queue_type.name()),
         Admin::VhostDescription { vhost, description, .. } => format!("description '{description}' of @{vhost}"),
+        Admin::Seal { sealed } => format!("sealed: {sealed}"),
         Admin::GlobalParameter { name, value } => format!("global parameter {name} '{value}'"),
         Admin::UserLimits { user, limits } => {
             format!("limit {user} to {:?} connections, {:?} channels", limits.max_connections, limits.max_channels)

@@ -13,6 +13,7 @@ use super::Node;
 use crate::context::Failure;
 use crate::frames::unknown_kind;
 use crate::role::Role;
+use crate::standby::Standby;
 use crate::upstream::Upstream;
 use crate::{Inconsistency, Order, Recovered, ToPrimary, UpstreamEvent, Writer};
 
@@ -20,6 +21,9 @@ impl Node {
     pub(super) fn become_backup(&mut self, recovered: Recovered) {
         if self.cx.shutdown.is_requested() {
             return self.cx.shutdown.end();
+        }
+        if self.standby.as_ref().is_some_and(Standby::is_promoted) {
+            return;
         }
         let config = BackupConfig {
             me: self.cx.me.clone(),
@@ -40,6 +44,7 @@ impl Node {
         }
         self.recorded_sets = recorded_sets;
         self.role = Role::Backup(Box::new(backup), Upstream::default());
+        self.begin_observing();
         self.follow_lease();
         self.publish_status();
     }
@@ -83,7 +88,11 @@ impl Node {
     /// (rule 7). If its epoch is over, the hello tells it so (rule 5); no election is possible while it claims the role.
     pub(super) fn follow_without_lease(&mut self, epoch: Epoch, primary: ReplicaName) {
         let Role::Backup(_, upstream) = &mut self.role else { return };
-        if self.lease.lease().is_some() || upstream.link().is_some() || primary == self.cx.me.name {
+        if self.standby.is_some()
+            || self.lease.lease().is_some()
+            || upstream.link().is_some()
+            || primary == self.cx.me.name
+        {
             return;
         }
         upstream.set_target(Some((epoch, primary)));
@@ -124,24 +133,23 @@ impl Node {
                     upstream.handle_welcome(self.cx.now);
                     tracing::info!(primary = %welcome.primary, epoch = %welcome.epoch, resume = ?welcome.resume, "following the primary");
                 }
-                self.step_backup(|backup, now, out| match message {
-                    PrimaryMessage::Welcome(welcome) => backup.handle_welcome(now, welcome, out),
-                    PrimaryMessage::Records(records) => backup.handle_records(now, records, out),
-                    PrimaryMessage::Base(snapshot) => backup.handle_base(now, snapshot, out),
-                    PrimaryMessage::Version(version) => backup.handle_version(version, out),
-                    PrimaryMessage::LogId(log_id) => backup.handle_log_id(log_id, out),
-                    PrimaryMessage::Waiting(waiting) => backup.handle_waiting(now, waiting, out),
-                    PrimaryMessage::Refusal(refusal) => {
+                match (&mut self.standby, &message) {
+                    (Some(standby), PrimaryMessage::Welcome(_)) => standby.note_welcome(),
+                    (Some(standby), PrimaryMessage::Refusal(refusal)) => standby.note_refusal(&refusal.reason),
+                    (Some(standby), PrimaryMessage::Lag(lag)) => standby.note_lag(self.cx.now, *lag),
+                    (None, PrimaryMessage::Refusal(refusal)) => {
                         tracing::debug!(epoch = %refusal.epoch, "refused: {}", refusal.reason);
-                        Ok(()) // the other side ends the stream
                     }
-                });
+                    _ => {}
+                }
+                self.step_backup(|backup, now, out| backup.handle_message(now, message, out));
             }
             UpstreamEvent::Backlog(backlog, taken) => {
                 self.step_backup(|backup, now, out| backup.handle_backlog(now, backlog, out));
                 _ = taken.send(());
             }
             UpstreamEvent::Closed { reset, reason } => {
+                self.standby.iter_mut().for_each(|standby| standby.note_closed(&reason));
                 upstream.report_closed(backup.primary().is_some(), reason);
                 self.disconnect(reset);
                 self.publish_status(); // the elector waits for this witness
@@ -157,6 +165,7 @@ impl Node {
         let Role::Backup(backup, _) = &mut self.role else { return };
         let mut outputs = Vec::new();
         let outcome = step(backup, self.cx.now, &mut outputs);
+        self.standby.iter_mut().for_each(|standby| standby.note_log(backup));
         self.carry_out_backup(outputs);
         if let Some(divergence) = self.cx.core.take_difference()
             && !self.divergences.is_abandoned()

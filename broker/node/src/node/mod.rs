@@ -3,6 +3,7 @@
 
 mod backup;
 mod primary;
+mod standby;
 mod status;
 mod stop;
 
@@ -21,6 +22,7 @@ use crate::lease_view::LeaseView;
 use crate::restart::Restart;
 use crate::role::Role;
 use crate::shutdown::{Hibernation, Shutdown};
+use crate::standby::Standby;
 use crate::{
     ClientEvent, ControlEvent, Event, JournalEvent, LeaseEvent, NodeConfig, Order, Outgoing, RecordedSets, Recovered,
     Shared, Surroundings, TransientOptions, Writer,
@@ -38,6 +40,8 @@ pub struct Node {
     divergences: Divergences,
     damaged_reads: DamagedReads,
     hibernation: Hibernation,
+    /// Set if this node follows another cluster.
+    standby: Option<Standby>,
     /// After a switchover that precedes this replica's removal, clients are refused rather than proxied until then.
     refuses_clients_until: Option<Duration>,
     /// Why this replica is inactive until it gets a newer build.
@@ -69,6 +73,7 @@ impl Node {
             divergences: Divergences::default(),
             damaged_reads: DamagedReads::default(),
             hibernation: Hibernation::default(),
+            standby: None,
             refuses_clients_until: None,
             needs_upgrade: None,
             auto_delete_grace: AutoDeleteGrace::DEFAULT,
@@ -229,6 +234,9 @@ impl Node {
             (ControlEvent::ReadDefinitions { reply, .. }, _) => _ = reply.send(Err(cx.not_primary())),
             (ControlEvent::Move(request, reply), Role::Primary(role)) => role.request_move(*request, reply),
             (ControlEvent::Move(_, reply), _) => _ = reply.send(Err(cx.not_primary())),
+            (ControlEvent::Seal(sealed, reply), Role::Primary(role)) => role.seal(sealed, reply, cx),
+            (ControlEvent::Seal(_, reply), _) => _ = reply.send(Err(cx.not_primary())),
+            (ControlEvent::PromoteStandby(required, reply), _) => self.promote_standby(required, reply),
             (ControlEvent::Follow(epoch, primary), _) => self.follow_without_lease(epoch, primary),
             (ControlEvent::Shutdown, _) => self.stop(),
             (ControlEvent::PrepareHibernation, _) => self.hibernation.announce(cx.now, &cx.shared),
@@ -265,7 +273,7 @@ impl Node {
 
     /// The Lease may promote this process, demote it, or name another primary to follow.
     fn handle_lease_seen(&mut self, seen: Stored) {
-        if !self.lease.observe(seen) {
+        if self.standby.is_some() || !self.lease.observe(seen) {
             return;
         }
         self.publish_status();

@@ -7,10 +7,10 @@ use understudy_record::variant::{Variant, is_broken};
 use understudy_replication::{PrimaryMessage, Refusal, StreamId};
 
 use super::Node;
-use crate::FollowerEvent;
 use crate::context::Failure;
 use crate::primary::{Demotion, FollowUp, PrimaryRole};
 use crate::role::Role;
+use crate::{FollowerEvent, ObserverEvent};
 
 impl Node {
     /// The Lease names this very process (rules 1 and 8).
@@ -83,7 +83,7 @@ impl Node {
             return self.settle();
         }
         match event {
-            FollowerEvent::Hello(_, sender) => {
+            FollowerEvent::Hello(_, sender) | FollowerEvent::Observer(ObserverEvent::Hello(_, sender)) => {
                 let refusal = Refusal { epoch: self.role.epoch(), reason: self.cx.not_primary() };
                 _ = sender.send(PrimaryMessage::Refusal(refusal));
             }

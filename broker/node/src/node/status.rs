@@ -6,7 +6,7 @@ use understudy_record::{Identity, Index, Position};
 use super::Node;
 use crate::role::Role;
 use crate::shutdown::Shutdown;
-use crate::{Door, Flow, NodeStatus, RoleStatus};
+use crate::{Door, Flow, NodeStatus, RemoteStatus, RoleStatus};
 
 impl Node {
     pub fn publish_status(&mut self) {
@@ -24,7 +24,17 @@ impl Node {
         if !is_primary {
             shared.set_flow(Flow::Open);
         }
+        shared.set_remote(self.remote_status());
         shared.publish(route, status);
+    }
+
+    fn remote_status(&self) -> RemoteStatus {
+        let (now, log_id) = (self.cx.now, self.role.log().and_then(|log| log.history.log_id()));
+        let (observers, is_sealed) = match &self.role {
+            Role::Primary(role) => (role.replication().observers(now).collect(), self.cx.core.is_sealed()),
+            _ => (Vec::new(), false),
+        };
+        RemoteStatus { log_id, observers, is_sealed, standby: self.standby.as_ref().map(|standby| standby.status(now)) }
     }
 
     fn status(&self) -> NodeStatus {
@@ -77,7 +87,7 @@ impl Node {
 
     fn client_route(&self) -> Door {
         let followed = match &self.role {
-            _ if self.cx.shutdown != Shutdown::Running => return Door::Closed,
+            _ if self.cx.shutdown != Shutdown::Running || self.standby.is_some() => return Door::Closed,
             Role::Primary(role) if role.is_isolated() => return Door::Closed,
             Role::Primary(_) => return Door::Here,
             Role::Backup(backup, _) => backup.primary(),

@@ -16,7 +16,7 @@ impl Node {
         let is_graceful = matches!(self.cx.shutdown, Shutdown::Stopped { .. }) && self.cx.shared.failure().is_none();
         // The store has room for few processes, and a pod may be restarted many times while the API server is down.
         let may_be_listed = !matches!(&self.role, Role::Restarting(restart) if !restart.may_be_listed());
-        let is_recorded = is_graceful && may_be_listed && self.cx.config.replicated_only;
+        let is_recorded = is_graceful && may_be_listed && self.standby.is_none() && self.cx.config.replicated_only;
         if is_recorded {
             self.cx.io.mark_stopped(self.cx.me.process);
         }
@@ -43,6 +43,8 @@ impl Node {
                 tracing::warn!("stopping without a switchover, so clients must wait for an election: {reason}");
                 role.close_clients(SHUTTING_DOWN);
             }
+            // A standby is in no set, and its source keeps the log for it.
+            Role::Backup(..) if self.standby.is_some() => {}
             Role::Backup(..) if is_hibernating => return tracing::info!("stopping for hibernation, after the primary"),
             // The backup leaves the set first, so that confirms do not wait for a process that is gone.
             Role::Backup(_, upstream) if upstream.is_connected() => {

@@ -81,7 +81,7 @@ pub(super) struct Executor<'a> {
     pub(super) clients: &'a mut Clients,
     pub(super) admin_replies: &'a mut AdminReplies,
     pub(super) committed: Index,
-    pub(super) is_isolated: bool,
+    pub(super) refuses_changes: bool,
     pub(super) slice_work: usize,
 }
 
@@ -218,7 +218,7 @@ impl Jobs {
                 }
                 Job::End { id, answer } => clients.continue_end(*id, *answer, core, out),
                 // Dropping the reply tells the caller that the request may have been carried out in part.
-                Job::Administer(_) if executor.is_isolated => true,
+                Job::Administer(_) if executor.refuses_changes => true,
                 Job::Administer(job) => job.step(executor.admin_replies, core, out),
             };
             work += 1 + core.take_work();

@@ -12,6 +12,7 @@ mod membership;
 mod moves;
 mod replicate;
 mod scrubber;
+mod seal;
 mod streams;
 mod switchover;
 
@@ -20,6 +21,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use understudy_core::{AdminCommand, Core, KEY_BYTES, Outputs, PartLoad};
 use understudy_election::{Lease, Version};
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::version::ClusterVersion;
 use understudy_record::{Epoch, Frame, Index, Member, Position, QueueId, Record, ReplicaName};
 use understudy_replication::{LeaseAnswer, OwnLog, Primary, PrimaryConfig, PrimaryOutput, StreamId, SyncId};
@@ -36,6 +38,7 @@ use self::linger::Linger;
 use self::loads::{LoadedMessages, LoadedPart, Loads};
 use self::moves::Moves;
 use self::scrubber::Scrubber;
+use self::seal::{SEALED, SealReplies};
 use self::streams::Streams;
 use self::switchover::Switchover;
 use crate::context::{Context, Failure};
@@ -61,6 +64,7 @@ pub(crate) struct PrimaryRole {
     jobs: Jobs,
     clients: Clients,
     admin_replies: AdminReplies,
+    seal_replies: SealReplies,
     moves: Moves,
     streams: Streams,
     catch_ups: CatchUps,
@@ -138,6 +142,7 @@ impl PrimaryRole {
             jobs: Jobs::default(),
             clients: Clients::default(),
             admin_replies: AdminReplies::default(),
+            seal_replies: SealReplies::default(),
             streams: Streams::default(),
             catch_ups: CatchUps::default(),
             loads: Loads::default(),
@@ -239,6 +244,10 @@ impl PrimaryRole {
                 _ = outbox.sender.send(Outgoing::Force(cx.not_primary()));
                 None
             }
+            ClientEvent::Opened { outbox, .. } if core.is_sealed() && !is_broken(Variant::ServeSealed) => {
+                _ = outbox.sender.send(Outgoing::Force(SEALED.into()));
+                None
+            }
             ClientEvent::Opened { id, info, outbox, answer } => {
                 let opened = core.connection_opened(id, info);
                 if opened.is_ok() {
@@ -274,13 +283,31 @@ impl PrimaryRole {
         reply: AdminReply<AdminOutcomes>,
         cx: &mut Context,
     ) {
-        if self.is_isolated {
-            _ = reply.send(Err("another primary may exist, so nothing was changed: try again".into()));
-        } else if self.is_switching_over() {
-            _ = reply.send(Err("a switchover is in progress: try again".into()));
-        } else {
-            self.run_jobs(cx, |jobs, executor| jobs.submit(Job::Administer(AdminJob::new(commands, reply)), executor));
+        match self.change_obstacle().or(cx.core.is_sealed().then_some(SEALED)) {
+            Some(obstacle) => _ = reply.send(Err(obstacle.into())),
+            None => self
+                .run_jobs(cx, |jobs, executor| jobs.submit(Job::Administer(AdminJob::new(commands, reply)), executor)),
         }
+    }
+
+    /// Why an administrator's request cannot be carried out now.
+    fn change_obstacle(&self) -> Option<&'static str> {
+        if self.is_isolated {
+            return Some("another primary may exist, so nothing was changed: try again");
+        }
+        self.is_switching_over().then_some("a switchover is in progress: try again")
+    }
+
+    /// Closes every connection, and removes it from the core, which outlives it.
+    fn disconnect_clients(&mut self, reason: &str, cx: &mut Context) {
+        let closed = self.clients.ids();
+        self.close_clients(reason);
+        for id in closed {
+            if !cx.core.detach(id) {
+                cx.core.connection_closed(id, &mut self.out);
+            }
+        }
+        cx.core.keep_excess_messages();
     }
 
     /// Closes every connection. Outstanding requests are not answered.
@@ -359,7 +386,7 @@ impl PrimaryRole {
 
     pub(crate) fn begin_settle(&mut self, cx: &mut Context) {
         cx.core.set_switchover(self.is_giving_up_role(cx));
-        cx.core.set_serving(self.has_committed && !self.is_isolated);
+        cx.core.set_serving(self.has_committed && !self.is_isolated && !cx.core.is_sealed());
         self.jobs.wake_parked(&cx.core);
         if self.has_runnable_jobs(cx) {
             self.run_jobs(cx, Jobs::resume);
@@ -458,13 +485,14 @@ impl PrimaryRole {
     }
 
     fn run_jobs(&mut self, cx: &mut Context, run: impl FnOnce(&mut Jobs, &mut Executor)) {
+        let refuses_changes = self.is_isolated || cx.core.is_sealed();
         let mut executor = Executor {
             core: &mut cx.core,
             out: &mut self.out,
             clients: &mut self.clients,
             admin_replies: &mut self.admin_replies,
             committed: self.replication.committed(),
-            is_isolated: self.is_isolated,
+            refuses_changes,
             slice_work: cx.slice_work,
         };
         run(&mut self.jobs, &mut executor);

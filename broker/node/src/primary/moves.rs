@@ -67,6 +67,7 @@ impl PrimaryRole {
         let flow = cx.shared.flow.borrow().clone();
         let obstacle = match &flow {
             _ if self.is_isolated => Some("another primary may exist".to_owned()),
+            _ if cx.core.is_sealed() => Some(super::SEALED.to_owned()),
             _ if self.is_switching_over() || self.is_giving_up_role(cx) => Some("a switchover is in progress".into()),
             Flow::Blocked(reason) => Some(format!("publishers are blocked ({reason})")),
             Flow::Open | Flow::Paused => None,

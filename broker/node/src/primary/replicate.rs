@@ -1,12 +1,13 @@
 //! Connects the replication state machine to the node: events of the backups' streams go in, and its outputs are carried out.
 
 use understudy_record::Record;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_replication::{LogReadError, PrimaryOutput, StreamId};
 
 use super::{Demotion, FollowUp, PrimaryRole, membership, names};
-use crate::FollowerEvent;
 use crate::context::{Context, Failure};
 use crate::divergence::{DamagedReads, Divergences};
+use crate::{FollowerEvent, ObserverEvent};
 
 impl PrimaryRole {
     pub(crate) fn handle_stream(
@@ -58,6 +59,29 @@ impl PrimaryRole {
                 }
                 replication.handle_stream_closed(now, stream, outputs);
             }
+            FollowerEvent::Observer(event) => self.handle_observer(stream, event, cx),
+        }
+    }
+
+    fn handle_observer(&mut self, stream: StreamId, event: ObserverEvent, cx: &Context) {
+        let (now, replication, outputs) = (cx.now, &mut self.replication, &mut self.outputs);
+        match event {
+            ObserverEvent::Hello(hello, sender) => {
+                let live_messages = cx.core.replicated_messages() + cx.core.parts();
+                tracing::info!(?stream, observer = %hello.follower, last = %hello.history.last(), "a standby or backup file connected");
+                self.streams.open(stream, hello.follower.clone(), sender);
+                if is_broken(Variant::ObserveAsBackup) {
+                    return replication.handle_hello(now, stream, &hello, live_messages, outputs);
+                }
+                replication.handle_observer_hello(now, stream, &hello, live_messages, outputs);
+            }
+            ObserverEvent::Acknowledge(ack) => replication.handle_observer_acknowledge(now, stream, ack, outputs),
+            ObserverEvent::CaughtUp(floor) => replication.handle_observer_caught_up(now, stream, floor, outputs),
+            ObserverEvent::Leaving(reason) => {
+                tracing::info!(?stream, "a standby or backup file is leaving: {reason}");
+                self.streams.close(stream);
+                replication.handle_observer_leaving(now, stream, outputs);
+            }
         }
     }
 
@@ -90,6 +114,7 @@ impl PrimaryRole {
                 }
                 cx.core.handle_committed(committed, confirmable, &mut self.out);
                 self.admin_replies.release(cx.core.confirmable());
+                self.seal_replies.release(cx.core.confirmable());
                 self.moves.handle_committed(cx.core.confirmable());
                 self.clients.release_uploads(committed);
                 self.jobs.handle_committed(committed);
@@ -100,15 +125,7 @@ impl PrimaryRole {
             PrimaryOutput::CloseClients(reason) => {
                 self.is_isolated = true;
                 tracing::error!("{reason}");
-                // The core outlives these connections, so it must forget them too.
-                let closed = self.clients.ids();
-                self.close_clients(&reason);
-                for id in closed {
-                    if !cx.core.detach(id) {
-                        cx.core.connection_closed(id, &mut self.out);
-                    }
-                }
-                cx.core.keep_excess_messages();
+                self.disconnect_clients(&reason, cx);
                 return Some(FollowUp::PublishStatus);
             }
             PrimaryOutput::ServeClients => {

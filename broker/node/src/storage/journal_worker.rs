@@ -3,12 +3,12 @@
 
 use std::sync::mpsc;
 
-use understudy_journal::{Finished, Flaw, Journal, JournalError};
+use understudy_journal::{Finished, Flaw, Journal, JournalError, StandbyState};
 use understudy_record::version::ClusterVersion;
-use understudy_record::{Epoch, Frame, Index, LogId, ProcessId};
+use understudy_record::{Epoch, Frame, Index, LogId, Position, ProcessId};
 use understudy_replication::Session;
 
-use crate::{Installed, JournalEvent, Rebuild};
+use crate::{AdminReply, Installed, JournalEvent, Rebuild};
 
 /// The most commands in one batch, so that a steady stream of them cannot delay the report indefinitely.
 const BATCH_COMMANDS: usize = 1024;
@@ -41,6 +41,8 @@ pub enum Order {
     /// The last command of a graceful stop. The sender is dropped once the write has succeeded or failed.
     MarkStopped(ProcessId, mpsc::Sender<()>),
     ClearStopped,
+    /// The last command of a promoted standby. The reply is the end of its log.
+    MarkPromoted(AdminReply<Option<Position>>),
     /// Read the whole log again.
     Rebuild {
         seed: u64,
@@ -135,6 +137,10 @@ impl JournalWorker {
             Order::MarkStopped(process, _noted) => {
                 self.abandon_snapshot().and_then(|()| self.journal.mark_stopped(process))
             }
+            Order::MarkPromoted(reply) => self
+                .abandon_snapshot()
+                .and_then(|()| self.journal.persist_standby_state(Some(StandbyState::Promoted)))
+                .map(|()| _ = reply.send(Ok(Some(self.journal.last())))),
             Order::ClearStopped => self.journal.clear_stopped(),
             Order::Rebuild { seed, accept_differences } => {
                 *reports = Reports::default(); // they belong to earlier roles

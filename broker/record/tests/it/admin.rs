@@ -441,3 +441,9 @@ fn default_queue_types_and_global_parameters() {
         &expect!["550170030000005b315d\n"],
     );
 }
+
+#[test]
+fn the_seal() {
+    check(&Record::Admin(Admin::Seal { sealed: false }), &expect!["5700\n"]);
+    check_piece(&BasePiece::Admin(Admin::Seal { sealed: true }), &expect!["165701\n"]);
+}

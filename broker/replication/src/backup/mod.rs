@@ -17,7 +17,8 @@ use understudy_record::{BacklogCursor, Epoch, Frame, Identity, Index, LogId, Que
 
 use crate::catch_up::{CatchUp, CatchUpProgress};
 use crate::history::{History, OwnLog};
-use crate::message::{Acknowledge, HalfBase, Hello, Records, Resume, SyncId, Welcome};
+use crate::message::{Acknowledge, HalfBase, Hello, PrimaryMessage, Records, Resume, SyncId, Welcome};
+use crate::primary::OBSERVER_TIMEOUTS;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct BackupConfig {
@@ -159,6 +160,7 @@ pub struct Backup {
     config: BackupConfig,
     /// Records are acknowledged when they arrive, and again when they are durable.
     acknowledges_receipt: bool,
+    is_observer: bool,
     /// The highest epoch known, durable before anything is acknowledged under it.
     known_epoch: Epoch,
     /// The highest version of the cluster that this store has heard of.
@@ -195,6 +197,7 @@ impl Backup {
         let RecoveredLog { known_epoch, cluster_version, history, first, floor, applied, pending, damaged } = log;
         Self {
             acknowledges_receipt: config.replicated_only,
+            is_observer: false,
             config,
             known_epoch,
             cluster_version,
@@ -221,6 +224,13 @@ impl Backup {
     /// per batch.
     pub fn enable_confirms_from_memory(&mut self) {
         self.acknowledges_receipt = true;
+    }
+
+    /// Follows as an observer (rule 10): with longer timeouts, and without ever discarding a record. Call it once, before the
+    /// first connection.
+    pub fn make_observer(&mut self) {
+        (self.is_observer, self.acknowledges_receipt) = (true, false);
+        self.config.backup_timeout *= OBSERVER_TIMEOUTS;
     }
 
     // Getters.
@@ -355,6 +365,24 @@ impl Backup {
         Ok(())
     }
 
+    /// Passes any message of the primary to its handler. A refusal needs none, because the primary then ends the stream.
+    pub fn handle_message(
+        &mut self,
+        now: Duration,
+        message: PrimaryMessage,
+        out: &mut Vec<BackupOutput>,
+    ) -> Result<(), FollowError> {
+        match message {
+            PrimaryMessage::Welcome(welcome) => self.handle_welcome(now, welcome, out),
+            PrimaryMessage::Records(records) => self.handle_records(now, records, out),
+            PrimaryMessage::Base(snapshot) => self.handle_base(now, snapshot, out),
+            PrimaryMessage::Version(version) => self.handle_version(version, out),
+            PrimaryMessage::LogId(log_id) => self.handle_log_id(log_id, out),
+            PrimaryMessage::Waiting(waiting) => self.handle_waiting(now, waiting, out),
+            PrimaryMessage::Refusal(_) | PrimaryMessage::Lag(_) => Ok(()),
+        }
+    }
+
     /// Adopts the primary's log ID, unless this store has records of another log (rule 9).
     pub fn handle_log_id(&mut self, primary: LogId, out: &mut Vec<BackupOutput>) -> Result<(), FollowError> {
         let Link::Greeting { .. } = self.link else { return Err(FollowError::OutOfPlace { what: "log ID" }) };
@@ -380,6 +408,15 @@ impl Backup {
         self.has_followed = true;
         let primary = welcome.primary;
         match welcome.resume {
+            // The primary has seen only the unfinished log. It must check the complete one before that is replaced.
+            Resume::Base if self.is_observer && !matches!(self.building, Building::Nothing) => {
+                self.building = Building::Remains;
+                out.push(BackupOutput::Close("the snapshot cannot be resumed".into()));
+                self.handle_disconnected(now, true, out);
+            }
+            Resume::After(after) if self.is_observer && after < self.history.last().index => {
+                return Err(FollowError::OutOfPlace { what: "request to truncate the log of a standby" });
+            }
             Resume::Base => {
                 if let Building::Base(_) = self.building {
                     self.building = Building::Remains;

@@ -1,11 +1,11 @@
 //! What followers say, from the first word to the last: who is welcome and from where, what is durable there, how the end of a
 //! stream is taken. What they are sent is in `streams`.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use understudy_record::{Frame, Index, Member};
 
+use super::syncs::Receiver;
 use super::{Follower, LogReadError, Primary, PrimaryOutput, StreamId};
 use crate::message::{Acknowledge, Hello, PrimaryMessage, Resume, Welcome};
 
@@ -82,7 +82,8 @@ impl Primary {
             self.refuse(stream, &format!("{why}; it must leave the in-sync set first"), out);
             return;
         }
-        let same_base = if counted { None } else { self.resume_sync(now, stream, hello, common, out) };
+        let same_base =
+            if counted { None } else { self.resume_sync(now, stream, Receiver::Backup, hello, common, out) };
         let resume = match same_base {
             Some(sync_id) => Resume::SameBase(sync_id),
             None if possible && cheap => Resume::After(common),
@@ -93,26 +94,10 @@ impl Primary {
         let welcome = Welcome { epoch: self.epoch, primary: self.config.me.clone(), version: self.version, resume };
         out.push(PrimaryOutput::Send(stream, PrimaryMessage::Welcome(welcome)));
         self.lost.remove(&member);
-        let follower = Follower {
-            identity: hello.follower.clone(),
-            member,
-            knows: hello.knows,
-            next: common.next(),
-            reading: false,
-            awaits_base: resume == Resume::Base,
-            backlog_to: self.last().index,
-            floor: matches!(resume, Resume::After(_)).then_some(hello.floor),
-            last_heard: now,
-            last_progress: now,
-            last_sent: now,
-            has_acknowledged: false,
-            received: Index(0),
-            in_flight: VecDeque::new(),
-            in_flight_bytes: 0,
-        };
+        let follower = Follower::new(now, hello, member, resume, common, self.last().index);
         self.followers.insert(stream, follower);
         match resume {
-            Resume::Base => self.enter_line(now, stream, out),
+            Resume::Base => self.enter_line(now, stream, Receiver::Backup, out),
             Resume::After(_) | Resume::SameBase(_) => self.pump(now, stream, out),
         }
     }
@@ -129,19 +114,8 @@ impl Primary {
             return;
         }
         let Some(follower) = self.followers.get_mut(&stream) else { return };
-        if ack.durable >= follower.next || ack.received >= follower.next {
-            let reason = format!("the backup acknowledged record {} before it was sent", ack.durable.max(ack.received));
-            self.close(now, stream, &reason, out);
-            return;
-        }
-        follower.last_heard = now;
-        follower.has_acknowledged = true;
-        while let Some((last, bytes)) = follower.in_flight.front().copied()
-            && last <= ack.durable
-        {
-            follower.in_flight.pop_front();
-            follower.last_progress = now;
-            follower.in_flight_bytes -= bytes;
+        if let Err(reason) = follower.note_acknowledged(now, ack) {
+            return self.close(now, stream, &reason, out);
         }
         // While its base is not whole the follower writes a log that a restart of the catch-up throws away: what it
         // acknowledges frees its window, and says nothing of what its store holds (rule 3).
@@ -179,6 +153,7 @@ impl Primary {
 
     pub fn handle_stream_closed(&mut self, now: Duration, stream: StreamId, out: &mut Vec<PrimaryOutput>) {
         self.early.remove(&stream);
+        self.part_observer(now, stream, out);
         if let Some(follower) = self.followers.remove(&stream) {
             self.part_sync(now, stream, out);
             self.mark_lost(now, follower.member, self.reset_grace());
@@ -197,14 +172,14 @@ impl Primary {
         out: &mut Vec<PrimaryOutput>,
     ) {
         // Of an earlier role perhaps, whose log was another: that says nothing of this one.
-        let Some(follower) = self.followers.get_mut(&stream) else { return };
+        let Some(follower) = self.receiver_mut(stream) else { return };
         follower.reading = false;
         match frames {
             Err(error) => {
-                let member = follower.member.clone();
                 if let LogReadError::Damaged(reason) = &error {
                     self.unreadable = self.unreadable.max(from);
-                    if self.could_take_over(&member, from.previous()) {
+                    let member = self.followers.get(&stream).map(|follower| &follower.member);
+                    if let Some(member) = member.filter(|member| self.could_take_over(member, from.previous())) {
                         let why = format!("cannot read the records that {} needs: {reason}", member.name);
                         return out.push(PrimaryOutput::GiveWay(why));
                     }

@@ -6,7 +6,9 @@
 mod continuity;
 mod followers;
 mod hold;
+mod lag;
 mod membership;
+mod observers;
 mod pace;
 mod receipts;
 mod streams;
@@ -17,15 +19,17 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use understudy_election::Continuity;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::version::{ClusterVersion, VersionRange};
 use understudy_record::{Epoch, Frame, Identity, Index, Member, Position};
 
 use crate::commit::{Commit, InSyncSet, SwapOutcome};
 use crate::history::{History, OwnLog};
-use crate::message::{Hello, PrimaryMessage, SyncId};
+use crate::message::{Acknowledge, Hello, PrimaryMessage, Resume, SyncId};
 use crate::recent::Recent;
 
 pub use hold::Hold;
+pub use observers::{OBSERVER_TIMEOUTS, ObserverStatus};
 pub use streams::LogReadError;
 pub use syncs::FollowerCatchUp;
 pub(crate) use syncs::KEPT_TIMEOUTS;
@@ -146,6 +150,41 @@ struct Follower {
 }
 
 impl Follower {
+    /// `common`: the last record that both logs share. `last`: the end of the primary's log.
+    fn new(now: Duration, hello: &Hello, member: Member, resume: Resume, common: Index, last: Index) -> Self {
+        Self {
+            identity: hello.follower.clone(),
+            member,
+            knows: hello.knows,
+            next: common.next(),
+            reading: false,
+            awaits_base: resume == Resume::Base,
+            backlog_to: last,
+            floor: matches!(resume, Resume::After(_)).then_some(hello.floor),
+            last_heard: now,
+            last_progress: now,
+            last_sent: now,
+            has_acknowledged: false,
+            received: Index(0),
+            in_flight: VecDeque::new(),
+            in_flight_bytes: 0,
+        }
+    }
+
+    /// Frees the window up to the durable record. Fails if the acknowledgement covers a record that was not sent.
+    fn note_acknowledged(&mut self, now: Duration, ack: Acknowledge) -> Result<(), String> {
+        if ack.durable >= self.next || ack.received >= self.next {
+            return Err(format!("the backup acknowledged record {} before it was sent", ack.durable.max(ack.received)));
+        }
+        self.last_heard = now;
+        self.has_acknowledged = true;
+        while let Some((_, bytes)) = self.in_flight.pop_front_if(|(last, _)| *last <= ack.durable) {
+            self.last_progress = now;
+            self.in_flight_bytes -= bytes;
+        }
+        Ok(())
+    }
+
     /// How long it has made nothing durable, though it has been sent something.
     fn still_for(&self, now: Duration) -> Duration {
         if self.in_flight.is_empty() { Duration::ZERO } else { now.saturating_sub(self.last_progress) }
@@ -183,6 +222,8 @@ pub struct Primary {
     /// Appended, and not on the own disk yet.
     undurable_bytes: usize,
     followers: BTreeMap<StreamId, Follower>,
+    /// Kept apart from `followers`, so that no rule about backups can count an observer.
+    observers: observers::Observers,
     /// The own journal has reported under this epoch, so that it will be known here after any crash (rule 2).
     epoch_is_durable: bool,
     /// Who came before that.
@@ -230,6 +271,7 @@ impl Primary {
             uncommitted_bytes: 0,
             undurable_bytes: 0,
             followers: BTreeMap::new(),
+            observers: observers::Observers::default(),
             epoch_is_durable: false,
             early: BTreeMap::new(),
             lost,
@@ -276,7 +318,8 @@ impl Primary {
         self.log_first
     }
 
-    /// The first record that a follower that is here may still ask the log for; `absent`: or one that is away for a moment.
+    /// The first record that a follower that is here may still ask the log for; `absent`: or one that is away for a moment, or an
+    /// observer.
     pub fn retain_from(&self, absent: bool) -> Index {
         let streams = self.followers.values().filter(|follower| !follower.awaits_base).map(|follower| follower.next);
         let replaced = |member: &Member| {
@@ -284,7 +327,8 @@ impl Primary {
             streams.any(|other| other.member.name == member.name && other.member != *member)
         };
         let known = self.commit.known().filter(|(member, _)| absent && **member != self.member && !replaced(member));
-        let catch_ups = self.syncs.missing_from(absent);
+        let catch_ups =
+            self.syncs.missing_from(absent).into_iter().chain(self.observers.missing_from().filter(|_| absent));
         streams.chain(known.map(|(_, durable)| durable.next())).chain(catch_ups).min().unwrap_or(Index(u64::MAX))
     }
 
@@ -463,6 +507,7 @@ impl Primary {
     /// To be called every few milliseconds: heartbeats, silence, members that should leave the set.
     pub fn handle_timeout(&mut self, now: Duration, out: &mut Vec<PrimaryOutput>) {
         self.close_silent(now, out);
+        self.watch_observers(now, out);
         self.watch_syncs(now, out);
         self.pump_all(now, out);
         self.send_heartbeats(now, out);
@@ -478,14 +523,19 @@ impl Primary {
             let after = before.max(self.commit.epoch_start().previous());
             let settled = self.recent.bytes_between(after, committed);
             self.uncommitted_bytes = self.uncommitted_bytes.saturating_sub(settled);
+            self.observers.note_committed(settled);
         }
         // What is not committed stays: it is counted back by its length, and a follower lacks it.
         self.recent.trim(self.own_durable.min(self.commit.committed()));
         let committed = self.commit.committed();
-        let confirmable = if self.is_below_min_in_sync() { self.confirmable } else { committed };
+        let mut confirmable = if self.is_below_min_in_sync() { self.confirmable } else { committed };
+        if is_broken(Variant::WaitForObserver) && self.observers.is_any_behind(self.confirmable) {
+            confirmable = self.confirmable;
+        }
         if committed > before || confirmable > self.confirmable {
             self.confirmable = confirmable;
             out.push(PrimaryOutput::Committed { committed, confirmable });
+            self.advance_observers(now, out);
         }
         self.advance_received(out);
         self.admit(now, out);

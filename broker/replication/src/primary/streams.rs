@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Frame, Index};
 
-use super::{BATCH_BYTES, Primary, PrimaryOutput, StreamId, WINDOW_BYTES};
+use super::{BATCH_BYTES, Follower, Primary, PrimaryOutput, StreamId, WINDOW_BYTES};
 use crate::message::{PrimaryMessage, Records, Refusal};
 
 /// Why the own journal gave nothing for a follower.
@@ -19,6 +20,23 @@ pub enum LogReadError {
 }
 
 impl Primary {
+    /// The stream of a backup or an observer. Use it only for sending.
+    pub(super) fn receiver(&self, stream: StreamId) -> Option<&Follower> {
+        self.followers.get(&stream).or(self.observers.stream(stream))
+    }
+
+    pub(super) fn receiver_mut(&mut self, stream: StreamId) -> Option<&mut Follower> {
+        self.followers.get_mut(&stream).or_else(|| self.observers.stream_mut(stream))
+    }
+
+    /// The first record that may not be sent on the stream yet.
+    fn send_limit(&self, stream: StreamId) -> Index {
+        match self.observers.stream(stream) {
+            Some(_) if !is_broken(Variant::ObserveUnconfirmable) => self.confirmable.next(),
+            _ => self.recent.next(),
+        }
+    }
+
     /// The own journal has this record, and all after it, for who lacks them.
     pub(super) fn gives_back(&self, next: Index) -> bool {
         next >= self.log_first && next > self.unreadable
@@ -48,6 +66,7 @@ impl Primary {
         let quiet = self
             .followers
             .iter()
+            .chain(self.observers.streams())
             .filter(|(_, follower)| !follower.awaits_base && now.saturating_sub(follower.last_sent) >= interval);
         for stream in quiet.map(|(stream, _)| *stream).collect::<Vec<_>>() {
             self.send_records(now, stream, Vec::new(), out);
@@ -62,10 +81,13 @@ impl Primary {
 
     /// Sends what the follower lacks and its window takes: from memory, or by way of the journal.
     pub(super) fn pump(&mut self, now: Duration, stream: StreamId, out: &mut Vec<PrimaryOutput>) {
+        let end = self.send_limit(stream);
         loop {
-            let Some(follower) = self.followers.get_mut(&stream) else { return };
+            let Some(follower) = self.followers.get_mut(&stream).or_else(|| self.observers.stream_mut(stream)) else {
+                return;
+            };
             let full = follower.in_flight_bytes >= WINDOW_BYTES;
-            if full || follower.reading || follower.awaits_base || follower.next >= self.recent.next() {
+            if full || follower.reading || follower.awaits_base || follower.next >= end {
                 return;
             }
             if !self.recent.holds(follower.next) {
@@ -73,7 +95,7 @@ impl Primary {
                 out.push(PrimaryOutput::ReadLog(stream, follower.next));
                 return;
             }
-            let frames = self.recent.from(follower.next, BATCH_BYTES);
+            let frames = self.recent.from(follower.next, end, BATCH_BYTES);
             self.send_records(now, stream, frames, out);
         }
     }
@@ -86,12 +108,14 @@ impl Primary {
         out: &mut Vec<PrimaryOutput>,
     ) {
         // The one place where frames leave for a follower, from memory or from the log.
-        let frames: Vec<Frame> = match frames.into_iter().map(Frame::for_followers).collect() {
+        let end = self.send_limit(stream);
+        let frames = frames.into_iter().take_while(|frame| frame.position.index < end);
+        let frames: Vec<Frame> = match frames.map(Frame::for_followers).collect() {
             Ok(frames) => frames,
             Err(error) => return self.close(now, stream, &format!("a record cannot be read: {error}"), out),
         };
-        let committed = self.commit.committed();
-        let Some(follower) = self.followers.get_mut(&stream) else { return };
+        let (mut committed, is_observer) = (self.commit.committed(), self.observers.stream(stream).is_some());
+        let Some(follower) = self.receiver_mut(stream) else { return };
         follower.last_sent = now;
         if let Some(last) = frames.last() {
             let (index, bytes) = (last.position.index, frames.iter().map(Frame::len).sum());
@@ -101,6 +125,10 @@ impl Primary {
             }
             follower.in_flight.push_back((index, bytes));
             follower.in_flight_bytes += bytes;
+        }
+        if is_observer {
+            // Its log may be forked at its end, and must not call the indexes beyond that committed.
+            committed = committed.min(follower.next.previous());
         }
         let records = Records { epoch: self.epoch, committed, frames };
         out.push(PrimaryOutput::Send(stream, PrimaryMessage::Records(records)));
@@ -114,6 +142,7 @@ impl Primary {
 
     pub(super) fn close(&mut self, now: Duration, stream: StreamId, reason: &str, out: &mut Vec<PrimaryOutput>) {
         out.push(PrimaryOutput::Close(stream, reason.into()));
+        self.part_observer(now, stream, out);
         if let Some(follower) = self.followers.remove(&stream) {
             self.part_sync(now, stream, out);
             self.mark_lost(now, follower.member, self.reset_grace());

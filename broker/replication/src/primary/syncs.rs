@@ -4,9 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Frame, Identity, Index, Position, QueueId};
 
-use super::{Follower, Primary, PrimaryOutput, StreamId};
+use super::{Follower, OBSERVER_TIMEOUTS, Primary, PrimaryOutput, StreamId};
 use crate::message::{BacklogQueue, Base, HalfBase, Hello, PrimaryMessage, SyncId, Waiting};
 
 /// A catch-up whose connection broke may go on for so many times the backup timeout: long enough for a link to be mended or a
@@ -18,11 +19,21 @@ pub(crate) const KEPT_TIMEOUTS: u32 = 30;
 const STILL_TIMEOUTS: u32 = 10;
 const STILL_AT_LEAST: Duration = Duration::from_secs(20);
 
+/// Observers that receive a snapshot at the same time: a standby and a backup file.
+const MAX_OBSERVER_CATCH_UPS: usize = 2;
+
+/// Each kind has its own line and its own limit, so an observer never delays a backup's resync.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Receiver {
+    Backup,
+    Observer,
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Syncs {
     syncs: BTreeMap<SyncId, Sync>,
     /// Who needs a base and has to wait, in order.
-    line: VecDeque<StreamId>,
+    line: VecDeque<(StreamId, Receiver)>,
     last: u64,
 }
 
@@ -30,6 +41,7 @@ pub(super) struct Syncs {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Sync {
     follower: Identity,
+    receiver: Receiver,
     sync_point: Index,
     /// Queues whose backlog has not been fetched to its end.
     left: BTreeSet<QueueId>,
@@ -77,12 +89,14 @@ impl Syncs {
         all.find(|(_, sync)| sync.link.stream() == Some(stream)).map(|(id, sync)| (*id, sync))
     }
 
-    fn running(&self) -> usize {
-        self.syncs.values().filter(|sync| sync.link.stream().is_some()).count()
+    fn running(&self, receiver: Receiver) -> usize {
+        self.syncs.values().filter(|sync| sync.receiver == receiver && sync.link.stream().is_some()).count()
     }
 
     fn place(&self, stream: StreamId) -> Option<u64> {
-        self.line.iter().position(|waiting| *waiting == stream).map(|place| place as u64 + 1)
+        let (_, receiver) = self.line.iter().find(|(waiting, _)| *waiting == stream)?;
+        let mut line = self.line.iter().filter(|(_, other)| other == receiver);
+        line.position(|(waiting, _)| *waiting == stream).map(|place| place as u64 + 1)
     }
 
     /// The streams whose base is between [`Primary::begin_base`] and [`Primary::send_base`].
@@ -102,9 +116,10 @@ impl Syncs {
         Some(FollowerCatchUp::Running { queues_done: queues.saturating_sub(left), queues })
     }
 
-    /// The first record that a catch-up may ask the log for. `parted`: those without a stream, too.
+    /// The first record that a catch-up may ask the log for. `parted`: those without a stream and those of observers, too.
     pub(super) fn missing_from(&self, parted: bool) -> Option<Index> {
         let wanted = self.syncs.values().filter(|sync| match sync.link {
+            _ if sync.receiver == Receiver::Observer && !parted => false,
             Link::Taking(_, position) => position.is_some(),
             Link::Running(_) => true,
             Link::Parted(_) => parted,
@@ -129,6 +144,7 @@ impl Primary {
         &mut self,
         now: Duration,
         stream: StreamId,
+        receiver: Receiver,
         hello: &Hello,
         common: Index,
         out: &mut Vec<PrimaryOutput>,
@@ -137,11 +153,19 @@ impl Primary {
         let there = |sync: &Sync| {
             let whole = common == hello.history.last().index && common >= sync.sync_point;
             let readable = self.gives_back(common.next()) || self.recent.holds(common.next());
-            sync.follower == hello.follower && matches!(sync.link, Link::Parted(_)) && whole && readable
+            sync.receiver == receiver
+                && sync.follower == hello.follower
+                && matches!(sync.link, Link::Parted(_))
+                && whole
+                && readable
         };
         let known = named.filter(|half| self.syncs.syncs.get(&half.sync_id).is_some_and(there));
         let resumed = known.map(|HalfBase { sync_id, .. }| sync_id);
-        self.end_syncs(out, |id, sync| sync.follower.name == hello.follower.name && Some(id) != resumed);
+        let is_earlier = |sync: &Sync| match receiver {
+            Receiver::Backup => sync.follower.name == hello.follower.name,
+            Receiver::Observer => sync.follower.store == hello.follower.store,
+        };
+        self.end_syncs(out, |id, sync| sync.receiver == receiver && is_earlier(sync) && Some(id) != resumed);
         let sync = self.syncs.syncs.get_mut(&resumed?)?;
         sync.link = Link::Running(stream);
         sync.last_progress = now;
@@ -150,21 +174,34 @@ impl Primary {
     }
 
     /// The follower needs a base, and has been welcomed: it gets one at once, or waits for its turn.
-    pub(super) fn enter_line(&mut self, now: Duration, stream: StreamId, out: &mut Vec<PrimaryOutput>) {
-        self.syncs.line.push_back(stream);
+    pub(super) fn enter_line(
+        &mut self,
+        now: Duration,
+        stream: StreamId,
+        receiver: Receiver,
+        out: &mut Vec<PrimaryOutput>,
+    ) {
+        self.syncs.line.push_back((stream, receiver));
         self.take_next_base(now, out);
         self.send_place(now, stream, out);
     }
 
     pub(super) fn take_next_base(&mut self, now: Duration, out: &mut Vec<PrimaryOutput>) {
-        while self.syncs.running() < self.config.max_catch_ups
-            && let Some(stream) = self.syncs.line.pop_front()
+        let most_backups = self.config.max_catch_ups;
+        let has_room = |syncs: &Syncs, receiver| match receiver {
+            Receiver::Backup => syncs.running(receiver) < most_backups,
+            Receiver::Observer => syncs.running(receiver) < MAX_OBSERVER_CATCH_UPS,
+        };
+        while let Some(place) = self.syncs.line.iter().position(|(_, receiver)| has_room(&self.syncs, *receiver))
+            && let Some((stream, receiver)) = self.syncs.line.remove(place)
         {
-            let Some(follower) = self.followers.get(&stream) else { continue };
+            let Some(follower) = self.receiver(stream).map(|follower| follower.identity.clone()) else { continue };
             self.syncs.last += 1;
-            let sync_id = SyncId(self.syncs.last);
+            let sync_id =
+                SyncId(self.syncs.last | if receiver == Receiver::Observer { SyncId::OBSERVER_BIT } else { 0 });
             let sync = Sync {
-                follower: follower.identity.clone(),
+                follower,
+                receiver,
                 sync_point: Index(0),
                 left: BTreeSet::new(),
                 queues: 0,
@@ -187,7 +224,7 @@ impl Primary {
     }
 
     /// The answer to `TakeBase`. The sync point is the one that [`Self::begin_base`] returned, or else the last record. Every
-    /// later record follows.
+    /// later record follows. An observer's snapshot is held back until its sync point is confirmable.
     pub fn send_base(
         &mut self,
         now: Duration,
@@ -197,8 +234,19 @@ impl Primary {
         queues: Vec<BacklogQueue>,
         out: &mut Vec<PrimaryOutput>,
     ) {
+        if self.observers.stream(stream).is_some() {
+            let taken = self.syncs.syncs.get(&sync_id).map(|sync| sync.link);
+            let sync_point = match taken {
+                Some(Link::Taking(_, Some(position))) => Some(position),
+                _ => self.begin_base(stream, sync_id),
+            };
+            let is_early = |at: &Position| at.index > self.confirmable && !is_broken(Variant::ObserveEarlySnapshot);
+            if let Some(sync_point) = sync_point.filter(is_early) {
+                return self.observers.hold(stream, Base { epoch: self.epoch, sync_id, sync_point, frames, queues });
+            }
+        }
         let Some(sync_point) = self.begin_sync(now, stream, sync_id, &queues) else { return };
-        let Some(follower) = self.followers.get_mut(&stream) else { return };
+        let Some(follower) = self.receiver_mut(stream) else { return };
         follower.next = sync_point.index.next();
         follower.backlog_to = sync_point.index;
         follower.awaits_base = false;
@@ -242,7 +290,7 @@ impl Primary {
 
     /// A follower's stream is gone. Its catch-up, if it has a base, may go on later.
     pub(super) fn part_sync(&mut self, now: Duration, stream: StreamId, out: &mut Vec<PrimaryOutput>) {
-        self.syncs.line.retain(|waiting| *waiting != stream);
+        self.syncs.line.retain(|(waiting, _)| *waiting != stream);
         if let Some((id, sync)) = self.syncs.of_stream(stream) {
             match sync.link {
                 Link::Running(_) => sync.link = Link::Parted(now),
@@ -253,7 +301,7 @@ impl Primary {
 
     /// The follower's base is whole, or it will not go on with it.
     pub(super) fn end_sync_of(&mut self, stream: StreamId, out: &mut Vec<PrimaryOutput>) {
-        self.syncs.line.retain(|waiting| *waiting != stream);
+        self.syncs.line.retain(|(waiting, _)| *waiting != stream);
         self.end_syncs(out, |_, sync| sync.link.stream() == Some(stream));
     }
 
@@ -266,18 +314,25 @@ impl Primary {
     pub(super) fn watch_syncs(&mut self, now: Duration, out: &mut Vec<PrimaryOutput>) {
         let timeout = self.config.backup_timeout;
         let (kept, still) = (timeout * KEPT_TIMEOUTS, (timeout * STILL_TIMEOUTS).max(STILL_AT_LEAST));
-        self.end_syncs(out, |_, sync| matches!(sync.link, Link::Parted(since) if now.saturating_sub(since) >= kept));
-        let stands_still = |sync: &Sync| now.saturating_sub(sync.last_progress) >= still;
-        let stuck = self.syncs.syncs.values().filter(|sync| stands_still(sync)).filter_map(|sync| sync.link.stream());
-        for stream in stuck.collect::<Vec<_>>() {
+        self.end_syncs(out, |_, sync| {
+            let kept = if sync.receiver == Receiver::Observer { kept * OBSERVER_TIMEOUTS } else { kept };
+            matches!(sync.link, Link::Parted(since) if now.saturating_sub(since) >= kept)
+        });
+        let stands_still = |sync: &Sync| {
+            let still = if sync.receiver == Receiver::Observer { still * OBSERVER_TIMEOUTS } else { still };
+            now.saturating_sub(sync.last_progress) >= still
+        };
+        let stuck = self.syncs.syncs.values().filter(|sync| stands_still(sync));
+        let stuck = stuck.filter_map(|sync| Some((sync.link.stream()?, now.saturating_sub(sync.last_progress))));
+        for (stream, idle) in stuck.collect::<Vec<_>>() {
             self.end_sync_of(stream, out);
-            self.close(now, stream, &format!("its catch-up has made no progress for {} s", still.as_secs()), out);
+            self.close(now, stream, &format!("its catch-up has made no progress for {} s", idle.as_secs()), out);
         }
         self.take_next_base(now, out);
         let interval = timeout / 5;
         let due = |follower: &Follower| now.saturating_sub(follower.last_sent) >= interval;
-        let waiting = self.syncs.line.iter().copied().chain(self.syncs.being_prepared());
-        for stream in waiting.filter(|stream| self.followers.get(stream).is_some_and(due)).collect::<Vec<_>>() {
+        let waiting = self.syncs.line.iter().map(|(stream, _)| *stream).chain(self.syncs.being_prepared());
+        for stream in waiting.filter(|stream| self.receiver(*stream).is_some_and(due)).collect::<Vec<_>>() {
             self.send_place(now, stream, out);
         }
     }
@@ -285,7 +340,7 @@ impl Primary {
     fn send_place(&mut self, now: Duration, stream: StreamId, out: &mut Vec<PrimaryOutput>) {
         let is_prepared = || self.syncs.being_prepared().any(|other| other == stream);
         let Some(place) = self.syncs.place(stream).or_else(|| is_prepared().then_some(1)) else { return };
-        let Some(follower) = self.followers.get_mut(&stream) else { return };
+        let Some(follower) = self.receiver_mut(stream) else { return };
         follower.last_sent = now;
         let waiting = Waiting { epoch: self.epoch, place };
         out.push(PrimaryOutput::Send(stream, PrimaryMessage::Waiting(waiting)));

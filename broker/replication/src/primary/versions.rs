@@ -37,8 +37,12 @@ impl Primary {
             return;
         }
         self.version = version;
-        let streams: Vec<(StreamId, VersionRange)> =
-            self.followers.iter().map(|(stream, follower)| (*stream, follower.knows)).collect();
+        let streams: Vec<(StreamId, VersionRange)> = self
+            .followers
+            .iter()
+            .chain(self.observers.streams())
+            .map(|(stream, follower)| (*stream, follower.knows))
+            .collect();
         for (stream, knows) in streams {
             match knows.check(version) {
                 Ok(()) => out.push(PrimaryOutput::Send(stream, PrimaryMessage::Version(version))),

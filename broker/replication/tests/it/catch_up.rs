@@ -410,7 +410,7 @@ impl World {
                     PrimaryMessage::Waiting(waiting) => backup.handle_waiting(now, waiting, out),
                     PrimaryMessage::LogId(log_id) => backup.handle_log_id(log_id, out),
                     PrimaryMessage::Version(version) => backup.handle_version(version, out),
-                    PrimaryMessage::Refusal(refusal) => panic!("{refusal:?}"),
+                    other @ (PrimaryMessage::Refusal(_) | PrimaryMessage::Lag(_)) => panic!("{other:?}"),
                 });
             }
             2 if !link.fetches.is_empty() => {

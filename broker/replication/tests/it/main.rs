@@ -9,6 +9,7 @@ mod durable;
 mod forced;
 mod in_sync;
 mod mended;
+mod observers;
 mod pair;
 mod receipts;
 mod slow;

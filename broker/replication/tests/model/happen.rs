@@ -373,6 +373,7 @@ impl Step<'_> {
             PrimaryMessage::Refusal(_) => self.hang_up(number),
             PrimaryMessage::Waiting(waiting) => self.backup(number, |it, out| it.handle_waiting(NOW, waiting, out)),
             PrimaryMessage::LogId(_) => unreachable!("the model's logs have no ID"),
+            PrimaryMessage::Lag(_) => unreachable!("the model has no observers"),
             PrimaryMessage::Version(_) => {} // all are of one build
         }
     }

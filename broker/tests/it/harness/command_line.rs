@@ -16,8 +16,6 @@ impl Cluster {
 
     /// The same with something on its standard input.
     pub(crate) fn understudy_with(&self, arguments: &[&str], input: &str) -> Result<String, String> {
-        let program = PathBuf::from(env!("CARGO_BIN_EXE_understudy-broker")).with_file_name("understudy");
-        assert!(program.exists(), "{} is not there: `cargo build -p understudy` builds it", program.display());
         let dir = self.root.path();
         let brokers = self.brokers.iter().map(|broker| {
             let settings = &broker.settings;
@@ -32,16 +30,29 @@ impl Cluster {
             "tls_dir": dir.join("tls"), "lease_dir": dir.join("lease"), "brokers": brokers.collect::<Vec<_>>(),
         });
         std::fs::write(dir.join("cluster.json"), file.to_string()).unwrap();
-        let mut command = Command::new(program);
-        command.args(arguments).arg("--dir").arg(dir);
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        // One that needs nothing may have ended by then.
-        _ = child.stdin.take().unwrap().write_all(input.as_bytes());
-        let output = child.wait_with_output().unwrap();
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        match output.status.success() {
-            true => Ok(text(&output.stdout)),
-            false => Err(text(&output.stdout) + &text(&output.stderr)),
-        }
+        run(command().args(arguments).arg("--dir").arg(dir), input)
+    }
+}
+
+/// Runs a command that names its own cluster, or needs none. Returns its output, or else also its errors.
+pub(crate) fn understudy(arguments: &[&str]) -> Result<String, String> {
+    run(command().args(arguments), "")
+}
+
+pub(super) fn command() -> Command {
+    let program = PathBuf::from(env!("CARGO_BIN_EXE_understudy-broker")).with_file_name("understudy");
+    assert!(program.exists(), "{} is not there: `cargo build -p understudy` builds it", program.display());
+    Command::new(program)
+}
+
+fn run(command: &mut Command, input: &str) -> Result<String, String> {
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    // One that needs nothing may have ended by then.
+    _ = child.stdin.take().unwrap().write_all(input.as_bytes());
+    let output = child.wait_with_output().unwrap();
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    match output.status.success() {
+        true => Ok(text(&output.stdout)),
+        false => Err(text(&output.stdout) + &text(&output.stderr)),
     }
 }

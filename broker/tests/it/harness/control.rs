@@ -75,22 +75,31 @@ impl Broker {
         self.over_grpc(async |channel| HibernationClient::new(channel).prepare(request).await).unwrap();
     }
 
-    fn over_grpc<T>(
+    pub(crate) fn over_grpc<T>(
         &self,
         call: impl AsyncFnOnce(Channel) -> Result<tonic::Response<T>, tonic::Status>,
     ) -> Result<T, tonic::Status> {
-        let read = |file: &str| std::fs::read(self.settings.tls.join(file)).unwrap();
-        let tls = ClientTlsConfig::new()
-            .ca_certificate(Certificate::from_pem(read("ca.crt")))
-            .identity(Identity::from_pem(read("tls.crt"), read("tls.key")))
-            .domain_name("localhost");
-        let endpoint = Endpoint::from_shared(format!("https://{}", loopback(self.settings.grpc))).unwrap();
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        runtime.block_on(async {
-            let channel = endpoint.tls_config(tls).unwrap().connect_lazy();
-            let answer = tokio::time::timeout(PATIENCE, call(channel)).await;
-            let answer = answer.map_err(|_| tonic::Status::deadline_exceeded("no answer"))??;
-            Ok(answer.into_inner())
-        })
+        self::call(self.settings.grpc, &self.settings.tls, call)
     }
+}
+
+/// Makes one gRPC call to a loopback port, with the certificates in `tls_dir`.
+pub(crate) fn call<T>(
+    port: u16,
+    tls_dir: &std::path::Path,
+    call: impl AsyncFnOnce(Channel) -> Result<tonic::Response<T>, tonic::Status>,
+) -> Result<T, tonic::Status> {
+    let read = |file: &str| std::fs::read(tls_dir.join(file)).unwrap();
+    let tls = ClientTlsConfig::new()
+        .ca_certificate(Certificate::from_pem(read("ca.crt")))
+        .identity(Identity::from_pem(read("tls.crt"), read("tls.key")))
+        .domain_name("localhost");
+    let endpoint = Endpoint::from_shared(format!("https://{}", loopback(port))).unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
+        let channel = endpoint.tls_config(tls).unwrap().connect_lazy();
+        let answer = tokio::time::timeout(PATIENCE, call(channel)).await;
+        let answer = answer.map_err(|_| tonic::Status::deadline_exceeded("no answer"))??;
+        Ok(answer.into_inner())
+    })
 }

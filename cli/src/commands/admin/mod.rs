@@ -1,12 +1,14 @@
 //! `understudy vhost`, `user`, `permission`, `limit`, `policy` and `definitions`. The primary applies every change.
 //!
-//! [`management`] has the commands for queues and clients, which reach the primary in the same way.
+//! [`management`], [`backup`] and [`promotion`] have further commands that reach the primary in the same way.
 
+pub(crate) mod backup;
 mod changes;
 mod client;
 mod lists;
 pub(crate) mod management;
 mod port_forward;
+pub(crate) mod promotion;
 mod retry;
 
 use std::io::{IsTerminal, Read};

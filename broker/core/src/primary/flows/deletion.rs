@@ -96,6 +96,10 @@ impl Primary {
     /// Deletes an auto-delete queue that has just lost its last consumer. Returns whether it did; the deletion may have to
     /// wait for dead letters.
     pub(in crate::primary) fn delete_if_abandoned(&mut self, id: QueueId, out: &mut Outputs) -> bool {
+        // Consumers that a seal disconnects get the same grace period as after a change of primary.
+        if self.state.is_sealed() {
+            return false;
+        }
         if self.consumers.has_any(id) || !self.state.queue(id).is_some_and(|it| it.spec.auto_delete && !it.is_held()) {
             return false;
         }

@@ -1,0 +1,146 @@
+//! The container: a header, then blocks. Each block ends with a checksum of everything up to there, so a block that is missing,
+//! repeated or moved is detected like a changed byte.
+
+use std::io::{ErrorKind, Read};
+
+use bytes::{BufMut, Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
+use understudy_record::Frame;
+
+use crate::Error;
+
+const MAGIC: &[u8; 8] = b"undrbkup";
+const FORMAT: u32 = 1;
+
+/// Frames are split between blocks, so that a damaged length cannot make a reader allocate more.
+const MAX_PAYLOAD_BYTES: usize = 1 << 20;
+
+const FRAMES: u8 = 1;
+const TRAILER: u8 = 2;
+
+/// The last block, as JSON. Readers ignore unknown fields.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Trailer {
+    pub cluster: String,
+    pub cluster_version: u32,
+    /// The position of the last record.
+    pub epoch: u64,
+    pub index: u64,
+    /// Milliseconds since 1970. The file has everything that was confirmed before the first of these times.
+    pub started_ms: u64,
+    pub finished_ms: u64,
+}
+
+/// Encodes a file. Every method returns the file's next bytes.
+pub struct Writer {
+    checksum: u32,
+}
+
+impl Writer {
+    pub fn begin() -> (Self, Bytes) {
+        let header = Bytes::from([&MAGIC[..], &FORMAT.to_le_bytes()].concat());
+        (Self { checksum: crc32c::crc32c(&header) }, header)
+    }
+
+    /// Takes frames in the order in which a journal would. Returns blocks of about 1 MiB at most.
+    pub fn frames(&mut self, frames: &[Frame]) -> Vec<Bytes> {
+        let mut bytes = BytesMut::with_capacity(frames.iter().map(Frame::len).sum());
+        frames.iter().flat_map(Frame::pieces).for_each(|piece| bytes.extend_from_slice(piece));
+        bytes.chunks(MAX_PAYLOAD_BYTES).map(|payload| self.block(FRAMES, payload)).collect()
+    }
+
+    pub fn finish(mut self, trailer: &Trailer) -> Bytes {
+        self.block(TRAILER, &serde_json::to_vec(trailer).expect("strings and numbers are always JSON"))
+    }
+
+    fn block(&mut self, kind: u8, payload: &[u8]) -> Bytes {
+        let mut block = BytesMut::with_capacity(payload.len() + 9);
+        block.put_u8(kind);
+        block.put_u32_le(u32::try_from(payload.len()).expect("a payload is at most 1 MiB"));
+        block.extend_from_slice(payload);
+        self.checksum = crc32c::crc32c_append(self.checksum, &block);
+        block.put_u32_le(self.checksum);
+        block.freeze()
+    }
+}
+
+pub(crate) enum Block {
+    Frames(Bytes),
+    Trailer(Trailer),
+}
+
+pub(crate) struct Reader<R> {
+    input: R,
+    checksum: u32,
+    position: u64,
+    block_start: u64,
+}
+
+impl<R: Read> Reader<R> {
+    pub(crate) fn open(input: R) -> Result<Self, Error> {
+        let mut reader = Self { input, checksum: 0, position: 0, block_start: 0 };
+        match reader.take(MAGIC.len()) {
+            Ok(magic) if magic == MAGIC => {}
+            Ok(_) | Err(Error::Truncated { .. }) => return Err(Error::NotABackup),
+            Err(error) => return Err(error),
+        }
+        let format = reader.take_u32()?;
+        if format != FORMAT {
+            return Err(Error::Newer(format!("file format {format}")));
+        }
+        reader.checksum = Writer::begin().0.checksum;
+        Ok(reader)
+    }
+
+    /// The number of bytes read.
+    pub(crate) fn position(&self) -> u64 {
+        self.position
+    }
+
+    /// An error about the last block that was read.
+    pub(crate) fn damaged(&self, reason: impl ToString) -> Error {
+        Error::Damaged { offset: self.block_start, reason: reason.to_string() }
+    }
+
+    pub(crate) fn next(&mut self) -> Result<Block, Error> {
+        self.block_start = self.position;
+        let (kind, length) = (self.take(1)?, self.take_u32()?);
+        if length as usize > MAX_PAYLOAD_BYTES {
+            return Err(self.damaged(format!("its length is {length}")));
+        }
+        let payload = self.take(length as usize)?;
+        let parts = [&kind[..], &length.to_le_bytes(), &payload];
+        self.checksum = parts.into_iter().fold(self.checksum, crc32c::crc32c_append);
+        if self.take_u32()? != self.checksum {
+            return Err(self.damaged("checksum mismatch"));
+        }
+        match kind[..] {
+            [FRAMES] => Ok(Block::Frames(payload.into())),
+            [TRAILER] => {
+                let trailer = serde_json::from_slice(&payload).map_err(|error| self.damaged(error))?;
+                self.block_start = self.position;
+                match self.take(1) {
+                    Err(Error::Truncated { .. }) => Ok(Block::Trailer(trailer)),
+                    Err(error) => Err(error),
+                    Ok(_) => Err(self.damaged("data follows the last block")),
+                }
+            }
+            _ => Err(Error::Newer(format!("a block of kind {kind:?}"))),
+        }
+    }
+
+    fn take_u32(&mut self) -> Result<u32, Error> {
+        Ok(self.take(4)?.iter().rev().fold(0, |number, byte| number << 8 | u32::from(*byte)))
+    }
+
+    fn take(&mut self, count: usize) -> Result<Vec<u8>, Error> {
+        let mut bytes = Vec::with_capacity(count);
+        let read = self.input.by_ref().take(count as u64).read_to_end(&mut bytes);
+        self.position += bytes.len() as u64;
+        match read {
+            Ok(read) if read == count => Ok(bytes),
+            Err(error) if error.kind() != ErrorKind::UnexpectedEof => Err(Error::Read(error)),
+            _ => Err(Error::Truncated { bytes: self.position }),
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! Produces a backup file. It follows the primary as an observer with an empty log, and streams what a standby would write to its
+//! journal. The caller's pace limits the transfer, and nothing is stored here.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use bytes::Bytes;
+use tokio::sync::mpsc;
+use tonic::Status;
+use understudy_backup_file::{Trailer, Writer};
+use understudy_node::{Event, Target, ToPrimary, UpstreamEvent};
+use understudy_proto as wire;
+use understudy_record::version::{ClusterVersion, VersionRange};
+use understudy_record::{Alarms, Epoch, Identity, Index, ProcessId, ReplicaName, StoreId};
+use understudy_replication::{Acknowledge, Backup, BackupConfig, BackupOutput, History, PrimaryMessage, RecoveredLog};
+
+use super::{Dialer, Route, Upstream, convert};
+use crate::config::Config;
+use crate::metrics::ReplicationBytes;
+
+/// The observer's name in the primary's status and metrics.
+const NAME: &str = "backup-file";
+
+/// Messages from the primary that may wait. Each has about 1 MiB at most.
+const WAITING_EVENTS: usize = 8;
+
+/// How long the primary may take to read the last message.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(super) type Parts = mpsc::Sender<Result<wire::BackupPart, Status>>;
+
+pub(super) struct Download {
+    cluster: String,
+    backup: Backup,
+    upstream: Upstream,
+    events: mpsc::Receiver<Event>,
+    to_primary: Option<mpsc::UnboundedSender<ToPrimary>>,
+    /// The last acknowledgement and its time. It is repeated as a heartbeat while the caller holds up the transfer.
+    acknowledged: Option<(Acknowledge, Instant)>,
+    emitted: Instant,
+    heartbeat: Duration,
+    parts: Parts,
+    started: Instant,
+}
+
+impl Download {
+    pub(super) fn new(config: &Config, dialer: Dialer, received: ReplicationBytes, parts: Parts) -> Self {
+        let me = Identity {
+            name: ReplicaName::new(NAME),
+            store: StoreId(rand::random()),
+            process: ProcessId(rand::random()),
+        };
+        let empty = RecoveredLog {
+            known_epoch: Epoch(0),
+            cluster_version: ClusterVersion::FIRST,
+            history: History::default(),
+            first: Index(1),
+            floor: Index(0),
+            applied: Index(0),
+            pending: VecDeque::new(),
+            damaged: false,
+        };
+        let backup_timeout = config.backup_timeout;
+        let settings =
+            BackupConfig { me: me.clone(), replicated_only: false, backup_timeout, knows: VersionRange::OWN };
+        let mut backup = Backup::new(Duration::ZERO, settings, empty);
+        backup.make_observer();
+        let (sender, events) = mpsc::channel(WAITING_EVENTS);
+        let (cluster, runtime) = (config.cluster.clone(), tokio::runtime::Handle::current());
+        let upstream =
+            Upstream::new(cluster.clone(), me, Route::Observer(dialer), sender, Arc::default(), received, runtime);
+        let (heartbeat, started) = (backup_timeout / 5, Instant::now());
+        Self {
+            cluster,
+            backup,
+            upstream,
+            events,
+            to_primary: None,
+            acknowledged: None,
+            emitted: started,
+            heartbeat,
+            parts,
+            started,
+        }
+    }
+
+    /// Sends the whole file, or ends the stream with an error.
+    pub(super) async fn run(mut self, primary: Target) {
+        self.upstream.dial(primary);
+        match self.send_file().await {
+            Ok(()) => tracing::info!(last = %self.backup.history().last(), "sent a backup file"),
+            Err(status) => {
+                tracing::warn!("a backup file was not completed: {}", status.message());
+                self.send(ToPrimary::Leaving("the backup was cancelled".into(), None));
+                _ = self.parts.send(Err(status)).await;
+            }
+        }
+        let Self { mut upstream, mut events, parts, .. } = self;
+        drop(parts);
+        // The primary ends the stream once it has released the snapshot.
+        let closed = async {
+            while !matches!(events.recv().await, None | Some(Event::Upstream(_, UpstreamEvent::Closed { .. }))) {}
+        };
+        _ = tokio::time::timeout(LEAVE_TIMEOUT, closed).await;
+        upstream.close();
+    }
+
+    async fn send_file(&mut self) -> Result<(), Status> {
+        let (started_ms, (mut writer, header)) = (wall_ms(), Writer::begin());
+        self.emit(header).await?;
+        loop {
+            let mut outputs = Vec::new();
+            let mut next_chunk = None;
+            let event = tokio::time::timeout(self.heartbeat, self.events.recv()).await;
+            let now = self.started.elapsed();
+            match event {
+                Err(_) => self.backup.handle_timeout(now, &mut outputs),
+                Ok(Some(Event::Upstream(_, UpstreamEvent::Connected(sender)))) => {
+                    _ = sender.send(ToPrimary::Hello(Box::new(self.backup.handle_connected(now)), None));
+                    self.to_primary = Some(sender);
+                }
+                Ok(Some(Event::Upstream(_, UpstreamEvent::Message(message)))) => {
+                    if let PrimaryMessage::Refusal(refusal) = &message {
+                        return Err(Status::failed_precondition(&refusal.reason));
+                    }
+                    self.backup.handle_message(now, message, &mut outputs).map_err(interrupted)?;
+                }
+                Ok(Some(Event::Upstream(_, UpstreamEvent::Backlog(backlog, taken)))) => {
+                    self.backup.handle_backlog(now, backlog, &mut outputs).map_err(interrupted)?;
+                    next_chunk = Some(taken);
+                }
+                Ok(Some(Event::Upstream(_, UpstreamEvent::Closed { reason, .. }))) => return Err(interrupted(reason)),
+                Ok(_) => return Err(interrupted("the broker is shutting down")),
+            }
+            if self.carry_out(outputs, &mut writer).await? {
+                break;
+            }
+            // Only now, so that the caller's pace limits the fetches.
+            if let Some(next_chunk) = next_chunk {
+                _ = next_chunk.send(());
+            }
+            // Tells the caller that the broker is alive while the snapshot waits.
+            if self.emitted.elapsed() >= self.heartbeat {
+                self.emit(Bytes::new()).await?;
+            }
+        }
+        self.send(ToPrimary::Leaving("the backup is complete".into(), None));
+        let (last, cluster_version) = (self.backup.history().last(), self.backup.cluster_version().0);
+        let (cluster, epoch, index) = (self.cluster.clone(), last.epoch.0, last.index.0);
+        self.emit(writer.finish(&Trailer {
+            cluster,
+            cluster_version,
+            epoch,
+            index,
+            started_ms,
+            finished_ms: wall_ms(),
+        }))
+        .await
+    }
+
+    /// Returns whether the snapshot is complete.
+    async fn carry_out(&mut self, outputs: Vec<BackupOutput>, writer: &mut Writer) -> Result<bool, Status> {
+        let mut outputs = VecDeque::from(outputs);
+        while let Some(output) = outputs.pop_front() {
+            let written = match output {
+                BackupOutput::Append(session, frames) => {
+                    for block in writer.frames(&frames) {
+                        self.emit(block).await?;
+                    }
+                    session
+                }
+                BackupOutput::Barrier(session) => session,
+                BackupOutput::CompleteBase(_) => return Ok(true),
+                BackupOutput::Close(reason) => return Err(interrupted(reason)),
+                other => {
+                    self.pass_on(other);
+                    continue;
+                }
+            };
+            let mut more = Vec::new();
+            self.backup.handle_durable(written, self.backup.history().last().index, &mut more);
+            outputs.extend(more);
+        }
+        Ok(false)
+    }
+
+    /// Sends what is meant for the primary. The other outputs concern a store and a state, which a file does not have.
+    fn pass_on(&mut self, output: BackupOutput) {
+        match output {
+            BackupOutput::Acknowledge(ack) => {
+                self.acknowledged = Some((ack, Instant::now()));
+                self.send(ToPrimary::Acknowledge(ack, Alarms::default()));
+            }
+            BackupOutput::Fetch { epoch, sync_id, queue, from } => {
+                self.send(ToPrimary::Fetch { epoch, sync_id, queue, from })
+            }
+            BackupOutput::FetchBatch { epoch, sync_id, queues } => {
+                self.send(ToPrimary::FetchBatch { epoch, sync_id, queues })
+            }
+            _ => {}
+        }
+    }
+
+    fn send(&self, message: ToPrimary) {
+        if let Some(sender) = &self.to_primary {
+            _ = sender.send(message); // the end of the connection arrives as an event
+        }
+    }
+
+    async fn emit(&mut self, data: Bytes) -> Result<(), Status> {
+        let parts = self.parts.clone();
+        let permit = loop {
+            if let Some((ack, _)) = self.acknowledged.filter(|(_, at)| at.elapsed() >= self.heartbeat) {
+                self.pass_on(BackupOutput::Acknowledge(ack));
+            }
+            if let Ok(permit) = tokio::time::timeout(self.heartbeat, parts.reserve()).await {
+                break permit.map_err(|_| Status::cancelled("the caller has disconnected"))?;
+            }
+        };
+        self.emitted = Instant::now();
+        let progress = self.backup.catch_up(self.started.elapsed()).map(convert::catch_up_to_wire);
+        permit.send(Ok(wire::BackupPart { data, progress }));
+        Ok(())
+    }
+}
+
+fn interrupted(reason: impl std::fmt::Display) -> Status {
+    Status::unavailable(format!("the transfer from the primary was interrupted: {reason}"))
+}
+
+fn wall_ms() -> u64 {
+    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as u64)
+}

@@ -1,0 +1,85 @@
+//! The `DisasterRecovery` service: backup files, the seal, and the promotion of a standby.
+
+use std::sync::Arc;
+
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status};
+use understudy_node::{ControlEvent, Door, Target};
+use understudy_proto as wire;
+use understudy_proto::disaster_recovery_server::DisasterRecovery;
+
+use super::backup_file::Download;
+use super::{ControlService, Dialer, convert};
+use crate::config::Config;
+use crate::metrics::ReplicationBytes;
+
+/// Blocks of a backup file that may wait for the caller. Each has about 1 MiB at most.
+const WAITING_PARTS: usize = 4;
+
+pub(crate) struct DisasterRecoveryService {
+    pub(crate) config: Arc<Config>,
+    pub(crate) control: ControlService,
+    pub(crate) dialer: Dialer,
+    pub(crate) received: ReplicationBytes,
+}
+
+#[tonic::async_trait]
+impl DisasterRecovery for DisasterRecoveryService {
+    type CreateBackupStream = ReceiverStream<Result<wire::BackupPart, Status>>;
+
+    async fn create_backup(
+        &self,
+        request: Request<wire::CreateBackupRequest>,
+    ) -> Result<Response<Self::CreateBackupStream>, Status> {
+        let shared = &self.control.shared;
+        let name = self.config.name.clone();
+        let address = self.config.address_of(&name).filter(|_| *shared.door.borrow() == Door::Here);
+        let address = address.ok_or_else(|| Status::failed_precondition(format!("{name} is not the primary")))?;
+        let epoch = shared.status.borrow().epoch;
+        log_request(&request, "a backup file");
+        let (parts, stream) = mpsc::channel(WAITING_PARTS);
+        let download = Download::new(&self.config, self.dialer.clone(), self.received.clone(), parts);
+        tokio::spawn(download.run(Target { epoch, name, address }));
+        Ok(Response::new(ReceiverStream::new(stream)))
+    }
+
+    async fn seal(&self, request: Request<wire::SealRequest>) -> Result<Response<wire::SealReply>, Status> {
+        let wire::SealRequest { sealed, log_id } = request.get_ref();
+        if !log_id.is_empty() {
+            let own =
+                self.control.shared.remote().log_id.ok_or_else(|| Status::failed_precondition("not the primary"))?;
+            if own != convert::log_id(log_id)? {
+                return Err(Status::invalid_argument(
+                    "the standby follows another cluster, so this one was not sealed",
+                ));
+            }
+        }
+        log_request(&request, if *sealed { "sealing" } else { "unsealing" });
+        let was_sealed = self.control.shared.remote().is_sealed;
+        let position = self.control.ask(|reply| ControlEvent::Seal(*sealed, reply)).await?;
+        Ok(Response::new(wire::SealReply { position: Some(convert::position_to_wire(position)), was_sealed }))
+    }
+
+    async fn promote_standby(
+        &self,
+        request: Request<wire::PromoteStandbyRequest>,
+    ) -> Result<Response<wire::PromoteStandbyReply>, Status> {
+        let required = match request.get_ref() {
+            wire::PromoteStandbyRequest { log_id, required: Some(at) } => {
+                Some((convert::log_id(log_id)?, convert::position(*at)))
+            }
+            _ => None,
+        };
+        let last = self.control.ask(|reply| ControlEvent::PromoteStandby(required, reply)).await?;
+        let last =
+            last.ok_or_else(|| Status::out_of_range("the standby has not reached the seal, or the seal was removed"))?;
+        log_request(&request, "the promotion");
+        Ok(Response::new(wire::PromoteStandbyReply { last: Some(convert::position_to_wire(last)) }))
+    }
+}
+
+fn log_request<T>(request: &Request<T>, what: &str) {
+    let (user, client) = (wire::caller_of(request), request.remote_addr());
+    tracing::info!(?user, ?client, "an administrator requested {what}");
+}

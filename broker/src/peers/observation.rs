@@ -1,0 +1,69 @@
+//! The `Observation` service, and the read-only port on which remote standbys reach it.
+
+use tokio::net::TcpListener;
+use tokio::sync::mpsc;
+use tonic::{Request, Response, Status, Streaming};
+use understudy_node::{Door, FollowerEvent, ObserverEvent};
+use understudy_proto as wire;
+use understudy_proto::follower_message::Message;
+use understudy_proto::observation_server::{Observation, ObservationServer};
+use understudy_proto::replica_server::ReplicaServer;
+use understudy_record::Index;
+
+use super::replica::{Outgoing, read_hello, respond, send};
+use super::{ReplicaService, Tls, convert, server_builder};
+
+/// Serves the standby port for as long as the process runs.
+pub(crate) fn serve_standbys(replica: &ReplicaService, tls: &Tls, listener: TcpListener) {
+    let service = replica.read_only();
+    let router =
+        server_builder().add_service(ObservationServer::new(service.clone())).add_service(ReplicaServer::new(service));
+    let incoming = tls.incoming(listener);
+    tokio::spawn(async move {
+        if let Err(error) = router.serve_with_incoming(incoming).await {
+            tracing::error!("the standby port failed; remote standbys cannot reach this broker: {error}");
+        }
+    });
+}
+
+#[tonic::async_trait]
+impl Observation for ReplicaService {
+    type ObserveStream = Outgoing<wire::PrimaryMessage>;
+
+    async fn probe(&self, _: Request<wire::ProbeRequest>) -> Result<Response<wire::ProbeReply>, Status> {
+        match *self.door.borrow() {
+            Door::Here => Ok(Response::new(wire::ProbeReply {})),
+            _ => Err(Status::failed_precondition("not the primary")),
+        }
+    }
+
+    async fn observe(
+        &self,
+        request: Request<Streaming<wire::FollowerMessage>>,
+    ) -> Result<Response<Self::ObserveStream>, Status> {
+        let mut words = request.into_inner();
+        let hello = read_hello(&mut words).await?;
+        // A standby's cluster has a name of its own. The log ID tells whether it belongs here.
+        let cluster = hello.cluster.clone();
+        let hello = convert::hello(hello, &cluster)?;
+        let (stream, events, sent) =
+            (self.next_stream(), self.events.clone(), self.sent_to(hello.follower.name.as_str()));
+        let (sender, messages) = mpsc::unbounded_channel();
+        send(&events, stream, FollowerEvent::Observer(ObserverEvent::Hello(Box::new(hello), sender))).await?;
+        tokio::spawn(async move {
+            while let Ok(Some(word)) = words.message().await {
+                let event = match word.message {
+                    Some(Message::Acknowledge(ack)) => ObserverEvent::Acknowledge(convert::acknowledge(&ack)),
+                    Some(Message::CaughtUp(caught_up)) => ObserverEvent::CaughtUp(Index(caught_up.floor)),
+                    Some(Message::Leaving(leaving)) => ObserverEvent::Leaving(leaving.reason),
+                    Some(Message::Hello(_)) | None => break,
+                };
+                if send(&events, stream, FollowerEvent::Observer(event)).await.is_err() {
+                    return;
+                }
+            }
+            _ = send(&events, stream, FollowerEvent::Closed).await;
+        });
+        Ok(respond(messages, sent))
+    }
+}

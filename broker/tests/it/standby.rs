@@ -1,0 +1,284 @@
+//! A remote standby that `understudy dev --replica-of` runs: following, promotion and failback.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use rustix::process::Signal;
+use understudy_proto as wire;
+use understudy_proto::disaster_recovery_client::DisasterRecoveryClient;
+use understudy_protocol::ClientConfig;
+use understudy_protocol::queue::Declare;
+
+use crate::harness::{
+    Client, Cluster, Dev, Load, Settings, Single, await_true, call, drain_numbers, free_ports, loopback, short,
+    understudy, write_certificates,
+};
+
+fn standby_tls(settings: &Settings) -> PathBuf {
+    settings.tls.with_file_name("standby-tls")
+}
+
+fn accept_standbys(settings: &mut Settings) {
+    let ([port], tls) = (free_ports(), standby_tls(settings));
+    if !tls.exists() {
+        write_certificates(&tls);
+    }
+    settings.extra =
+        vec![format!("--standby-listen={}", loopback(port)), format!("--standby-tls-dir={}", tls.display())];
+}
+
+fn standby_address(settings: &Settings) -> SocketAddr {
+    settings.extra[0].strip_prefix("--standby-listen=").unwrap().parse().unwrap()
+}
+
+/// The arguments of a standby of these brokers.
+fn source_arguments(source: &[&Settings]) -> [String; 2] {
+    let addresses: Vec<_> = source.iter().map(|settings| standby_address(settings).to_string()).collect();
+    [format!("--replica-of={}", addresses.join(",")), format!("--source-tls-dir={}", standby_tls(source[0]).display())]
+}
+
+/// Has a complete copy on return.
+fn start_standby(dir: &Path, source: &[&Settings]) -> Dev {
+    let [addresses, tls] = source_arguments(source);
+    let standby = Dev::start(dir, &[&addresses, &tls, "--standby-port=0"]);
+    standby.await_event("standby");
+    standby
+}
+
+fn standby_of(cluster: &Cluster) -> Dev {
+    // This also writes the file by which `promote` finds the source.
+    cluster.understudy(&["status"]).unwrap();
+    start_standby(
+        &cluster.root.path().join("standby"),
+        &Vec::from_iter(cluster.brokers.iter().map(|broker| &broker.settings)),
+    )
+}
+
+fn promote(standby: &Dev, arguments: &[&str]) -> Result<String, String> {
+    understudy(&[&["promote", "--dir", standby.dir()], arguments].concat())
+}
+
+fn refusal(address: SocketAddr) -> String {
+    Client::connect(address, ClientConfig::default()).err().map(|end| end.to_string()).unwrap_or_default()
+}
+
+fn await_position(standby: &Dev, index: u64) {
+    await_true(&format!("the standby has record {index}"), || {
+        let position = standby.status()["standby"]["position"].as_str().unwrap().to_owned();
+        position.split_once(':').unwrap().1.parse::<u64>().unwrap() >= index
+    });
+}
+
+fn await_level(source: &crate::harness::Broker) {
+    await_true("the standby has everything", || {
+        let observers = source.status().unwrap().observers;
+        matches!(&observers[..], [only] if only.connected && !only.catching_up && only.lag.unwrap().records == 0)
+    });
+}
+
+#[test]
+fn a_planned_promotion_and_a_failback_lose_nothing() {
+    let mut cluster = Cluster::start_with(accept_standbys);
+    let load = Load::paced(cluster.addresses(), "work", 300);
+    load.await_more(200);
+    let standby = standby_of(&cluster);
+    let primary = cluster.primary();
+    cluster.brokers[primary].restart();
+    standby.signal_first(Signal::KILL);
+    cluster.await_all_in_sync();
+    load.await_more(100);
+    await_true("the standby follows the new primary", || {
+        let status = standby.status();
+        status["standby"]["lag"].is_object() && status["standby"]["problem"].is_null()
+    });
+    // The seal disconnects this queue's only consumer.
+    let mut consumer = cluster.client();
+    consumer
+        .declare_as(Declare { queue: short("brief"), durable: true, auto_delete: true, ..Default::default() })
+        .unwrap();
+    consumer.consume("brief", 1).unwrap();
+    consumer.select_confirms();
+    consumer.publish_confirmed("brief", "7").unwrap();
+
+    let source_dir = cluster.root.path().to_str().unwrap().to_owned();
+    promote(&standby, &["--source-dir", &source_dir]).unwrap();
+    let source = standby.await_event("source");
+    let promoted = standby.await_ready();
+    let published = load.stop();
+    assert!(published.closed.last().unwrap().contains("sealed"), "{:?}", published.closed);
+    assert_eq!(Client::guest(promoted[0]).get("brief", true).unwrap().body.to_contiguous(), "7");
+
+    let primary = cluster.primary();
+    cluster.brokers[primary].kill();
+    let successor = &cluster.brokers[cluster.await_other_primary(primary)];
+    successor.await_metric("sealed", 1);
+    assert!(refusal(successor.amqp()).contains("sealed"));
+    cluster.brokers.iter_mut().for_each(|broker| broker.kill());
+
+    let (addresses, tls) = (source["addresses"].as_str().unwrap(), source["tls_dir"].as_str().unwrap());
+    let home = Dev::start(&cluster.root.path().join("home"), &["--replica-of", addresses, "--source-tls-dir", tls]);
+    home.await_event("standby");
+    let mut client = Client::guest(promoted[1]);
+    client.declare("away").unwrap();
+    client.select_confirms();
+    client.publish_confirmed("away", "8").unwrap();
+    promote(&home, &["--source-dir", standby.dir()]).unwrap();
+    let address = home.await_ready()[0];
+    published.check(&drain_numbers(&mut Client::guest(address), "work"));
+    assert_eq!(drain_numbers(&mut Client::guest(address), "away"), [8].into());
+}
+
+#[test]
+fn a_frozen_standby_delays_nothing_and_an_emergency_promotion_keeps_a_prefix() {
+    let mut cluster = Cluster::start_with(accept_standbys);
+    let standby = standby_of(&cluster);
+    let load = Load::paced(cluster.addresses(), "work", 300);
+    load.await_more(200);
+    let (primary, replicated) = (&cluster.brokers[cluster.primary()], load.confirms());
+    await_position(&standby, primary.status().unwrap().last.unwrap().index);
+    standby.signal_first(Signal::STOP);
+    await_true("the source gives up on the standby, and reports its lag", || {
+        let observers = primary.status().unwrap().observers;
+        let lag = observers[0].lag.unwrap();
+        !observers[0].connected && lag.age_ms > 1000 && lag.bytes > 10_000
+    });
+    assert!(primary.http("/metrics").unwrap().contains("understudy_observer_lag_seconds{observer=\"dev-0\""));
+    load.await_more(100);
+    let published = load.stop();
+    assert_eq!((published.closed.len(), cluster.lease().unwrap().in_sync.len()), (0, 3));
+    cluster.brokers.iter_mut().for_each(|broker| broker.kill());
+    standby.signal_first(Signal::CONT);
+
+    let refused = promote(&standby, &["--emergency"]).unwrap_err();
+    assert!(refused.contains("may be lost") && refused.contains("pass --yes"), "{refused}");
+    promote(&standby, &["--emergency", "--yes"]).unwrap();
+    let kept = drain_numbers(&mut Client::guest(standby.await_ready()[0]), "work");
+    let count = kept.len() as u64;
+    assert!(
+        kept.iter().copied().eq(0..count) && (replicated..published.confirmed.len() as u64).contains(&count),
+        "{kept:?}"
+    );
+}
+
+#[test]
+fn a_standby_is_not_overwritten_by_a_source_that_went_backwards() {
+    let mut source = Single::start_with(accept_standbys);
+    let (data, old) = (source.settings.data.clone(), source.root.path().join("old"));
+    let publish = |source: &Single, body: &'static str| {
+        let mut client = source.client();
+        client.declare("work").unwrap();
+        client.select_confirms();
+        client.publish_confirmed("work", body).unwrap();
+    };
+    publish(&source, "1");
+    source.kill();
+    assert!(std::process::Command::new("cp").arg("-a").args([&data, &old]).status().unwrap().success());
+    source.restart();
+    source.await_ready();
+    let standby = start_standby(&source.root.path().join("standby"), &[&source.settings]);
+    publish(&source, "2");
+    await_level(&source);
+
+    source.kill();
+    std::fs::remove_dir_all(&data).and_then(|()| std::fs::remove_dir_all(&source.settings.lease)).unwrap();
+    std::fs::rename(&old, &data).unwrap();
+    source.restart();
+    source.await_ready();
+    publish(&source, "3");
+    await_true("the standby says why it does not follow", || {
+        standby.status()["standby"]["problem"]
+            .as_str()
+            .is_some_and(|text| text.contains("the source is behind this standby"))
+    });
+    promote(&standby, &["--emergency", "--yes"]).unwrap();
+    assert_eq!(drain_numbers(&mut Client::guest(standby.await_ready()[0]), "work"), [1, 2].into());
+}
+
+#[test]
+fn a_directory_changes_its_role_only_by_a_promotion() {
+    let source = Single::start_with(accept_standbys);
+    let (dir, [addresses, tls]) = (source.root.path().join("standby"), source_arguments(&[&source.settings]));
+    drop(start_standby(&dir, &[&source.settings]));
+    assert!(Dev::refusal(&dir, &[]).contains("holds a standby"));
+    let other = tempfile::tempdir().unwrap();
+    let broker =
+        Settings { data: dir.join("dev-0"), tls: source.settings.tls.clone(), ..Settings::single(other.path()) };
+    assert!(broker.fails().contains("holds a standby that was not promoted"));
+
+    let standby = start_standby(&dir, &[&source.settings]);
+    promote(&standby, &["--emergency", "--yes"]).unwrap();
+    standby.await_ready();
+    assert!(promote(&standby, &["--emergency", "--yes"]).unwrap_err().contains("is not a standby"));
+    drop(standby);
+    assert!(Dev::refusal(&dir, &[&addresses, &tls]).contains("holds a cluster's own data"));
+    assert!(Settings { extra: vec![addresses, tls], ..broker }.fails().contains("holds a cluster's own data"));
+    assert_eq!(source.status().unwrap().observers, []);
+}
+
+#[test]
+fn only_the_standbys_own_source_is_sealed_and_a_seal_can_be_removed() {
+    let cluster = Cluster::start_with(accept_standbys);
+    let other = Dev::start(&cluster.root.path().join("other"), &[]);
+    let (standby, address) = (standby_of(&cluster), other.await_ready()[0]);
+    let error = promote(&standby, &["--source-dir", other.dir()]).unwrap_err();
+    assert!(error.contains("nothing was changed") && error.contains("follows another cluster"), "{error}");
+    assert_eq!(refusal(address), "");
+
+    let primary = &cluster.brokers[cluster.primary()];
+    let request = wire::SealRequest { sealed: true, log_id: String::new() };
+    let sealed = primary.over_grpc(async |channel| DisasterRecoveryClient::new(channel).seal(request).await).unwrap();
+    assert!(refusal(primary.amqp()).contains("sealed"));
+    primary.await_metric("sealed", 1);
+    assert!(cluster.understudy(&["status"]).unwrap().contains("Sealed"));
+    let error = promote(&standby, &["--source-dir", cluster.root.path().to_str().unwrap()]).unwrap_err();
+    assert!(error.contains("sealed already"), "{error}");
+    assert!(cluster.understudy(&["unseal"]).unwrap_err().contains("pass --yes"));
+    cluster.understudy(&["unseal", "--yes"]).unwrap();
+    cluster.client().declare("work").unwrap();
+
+    // A promotion that relies on the removed seal is refused.
+    let committed = primary.status().unwrap().committed;
+    await_position(&standby, committed);
+    let file: serde_json::Value =
+        serde_json::from_slice(&std::fs::read(Path::new(standby.dir()).join("cluster.json")).unwrap()).unwrap();
+    let grpc = file["brokers"][0]["grpc"].as_str().unwrap().parse::<SocketAddr>().unwrap().port();
+    let request = wire::PromoteStandbyRequest { log_id: primary.status().unwrap().log_id, required: sealed.position };
+    let reply = call(grpc, &Path::new(standby.dir()).join("tls"), async |channel| {
+        DisasterRecoveryClient::new(channel).promote_standby(request).await
+    });
+    assert_eq!(reply.unwrap_err().code(), tonic::Code::OutOfRange);
+}
+
+#[test]
+fn the_standby_port_is_read_only_and_has_its_own_certificates() {
+    let source = Single::start_with(accept_standbys);
+    let (own, port, tls) = (&source.settings, standby_address(&source.settings).port(), standby_tls(&source.settings));
+    let probe = |port, tls: &Path| {
+        call(port, tls, async |channel| {
+            wire::observation_client::ObservationClient::new(channel).probe(wire::ProbeRequest {}).await
+        })
+    };
+    let accepted = [(port, &tls), (port, &own.tls), (own.grpc, &tls), (own.grpc, &own.tls)]
+        .map(|(port, tls)| probe(port, tls).is_ok());
+    assert_eq!(accepted, [true, false, false, true]);
+
+    let seal =
+        call(port, &tls, async |channel| DisasterRecoveryClient::new(channel).seal(wire::SealRequest::default()).await);
+    let fence = call(port, &tls, async |channel| {
+        wire::control_client::ControlClient::new(channel).fence(wire::FenceRequest::default()).await
+    });
+    assert_eq!(
+        [seal.map(drop), fence.map(drop)].map(|reply| reply.unwrap_err().code()),
+        [tonic::Code::Unimplemented; 2]
+    );
+    let (replica, of_backup) = (
+        wire::replica_client::ReplicaClient::new,
+        wire::FetchQueuesRequest { epoch: 1, sync_id: 1, ..Default::default() },
+    );
+    let replies = [
+        call(port, &tls, async |channel| replica(channel).follow(tokio_stream::empty()).await).map(drop),
+        call(port, &tls, async |channel| replica(channel).relay(tokio_stream::empty()).await).map(drop),
+        call(port, &tls, async |channel| replica(channel).fetch_queues(of_backup).await).map(drop),
+    ];
+    assert_eq!(replies.map(|reply| reply.unwrap_err().code()), [tonic::Code::PermissionDenied; 3]);
+}

@@ -1,0 +1,118 @@
+//! Opens a backup file, shows the progress of a transfer, and describes the file's contents.
+
+use std::fs::File;
+use std::io::{IsTerminal, Read};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+use understudy_backup_file::{Error, Summary};
+
+use crate::output::mebibytes;
+
+const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
+/// Without a terminal every update is a line of its own.
+const LINE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Whether the path stands for standard input or output.
+pub(crate) fn is_standard_stream(path: &Path) -> bool {
+    path == Path::new("-")
+}
+
+/// Runs `consume` on the file's bytes, with progress. Errors name the file.
+pub(crate) fn read(
+    path: &Path,
+    consume: impl FnOnce(Box<dyn Read>, &mut dyn FnMut(u64)) -> Result<Summary, Error>,
+) -> anyhow::Result<Summary> {
+    let (input, size): (Box<dyn Read>, u64) = if is_standard_stream(path) {
+        (Box::new(std::io::stdin()), 0)
+    } else {
+        let file = File::open(path).with_context(|| format!("cannot open {}", path.display()))?;
+        let size = file.metadata().map_or(0, |metadata| metadata.len());
+        (Box::new(file), size)
+    };
+    let mut progress = Progress::new();
+    let summary = consume(input, &mut |done| progress.update(|| format!("read {}", fraction(done, size))));
+    summary.map_err(|error| anyhow::anyhow!("cannot use {}: {error}", name(path)))
+}
+
+pub(crate) fn name(path: &Path) -> String {
+    if is_standard_stream(path) { "the stream".into() } else { path.display().to_string() }
+}
+
+/// A total of 0 is unknown.
+pub(crate) fn fraction(done: u64, total: u64) -> String {
+    match total {
+        0 => mebibytes(done),
+        _ => format!(
+            "{} of {} ({:.0} %)",
+            mebibytes(done),
+            mebibytes(total),
+            (done as f64 / total as f64 * 100.0).floor()
+        ),
+    }
+}
+
+pub(crate) fn describe(summary: &Summary) -> String {
+    let Summary { trailer, file_bytes, vhosts, queues, messages, message_bytes } = summary;
+    format!(
+        "cluster {} as of {} (position {}:{}); virtual hosts: {vhosts}, queues: {queues}, replicated messages: {messages} ({}); file size {}",
+        understudy_text::escape(&trailer.cluster),
+        moment(trailer.started_ms),
+        trailer.epoch,
+        trailer.index,
+        mebibytes(*message_bytes),
+        mebibytes(*file_bytes),
+    )
+}
+
+pub(crate) fn to_json(summary: &Summary) -> serde_json::Value {
+    let Summary { trailer, file_bytes, vhosts, queues, messages, message_bytes } = summary;
+    serde_json::json!({
+        "cluster": trailer.cluster,
+        "clusterVersion": trailer.cluster_version,
+        "position": format!("{}:{}", trailer.epoch, trailer.index),
+        "startedAt": moment(trailer.started_ms),
+        "finishedAt": moment(trailer.finished_ms),
+        "vhosts": vhosts,
+        "queues": queues,
+        "messages": messages,
+        "messageBytes": message_bytes,
+        "fileBytes": file_bytes,
+    })
+}
+
+fn moment(unix_ms: u64) -> String {
+    let moment = OffsetDateTime::from_unix_timestamp((unix_ms / 1000).cast_signed()).ok();
+    moment.and_then(|moment| moment.format(&Rfc3339).ok()).unwrap_or_else(|| "an unknown time".into())
+}
+
+/// One line on standard error, which is erased when this is dropped.
+pub(crate) struct Progress {
+    is_terminal: bool,
+    updated: Instant,
+}
+
+impl Progress {
+    pub(crate) fn new() -> Self {
+        Self { is_terminal: std::io::stderr().is_terminal(), updated: Instant::now() }
+    }
+
+    pub(crate) fn update(&mut self, text: impl FnOnce() -> String) {
+        if self.updated.elapsed() < if self.is_terminal { REDRAW_INTERVAL } else { LINE_INTERVAL } {
+            return;
+        }
+        self.updated = Instant::now();
+        if self.is_terminal { eprint!("\r\x1b[K{}", text()) } else { eprintln!("{}", text()) }
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        if self.is_terminal {
+            eprint!("\r\x1b[K");
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! The part of a summary about replication between clusters. Only local clusters have it.
+
+use serde::Serialize;
+use understudy_proto as proto;
+
+use crate::output::mebibytes;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Remote {
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    sealed: bool,
+    /// This cluster's standbys, and the backup files that are being written.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    observers: Vec<Observer>,
+    /// Set if this cluster is a standby.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    standby: Option<Standby>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Observer {
+    name: String,
+    store: String,
+    connected: bool,
+    catching_up: bool,
+    lag: Lag,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Standby {
+    /// `epoch:index` of the last record that a promotion would keep.
+    position: Option<String>,
+    lag: Option<Lag>,
+    promoted: bool,
+    problem: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+struct Lag {
+    records: u64,
+    bytes: u64,
+    milliseconds: u64,
+}
+
+impl From<proto::Lag> for Lag {
+    fn from(lag: proto::Lag) -> Self {
+        Self { records: lag.records, bytes: lag.bytes, milliseconds: lag.age_ms }
+    }
+}
+
+impl Lag {
+    fn to_text(self) -> String {
+        format!("lag {:.1} s, {}", self.milliseconds as f64 / 1000.0, mebibytes(self.bytes))
+    }
+}
+
+impl Remote {
+    /// From the status of the primary, or of the standby.
+    pub(super) fn of(status: &proto::Status) -> Self {
+        let observers = status.observers.iter().map(|observer| {
+            let proto::Identity { name, store, .. } = observer.identity.clone().unwrap_or_default();
+            let lag = observer.lag.unwrap_or_default().into();
+            Observer { name, store, connected: observer.connected, catching_up: observer.catching_up, lag }
+        });
+        let standby = status.standby.as_ref().map(|standby| Standby {
+            position: standby.complete.map(|last| format!("{}:{}", last.epoch, last.index)),
+            lag: standby.lag.map(Lag::from),
+            promoted: standby.promoted,
+            problem: (!standby.problem.is_empty()).then(|| standby.problem.clone()),
+        });
+        Self { sealed: status.sealed, observers: observers.collect(), standby }
+    }
+
+    pub(super) fn is_standby(&self) -> bool {
+        self.standby.is_some()
+    }
+
+    /// The lines are not escaped.
+    pub(super) fn to_lines(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        if self.sealed {
+            lines.push("Sealed for a planned promotion: clients are refused until `understudy unseal`".into());
+        }
+        for Observer { name, store, connected, catching_up, lag } in &self.observers {
+            let state = match (connected, catching_up) {
+                (true, true) => "copying a snapshot".into(),
+                (true, false) => lag.to_text(),
+                (false, _) => format!("disconnected, {}", lag.to_text()),
+            };
+            lines.push(format!("Observer {name} (store {store:.8}): {state}"));
+        }
+        if self.standby.as_ref().is_some_and(|standby| standby.promoted) {
+            lines.push("Standby: promoted; its source must stay sealed".into());
+        } else if let Some(Standby { position, lag, problem, .. }) = &self.standby {
+            let copy = position.as_ref().map_or("no complete copy yet".into(), |at| format!("complete up to {at}"));
+            let parts: Vec<_> = [copy].into_iter().chain(lag.map(Lag::to_text)).chain(problem.clone()).collect();
+            lines.push(format!("Standby: {}", parts.join("; ")));
+        }
+        lines
+    }
+}
