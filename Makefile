@@ -9,7 +9,7 @@ unexport MAKEFLAGS
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 
 .DEFAULT_GOAL := help
-.PHONY: help demo chaos test unit sim sim-quick sim-broken clients transparent conformance management-suites behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-recovery bench-latency bench-perftest bench-storage bench-growth bench-gateway bench-management need clean made-up
+.PHONY: help demo chaos test unit sim sim-quick sim-broken clients transparent conformance management-suites behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-recovery bench-latency bench-perftest bench-storage bench-growth bench-gateway bench-management bench-backup bench-standby need clean made-up
 .PHONY: check check-all install dist dist-check push push-check cargo-install-check interface-check upgrade-check e2e-main e2e-ipv6 lint-rust lint-scripts doc deny
 
 help: ## List the targets
@@ -238,6 +238,12 @@ bench-perftest: release ## Compare throughput with RabbitMQ's PerfTest as the lo
 
 bench-storage: release ## Measure log throughput, restart time, memory and disk use, and checkpoint overhead
 	for what in limit restart backlog old steady; do target/release/understudy-bench $$what || exit; done
+
+bench-backup: release ## Back up 5 GiB under load, restore it and consume every message: BENCH="--bytes 1GiB"
+	target/release/understudy-bench backup $(BENCH)
+
+bench-standby: release ## Measure a remote standby's cost, lag and planned promotion over a delayed link
+	target/release/understudy-bench standby $(BENCH)
 
 bench-growth: release ## Measure CPU time and stalls with many queues, bindings, consumers and connections: GROWTH="fanout queues"
 	@# Without the broker argument, the smaller catch-up would replay the log while the larger one fetches a snapshot.

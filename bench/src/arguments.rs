@@ -2,6 +2,7 @@
 
 mod compare;
 mod gateway;
+mod recovery;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -54,6 +55,10 @@ pub(crate) enum Command {
     Gateway(gateway::GatewayArgs),
     /// Measure the management API's response time and its effect on throughput; exit with 1 if a goal is missed
     Management(ManagementArgs),
+    /// Back up a large backlog under load, restore it and consume it; exit with 1 if a goal is missed
+    Backup(recovery::BackupArgs),
+    /// Measure a remote standby's cost, lag and planned promotion over a delayed link; exit with 1 if a goal is missed
+    Standby(recovery::StandbyArgs),
 }
 
 #[derive(Args)]

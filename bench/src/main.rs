@@ -14,11 +14,13 @@ use understudy_bench::compare::compare_selected;
 use understudy_bench::gateway::gateway;
 use understudy_bench::limit::{limit, plot, svg, table};
 use understudy_bench::storage::backlog::backlog;
+use understudy_bench::storage::backup::backup;
 use understudy_bench::storage::catch_up::catch_up;
 use understudy_bench::storage::growth::growth;
 use understudy_bench::storage::management::management;
 use understudy_bench::storage::old::old;
 use understudy_bench::storage::restart::restart;
+use understudy_bench::storage::standby::standby;
 use understudy_bench::storage::steady::steady;
 use understudy_bench::{Target, Tls, run_load};
 
@@ -79,6 +81,8 @@ async fn dispatch(command: Command) -> anyhow::Result<bool> {
             report.is_good() && report.account.is_clean()
         }
         Command::Growth(args) => printed(growth(&args.plan(), progress).await?, args.ours.json)?.meets_goals(),
+        Command::Backup(args) => printed(backup(&args.plan(), progress).await?, args.ours.json)?.meets_goals(),
+        Command::Standby(args) => printed(standby(&args.plan(), progress).await?, args.ours.json)?.meets_goals(),
         Command::Gateway(args) => printed(gateway(&args.plan(), progress).await?, args.ours.json)?.meets_goals(),
         Command::Management(args) => printed(management(&args.plan(), progress).await?, args.ours.json)?.meets_goals(),
     })

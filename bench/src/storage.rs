@@ -3,13 +3,16 @@
 //! stops them again, an interrupt included.
 
 pub mod backlog;
+pub mod backup;
 pub mod catch_up;
 pub mod growth;
+mod half_load;
 pub mod management;
 pub mod old;
 mod queues;
 pub(crate) mod ready;
 pub mod restart;
+pub mod standby;
 pub mod steady;
 
 use std::collections::BTreeMap;

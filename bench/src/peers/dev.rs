@@ -29,6 +29,8 @@ pub struct DevCluster {
 #[derive(Debug, Default)]
 struct View {
     is_ready: bool,
+    /// It follows another cluster, and is ready only after its promotion.
+    is_standby: bool,
     has_ended: bool,
     brokers: BTreeMap<String, Broker>,
     primary: Option<String>,
@@ -74,6 +76,7 @@ enum Line {
     Primary {
         name: String,
     },
+    Standby,
     #[serde(other)]
     Other,
 }
@@ -100,6 +103,15 @@ impl DevCluster {
 
     /// Passes `dev_arguments` to `understudy dev` itself.
     pub(crate) async fn start_with(plan: &DevPlan, dev_arguments: &[String]) -> Result<Self, PeerError> {
+        Self::start_within(plan, dev_arguments, READY_LIMIT).await
+    }
+
+    /// Also returns once a standby follows its source.
+    pub(crate) async fn start_within(
+        plan: &DevPlan,
+        dev_arguments: &[String],
+        limit: Duration,
+    ) -> Result<Self, PeerError> {
         let DevPlan { binary, parent, replicas, amqp_port, broker_arguments } = plan;
         let dir = parent.join(format!("understudy-bench-{:016x}", rand::random::<u64>()));
         std::fs::create_dir_all(&dir)?;
@@ -121,7 +133,7 @@ impl DevCluster {
         let stdout = supervisor.stdout.take().expect("its output is piped");
         tokio::spawn(follow(stdout, view.clone()));
         let cluster = Self { supervisor, dir, view };
-        cluster.await_view(READY_LIMIT, "understudy dev", |view| view.is_ready.then_some(())).await?;
+        cluster.await_view(limit, "understudy dev", |view| (view.is_ready || view.is_standby).then_some(())).await?;
         Ok(cluster)
     }
 
@@ -189,9 +201,14 @@ impl DevCluster {
         &self.dir
     }
 
+    /// The value of `--dir` for other commands.
+    pub(crate) fn cluster_dir(&self) -> PathBuf {
+        self.dir.join("data")
+    }
+
     /// The directory of a broker's log.
     pub fn data_of(&self, name: &str) -> PathBuf {
-        self.dir.join("data").join(name)
+        self.cluster_dir().join(name)
     }
 
     /// Waits until a broker that was killed has been started again.
@@ -281,6 +298,7 @@ impl View {
                 }
             }
             Line::Primary { name } => self.primary = Some(name),
+            Line::Standby => self.is_standby = true,
             Line::Other => {}
         }
     }
