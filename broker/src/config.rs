@@ -4,6 +4,7 @@ mod arguments;
 mod clients;
 mod error;
 mod known_hosts;
+mod links;
 mod management;
 #[cfg(test)]
 mod reference;
@@ -103,6 +104,8 @@ pub struct Config {
     pub(crate) known_hosts: KnownHosts,
     pub(crate) management: Management,
     pub(crate) standby: Standby,
+    pub(crate) links: links::Links,
+    pub(crate) wait_for_store: bool,
 }
 
 /// The address of each replica, for one kind of port.
@@ -214,6 +217,8 @@ impl TryFrom<Arguments> for Config {
             known_hosts: KnownHosts::new(given.known_hosts, &name, &peers, &clients)?,
             management: given.management,
             standby: given.standby,
+            links: given.links,
+            wait_for_store: given.wait_for_store,
             name,
             cluster: given.cluster,
             data_dir: given.data_dir,

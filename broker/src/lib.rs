@@ -18,6 +18,7 @@ mod inspect;
 mod journal_thread;
 mod kubernetes;
 mod lease_requests;
+mod links;
 mod management;
 mod metrics;
 mod open_log;
@@ -25,6 +26,7 @@ mod parent;
 mod peers;
 mod resources;
 mod run;
+mod shared_store;
 mod tokens;
 
 pub use config::{Arguments, Config, ConfigError};

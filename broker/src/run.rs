@@ -33,6 +33,7 @@ use crate::http::Health;
 use crate::journal_thread::{JournalHandle, Queued};
 use crate::kubernetes::Announcer;
 use crate::lease_requests::{self, LeaseRequests};
+use crate::links::Links;
 use crate::management::{Management, QueueMetrics};
 use crate::metrics::Metrics;
 use crate::open_log;
@@ -76,6 +77,7 @@ pub fn run(config: Config) -> anyhow::Result<()> {
         crate::parent::exit_when_parent_ends();
     }
     allow_many_files();
+    let _turn = config.wait_for_store.then(|| crate::shared_store::wait(&config)).transpose()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let outcome = runtime.block_on(serve(Arc::new(config)));
     runtime.shutdown_timeout(Duration::from_secs(1));
@@ -129,7 +131,8 @@ async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
 
     let amqp = broker.amqp(clients, reader);
     let control = broker.control(lease.clone());
-    let management = broker.management(&amqp, &control, amqps.as_ref());
+    let links = Links::start(amqp.clone(), broker.metrics.links()?);
+    let management = broker.management(&amqp, links, &control, amqps.as_ref());
     broker.serve_peers(control, grpc, standby_port, &amqp, management.clone(), catch_ups);
     if is_standby {
         // A client is refused at once, and tries its next address.
@@ -341,13 +344,22 @@ impl Broker {
             uploads: Arc::default(),
             reader,
             connections: Arc::default(),
+            events: self.events.clone(),
+            link_credentials: self.config.links.credentials_dir.clone(),
         })
     }
 
-    fn management(&self, amqp: &Arc<Amqp>, control: &ControlService, amqps: Option<&Amqps>) -> Arc<Management> {
+    fn management(
+        &self,
+        amqp: &Arc<Amqp>,
+        links: Arc<Links>,
+        control: &ControlService,
+        amqps: Option<&Amqps>,
+    ) -> Arc<Management> {
         let tls_metrics = amqps.map(|(_, metrics)| metrics.clone());
         let (config, dialer) = (self.config.clone(), self.dialer.clone());
-        let management = Management::start(config, amqp.clone(), control.clone(), dialer, tls_metrics, BEHAVES_AS.1);
+        let management =
+            Management::start(config, amqp.clone(), links, control.clone(), dialer, tls_metrics, BEHAVES_AS.1);
         self.queue_metrics.get_or_init(|| management.queue_metrics());
         management
     }

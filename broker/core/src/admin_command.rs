@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use understudy_record::{
-    ExchangeKind, PasswordHash, Permission, PolicySpec, QueueType, ShortStr, TopicPermission, UserSpec, VhostSpec,
+    ExchangeKind, ParameterSpec, PasswordHash, Permission, PolicySpec, QueueType, ShortStr, TopicPermission, UserSpec,
+    VhostSpec,
 };
 
 use crate::arguments;
@@ -101,6 +102,12 @@ pub enum AdminCommand {
     },
     /// Replaces the description and tags of an existing virtual host.
     DescribeVhost(VhostSpec),
+    /// Adds or replaces a runtime parameter, or removes it if the value is empty. The caller validates the value. A replaced
+    /// parameter keeps its origin.
+    SetParameter {
+        vhost: ShortStr,
+        parameter: ParameterSpec,
+    },
     /// Closes a client's connection with code 320 and this text, and ends its session. It may be closed already.
     CloseConnection {
         id: ConnectionId,

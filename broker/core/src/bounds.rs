@@ -153,6 +153,9 @@ pub const MAX_GLOBAL_PARAMETERS: usize = 256;
 /// The JSON text of one global parameter, in bytes.
 pub const MAX_GLOBAL_PARAMETER_BYTES: usize = 1 << 14;
 
+/// Runtime parameters over all virtual hosts. Each has the size limit of a global parameter, and may cost two connections.
+pub const MAX_PARAMETERS: usize = 1000;
+
 /// The length of a password hash, description or pattern, in bytes: far more than normal use needs.
 pub const MAX_TEXT_BYTES: usize = 4096;
 

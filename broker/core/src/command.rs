@@ -284,3 +284,21 @@ pub(crate) const REPLY_PREFIX: &str = "amq.rabbitmq.reply-to.";
 pub(crate) fn is_reply_queue(name: &ShortStr) -> bool {
     name.as_bytes().starts_with(REPLY_PREFIX.as_bytes())
 }
+
+/// The user of the connections that shovels and federation links make to their own broker. It may publish any `user_id`.
+pub const LINK_USER: &str = "(link)";
+
+/// Starts the names of bridges: the local queues and exchanges that implement a binding to or from a proxy.
+const BRIDGE_PREFIX: &str = "amq.proxy.";
+
+/// The name of a bridge for the proxy `name`. `instance` distinguishes several bridges of one proxy. `None` if it is too long.
+pub fn bridge_name(name: &ShortStr, instance: u64) -> Option<ShortStr> {
+    ShortStr::new([format!("{BRIDGE_PREFIX}{instance:016x}.").as_bytes(), name.as_bytes()].concat().into())
+}
+
+/// The name of the proxy, if `name` is that of a bridge.
+pub fn bridged_name(name: &ShortStr) -> Option<ShortStr> {
+    let (instance, proxy) = name.as_bytes().strip_prefix(BRIDGE_PREFIX.as_bytes())?.split_at_checked(16)?;
+    let proxy = proxy.strip_prefix(b".").filter(|_| instance.iter().all(u8::is_ascii_hexdigit))?;
+    ShortStr::new(name.bytes().slice_ref(proxy))
+}

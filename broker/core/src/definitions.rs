@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use understudy_record::{
-    ExchangeSpec, PasswordHash, Permission, PolicySpec, QueueSpec, QueueType, ShortStr, TopicPermission, UserLimits,
-    UserSpec, VhostLimits, VhostSpec,
+    ExchangeSpec, ParameterSpec, PasswordHash, Permission, PolicySpec, QueueSpec, QueueType, ShortStr, TopicPermission,
+    UserLimits, UserSpec, VhostLimits, VhostSpec,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,6 +42,8 @@ pub struct Definitions {
     pub default_queue_types: Vec<(ShortStr, QueueType)>,
     /// JSON text by name.
     pub global_parameters: Vec<(ShortStr, String)>,
+    /// Each with its virtual host. The values include passwords.
+    pub parameters: Vec<(ShortStr, ParameterSpec)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

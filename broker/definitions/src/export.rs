@@ -23,6 +23,7 @@ pub fn export(definitions: Definitions) -> Value {
         bindings,
         default_queue_types,
         global_parameters,
+        parameters: links,
         ..
     } = definitions;
     let vhost_limits = |vhost: &VhostDefinition| {
@@ -103,6 +104,10 @@ pub fn export(definitions: Definitions) -> Value {
         let value: Value = serde_json::from_str(&it.value).unwrap_or_else(|_| it.value.as_str().into());
         json!({"name": it.name, "value": value})
     });
+    let links = links.iter().map(|it| {
+        let value: Value = serde_json::from_str(&it.value).unwrap_or_default();
+        json!({"component": it.component, "name": it.name, "vhost": it.vhost, "value": value})
+    });
     json!({
         "product_name": "Understudy",
         "product_version": env!("CARGO_PKG_VERSION"),
@@ -110,7 +115,7 @@ pub fn export(definitions: Definitions) -> Value {
         "users": users.collect::<Vec<_>>(),
         "permissions": permissions.collect::<Vec<_>>(),
         "topic_permissions": topic_permissions.collect::<Vec<_>>(),
-        "parameters": parameters.chain(operators).collect::<Vec<_>>(),
+        "parameters": parameters.chain(operators).chain(links).collect::<Vec<_>>(),
         "global_parameters": global_parameters.collect::<Vec<_>>(),
         "policies": policies.collect::<Vec<_>>(),
         "exchanges": exchanges.collect::<Vec<_>>(),

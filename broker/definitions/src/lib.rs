@@ -6,6 +6,7 @@
 mod entry;
 mod export;
 mod json;
+pub mod links;
 mod passwords;
 mod plan;
 mod report;

@@ -103,8 +103,10 @@ impl Plan {
                 // Brokers below cluster version 4 cannot store these. A file that they used to import must still succeed.
                 Kind::Unsupported => report.not_taken.push(format!("{what}: {}", outcome.why)),
                 Kind::Refused
-                    if matches!(change, Change::SetDefaultQueueType(_) | Change::SetGlobalParameter(_))
-                        && outcome.why == UNKNOWN_CHANGE =>
+                    if matches!(
+                        change,
+                        Change::SetDefaultQueueType(_) | Change::SetGlobalParameter(_) | Change::SetParameter(_)
+                    ) && outcome.why == UNKNOWN_CHANGE =>
                 {
                     report.not_taken.push(format!("{what}: {}", outcome.why));
                 }
@@ -179,7 +181,7 @@ mod tests {
             "rabbit_version": "3.10.8",
             "policies": [{"name": "ha", "vhost": "/", "pattern": "", "definition": 1}],
             "parameters": [
-                {"component": "federation-upstream", "name": "up", "vhost": "/", "value": {}},
+                {"component": "mqtt-retained", "name": "up", "vhost": "/", "value": {}},
                 {"component": "vhost-limits", "name": "limits", "vhost": "/", "value": {"max-queues": 3, "max-foo": 1}},
                 {"component": "vhost-limits", "vhost": "v", "value": {"max-queues": "many", "max-connections": 2}},
             ],
@@ -212,7 +214,7 @@ mod tests {
         assert_eq!(
             not_taken,
             [
-                "parameter 'up' of component 'federation-upstream' in vhost '/' has no effect: this broker has no such \
+                "parameter 'up' of component 'mqtt-retained' in vhost '/' has no effect: this broker has no such \
                  component",
                 "limit max-foo of vhost '/' has no effect: it is unknown",
                 "queue 'amq.gen-x' in vhost '/' has no effect: clients declare server-named queues again when they \

@@ -9,13 +9,13 @@ use understudy_proto::admin_change::Change;
 use understudy_proto::limit_change::Of;
 use understudy_proto::{
     BindingDefinition, DefaultQueueType, ExchangeDefinition, GlobalParameter, HashAlgorithm, Limit, LimitChange,
-    PermissionDefinition, PolicyDefinition, QueueDefinition, TopicPermissionDefinition, UserDefinition,
+    Parameter, PermissionDefinition, PolicyDefinition, QueueDefinition, TopicPermissionDefinition, UserDefinition,
     VhostDefinition,
 };
 
 use crate::entry::{Entry, integer};
 use crate::json::to_arguments;
-use crate::{OWN_ALGORITHM, Plan, SHA256, SHA512, hash};
+use crate::{OWN_ALGORITHM, Plan, SHA256, SHA512, hash, links};
 
 /// Top-level keys that describe the file or the broker that exported it.
 const FILE_METADATA: [&str; 9] = [
@@ -253,6 +253,11 @@ impl Reader<'_> {
         self.subject = format!("parameter '{name}' of component '{component}' in vhost '{vhost}'");
         match component.as_str() {
             "vhost-limits" => self.limits(&Of::Vhost(vhost), entry.table("value")?),
+            _ if links::COMPONENTS.contains(&component.as_str()) => {
+                let value = entry.optional_value("value").ok_or("field 'value' is missing")?;
+                links::check(&component, &value)?;
+                self.push(Change::SetParameter(Parameter { vhost, component, name, value: value.to_string() }));
+            }
             _ => self.skip_entry(entry, "this broker has no such component"),
         }
         Ok(())

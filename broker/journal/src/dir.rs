@@ -11,6 +11,17 @@ use crate::{Storage, StorageFile};
 /// The file whose lock says who uses the directory; it holds the process id for people.
 pub(crate) const LOCK_NAME: &str = "lock";
 
+/// Blocks until no process has the directory open as a store.
+///
+/// # Errors
+/// If its lock file exists and cannot be locked.
+pub fn wait_until_unused(path: &Path) -> io::Result<()> {
+    match File::open(path.join(LOCK_NAME)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        lock => lock?.lock(),
+    }
+}
+
 /// A directory with an exclusive lock on it, given back when this is dropped or the process ends, however it ends.
 #[derive(Debug)]
 pub struct DirStorage {

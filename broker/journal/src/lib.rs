@@ -38,7 +38,7 @@ mod store;
 mod store_map;
 mod tail;
 
-pub use dir::{DirError, DirStorage};
+pub use dir::{DirError, DirStorage, wait_until_unused};
 pub use draft::{CheckpointError, Checkpointer, Draft, Finished, Obsolete, Pace};
 pub use error::{Failure, JournalError, OpenError};
 pub use journal::{Journal, Options};

@@ -9,6 +9,7 @@ use understudy_proto::{AdminChange, AdminOutcome, Definitions};
 use understudy_record::{Epoch, ReplicaName};
 
 use crate::error::ApiError;
+use crate::link::{LinkId, LinkReport};
 
 #[async_trait::async_trait]
 pub trait Host: Send + Sync {
@@ -26,6 +27,11 @@ pub trait Host: Send + Sync {
 
     /// Returns the new epoch and primary.
     async fn switch_over(&self, from: Epoch, to: Option<String>) -> Result<(u64, String), ApiError>;
+
+    fn links(&self) -> Vec<LinkReport>;
+
+    /// Returns whether the link exists.
+    fn restart_link(&self, id: &LinkId) -> bool;
 
     /// This process's report. The API adds the failovers.
     fn own_report(&self) -> NodeReport;

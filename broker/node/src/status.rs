@@ -220,6 +220,8 @@ pub struct Shared {
     pub usage: watch::Sender<Usage>,
     /// The users in the primary's log. Meaningless on a backup.
     pub login: watch::Sender<Arc<Login>>,
+    /// The primary's [`Core::links_index`](understudy_core::Core::links_index). Meaningless on a backup.
+    pub links: watch::Sender<Option<Index>>,
     /// Progress of reading the log at startup.
     pub recovery: Progress,
     pub checkpoints: CheckpointCounts,
@@ -263,6 +265,7 @@ impl Shared {
             door: watch::Sender::new(Door::Closed),
             usage: watch::Sender::new(Usage::default()),
             login: watch::Sender::new(Arc::default()),
+            links: watch::Sender::new(None),
             recovery: Progress::default(),
             checkpoints: CheckpointCounts::default(),
             retained_letters: AtomicU64::new(0),
@@ -329,6 +332,10 @@ impl Shared {
 
     pub fn remote(&self) -> RemoteStatus {
         self.remote.lock().map(|remote| remote.clone()).unwrap_or_default()
+    }
+
+    pub fn log_id(&self) -> Option<LogId> {
+        self.remote.lock().ok()?.log_id
     }
 
     pub(crate) fn set_remote(&self, status: RemoteStatus) {

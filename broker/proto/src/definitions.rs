@@ -15,5 +15,6 @@ impl Definitions {
         self.bindings.extend(part.bindings);
         self.default_queue_types.extend(part.default_queue_types);
         self.global_parameters.extend(part.global_parameters);
+        self.parameters.extend(part.parameters);
     }
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::record::RecordError;
 use crate::wire::{Reader, Writer};
-use crate::{ShortStr, VhostId};
+use crate::{LogId, ShortStr, VhostId};
 
 /// One change. What it names exists, or does not, as it says.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,6 +82,25 @@ pub enum Admin {
     Seal {
         sealed: bool,
     },
+    /// Adds or replaces the parameter. One with an empty value is removed.
+    Parameter {
+        vhost: VhostId,
+        parameter: ParameterSpec,
+    },
+}
+
+/// A runtime parameter of a virtual host, such as a shovel or a federation upstream.
+#[derive(Clone, PartialEq, Eq)]
+pub struct ParameterSpec {
+    pub component: ShortStr,
+    pub name: ShortStr,
+    /// JSON text. It may contain passwords.
+    pub value: String,
+    /// The log in which it was last set. Its links run only there, so a restored or promoted copy takes no messages from the
+    /// original's sources.
+    pub owner: LogId,
+    /// The log in which it was first set. Queues that its links create on other brokers are named after this.
+    pub origin: LogId,
 }
 
 /// Both types are replicated alike. The type decides which policies apply to a queue.
@@ -221,6 +240,13 @@ impl std::fmt::Debug for PasswordHash {
     }
 }
 
+impl std::fmt::Debug for ParameterSpec {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { component, name, value, owner, origin } = self;
+        write!(f, "{component:?} {name:?} of {} bytes, owner {owner}, origin {origin}", value.len())
+    }
+}
+
 impl std::fmt::Debug for UserSpec {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { name, password, tags } = self;
@@ -245,6 +271,7 @@ impl Admin {
     const GLOBAL_PARAMETER: u8 = 85;
     const VHOST_DESCRIPTION: u8 = 86;
     const SEAL: u8 = 87;
+    const PARAMETER: u8 = 88;
 
     /// Whether a record with this tag is one.
     pub(crate) const fn is_tag(tag: u8) -> bool {
@@ -258,6 +285,7 @@ impl Admin {
                     | Self::GLOBAL_PARAMETER
                     | Self::VHOST_DESCRIPTION
                     | Self::SEAL
+                    | Self::PARAMETER
         )
     }
 
@@ -317,6 +345,10 @@ impl Admin {
                 write_tags(w.u8(Self::VHOST_DESCRIPTION).vhost(*vhost).text(description), tags);
             }
             Self::Seal { sealed } => _ = w.u8(Self::SEAL).bool(*sealed),
+            Self::Parameter { vhost, parameter: ParameterSpec { component, name, value, owner, origin } } => {
+                w.u8(Self::PARAMETER).vhost(*vhost).short(component.as_bytes()).short(name.as_bytes());
+                w.text(value).u128(owner.0).u128(origin.0);
+            }
         }
     }
 
@@ -383,6 +415,11 @@ impl Admin {
                 Self::VhostDescription { vhost: r.vhost()?, description: r.text()?, tags: read_tags(r)? }
             }
             Self::SEAL => Self::Seal { sealed: r.bool()? },
+            Self::PARAMETER => {
+                let (vhost, component, name, value) = (r.vhost()?, r.short()?, r.short()?, r.text()?);
+                let (owner, origin) = (LogId(r.u128()?), LogId(r.u128()?));
+                Self::Parameter { vhost, parameter: ParameterSpec { component, name, value, owner, origin } }
+            }
             tag => return Err(RecordError::UnknownTag { tag }),
         })
     }

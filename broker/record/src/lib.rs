@@ -24,8 +24,8 @@ pub mod version;
 mod wire;
 
 pub use admin::{
-    Admin, ApplyTo, HashAlgorithm, PasswordHash, Permission, PolicySpec, QueueType, TopicPermission, UserLimits,
-    UserSpec, VhostLimits, VhostSpec,
+    Admin, ApplyTo, HashAlgorithm, ParameterSpec, PasswordHash, Permission, PolicySpec, QueueType, TopicPermission,
+    UserLimits, UserSpec, VhostLimits, VhostSpec,
 };
 pub use alarms::{Alarms, Shortage};
 pub use body::{Body, Rope};

@@ -126,10 +126,24 @@ pub enum Variant {
     ForkKeepsLogId,
     /// A sealed cluster accepts new clients.
     ServeSealed,
+    /// A link acknowledges a message at its source before the destination has confirmed it.
+    AckBeforeConfirm,
+    /// A link takes a negative confirm for a positive one.
+    AckAfterNack,
+    /// A link ignores `basic.return`.
+    AckAfterReturn,
+    /// A link that publishes a message again also repeats those that were confirmed.
+    RepeatConfirmed,
+    /// A link copies a message to an exchange that it has already passed.
+    ForwardInCycle,
+    /// A second process opens a shared store while the first is frozen.
+    SecondWriter,
+    /// A standby of chosen queues is sent the dequeues of none of them.
+    WithholdChosenDequeues,
 }
 
 impl Variant {
-    pub const ALL: [Self; 61] = [
+    pub const ALL: [Self; 68] = [
         Self::ElectOutsider,
         Self::AcknowledgeAtOnce,
         Self::UnknownIsRefused,
@@ -191,6 +205,13 @@ impl Variant {
         Self::WaitForObserver,
         Self::ForkKeepsLogId,
         Self::ServeSealed,
+        Self::AckBeforeConfirm,
+        Self::AckAfterNack,
+        Self::AckAfterReturn,
+        Self::RepeatConfirmed,
+        Self::ForwardInCycle,
+        Self::SecondWriter,
+        Self::WithholdChosenDequeues,
     ];
 }
 

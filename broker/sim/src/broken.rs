@@ -54,7 +54,14 @@ fn scenario_for(variant: Variant) -> Scenario {
         | Variant::ObserveAsBackup
         | Variant::WaitForObserver
         | Variant::ForkKeepsLogId
-        | Variant::ServeSealed => Scenario::Standby,
+        | Variant::ServeSealed
+        | Variant::WithholdChosenDequeues => Scenario::Standby,
+        Variant::AckBeforeConfirm
+        | Variant::AckAfterNack
+        | Variant::AckAfterReturn
+        | Variant::RepeatConfirmed
+        | Variant::ForwardInCycle => Scenario::Links,
+        Variant::SecondWriter => Scenario::SharedStore,
         _ => Scenario::Standard,
     }
 }

@@ -8,10 +8,10 @@
 //! publish, consume, return, purge and delete, also in transactions, with large messages, on several channels and with bounded
 //! queues (`workload`). The checks are in `ledger`, `transactions` and `bodies` (clients), `bounds` (queues), `witness` (logs)
 //! and `versions`. Separate [`Scenario`]s add arbitrary elections, upgrades, resumable sessions, moves,
-//! transient messages and a remote standby.
+//! transient messages, a remote standby, links and a shared store.
 //!
 //! Not simulated: sockets, TLS, Kubernetes' objects other than the Lease, threads of one process running at the same moment.
-//! Only the clients in `sessions` use the AMQP codec.
+//! Only the clients in `sessions` and `links` use the AMQP codec.
 
 mod absence;
 mod api;
@@ -27,6 +27,7 @@ mod graceful_stop;
 mod hung;
 mod lease;
 mod ledger;
+mod links;
 mod looks;
 mod machine;
 mod moves;
@@ -37,6 +38,7 @@ mod run;
 mod scenario;
 mod schedule;
 mod sessions;
+mod shared_store;
 mod standby;
 mod streams;
 mod torn_send;

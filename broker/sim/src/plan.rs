@@ -141,6 +141,8 @@ impl Plan {
             Scenario::Moves => Self::moves(rng),
             Scenario::Transient => Self::transient(rng),
             Scenario::Standby => Self::standby(rng),
+            Scenario::Links => Self::links(rng),
+            Scenario::SharedStore => Self::shared_store(rng),
         }
     }
 
@@ -240,6 +242,28 @@ impl Plan {
             hung: false,
             volume: None,
             ..plan
+        }
+    }
+
+    /// One run in three has no faults, and then no message may be duplicated.
+    fn links(rng: &mut StdRng) -> Self {
+        let plan = Self { scenario: Scenario::Links, ..Self::moves(rng) };
+        if rng.random_bool(1.0 / 3.0) { Self { faults: Vec::new(), disturbs_connections: false, ..plan } } else { plan }
+    }
+
+    fn shared_store(rng: &mut StdRng) -> Self {
+        let others =
+            [Fault::Kill, Fault::FailSync, Fault::StallDisk, Fault::ApiDown, Fault::ApiCutFromOne, Fault::ShutDown];
+        Self {
+            scenario: Scenario::SharedStore,
+            replicas: 1,
+            min_in_sync: 1,
+            replicated_only: false,
+            faults: others.choose_multiple(rng, 2).copied().chain([Fault::PowerLoss, Fault::Freeze]).collect(),
+            absence: false,
+            hung: false,
+            volume: None,
+            ..Self::standard(rng)
         }
     }
 

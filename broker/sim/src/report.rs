@@ -106,10 +106,17 @@ pub(crate) enum Situation {
     StandbyStalled,
     StandbyForked,
     Sealed,
+    LinkForwarded,
+    LinkRefused,
+    LinkReturned,
+    LinkDuplicate,
+    LinkUndisturbed,
+    StoreMoved,
+    StoreAwaited,
 }
 
 /// Each situation, the scenario that must produce it, and its name in the report.
-const SITUATIONS: [(Situation, Scenario, &str); 48] = [
+const SITUATIONS: [(Situation, Scenario, &str); 55] = [
     (Situation::SnapshotQueued, Scenario::Elections, "waits for another backup's snapshot"),
     (Situation::SnapshotResumed, Scenario::Elections, "snapshots resumed"),
     (Situation::ElectionAgainstPrimary, Scenario::Elections, "elections requested against a running primary"),
@@ -158,6 +165,13 @@ const SITUATIONS: [(Situation, Scenario, &str); 48] = [
     (Situation::StandbyStalled, Scenario::Standby, "recoveries of a cluster with a stalled standby"),
     (Situation::StandbyForked, Scenario::Standby, "copies of a standby promoted"),
     (Situation::Sealed, Scenario::Standby, "seals"),
+    (Situation::LinkForwarded, Scenario::Links, "messages forwarded by links"),
+    (Situation::LinkRefused, Scenario::Links, "waits of a link for a full queue"),
+    (Situation::LinkReturned, Scenario::Links, "waits of a link for a binding"),
+    (Situation::LinkDuplicate, Scenario::Links, "duplicates after a link's connection failed"),
+    (Situation::LinkUndisturbed, Scenario::Links, "runs in which no link's connection failed"),
+    (Situation::StoreMoved, Scenario::SharedStore, "moves of a store to another machine"),
+    (Situation::StoreAwaited, Scenario::SharedStore, "waits for the store of a frozen writer"),
 ];
 
 /// How often the situations of the additional scenarios occurred.

@@ -88,6 +88,7 @@ fn run(world: &mut World) -> Result<(), String> {
     end_sessions(world)?;
     world.stop_clients();
     end_moves(world)?;
+    end_links(world)?;
     let closed_at = world.schedule.now + CLOSES_WITHIN;
     run_until(world, SETTLES_WITHIN, "backups do not get what the primary has", |world| {
         world.schedule.now > closed_at && are_level(world)
@@ -123,6 +124,14 @@ fn end_moves(world: &mut World) -> Result<(), String> {
     world.finish_moves();
     run_until(world, SETTLES_WITHIN, "a move does not finish", World::are_moves_finished)?;
     world.count_moved_messages()
+}
+
+/// The links must deliver every confirmed message, and then have nothing left to do.
+fn end_links(world: &mut World) -> Result<(), String> {
+    let Some(links) = &mut world.links else { return Ok(()) };
+    links.finish();
+    run_until(world, RETURNS_WITHIN, "the links do not come to rest", World::are_links_at_rest)?;
+    world.check_links()
 }
 
 /// The standby, which may have been stalled until now, must reach the primary's state.

@@ -25,6 +25,10 @@ pub enum Scenario {
     Transient,
     /// A remote standby follows the cluster, which is sealed now and then. Copies of the standby are promoted.
     Standby,
+    /// Shovels move messages between queues that are full, missing or in a cycle.
+    Links,
+    /// One store passes from machine to machine.
+    SharedStore,
 }
 
 impl Scenario {
@@ -45,6 +49,6 @@ impl Scenario {
 
 impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&format!("{self:?}").to_lowercase())
+        self.to_possible_value().iter().try_for_each(|value| f.write_str(value.get_name()))
     }
 }

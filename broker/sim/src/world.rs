@@ -21,6 +21,7 @@ use crate::elector::Operator;
 use crate::faults::{FaultStep, POWER_IS_BACK};
 use crate::hung::Hung;
 use crate::ledger::Ledger;
+use crate::links::Links;
 use crate::machine::{Machine, Process};
 use crate::moves::Mover;
 use crate::network::{Link, Network, Place};
@@ -90,6 +91,8 @@ pub(crate) enum Happening {
     Session(sessions::Step),
     Mover,
     Standby,
+    Links,
+    Successor,
     Start(usize, u64),
     /// A machine goes on, if nothing has frozen it anew.
     Thaw(usize),
@@ -117,6 +120,7 @@ pub(crate) struct World {
     pub(crate) sessions: Sessions,
     pub(crate) mover: Mover,
     pub(crate) standby: Option<Box<Standby>>,
+    pub(crate) links: Option<Box<Links>>,
     pub(crate) ledger: Ledger,
     pub(crate) transactions: Transactions,
     pub(crate) transients: Transients,
@@ -154,6 +158,7 @@ impl World {
             sessions: Sessions::default(),
             mover: Mover::default(),
             standby: (scenario == Scenario::Standby).then(|| Box::new(Standby::new(seed))),
+            links: (scenario == Scenario::Links).then(|| Box::new(Links::new())),
             ledger: Ledger::default(),
             transactions: Transactions::default(),
             transients: Transients::default(),
@@ -191,6 +196,12 @@ impl World {
         if self.standby.is_some() {
             self.schedule.after(Duration::from_millis(100), Happening::Standby);
         }
+        if self.links.is_some() {
+            self.schedule.after(Duration::from_millis(200), Happening::Links);
+        }
+        if self.plan.scenario == Scenario::SharedStore {
+            self.schedule.after(Duration::from_millis(200), Happening::Successor);
+        }
         if self.plan.operator {
             self.schedule.after(OPERATOR_LOOKS, Happening::OperatorLooks);
         }
@@ -224,6 +235,8 @@ impl World {
             Happening::Session(step) => self.session_step(step),
             Happening::Mover => self.mover_step(),
             Happening::Standby => self.standby_step(),
+            Happening::Links => self.links_step(),
+            Happening::Successor => self.successor_step(),
             Happening::Start(machine, start) => self.start(machine, start),
             Happening::Thaw(machine) => self.thaw(machine),
             Happening::Fault => {
@@ -283,6 +296,7 @@ impl World {
             Happening::Session(_) => 7 << 48,
             Happening::Mover => 8 << 48,
             Happening::Standby => 9 << 48,
+            Happening::Links | Happening::Successor => 10 << 48,
             Happening::Thaw(machine) => (6 << 48) | *machine as u64,
             Happening::Start(machine, _) => (2 << 48) | *machine as u64,
             Happening::Fault
@@ -309,6 +323,8 @@ impl World {
                 | Happening::Session(_)
                 | Happening::Mover
                 | Happening::Standby
+                | Happening::Links
+                | Happening::Successor
                 | Happening::To(_, ForProcess::Client(_) | ForProcess::Link(..) | ForProcess::Checkpoint) => return,
                 Happening::To(place, ForProcess::Message(link, PrimaryMessage::Records(records))) => {
                     let (first, last) = (records.frames.first(), records.frames.last());

@@ -8,6 +8,7 @@
 //! During a disk alarm a worker may be exempt: see `worker_credit`.
 //! A blocked connection is probed with heartbeats, since the end of its stream is behind the data that is not read.
 
+mod in_process;
 mod opening;
 mod renewal;
 
@@ -22,7 +23,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use understudy_core::{Account, Command, ConnectionId, EffectKind, SessionCommand};
 use understudy_management::Registration;
 use understudy_protocol::{ChannelId, End, Event, MethodId, ReplyCode, ServerConfig, ServerConnection};
-use understudy_record::Body;
+use understudy_record::{Body, ShortStr};
 
 use super::credentials::Proof;
 use super::gets::Gets;
@@ -33,6 +34,7 @@ use super::traffic::Traffic;
 use super::worker_credit::WorkerCredit;
 use super::{Amqp, Peer};
 use crate::config::Mechanism;
+use crate::links::Socket;
 use understudy_node::{ClientEvent, Flow, Outbox, Outgoing, Upload, effect_cost, wire};
 
 /// Encoded bytes waiting for the socket above which no more effects are taken from the outbox.
@@ -83,6 +85,10 @@ pub(super) struct Connection {
     account: Account,
     proof: Proof,
     mechanism: Mechanism,
+    /// It comes from a link or a proxy, and needs no login.
+    is_in_process: bool,
+    /// The virtual host that the client wants to open, if a proxy has to serve it.
+    proxied: Option<ShortStr>,
     /// Its entry in the management API.
     listing: Option<Registration>,
     blocked: bool,
@@ -124,6 +130,8 @@ impl Connection {
             account: Account::default(),
             proof: Proof::Lasting,
             mechanism: Mechanism::Plain,
+            is_in_process: false,
+            proxied: None,
             listing: None,
             blocked: false,
             closing: false,
@@ -131,7 +139,7 @@ impl Connection {
         }
     }
 
-    pub(super) async fn run<S: AsyncRead + AsyncWrite + Send + Unpin>(mut self, stream: S) {
+    pub(super) async fn run<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(mut self, stream: S) {
         self.amqp.metrics.connections.inc();
         let (mut reading, mut writing) = tokio::io::split(stream);
         let mut flow = self.amqp.flow.clone();
@@ -146,6 +154,9 @@ impl Connection {
         let mut unlooked = 0;
         let mut next_probe = None;
         while !(self.protocol.is_closed() && self.protocol.output().is_empty()) {
+            if let Some(vhost) = self.proxied.take() {
+                return Box::pin(self.serve_by_proxy(Socket::new(reading.unsplit(writing), buffer), vhost)).await;
+            }
             let begun = self.has_begun_to_publish();
             self.show_flow();
             let wake = self.protocol.poll_timeout().map(|at| self.amqp.started + at);

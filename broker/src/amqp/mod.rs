@@ -9,11 +9,13 @@ mod header;
 mod large;
 mod login;
 mod peer;
+mod proxy;
 mod traffic;
 mod users_file;
 mod worker_credit;
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::{Duration, Instant};
@@ -29,6 +31,7 @@ pub(crate) use login::{Failures, Logins};
 pub(crate) use peer::Peer;
 pub(crate) use socket::part;
 pub(crate) use tls::ClientCertificate;
+use understudy_core::Core;
 use understudy_journal::LogReader;
 use understudy_management::Connections;
 use understudy_net::listen::canonical;
@@ -41,7 +44,7 @@ use crate::config::{BackupConnections, Clients, Mechanism};
 use crate::metrics::Metrics;
 use crate::peers::{RelayPool, Way, relay};
 use crate::tokens::Tokens;
-use understudy_node::{ClientEvent, Door, Flow, Shared};
+use understudy_node::{ClientEvent, ControlEvent, Door, Event, Flow, Inspection, Shared};
 
 /// How long a client that arrives while no primary is known is kept waiting: an election takes less, and a client that
 /// waits here reconnects once instead of in a loop.
@@ -79,6 +82,8 @@ pub(crate) struct Amqp {
     /// For large messages, which are never in memory as a whole.
     pub(crate) reader: LogReader,
     pub(crate) connections: Arc<Connections>,
+    pub(crate) events: mpsc::Sender<Event>,
+    pub(crate) link_credentials: Option<PathBuf>,
 }
 
 /// Where a client that connects here belongs.
@@ -96,8 +101,18 @@ impl Amqp {
     /// What the client is offered.
     fn server_for(&self, peer: &Peer) -> ServerConfig {
         let mechanisms = self.options.mechanisms.on(peer.tls, peer.certificate_name.is_some());
-        let server_properties = self.discovery.server_properties(peer.tls);
+        let mut server_properties = self.discovery.server_properties(peer.tls);
+        if let Some(log) = self.shared.log_id() {
+            server_properties = server_properties.with("cluster_id", log.to_string().as_str());
+        }
         ServerConfig { server_properties, mechanisms: mechanisms.map(Mechanism::name).collect(), ..self.server }
+    }
+
+    /// Runs `read` on the core thread. `None` unless this replica is the primary.
+    pub(crate) async fn inspect<T: Send + 'static>(&self, read: impl FnOnce(&Core) -> T + Send + 'static) -> Option<T> {
+        let (inspection, answer) = Inspection::new(read);
+        self.events.send(Event::Control(ControlEvent::Inspect(inspection))).await.ok()?;
+        answer.await.ok()
     }
 
     /// Serves one client to its end, over whatever carries its bytes.

@@ -24,6 +24,10 @@ impl Peer {
         Self { address: address.to_string(), socket: Some(address), via: None, tls: false, certificate_name: None }
     }
 
+    pub(super) fn in_process() -> Self {
+        Self { address: "a link".to_owned(), socket: None, via: None, tls: false, certificate_name: None }
+    }
+
     pub(super) fn encrypted(address: SocketAddr, certificate_name: Option<String>) -> Self {
         Self { tls: true, certificate_name, ..Self::plain(address) }
     }

@@ -28,6 +28,10 @@ pub struct Arguments {
     /// Directory for the log and checkpoints. It is created if it does not exist.
     #[arg(long, default_value = "/var/lib/understudy")]
     pub(super) data_dir: PathBuf,
+    /// Wait until no other process uses --data-dir, instead of exiting. A second broker with the same flags is then a cold
+    /// standby. It opens no port while it waits.
+    #[arg(long)]
+    pub(super) wait_for_store: bool,
     /// Address to listen on for gRPC from other replicas, the operator and the command line, with mutual TLS.
     #[arg(long, default_value = "0.0.0.0:7672")]
     pub(super) grpc_listen: SocketAddr,
@@ -189,6 +193,8 @@ pub struct Arguments {
     pub(super) tokens: TokenArguments,
     #[command(flatten)]
     pub(super) standby: Standby,
+    #[command(flatten)]
+    pub(super) links: super::links::Links,
 }
 
 impl Arguments {

@@ -9,7 +9,7 @@ use http::StatusCode;
 use rustix::process::{Resource, getrlimit};
 use tonic::{Code, Request, Status};
 use understudy_core::Account;
-use understudy_management::{ApiError, Client, Host, Listener, NodeReport, Progress};
+use understudy_management::{ApiError, Client, Host, LinkId, LinkReport, Listener, NodeReport, Progress};
 use understudy_net::tls::AmqpsMetrics;
 use understudy_node::RoleStatus;
 use understudy_proto as wire;
@@ -19,6 +19,7 @@ use understudy_record::{Epoch, ReplicaName};
 
 use crate::amqp::Amqp;
 use crate::config::Config;
+use crate::links::Links;
 use crate::peers::{ControlService, Dialer};
 
 /// A frozen replica delays the pages that show it by this much.
@@ -32,6 +33,7 @@ type CachedReport = Arc<tokio::sync::Mutex<Option<(Instant, Option<NodeReport>)>
 pub(super) struct Process {
     config: Arc<Config>,
     amqp: Arc<Amqp>,
+    links: Arc<Links>,
     control: ControlService,
     dialer: Dialer,
     tls_metrics: Option<AmqpsMetrics>,
@@ -42,11 +44,12 @@ impl Process {
     pub(super) fn new(
         config: Arc<Config>,
         amqp: Arc<Amqp>,
+        links: Arc<Links>,
         control: ControlService,
         dialer: Dialer,
         tls_metrics: Option<AmqpsMetrics>,
     ) -> Self {
-        Self { config, amqp, control, dialer, tls_metrics, reports: Mutex::default() }
+        Self { config, amqp, links, control, dialer, tls_metrics, reports: Mutex::default() }
     }
 
     async fn fetch_report(&self, name: &ReplicaName) -> Option<NodeReport> {
@@ -104,6 +107,14 @@ impl Host for Process {
             }
             Err(status) => Err(unavailable(status)),
         }
+    }
+
+    fn links(&self) -> Vec<LinkReport> {
+        self.links.reports()
+    }
+
+    fn restart_link(&self, id: &LinkId) -> bool {
+        self.links.restart(id)
     }
 
     fn own_report(&self) -> NodeReport {

@@ -21,6 +21,7 @@ pub(crate) use self::queue_metrics::QueueMetrics;
 pub(crate) use self::queue_metrics::example as example_queue_metrics;
 use crate::amqp::Amqp;
 use crate::config::{Config, Users};
+use crate::links::Links;
 use crate::peers::{ControlService, Dialer};
 
 pub(crate) struct Management {
@@ -36,6 +37,7 @@ impl Management {
     pub(crate) fn start(
         config: Arc<Config>,
         amqp: Arc<Amqp>,
+        links: Arc<Links>,
         control: ControlService,
         dialer: Dialer,
         tls_metrics: Option<AmqpsMetrics>,
@@ -54,7 +56,7 @@ impl Management {
             max_message_bytes: config.max_message_size,
             max_connections: config.clients.max_connections,
         };
-        let host = Process::new(config.clone(), amqp.clone(), control, dialer.clone(), tls_metrics);
+        let host = Process::new(config.clone(), amqp.clone(), links, control, dialer.clone(), tls_metrics);
         let api = Api::start(Box::new(host), replica, settings, amqp.connections.clone());
         Arc::new(Self { api, config, amqp, dialer, large_bodies: Arc::new(Semaphore::new(listener::LARGE_BODIES)) })
     }

@@ -9,11 +9,12 @@ use understudy_core::{
 use understudy_node::AdminOutcomes;
 use understudy_proto::{self as wire, admin_change::Change};
 use understudy_record::{
-    ApplyTo, ExchangeKind, ExchangeSpec, HashAlgorithm, PasswordHash, Permission, PolicySpec, QueueSpec, QueueType,
-    ShortStr, TopicPermission, UserSpec, VhostSpec,
+    ApplyTo, ExchangeKind, ExchangeSpec, HashAlgorithm, LogId, ParameterSpec, PasswordHash, Permission, PolicySpec,
+    QueueSpec, QueueType, ShortStr, TopicPermission, UserSpec, VhostSpec,
 };
 
 use crate::amqp::check_hash;
+use crate::links::parameters;
 
 /// Of each kind, in one message of a stream: far below what a message may have.
 const DEFINITIONS_PER_MESSAGE: usize = 500;
@@ -121,6 +122,11 @@ fn command(change: wire::AdminChange) -> Result<AdminCommand, String> {
             let queue_type = QueueType::from_name(&queue_type).ok_or_else(unknown)?;
             AdminCommand::SetDefaultQueueType { vhost: name(&vhost)?, queue_type }
         }
+        Change::SetParameter(wire::Parameter { vhost, component, name: called, value }) => {
+            let (component, owner) = (name(&component)?, LogId(0));
+            let parameter = ParameterSpec { component, name: name(&called)?, value, owner, origin: owner };
+            AdminCommand::SetParameter { vhost: name(&vhost)?, parameter }
+        }
         Change::SetGlobalParameter(parameter) => {
             AdminCommand::SetGlobalParameter { name: name(&parameter.name)?, value: parameter.value }
         }
@@ -176,7 +182,10 @@ fn tags(texts: &[String]) -> Result<Vec<ShortStr>, String> {
 
 /// A warning about the parts of a command that have no effect. Empty if there are none.
 pub(super) fn warning(command: &AdminCommand) -> String {
-    command.warning().unwrap_or_default()
+    match command {
+        AdminCommand::SetParameter { parameter, .. } => parameters::warning(parameter),
+        command => command.warning().unwrap_or_default(),
+    }
 }
 
 /// One outcome per change. `checked` has the [`warning`] of each change that went to the core, and the error of each other.
@@ -214,6 +223,7 @@ pub(super) fn definitions(definitions: Definitions) -> Vec<wire::Definitions> {
         bindings,
         default_queue_types,
         global_parameters,
+        parameters,
     } = definitions;
     let mut messages = vec![wire::Definitions { open_guest: has_open_guest, ..wire::Definitions::default() }];
     let permissions = permissions.into_iter().map(|(user, vhost, Permission { configure, write, read })| {
@@ -241,6 +251,8 @@ pub(super) fn definitions(definitions: Definitions) -> Vec<wire::Definitions> {
         global_parameters: vec![wire::GlobalParameter { name: text(&name), value }],
         ..wire::Definitions::default()
     }));
+    let parameters = parameters.into_iter().map(parameters::to_wire);
+    messages.extend(parameters.map(|it| wire::Definitions { parameters: vec![it], ..wire::Definitions::default() }));
     messages
 }
 

@@ -17,6 +17,8 @@ use understudy_record::Epoch;
 use super::audit::Audit;
 use super::{AddressBook, administration, convert};
 use crate::fence;
+use crate::links::parameters;
+use understudy_core::AdminCommand;
 use understudy_node::{AdminReply, ControlEvent, Event, LeaseEvent, RoleStatus, Shared};
 
 /// Between two statuses at least, however fast things change: a watcher needs no more.
@@ -158,7 +160,8 @@ impl wire::control_server::Control for ControlService {
         request: Request<wire::AdministerRequest>,
     ) -> Result<Response<wire::AdministerReply>, Status> {
         let (user, client) = (wire::caller_of(&request), request.remote_addr());
-        let changes = administration::commands(request.into_inner())?;
+        let mut changes = administration::commands(request.into_inner())?;
+        self.complete_parameters(&mut changes).await?;
         let checked = changes.iter().map(|change| change.as_ref().map(administration::warning).map_err(String::clone));
         let checked = checked.collect();
         let commands: Vec<_> = changes.into_iter().flatten().collect();
@@ -187,6 +190,20 @@ impl wire::control_server::Control for ControlService {
 }
 
 impl ControlService {
+    async fn complete_parameters(&self, changes: &mut [Result<AdminCommand, String>]) -> Result<(), Status> {
+        if !changes.iter().any(|change| matches!(change, Ok(AdminCommand::SetParameter { .. }))) {
+            return Ok(());
+        }
+        let stored = self.ask(|reply| ControlEvent::ReadDefinitions { topology: false, reply }).await?.parameters;
+        let log = self.shared.log_id().ok_or_else(|| Status::failed_precondition("the primary has not started yet"))?;
+        for change in changes {
+            if let Ok(Err(why)) = change.as_mut().map(|command| parameters::complete(command, &stored, log)) {
+                *change = Err(why);
+            }
+        }
+        Ok(())
+    }
+
     /// A question to the core thread that only a primary answers.
     pub(super) async fn ask<T>(&self, event: impl FnOnce(AdminReply<T>) -> ControlEvent) -> Result<T, Status> {
         let (reply, answer) = oneshot::channel();

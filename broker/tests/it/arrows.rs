@@ -11,6 +11,7 @@ const ARROWS: &[(&str, &[&str], bool)] = &[
     ("understudy-protocol", &["understudy-record"], true),
     ("understudy-core", &["understudy-protocol", "understudy-record"], true),
     ("understudy-net", &["understudy-text"], false),
+    ("understudy-link", &["understudy-protocol", "understudy-record"], true),
     ("understudy-session", &["understudy-protocol", "understudy-record"], true),
     (
         "understudy-client",
@@ -51,6 +52,7 @@ const ARROWS: &[(&str, &[&str], bool)] = &[
     (
         "understudy-management",
         &[
+            "understudy-link",
             "understudy-core",
             "understudy-definitions",
             "understudy-journal",
@@ -64,6 +66,7 @@ const ARROWS: &[(&str, &[&str], bool)] = &[
     (
         "understudy-sim",
         &[
+            "understudy-link",
             "understudy-allocator",
             "understudy-core",
             "understudy-election",
@@ -79,6 +82,8 @@ const ARROWS: &[(&str, &[&str], bool)] = &[
     (
         "understudy-broker",
         &[
+            "understudy-definitions",
+            "understudy-link",
             "understudy-allocator",
             "understudy-backup-file",
             "understudy-core",
@@ -98,7 +103,7 @@ const ARROWS: &[(&str, &[&str], bool)] = &[
     ),
     (
         "understudy-definitions",
-        &["understudy-proto", "understudy-protocol", "understudy-record", "understudy-text"],
+        &["understudy-link", "understudy-proto", "understudy-protocol", "understudy-record", "understudy-text"],
         false,
     ),
     ("understudy-crds", &[], false),

@@ -34,8 +34,9 @@ impl Upstream {
         self.follow(epoch);
         let defaults = ClientConfig::default();
         let mut client_properties = self.config.client_properties.clone();
-        if let Some(capabilities) = defaults.client_properties.get("capabilities") {
-            client_properties.insert(ShortStr::from_static("capabilities"), capabilities.clone());
+        if let Some(capabilities) = defaults.client_properties.get("capabilities").and_then(|it| it.as_table()) {
+            let capabilities = capabilities.clone().with(SESSIONS_CAPABILITY, true);
+            client_properties.insert(ShortStr::from_static("capabilities"), capabilities);
         }
         let config = ClientConfig {
             user: self.config.user.clone(),

@@ -6,7 +6,7 @@
 use understudy_protocol::MethodId;
 use understudy_record::{Binding, Destination, QueueId, SessionId, ShortStr};
 
-use crate::command::{Account, ConnectionId, ConnectionInfo, is_reply_queue};
+use crate::command::{Account, Command, ConnectionId, ConnectionInfo, is_reply_queue};
 use crate::core::Core;
 use crate::effect::AmqpError;
 use crate::error;
@@ -37,11 +37,17 @@ impl Core {
     /// # Errors
     /// If the user has no read permission on the queue, whether or not that exists.
     pub fn check_read(&self, user: &ConnectionInfo, queue: &ShortStr) -> Result<(), AmqpError> {
+        self.check_command(user, &Command::QueuePurge { queue: queue.clone(), no_wait: false })
+    }
+
+    /// # Errors
+    /// If the user lacks a permission that the command needs, whether or not its objects exist.
+    pub fn check_command(&self, user: &ConnectionInfo, command: &Command) -> Result<(), AmqpError> {
         let found = self.primary().zip(self.state().vhosts().named(&user.vhost));
         let (primary, vhost) = found.ok_or_else(|| error::no_vhost(&user.vhost).of(MethodId::NONE))?;
         primary
             .admission()
-            .check_read(user, vhost.id, queue, self.state())
+            .check_command(user, vhost.id, command, self.state())
             .map_err(|failure| failure.of(MethodId::NONE))
     }
 

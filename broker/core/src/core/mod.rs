@@ -3,6 +3,7 @@
 
 pub(crate) mod delayed;
 pub(crate) mod inspect;
+mod links;
 pub(crate) mod message_tools;
 pub(crate) mod serving;
 pub(crate) mod snapshots;

@@ -17,6 +17,11 @@ pub(crate) const MAX_LENGTH_BYTES: &str = "max-length-bytes";
 pub(crate) const MESSAGE_TTL: &str = "message-ttl";
 pub(crate) const OVERFLOW: &str = "overflow";
 pub(crate) const LEADER_LOCATOR: &str = "queue-leader-locator";
+pub(crate) const PROXY_UPSTREAM: &str = "proxy-upstream";
+
+/// Keys that the broker's links act on. Earlier releases accepted any value for them.
+pub(crate) const FEDERATION: [&str; 3] =
+    ["federation-upstream", "federation-upstream-pattern", "federation-upstream-set"];
 
 /// Numeric keys, each with its minimum and its name in error messages.
 const NUMBERS: [(&str, i64, &str); 9] = [
@@ -31,7 +36,8 @@ const NUMBERS: [(&str, i64, &str); 9] = [
     ("initial-cluster-size", 0, "cluster size"),
 ];
 
-const TEXTS: [(&str, &str); 3] = [
+const TEXTS: [(&str, &str); 4] = [
+    (PROXY_UPSTREAM, "upstream name"),
     (ALTERNATE_EXCHANGE, "alternate exchange name"),
     (DEAD_LETTER_EXCHANGE, "dead letter exchange name"),
     (DEAD_LETTER_ROUTING_KEY, "dead letter routing key"),
@@ -39,10 +45,7 @@ const TEXTS: [(&str, &str); 3] = [
 
 /// Keys that are accepted with any value, stored and listed, but have no effect: every queue is replicated, pages
 /// automatically and is served by the primary.
-const WITHOUT_EFFECT: [&str; 17] = [
-    "federation-upstream",
-    "federation-upstream-pattern",
-    "federation-upstream-set",
+const WITHOUT_EFFECT: [&str; 14] = [
     "ha-mode",
     "ha-params",
     "ha-promote-on-failure",
@@ -110,7 +113,7 @@ pub(crate) fn check_definition(definition: &FieldTable, operator: bool) -> Resul
         } else if key == replicate_key() {
             let known = value.as_str().and_then(replicate_named);
             Ok(if known.is_some() { None } else { invalid("understudy-replicate value") })
-        } else if WITHOUT_EFFECT.contains(&key) {
+        } else if WITHOUT_EFFECT.contains(&key) || FEDERATION.contains(&key) {
             Ok(None)
         } else {
             Err(())
@@ -193,7 +196,7 @@ mod tests {
 
     #[test]
     fn what_has_no_effect_is_taken() {
-        for key in WITHOUT_EFFECT {
+        for key in WITHOUT_EFFECT.into_iter().chain(FEDERATION) {
             let table: FieldTable = [(ShortStr::from_static(key), text("x"))].into_iter().collect();
             assert_eq!(check_definition(&table, false), Ok(()), "{key}");
         }

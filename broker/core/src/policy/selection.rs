@@ -20,6 +20,7 @@ use understudy_protocol::{FieldTable, FieldValue};
 use understudy_record::{Admin, ApplyTo, PolicySpec, QueueSpec, Replicate, ShortStr, VhostId};
 
 use crate::arguments::{self, QUEUE_TYPE, replicate_named};
+use crate::command::RESERVED_PREFIX;
 use crate::inspection::AppliedPolicies;
 use crate::policy::keys::{self, LEADER_LOCATOR, replicate_key};
 use crate::policy::name_prefix::literal_prefix;
@@ -247,6 +248,17 @@ impl Policies {
     }
 
     /// The changes that recreate these policies, in a deterministic order.
+    /// Whether any policy sets this key.
+    pub(crate) fn sets(&self, key: &str) -> bool {
+        self.lists.iter().flatten().any(|policy| policy.definition.contains(key))
+    }
+
+    /// The upstream that a policy names for a queue or an exchange that does not exist here.
+    pub(crate) fn proxy_upstream(&self, target: Target, name: &ShortStr) -> Option<&str> {
+        let may_be_proxied = !name.is_empty() && !name.as_bytes().starts_with(RESERVED_PREFIX);
+        self.of(target, name).text(keys::PROXY_UPSTREAM).filter(|_| may_be_proxied)
+    }
+
     pub(crate) fn changes(&self, vhost: VhostId) -> impl Iterator<Item = Admin> {
         self.iter().map(move |(operator, spec)| Admin::PolicyPut { vhost, operator, policy: spec.clone() })
     }

@@ -91,6 +91,7 @@ impl Accounts {
             | Admin::DefaultQueueType { .. }
             | Admin::VhostDescription { .. }
             | Admin::GlobalParameter { .. }
+            | Admin::Parameter { .. }
             | Admin::Seal { .. }
             | Admin::PolicyPut { .. }
             | Admin::PolicyDelete { .. } => {}

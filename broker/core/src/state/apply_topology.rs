@@ -134,6 +134,7 @@ impl State {
 
     pub(crate) fn administer(&mut self, index: Index, change: &Admin) -> Result<(), ApplyError> {
         self.changed_rules.clear();
+        self.admin_index = index;
         match change {
             Admin::VhostCreate(spec) => {
                 if self.vhosts.named(&spec.name).is_some() {
@@ -153,6 +154,7 @@ impl State {
                     }
                 }
                 self.accounts.forget_vhost(*id);
+                self.parameters.forget_vhost(*id);
             }
             Admin::PolicyPut { vhost, operator, policy } => {
                 let affected = self.vhost_mut(index, *vhost)?.policies.put(*operator, policy);
@@ -170,6 +172,10 @@ impl State {
             Admin::VhostDescription { vhost, description, tags } => {
                 let spec = &mut self.vhost_mut(index, *vhost)?.spec;
                 (spec.description, spec.tags) = (description.clone(), tags.iter().map(ShortStr::detached).collect());
+            }
+            Admin::Parameter { vhost, parameter } => {
+                self.vhost_mut(index, *vhost)?;
+                self.parameters.set(*vhost, parameter);
             }
             Admin::Seal { sealed } => self.is_sealed = *sealed,
             Admin::GlobalParameter { name, value } if value.is_empty() => _ = self.global_parameters.remove(name),

@@ -1,6 +1,6 @@
 //! Exports the state as definitions, and the users who may log in.
 
-use understudy_record::{BasePiece, Binding, Destination, QueueType, ShortStr, UserSpec, VhostId};
+use understudy_record::{BasePiece, Binding, Destination, ParameterSpec, QueueType, ShortStr, UserSpec, VhostId};
 
 use crate::definitions::{BindingDefinition, Definitions, Login, UserDefinition, VhostDefinition};
 use crate::queue::internal::delaying_exchange;
@@ -31,6 +31,7 @@ impl State {
         let mut definitions = Definitions {
             default_queue_types: typed.map(|vhost| (vhost.name().clone(), vhost.default_queue_type)).collect(),
             global_parameters: self.global_parameters.clone().into_iter().collect(),
+            parameters: self.parameter_list(),
             vhosts,
             users: users.collect(),
             has_open_guest: self.accounts.has_open_guest(),
@@ -43,6 +44,11 @@ impl State {
             self.define_topology(&mut definitions);
         }
         definitions
+    }
+
+    /// Each with the name of its virtual host.
+    pub(crate) fn parameter_list(&self) -> Vec<(ShortStr, ParameterSpec)> {
+        self.parameters.iter().map(|(vhost, it)| (self.vhost(vhost).name().clone(), it.clone())).collect()
     }
 
     fn define_topology(&self, definitions: &mut Definitions) {

@@ -16,6 +16,7 @@ pub(crate) mod divergence;
 pub(crate) mod error;
 pub(crate) mod export;
 pub(crate) mod incoming;
+pub(crate) mod parameters;
 pub(crate) mod parts;
 pub(crate) mod scrub;
 pub(crate) mod sessions;
@@ -87,6 +88,9 @@ pub(crate) struct State {
     unmarked_up_to: Option<Index>,
     /// JSON text by name.
     global_parameters: BTreeMap<ShortStr, String>,
+    parameters: parameters::Parameters,
+    /// The last administrative record.
+    admin_index: Index,
     is_sealed: bool,
     sessions: SessionTable,
 }
@@ -177,6 +181,15 @@ impl State {
 
     pub(crate) fn global_parameters(&self) -> &BTreeMap<ShortStr, String> {
         &self.global_parameters
+    }
+
+    pub(crate) fn parameters(&self) -> &parameters::Parameters {
+        &self.parameters
+    }
+
+    /// The last record that changed the topology or a setting.
+    pub(crate) fn configuration_index(&self) -> Index {
+        self.topology_index.max(self.admin_index)
     }
 
     pub(crate) fn parts(&self) -> &Parts {

@@ -294,6 +294,11 @@ impl Digest {
                 self.word(10).word(vhost.0.0).bytes(description.as_bytes()).names(tags)
             }
             Admin::Seal { sealed } => self.word(11).flags([*sealed]),
+            Admin::Parameter { vhost, parameter } => {
+                let digest = self.word(12).word(vhost.0.0).bytes(parameter.component.as_bytes());
+                let digest = digest.bytes(parameter.name.as_bytes()).bytes(parameter.value.as_bytes());
+                digest.bytes(&parameter.owner.0.to_le_bytes()).bytes(&parameter.origin.0.to_le_bytes())
+            }
             Admin::PolicyDelete { .. }
             | Admin::VhostCreate(_)
             | Admin::VhostDelete { .. }

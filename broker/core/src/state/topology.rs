@@ -143,7 +143,12 @@ impl State {
         let is_described = description != DEFAULT_DESCRIPTION || !tags.is_empty();
         let description =
             is_described.then_some(Admin::VhostDescription { vhost: VhostId::DEFAULT, description, tags });
-        types.chain(parameters).chain(description).chain(self.is_sealed.then_some(Admin::Seal { sealed: true }))
+        let of_vhosts = self.parameters.iter().map(|(vhost, it)| Admin::Parameter { vhost, parameter: it.clone() });
+        types
+            .chain(parameters)
+            .chain(description)
+            .chain(of_vhosts)
+            .chain(self.is_sealed.then_some(Admin::Seal { sealed: true }))
     }
 
     /// The start of cluster version 4, the parts that no message has claimed, and the time.

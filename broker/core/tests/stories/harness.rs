@@ -712,6 +712,7 @@ fn describe_admin(change: &Admin) -> String {
         Admin::VhostDescription { vhost, description, .. } => format!("description '{description}' of @{vhost}"),
         Admin::Seal { sealed } => format!("sealed: {sealed}"),
         Admin::GlobalParameter { name, value } => format!("global parameter {name} '{value}'"),
+        Admin::Parameter { vhost, parameter: it } => format!("{} {} '{}' in @{vhost}", it.component, it.name, it.value),
         Admin::UserLimits { user, limits } => {
             format!("limit {user} to {:?} connections, {:?} channels", limits.max_connections, limits.max_channels)
         }

@@ -250,6 +250,11 @@ fn admin() -> impl Strategy<Value = AdminCommand> {
         }),
         1 => prop_oneof![Just(""), Just("1")]
             .prop_map(|value| AdminCommand::SetGlobalParameter { name: short("p"), value: value.to_owned() }),
+        1 => prop_oneof![Just(""), Just("{}")].prop_map(|value| {
+            let (component, name, value, owner) = (short("shovel"), short("s"), value.to_owned(), understudy_record::LogId(7));
+            let parameter = understudy_record::ParameterSpec { component, name, value, owner, origin: owner };
+            AdminCommand::SetParameter { vhost: short("shop"), parameter }
+        }),
         4 => Just(add_user("anna")),
         1 => Just(AdminCommand::DeleteUser { name: short("anna") }),
         6 => (pattern(), pattern(), pattern()).prop_map(|(c, w, r)| permit("anna", "shop", [c, w, r])),

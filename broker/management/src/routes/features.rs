@@ -30,7 +30,7 @@ pub(super) async fn enable(call: Call) -> Result<Response> {
     }
 }
 
-/// The broker has no deprecated features, extensions or federation links.
+/// The broker has no deprecated features or extensions.
 pub(super) async fn none(_: Call) -> Result<Response> {
     Ok(response::json(&json!([])))
 }

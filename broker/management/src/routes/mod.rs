@@ -9,6 +9,7 @@ mod exchanges;
 mod features;
 mod health;
 mod limits;
+mod links;
 mod messages;
 mod overview;
 mod parameters;
@@ -178,8 +179,17 @@ fn table() -> Vec<Route> {
         GET "deprecated-features" Viewer features::none;
         GET "deprecated-features/used" Viewer features::none;
         GET "extensions" Viewer features::none;
-        GET "federation-links" Monitor features::none;
-        GET "federation-links/{vhost}" Monitor features::none;
+
+        GET "federation-links" Monitor links::federation;
+        GET "federation-links/{vhost}" Monitor links::federation;
+        DELETE "federation-links/vhost/{vhost}/{id}/{node}/restart" Administrator links::restart;
+        GET "shovels" Monitor links::shovels;
+        GET "shovels/{vhost}" Monitor links::shovels;
+        GET "shovels/vhost/{vhost}/{name}" Monitor links::shovel;
+        DELETE "shovels/vhost/{vhost}/{name}" Administrator links::delete_shovel;
+        DELETE "shovels/vhost/{vhost}/{name}/restart" Administrator links::restart;
+        GET "understudy/links" Monitor links::all;
+        GET "understudy/links/{vhost}" Monitor links::all;
     }
 }
 

@@ -1,8 +1,9 @@
-//! Parameters of virtual hosts, which are limits and operator policies, and global parameters, which include the cluster's name.
+//! Parameters of virtual hosts, which are limits, operator policies, shovels and upstreams, and global parameters, which include the cluster's name.
 
 use serde_json::{Value, json};
 use understudy_core::{AdminCommand, Limit, LimitOf};
-use understudy_record::ShortStr;
+use understudy_definitions::links::COMPONENTS;
+use understudy_record::{LogId, ParameterSpec, ShortStr};
 
 use super::definitions::{self, Stored};
 use super::limits::VHOST_LIMITS;
@@ -26,7 +27,7 @@ pub(super) async fn get(call: Call) -> Result<Response> {
 
 pub(super) async fn put(call: Call) -> Result<Response> {
     let component = call.text("component")?;
-    if ![VHOST_LIMITS, OPERATOR_POLICY].contains(&component.as_str()) {
+    if ![VHOST_LIMITS, OPERATOR_POLICY].iter().chain(&COMPONENTS).any(|known| *known == component) {
         return Err(format!("Validation failed: component '{component}' is not supported").into());
     }
     let is_known = |name: &String| ["max-connections", "max-queues"].contains(&name.as_str());
@@ -43,12 +44,23 @@ pub(super) async fn put(call: Call) -> Result<Response> {
 
 pub(super) async fn delete(call: Call) -> Result<Response> {
     let (parameter, vhost) = (find(&call, PARAMETERS).await?.ok_or_else(ApiError::not_found)?, call.name("vhost")?);
+    if let Some(component) = COMPONENTS.into_iter().find(|known| parameter["component"] == *known) {
+        return remove(&call, component).await;
+    }
     let lift = |limit| AdminCommand::SetLimit { of: LimitOf::Vhost(vhost.clone()), limit, value: None };
     let commands = match parameter["component"] == VHOST_LIMITS {
         true => [Limit::MaxConnections, Limit::MaxQueues].map(lift).into(),
         false => vec![AdminCommand::ClearPolicy { vhost, operator: true, name: call.name("name")? }],
     };
     call.primary().administer(commands).await?;
+    Ok(response::no_content())
+}
+
+/// Removes the shovel, upstream or upstream set that the path names.
+pub(super) async fn remove(call: &Call, component: &'static str) -> Result<Response> {
+    let (component, owner) = (ShortStr::from_static(component), LogId(0));
+    let parameter = ParameterSpec { component, name: call.name("name")?, value: String::new(), owner, origin: owner };
+    call.primary().administer(vec![AdminCommand::SetParameter { vhost: call.name("vhost")?, parameter }]).await?;
     Ok(response::no_content())
 }
 

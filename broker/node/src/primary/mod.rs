@@ -78,6 +78,8 @@ pub(crate) struct PrimaryRole {
     has_committed: bool,
     /// The version of the users that connections were given last.
     login_version: Option<u64>,
+    /// As last published.
+    links_index: Option<Option<Index>>,
     more_to_deliver: bool,
     more_to_evict: bool,
 }
@@ -153,6 +155,7 @@ impl PrimaryRole {
             is_isolated: false,
             has_committed: false,
             login_version: None,
+            links_index: None,
             more_to_deliver: false,
             more_to_evict: false,
         });
@@ -167,7 +170,7 @@ impl PrimaryRole {
         role.adopt_version(cluster_version, &mut cx.core);
         cx.core.promote(&mut role.out);
         // Before clients are admitted: a refused login is final for a resuming session.
-        role.publish_login(cx);
+        role.publish_configuration(cx);
         membership::announce(&role.replication, &mut role.out, cx);
         role
     }
@@ -460,7 +463,7 @@ impl PrimaryRole {
     }
 
     pub(crate) fn end_settle(&mut self, cx: &mut Context) {
-        self.publish_login(cx);
+        self.publish_configuration(cx);
         self.drive_switchover(cx);
         self.lease_writer.poll(&self.replication, &mut self.out, cx);
         self.clients.dispatch(&mut cx.core, &mut self.out);
@@ -472,8 +475,12 @@ impl PrimaryRole {
         self.more_to_evict = cx.core.evict(self.replication.own_durable(), budget);
     }
 
-    /// Connections verify passwords outside the core thread.
-    fn publish_login(&mut self, cx: &Context) {
+    /// Passwords are verified, and links are run, outside the core thread.
+    fn publish_configuration(&mut self, cx: &Context) {
+        let links = cx.core.links_index();
+        if std::mem::replace(&mut self.links_index, Some(links)) != Some(links) {
+            cx.shared.links.send_replace(links);
+        }
         if let Some((version, login)) = cx.core.login_since(self.login_version) {
             self.login_version = Some(version);
             cx.shared.login.send_replace(login.into());

@@ -447,3 +447,17 @@ fn the_seal() {
     check(&Record::Admin(Admin::Seal { sealed: false }), &expect!["5700\n"]);
     check_piece(&BasePiece::Admin(Admin::Seal { sealed: true }), &expect!["165701\n"]);
 }
+
+#[test]
+fn a_runtime_parameter_whose_value_is_not_printed() {
+    let (component, name, value) = (short("c"), short("n"), "{}".to_owned());
+    let parameter = understudy_record::ParameterSpec {
+        component,
+        name,
+        value,
+        owner: understudy_record::LogId(1),
+        origin: understudy_record::LogId(2),
+    };
+    assert!(!format!("{parameter:?}").contains("{}"));
+    check(&Record::Admin(Admin::Parameter { vhost: SHOP, parameter }), &expect![""]);
+}

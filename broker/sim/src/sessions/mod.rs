@@ -33,7 +33,7 @@ pub(crate) use self::link::LinkId;
 use self::plan::ClientPlan;
 pub(crate) use self::plan::SessionPlan;
 pub(crate) use self::server::Input;
-use self::server::Server;
+pub(crate) use self::server::Server;
 use crate::bodies::Label;
 use crate::network::Place;
 use crate::world::{Happening, World};

@@ -29,7 +29,7 @@ pub(crate) enum Input {
     Retry,
 }
 
-pub(super) struct Server {
+pub(crate) struct Server {
     id: ConnectionId,
     protocol: ServerConnection,
     input: BytesMut,
@@ -50,7 +50,7 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) fn new(id: ConnectionId) -> Self {
+    pub(crate) fn new(id: ConnectionId) -> Self {
         let whole_body_bytes = WHOLE_BODY_BYTES.into();
         let config = ServerConfig { whole_body_bytes, part_bytes: (WHOLE_BODY_BYTES / 2).into(), ..Default::default() };
         let mut protocol = ServerConnection::new(Duration::ZERO, config);
@@ -72,6 +72,26 @@ impl Server {
             events: Vec::new(),
             inbox_at: Duration::ZERO,
         }
+    }
+
+    /// Takes the client's bytes, or the end of its stream. Returns the events for the core thread and the bytes for the client.
+    pub(crate) fn exchange(
+        &mut self,
+        now: Duration,
+        process: &mut Process,
+        input: Option<&[u8]>,
+    ) -> Result<(Vec<ClientEvent>, Bytes), String> {
+        match input {
+            Some(bytes) => {
+                self.input.extend_from_slice(bytes);
+                self.protocol.handle_bytes(now, &mut self.input);
+            }
+            None => self.protocol.handle_eof(),
+        }
+        self.write(now, process)?;
+        self.read(now, input.is_none() || *process.shared.flow.borrow() == Flow::Open)?;
+        let output = self.protocol.output();
+        Ok((std::mem::take(&mut self.events), output.copy_to_bytes(output.remaining())))
     }
 
     fn has_news(&self) -> bool {

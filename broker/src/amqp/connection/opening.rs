@@ -14,6 +14,9 @@ use understudy_node::wire;
 
 impl Connection {
     pub(super) async fn authenticate(&mut self, mechanism: &ShortStr, response: Bytes) {
+        if self.is_in_process {
+            return self.protocol.accept_authentication(self.now());
+        }
         let offered = self.amqp.options.mechanisms.on(self.peer.tls, self.peer.certificate_name.is_some());
         let Some(chosen) = { offered }.find(|offered| offered.name().as_bytes() == mechanism.as_bytes()) else {
             let error = sasl::SaslError::UnknownMechanism(wire::text_of(mechanism)).to_string();
@@ -53,6 +56,10 @@ impl Connection {
     }
 
     pub(super) async fn open(&mut self, virtual_host: &ShortStr) {
+        if self.needs_proxy(virtual_host).await {
+            self.proxied = Some(virtual_host.detached());
+            return;
+        }
         let Ok(place) = self.amqp.places.clone().try_acquire_owned() else {
             let text =
                 format!("connection refused: node connection limit ({}) is reached", self.amqp.options.max_connections);

@@ -2,15 +2,15 @@
 //! write, or none if the state is already as requested. Nothing is changed here.
 
 use understudy_record::{
-    Admin, PasswordHash, Permission, PolicySpec, ShortStr, TopicPermission, UserLimits, UserSpec, VhostId, VhostLimits,
-    VhostSpec,
+    Admin, ParameterSpec, PasswordHash, Permission, PolicySpec, ShortStr, TopicPermission, UserLimits, UserSpec,
+    VhostId, VhostLimits, VhostSpec,
 };
 
 use crate::admin_command::{AdminCommand, Limit, LimitOf, Refusal, refused};
 use crate::arguments;
 use crate::bounds::{
-    ADMINISTRATION_SINCE, MAX_GLOBAL_PARAMETER_BYTES, MAX_GLOBAL_PARAMETERS, MAX_PERMISSIONS, MAX_POLICIES,
-    MAX_POLICY_BYTES, MAX_TAGS, MAX_TEXT_BYTES, MAX_USERS, MAX_VHOSTS, SETTINGS_SINCE,
+    ADMINISTRATION_SINCE, MAX_GLOBAL_PARAMETER_BYTES, MAX_GLOBAL_PARAMETERS, MAX_PARAMETERS, MAX_PERMISSIONS,
+    MAX_POLICIES, MAX_POLICY_BYTES, MAX_TAGS, MAX_TEXT_BYTES, MAX_USERS, MAX_VHOSTS, SETTINGS_SINCE,
 };
 use crate::policy::keys::check_definition;
 use crate::policy::selection::check_policy_pattern;
@@ -86,6 +86,7 @@ impl Planner<'_> {
                 here => self.setting("a default queue type", Admin::DefaultQueueType { vhost: here.id, queue_type })?,
             },
             AdminCommand::SetGlobalParameter { name, value } => self.set_global_parameter(name, value)?,
+            AdminCommand::SetParameter { vhost, parameter } => self.set_parameter(&vhost, parameter)?,
             AdminCommand::DescribeVhost(spec) => match self.vhost(&spec.name)? {
                 here if here.spec == spec => Vec::new(),
                 here => {
@@ -243,6 +244,26 @@ impl Planner<'_> {
             check_room(self.state.global_parameters().len(), MAX_GLOBAL_PARAMETERS, "global parameters")?;
         }
         self.setting("a global parameter", Admin::GlobalParameter { name, value })
+    }
+
+    fn set_parameter(&self, vhost_name: &ShortStr, mut parameter: ParameterSpec) -> Changes {
+        let (vhost, parameters) = (self.vhost(vhost_name)?.id, self.state.parameters());
+        let ParameterSpec { component, name, value, .. } = &parameter;
+        if name.is_empty() {
+            return refused("a parameter needs a name");
+        }
+        if value.len() > MAX_GLOBAL_PARAMETER_BYTES {
+            return refused(format!("the value is longer than {MAX_GLOBAL_PARAMETER_BYTES} bytes"));
+        }
+        match parameters.get(vhost, component, name) {
+            Some(stored) if stored.value == *value && stored.owner == parameter.owner => return Ok(Vec::new()),
+            Some(stored) => parameter.origin = stored.origin,
+            None if value.is_empty() => {
+                return refused(format!("there is no {component} '{name}' in virtual host '{vhost_name}'"));
+            }
+            None => check_room(parameters.len(), MAX_PARAMETERS, "shovels, upstreams and upstream sets")?,
+        }
+        self.setting("a shovel or an upstream", Admin::Parameter { vhost, parameter })
     }
 
     fn setting(&self, what: &str, change: Admin) -> Changes {

@@ -9,7 +9,7 @@ use understudy_record::{
 };
 
 use crate::arguments::{self, ALTERNATE_EXCHANGE, DEAD_LETTER_EXCHANGE, QUEUE_TYPE};
-use crate::command::{RESERVED_PREFIX, is_reply_queue};
+use crate::command::{RESERVED_PREFIX, bridged_name, is_reply_queue};
 use crate::effect::{EffectKind, Outputs};
 use crate::error::{self, Failure};
 use crate::policy::selection::Target;
@@ -65,7 +65,10 @@ impl Primary {
             assert_same_exchange(&wanted, &table, &exchange.spec, &object)?;
             return Ok(exchange.declared);
         }
-        refuse_reserved_name("exchange", &wanted.name)?;
+        if by.is_some() || bridged_name(&wanted.name).is_none() {
+            refuse_reserved_name("exchange", &wanted.name)?;
+        }
+        refuse_proxy(by, here.policies.proxy_upstream(Target::Exchange, &wanted.name), &object)?;
         check_exchange_type(&self.cx, kind, &table, &object)?;
         arguments::check_exchange_name(ALTERNATE_EXCHANGE, &table, &object)?;
         self.check_forwarding(by, Kind::Exchange, &wanted.name, table.get(ALTERNATE_EXCHANGE))?;
@@ -85,7 +88,7 @@ impl Primary {
     ) -> Result<Index, Failure> {
         refuse_default_exchange(&name)?;
         let here = self.state.vhost(vhost);
-        if name.as_bytes().starts_with(RESERVED_PREFIX) {
+        if name.as_bytes().starts_with(RESERVED_PREFIX) && bridged_name(&name).is_none() {
             return Err(error::system_exchange(here.name(), &name));
         }
         if let Some(exchange) = here.exchanges.get(&name) {
@@ -214,6 +217,7 @@ impl Primary {
         if let Some(limit) = here.limits.max_queues.filter(|limit| here.names.len() as u64 >= *limit) {
             return Err(error::too_many_queues(here.name(), &spec.name, limit));
         }
+        refuse_proxy(by, here.policies.proxy_upstream(Target::Classic, &spec.name), object)?;
         arguments::check_queue(table, object)?;
         if table.get(QUEUE_TYPE).and_then(|kind| kind.as_str()) == Some("stream") {
             return Err(error::not_implemented(format!(
@@ -255,4 +259,16 @@ impl Primary {
 
 fn refuse_reserved_name(kind: &str, name: &ShortStr) -> Result<(), Failure> {
     if name.as_bytes().starts_with(RESERVED_PREFIX) { Err(error::reserved_name(kind, name)) } else { Ok(()) }
+}
+
+/// A local object hides the proxy of its name, so only administrators may create one. A client's declaration gets here if its
+/// connection does not use proxies.
+fn refuse_proxy(by: Option<Origin>, upstream: Option<&str>, object: &str) -> Result<(), Failure> {
+    match upstream.filter(|_| by.is_some_and(|by| !by.connection.is_internal())) {
+        Some(upstream) => Err(error::precondition_failed(format!(
+            "{object} is a proxy for upstream '{upstream}'; define that upstream and open a new connection, without the \
+             gateway or a session"
+        ))),
+        None => Ok(()),
+    }
 }

@@ -8,7 +8,7 @@ use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Index, Message, OutcomeKind, QueueId, ShortStr};
 
 use crate::arguments;
-use crate::command::{ConnectionInfo, Publish};
+use crate::command::{Account, ConnectionInfo, LINK_USER, Publish};
 use crate::effect::{EffectKind, Outputs};
 use crate::error::{self, Failure, precondition_failed};
 use crate::primary::Primary;
@@ -167,7 +167,8 @@ impl Primary {
 
 fn check_user_id(claimed: &ShortStr, info: &ConnectionInfo, state: &State) -> Result<(), Failure> {
     let may_impersonate = |user: &User| user.tags.iter().any(|tag| tag.as_bytes() == IMPERSONATOR);
-    if claimed.as_bytes() == info.user.as_bytes() || stored_user(state, info).is_some_and(may_impersonate) {
+    let is_link = info.account == Account::Elsewhere && info.user == LINK_USER;
+    if claimed.as_bytes() == info.user.as_bytes() || is_link || stored_user(state, info).is_some_and(may_impersonate) {
         return Ok(());
     }
     Err(precondition_failed(format!("user_id property set to '{claimed}' but authenticated user was '{}'", info.user)))

@@ -11,7 +11,7 @@
 //! | Publish | write on the exchange and on the routing keys there |
 //! | Consume, get, purge | read on the queue |
 //!
-//! The default exchange is checked as `amq.default`. A pattern matches anywhere in a name unless it is anchored, and an
+//! The default exchange is checked as `amq.default`, and a bridge as its proxy. A pattern matches anywhere in a name unless it is anchored, and an
 //! empty pattern matches only the empty name. Routing keys are unrestricted unless a topic permission names the
 //! exchange.
 //!
@@ -24,7 +24,7 @@ use hashbrown::{HashMap, HashSet};
 use understudy_protocol::Properties;
 use understudy_record::{ExchangeKind, Permission, ShortStr, TopicPermission, VhostId};
 
-use crate::command::{Command, RESERVED_PREFIX, is_pseudo_queue};
+use crate::command::{Command, RESERVED_PREFIX, bridged_name, is_pseudo_queue};
 use crate::error::{self, Failure};
 use crate::policy::pattern::{Regex, pattern_error};
 use crate::routing::cc_bcc;
@@ -179,6 +179,8 @@ impl Check<'_> {
     pub(super) fn of(&mut self, need: Need, kind: Kind, name: &ShortStr) -> Result<(), Failure> {
         let default = ShortStr::from_static(DEFAULT_EXCHANGE);
         let name = if kind == Kind::Exchange && name.is_empty() { &default } else { name };
+        let proxy = bridged_name(name);
+        let name = proxy.as_ref().unwrap_or(name);
         match self.restricted.allows(need, name) {
             true => Ok(()),
             false => Err(error::access_refused(&self.object(kind, name), self.user)),
@@ -241,7 +243,8 @@ impl Check<'_> {
                 (Need::Configure, Kind::Exchange, Some(name.clone()))
             }
             Command::ExchangeDelete { name, .. } => {
-                let deletable = !name.is_empty() && !name.as_bytes().starts_with(RESERVED_PREFIX);
+                let is_reserved = name.as_bytes().starts_with(RESERVED_PREFIX) && bridged_name(name).is_none();
+                let deletable = !name.is_empty() && !is_reserved;
                 (Need::Configure, Kind::Exchange, deletable.then(|| name.clone()))
             }
             Command::QueueDeclare { passive: false, name, .. } => {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 use understudy_record::{Index, ShortStr, VhostId};
 
-use crate::command::{Account, ConnectionId, ConnectionInfo};
+use crate::command::{Account, Command, ConnectionId, ConnectionInfo};
 use crate::context::Context;
 use crate::error::{self, Failure};
 use crate::primary::session::access::{Access, Kind, Need, Rules};
@@ -74,12 +74,12 @@ impl Admission {
         needs.iter().try_for_each(|(need, kind, name)| check.of(*need, *kind, name))
     }
 
-    /// As [`Self::check`] for reading one queue, without keeping the rules that it compiles.
-    pub(crate) fn check_read(
+    /// Checks the permissions for a command that is not carried out, without keeping the rules that it compiles.
+    pub(crate) fn check_command(
         &self,
         info: &ConnectionInfo,
         vhost: VhostId,
-        queue: &ShortStr,
+        command: &Command,
         state: &State,
     ) -> Result<(), Failure> {
         if has_full_access(state, info) {
@@ -90,7 +90,7 @@ impl Admission {
             known.unwrap_or_else(|| Arc::new(Rules::new(state, &user, vhost)))
         });
         let mut access = Access::by(&rules.unwrap_or_default());
-        access.checker(state, vhost, &info.user).map_or(Ok(()), |mut check| check.of(Need::Read, Kind::Queue, queue))
+        access.checker(state, vhost, &info.user).map_or(Ok(()), |mut check| check.command(command, &ShortStr::EMPTY))
     }
 
     pub(crate) fn forget_vhost(&mut self, vhost: VhostId) {

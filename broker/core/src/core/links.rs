@@ -1,0 +1,45 @@
+//! The parts of the state that shovels, federation and proxies depend on. These methods change nothing.
+
+use understudy_record::{Index, ParameterSpec, ShortStr};
+
+use crate::core::Core;
+use crate::policy::keys::{FEDERATION, PROXY_UPSTREAM};
+use crate::policy::selection::Target;
+
+impl Core {
+    /// Changes whenever the set of links or proxies may have changed. `None` if there is no runtime parameter, and so no link.
+    pub fn links_index(&self) -> Option<Index> {
+        (self.state().parameters().len() > 0).then(|| self.state().configuration_index())
+    }
+
+    /// Each with its virtual host. The values include passwords.
+    pub fn parameters(&self) -> Vec<(ShortStr, ParameterSpec)> {
+        self.state().parameter_list()
+    }
+
+    pub fn parameter(&self, vhost: &ShortStr, component: &ShortStr, name: &ShortStr) -> Option<ParameterSpec> {
+        self.state().parameters().get(self.state().vhosts().named(vhost)?.id, component, name).cloned()
+    }
+
+    /// Whether a policy of the virtual host has a federation key.
+    pub fn has_federation(&self, vhost: &ShortStr) -> bool {
+        self.state().vhosts().named(vhost).is_some_and(|it| FEDERATION.iter().any(|key| it.policies.sets(key)))
+    }
+
+    /// Whether a policy of the virtual host defines proxies.
+    pub fn has_proxies(&self, vhost: &ShortStr) -> bool {
+        self.state().vhosts().named(vhost).is_some_and(|it| it.policies.sets(PROXY_UPSTREAM))
+    }
+
+    /// The upstream of a proxy queue. `None` if no policy names one, or a local queue has this name.
+    pub fn queue_proxy(&self, vhost: &ShortStr, name: &ShortStr) -> Option<&str> {
+        let here = self.state().vhosts().named(vhost).filter(|it| !it.names.contains_key(name))?;
+        here.policies.proxy_upstream(Target::Classic, name)
+    }
+
+    /// The upstream of a proxy exchange. `None` if no policy names one, or a local exchange has this name.
+    pub fn exchange_proxy(&self, vhost: &ShortStr, name: &ShortStr) -> Option<&str> {
+        let here = self.state().vhosts().named(vhost).filter(|it| !it.exchanges.contains_key(name))?;
+        here.policies.proxy_upstream(Target::Exchange, name)
+    }
+}

@@ -1,0 +1,106 @@
+//! Publishes a link's messages, and decides when a refused one is tried again.
+
+use std::time::Duration;
+
+use understudy_protocol::{ClientEvent, Method, PublishRef, confirm, exchange};
+
+use crate::peer::{DATA, Failure, Peer, Step};
+use crate::spec::{Destination, Kind, LinkSpec};
+use crate::window::Window;
+
+/// The shortest pause before a refused message is published again.
+const MIN_PAUSE: Duration = Duration::from_millis(100);
+
+/// It lasts through all connections to the destination.
+#[derive(Debug, Default)]
+pub(crate) struct Publisher {
+    /// Nothing is published before this time, so that later messages overtake a refused one as little as possible.
+    paused_until: Option<Duration>,
+    /// This many messages are published one at a time. One of them has made the destination close the channel, which also
+    /// discards the confirms of its predecessors. They would be duplicated at every attempt.
+    suspects: usize,
+    /// The reason for the `basic.return` whose confirm has not come yet.
+    returned: Option<String>,
+    /// Why the destination does not take messages, although it is connected.
+    problem: Option<String>,
+}
+
+impl Publisher {
+    pub(crate) fn problem(&self) -> Option<&str> {
+        self.problem.as_deref()
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Option<Duration> {
+        self.paused_until
+    }
+
+    pub(crate) fn start(peer: &mut Peer, spec: &LinkSpec) {
+        peer.push(Step::Data(confirm::Select { no_wait: false }.into()));
+        declare(peer, spec);
+    }
+
+    pub(crate) fn note_failure(&mut self, failure: &Failure, window: &mut Window) {
+        let suspects = if failure.is_refusal { window.unconfirmed() } else { 0 };
+        *self = Self { suspects: self.suspects.max(suspects), ..Self::default() };
+        window.forget_destination();
+    }
+
+    pub(crate) fn handle(&mut self, now: Duration, event: ClientEvent, spec: &LinkSpec, window: &mut Window) {
+        let (sequence, multiple, is_ack) = match event {
+            ClientEvent::Method(_, Method::BasicAck(ack)) => (ack.delivery_tag.0, ack.multiple, true),
+            ClientEvent::Method(_, Method::BasicNack(nack)) => (nack.delivery_tag.0, nack.multiple, false),
+            ClientEvent::Return(_, returned) => {
+                let (exchange, key) = (&returned.exchange, &returned.routing_key);
+                self.returned = Some(format!("exchange '{exchange}' has no queue for the routing key '{key}'"));
+                return window.note_return(&returned);
+            }
+            ClientEvent::Blocked { reason } => return self.problem = Some(format!("publishers are blocked: {reason}")),
+            ClientEvent::Unblocked => return self.problem = None,
+            _ => return,
+        };
+        if window.note_confirm(sequence, multiple, is_ack) {
+            self.paused_until.get_or_insert(now + spec.retry.unwrap_or_default().max(MIN_PAUSE));
+            let returned = self.returned.clone().filter(|_| is_ack);
+            self.problem = Some(returned.unwrap_or_else(|| "a message was refused; the queue may be full".to_owned()));
+        } else {
+            self.suspects = self.suspects.saturating_sub(1);
+            self.problem.take_if(|_| self.paused_until.is_none());
+        }
+    }
+
+    pub(crate) fn publish(
+        &mut self,
+        now: Duration,
+        peer: &mut Peer,
+        spec: &LinkSpec,
+        window: &mut Window,
+    ) -> Result<(), Failure> {
+        if self.paused_until.take_if(|until| now >= *until).is_some() {
+            // The queue may have been deleted.
+            declare(peer, spec);
+        }
+        // A federated exchange may have lost the binding that a message was copied for.
+        let mandatory = !matches!(spec.kind, Kind::Exchange { .. });
+        let may_publish = self.paused_until.is_none() && peer.is_idle();
+        while may_publish && window.waiting() > 0 && (self.suspects == 0 || window.unconfirmed() == 0) {
+            let published = window.publish_next(|message| {
+                let (exchange, routing_key) = (message.exchange.as_bytes(), message.routing_key.as_bytes());
+                let (properties, body) = (message.properties.as_bytes(), &message.body);
+                peer.connection().publish(DATA, &PublishRef { exchange, routing_key, mandatory, properties, body })
+            });
+            published.map_err(|error| Failure { reason: error.to_string(), is_refusal: true })?;
+        }
+        Ok(())
+    }
+}
+
+fn declare(peer: &mut Peer, spec: &LinkSpec) {
+    match &spec.destination {
+        Destination::Queue(queue) => peer.push(Step::ensure_queue(queue)),
+        Destination::Exchange { exchange: Some(exchange), .. } if !exchange.is_empty() => {
+            let declare = exchange::Declare { exchange: exchange.clone(), passive: true, ..Default::default() };
+            peer.push(Step::Call(declare.into()));
+        }
+        Destination::Exchange { .. } => {}
+    }
+}

@@ -1,0 +1,330 @@
+//! A link with its two connections. They fail and reconnect independently: while the destination is away, the source's
+//! deliveries are kept, because requeueing them would count against a delivery limit.
+//!
+//! The caller dials an end when [`Link::wants_connection`] says so, moves the bytes of [`Link::connection`], and calls
+//! [`Link::advance`] after anything has happened. It closes an end's socket when that has no connection.
+
+use std::time::Duration;
+
+use understudy_protocol::{ClientConfig, ClientConnection, ClientEvent, Delivery, Method};
+
+use crate::destination::Publisher;
+use crate::peer::{DATA, Event, Failure, Peer};
+use crate::rewrite::{MAX_VISITS, Place, VISITED, Verdict, rewrite};
+use crate::source::{Subscription, upstream_bindings};
+use crate::spec::{Binding, Kind, Limit, LinkSpec};
+use crate::window::Window;
+
+/// The source is not read while the link holds this many bytes of messages. One more message may be arriving.
+const WINDOW_BYTES: usize = 16 << 20;
+
+/// How long a stopping link waits for confirms and replies.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum End {
+    Source,
+    Destination,
+}
+
+impl End {
+    pub const BOTH: [Self; 2] = [Self::Source, Self::Destination];
+
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Source => "source",
+            Self::Destination => "destination",
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Status {
+    /// Both ends are connected and set up.
+    pub is_running: bool,
+    /// The last failure, or why messages are not moving.
+    pub problem: Option<String>,
+    /// Messages that the destination has confirmed.
+    pub forwarded: u64,
+    /// Messages that were taken from the source and are not acknowledged.
+    pub unacknowledged: usize,
+}
+
+#[derive(Debug)]
+enum Side {
+    /// To be dialled at this time.
+    Down(Duration),
+    Dialling,
+    Up(Box<Peer>),
+    Ended,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Stop {
+    deadline: Duration,
+    /// The link's own queue at the source is still to be deleted.
+    cleans_up: bool,
+}
+
+/// See the module's documentation.
+#[derive(Debug)]
+pub struct Link {
+    spec: LinkSpec,
+    sides: [Side; 2],
+    /// As of each end's last connection.
+    places: [Place; 2],
+    /// Each end's last failure, until it works again.
+    failures: [Option<String>; 2],
+    subscription: Option<Subscription>,
+    publisher: Publisher,
+    window: Window,
+    bindings: Vec<Binding>,
+    has_demand: bool,
+    /// How many messages a shovel moves in all, once that is known.
+    limit: Option<u64>,
+    holds_cycle: bool,
+    stop: Option<Stop>,
+}
+
+impl Link {
+    pub fn new(spec: LinkSpec) -> Self {
+        let limit =
+            if let Kind::Shovel { limit: Some(Limit::Messages(count)), .. } = spec.kind { Some(count) } else { None };
+        Self {
+            has_demand: spec.kind != Kind::Queue,
+            spec,
+            sides: [Side::Down(Duration::ZERO), Side::Down(Duration::ZERO)],
+            places: Default::default(),
+            failures: [None, None],
+            subscription: None,
+            publisher: Publisher::default(),
+            window: Window::default(),
+            bindings: Vec::new(),
+            limit,
+            holds_cycle: false,
+            stop: None,
+        }
+    }
+
+    pub fn status(&self) -> Status {
+        let cycle = || format!("messages have passed {MAX_VISITS} links and are held; see their {VISITED} header");
+        let refused = || self.publisher.problem().map(|problem| format!("destination: {problem}"));
+        let is_up = |side: &Side| matches!(side, Side::Up(peer) if peer.is_open());
+        let failure = self.failures.iter().flatten().next().cloned();
+        Status {
+            is_running: self.sides.iter().all(is_up) && self.subscription.is_some() && failure.is_none(),
+            problem: failure.or_else(refused).or_else(|| self.holds_cycle.then(cycle)),
+            forwarded: self.window.confirmed(),
+            unacknowledged: self.window.unacknowledged(),
+        }
+    }
+
+    /// Whether both connections are closed for good.
+    pub fn has_ended(&self) -> bool {
+        self.sides.iter().all(|side| matches!(side, Side::Ended))
+    }
+
+    /// Whether a shovel with a limit has moved all its messages.
+    pub fn is_complete(&self) -> bool {
+        self.limit.is_some_and(|limit| self.window.confirmed() >= limit)
+    }
+
+    /// Returns `true` once for each attempt. Answer with [`Self::handle_connected`] or [`Self::handle_unreachable`].
+    pub fn wants_connection(&mut self, now: Duration, end: End) -> bool {
+        let side = &mut self.sides[end as usize];
+        let is_due = matches!(side, Side::Down(at) if now >= *at);
+        if is_due {
+            *side = Side::Dialling;
+        }
+        is_due
+    }
+
+    /// `uri` names the broker in headers and messages, and must have no credentials.
+    pub fn handle_connected(&mut self, now: Duration, end: End, config: ClientConfig, uri: String) {
+        if let side @ Side::Dialling = &mut self.sides[end as usize] {
+            *side = Side::Up(Box::new(Peer::new(now, config, uri)));
+        }
+    }
+
+    pub fn handle_unreachable(&mut self, now: Duration, end: End, reason: &str) {
+        if let Side::Dialling = self.sides[end as usize] {
+            self.fail(now, end, &Failure::new(reason));
+        }
+    }
+
+    pub fn connection(&mut self, end: End) -> Option<&mut ClientConnection> {
+        peer_of(&mut self.sides, end).map(Peer::connection)
+    }
+
+    pub fn may_read(&self, end: End) -> bool {
+        end == End::Destination || self.window.bytes() < WINDOW_BYTES
+    }
+
+    /// The bindings of a link that taps an exchange.
+    pub fn set_bindings(&mut self, bindings: Vec<Binding>) {
+        self.bindings = bindings;
+        if let (Some(subscription), Some(peer)) = (&mut self.subscription, peer_of(&mut self.sides, End::Source)) {
+            let wanted = upstream_bindings(&self.spec, &self.bindings, &self.places[End::Destination as usize]);
+            subscription.bind(peer, &self.spec.source, &wanted);
+        }
+    }
+
+    /// Whether a federated queue's consumers want messages.
+    pub fn set_demand(&mut self, has_demand: bool) {
+        self.has_demand = has_demand;
+    }
+
+    /// Stops consuming, finishes the messages that are in flight, and closes. `cleans_up`: also deletes the link's own queue.
+    pub fn stop(&mut self, now: Duration, cleans_up: bool) {
+        self.stop.get_or_insert(Stop { deadline: now + STOP_TIMEOUT, cleans_up });
+    }
+
+    /// When to call [`Self::advance`] at the latest.
+    pub fn poll_timeout(&self) -> Option<Duration> {
+        let of_sides = self.sides.iter().filter_map(|side| match side {
+            Side::Down(at) => Some(*at),
+            Side::Up(peer) => peer.poll_timeout(),
+            Side::Dialling | Side::Ended => None,
+        });
+        let own = [self.publisher.poll_timeout(), self.stop.map(|stop| stop.deadline)];
+        of_sides.chain(own.into_iter().flatten()).min().filter(|_| !self.has_ended())
+    }
+
+    /// `unix_seconds` is only written into headers.
+    pub fn advance(&mut self, now: Duration, unix_seconds: u64) {
+        for end in [End::Destination, End::Source] {
+            let may_read = self.may_read(end);
+            if let Some(peer) = peer_of(&mut self.sides, end) {
+                if !may_read {
+                    peer.connection().handle_unread(now);
+                }
+                peer.handle_timeout(now);
+            }
+            while let Some(event) = peer_of(&mut self.sides, end).and_then(Peer::poll_event) {
+                self.handle(now, unix_seconds, end, event);
+            }
+        }
+        if let Some(peer) = peer_of(&mut self.sides, End::Destination)
+            && let Err(failure) = self.publisher.publish(now, peer, &self.spec, &mut self.window)
+        {
+            self.fail(now, End::Destination, &failure);
+        }
+        if self.is_complete() {
+            self.stop(now, true);
+        }
+        self.tend_source();
+        self.wind_down(now);
+    }
+
+    fn handle(&mut self, now: Duration, unix_seconds: u64, end: End, event: Event) {
+        let Some(peer) = peer_of(&mut self.sides, end) else { return };
+        match (end, event) {
+            (_, Event::Failed(failure)) => self.fail(now, end, &failure),
+            (_, Event::Closed) => self.sides[end as usize] = Side::Ended,
+            (_, Event::Connected) => {
+                self.places[end as usize] = Place::of(peer);
+                if end == End::Destination {
+                    Publisher::start(peer, &self.spec);
+                }
+            }
+            (_, Event::Reply(reply)) => {
+                if let (End::Source, Method::QueueDeclareOk(queue)) = (end, reply)
+                    && matches!(self.spec.kind, Kind::Shovel { limit: Some(Limit::QueueLength), .. })
+                {
+                    self.limit.get_or_insert(queue.message_count.into());
+                }
+                if peer.is_idle() {
+                    self.failures[end as usize] = None;
+                }
+            }
+            (End::Destination, Event::Other(event)) => self.publisher.handle(now, event, &self.spec, &mut self.window),
+            (End::Source, Event::Other(ClientEvent::Delivery(_, delivery))) => self.take(delivery, unix_seconds),
+            (End::Source, Event::Other(ClientEvent::Method(_, Method::BasicCancel(_)))) => {
+                self.fail(now, end, &Failure::new("the consumer was cancelled; the queue may have been deleted"));
+            }
+            (End::Source, Event::Other(_)) => {}
+        }
+    }
+
+    fn take(&mut self, delivery: Delivery, unix_seconds: u64) {
+        let tag = delivery.delivery_tag;
+        if self.has_taken_all() {
+            return self.window.hold(tag);
+        }
+        match rewrite(&self.spec, &self.places, delivery, unix_seconds) {
+            Verdict::Publish(message) => self.window.add(tag, message),
+            Verdict::Skip => self.window.skip(tag),
+            Verdict::Hold => {
+                self.holds_cycle = true;
+                self.window.hold(tag);
+            }
+        }
+    }
+
+    fn has_taken_all(&self) -> bool {
+        let in_flight = (self.window.waiting() + self.window.unconfirmed()) as u64;
+        self.limit.is_some_and(|limit| self.window.confirmed() + in_flight >= limit)
+    }
+
+    /// Subscribes once the destination is ready, and sends the acknowledgements that are due.
+    fn tend_source(&mut self) {
+        let is_destination_ready = peer_of(&mut self.sides, End::Destination).is_some_and(|peer| peer.is_idle());
+        let consumes = self.has_demand && self.stop.is_none() && !self.has_taken_all();
+        let Some(peer) = peer_of(&mut self.sides, End::Source).filter(|peer| peer.is_open()) else { return };
+        let source = &self.spec.source;
+        if self.subscription.is_none() && is_destination_ready && self.stop.is_none() {
+            let bindings = upstream_bindings(&self.spec, &self.bindings, &self.places[End::Destination as usize]);
+            let prefetch = self.limit.map_or(u64::MAX, |limit| limit.max(1)).min(self.spec.prefetch.into()) as u16;
+            self.subscription = Some(Subscription::start(peer, source, &bindings, prefetch));
+        }
+        self.window.take_acks().into_iter().for_each(|ack| peer.connection().send_ack(DATA, ack.tag, ack.multiple));
+        if let Some(subscription) = self.subscription.as_mut().filter(|_| peer.is_idle()) {
+            subscription.set_consuming(peer, source, consumes);
+        }
+    }
+
+    fn wind_down(&mut self, now: Duration) {
+        let Some(stop) = &mut self.stop else { return };
+        let is_late = now >= stop.deadline;
+        let is_source_busy =
+            peer_of(&mut self.sides, End::Source).is_some_and(|peer| peer.is_open() && !peer.is_idle());
+        if (self.window.unconfirmed() > 0 || is_source_busy) && !is_late {
+            return;
+        }
+        if let (Some(subscription), Some(peer)) = (&self.subscription, peer_of(&mut self.sides, End::Source))
+            && std::mem::take(&mut stop.cleans_up)
+        {
+            subscription.remove(peer, &self.spec.source);
+            if !peer.is_idle() && !is_late {
+                return;
+            }
+        }
+        for side in &mut self.sides {
+            match side {
+                Side::Up(peer) if !is_late => peer.connection().close(now, "the link has stopped"),
+                _ => *side = Side::Ended,
+            }
+        }
+    }
+
+    fn fail(&mut self, now: Duration, end: End, failure: &Failure) {
+        let uri = peer_of(&mut self.sides, end).map(|peer| format!(" {}", peer.uri())).unwrap_or_default();
+        self.failures[end as usize] = Some(format!("{}{uri}: {}", end.name(), failure.reason));
+        match end {
+            End::Source => {
+                (self.subscription, self.holds_cycle) = (None, false);
+                self.window.forget_source();
+            }
+            End::Destination => self.publisher.note_failure(failure, &mut self.window),
+        }
+        let retry = self.spec.retry.filter(|_| self.stop.is_none());
+        self.sides[end as usize] = retry.map_or(Side::Ended, |pause| Side::Down(now + pause));
+        if retry.is_none() {
+            self.stop(now, false);
+        }
+    }
+}
+
+fn peer_of(sides: &mut [Side; 2], end: End) -> Option<&mut Peer> {
+    if let Side::Up(peer) = &mut sides[end as usize] { Some(peer) } else { None }
+}

@@ -1,0 +1,211 @@
+//! A link's connection to one broker. It runs a list of steps, one at a time, and passes on everything else.
+//!
+//! Declarations have their own channel, because a passive one closes it if the object is missing.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use understudy_protocol::{
+    ChannelId, ClientConfig, ClientConnection, ClientEnd, ClientEvent, FieldValue, Method, ReplyCode, queue,
+};
+
+use crate::spec::Declaration;
+
+const CONTROL: ChannelId = ChannelId(1);
+pub(crate) const DATA: ChannelId = ChannelId(2);
+
+/// How long the handshake may take. A broker may hold any later reply for as long as it sends heartbeats.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(15);
+
+#[derive(Debug)]
+pub(crate) enum Step {
+    /// Must succeed.
+    Call(Method),
+    /// The second method, if any, is sent if the first is answered with 404.
+    IfMissing(Method, Option<Method>),
+    /// Like `Call`, on the channel that carries the messages.
+    Data(Method),
+}
+
+impl Step {
+    /// Leaves an existing queue as it is, whatever its arguments.
+    pub(crate) fn ensure_queue(queue: &Declaration) -> Self {
+        let passive = queue::Declare { queue: queue.name.clone(), passive: true, ..Default::default() }.into();
+        match queue.method() {
+            Some(declare) => Self::IfMissing(passive, Some(declare)),
+            None => Self::Call(passive),
+        }
+    }
+
+    fn channel(&self) -> ChannelId {
+        if let Self::Data(_) = self { DATA } else { CONTROL }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) enum Event {
+    Connected,
+    /// The answer to a step.
+    Reply(Method),
+    Other(ClientEvent),
+    /// The broker has answered our `connection.close`.
+    Closed,
+    Failed(Failure),
+}
+
+#[derive(Debug)]
+pub(crate) struct Failure {
+    pub(crate) reason: String,
+    /// The broker objected to something that was sent, so sending it again may fail again.
+    pub(crate) is_refusal: bool,
+}
+
+impl Failure {
+    pub(crate) fn new(reason: impl Into<String>) -> Self {
+        Self { reason: reason.into(), is_refusal: false }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Peer {
+    connection: ClientConnection,
+    /// The broker's URI without credentials.
+    uri: String,
+    vhost: String,
+    steps: VecDeque<Step>,
+    /// The first step has been sent.
+    awaits_reply: bool,
+    opening_channels: u8,
+    handshake_deadline: Option<Duration>,
+    is_late: bool,
+}
+
+impl Peer {
+    pub(crate) fn new(now: Duration, config: ClientConfig, uri: String) -> Self {
+        Self {
+            vhost: config.virtual_host.clone(),
+            connection: ClientConnection::new(now, config),
+            uri,
+            steps: VecDeque::new(),
+            awaits_reply: false,
+            opening_channels: 0,
+            handshake_deadline: Some(now + HANDSHAKE_TIMEOUT),
+            is_late: false,
+        }
+    }
+
+    pub(crate) fn connection(&mut self) -> &mut ClientConnection {
+        &mut self.connection
+    }
+
+    pub(crate) fn uri(&self) -> &str {
+        &self.uri
+    }
+
+    pub(crate) fn vhost(&self) -> &str {
+        &self.vhost
+    }
+
+    pub(crate) fn cluster_name(&self) -> &str {
+        self.property("cluster_name").unwrap_or(&self.uri)
+    }
+
+    /// Identifies the broker's cluster. Understudy clusters have an ID, because several may have one name.
+    pub(crate) fn cluster_id(&self) -> &str {
+        self.property("cluster_id").unwrap_or_else(|| self.cluster_name())
+    }
+
+    pub(crate) fn has_capability(&self, name: &str) -> bool {
+        let capabilities = self.connection.server_properties().get("capabilities").and_then(FieldValue::as_table);
+        capabilities.and_then(|table| table.get(name)?.as_bool()).unwrap_or(false)
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.connection.is_open()
+    }
+
+    /// Whether it is connected and every step has been answered.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.is_open() && self.opening_channels == 0 && self.steps.is_empty()
+    }
+
+    pub(crate) fn push(&mut self, step: Step) {
+        self.steps.push_back(step);
+        self.send_step();
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Option<Duration> {
+        self.connection.poll_timeout().into_iter().chain(self.handshake_deadline).min()
+    }
+
+    pub(crate) fn handle_timeout(&mut self, now: Duration) {
+        self.connection.handle_timeout(now);
+        self.is_late |= self.handshake_deadline.is_some_and(|deadline| now >= deadline);
+    }
+
+    /// The peer must be dropped after `Closed` or `Failed`.
+    pub(crate) fn poll_event(&mut self) -> Option<Event> {
+        if self.is_late {
+            return Some(Event::Failed(Failure::new(format!("no handshake within {HANDSHAKE_TIMEOUT:?}"))));
+        }
+        loop {
+            match self.connection.poll_event()? {
+                ClientEvent::Connected { .. } => {
+                    self.handshake_deadline = None;
+                    [CONTROL, DATA].into_iter().for_each(|channel| self.open(channel));
+                    return Some(Event::Connected);
+                }
+                ClientEvent::ChannelOpened(_) => {
+                    self.opening_channels = self.opening_channels.saturating_sub(1);
+                    self.send_step();
+                }
+                ClientEvent::Method(channel, method) if self.is_reply(channel, &method) => {
+                    self.finish_step();
+                    self.send_step();
+                    return Some(Event::Reply(method));
+                }
+                ClientEvent::ChannelClosed { channel, code, text } => {
+                    let is_missing = channel == CONTROL && code == ReplyCode::NotFound.number();
+                    let Some(Step::IfMissing(_, remedy)) = self.finish_step().filter(|_| is_missing) else {
+                        return Some(Event::Failed(Failure { reason: format!("{code} {text}"), is_refusal: true }));
+                    };
+                    remedy.into_iter().for_each(|method| self.steps.push_front(Step::Call(method)));
+                    self.open(CONTROL);
+                }
+                ClientEvent::Ended(ClientEnd::ByUs) => return Some(Event::Closed),
+                ClientEvent::Ended(end) => {
+                    let forced = ReplyCode::ConnectionForced.number();
+                    let is_refusal = matches!(end, ClientEnd::ByServer { code, .. } if code != forced);
+                    return Some(Event::Failed(Failure { reason: end.to_string(), is_refusal }));
+                }
+                event => return Some(Event::Other(event)),
+            }
+        }
+    }
+
+    fn is_reply(&self, channel: ChannelId, method: &Method) -> bool {
+        let is_unasked = matches!(method, Method::BasicAck(_) | Method::BasicNack(_) | Method::BasicCancel(_));
+        self.awaits_reply && !is_unasked && self.steps.front().is_some_and(|step| step.channel() == channel)
+    }
+
+    fn finish_step(&mut self) -> Option<Step> {
+        std::mem::take(&mut self.awaits_reply).then(|| self.steps.pop_front()).flatten()
+    }
+
+    fn send_step(&mut self) {
+        if let Some(step) = self.steps.front().filter(|_| !self.awaits_reply && self.opening_channels == 0) {
+            let (Step::Call(method) | Step::IfMissing(method, _) | Step::Data(method)) = step;
+            self.connection.send_method(step.channel(), method);
+            self.awaits_reply = true;
+        }
+    }
+
+    fn open(&mut self, channel: ChannelId) {
+        self.opening_channels += 1;
+        self.connection.open_channel(channel);
+    }
+
+    fn property(&self, name: &str) -> Option<&str> {
+        self.connection.server_properties().get(name)?.as_str()
+    }
+}

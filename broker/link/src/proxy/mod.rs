@@ -1,0 +1,150 @@
+//! Serves one client's connection from its own broker, the *home*, and from upstream brokers. Each request goes to the broker
+//! that has its queue or exchange, on a channel of the same number. The proxy stores nothing: a confirm, an acknowledgement and
+//! a prefetch limit all pass through, and an upstream has a consumer only while the client has.
+//!
+//! The caller takes each [`Request`] from [`Proxy::advance`], decides where it belongs, and answers with [`Proxy::forward`] or
+//! [`Proxy::refuse`]. `requests` handles the client's side, `replies` the brokers', and `channel` translates their numbers.
+
+mod channel;
+mod replies;
+mod requests;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use understudy_protocol::{
+    ChannelId, ClientConfig, ClientConnection, Event, Method, MethodId, Publish, ReplyCode, ServerConnection,
+};
+use understudy_record::ShortStr;
+
+use self::channel::Channel;
+
+/// One of a proxy's broker connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct BrokerId(usize);
+
+impl BrokerId {
+    pub const HOME: Self = Self(0);
+}
+
+/// A request that names a queue or an exchange.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Request {
+    Method(Method),
+    Publish(Publish),
+}
+
+#[derive(Debug)]
+struct Broker {
+    /// Begins its error texts. Empty for the home.
+    label: String,
+    connection: ClientConnection,
+    is_blocked: bool,
+}
+
+/// See the module's documentation.
+#[derive(Debug)]
+pub struct Proxy {
+    client: ServerConnection,
+    brokers: Vec<Broker>,
+    channels: BTreeMap<ChannelId, Channel>,
+    /// The client's next event, if it has to wait for its channel. Nothing overtakes it.
+    waiting: Option<Event>,
+    /// The client's connection has ended, and those to the brokers are closing.
+    is_closing: bool,
+}
+
+impl Proxy {
+    /// `client` has sent `connection.open`, which the home answers.
+    pub fn new(now: Duration, mut client: ServerConnection, home: ClientConfig) -> Self {
+        client.config_mut().whole_body_bytes = u64::MAX;
+        let mut proxy =
+            Self { client, brokers: Vec::new(), channels: BTreeMap::new(), waiting: None, is_closing: false };
+        proxy.add_broker(now, String::new(), home);
+        proxy
+    }
+
+    /// Starts a connection to an upstream. Requests for it wait until that is open.
+    pub fn add_upstream(&mut self, now: Duration, name: &str, config: ClientConfig) -> BrokerId {
+        self.add_broker(now, format!("upstream '{name}': "), config)
+    }
+
+    pub fn client(&mut self) -> &mut ServerConnection {
+        &mut self.client
+    }
+
+    /// In the order in which they were added, the home first.
+    pub fn brokers(&mut self) -> impl Iterator<Item = &mut ClientConnection> {
+        self.brokers.iter_mut().map(|broker| &mut broker.connection)
+    }
+
+    /// Whether the client's events have all been handled, so that more may be read.
+    pub fn wants_requests(&self) -> bool {
+        self.waiting.is_none()
+    }
+
+    /// Whether every connection is closed. Their last output may still have to be written.
+    pub fn has_ended(&self) -> bool {
+        self.client.is_closed() && self.brokers.iter().all(|broker| broker.connection.is_closed())
+    }
+
+    pub fn poll_timeout(&self) -> Option<Duration> {
+        let of_brokers = self.brokers.iter().filter_map(|broker| broker.connection.poll_timeout());
+        of_brokers.chain(self.client.poll_timeout()).min()
+    }
+
+    pub fn handle_timeout(&mut self, now: Duration) {
+        self.client.handle_timeout(now);
+        self.brokers().for_each(|connection| connection.handle_timeout(now));
+    }
+
+    /// Handles everything that needs no decision, and returns the next request that does. Call it until it returns `None`.
+    pub fn advance(&mut self, now: Duration) -> Option<(ChannelId, Request)> {
+        self.handle_replies(now);
+        self.next_request(now)
+    }
+
+    /// Sends the requests one after the other, each when the previous one has succeeded. `main` is the position of the
+    /// one that stands for the client's request. The client gets only its reply.
+    pub fn forward(&mut self, now: Duration, id: ChannelId, steps: Vec<(BrokerId, Request)>, main: usize) {
+        let Some(channel) = self.channels.get_mut(&id) else { return };
+        if channel.is_transactional() && steps.iter().any(|(broker, _)| *broker != BrokerId::HOME) {
+            let text = "a channel in transaction mode cannot use a proxy; use publisher confirms";
+            return self.refuse(now, id, ReplyCode::PreconditionFailed, text);
+        }
+        channel.plan(steps, main);
+        self.run_steps(now, id);
+    }
+
+    /// Closes the channel, or the connection if the code is a connection error.
+    pub fn refuse(&mut self, now: Duration, id: ChannelId, code: ReplyCode, text: &str) {
+        let cause = self.channels.get(&id).map_or(MethodId::NONE, Channel::cause);
+        if code.is_hard() {
+            self.client.close_connection(now, code, text, cause);
+        } else {
+            self.client.close_channel(id, code, text, cause);
+            self.close_channel(id);
+        }
+    }
+
+    fn add_broker(&mut self, now: Duration, label: String, config: ClientConfig) -> BrokerId {
+        self.brokers.push(Broker { label, connection: ClientConnection::new(now, config), is_blocked: false });
+        BrokerId(self.brokers.len() - 1)
+    }
+
+    /// Each broker requeues its own deliveries.
+    fn close_channel(&mut self, id: ChannelId) {
+        let Some(channel) = self.channels.get_mut(&id) else { return };
+        channel.begin_close().for_each(|broker| self.brokers[broker.0].connection.close_channel(id));
+        if channel.is_closed() {
+            self.channels.remove(&id);
+            self.client.channel_closed(id);
+        }
+    }
+}
+
+/// A broker's reply text without the name of its code, which is added again.
+fn bare(code: ReplyCode, text: &ShortStr) -> String {
+    let text = text.to_text();
+    text.strip_prefix(code.name()).and_then(|rest| rest.strip_prefix(" - ")).unwrap_or(&text).to_owned()
+}

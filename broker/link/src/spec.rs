@@ -1,0 +1,94 @@
+//! What a link does, independent of how it was configured and of the brokers' addresses.
+
+use std::time::Duration;
+
+use understudy_protocol::{BasicProperties, FieldTable, Method, queue};
+use understudy_record::ShortStr;
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct LinkSpec {
+    pub kind: Kind,
+    pub source: Source,
+    pub destination: Destination,
+    /// The most messages that are taken from the source and not acknowledged. At least 1.
+    pub prefetch: u16,
+    /// The pause before a connection or a refused message is tried again. `None`: the link ends at its first failure.
+    pub retry: Option<Duration>,
+    /// Whether messages keep their `user_id` property.
+    pub keeps_user_id: bool,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum Kind {
+    Shovel {
+        /// Adds these fields to the header `x-shovelled`.
+        forward_header: Option<FieldTable>,
+        /// Adds the header `x-shovelled-timestamp`.
+        timestamp_header: bool,
+        /// Those that are set replace the message's own. Headers are merged.
+        properties: Box<BasicProperties>,
+        limit: Option<Limit>,
+    },
+    /// Copies what the local bindings select from the upstream's exchange.
+    Exchange { max_hops: u16 },
+    /// Takes messages from the upstream's queue while local consumers want them.
+    Queue,
+}
+
+/// A shovel finishes after moving this many messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Limit {
+    Messages(u64),
+    /// As many as were ready in the source when the link first consumed from it.
+    QueueLength,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Source {
+    pub queue: Declaration,
+    pub consumer_arguments: FieldTable,
+    /// Set if the queue belongs to the link, and collects messages from an exchange.
+    pub tap: Option<Tap>,
+}
+
+/// The exchange that a link copies messages from.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Tap {
+    pub exchange: ShortStr,
+    /// The exchange is declared with this type if it is missing.
+    pub exchange_type: Option<ShortStr>,
+    /// Routes through an exchange of the link's own, which lets it remove bindings that it no longer knows.
+    pub uses_own_exchange: bool,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Declaration {
+    pub name: ShortStr,
+    /// A missing queue is declared durable with these arguments. `None`: it must exist.
+    pub arguments: Option<FieldTable>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum Destination {
+    Queue(Declaration),
+    /// A part that is `None` is taken from each message.
+    Exchange {
+        exchange: Option<ShortStr>,
+        routing_key: Option<ShortStr>,
+    },
+}
+
+/// A binding of a link's queue to the exchange of its [`Tap`].
+#[derive(Clone, Debug, PartialEq)]
+pub struct Binding {
+    pub routing_key: ShortStr,
+    pub arguments: FieldTable,
+}
+
+impl Declaration {
+    /// The declaration of a missing queue, if the link may make one.
+    pub fn method(&self) -> Option<Method> {
+        let (queue, arguments) = (self.name.clone(), self.arguments.clone()?);
+        Some(queue::Declare { queue, durable: true, arguments, ..Default::default() }.into())
+    }
+}

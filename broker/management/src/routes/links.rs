@@ -1,0 +1,121 @@
+//! The status of shovels and federation links, in RabbitMQ's two formats and in one for all kinds.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use serde_json::{Value, json};
+use time::OffsetDateTime;
+use time::macros::format_description;
+use understudy_definitions::links::SHOVEL;
+use understudy_link::Destination;
+
+use super::parameters;
+use crate::call::Call;
+use crate::error::{ApiError, Result};
+use crate::link::{LinkId, LinkKind, LinkReport, LinkState};
+use crate::list;
+use crate::response::{self, Response};
+
+pub(super) async fn all(call: Call) -> Result<Response> {
+    let describe = |link: &LinkReport| {
+        let (upstream, remote) =
+            link.id.upstream.as_ref().map(|(upstream, remote)| (upstream.to_text(), remote.to_text())).unzip();
+        json!({
+            "vhost": link.id.vhost.to_text(), "type": link.id.kind.name(), "name": link.id.name.to_text(), "upstream": upstream,
+            "upstream_name": remote, "id": short_id(&link.id), "state": link.state.name(), "problem": link.problem,
+            "source": link.source, "destination": link.destination, "forwarded": link.forwarded,
+            "unacknowledged": link.unacknowledged,
+        })
+    };
+    list::respond(&call, matching(&call).iter().map(describe).collect()).await
+}
+
+pub(super) async fn shovels(call: Call) -> Result<Response> {
+    let shovels = matching(&call).into_iter().filter(|link| link.id.kind == LinkKind::Shovel);
+    list::respond(&call, shovels.map(|link| shovel_status(&call, &link)).collect()).await
+}
+
+pub(super) async fn shovel(call: Call) -> Result<Response> {
+    Ok(list::respond_with_one(&call, shovel_status(&call, &find(&call)?)))
+}
+
+pub(super) async fn delete_shovel(call: Call) -> Result<Response> {
+    find(&call)?;
+    parameters::remove(&call, SHOVEL).await
+}
+
+pub(super) async fn restart(call: Call) -> Result<Response> {
+    call.api().host().restart_link(&find(&call)?.id).then(response::no_content).ok_or_else(ApiError::not_found)
+}
+
+pub(super) async fn federation(call: Call) -> Result<Response> {
+    let describe = |link: LinkReport| {
+        let kind = Some(link.id.kind).filter(|kind| matches!(kind, LinkKind::Exchange | LinkKind::Queue))?.name();
+        let (upstream, remote) = link.id.upstream.as_ref()?;
+        let mut status = common_fields(&call, &link, "error");
+        status["status"] = match link.state {
+            LinkState::Failing => "error",
+            LinkState::Stopped => "shutdown",
+            state => state.name(),
+        }
+        .into();
+        (status["type"], status["id"], status["uri"]) =
+            (kind.into(), short_id(&link.id).into(), json!(link.source.first()));
+        (status["upstream"], status[kind]) = (upstream.to_text().into(), link.id.name.to_text().into());
+        status[format!("upstream_{kind}")] = remote.to_text().into();
+        Some(status)
+    };
+    list::respond(&call, matching(&call).into_iter().filter_map(describe).collect()).await
+}
+
+fn shovel_status(call: &Call, link: &LinkReport) -> Value {
+    let mut status = common_fields(call, link, "reason");
+    let state = if let LinkState::Failing | LinkState::Stopped = link.state { "terminated" } else { link.state.name() };
+    (status["name"], status["type"], status["state"]) = (link.id.name.to_text().into(), "dynamic".into(), state.into());
+    (status["src_uri"], status["dest_uri"]) = (json!(link.source.first()), json!(link.destination.first()));
+    (status["forwarded"], status["pending"]) = (link.forwarded.into(), link.unacknowledged.into());
+    let Some(spec) = &link.spec else { return status };
+    (status["src_protocol"], status["dest_protocol"]) = ("amqp091".into(), "amqp091".into());
+    let source =
+        spec.source.tap.as_ref().map_or(("src_queue", &spec.source.queue.name), |tap| ("src_exchange", &tap.exchange));
+    let destination = match &spec.destination {
+        Destination::Queue(queue) => Some(("dest_queue", &queue.name)),
+        Destination::Exchange { exchange, .. } => exchange.as_ref().map(|name| ("dest_exchange", name)),
+    };
+    [source].into_iter().chain(destination).for_each(|(field, name)| status[field] = name.to_text().into());
+    status
+}
+
+fn common_fields(call: &Call, link: &LinkReport, problem_field: &str) -> Value {
+    let timestamp =
+        OffsetDateTime::from(link.since).format(format_description!("[year]-[month]-[day] [hour]:[minute]:[second]"));
+    let mut fields =
+        json!({"node": call.primary().name(), "vhost": link.id.vhost.to_text(), "timestamp": timestamp.ok()});
+    link.problem.iter().for_each(|problem| fields[problem_field] = problem.as_str().into());
+    fields
+}
+
+/// The links in the path's virtual host, or in all that the user sees.
+fn matching(call: &Call) -> Vec<LinkReport> {
+    let (mut links, vhost) = (call.api().host().links(), call.optional("vhost"));
+    links.retain(|link| {
+        call.user().sees(link.id.vhost.as_bytes()) && vhost.as_ref().is_none_or(|it| *it == link.id.vhost)
+    });
+    links
+}
+
+/// The link that the path names: a shovel by its name, or any link by its ID.
+fn find(call: &Call) -> Result<LinkReport> {
+    let (name, id) = (call.optional("name"), call.optional_text("id")?);
+    let is_named = |link: &LinkId| link.kind == LinkKind::Shovel && Some(&link.name) == name.as_ref();
+    matching(call)
+        .into_iter()
+        .find(|link| is_named(&link.id) || Some(short_id(&link.id)) == id)
+        .ok_or_else(ApiError::not_found)
+}
+
+/// It may differ between releases.
+fn short_id(id: &LinkId) -> String {
+    let mut hasher = DefaultHasher::new();
+    format!("{id:?}").hash(&mut hasher);
+    format!("{:016x}", hasher.finish())
+}

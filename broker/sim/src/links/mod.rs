@@ -1,0 +1,186 @@
+//! [`Scenario::Links`](crate::Scenario): three shovels whose ends are all in the simulated cluster, so that each end fails over.
+//!
+//! One moves [`IN`] to [`OUT`], which is often full, through [`GATE`], which sometimes has no binding. Two copy between [`EAST`]
+//! and [`WEST`] in a cycle. Every confirmed message must arrive, twice only if a connection has failed, and the cycle must end.
+
+mod application;
+mod pipe;
+
+use std::time::Duration;
+
+use rand::Rng;
+use understudy_link::{Binding, Declaration, Destination, End, Kind, Link, LinkSpec, Source, Tap};
+use understudy_protocol::{ClientConnection, FieldTable};
+use understudy_record::ShortStr;
+
+use self::application::{Application, name};
+use self::pipe::{Pipe, config};
+use crate::report::Situation;
+use crate::world::{Happening, World};
+
+const IN: &str = "link-in";
+const GATE: &str = "link-gate";
+const OUT: &str = "link-out";
+const EAST: &str = "link-east";
+const WEST: &str = "link-west";
+const COPIES: &str = "link-copies";
+
+pub(crate) struct Links {
+    shovels: Vec<Shovel>,
+    application: Application,
+    connection: Option<(Pipe, ClientConnection)>,
+    connections: u64,
+    /// Every shovel has made its bindings.
+    is_ready: bool,
+    is_finishing: bool,
+    /// A connection has failed since then.
+    is_disturbed: bool,
+}
+
+struct Shovel {
+    link: Link,
+    pipes: [Option<Pipe>; 2],
+}
+
+fn shovel(queue: &'static str, tapped: Option<&'static str>, to: &'static str) -> Shovel {
+    let tap = tapped.map(|it| Tap { exchange: name(it), exchange_type: None, uses_own_exchange: true });
+    let queue = Declaration { name: name(queue), arguments: Some(FieldTable::new()) };
+    let mut link = Link::new(LinkSpec {
+        kind: Kind::Shovel { forward_header: None, timestamp_header: false, properties: Box::default(), limit: None },
+        source: Source { queue, consumer_arguments: FieldTable::new(), tap },
+        destination: Destination::Exchange { exchange: Some(name(to)), routing_key: None },
+        prefetch: 8,
+        retry: Some(Duration::from_millis(100)),
+        keeps_user_id: true,
+    });
+    link.set_bindings(vec![Binding { routing_key: ShortStr::EMPTY, arguments: FieldTable::new() }]);
+    Shovel { link, pipes: [None, None] }
+}
+
+impl Links {
+    pub(crate) fn new() -> Self {
+        Self {
+            shovels: vec![
+                shovel(IN, None, GATE),
+                shovel("link-to-west", Some(EAST), WEST),
+                shovel("link-to-east", Some(WEST), EAST),
+            ],
+            application: Application::default(),
+            connection: None,
+            connections: 0,
+            is_ready: false,
+            is_finishing: false,
+            is_disturbed: false,
+        }
+    }
+
+    pub(crate) fn finish(&mut self) {
+        self.is_finishing = true;
+    }
+
+    fn step(&mut self, world: &mut World) -> Result<(), String> {
+        self.run_application(world)?;
+        if self.application.is_set_up() || self.is_ready {
+            (0..self.shovels.len()).try_for_each(|shovel| self.run_shovel(world, shovel))?;
+        }
+        let consumers = |queue| figures(world, queue).map(|(_, consumers)| consumers);
+        self.is_ready |= ["link-to-west", "link-to-east"].into_iter().all(|queue| consumers(queue) == Some(1));
+        Ok(())
+    }
+
+    fn run_application(&mut self, world: &mut World) -> Result<(), String> {
+        let Some((pipe, client)) = &mut self.connection else {
+            self.connections += 1;
+            let connect = |pipe| (pipe, ClientConnection::new(world.schedule.now, config()));
+            self.connection = Pipe::open(world, self.connections).map(connect);
+            return Ok(());
+        };
+        pipe.transfer(world, client)?;
+        self.application.act(client, &mut world.rng, self.is_ready && !self.is_finishing)?;
+        if let Some((pipe, _)) = self.connection.take_if(|(_, client)| client.is_closed()) {
+            self.is_disturbed |= self.is_ready;
+            self.application.forget_connection();
+            pipe.close(world)?;
+        }
+        Ok(())
+    }
+
+    fn run_shovel(&mut self, world: &mut World, at: usize) -> Result<(), String> {
+        let (Shovel { link, pipes }, now) = (&mut self.shovels[at], world.schedule.now);
+        let may_cut = !world.is_calm && !world.plan.faults.is_empty();
+        for (end, pipe) in End::BOTH.into_iter().zip(pipes) {
+            match (link.connection(end), pipe.as_mut()) {
+                (Some(connection), _) if may_cut && world.rng.random_bool(0.003) => connection.handle_eof(),
+                (Some(connection), Some(pipe)) if world.rng.random_bool(0.7) => pipe.transfer(world, connection)?,
+                (Some(_), _) => {}
+                (None, _) => {
+                    self.is_disturbed |= self.is_ready && pipe.is_some();
+                    pipe.take().map_or(Ok(()), |pipe| pipe.close(world))?;
+                }
+            }
+            if pipe.is_none() && link.wants_connection(now, end) {
+                self.connections += 1;
+                *pipe = Pipe::open(world, self.connections);
+                match pipe {
+                    Some(_) => link.handle_connected(now, end, config(), "amqp://simulated".to_owned()),
+                    None => link.handle_unreachable(now, end, "there is no primary"),
+                }
+            }
+        }
+        let before = link.status();
+        link.advance(now, 0);
+        let after = link.status();
+        (before.forwarded..after.forwarded).for_each(|_| world.counts.situations.note(Situation::LinkForwarded));
+        if let Some(problem) = after.problem.filter(|problem| before.problem.as_ref() != Some(problem)) {
+            let kinds = [("was refused", Situation::LinkRefused), ("has no queue", Situation::LinkReturned)];
+            kinds
+                .iter()
+                .filter(|(text, _)| problem.contains(text))
+                .for_each(|(_, it)| world.counts.situations.note(*it));
+            world.tell(|_| format!("shovel {at}: {problem}"));
+        }
+        Ok(())
+    }
+}
+
+/// The messages and consumers of a queue on the primary.
+fn figures(world: &World, queue: &'static str) -> Option<(u64, u64)> {
+    let core = world.machines[world.primary()?].process.as_ref()?.node.core();
+    let figures = core.queue_figures(core.find_queue(&name("/"), &name(queue))?)?;
+    Some((figures.ready + figures.unacknowledged, figures.consumers))
+}
+
+impl World {
+    pub(crate) fn links_step(&mut self) -> Result<(), String> {
+        let Some(mut links) = self.links.take() else { return Ok(()) };
+        let (outcome, pause) = (links.step(self), self.span(2..20));
+        self.links = Some(links);
+        self.schedule.after(pause, Happening::Links);
+        outcome
+    }
+
+    pub(crate) fn are_links_at_rest(&self) -> bool {
+        let is_empty = |queue| figures(self, queue) == Some((0, 1));
+        let is_idle =
+            |links: &Links| links.application.is_idle() && links.shovels.iter().all(|it| it.link.status().is_running);
+        self.links.as_deref().is_some_and(is_idle)
+            && [IN, OUT, COPIES, "link-to-west", "link-to-east"].into_iter().all(is_empty)
+    }
+
+    pub(crate) fn check_links(&mut self) -> Result<(), String> {
+        let Some(links) = &self.links else { return Ok(()) };
+        let missing = links.application.missing();
+        if !missing.is_empty() {
+            return Err(format!("links have lost the confirmed messages {missing:?}"));
+        }
+        let mut repeated = links.application.received().iter().filter(|(_, count)| **count > 1);
+        if links.is_disturbed {
+            repeated.for_each(|_| self.counts.situations.note(Situation::LinkDuplicate));
+            return Ok(());
+        }
+        self.counts.situations.note(Situation::LinkUndisturbed);
+        repeated
+            .next()
+            .map_or(Ok(()), |(id, count)| Err(format!("message {id} arrived {count} times, and no connection failed")))
+    }
+}

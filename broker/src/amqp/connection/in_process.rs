@@ -1,0 +1,56 @@
+//! Connections that links and proxies make to this broker. They speak AMQP over a pipe in memory, and are logged in already.
+
+use std::sync::Arc;
+
+use tokio::io::DuplexStream;
+use understudy_core::{Account, ConnectionInfo, LINK_USER};
+use understudy_protocol::discovery::SESSIONS_CAPABILITY;
+use understudy_record::ShortStr;
+
+use super::Connection;
+use crate::amqp::credentials::Proof;
+use crate::amqp::proxy::{self, PROXY_CAPABILITY};
+use crate::amqp::{Amqp, Peer};
+use crate::config::Mechanism;
+use crate::links::Socket;
+
+/// In each direction, like a socket's buffer.
+const PIPE_BYTES: usize = 256 << 10;
+
+impl Amqp {
+    /// The connection has full access.
+    pub(crate) fn connect_link(self: &Arc<Self>) -> DuplexStream {
+        let connection = Connection::new(self.clone(), Peer::in_process());
+        connection.start_as(LINK_USER.to_owned(), Account::Elsewhere, Proof::Lasting, Mechanism::Plain)
+    }
+}
+
+impl Connection {
+    /// Whether this connection has to be served by a proxy. A session numbers its commands in the log, so it cannot be.
+    pub(super) async fn needs_proxy(&mut self, vhost: &ShortStr) -> bool {
+        let is_exempt =
+            [SESSIONS_CAPABILITY, PROXY_CAPABILITY].iter().any(|name| self.protocol.client_capability(name));
+        if is_exempt || self.is_in_process || self.amqp.shared.links.borrow().is_none() {
+            return false;
+        }
+        let vhost = vhost.clone();
+        self.amqp.inspect(move |core| core.has_proxies(&vhost)).await.unwrap_or(false)
+    }
+
+    /// Hands the client to a proxy, whose connection to this broker takes over the client's identity.
+    pub(super) async fn serve_by_proxy(self, client: Socket, vhost: ShortStr) {
+        let Self { amqp, peer, protocol, user, account, proof, mechanism, .. } = self;
+        amqp.metrics.connections.dec();
+        let home = Self::new(amqp.clone(), peer).start_as(user.clone(), account, proof, mechanism);
+        let info = ConnectionInfo { user, account, vhost, consumer_cancel_notify: true };
+        proxy::serve(amqp, protocol, client, home, info).await;
+    }
+
+    fn start_as(mut self, user: String, account: Account, proof: Proof, mechanism: Mechanism) -> DuplexStream {
+        (self.user, self.account, self.proof, self.mechanism, self.is_in_process) =
+            (user, account, proof, mechanism, true);
+        let (ours, theirs) = tokio::io::duplex(PIPE_BYTES);
+        tokio::spawn(self.run(ours));
+        theirs
+    }
+}

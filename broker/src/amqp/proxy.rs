@@ -1,0 +1,168 @@
+//! Drives the [`Proxy`] of one client in a virtual host that has proxy queues or exchanges.
+
+mod routes;
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use tokio::io::DuplexStream;
+use understudy_core::ConnectionInfo;
+use understudy_definitions::links::Upstream;
+use understudy_link::proxy::{BrokerId, Proxy, Request};
+use understudy_net::read_buffer::ReadBuffer;
+use understudy_net::timer::Timer;
+use understudy_protocol::{ChannelId, ClientConfig, FieldValue, MethodId, ReplyCode, ServerConnection};
+
+use self::routes::{Refusal, Routes};
+use super::{Amqp, part};
+use crate::links::{Socket, dial};
+
+/// Marks a proxy's connection to its upstream. That does not proxy it again, so proxies cannot form a cycle.
+pub(super) const PROXY_CAPABILITY: &str = "understudy.proxy";
+
+/// One side is not read while this much waits to be written to the other.
+const OUTPUT_BYTES: usize = 1 << 20;
+
+/// How long a connection that has ended may take to write its last bytes.
+const LINGER: Duration = Duration::from_secs(15);
+
+struct Driver {
+    amqp: Arc<Amqp>,
+    proxy: Proxy,
+    client: Socket,
+    /// In the order of [`Proxy::brokers`].
+    sockets: Vec<Socket>,
+    upstreams: Vec<(Arc<Upstream>, BrokerId)>,
+    routes: Routes,
+    timer: Timer,
+    /// When the client is given up, if it does not read or its connection has ended.
+    deadline: Option<Instant>,
+}
+
+pub(super) async fn serve(
+    amqp: Arc<Amqp>,
+    protocol: ServerConnection,
+    client: Socket,
+    home: DuplexStream,
+    info: ConnectionInfo,
+) {
+    let defaults = ClientConfig::default();
+    let capabilities = defaults.client_properties.get("capabilities").cloned().unwrap_or(FieldValue::Void);
+    let config = ClientConfig {
+        virtual_host: info.vhost.to_text().into_owned(),
+        client_properties: protocol.client_properties().clone().with("capabilities", capabilities),
+        heartbeat_seconds: 0,
+        ..defaults
+    };
+    let mut driver = Driver {
+        proxy: Proxy::new(amqp.started.elapsed(), protocol, config),
+        client,
+        sockets: vec![Socket::new(home, ReadBuffer::default())],
+        upstreams: Vec::new(),
+        routes: Routes::new(amqp.clone(), info),
+        timer: Timer::default(),
+        deadline: None,
+        amqp,
+    };
+    loop {
+        while let Some((channel, request)) = driver.proxy.advance(driver.now()) {
+            if let Err(Refusal { code, text }) = driver.forward(channel, request).await {
+                driver.proxy.refuse(driver.now(), channel, code, &text);
+            }
+        }
+        if driver.has_ended() {
+            break;
+        }
+        poll_fn(|context| driver.poll_progress(context)).await;
+    }
+    drop(driver.sockets);
+    let (mut reading, mut writing) = tokio::io::split(driver.client.into_stream());
+    part(&mut reading, &mut writing).await;
+}
+
+impl Driver {
+    fn now(&self) -> Duration {
+        self.amqp.started.elapsed()
+    }
+
+    fn has_ended(&mut self) -> bool {
+        let is_late = self.deadline.is_some_and(|deadline| Instant::now() >= deadline);
+        is_late || self.proxy.has_ended() && !self.client.has_output(self.proxy.client())
+    }
+
+    async fn forward(&mut self, channel: ChannelId, request: Request) -> Result<(), Refusal> {
+        let route = self.routes.route(request).await?;
+        let mut steps = Vec::with_capacity(route.steps.len());
+        for (place, request) in route.steps {
+            steps.push(match place {
+                Some(place) => (self.connect(&place.name, place.upstream).await?, request),
+                None => (BrokerId::HOME, request),
+            });
+        }
+        self.proxy.forward(self.now(), channel, steps, route.main);
+        Ok(())
+    }
+
+    /// Each client has its own connection to each upstream that it uses. Nothing else happens while one is dialled.
+    async fn connect(&mut self, name: &str, upstream: Arc<Upstream>) -> Result<BrokerId, Refusal> {
+        if let Some((_, broker)) = self.upstreams.iter().find(|(known, _)| known.uris == upstream.uris) {
+            return Ok(*broker);
+        }
+        let (ConnectionInfo { user, vhost, .. }, mut problem) = (self.routes.client().clone(), String::new());
+        for uri in &upstream.uris {
+            match dial(&self.amqp, uri, &vhost.to_text(), &format!("proxy for user '{user}'")).await {
+                Ok((socket, mut config)) => {
+                    let capabilities =
+                        config.client_properties.get("capabilities").and_then(FieldValue::as_table).cloned();
+                    let capabilities = capabilities.unwrap_or_default().with(PROXY_CAPABILITY, true);
+                    config.client_properties = config.client_properties.with("capabilities", capabilities);
+                    let broker = self.proxy.add_upstream(self.now(), name, config);
+                    self.sockets.push(socket);
+                    self.upstreams.push((upstream.clone(), broker));
+                    return Ok(broker);
+                }
+                Err(reason) => problem = format!("upstream '{name}': {reason}"),
+            }
+        }
+        tracing::warn!(?user, "closing a client's connection: {problem}");
+        Err(Refusal { code: ReplyCode::ConnectionForced, text: problem })
+    }
+
+    fn poll_progress(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let (now, unsent) = (self.now(), self.proxy.client().output().len());
+        let reads_brokers = unsent < OUTPUT_BYTES || !self.proxy.client().is_open();
+        let has_room =
+            reads_brokers && self.proxy.brokers().all(|it| it.is_closed() || it.output().len() < OUTPUT_BYTES);
+        let reads_client = has_room && self.proxy.wants_requests();
+
+        let mut progress = self.client.transfer(context, now, self.proxy.client(), reads_client);
+        for (connection, socket) in self.proxy.brokers().zip(&mut self.sockets) {
+            progress |= socket.transfer(context, now, connection, reads_brokers);
+            if !reads_brokers {
+                connection.handle_unread(now);
+            }
+        }
+        let client = self.proxy.client();
+        if !reads_client {
+            client.handle_unread(now);
+        }
+        // Bodies are not streamed here, so a client could otherwise begin a large message on every channel.
+        if client.assembling_bytes() as u64 > 2 * self.amqp.server.max_message_bytes {
+            let text = "incomplete messages use more than twice the largest message size";
+            client.close_connection(now, ReplyCode::ResourceError, text, MethodId::NONE);
+        }
+        self.deadline = match (client.is_closed(), unsent > 0 && client.output().len() == unsent) {
+            (true, _) => self.deadline.or(Some(Instant::now() + LINGER)),
+            (false, true) => self.deadline.or(Some(Instant::now() + self.amqp.options.send_timeout)),
+            (false, false) => None,
+        };
+        let wake = self.proxy.poll_timeout().map(|at| self.amqp.started + at).into_iter().chain(self.deadline).min();
+        if self.timer.poll_until(context, wake).is_ready() {
+            self.proxy.handle_timeout(self.now());
+            progress = true;
+        }
+        if progress { Poll::Ready(()) } else { Poll::Pending }
+    }
+}

@@ -1,0 +1,306 @@
+//! Decides which broker gets a proxied client's request. The core checks the client's permissions for every request that leaves
+//! this broker, because the upstream knows only the upstream's user.
+//!
+//! A binding between two brokers goes through a *bridge*: a local queue that a link empties into a proxy queue, or a local
+//! exchange that a link fills from a proxy exchange.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::{oneshot, watch};
+use understudy_core::{AdminCommand, ConnectionInfo, Core, bridge_name, bridged_name};
+use understudy_definitions::links::{UPSTREAM, Upstream};
+use understudy_link::proxy::Request;
+use understudy_node::{ControlEvent, Event, wire};
+use understudy_protocol::{Method, Publish, ReplyCode, exchange, queue};
+use understudy_record::{ExchangeKind, Index, ParameterSpec, ShortStr};
+
+use crate::amqp::Amqp;
+use crate::links::parameters::value_of;
+use crate::links::{bridge_queue, fingerprint};
+
+/// Addresses whose route one connection remembers. A full cache is cleared.
+const MAX_REMEMBERED: usize = 1024;
+
+/// The upstream's queue for a binding of a temporary queue expires after this many milliseconds without its link.
+const TEMPORARY_EXPIRES: i64 = 60_000;
+
+pub(super) struct Refusal {
+    pub(super) code: ReplyCode,
+    pub(super) text: String,
+}
+
+#[derive(Clone)]
+pub(super) struct Place {
+    pub(super) name: String,
+    pub(super) upstream: Arc<Upstream>,
+    parameter: Arc<ParameterSpec>,
+}
+
+pub(super) struct Route {
+    /// `None` is this broker.
+    pub(super) steps: Vec<(Option<Place>, Request)>,
+    /// The step that stands for the client's request.
+    pub(super) main: usize,
+}
+
+pub(super) struct Routes {
+    amqp: Arc<Amqp>,
+    client: ConnectionInfo,
+    changes: watch::Receiver<Option<Index>>,
+    /// By exchange and routing key. It is cleared when any setting changes.
+    publishes: HashMap<(ShortStr, ShortStr), Option<Place>>,
+}
+
+#[derive(Clone)]
+enum Object {
+    Queue(ShortStr),
+    Exchange(ShortStr),
+}
+
+impl Routes {
+    pub(super) fn new(amqp: Arc<Amqp>, client: ConnectionInfo) -> Self {
+        Self { changes: amqp.shared.links.subscribe(), amqp, client, publishes: HashMap::new() }
+    }
+
+    pub(super) fn client(&self) -> &ConnectionInfo {
+        &self.client
+    }
+
+    pub(super) async fn route(&mut self, request: Request) -> Result<Route, Refusal> {
+        let method = match request {
+            Request::Publish(publish) => return self.route_publish(publish).await,
+            Request::Method(method) => method,
+        };
+        let [target, source] = self.locate(objects(&method), Request::Method(method.clone())).await?;
+        let is_together = target.as_ref().map(|it| &it.name) == source.as_ref().map(|it| &it.name);
+        match method {
+            Method::QueueBind(bind) if !is_together && !bind.exchange.is_empty() => {
+                self.bridge(bind, target, source, true).await
+            }
+            Method::QueueUnbind(queue::Unbind { queue, exchange, routing_key, arguments })
+                if !is_together && !exchange.is_empty() =>
+            {
+                self.bridge(
+                    queue::Bind { queue, exchange, routing_key, no_wait: false, arguments },
+                    target,
+                    source,
+                    false,
+                )
+                .await
+            }
+            Method::ExchangeBind(_) | Method::ExchangeUnbind(_) if !is_together => Err(precondition(
+                "exchanges on different brokers cannot be bound; use a federated exchange or a shovel",
+            )),
+            method => {
+                let removals = if target.is_some() { self.bridge_removals(&method).await? } else { Vec::new() };
+                let removals = removals.into_iter().map(|method| (None, Request::Method(method)));
+                Ok(Route { steps: [(target, Request::Method(method))].into_iter().chain(removals).collect(), main: 0 })
+            }
+        }
+    }
+
+    async fn route_publish(&mut self, mut publish: Publish) -> Result<Route, Refusal> {
+        if self.changes.has_changed().unwrap_or(true) || self.publishes.len() >= MAX_REMEMBERED {
+            self.changes.mark_unchanged();
+            self.publishes.clear();
+        }
+        // Topic permissions also apply to the keys in these headers.
+        let has_more_keys = || publish.properties.headers().is_some_and(|it| it.contains("CC") || it.contains("BCC"));
+        let place = match self.publishes.get(&(publish.exchange.clone(), publish.routing_key.clone())) {
+            Some(place) if place.is_none() || !has_more_keys() => place.clone(),
+            _ => {
+                let (exchange, key) = (publish.exchange.detached(), publish.routing_key.detached());
+                let object =
+                    if exchange.is_empty() { Object::Queue(key.clone()) } else { Object::Exchange(exchange.clone()) };
+                let [place, _] = self.locate([Some(object), None], Request::Publish(publish.clone())).await?;
+                self.publishes.insert((exchange, key), place.clone());
+                place
+            }
+        };
+        if let (Some(place), Some(claimed)) = (&place, publish.properties.user_id()) {
+            if claimed.as_bytes() != self.client.user.as_bytes() {
+                let user = &self.client.user;
+                return Err(precondition(&format!(
+                    "user_id property set to '{claimed}' but authenticated user was '{user}'"
+                )));
+            }
+            if !place.upstream.trusts_user_id {
+                publish.properties =
+                    understudy_protocol::BasicProperties { user_id: None, ..publish.properties.decode() }.encode();
+            }
+        }
+        Ok(Route { steps: vec![(place, Request::Publish(publish))], main: 0 })
+    }
+
+    /// The upstream of each object that is a proxy. If there is one, the client's permission for `request` is checked.
+    async fn locate(&self, objects: [Option<Object>; 2], request: Request) -> Result<[Option<Place>; 2], Refusal> {
+        let client = self.client.clone();
+        let read = move |core: &Core| {
+            let names = objects.map(|object| match object? {
+                Object::Queue(name) => core.queue_proxy(&client.vhost, &name),
+                Object::Exchange(name) => core.exchange_proxy(&client.vhost, &name),
+            });
+            let command = match request {
+                Request::Method(method) => wire::command(method),
+                Request::Publish(publish) => Some(wire::publish(publish)),
+            };
+            if let Some(command) = command.filter(|_| names.iter().any(Option::is_some)) {
+                core.check_command(&client, &command)?;
+            }
+            let stored =
+                |name: &str| core.parameter(&client.vhost, &ShortStr::from_static(UPSTREAM), &name.try_into().ok()?);
+            Ok::<_, understudy_core::AmqpError>(names.map(|name| name.map(|name| (name.to_owned(), stored(name)))))
+        };
+        let found = self.inspect(read).await?;
+        let found = found
+            .map_err(|error| Refusal { code: error.code, text: wire::bare(&error.text, error.code).to_owned() })?;
+        let [target, source] = found.map(|found| {
+            found.map(|(name, parameter)| {
+                let parsed = parameter.and_then(|it| Some((Upstream::parse(&value_of(&it)).ok()?.0, it)));
+                let undefined = || precondition(&format!("a policy names the upstream '{name}', which is not defined"));
+                let (upstream, parameter) = parsed.ok_or_else(undefined)?;
+                Ok(Place { name, upstream: upstream.into(), parameter: parameter.into() })
+            })
+        });
+        Ok([target.transpose()?, source.transpose()?])
+    }
+
+    /// Binds or unbinds a queue at `target` and an exchange at `source`. The upstream's part is done first, so that the binding
+    /// is in effect when the client gets its reply.
+    async fn bridge(
+        &self,
+        bind: queue::Bind,
+        target: Option<Place>,
+        source: Option<Place>,
+        binds: bool,
+    ) -> Result<Route, Refusal> {
+        let too_long = || precondition("a proxy whose name is longer than 228 bytes cannot be bound across brokers");
+        let change = |queue: ShortStr, exchange: ShortStr| {
+            let queue::Bind { routing_key, no_wait, arguments, .. } = bind.clone();
+            match binds {
+                true => Method::from(queue::Bind { queue, exchange, routing_key, no_wait, arguments }),
+                false => queue::Unbind { queue, exchange, routing_key, arguments }.into(),
+            }
+        };
+        let (vhost, arguments) = (&self.client.vhost, Bytes::new());
+        let (mut queue, mut exchange) = (bind.queue.detached(), bind.exchange.detached());
+        let (mut steps, mut bridges) = (Vec::new(), Vec::new());
+        let is_temporary = self
+            .check_local(target.is_none().then(|| queue.clone()), source.is_none().then(|| exchange.clone()))
+            .await?;
+        if target.is_some() {
+            steps.push((target, queue::Declare { queue: queue.clone(), passive: true, ..Default::default() }.into()));
+            queue = bridge_name(&queue, 0).ok_or_else(too_long)?;
+            let (vhost, name, arguments) = (vhost.clone(), queue.clone(), arguments.clone());
+            bridges.push(AdminCommand::DeclareQueue { vhost, name, durable: true, auto_delete: false, arguments });
+        }
+        if let Some(place) = source {
+            let bridge = bridge_name(&exchange, fingerprint(bind.queue.as_bytes())).ok_or_else(too_long)?;
+            let mut own = place.upstream.own_queue(bridge_queue(&place.parameter, vhost, &bridge));
+            own.arguments =
+                own.arguments.map(|it| if is_temporary { it.with("x-expires", TEMPORARY_EXPIRES) } else { it });
+            let passive = exchange::Declare { exchange: exchange.clone(), passive: true, ..Default::default() };
+            let preparation = [Some(passive.into()), own.method()].into_iter().flatten().filter(|_| binds);
+            steps.extend(preparation.chain([change(own.name, exchange)]).map(|method| (Some(place.clone()), method)));
+            exchange = bridge;
+            let (vhost, name, kind) = (vhost.clone(), exchange.clone(), ExchangeKind::Fanout);
+            bridges.push(AdminCommand::DeclareExchange {
+                vhost,
+                name,
+                kind,
+                durable: true,
+                auto_delete: true,
+                internal: false,
+                arguments,
+            });
+        }
+        if binds {
+            self.declare(bridges).await?;
+        }
+        steps.push((None, change(queue, exchange)));
+        let main = steps.len() - 1;
+        Ok(Route { steps: steps.into_iter().map(|(place, method)| (place, Request::Method(method))).collect(), main })
+    }
+
+    /// Fails if the local side of a binding is missing. Returns whether it is a temporary queue.
+    async fn check_local(&self, queue: Option<ShortStr>, exchange: Option<ShortStr>) -> Result<bool, Refusal> {
+        let vhost = self.client.vhost.clone();
+        let read = move |core: &Core| {
+            let missing = |kind, name| Refusal {
+                code: ReplyCode::NotFound,
+                text: format!("no {kind} '{name}' in vhost '{vhost}'"),
+            };
+            if let Some(name) = exchange.filter(|name| core.describe_exchange(&vhost, name).is_none()) {
+                return Err(missing("exchange", name));
+            }
+            let Some(name) = queue else { return Ok(false) };
+            let queue = core.find_queue(&vhost, &name).and_then(|id| core.describe_queue(id));
+            queue.map(|it| it.spec.auto_delete || !it.spec.durable).ok_or_else(|| missing("queue", name))
+        };
+        self.inspect(read).await?
+    }
+
+    async fn declare(&self, bridges: Vec<AdminCommand>) -> Result<(), Refusal> {
+        let (reply, answer) = oneshot::channel();
+        self.amqp
+            .events
+            .send(Event::Control(ControlEvent::Administer(bridges, reply)))
+            .await
+            .map_err(|_| primary_changed())?;
+        let outcomes = answer.await.map_err(|_| primary_changed())?.map_err(|_| primary_changed())?;
+        outcomes
+            .into_iter()
+            .try_for_each(|outcome| outcome.map(drop).map_err(|refusal| precondition(&refusal.to_string())))
+    }
+
+    /// The deletions of the bridges that go with a deleted proxy.
+    async fn bridge_removals(&self, method: &Method) -> Result<Vec<Method>, Refusal> {
+        match method {
+            Method::QueueDelete(delete) => Ok(Vec::from_iter(
+                bridge_name(&delete.queue, 0).map(|queue| queue::Delete { queue, ..Default::default() }.into()),
+            )),
+            Method::ExchangeDelete(delete) => {
+                let vhost = self.client.vhost.clone();
+                let names = self.inspect(move |core| core.exchange_names(Some(&vhost))).await?;
+                let bridges =
+                    names.into_iter().filter(|(_, name)| bridged_name(name).as_ref() == Some(&delete.exchange));
+                Ok(bridges.map(|(_, exchange)| exchange::Delete { exchange, ..Default::default() }.into()).collect())
+            }
+            _ => Ok(Vec::new()),
+        }
+    }
+
+    async fn inspect<T: Send + 'static>(&self, read: impl FnOnce(&Core) -> T + Send + 'static) -> Result<T, Refusal> {
+        self.amqp.inspect(read).await.ok_or_else(primary_changed)
+    }
+}
+
+/// The object that a method acts on, and the source of a binding.
+fn objects(method: &Method) -> [Option<Object>; 2] {
+    let (queue, exchange) =
+        (|it: &ShortStr| Some(Object::Queue(it.clone())), |it: &ShortStr| Some(Object::Exchange(it.clone())));
+    match method {
+        Method::ExchangeDeclare(it) => [exchange(&it.exchange), None],
+        Method::ExchangeDelete(it) => [exchange(&it.exchange), None],
+        Method::ExchangeBind(it) => [exchange(&it.destination), exchange(&it.source)],
+        Method::ExchangeUnbind(it) => [exchange(&it.destination), exchange(&it.source)],
+        Method::QueueDeclare(it) => [queue(&it.queue), None],
+        Method::QueueBind(it) => [queue(&it.queue), exchange(&it.exchange)],
+        Method::QueueUnbind(it) => [queue(&it.queue), exchange(&it.exchange)],
+        Method::QueuePurge(it) => [queue(&it.queue), None],
+        Method::QueueDelete(it) => [queue(&it.queue), None],
+        Method::BasicConsume(it) => [queue(&it.queue), None],
+        Method::BasicGet(it) => [queue(&it.queue), None],
+        _ => [None, None],
+    }
+}
+
+fn precondition(text: &str) -> Refusal {
+    Refusal { code: ReplyCode::PreconditionFailed, text: text.to_owned() }
+}
+
+fn primary_changed() -> Refusal {
+    Refusal { code: ReplyCode::ConnectionForced, text: "the primary has changed".to_owned() }
+}

@@ -1,0 +1,16 @@
+//! Runs shovels and federation links on the primary. `plan` derives them from the core's state, `supervisor` starts and stops
+//! them, and `task` gives each [`understudy_link::Link`] its sockets.
+
+mod dial;
+mod metrics;
+pub(crate) mod parameters;
+mod plan;
+mod socket;
+mod supervisor;
+mod task;
+
+pub(crate) use self::dial::dial;
+pub(crate) use self::metrics::LinkMetrics;
+pub(crate) use self::plan::{bridge_queue, fingerprint};
+pub(crate) use self::socket::Socket;
+pub(crate) use self::supervisor::Links;

@@ -1,0 +1,45 @@
+//! Prepares changes of runtime parameters for the core, which does not interpret their values, and redacts stored ones.
+
+use serde_json::Value;
+use understudy_core::AdminCommand;
+use understudy_definitions::links;
+use understudy_proto as wire;
+use understudy_record::{LogId, ParameterSpec, ShortStr};
+
+/// Validates the value, and completes it from the `stored` parameters. `log` is this cluster's.
+pub(crate) fn complete(
+    command: &mut AdminCommand,
+    stored: &[(ShortStr, ParameterSpec)],
+    log: LogId,
+) -> Result<(), String> {
+    let AdminCommand::SetParameter { vhost, parameter } = command else { return Ok(()) };
+    (parameter.owner, parameter.origin) = (log, log);
+    if parameter.value.is_empty() {
+        return Ok(());
+    }
+    let mut value: Value = serde_json::from_str(&parameter.value).map_err(|_| "the value is not JSON")?;
+    let is_same = |(of, it): &&(ShortStr, ParameterSpec)| {
+        (of, &it.component, &it.name) == (&*vhost, &parameter.component, &parameter.name)
+    };
+    links::check(&parameter.component.to_text(), &value)?;
+    links::restore_passwords(&mut value, stored.iter().find(is_same).map(|(_, it)| value_of(it)).unwrap_or_default())?;
+    parameter.value = value.to_string();
+    Ok(())
+}
+
+/// The parts of a parameter that have no effect.
+pub(crate) fn warning(parameter: &ParameterSpec) -> String {
+    links::check(&parameter.component.to_text(), &value_of(parameter)).unwrap_or_default().join("; ")
+}
+
+pub(crate) fn to_wire((vhost, parameter): (ShortStr, ParameterSpec)) -> wire::Parameter {
+    let mut value = value_of(&parameter);
+    links::redact(&mut value);
+    let [vhost, component, name] = [vhost, parameter.component, parameter.name].map(|it| it.to_text().into_owned());
+    wire::Parameter { vhost, component, name, value: value.to_string() }
+}
+
+/// Null if it is not JSON.
+pub(crate) fn value_of(parameter: &ParameterSpec) -> Value {
+    serde_json::from_str(&parameter.value).unwrap_or_default()
+}

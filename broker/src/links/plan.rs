@@ -1,0 +1,257 @@
+//! Derives the links that should run from the runtime parameters, policies, queues, exchanges and bindings.
+
+use std::collections::BTreeMap;
+
+use regex::Regex;
+use serde_json::{Map, Value};
+use sha2::{Digest, Sha256};
+use understudy_core::{Core, ExchangeDescription, QueueDescription, bridged_name};
+use understudy_definitions::links::{SHOVEL, Shovel, UPSTREAM, UPSTREAM_SET, Upstream, UpstreamSet, Uri};
+use understudy_link::{Binding, LinkSpec, Tap};
+use understudy_management::{LinkId, LinkKind};
+use understudy_protocol::{FieldTable, FieldValue};
+use understudy_record::{Destination, LogId, ParameterSpec, ShortStr};
+
+use super::parameters::value_of;
+use crate::amqp::Amqp;
+
+/// Queues or exchanges that are described in one turn of the core thread.
+const OBJECTS_PER_SLICE: usize = 256;
+
+/// Leaves room for the suffix of a link's exchange.
+const MAX_QUEUE_NAME_BYTES: usize = 232;
+
+const PAUSED: &str =
+    "it was set in the cluster that this one was restored or promoted from; run `understudy link resume`";
+
+pub(super) type Plan = BTreeMap<LinkId, Wanted>;
+
+#[derive(Clone, Debug)]
+pub(super) struct Wanted {
+    pub(super) setup: Setup,
+    /// These change without a restart.
+    pub(super) bindings: Vec<Binding>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Setup {
+    /// Of the source and of the destination.
+    pub(super) uris: [Vec<Uri>; 2],
+    /// The error says why it does not run.
+    pub(super) spec: Result<LinkSpec, &'static str>,
+    /// Whether its own queue at the source is deleted with it.
+    pub(super) cleans_up: bool,
+}
+
+/// Plans one virtual host.
+struct Planner<'a> {
+    amqp: &'a Amqp,
+    log: LogId,
+    vhost: &'a ShortStr,
+    parameters: Vec<&'a ParameterSpec>,
+    plan: &'a mut Plan,
+}
+
+/// `None` if this replica is not the primary.
+pub(super) async fn plan(amqp: &Amqp, log: LogId) -> Option<Plan> {
+    let (parameters, mut plan) = (amqp.inspect(Core::parameters).await?, Plan::new());
+    for group in parameters.chunk_by(|(one, _), (other, _)| one == other) {
+        let (vhost, parameters) = (&group[0].0, group.iter().map(|(_, parameter)| parameter).collect());
+        let mut planner = Planner { amqp, log, vhost, parameters, plan: &mut plan };
+        planner.add_shovels();
+        let name = vhost.clone();
+        if amqp.inspect(move |core| core.has_federation(&name) || core.has_proxies(&name)).await? {
+            planner.add_federation().await?;
+        }
+    }
+    Some(plan)
+}
+
+/// The upstream's queue for the bridge exchange `bridge`.
+pub(crate) fn bridge_queue(upstream: &ParameterSpec, vhost: &ShortStr, bridge: &ShortStr) -> ShortStr {
+    own_queue("proxy", upstream, vhost, &bridge.to_text())
+}
+
+/// A hash that is the same in every process and release.
+pub(crate) fn fingerprint(name: &[u8]) -> u64 {
+    Sha256::digest(name).first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))
+}
+
+/// The name of a link's queue at its source. It is the same after a failover, and differs between clusters of one name.
+fn own_queue(kind: &str, parameter: &ParameterSpec, vhost: &ShortStr, object: &str) -> ShortStr {
+    let mut name = format!("{kind}: {:012x}:{vhost}:{}:{object}", parameter.origin.0 >> 80, parameter.name);
+    if name.len() > MAX_QUEUE_NAME_BYTES {
+        let hash = fingerprint(name.as_bytes());
+        name = format!("{}{hash:016x}", &name[..name.floor_char_boundary(MAX_QUEUE_NAME_BYTES)]);
+    }
+    ShortStr::try_from(name.trim_end_matches(':')).unwrap_or_default()
+}
+
+impl<'a> Planner<'a> {
+    fn add_shovels(&mut self) {
+        for parameter in self.of(SHOVEL) {
+            let queue = own_queue("shovel", parameter, self.vhost, "");
+            let Ok((shovel, _)) = Shovel::parse(&value_of(parameter), &parameter.name.to_text(), queue) else {
+                continue;
+            };
+            let setup = Setup { uris: [shovel.source, shovel.destination], spec: shovel.link, cleans_up: true };
+            let id = self.id(LinkKind::Shovel, &parameter.name, None);
+            self.add(id, parameter, setup, shovel.binding.into_iter().collect());
+        }
+    }
+
+    async fn add_federation(&mut self) -> Option<()> {
+        let vhost = self.vhost.clone();
+        let read =
+            move |core: &Core| (core.exchange_names(Some(&vhost)), core.queue_ids(Some(&vhost)), core.bindings(&vhost));
+        let (exchanges, queues, bindings) = self.amqp.inspect(read).await?;
+        let mut by_source = BTreeMap::<_, Vec<_>>::new();
+        let mut bound_queues = std::collections::BTreeSet::new();
+        for binding in bindings {
+            if let Destination::Queue(queue) = binding.destination {
+                bound_queues.insert(queue);
+            }
+            let arguments = table(&binding.arguments);
+            by_source.entry(binding.source).or_default().push(Binding { routing_key: binding.routing_key, arguments });
+        }
+        for slice in exchanges.chunks(OBJECTS_PER_SLICE).map(<[_]>::to_vec) {
+            let describe = |core: &Core, (vhost, name): (ShortStr, ShortStr)| {
+                let proxy = bridged_name(&name).and_then(|it| Some((core.exchange_proxy(&vhost, &it)?.to_owned(), it)));
+                Some((core.describe_exchange(&vhost, &name)?, proxy))
+            };
+            let read = move |core: &Core| slice.into_iter().filter_map(|it| describe(core, it)).collect::<Vec<_>>();
+            for (exchange, proxy) in self.amqp.inspect(read).await? {
+                self.add_exchange(&exchange, proxy, &by_source.remove(&exchange.spec.name).unwrap_or_default());
+            }
+        }
+        for slice in queues.chunks(OBJECTS_PER_SLICE).map(<[_]>::to_vec) {
+            let describe = |core: &Core, id| {
+                let queue = core.describe_queue(id)?;
+                let upstream = |name: &ShortStr| core.queue_proxy(&queue.figures.vhost, name).map(str::to_owned);
+                let proxy = bridged_name(&queue.spec.name).and_then(|it| Some((upstream(&it)?, it)));
+                Some((queue, proxy))
+            };
+            let read = move |core: &Core| slice.into_iter().filter_map(|id| describe(core, id)).collect::<Vec<_>>();
+            for (queue, proxy) in self.amqp.inspect(read).await? {
+                let is_needed = bound_queues.contains(&queue.figures.id) || queue.figures.bytes > 0;
+                self.add_queue(&queue, proxy.filter(|_| is_needed));
+            }
+        }
+        Some(())
+    }
+
+    /// `proxy`: the upstream and the name of the proxy that it is a bridge for.
+    fn add_exchange(
+        &mut self,
+        exchange: &ExchangeDescription,
+        proxy: Option<(String, ShortStr)>,
+        bindings: &[Binding],
+    ) {
+        let name = &exchange.spec.name;
+        if let Some((upstream, remote)) = proxy.filter(|_| !bindings.is_empty())
+            && let Some((parameter, upstream)) = self.upstream(&upstream, Map::new())
+        {
+            let id = self.id(LinkKind::Bridge, name, Some((parameter, &remote)));
+            let tap = Tap { exchange: remote, exchange_type: None, uses_own_exchange: false };
+            let spec = upstream.exchange_link(tap, bridge_queue(parameter, self.vhost, name), name.clone());
+            self.add(id, parameter, incoming(upstream, spec), bindings.to_vec());
+        }
+        // Nothing can be published to an internal exchange, and those of other clusters' links are internal.
+        if exchange.spec.internal || bridged_name(name).is_some() || name.as_bytes() == b"amq.failover" {
+            return;
+        }
+        for (parameter, upstream) in self.upstreams(&exchange.policies.definition) {
+            let remote = upstream.exchange_for(name).clone();
+            let id = self.id(LinkKind::Exchange, name, Some((parameter, &remote)));
+            let queue = own_queue("federation", parameter, self.vhost, &format!("{remote} -> {name}"));
+            // Other types need arguments, or a plugin.
+            let kind = Some(exchange.spec.kind.name()).filter(|kind| !kind.starts_with("x-"));
+            let tap = Tap { exchange: remote, exchange_type: kind.map(ShortStr::from_static), uses_own_exchange: true };
+            let spec = upstream.exchange_link(tap, queue, name.clone());
+            self.add(id, parameter, incoming(upstream, spec), bindings.to_vec());
+        }
+    }
+
+    fn add_queue(&mut self, queue: &QueueDescription, proxy: Option<(String, ShortStr)>) {
+        let name = &queue.spec.name;
+        if let Some((upstream, remote)) = proxy
+            && let Some((parameter, upstream)) = self.upstream(&upstream, Map::new())
+        {
+            let id = self.id(LinkKind::Bridge, name, Some((parameter, &remote)));
+            let spec = Ok(upstream.outgoing_link(name.clone(), remote));
+            let setup = Setup { uris: [vec![Uri::local()], upstream.uris], spec, cleans_up: false };
+            self.add(id, parameter, setup, Vec::new());
+        }
+        // Federating the queue of another cluster's link would take that link's name to a third cluster.
+        let is_of_link =
+            ["amq.", "federation: ", "proxy: ", "shovel: "].iter().any(|it| name.as_bytes().starts_with(it.as_bytes()));
+        if queue.spec.exclusive || is_of_link {
+            return;
+        }
+        for (parameter, upstream) in self.upstreams(&queue.policies.definition) {
+            let spec = upstream.queue_link(name.clone(), table(&queue.spec.arguments));
+            let id = self.id(LinkKind::Queue, name, Some((parameter, &spec.source.queue.name)));
+            self.add(id, parameter, incoming(upstream, spec), Vec::new());
+        }
+    }
+
+    /// The upstreams that a policy selects.
+    fn upstreams(&self, policy: &FieldTable) -> Vec<(&'a ParameterSpec, Upstream)> {
+        let key = |key| policy.get(key).and_then(FieldValue::as_str);
+        let matching = |is_match: &dyn Fn(&str) -> bool| {
+            let names = self.of(UPSTREAM).into_iter().map(|it| it.name.to_text().into_owned());
+            names.filter(|name| is_match(name)).map(|name| (name, Map::new())).collect()
+        };
+        let members =
+            match (key("federation-upstream"), key("federation-upstream-set"), key("federation-upstream-pattern")) {
+                (Some(name), ..) => vec![(name.to_owned(), Map::new())],
+                (_, Some("all"), _) => matching(&|_| true),
+                (_, Some(set), _) => {
+                    let set = self.named(UPSTREAM_SET, set).and_then(|set| UpstreamSet::parse(&value_of(set)).ok());
+                    set.map(|set| set.0).unwrap_or_default()
+                }
+                (.., Some(pattern)) => {
+                    Regex::new(pattern).map(|it| matching(&|name| it.is_match(name))).unwrap_or_default()
+                }
+                _ => Vec::new(),
+            };
+        members.into_iter().filter_map(|(name, fields)| self.upstream(&name, fields)).collect()
+    }
+
+    fn upstream(&self, name: &str, replaced: Map<String, Value>) -> Option<(&'a ParameterSpec, Upstream)> {
+        let parameter = self.named(UPSTREAM, name)?;
+        let mut value = value_of(parameter);
+        value.as_object_mut()?.extend(replaced);
+        Some((parameter, Upstream::parse(&value).ok()?.0))
+    }
+
+    fn of(&self, component: &str) -> Vec<&'a ParameterSpec> {
+        self.parameters.iter().copied().filter(|it| it.component.as_bytes() == component.as_bytes()).collect()
+    }
+
+    fn named(&self, component: &str, name: &str) -> Option<&'a ParameterSpec> {
+        self.of(component).into_iter().find(|it| it.name.as_bytes() == name.as_bytes())
+    }
+
+    fn id(&self, kind: LinkKind, name: &ShortStr, upstream: Option<(&ParameterSpec, &ShortStr)>) -> LinkId {
+        let upstream = upstream.map(|(parameter, remote)| (parameter.name.clone(), remote.clone()));
+        LinkId { vhost: self.vhost.clone(), kind, name: name.clone(), upstream }
+    }
+
+    fn add(&mut self, id: LinkId, parameter: &ParameterSpec, mut setup: Setup, bindings: Vec<Binding>) {
+        if parameter.owner != self.log {
+            setup.spec = Err(PAUSED);
+        }
+        self.plan.insert(id, Wanted { setup, bindings });
+    }
+}
+
+fn incoming(upstream: Upstream, spec: LinkSpec) -> Setup {
+    Setup { uris: [upstream.uris, vec![Uri::local()]], spec: Ok(spec), cleans_up: upstream.cleans_up }
+}
+
+/// The core keeps tables without their length.
+fn table(arguments: &bytes::Bytes) -> FieldTable {
+    let length = u32::try_from(arguments.len()).unwrap_or_default().to_be_bytes();
+    FieldTable::from_bytes(&[&length[..], arguments].concat().into()).unwrap_or_default()
+}

@@ -1,0 +1,127 @@
+//! Drives one link: dials its ends, moves its bytes, and reports its status.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::{Instant, SystemTime};
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use tokio::sync::watch;
+use understudy_definitions::links::Uri;
+use understudy_link::{Binding, End, Link, LinkSpec, Status};
+use understudy_management::LinkId;
+use understudy_net::timer::Timer;
+use understudy_protocol::ClientConfig;
+
+use super::{LinkMetrics, Socket, dial};
+use crate::amqp::Amqp;
+
+/// What the supervisor wants of a running link. The task ends at once if the sender is dropped.
+#[derive(Clone, Default, PartialEq)]
+pub(super) struct Control {
+    pub(super) bindings: Arc<Vec<Binding>>,
+    pub(super) has_demand: Option<bool>,
+    /// Set to stop the link: whether it deletes its own queue.
+    pub(super) stop: Option<bool>,
+}
+
+pub(super) struct Task {
+    amqp: Arc<Amqp>,
+    id: LinkId,
+    link: Link,
+    ends: [Endpoint; 2],
+    started: Instant,
+    timer: Timer,
+}
+
+struct Endpoint {
+    /// Tried in turn. The last is the current one.
+    uris: Vec<Uri>,
+    dialling: Option<BoxFuture<'static, Result<(Socket, ClientConfig), String>>>,
+    socket: Option<Socket>,
+}
+
+impl Task {
+    pub(super) fn new(amqp: Arc<Amqp>, id: LinkId, spec: LinkSpec, uris: [Vec<Uri>; 2]) -> Self {
+        let ends = uris.map(|uris| Endpoint { uris, dialling: None, socket: None });
+        Self { amqp, id, link: Link::new(spec), ends, started: Instant::now(), timer: Timer::default() }
+    }
+
+    /// Returns whether a shovel has reached its limit.
+    pub(super) async fn run(
+        mut self,
+        mut control: watch::Receiver<Control>,
+        status: watch::Sender<Status>,
+        metrics: LinkMetrics,
+    ) -> bool {
+        let mut bindings = Arc::default();
+        control.mark_changed();
+        while !self.link.has_ended() {
+            tokio::select! {
+                biased;
+                changed = control.changed() => {
+                    let Ok(()) = changed else { return false };
+                    let wanted = control.borrow_and_update().clone();
+                    if !Arc::ptr_eq(&std::mem::replace(&mut bindings, wanted.bindings.clone()), &wanted.bindings) {
+                        self.link.set_bindings(Vec::clone(&wanted.bindings));
+                    }
+                    wanted.has_demand.into_iter().for_each(|has_demand| self.link.set_demand(has_demand));
+                    wanted.stop.into_iter().for_each(|cleans_up| self.link.stop(self.started.elapsed(), cleans_up));
+                }
+                () = poll_fn(|context| self.poll_progress(context)) => {}
+            }
+            let unix_seconds = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs());
+            self.link.advance(self.started.elapsed(), unix_seconds);
+            let now = self.link.status();
+            let before = status.send_replace(now.clone());
+            metrics.add_forwarded(now.forwarded - before.forwarded);
+            match now.problem {
+                Some(problem) if Some(&problem) != before.problem.as_ref() => tracing::warn!("{}: {problem}", self.id),
+                None if now.is_running && !before.is_running => tracing::info!("{} is running", self.id),
+                _ => {}
+            }
+        }
+        self.link.is_complete()
+    }
+
+    fn poll_progress(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let mut progress = End::BOTH.map(|end| self.drive(context, end)).contains(&true);
+        let deadline = self.link.poll_timeout().map(|at| self.started + at);
+        progress |= self.timer.poll_until(context, deadline).is_ready();
+        if progress { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    /// Returns whether anything has happened.
+    fn drive(&mut self, context: &mut Context<'_>, end: End) -> bool {
+        let (now, may_read, endpoint) = (self.started.elapsed(), self.link.may_read(end), &mut self.ends[end as usize]);
+        match (self.link.connection(end), &mut endpoint.socket) {
+            (Some(connection), Some(socket)) => return socket.transfer(context, now, connection, may_read),
+            _ => endpoint.socket = None,
+        }
+        if self.link.wants_connection(now, end) {
+            endpoint.uris.rotate_left(1);
+            let (amqp, uri) = (self.amqp.clone(), endpoint.uri());
+            let (vhost, name) = (self.id.vhost.to_text().into_owned(), self.id.to_string());
+            endpoint.dialling = Some(async move { dial(&amqp, &uri, &vhost, &name).await }.boxed());
+        }
+        let Some(Poll::Ready(outcome)) = endpoint.dialling.as_mut().map(|it| it.poll_unpin(context)) else {
+            return false;
+        };
+        endpoint.dialling = None;
+        match outcome {
+            Ok((socket, config)) => {
+                endpoint.socket = Some(socket);
+                self.link.handle_connected(now, end, config, endpoint.uri().to_string());
+            }
+            Err(reason) => self.link.handle_unreachable(now, end, &reason),
+        }
+        true
+    }
+}
+
+impl Endpoint {
+    fn uri(&self) -> Uri {
+        self.uris.last().cloned().unwrap_or_else(Uri::local)
+    }
+}

@@ -1,0 +1,206 @@
+use serde_json::json;
+use understudy_protocol::{BasicProperties, FieldTable};
+
+use super::*;
+use crate::harness::{Dev, Load, drain_numbers, understudy};
+
+#[test]
+fn shovels_in_both_directions_lose_nothing_when_either_end_is_killed() {
+    let (mut cluster, mut remote) = (Cluster::start(), Single::start());
+    set(
+        &cluster,
+        "shovel",
+        "out",
+        json!({"src-uri": "amqp://", "src-queue": "a", "dest-uri": uri(&remote), "dest-queue": "b"}),
+    );
+    set(
+        &cluster,
+        "shovel",
+        "in",
+        json!({"src-uri": uri(&remote), "src-queue": "b", "dest-uri": "amqp://", "dest-queue": "c"}),
+    );
+    await_link(&cluster, "in", "running");
+    let load = Load::paced(cluster.addresses(), "a", 1000);
+    load.await_more(300);
+    remote.kill();
+    assert!(await_link(&cluster, "out", "failing")["problem"].as_str().unwrap().starts_with("destination"));
+    remote.restart();
+    await_link(&cluster, "out", "running");
+    load.await_more(300);
+    let old = cluster.primary();
+    cluster.brokers[old].kill();
+    cluster.await_other_primary(old);
+    load.await_more(300);
+    let published = load.stop();
+
+    let (mut here, mut there) = (confirming(cluster.client()), remote.client());
+    here.publish_confirmed("a", u64::MAX.to_string()).unwrap();
+    await_true("the shovels are idle", || {
+        let is_idle = |link: &Value| link["state"] == "running" && link["unacknowledged"] == 0;
+        ready(&mut here, "a") == 0
+            && ready(&mut there, "b") == 0
+            && links(&cluster).iter().filter(|it| is_idle(it)).count() == 2
+    });
+    let mut seen = std::collections::BTreeSet::new();
+    await_true("every confirmed message has arrived", || {
+        seen.extend(drain_numbers(&mut here, "c"));
+        published.confirmed.is_subset(&seen)
+    });
+}
+
+#[test]
+fn refused_and_unroutable_messages_wait_and_arrive_once() {
+    let cluster = Cluster::start();
+    let mut client = confirming(cluster.client());
+    client.declare("in").unwrap();
+    client
+        .declare_with("out", FieldTable::new().with("x-max-length", 2_i32).with("x-overflow", "reject-publish"))
+        .unwrap();
+    (0..5).for_each(|number| client.publish_confirmed("in", number.to_string()).unwrap());
+    set(
+        &cluster,
+        "shovel",
+        "s",
+        json!({"src-uri": "amqp://", "src-queue": "in", "dest-uri": "amqp://", "dest-exchange": "amq.fanout"}),
+    );
+    let link = await_link(&cluster, "s", "failing");
+    assert_eq!(link["problem"], "destination: exchange 'amq.fanout' has no queue for the routing key 'in'");
+    bind(&mut client, "out", "amq.fanout", "");
+    await_true("the full queue is reported", || {
+        links(&cluster)[0]["problem"].as_str().is_some_and(|it| it.contains("may be full"))
+    });
+    client.consume("out", 0).unwrap();
+    let mut bodies: Vec<_> = (0..5).map(|_| receive(&mut client)).collect();
+    bodies.sort();
+    assert_eq!(bodies, ["0", "1", "2", "3", "4"]);
+    await_true("all are acknowledged", || links(&cluster)[0]["unacknowledged"] == 0);
+    assert_eq!(await_link(&cluster, "s", "running")["forwarded"], 5);
+}
+
+#[test]
+fn a_message_that_closes_the_channel_does_not_multiply_its_predecessors() {
+    let (cluster, remote) =
+        (Cluster::start(), Single::start_with(|it| it.extra.push("--max-message-size=1000".into())));
+    let (mut here, mut there) = (confirming(cluster.client()), remote.client());
+    here.declare("in").unwrap();
+    ["first".to_owned(), "x".repeat(2000)].into_iter().for_each(|body| here.publish_confirmed("in", body).unwrap());
+    set(
+        &cluster,
+        "shovel",
+        "s",
+        json!({"src-uri": "amqp://", "src-queue": "in", "dest-uri": uri(&remote), "dest-queue": "out"}),
+    );
+    await_true("four attempts have failed", || remote.log().matches("larger than").count() >= 4);
+    assert!((1..=2).contains(&ready(&mut there, "out")));
+    cluster.understudy(&["parameter", "clear", "shovel", "s"]).unwrap();
+    await_ready(&mut here, "in", 1);
+    assert_eq!(here.get("in", true).unwrap().body.len(), 2000);
+}
+
+#[test]
+fn a_shovel_with_a_limit_moves_that_many_unchanged_and_deletes_itself() {
+    let cluster = Cluster::start();
+    let mut client = confirming(cluster.client());
+    client.declare("in").unwrap();
+    let properties = BasicProperties { user_id: Some(short("guest")), priority: Some(3), ..Default::default() };
+    let large = "x".repeat(3 << 20);
+    [&large, "1", "2", "3", "4"]
+        .into_iter()
+        .for_each(|body| client.publish_as("in", properties.clone(), body.to_owned()));
+    client.await_confirms().unwrap();
+    for (limit, left) in [(json!(3), 2), (json!("queue-length"), 0)] {
+        let value = json!({"src-uri": "amqp://", "src-queue": "in", "dest-uri": "amqp://", "dest-queue": "out", "src-delete-after": limit});
+        set(&cluster, "shovel", "s", value);
+        await_true("it is deleted", || cluster.understudy(&["parameter", "list", "--json"]).unwrap().trim() == "[]");
+        assert_eq!((ready(&mut client, "in"), ready(&mut client, "out")), (left, 5 - left));
+    }
+    let first = client.get("out", true).unwrap();
+    assert_eq!(
+        (first.body.len(), BasicProperties { headers: None, ..first.properties.decode() }),
+        (large.len(), properties)
+    );
+}
+
+#[test]
+fn cycles_end_and_a_moved_message_is_kept() {
+    let cluster = Cluster::start();
+    let mut client = confirming(cluster.client());
+    let between = |kind: &str, from: &str, to: &str| {
+        let value = json!({"src-uri": "amqp://", format!("src-{kind}"): from, "dest-uri": "amqp://", format!("dest-{kind}"): to});
+        set(&cluster, "shovel", from, value);
+        await_link(&cluster, from, "running");
+    };
+    ["east", "west"].into_iter().for_each(|name| declare_exchange(&mut client, name, "fanout"));
+    client.declare("copies").unwrap();
+    bind(&mut client, "copies", "east", "");
+    between("exchange", "east", "west");
+    between("exchange", "west", "east");
+    client.publish_to("east", "", "once");
+    client.publish_to("west", "", "marker");
+    between("queue", "ping", "pong");
+    between("queue", "pong", "ping");
+    client.publish_confirmed("ping", "forever").unwrap();
+    assert!(await_link(&cluster, "ping", "failing")["problem"].as_str().unwrap().contains("have passed 32 links"));
+    await_ready(&mut client, "copies", 2);
+    let forwarded = |name| await_link(&cluster, name, "running")["forwarded"].clone();
+    assert_eq!([forwarded("east"), forwarded("west")], [1, 1]);
+
+    ["ping", "east"]
+        .into_iter()
+        .for_each(|name| _ = cluster.understudy(&["parameter", "clear", "shovel", name]).unwrap());
+    await_ready(&mut client, "ping", 1);
+    await_true("the shovel's own queue is deleted", || {
+        cluster.understudy(&["queue", "list"]).unwrap().matches("shovel: ").count() == 1
+    });
+}
+
+#[test]
+fn passwords_are_in_no_listing_or_log_and_a_restored_copy_waits_to_be_resumed() {
+    let credentials = tempfile::tempdir().unwrap();
+    let cluster =
+        Cluster::start_with(|it| it.extra.push(format!("--link-credentials-dir={}", credentials.path().display())));
+    let remote = Cluster::start();
+    remote.understudy(&["user", "add", "mover", "hunter2"]).unwrap();
+    remote.understudy(&["permission", "set", "mover", "--vhost", "/", ".*", ".*", ".*"]).unwrap();
+    let shovel =
+        |uri: String| json!({"src-uri": uri, "src-queue": "jobs", "dest-uri": "amqp://", "dest-queue": "jobs"});
+    let address = remote.addresses()[0];
+    set(&cluster, "shovel", "inline", shovel(format!("amqp://mover:hunter2@{address}")));
+    set(&cluster, "shovel", "wrong", shovel(format!("amqp://mover:hunter22@{address}")));
+    set(&cluster, "shovel", "mounted", shovel(format!("amqp://{address}?credentials=remote")));
+    assert!(await_link(&cluster, "mounted", "failing")["problem"].as_str().unwrap().contains("cannot read"));
+    std::fs::create_dir(credentials.path().join("remote")).unwrap();
+    std::fs::write(credentials.path().join("remote/username"), "mover\n").unwrap();
+    std::fs::write(credentials.path().join("remote/password"), "\u{feff}hunter2\r\n").unwrap();
+    ["inline", "mounted"].into_iter().for_each(|name| _ = await_link(&cluster, name, "running"));
+    assert!(await_link(&cluster, "wrong", "failing")["problem"].as_str().unwrap().contains("403"));
+
+    let export = cluster.understudy(&["definitions", "export"]).unwrap();
+    assert!(export.contains("mover:[redacted]@"));
+    let listings = [["link", "list"], ["parameter", "list"]].map(|command| cluster.understudy(&command).unwrap());
+    for text in listings.into_iter().chain([export.clone(), cluster.brokers[cluster.primary()].log()]) {
+        assert!(!text.contains("hunter2"), "{text}");
+    }
+    let error = cluster.understudy(&[
+        "parameter",
+        "set",
+        "shovel",
+        "inline",
+        &shovel("amqp://mover:[redacted]@127.0.0.1:1".into()).to_string(),
+    ]);
+    assert!(error.unwrap_err().contains("none is stored for that user and host"));
+
+    let file = cluster.root.path().join("links.backup");
+    cluster.understudy(&["backup", "create", file.to_str().unwrap()]).unwrap();
+    let restored = Dev::start(&cluster.root.path().join("restored"), &["--restore", file.to_str().unwrap()]);
+    restored.await_ready();
+    let inline = || {
+        let all: Value =
+            serde_json::from_str(&understudy(&["link", "list", "--json", "--dir", restored.dir()]).unwrap()).unwrap();
+        all[0].clone()
+    };
+    await_true("the copy is stopped", || inline()["state"] == "stopped");
+    assert!(inline()["problem"].as_str().unwrap().contains("understudy link resume"));
+    understudy(&["link", "resume", "--dir", restored.dir()]).unwrap();
+    await_true("it runs with the stored password", || inline()["state"] == "running");
+}
