@@ -1,8 +1,9 @@
 //! Opens a backup file, shows the progress of a transfer, and describes the file's contents.
 
+use std::fmt;
 use std::fs::File;
 use std::io::{IsTerminal, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
@@ -10,6 +11,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use understudy_backup_file::{Error, Summary};
 
+use crate::object_storage::{Location, Url};
 use crate::output::mebibytes;
 
 const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
@@ -21,25 +23,67 @@ pub(crate) fn is_standard_stream(path: &Path) -> bool {
     path == Path::new("-")
 }
 
-/// Runs `consume` on the file's bytes, with progress. Errors name the file.
-pub(crate) fn read(
-    path: &Path,
-    consume: impl FnOnce(Box<dyn Read>, &mut dyn FnMut(u64)) -> Result<Summary, Error>,
-) -> anyhow::Result<Summary> {
-    let (input, size): (Box<dyn Read>, u64) = if is_standard_stream(path) {
-        (Box::new(std::io::stdin()), 0)
-    } else {
-        let file = File::open(path).with_context(|| format!("cannot open {}", path.display()))?;
-        let size = file.metadata().map_or(0, |metadata| metadata.len());
-        (Box::new(file), size)
-    };
-    let mut progress = Progress::new();
-    let summary = consume(input, &mut |done| progress.update(|| format!("read {}", fraction(done, size))));
-    summary.map_err(|error| anyhow::anyhow!("cannot use {}: {error}", name(path)))
+/// A backup to read. It displays as its name.
+pub(crate) enum Source {
+    StandardInput,
+    File(PathBuf),
+    Object(Location),
 }
 
-pub(crate) fn name(path: &Path) -> String {
-    if is_standard_stream(path) { "the stream".into() } else { path.display().to_string() }
+impl Source {
+    /// Takes `-`, a file name or a URL. A prefix stands for its newest backup.
+    pub(crate) async fn find(argument: &Path) -> anyhow::Result<Self> {
+        Ok(match Url::parse(argument)? {
+            Some(url) => Self::Object(Location::new(url)?.for_reading().await?),
+            None if is_standard_stream(argument) => Self::StandardInput,
+            None => Self::File(argument.to_owned()),
+        })
+    }
+
+    pub(crate) fn url(&self) -> Option<&Url> {
+        match self {
+            Self::Object(object) => Some(&object.url),
+            Self::StandardInput | Self::File(_) => None,
+        }
+    }
+
+    /// Runs `consume` on the backup's bytes, with progress. Blocks the thread. Errors name the backup.
+    pub(crate) fn read(
+        &self,
+        consume: impl FnOnce(Box<dyn Read>, &mut dyn FnMut(u64)) -> Result<Summary, Error>,
+    ) -> anyhow::Result<Summary> {
+        tokio::task::block_in_place(|| {
+            let (input, size) = self.open()?;
+            let mut progress = Progress::new();
+            let summary = consume(input, &mut |done| progress.update(|| format!("read {}", fraction(done, size))));
+            summary.map_err(|error| anyhow::anyhow!("cannot use {self}: {error}"))
+        })
+    }
+
+    fn open(&self) -> anyhow::Result<(Box<dyn Read>, u64)> {
+        Ok(match self {
+            Self::StandardInput => (Box::new(std::io::stdin()), 0),
+            Self::File(path) => {
+                let file = File::open(path).with_context(|| format!("cannot open {self}"))?;
+                let size = file.metadata().map_or(0, |metadata| metadata.len());
+                (Box::new(file), size)
+            }
+            Self::Object(object) => {
+                let (reader, size) = tokio::runtime::Handle::current().block_on(object.open())?;
+                (Box::new(reader), size)
+            }
+        })
+    }
+}
+
+impl fmt::Display for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::StandardInput => f.write_str("the stream"),
+            Self::File(path) => path.display().fmt(f),
+            Self::Object(object) => object.url.fmt(f),
+        }
+    }
 }
 
 /// A total of 0 is unknown.

@@ -55,7 +55,8 @@ pub(crate) struct DevOptions {
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Backups and standbys")]
 pub(crate) struct DevRecoveryOptions {
-    /// Start a new cluster from this backup file, or - for standard input; --dir must not hold a cluster
+    /// Start a new cluster from this backup: a file, an s3://, gs:// or az:// URL, or - for standard input. A URL that
+    /// ends with / selects the newest backup under it. --dir must not hold a cluster
     #[arg(long, value_name = "FILE", conflicts_with = "replica_of")]
     pub(crate) restore: Option<PathBuf>,
     /// Accept remote standbys. P is the first broker's port, and 0 picks free ports. Their certificates are in

@@ -14,35 +14,74 @@ pub(crate) struct BackupOptions {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
-    /// Write a running cluster's replicated messages, topology and users to a new file, and verify it
-    Create {
-        /// The file, which must not exist, or - for standard output
-        file: PathBuf,
-        /// Print the summary as JSON
-        #[arg(long)]
-        json: bool,
-        #[command(flatten)]
-        target: TargetOptions,
-    },
-    /// Check that a backup file is complete and undamaged, and show what it contains
+    /// Write a running cluster's replicated messages, topology and users to a new file or object, and verify it
+    Create(CreateBackupOptions),
+    /// Check that a backup is complete and undamaged, and show what it contains
     Verify {
-        /// The file, or - for standard input
+        /// A file, an s3://, gs:// or az:// URL, or - for standard input. A URL that ends with / selects the newest backup
+        /// under it
         file: PathBuf,
         /// Print the summary as JSON
         #[arg(long)]
         json: bool,
     },
+    /// Fill the data directory of a new cluster's first broker from a backup
+    Restore {
+        /// A file, an s3://, gs:// or az:// URL, or - for standard input. A URL that ends with / selects the newest backup
+        /// under it
+        file: PathBuf,
+        /// The broker's --data-dir, which must be empty
+        #[arg(long, value_name = "DIR")]
+        data_dir: PathBuf,
+        /// Succeed without a change if the directory already holds a store
+        #[arg(long)]
+        skip_existing: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+#[command(mut_arg("cluster", |cluster| cluster.required_unless_present("brokers")))]
+pub(crate) struct CreateBackupOptions {
+    /// A new file, an s3://, gs:// or az:// URL, or - for standard output. A URL that ends with / is a prefix, under which
+    /// the backup gets a generated name
+    pub(crate) file: PathBuf,
+    /// After a successful backup, delete all but the newest N backups with generated names under the prefix
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) keep: Option<u32>,
+    /// Print the summary as JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+    /// Connect directly to the primary among these gRPC addresses, given as comma-separated HOST:PORT entries
+    #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', requires = "tls_dir")]
+    #[arg(conflicts_with_all = ["cluster", "dir", "KubeOptions"])]
+    pub(crate) brokers: Vec<String>,
+    /// Directory with the cluster's ca.crt, tls.crt and tls.key, for --brokers
+    #[arg(long, value_name = "DIR", requires = "brokers", conflicts_with_all = ["cluster", "dir"])]
+    pub(crate) tls_dir: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) target: TargetOptions,
 }
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("kind").required(true))]
 pub(crate) struct PromoteOptions {
-    /// The `understudy dev` directory of the standby
-    #[arg(long, value_name = "DIR")]
-    pub(crate) dir: PathBuf,
+    #[command(flatten)]
+    pub(crate) standby: TargetOptions,
     /// Planned promotion: seal the source in this `understudy dev` directory first, so that no replicated message is lost
     #[arg(long, value_name = "DIR", group = "kind")]
     pub(crate) source_dir: Option<PathBuf>,
+    /// Planned promotion: seal this BrokerCluster first, so that no replicated message is lost
+    #[arg(long, value_name = "NAME", group = "kind")]
+    pub(crate) source_cluster: Option<String>,
+    /// Namespace of --source-cluster (default: --namespace, or else that of the source's context)
+    #[arg(long, value_name = "NS", conflicts_with_all = ["source_dir", "emergency"])]
+    pub(crate) source_namespace: Option<String>,
+    /// Kubeconfig context of --source-cluster (default: --context, or the current context of --source-kubeconfig)
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["source_dir", "emergency"])]
+    pub(crate) source_context: Option<String>,
+    /// Kubeconfig file of --source-cluster (default: the standby's)
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["source_dir", "emergency"])]
+    pub(crate) source_kubeconfig: Option<PathBuf>,
     /// Promote without the source; confirmed messages that the standby lacks are lost
     #[arg(long, group = "kind")]
     pub(crate) emergency: bool,

@@ -17,7 +17,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) async fn run(options: DevOptions) -> anyhow::Result<ExitCode> {
     let config = Config::try_from(&options)?;
     if let Some(file) = &options.recovery.restore {
-        eprintln!("restored {}", backup_file::describe(&local::restore(&config, file)?));
+        eprintln!("restored {}", backup_file::describe(&local::restore(&config, file).await?));
     }
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;

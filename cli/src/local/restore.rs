@@ -11,10 +11,10 @@ use understudy_journal::DirStorage;
 use understudy_record::StoreId;
 
 use super::Config;
-use crate::backup_file;
+use crate::backup_file::Source;
 
 /// Creates the first broker's store. It appears under its name only when it is complete.
-pub(crate) fn restore(config: &Config, file: &Path) -> anyhow::Result<Summary> {
+pub(crate) async fn restore(config: &Config, file: &Path) -> anyhow::Result<Summary> {
     let dir = config.dir.path();
     ensure!(
         !config.dir.has_cluster(),
@@ -22,6 +22,7 @@ pub(crate) fn restore(config: &Config, file: &Path) -> anyhow::Result<Summary> {
          that cluster",
         dir.display()
     );
+    let source = Source::find(file).await?;
     let unfinished = dir.join(".understudy-restore");
     let cannot_write = || format!("cannot write {}", unfinished.display());
     match fs::remove_dir_all(&unfinished) {
@@ -29,9 +30,8 @@ pub(crate) fn restore(config: &Config, file: &Path) -> anyhow::Result<Summary> {
         _ => {}
     }
     let storage = Arc::new(DirStorage::open(&unfinished)?);
-    let restored = backup_file::read(file, |input, progress| {
-        understudy_backup_file::restore(input, storage, StoreId(rand::random()), progress)
-    });
+    let restored = source
+        .read(|input, progress| understudy_backup_file::restore(input, storage, StoreId(rand::random()), progress));
     if restored.is_err() {
         _ = fs::remove_dir_all(&unfinished); // the first error is the one to report
         return restored;

@@ -10,7 +10,7 @@ const CORE: &str = "bounds work context command effect error arguments definitio
 /// The components come before the type `Primary`, so they cannot use it.
 const PRIMARY: &str = "records session consumers features Primary flows methods resume admin";
 const OPERATOR: &str = "model metrics stop_after_writes clients watch_retry reconcile status supervisor config topology controller http leader";
-const CLI: &str = "output prompt private_file backup_file arguments control kubernetes fake_api local summary commands";
+const CLI: &str = "output prompt private_file object_storage backup_file arguments control kubernetes fake_api local summary commands";
 
 fn check(src: &str, folder: Option<&str>, layers: &str) -> Vec<String> {
     let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(src);

@@ -1,7 +1,7 @@
 //! Sends administrative requests to the primary's `Control` service.
 //!
 //! A local cluster is found through its directory. A cluster on Kubernetes is reached by port forwarding, with the
-//! client certificate from its Secret.
+//! client certificate from its Secret. A pod in that Kubernetes cluster can connect directly instead.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -13,6 +13,7 @@ use tonic::transport::Channel;
 use understudy_proto::control_client::ControlClient;
 use understudy_proto::{self as proto, AdminChange, AdminOutcome};
 
+use super::direct;
 use super::port_forward::{self, PortForward};
 use super::retry::{ConnectError, RequestError, with_primary};
 use crate::arguments::{KubeOptions, TargetOptions};
@@ -28,7 +29,15 @@ const CHANGES_PER_REQUEST: usize = 200;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Target {
     Local(PathBuf),
-    Kubernetes { kube_options: KubeOptions, name: String },
+    Kubernetes {
+        kube_options: KubeOptions,
+        name: String,
+    },
+    /// `HOST:PORT` entries, each of which may resolve to several brokers.
+    Direct {
+        brokers: Vec<String>,
+        tls_dir: PathBuf,
+    },
 }
 
 /// The result of a sequence of changes, which may have been applied only in part.
@@ -105,6 +114,11 @@ impl Target {
         match self {
             Self::Local(dir) => local(dir).await,
             Self::Kubernetes { kube_options, name } => connect_forwarded(kube_options, name).await,
+            Self::Direct { brokers, tls_dir } => {
+                let tls = Tls::read(tls_dir).map_err(anyhow::Error::from)?;
+                let channel = direct::primary(brokers, &tls).await.map_err(ConnectError::Transient)?;
+                Ok(Primary { channel, _forward: None })
+            }
         }
     }
 }
@@ -171,6 +185,11 @@ async fn primary_of(kubernetes: &Kubernetes, name: &str) -> Result<(String, Tls)
         let why = cluster.condition_text("Available");
         return Err(ConnectError::Transient(anyhow!("the cluster has no primary: {why}")));
     };
+    Ok((pod.to_owned(), certificates(kubernetes, name).await?))
+}
+
+/// The certificates for connecting to the brokers of a BrokerCluster.
+pub(super) async fn certificates(kubernetes: &Kubernetes, name: &str) -> anyhow::Result<Tls> {
     let secrets: Api<Secret> = kubernetes.api();
     let secret = format!("{name}-tls");
     let found = secrets.get(&secret).await.map_err(api_error);
@@ -179,7 +198,7 @@ async fn primary_of(kubernetes: &Kubernetes, name: &str) -> Result<(String, Tls)
         let value = found.data.as_ref().and_then(|data| data.get(field));
         value.map(|value| value.0.clone()).with_context(|| format!("Secret {secret} has no key {field}"))
     };
-    Ok((pod.to_owned(), Tls::from_pem(&field("ca.crt")?, &field("tls.crt")?, &field("tls.key")?)))
+    Ok(Tls::from_pem(&field("ca.crt")?, &field("tls.crt")?, &field("tls.key")?))
 }
 
 #[cfg(test)]

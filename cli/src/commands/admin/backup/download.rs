@@ -1,25 +1,19 @@
-//! `understudy backup create` and `understudy backup verify`.
+//! Receives one backup from the primary, and verifies it on the way.
 
-use std::fs::File;
-use std::io::{self, IsTerminal, Read, Write};
-use std::path::Path;
-use std::process::ExitCode;
+use std::io::{self, Read, Write};
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::anyhow;
 use bytes::{Buf, Bytes};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use understudy_backup_file::{Error, Summary, verify};
 use understudy_proto::disaster_recovery_client::DisasterRecoveryClient;
 use understudy_proto::{self as proto, BackupPart};
 use understudy_text::escape;
 
-use super::client::{Primary, Target, administrator};
-use super::retry::with_primary;
-use crate::arguments::{BackupCommand, BackupOptions};
-use crate::backup_file::{self, Progress, is_standard_stream};
-use crate::output;
+use crate::backup_file::{self, Progress};
+use crate::commands::admin::client::{Primary, Target, administrator};
+use crate::commands::admin::retry::with_primary;
 
 /// A snapshot belongs to one primary, so a failover restarts the transfer.
 const ATTEMPTS: u32 = 3;
@@ -27,87 +21,36 @@ const ATTEMPTS: u32 = 3;
 const PAUSE: Duration = Duration::from_secs(1);
 /// The broker sends a part at least every fifth of its backup timeout.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Parts of about 1 MiB that wait for the disk.
+/// Parts of about 1 MiB that wait for the destination.
 const WAITING_PARTS: usize = 4;
 
-pub(crate) async fn run(options: BackupOptions) -> anyhow::Result<ExitCode> {
-    match options.command {
-        BackupCommand::Verify { file, json } => {
-            let summary = backup_file::read(&file, |input, progress| verify(input, progress))?;
-            output::print_line(report(&format!("{} is valid", backup_file::name(&file)), &summary, json))?;
-        }
-        BackupCommand::Create { file, json, target } if is_standard_stream(&file) => {
-            ensure!(!io::stdout().is_terminal(), "a backup file is binary; redirect standard output, or name a file");
-            let summary = download(&target.try_into()?, io::stdout()).await.map_err(Failure::into_error)?;
-            eprintln!("{}", report("wrote the backup", &summary, json));
-        }
-        BackupCommand::Create { file, json, target } => {
-            let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
-            let target = target.try_into()?;
-            // Dropping the future deletes the temporary file.
-            let summary = tokio::select! {
-                summary = create(&target, &file) => summary?,
-                _ = terminate.recv() => bail!("cancelled; no file was written"),
-                _ = interrupt.recv() => bail!("cancelled; no file was written"),
-            };
-            output::print_line(report(&format!("wrote {}", file.display()), &summary, json))?;
-        }
-    }
-    Ok(ExitCode::SUCCESS)
-}
-
-fn report(outcome: &str, summary: &Summary, json: bool) -> String {
-    match json {
-        true => format!("{:#}", backup_file::to_json(summary)),
-        false => format!("{}: {}", escape(outcome), backup_file::describe(summary)),
-    }
-}
-
-/// The file gets its name only when it is complete, verified and on the disk. Only its owner can read it.
-async fn create(target: &Target, path: &Path) -> anyhow::Result<Summary> {
-    let shown = path.display();
-    ensure!(
-        path.symlink_metadata().is_err(),
-        "{shown} exists, and a backup never overwrites a file; choose another name"
-    );
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let cannot_write = || format!("cannot write {shown}");
-    let mut attempt = 1;
-    loop {
-        let temporary = tempfile::Builder::new().prefix(".understudy-backup-").tempfile_in(directory);
-        let temporary = temporary.with_context(cannot_write)?;
-        match download(target, temporary.as_file().try_clone()?).await {
-            Ok(summary) => {
-                temporary.as_file().sync_all().with_context(cannot_write)?;
-                temporary.persist_noclobber(path).map_err(|failed| failed.error).with_context(cannot_write)?;
-                File::open(directory).and_then(|directory| directory.sync_all()).with_context(cannot_write)?;
-                return Ok(summary);
-            }
-            Err(Failure::Interrupted(error)) if attempt < ATTEMPTS => {
-                eprintln!("{}; starting again", escape(&format!("{error:#}")));
-                attempt += 1;
-                tokio::time::sleep(PAUSE).await;
-            }
-            Err(failure) => return Err(failure.into_error().context(format!("{shown} was not written"))),
-        }
-    }
-}
-
-enum Failure {
+pub(super) enum Failure {
     /// The transfer broke off, for example in a failover.
     Interrupted(anyhow::Error),
     Permanent(anyhow::Error),
 }
 
 impl Failure {
-    fn into_error(self) -> anyhow::Error {
+    pub(super) fn into_error(self) -> anyhow::Error {
         let (Self::Interrupted(error) | Self::Permanent(error)) = self;
         error
+    }
+
+    /// Pauses and returns `Ok` if another attempt should follow the one with this number, which counts from 1.
+    pub(super) async fn prepare_retry(self, attempt: u32) -> anyhow::Result<()> {
+        match self {
+            Self::Interrupted(error) if attempt < ATTEMPTS => {
+                eprintln!("{}; starting again", escape(&format!("{error:#}")));
+                tokio::time::sleep(PAUSE).await;
+                Ok(())
+            }
+            failure => Err(failure.into_error()),
+        }
     }
 }
 
 /// Copies one backup to `destination`, and verifies it on the way.
-async fn download(target: &Target, destination: impl Write + Send + 'static) -> Result<Summary, Failure> {
+pub(super) async fn download(target: &Target, destination: impl Write + Send + 'static) -> Result<Summary, Failure> {
     let start = async |primary: Primary| {
         let request = proto::with_caller(proto::CreateBackupRequest {}, &administrator());
         match DisasterRecoveryClient::new(primary.channel.clone()).create_backup(request).await {

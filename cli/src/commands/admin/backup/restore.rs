@@ -1,0 +1,119 @@
+//! Restores a backup into a broker's data directory.
+//!
+//! The directory may be a mount point, so it cannot be renamed into place. A marker file identifies an unfinished restore
+//! instead, which is the only content that is ever deleted.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::{Context, bail, ensure};
+use understudy_backup_file::Summary;
+use understudy_journal::{DirStorage, StandbyState};
+use understudy_record::StoreId;
+
+use crate::backup_file::Source;
+
+/// A store ignores hidden files.
+const MARKER: &str = ".restore-unfinished";
+/// Entries that an unused directory may have, besides hidden ones.
+const IGNORED: [&str; 2] = ["lock", "lost+found"];
+
+/// Returns `None` if `skip_existing` is set and the directory holds a store.
+pub(super) async fn restore(file: &Path, dir: &Path, skip_existing: bool) -> anyhow::Result<Option<(Source, Summary)>> {
+    let (shown, marker) = (dir.display(), dir.join(MARKER));
+    let cannot_write = || format!("cannot write {shown}");
+    // Its lock keeps brokers and other restores out.
+    let storage = Arc::new(DirStorage::open(dir)?);
+    match (StandbyState::read(&*storage), marker.exists()) {
+        (Ok(Some(StandbyState::Following)), true) => discard(dir).with_context(cannot_write)?,
+        // The first restore ended just before it removed the marker.
+        (Ok(Some(StandbyState::Promoted)), true) if skip_existing => {
+            return remove_marker(dir).map(|()| None).with_context(cannot_write);
+        }
+        (Ok(_), false) if skip_existing => return Ok(None),
+        (Ok(_), _) => {
+            bail!("{shown} already holds a store, and a restore never overwrites data; use an empty directory")
+        }
+        (Err(_), _) => {}
+    }
+    ensure!(
+        contents(dir).with_context(|| format!("cannot read {shown}"))?.is_empty(),
+        "{shown} is not empty, and a restore never overwrites data; use an empty directory"
+    );
+    let source = Source::find(file).await?;
+    File::create(&marker).and_then(|_| File::open(dir)?.sync_all()).with_context(cannot_write)?;
+    let restored = source.read(|input, progress| {
+        understudy_backup_file::restore(input, storage.clone(), StoreId(rand::random()), progress)
+    });
+    if restored.is_err() {
+        _ = discard(dir).and_then(|()| remove_marker(dir)); // the first error is the one to report
+    }
+    let summary = restored?;
+    remove_marker(dir).with_context(cannot_write)?;
+    Ok(Some((source, summary)))
+}
+
+fn contents(dir: &Path) -> io::Result<Vec<fs::DirEntry>> {
+    let mut entries = fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>()?;
+    let is_ignored = |name: &str| name.starts_with('.') || IGNORED.contains(&name);
+    entries.retain(|entry| !is_ignored(&entry.file_name().to_string_lossy()));
+    Ok(entries)
+}
+
+/// The file `store` is deleted last, so that an interrupted call leaves a directory that is recognized again.
+fn discard(dir: &Path) -> io::Result<()> {
+    let mut entries = contents(dir)?;
+    entries.sort_by_key(|entry| entry.file_name() == "store");
+    entries.iter().try_for_each(|entry| fs::remove_file(entry.path()))
+}
+
+fn remove_marker(dir: &Path) -> io::Result<()> {
+    fs::remove_file(dir.join(MARKER))?;
+    File::open(dir)?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use understudy_journal::{Journal, Options};
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn only_an_unfinished_restore_is_deleted() {
+        let (following, promoted) = (Some(StandbyState::Following), Some(StandbyState::Promoted));
+        for (state, has_marker, skip_existing, expected, is_kept) in [
+            (None, false, false, "never overwrites", true),
+            (None, false, true, "skipped", true),
+            (None, true, true, "never overwrites", true),
+            (following, false, false, "never overwrites", true),
+            (promoted, true, true, "skipped", true),
+            (following, true, true, "not an Understudy backup", false),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let storage = Arc::new(DirStorage::open(dir.path()).unwrap());
+            let (mut journal, _) = Journal::open(storage, Options::default(), StoreId(1), &mut |_| Ok(())).unwrap();
+            journal.persist_standby_state(state).unwrap();
+            drop(journal);
+            if has_marker {
+                File::create(dir.path().join(MARKER)).unwrap();
+            }
+            let outcome = match restore("/dev/null".as_ref(), dir.path(), skip_existing).await {
+                Ok(restored) => restored.map_or("skipped", |_| "restored").to_owned(),
+                Err(error) => error.to_string(),
+            };
+            assert!(outcome.contains(expected), "{state:?}, {has_marker}: {outcome}");
+            assert_eq!(dir.path().join("store").exists(), is_kept, "{state:?}, {has_marker}");
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn other_files_are_left_alone() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("notes"), "mine").unwrap();
+        let error = restore("/dev/null".as_ref(), dir.path(), true).await.map(drop).unwrap_err();
+        assert!(error.to_string().contains("is not empty"), "{error}");
+        assert_eq!(fs::read(dir.path().join("notes")).unwrap(), b"mine");
+    }
+}

@@ -1,0 +1,227 @@
+//! Backs up real brokers to SeaweedFS, and restores them. Run it with `make object-stores`.
+
+use std::io::{BufRead, BufReader, Read};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc;
+use std::time::Duration;
+
+use futures::TryStreamExt;
+use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::{ObjectStore, ObjectStoreExt};
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+use understudy_loadgen::{Consumer, ConsumerPlan, Ledger, Publisher, PublisherPlan, QueuePlan, Target};
+
+/// Much longer than any step takes.
+const TIMEOUT: Duration = Duration::from_secs(120);
+/// With messages of 64 KiB, a backup has three parts.
+const MESSAGES: u64 = 560;
+
+struct Seaweed {
+    script: Child,
+    port: u16,
+}
+
+impl Seaweed {
+    fn start() -> Self {
+        let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../tools/run-seaweedfs"));
+        let mut script = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let line = BufReader::new(script.stdout.take().unwrap()).lines().next().expect("SeaweedFS starts");
+        Self { script, port: line.unwrap().parse().unwrap() }
+    }
+
+    fn client(&self) -> AmazonS3 {
+        _ = rustls::crypto::ring::default_provider().install_default();
+        let configured = variables(self.port).into_iter().fold(AmazonS3Builder::new(), |builder, (key, value)| {
+            builder.with_config(key.to_lowercase().parse().unwrap(), value)
+        });
+        configured.with_bucket_name("backups").build().unwrap()
+    }
+
+    async fn keys(&self) -> Vec<String> {
+        let mut keys: Vec<_> =
+            self.client().list(None).map_ok(|it| it.location.to_string()).try_collect().await.unwrap();
+        keys.sort();
+        keys
+    }
+
+    /// Returns standard output, or standard error if the command fails.
+    fn understudy(&self, arguments: &[&str]) -> Result<String, String> {
+        let output = understudy(self.port).args(arguments).output().unwrap();
+        let text = |bytes| String::from_utf8(bytes).unwrap();
+        if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+    }
+}
+
+/// `wait` closes the script's standard input, which stops it.
+impl Drop for Seaweed {
+    fn drop(&mut self) {
+        _ = self.script.wait();
+    }
+}
+
+/// Static credentials, so that the client asks no metadata service.
+fn variables(port: u16) -> [(&'static str, String); 4] {
+    [
+        ("AWS_ENDPOINT", format!("http://127.0.0.1:{port}")),
+        ("AWS_ALLOW_HTTP", "true".into()),
+        ("AWS_ACCESS_KEY_ID", "test".into()),
+        ("AWS_SECRET_ACCESS_KEY", "test-secret".into()),
+    ]
+}
+
+fn understudy(port: u16) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_understudy"));
+    command.env_clear().envs(variables(port)).stdin(Stdio::null());
+    command
+}
+
+fn terminate(child: &Child) {
+    _ = kill_process(Pid::from_child(child), Signal::TERM);
+}
+
+struct Dev {
+    child: Child,
+    target: Target,
+}
+
+impl Dev {
+    fn start(store: &Seaweed, dir: &str, arguments: &[&str]) -> Self {
+        let mut command = understudy(store.port);
+        command.args(["dev", "--json", "--replicas=2", "--amqp-port=0", "--management-port=0", "--dir", dir]);
+        let mut child = command.args(arguments).stdout(Stdio::piped()).spawn().unwrap();
+        let lines = BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok);
+        let mut dev = Self { child, target: Target::local([""; 0]) };
+        let (sender, events) = mpsc::channel::<Value>();
+        std::thread::spawn(move || lines.for_each(|line| drop(sender.send(serde_json::from_str(&line).unwrap()))));
+        let mut events = std::iter::repeat_with(|| events.recv_timeout(TIMEOUT).expect("the cluster becomes ready"));
+        let ready = events.find(|event| event["event"] == "ready").unwrap();
+        dev.target = Target::local(ready["brokers"].as_array().unwrap().iter().map(|it| it["amqp"].as_str().unwrap()));
+        dev
+    }
+}
+
+impl Drop for Dev {
+    fn drop(&mut self) {
+        terminate(&self.child);
+        _ = self.child.wait();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SeaweedFS: make object-stores"]
+async fn backups_are_written_pruned_checked_and_restored() {
+    let (store, root) = (Seaweed::start(), tempfile::tempdir().unwrap());
+    let path = |name: &str| root.path().join(name).to_str().unwrap().to_owned();
+    let source = Dev::start(&store, &path("source"), &[]);
+    let create = |url: &str, more: &[&str]| {
+        let created =
+            store.understudy(&[&["backup", "create", url, "--json", "--dir", &path("source")], more].concat());
+        created.map(|text| serde_json::from_str::<Value>(&text).unwrap())
+    };
+    assert!(store.understudy(&["backup", "verify", "s3://backups/shop/"]).unwrap_err().contains("holds no backup"));
+    let foreign = ["shop/manual", "shop/nested/understudy-20000101T000000.000Z-00000000.backup"];
+    for key in foreign {
+        assert_eq!(create(&format!("s3://backups/{key}"), &[]).unwrap()["messages"], 0);
+    }
+    let oldest = create("s3://backups/shop/", &[]).unwrap();
+    let older = create("s3://backups/shop/", &["--keep=2"]).unwrap();
+    assert!(store.understudy(&["backup", "verify", oldest["url"].as_str().unwrap()]).is_ok());
+
+    let (ledger, queue) = (Ledger::new(), QueuePlan::durable("work"));
+    let plan = PublisherPlan { message_bytes: 64 << 10, window: 16, ..PublisherPlan::default() };
+    let publisher = Publisher::start(&ledger, source.target.clone(), queue.clone(), plan);
+    assert!(publisher.wait_confirmed(MESSAGES, TIMEOUT).await);
+    publisher.stop(TIMEOUT).await;
+    let confirmed = ledger.account().confirmed;
+
+    // As the operator's Job connects.
+    let file: Value = serde_json::from_slice(&std::fs::read(path("source/cluster.json")).unwrap()).unwrap();
+    let brokers = Vec::from_iter(file["brokers"].as_array().unwrap().iter().map(|it| it["grpc"].as_str().unwrap()));
+    let direct = ["--brokers", &brokers.join(","), "--tls-dir", &path("source/tls")];
+    let newest =
+        store.understudy(&[&["backup", "create", "s3://backups/shop/", "--keep=2", "--json"], &direct[..]].concat());
+    let newest: Value = serde_json::from_str(&newest.unwrap()).unwrap();
+    assert_eq!(newest["messages"], confirmed);
+    let key = |created: &Value| created["url"].as_str().unwrap().replace("s3://backups/", "");
+    let expected = [foreign[0].into(), foreign[1].into(), key(&older), key(&newest)];
+    assert_eq!(store.keys().await, expected);
+    let verified = store.understudy(&["backup", "verify", "s3://backups/shop/", "--json"]).unwrap();
+    assert_eq!(serde_json::from_str::<Value>(&verified).unwrap(), newest);
+
+    assert!(create("s3://backups/shop/manual", &[]).unwrap_err().contains("never overwrites"));
+    assert!(store.understudy(&["backup", "verify", "s3://backups/shop/manual"]).unwrap().contains("messages: 0 "));
+    for signal in [Signal::TERM, Signal::KILL] {
+        interrupt_upload(&store, &path("source"), signal);
+    }
+    assert_eq!(store.keys().await, expected, "a failed backup adds and deletes nothing");
+    drop(source);
+
+    let good = store.client().get(&key(&newest).into()).await.unwrap().bytes().await.unwrap();
+    let mut damaged = good.to_vec();
+    damaged[good.len() / 2] ^= 1;
+    for (name, bytes, reason) in [("short", good[..3 << 20].to_vec(), "truncated"), ("changed", damaged, "damaged")] {
+        store.client().put(&name.into(), bytes.into()).await.unwrap();
+        let url = format!("s3://backups/{name}");
+        for command in [
+            &["backup", "verify", &url][..],
+            &["backup", "restore", &url, "--data-dir", &path("volume")],
+            &["dev", "--amqp-port=0", "--management-port=0", "--dir", &path("restored"), "--restore", &url],
+        ] {
+            let error = store.understudy(command).unwrap_err();
+            assert!(error.contains(&format!("cannot use {url}: it is {reason}")), "{error}");
+        }
+    }
+
+    let restored = Dev::start(&store, &path("restored"), &["--restore", "s3://backups/shop/"]);
+    let consumer = Consumer::start(&ledger, restored.target.clone(), queue, ConsumerPlan::default());
+    assert!(ledger.drained(TIMEOUT).await, "{}", ledger.account());
+    consumer.stop().await;
+    assert!(ledger.account().is_clean() && ledger.account().delivered == confirmed, "{}", ledger.account());
+    drop(restored);
+
+    // As the operator's Job restores, after the failed attempts above.
+    let restore = |dir: &str, more: &[&str]| {
+        store.understudy(&[&["backup", "restore", "s3://backups/shop/", "--data-dir", dir], more].concat())
+    };
+    assert!(restore(&path("volume"), &["--skip-existing"]).unwrap().starts_with("restored s3://backups/shop/"));
+    assert!(restore(&path("volume"), &["--skip-existing"]).unwrap().contains("nothing was changed"));
+    assert!(restore(&path("volume"), &[]).unwrap_err().contains("never overwrites"));
+    std::fs::create_dir(path("pods")).unwrap();
+    std::fs::rename(path("volume"), Path::new(&path("pods")).join("dev-0")).unwrap();
+    let _pods = Dev::start(&store, &path("pods"), &[]);
+    let again = store.understudy(&["backup", "create", &path("again"), "--dir", &path("pods")]).unwrap();
+    assert!(again.contains(&format!("messages: {confirmed} ")), "{again}");
+}
+
+/// Signals a backup in the middle of a part, which a proxy holds back.
+fn interrupt_upload(store: &Seaweed, dir: &str, signal: Signal) {
+    const PASSED_BYTES: u64 = 1 << 20;
+    let (proxy, port) = (TcpListener::bind("127.0.0.1:0").unwrap(), store.port);
+    let mut command = understudy(proxy.local_addr().unwrap().port());
+    command.args(["backup", "create", "s3://backups/shop/", "--keep=1", "--dir", dir]).stderr(Stdio::piped());
+    let (sender, held) = mpsc::channel();
+    std::thread::spawn(move || {
+        for client in proxy.incoming().map_while(Result::ok) {
+            let (server, sender) = (TcpStream::connect(("127.0.0.1", port)).unwrap(), sender.clone());
+            let (mut from, mut to) = (server.try_clone().unwrap(), client.try_clone().unwrap());
+            std::thread::spawn(move || std::io::copy(&mut from, &mut to));
+            std::thread::spawn(move || {
+                if std::io::copy(&mut (&client).take(PASSED_BYTES), &mut &server).is_ok_and(|it| it == PASSED_BYTES) {
+                    _ = sender.send(());
+                    _ = std::io::copy(&mut &client, &mut std::io::sink());
+                }
+                server.shutdown(Shutdown::Both)
+            });
+        }
+    });
+    let child = command.spawn().unwrap();
+    let is_held = held.recv_timeout(TIMEOUT).is_ok();
+    kill_process(Pid::from_child(&child), signal).unwrap();
+    let output = child.wait_with_output().unwrap();
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(is_held && !output.status.success(), "{error}");
+    assert!(signal == Signal::KILL || (error.contains("cancelled") && !error.contains("cannot discard")), "{error}");
+}
