@@ -22,13 +22,14 @@ RUN --mount=type=cache,id=understudy-registry-${TARGETARCH},target=/usr/local/ca
       echo "RUST_IMAGE is not an image for $TARGETARCH; use one that is" >&2; exit 1; \
     fi; \
     find . -path ./target -prune -o -type f -exec touch {} +; \
-    tools/release understudy-broker understudy-operator understudy-gateway understudy-bench; \
+    tools/release understudy understudy-broker understudy-operator understudy-gateway understudy-bench; \
     for root in /out/operator /out/broker; do \
       mkdir -p $root/etc $root/tmp $root/usr/local/bin; \
       chmod 1777 $root/tmp; \
       printf 'root:x:0:0::/:/bin/false\nnonroot:x:65532:65532::/tmp:/bin/false\n' > $root/etc/passwd; \
     done; \
     objcopy --strip-debug target/release/understudy-operator /out/operator/usr/local/bin/understudy-operator; \
+    objcopy --strip-debug target/release/understudy /out/broker/usr/local/bin/understudy; \
     for part in broker gateway bench; do \
       objcopy --strip-debug target/release/understudy-$part /out/broker/usr/local/bin/understudy-$part; \
     done
@@ -41,7 +42,7 @@ COPY --from=build /out/operator/ /
 USER 65532:65532
 ENTRYPOINT ["/usr/local/bin/understudy-operator"]
 
-# Also contains the gateway, and the load generator for `kubectl understudy perf`.
+# Also contains the gateway, the command line for backups, and the load generator for `kubectl understudy perf`.
 FROM scratch AS broker
 COPY --from=build /out/broker/ /
 USER 65532:65532

@@ -9,21 +9,23 @@
 //! What this crate does not do: it speaks to no API server and knows no other Kubernetes object.
 
 mod amount;
+mod recovery_status;
 mod spec;
 mod status;
 pub mod topology;
 mod validated;
 
 pub use amount::{Amount, AmountError, Quantity};
+pub use recovery_status::{BackupStatus, ObserverStatus, ReplicationLag, StandbyStatus};
 pub use spec::{
-    BackupConnections, Broker, BrokerCluster, BrokerClusterSpec, ClientCertificates, ClientTls, Clients,
-    CommonMetadata, ConfigMapKeyRef, Day, Durability, Failover, Gateway, GatewayResources, IpBlock, IpFamily,
-    IpFamilyPolicy, IssuerRef, LocalRef, LogFormat, LoginFrom, MaintenanceWindow, Management, Memory, Metadata,
-    Monitoring, NetworkPolicies, OidcTokens, Plaintext, PodMonitor, PodTemplate, Primary, Promotion, ProxyProtocol,
-    PullPolicy, ReplaceLostBackups, Replicate, Replication, Resources, Retention, SaslMechanism, Scheduling,
-    SecretKeyRef, Selector, SelectorOperator, SelectorRequirement, Service, ServiceAccountTokens, ServiceType, Spread,
-    Storage, TlsVersion, Tokens, Toleration, TopologyAccess, TopologySpread, TrafficPolicy, TrafficSource, Update,
-    UpdateStrategy, Users, WhatToDo, WhenUnsatisfiable,
+    Backup, BackupConnections, Broker, BrokerCluster, BrokerClusterSpec, ClientCertificates, ClientTls, Clients,
+    ClusterMode, CommonMetadata, ConfigMapKeyRef, Day, Durability, Failover, Gateway, GatewayResources, IpBlock,
+    IpFamily, IpFamilyPolicy, IssuerRef, Links, LocalRef, LogFormat, LoginFrom, MaintenanceWindow, Management, Memory,
+    Metadata, Monitoring, NetworkPolicies, ObjectStoreAccess, OidcTokens, Plaintext, PodMonitor, PodTemplate, Primary,
+    Promotion, ProxyProtocol, PullPolicy, ReplaceLostBackups, ReplicaOf, Replicate, Replication, Resources, Restore,
+    Retention, SaslMechanism, Scheduling, SecretKeyRef, Selector, SelectorOperator, SelectorRequirement, Service,
+    ServiceAccountTokens, ServiceType, Spread, StandbyAccess, Storage, TlsVersion, Tokens, Toleration, TopologyAccess,
+    TopologySpread, TrafficPolicy, TrafficSource, Update, UpdateStrategy, Users, WhatToDo, WhenUnsatisfiable,
 };
 pub use status::{
     BrokerClusterStatus, CatchUpProgress, Condition, ConditionStatus, DefinitionsStatus, FailoverRecord, GatewayStatus,
@@ -34,5 +36,5 @@ pub use validated::{
     FENCED_ANNOTATION, FORCE_PRIMARY_ANNOTATION, FORCE_RECOVERY_ANNOTATION, FailoverTimes, GatewaySettings,
     HIBERNATION_ANNOTATION, InvalidCluster, MAINTENANCE_ANNOTATION, MANAGEMENT_PORT, MANAGEMENT_TLS_PORT,
     MAX_NAME_BYTES, ManagementSettings, Mistake, Orders, RECONCILE_ANNOTATION, ResourceAmounts, SWITCHOVER_ANNOTATION,
-    ServicePorts, TokenSettings, UpdateWindows, ValidatedCluster,
+    ServicePorts, StandbyAccessSettings, TokenSettings, UpdateWindows, ValidatedCluster,
 };

@@ -8,6 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::amount::Amount;
+use crate::recovery_status::{BackupStatus, ObserverStatus, StandbyStatus};
 
 /// State of the cluster as observed by the operator. It is informational: elections use the Lease.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -54,7 +55,8 @@ pub struct BrokerClusterStatus {
     pub replica_statuses: Vec<ReplicaStatus>,
     /// Conditions of the cluster. `Available`, `Ready`, `Durable`, `Progressing`, `ControlPlaneReachable` and
     /// `ResourcesAvailable` are always present. `Reconciling` and `Stalled` are present only while true.
-    /// `VolumesGrown`, `ReplicasSpread`, `DrainTolerated` and `BackupReplaced` are present only while false.
+    /// `VolumesGrown`, `ReplicasSpread`, `DrainTolerated`, `BackupReplaced` and `ScheduledBackupSucceeded` are present
+    /// only while false.
     #[serde(default)]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
@@ -74,6 +76,18 @@ pub struct BrokerClusterStatus {
     /// State of the gateways. Present only with `spec.gateway`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<GatewayStatus>,
+    /// State of the scheduled backups. Present only with `spec.backup`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<BackupStatus>,
+    /// State of this cluster's copy of its source. Present only while it is a standby that the operator can reach.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub standby: Option<StandbyStatus>,
+    /// Up to 16 remote standbys and running backups that read this cluster's log.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub observers: Vec<ObserverStatus>,
+    /// Whether the cluster is sealed for a planned promotion, and refuses clients.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub sealed: bool,
 }
 
 /// State of a cluster's gateways.

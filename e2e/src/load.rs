@@ -168,6 +168,14 @@ impl Load {
 }
 
 impl Published {
+    /// Consumes the messages of a backlog from another cluster, such as a restored one.
+    ///
+    /// # Errors
+    /// As those of [`Load::finish`].
+    pub async fn finish_at(self, target: &Target) -> Result<Aftermath> {
+        Self { target: target.clone(), ..self }.finish().await
+    }
+
     /// # Errors
     /// As those of [`Load::finish`].
     pub async fn finish(self) -> Result<Aftermath> {

@@ -66,7 +66,10 @@ pub async fn connects_from(cluster: &Cluster, pod: &str, ip: &str, port: u16) ->
 }
 
 /// The source address of the tests' connections to the nodes and their pods.
-async fn own_address(client: &Client) -> Result<IpAddr> {
+///
+/// # Errors
+/// If the tests have no route to the nodes.
+pub async fn own_address(client: &Client) -> Result<IpAddr> {
     let nodes = Api::<Node>::all(client.clone()).list(&ListParams::default()).await?;
     let mut addresses = nodes.into_iter().filter_map(|node| node.status?.addresses).flatten();
     let node = addresses.find(|address| address.type_ == "InternalIP").context("no node has an internal IP address")?;

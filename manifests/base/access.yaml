@@ -59,6 +59,13 @@ rules:
   - apiGroups: [apps]
     resources: [deployments]
     verbs: [get, list, watch, create, patch, delete]
+  # For spec.backup and spec.restore. Other clusters work without these two rules.
+  - apiGroups: [batch]
+    resources: [cronjobs]
+    verbs: [get, list, watch, create, patch, delete]
+  - apiGroups: [batch]
+    resources: [jobs]
+    verbs: [get, list, watch, create, delete]
   - apiGroups: [""]
     resources: [services]
     verbs: [get, list, watch, create, patch, delete]
@@ -74,10 +81,10 @@ rules:
   - apiGroups: [""]
     resources: [configmaps]
     verbs: [get, list, watch, create, patch, delete]
-  # `delete`: only for spec.failover.replaceLostBackups.
+  # `delete`: only for spec.failover.replaceLostBackups. `get` and `create`: only for spec.restore and spec.mode.
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
-    verbs: [list, patch, delete]
+    verbs: [get, list, create, patch, delete]
   # To report why a pod could not be created.
   - apiGroups: [""]
     resources: [events]

@@ -4,6 +4,8 @@ kind: BrokerCluster
 metadata:
   name: payments
 spec:
+  # HotStandby replicates to backups. SharedStore runs one broker on one volume. Cannot be changed.
+  mode: HotStandby
   replicas: 3
   # Minimum number of in-sync replicas needed to confirm a message. With 2 of 3, one replica can be down.
   minInSync: 2
@@ -308,3 +310,27 @@ spec:
           matchLabels: { kubernetes.io/metadata.name: monitoring }
         podSelector:
           matchLabels: { app.kubernetes.io/name: prometheus }
+  # Scheduled backups, including messages. See docs/backup-files.md; restore.yaml starts a cluster from one.
+  backup:
+    schedule: "0 3 * * *"
+    destination: s3://example-backups/payments/
+    keep: 14
+    suspend: false
+    access:
+      # Its keys become environment variables, such as AWS_REGION and AWS_ENDPOINT.
+      credentialsSecretName: payments-object-store
+      # For workload identity.
+      serviceAccountName: payments-backups
+      # For an object store with a private CA.
+      caSecretName: object-store-ca
+  # Accept remote standbys, such as the one in standby.yaml. See docs/standby.md.
+  standbyAccess:
+    serviceType: LoadBalancer
+    serviceAnnotations:
+      networking.gke.io/load-balancer-type: Internal
+    standbysFrom:
+      - ipBlock:
+          cidr: 192.0.2.0/24
+  links:
+    # Secrets that shovels and federation links can name as their credentials.
+    credentialSecrets: [warehouse-broker]

@@ -5,6 +5,7 @@
 
 #![allow(unreachable_pub, reason = "KubeSchema derives a private twin of each type that carries its visibility")]
 
+mod backup;
 mod broker;
 mod clients;
 mod common_metadata;
@@ -12,6 +13,7 @@ mod consent;
 mod contents;
 mod failover;
 mod gateway;
+mod links;
 mod management;
 mod network;
 mod network_policies;
@@ -19,6 +21,7 @@ mod operation;
 mod pods;
 mod resources;
 mod service;
+mod standby;
 mod storage;
 mod tokens;
 
@@ -28,6 +31,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::status::BrokerClusterStatus;
 
+pub use backup::{Backup, ObjectStoreAccess, Restore};
 pub use broker::{Broker, LogFormat};
 pub use clients::{
     BackupConnections, ClientCertificates, ClientTls, Clients, IssuerRef, LoginFrom, Plaintext, SaslMechanism,
@@ -38,6 +42,7 @@ pub use consent::TopologyAccess;
 pub use contents::{ConfigMapKeyRef, Users};
 pub use failover::{Failover, Primary, Promotion, ReplaceLostBackups, Replicate, Replication};
 pub use gateway::{Gateway, GatewayResources};
+pub use links::Links;
 pub use management::Management;
 pub use network::ProxyProtocol;
 pub use network_policies::{IpBlock, NetworkPolicies, Selector, SelectorOperator, SelectorRequirement, TrafficSource};
@@ -47,6 +52,7 @@ pub use pods::{
 };
 pub use resources::{Memory, Resources};
 pub use service::{IpFamily, IpFamilyPolicy, Service, ServiceType, TrafficPolicy};
+pub use standby::{ReplicaOf, StandbyAccess};
 pub use storage::{Retention, Storage, WhatToDo};
 pub use tokens::{OidcTokens, ServiceAccountTokens, Tokens};
 
@@ -102,6 +108,10 @@ pub use tokens::{OidcTokens, ServiceAccountTokens, Tokens};
     validation = Rule::new(
         "quantity(string(self.spec.storage.size)).compareTo(quantity(string(oldSelf.spec.storage.size))) >= 0 || (has(oldSelf.status) && has(oldSelf.status.volumeSize) && quantity(string(self.spec.storage.size)).compareTo(quantity(string(oldSelf.status.volumeSize))) >= 0)"
     ).message("storage.size can only grow, because volumes cannot shrink: use at least the previous size, or status.volumeSize after a failed expansion").field_path(".spec.storage.size"),
+    // A cluster that never had a primary may get the field back after it was removed by mistake.
+    validation = Rule::new(
+        "!has(self.spec.replicaOf) || has(oldSelf.spec.replicaOf) || !has(oldSelf.status) || !has(oldSelf.status.epoch)"
+    ).message("replicaOf cannot be added to a cluster that has its own data: remove the field, or create the standby as a new cluster with empty volumes").field_path(".spec.replicaOf"),
 )]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("!has(self.minInSync) || self.minInSync <= self.replicas").message(
@@ -114,8 +124,24 @@ pub use tokens::{OidcTokens, ServiceAccountTokens, Tokens};
     "!has(self.anyService) || !has(self.clients) || !has(self.clients.backupConnections) || self.clients.backupConnections == 'Relay'"
 ).message(
     "anyService sends clients to backups, so it requires clients.backupConnections: Relay"
+), validation = Rule::new("!has(self.restore) || !has(self.replicaOf)").message(
+    "restore cannot be used with replicaOf, because a standby gets its data from its source: remove one of them"
+), validation = Rule::new("self.mode != 'SharedStore' || self.replicas == 1").message(
+    "mode SharedStore runs one broker on one volume: set replicas to 1"
+), validation = Rule::new("self.mode != 'SharedStore' || self.durability == 'Fsync'").message(
+    "mode SharedStore keeps the only copy on its volume: set durability to Fsync"
+), validation = Rule::new("self.mode != 'SharedStore' || !has(self.failover) || !has(self.failover.replaceLostBackups)").message(
+    "mode SharedStore has no backups to replace: remove failover.replaceLostBackups"
 ))]
 pub struct BrokerClusterSpec {
+    /// How the cluster survives the loss of a node. `HotStandby`: backups replicate the log and take over. `SharedStore`:
+    /// one broker uses one ReadWriteOncePod volume, and restarts on another node once the old one is fenced; this
+    /// requires `replicas: 1` and `durability: Fsync`. Default: `HotStandby`.
+    #[serde(default)]
+    #[x_kube(validation = Rule::new("self == oldSelf").message(
+        "mode cannot be changed: create a new cluster from a backup, or as a standby of this one"
+    ))]
+    pub mode: ClusterMode,
     /// Number of brokers, including the primary. An even number is fine, because elections need no majority. Default:
     /// `3`.
     #[serde(default = "default_replicas")]
@@ -222,6 +248,25 @@ pub struct BrokerClusterSpec {
     /// NetworkPolicies for the broker and gateway pods.
     #[serde(default)]
     pub network_policies: NetworkPolicies,
+    /// Writes backups to an object store on a schedule, with the CronJob `NAME-backup`. Default: no backups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<Backup>,
+    /// Starts a new cluster from a backup. It never overwrites a volume, and has no effect once the cluster has
+    /// started. Default: the cluster starts empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<Restore>,
+    /// Makes a new cluster a standby of another one. One pod follows the source and serves no clients; `replicas`
+    /// applies after the promotion. `kubectl understudy promote` removes this field. Default: not a standby.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replica_of: Option<ReplicaOf>,
+    /// Accepts remote standbys at the Service `NAME-replication`, port 7673. They need a copy of the Secret
+    /// `NAME-standby-client`, which gives read access to all messages and password hashes. `{}` uses the defaults.
+    /// Adding or removing the field starts a rolling update. Default: no standbys are accepted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub standby_access: Option<StandbyAccess>,
+    /// Credentials for shovels and federation links.
+    #[serde(default)]
+    pub links: Links,
 }
 
 fn default_replicas() -> i32 {
@@ -231,6 +276,7 @@ fn default_replicas() -> i32 {
 impl Default for BrokerClusterSpec {
     fn default() -> Self {
         Self {
+            mode: ClusterMode::default(),
             replicas: default_replicas(),
             image: None,
             image_pull_policy: PullPolicy::default(),
@@ -258,6 +304,11 @@ impl Default for BrokerClusterSpec {
             update: Update::default(),
             monitoring: Monitoring::default(),
             network_policies: NetworkPolicies::default(),
+            backup: None,
+            restore: None,
+            replica_of: None,
+            standby_access: None,
+            links: Links::default(),
         }
     }
 }
@@ -268,4 +319,12 @@ pub enum Durability {
     #[default]
     Fsync,
     Replicated,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub enum ClusterMode {
+    #[default]
+    HotStandby,
+    SharedStore,
 }

@@ -127,6 +127,9 @@ pub enum InvalidCluster {
     /// An error in `spec.anyService`.
     #[error("{0}")]
     AnyServiceField(String),
+    /// An error in the pod template of a backup or restore Job.
+    #[error("{0}")]
+    JobField(String),
 }
 
 impl InvalidCluster {

@@ -58,6 +58,18 @@ pub(super) fn check_key(field: &str, key: &str) -> Result<(), InvalidCluster> {
     if is_valid { Ok(()) } else { Err(InvalidCluster::value(field, key, remedy)) }
 }
 
+/// The name of a Secret or a ServiceAccount.
+pub(super) fn check_object_name(field: &str, name: &str) -> Result<(), InvalidCluster> {
+    let is_part = |part: &str| {
+        let is_plain = part.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-');
+        is_plain && !part.is_empty() && !part.starts_with('-') && !part.ends_with('-')
+    };
+    match name.split('.').all(is_part) {
+        true => Ok(()),
+        false => Err(InvalidCluster::value(field, name, "use the name of an object in the cluster's namespace")),
+    }
+}
+
 /// A lowercase DNS name without a wildcard.
 pub(super) fn is_domain(text: &str) -> bool {
     is_host_name(text) && !text.contains(|c: char| c == '*' || c.is_ascii_uppercase())

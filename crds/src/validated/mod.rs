@@ -1,6 +1,7 @@
 //! Parse, don't validate: a [`BrokerCluster`] becomes a [`ValidatedCluster`] or an error that names field, cause and cure.
 
 mod amounts;
+mod backup;
 mod broker;
 mod clients;
 mod gateway;
@@ -10,12 +11,14 @@ mod management;
 mod network;
 mod orders;
 mod pods;
+mod shared_store;
 mod sources;
+mod standby;
 mod times;
 mod tokens;
 mod windows;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
@@ -24,8 +27,8 @@ use kube::ResourceExt;
 
 use crate::amount::Amount;
 use crate::spec::{
-    BrokerCluster, CommonMetadata, ConfigMapKeyRef, Durability, PodMonitor, PodTemplate, Promotion, PullPolicy,
-    Replicate, Resources, Retention, Scheduling, Service, UpdateStrategy,
+    Backup, BrokerCluster, ClusterMode, CommonMetadata, ConfigMapKeyRef, Durability, PodMonitor, PodTemplate,
+    Promotion, PullPolicy, ReplicaOf, Replicate, Resources, Restore, Retention, Scheduling, Service, UpdateStrategy,
 };
 
 pub use broker::BrokerOptions;
@@ -37,6 +40,7 @@ pub use orders::{
     FENCED_ANNOTATION, HIBERNATION_ANNOTATION, MAINTENANCE_ANNOTATION, Mistake, Orders, RECONCILE_ANNOTATION,
 };
 pub use sources::AllowedSources;
+pub use standby::StandbyAccessSettings;
 pub use tokens::TokenSettings;
 pub use windows::UpdateWindows;
 
@@ -106,6 +110,7 @@ pub struct ValidatedCluster {
     pub namespace: String,
     pub uid: String,
     pub generation: Option<i64>,
+    /// 1 while the cluster is a standby, like `min_in_sync`.
     pub replicas: u8,
     pub min_in_sync: u8,
     /// Absent: the operator's default.
@@ -165,6 +170,14 @@ pub struct ValidatedCluster {
     pub catch_up_bandwidth: Option<u64>,
     pub max_catch_ups: u8,
     pub replicate: Replicate,
+    pub mode: ClusterMode,
+    /// Its destination ends with a slash.
+    pub backup: Option<Backup>,
+    pub restore: Option<Restore>,
+    pub replica_of: Option<ReplicaOf>,
+    pub standby_access: Option<StandbyAccessSettings>,
+    /// Sorted, so that reordering the list restarts no pod.
+    pub link_secrets: BTreeSet<String>,
 }
 
 /// Requests and limits, which include cpu and memory unless the CPU limit is omitted.
@@ -196,6 +209,7 @@ impl ValidatedCluster {
         if let Some(preferred) = preferred_primary.take_if(|preferred| !is_own(preferred)) {
             mistakes.push(Mistake::Preferred { preferred, name: name.to_string(), last: replicas - 1 });
         }
+        shared_store::check(spec)?;
         pods::check_template(&spec.pod_template)?;
         pods::check_spread(&spec.scheduling)?;
         labels::check_common(&spec.common_metadata)?;
@@ -209,7 +223,7 @@ impl ValidatedCluster {
         let clients = clients::parse(&spec.clients)?;
         let service_ports = clients::parse_service(&spec.service)?;
         let tokens = tokens::parse(&spec.clients, &namespace, &name)?;
-        let valid = Self {
+        let mut valid = Self {
             name,
             namespace,
             uid,
@@ -263,7 +277,16 @@ impl ValidatedCluster {
             )?,
             max_catch_ups,
             replicate: spec.replication.default,
+            mode: spec.mode,
+            backup: spec.backup.as_ref().map(backup::parse_backup).transpose()?,
+            restore: backup::parse_restore(spec)?,
+            replica_of: spec.replica_of.as_ref().map(standby::parse_replica_of).transpose()?,
+            standby_access: spec.standby_access.as_ref().map(standby::parse_access).transpose()?,
+            link_secrets: parse_link_secrets(&spec.links.credential_secrets)?,
         };
+        if valid.replica_of.is_some() {
+            (valid.replicas, valid.min_in_sync, valid.preferred_primary) = (1, 1, None);
+        }
         Ok(valid.ordered_by(&cluster.metadata))
     }
 
@@ -287,6 +310,11 @@ fn parse_topology_namespaces(names: &[String]) -> Result<Vec<String>, InvalidClu
         }
         None => Ok(names.to_vec()),
     }
+}
+
+fn parse_link_secrets(names: &[String]) -> Result<BTreeSet<String>, InvalidCluster> {
+    names.iter().try_for_each(|name| labels::check_object_name("spec.links.credentialSecrets", name))?;
+    Ok(names.iter().cloned().collect())
 }
 
 fn parse_replicas(replicas: i32) -> Result<u8, InvalidCluster> {

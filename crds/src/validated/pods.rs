@@ -30,6 +30,10 @@ pub(super) fn check_template(template: &PodTemplate) -> Result<(), InvalidCluste
     check(template, "broker", &RESERVED_OF_BROKER)
 }
 
+pub(super) fn check_job_template(template: &PodTemplate) -> Result<(), InvalidCluster> {
+    check(template, "backup", &RESERVED_OF_BROKER)
+}
+
 pub(super) fn check_gateway_template(template: &PodTemplate) -> Result<(), InvalidCluster> {
     if template.spec.as_ref().is_some_and(|spec| spec.get("imagePullSecrets").is_some()) {
         return Err(InvalidCluster::Reserved("spec.imagePullSecrets".into()));

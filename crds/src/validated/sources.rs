@@ -15,16 +15,17 @@ pub struct AllowedSources {
 }
 
 pub(super) fn parse(policies: &NetworkPolicies) -> Result<AllowedSources, InvalidCluster> {
-    let peers = |field, sources: &Option<Vec<TrafficSource>>| {
-        sources
-            .as_ref()
-            .map(|sources| sources.iter().map(|source| peer(field, source)).collect::<Result<Vec<_>, _>>())
-            .transpose()
-    };
     Ok(AllowedSources {
-        clients: peers("spec.networkPolicies.clientsFrom", &policies.clients_from)?,
-        metrics: peers("spec.networkPolicies.metricsFrom", &policies.metrics_from)?,
+        clients: peers("spec.networkPolicies.clientsFrom", policies.clients_from.as_deref())?,
+        metrics: peers("spec.networkPolicies.metricsFrom", policies.metrics_from.as_deref())?,
     })
+}
+
+pub(super) fn peers(
+    field: &'static str,
+    sources: Option<&[TrafficSource]>,
+) -> Result<Option<Vec<NetworkPolicyPeer>>, InvalidCluster> {
+    sources.map(|sources| sources.iter().map(|source| peer(field, source)).collect()).transpose()
 }
 
 fn peer(field: &'static str, source: &TrafficSource) -> Result<NetworkPolicyPeer, InvalidCluster> {

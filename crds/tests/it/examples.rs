@@ -9,11 +9,15 @@ use serde::Deserialize;
 use serde_json::Value;
 use understudy_crds::{BrokerCluster, ValidatedCluster};
 
-/// Fields that exclude one that the production example has.
-const LEFT_OUT: [&str; 1] = ["clients.tls.secretName"];
+/// Fields that exclude one that the production example has, or that suit only a cluster made from another one.
+const LEFT_OUT: [&str; 4] =
+    ["clients.tls.secretName", "replicaOf.addresses", "replicaOf.tlsSecretName", "restore.source"];
 
 /// Pairs of fields of one type. The example needs to show each inner field under only one of the two.
-const SAME_TYPE: [(&str, &str); 4] = [
+const SAME_TYPE: [(&str, &str); 7] = [
+    ("restore.access.", "backup.access."),
+    ("backup.access.podTemplate.", "podTemplate."),
+    ("standbyAccess.standbysFrom.", "networkPolicies.clientsFrom."),
     ("anyService.", "service."),
     ("gateway.service.", "service."),
     ("metricsFrom.", "clientsFrom."),

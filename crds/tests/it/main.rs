@@ -7,6 +7,7 @@ mod gateway;
 mod management;
 mod parse;
 mod platforms;
+mod recovery;
 mod reference;
 mod schema;
 mod topology;

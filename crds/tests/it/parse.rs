@@ -194,6 +194,12 @@ fn an_empty_spec_is_a_cluster_of_three() {
             catch_up_bandwidth: None,
             max_catch_ups: 1,
             replicate: All,
+            mode: HotStandby,
+            backup: None,
+            restore: None,
+            replica_of: None,
+            standby_access: None,
+            link_secrets: {},
         }
     "#]]
     .assert_debug_eq(&parsed);

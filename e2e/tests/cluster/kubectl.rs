@@ -138,7 +138,7 @@ async fn reports(cluster: &Cluster) -> Result<()> {
 }
 
 /// What it says on standard output.
-async fn succeeds(cluster: &Cluster, words: &[&str]) -> Result<String> {
+pub(crate) async fn succeeds(cluster: &Cluster, words: &[&str]) -> Result<String> {
     let output = understudy(cluster, words).await?;
     ensure!(output.status.success(), "understudy {}: {}", words.join(" "), text(&output.stderr));
     Ok(text(&output.stdout))

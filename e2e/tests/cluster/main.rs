@@ -6,6 +6,7 @@
 //! one another (`e2e/run`).
 
 mod apply;
+mod backup;
 mod cases;
 mod certificates;
 mod clock_skew;
@@ -17,6 +18,7 @@ mod kubectl;
 mod lease_contended;
 mod lease_deleted;
 mod leaving;
+mod link_credentials;
 mod lost_node;
 mod management;
 mod manifests;
@@ -32,6 +34,8 @@ mod released;
 mod rights;
 mod rolling;
 mod scaling;
+mod shared_store;
+mod standby;
 mod stopped;
 mod switchover;
 mod topology;

@@ -136,7 +136,7 @@ async fn a_namespace_goes_with_its_cluster() {
     .await;
 }
 
-async fn condition(cluster: &Cluster, kind: &str, reason: &str, text: &str) -> Result<()> {
+pub(crate) async fn condition(cluster: &Cluster, kind: &str, reason: &str, text: &str) -> Result<()> {
     eventually(format!("{kind} with {reason}"), PATIENCE * 2, async || {
         let status = cluster.status().await?;
         let found = status.conditions.iter().find(|condition| condition.kind == kind);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
-use understudy_crds::{Amount, BrokerClusterStatus, ValidatedCluster};
+use understudy_crds::{Amount, BackupStatus, BrokerClusterStatus, ValidatedCluster};
 
 /// Namespace and name of a BrokerCluster.
 pub type ClusterKey = (String, String);
@@ -77,6 +77,10 @@ pub struct Workload {
     pub ip_families: Vec<String>,
     /// The brokers' volume claims, by name.
     pub claims: BTreeMap<String, Claim>,
+    /// The state of the backup CronJob, if it exists.
+    pub backup: Option<BackupStatus>,
+    /// Why the StatefulSet waits for `spec.restore`.
+    pub restoring: Option<Problem>,
 }
 
 /// A PersistentVolumeClaim as the API server returned it.

@@ -24,6 +24,7 @@ pub const GATEWAY_CONTAINER: &str = "gateway";
 pub const AMQP_PORT: i32 = 5672;
 pub const AMQPS_PORT: i32 = 5671;
 pub const GRPC_PORT: i32 = 7672;
+pub const STANDBY_PORT: i32 = 7673;
 pub const HTTP_PORT: i32 = 15692;
 pub const MANAGEMENT_PORT: i32 = understudy_crds::MANAGEMENT_PORT as i32;
 pub const MANAGEMENT_TLS_PORT: i32 = understudy_crds::MANAGEMENT_TLS_PORT as i32;
@@ -109,6 +110,36 @@ impl Names {
         format!("{}-client-ca", self.0)
     }
 
+    /// The CronJob of scheduled backups.
+    pub fn backup(&self) -> String {
+        format!("{}-backup", self.0)
+    }
+
+    /// The Job that restores a new cluster.
+    pub fn restore(&self) -> String {
+        format!("{}-restore", self.0)
+    }
+
+    /// The Service that remote standbys connect to. It is not `NAME-standby`, which is a likely name for a standby.
+    pub fn standby_service(&self) -> String {
+        format!("{}-replication", self.0)
+    }
+
+    pub fn standby_authority_secret(&self) -> String {
+        format!("{}-standby-authority", self.0)
+    }
+
+    /// The brokers' certificate for the standby port. `NAME-standby-tls` would collide with a Secret of a cluster that is
+    /// named `NAME-standby`.
+    pub fn standby_tls_secret(&self) -> String {
+        format!("{}-standby-server", self.0)
+    }
+
+    /// The certificate that an administrator copies to a standby.
+    pub fn standby_client_secret(&self) -> String {
+        format!("{}-standby-client", self.0)
+    }
+
     pub fn network_policy(&self) -> String {
         self.cluster()
     }
@@ -132,6 +163,8 @@ impl Names {
 }
 
 pub const DATA_VOLUME: &str = "data";
+/// The access mode of a shared store's volume.
+pub const EXCLUSIVE_ACCESS: &str = "ReadWriteOncePod";
 
 /// Selects the cluster's pods; part of immutable selectors, so never changed.
 pub fn selector_labels(name: &ClusterName) -> BTreeMap<String, String> {
@@ -190,6 +223,29 @@ pub fn gateway_metadata(cluster: &ValidatedCluster) -> ObjectMeta {
     let mut metadata = metadata(cluster, Names::of(&cluster.name).gateway());
     metadata.labels.get_or_insert_default().extend(gateway_selector_labels(&cluster.name));
     metadata
+}
+
+/// A Job that runs `understudy backup`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum JobKind {
+    Backup,
+    Restore,
+}
+
+impl JobKind {
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::Backup => "backup",
+            Self::Restore => "restore",
+        }
+    }
+
+    /// Labels that no selector of brokers matches.
+    pub(crate) fn pod_labels(self, name: &ClusterName) -> BTreeMap<String, String> {
+        let mut labels = selector_labels(name);
+        labels.insert(NAME_LABEL.into(), format!("understudy-{}", self.as_str()));
+        labels
+    }
 }
 
 /// Selects the pods of `understudy perf`.

@@ -171,6 +171,11 @@ fn settled(status: &wire::Status) -> wire::Status {
     settled.last.iter_mut().for_each(|last| last.index = 0);
     (settled.durable, settled.committed, settled.primary_for_ms, settled.counts) = (0, 0, 0, None);
     settled.followers.iter_mut().for_each(|follower| follower.durable = 0);
+    settled.observers.iter_mut().for_each(|observer| observer.lag = None);
+    if let Some(standby) = &mut settled.standby {
+        standby.complete.iter_mut().for_each(|complete| complete.index = 0);
+        (standby.lag, standby.reported_ms_ago) = (standby.lag.map(|_| wire::Lag::default()), 0);
+    }
     settled
 }
 
@@ -200,6 +205,11 @@ impl ObservedState {
         replica
             .live_status(now)
             .filter(|status| status.role() == wire::Role::Primary && status.epoch == lease.epoch().0)
+    }
+
+    /// The report of a reachable broker that runs as a standby of another cluster.
+    pub(crate) fn standby(&self, now: Duration) -> Option<&wire::Standby> {
+        self.replicas.values().find_map(|replica| replica.live_status(now)?.standby.as_ref())
     }
 
     /// Whether the replica has reported, is known to be unreachable, or has no address to try.

@@ -219,7 +219,8 @@ async fn apply_one(
         (Mode::Absent, None) => Ok((Outcome::Unchanged, None)),
         (Mode::Absent, Some(live)) => {
             let preconditions = Preconditions { uid: live.uid(), resource_version: None };
-            let params = DeleteParams::default().preconditions(preconditions);
+            // By default, the pods of a Job would be orphaned.
+            let params = DeleteParams::background().preconditions(preconditions);
             api.delete(name, &params).await.map_err(failed("delete"))?;
             Ok((Outcome::Written, None))
         }

@@ -7,12 +7,14 @@ use k8s_openapi::api::core::v1::{ConfigMap, Event, PersistentVolumeClaim, Pod, S
 use kube::api::{Api, ApiResource, DynamicObject, GetParams, GroupVersionKind, ListParams};
 use kube::{Client, ResourceExt};
 use serde_json::Value;
-use understudy_crds::{ConfigMapKeyRef, ValidatedCluster};
+use understudy_crds::{ClusterMode, ConfigMapKeyRef, ValidatedCluster};
 
-use crate::model::names::{Names, selector_text};
-use crate::reconcile::gateways;
+use crate::model::names::{EXCLUSIVE_ACCESS, Names, selector_text};
+use crate::reconcile::{backups, gateways, restore};
 
+pub use crate::reconcile::backups::ObservedBackups;
 pub use crate::reconcile::gateways::ObservedGateways;
+pub use crate::reconcile::restore::ObservedRestore;
 
 /// Volumes of one cluster at most: nine replicas, and those left over from before a scale-down.
 const MAX_CLAIMS: u32 = 64;
@@ -48,7 +50,18 @@ pub struct Observed {
     /// Why the StatefulSet could not make a pod, if one is missing (a quota, an admission rule).
     pub pods_refused: Option<String>,
     pub gateways: ObservedGateways,
+    pub backups: ObservedBackups,
+    pub restore: ObservedRestore,
+    pub standby_secrets: StandbySecrets,
     pub platform: Platform,
+}
+
+/// The Secrets for `spec.standbyAccess`. They are read only if it is set.
+#[derive(Clone, Debug, Default)]
+pub struct StandbySecrets {
+    pub authority: Option<Secret>,
+    pub server: Option<Secret>,
+    pub client: Option<Secret>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -92,6 +105,16 @@ pub enum Missing {
          installation manifests of this operator version"
     )]
     GatewayAccess,
+    #[error(
+        "{field} needs a {kind}, but the operator may not read {kind}s: apply the RBAC rules from the installation \
+         manifests of this operator version"
+    )]
+    Access { field: &'static str, kind: &'static str },
+    #[error(
+        "spec.mode SharedStore needs a ReadWriteOncePod volume to exclude a second writer, but the claim {name} has the \
+         access modes [{modes}]: delete the claim, or give the cluster another name"
+    )]
+    ExclusiveAccess { name: String, modes: String },
 }
 
 impl Missing {
@@ -99,15 +122,16 @@ impl Missing {
     pub(crate) fn is_mounted(&self) -> bool {
         match self {
             Self::NotThere { field, .. } | Self::NoKey { field, .. } | Self::NotText { field, .. } => {
-                ![USERS_FIELD, DEFINITIONS_FIELD].contains(field)
+                ![USERS_FIELD, DEFINITIONS_FIELD, LINKS_FIELD].contains(field)
             }
-            Self::NotIssued { .. } => true,
-            Self::GatewayCa { .. } | Self::GatewayAccess => false,
+            Self::NotIssued { .. } | Self::ExclusiveAccess { .. } => true,
+            Self::GatewayCa { .. } | Self::GatewayAccess | Self::Access { .. } => false,
         }
     }
 }
 
 const USERS_FIELD: &str = "spec.users.secretName";
+const LINKS_FIELD: &str = "spec.links.credentialSecrets";
 const DEFINITIONS_FIELD: &str = "spec.definitions";
 
 /// # Errors
@@ -121,7 +145,6 @@ pub async fn dereference(client: &Client, cluster: &ValidatedCluster) -> Result<
     let services: Api<Service> = Api::namespaced(client.clone(), namespace);
     let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
     let stateful_set = sets.get_opt(&names.stateful_set()).await.map_err(read("the StatefulSet"))?;
-    let of_cluster = ListParams::default().labels(&selector_text(name)).limit(MAX_CLAIMS);
     let tls = cluster.clients.tls.as_ref();
     let (client_tls_secret, client_authority_secret) = match tls {
         Some(tls) if tls.secret_name.is_none() => (
@@ -143,6 +166,7 @@ pub async fn dereference(client: &Client, cluster: &ValidatedCluster) -> Result<
     if let Some(name) = cluster.tokens.oidc.as_ref().and_then(|oidc| oidc.ca_secret_name.as_deref()) {
         missing.extend(given_secret(&secrets, "spec.clients.tokens.oidc.caSecretName", name, &["ca.crt"]).await?.err());
     }
+    missing.extend(missing_remote_secrets(&secrets, cluster).await?);
     let is_issued = client_tls_secret.as_ref().is_some_and(|secret| lacks(secret, &CERTIFICATE_KEYS).is_none());
     if tls.is_some_and(|tls| tls.issuer.is_some()) && !is_issued {
         missing.push(not_issued(client, namespace, names.client_tls_secret()).await);
@@ -166,7 +190,13 @@ pub async fn dereference(client: &Client, cluster: &ValidatedCluster) -> Result<
             pods.list(&of_cluster).await.map_err(read("the pods"))?.items
         }
     };
+    let claims = list_claims(&claims, cluster, stateful_set.is_none()).await;
+    let claims = claims.map_err(read("the PersistentVolumeClaims"))?;
+    missing.extend(shared_claim(cluster, &claims));
     Ok(Observed {
+        backups: backups::observe(client, cluster).await?,
+        restore: restore::observe(client, cluster, stateful_set.is_none()).await?,
+        standby_secrets: standby_secrets(&secrets, cluster).await.map_err(read("the standby certificate Secrets"))?,
         pods,
         missing,
         pods_refused: match &stateful_set {
@@ -188,8 +218,62 @@ pub async fn dereference(client: &Client, cluster: &ValidatedCluster) -> Result<
         definitions,
         gateways: gateways::observe(client, cluster).await?,
         platform: platform(client).await.map_err(read("the API group security.openshift.io"))?,
-        claims: claims.list(&of_cluster).await.map_err(read("the PersistentVolumeClaims"))?.items,
+        claims,
     })
+}
+
+/// Checks the Secrets with which brokers connect to other clusters.
+async fn missing_remote_secrets(
+    secrets: &Api<Secret>,
+    cluster: &ValidatedCluster,
+) -> Result<Vec<Missing>, DereferenceError> {
+    let mut missing = Vec::new();
+    if let Some(source) = &cluster.replica_of {
+        let (field, keys) = ("spec.replicaOf.tlsSecretName", ["ca.crt", "tls.crt", "tls.key"]);
+        missing.extend(given_secret(secrets, field, &source.tls_secret_name, &keys).await?.err());
+    }
+    for name in &cluster.link_secrets {
+        missing.extend(given_secret(secrets, LINKS_FIELD, name, &[]).await?.err());
+    }
+    Ok(missing)
+}
+
+async fn standby_secrets(secrets: &Api<Secret>, cluster: &ValidatedCluster) -> Result<StandbySecrets, kube::Error> {
+    if cluster.standby_access.is_none() {
+        return Ok(StandbySecrets::default());
+    }
+    let names = Names::of(&cluster.name);
+    Ok(StandbySecrets {
+        authority: secrets.get_opt(&names.standby_authority_secret()).await?,
+        server: secrets.get_opt(&names.standby_tls_secret()).await?,
+        client: secrets.get_opt(&names.standby_client_secret()).await?,
+    })
+}
+
+/// The claims with the cluster's labels. An administrator may have created the first pod's claim without them, which
+/// matters before a restore and for a shared store.
+async fn list_claims(
+    api: &Api<PersistentVolumeClaim>,
+    cluster: &ValidatedCluster,
+    is_new: bool,
+) -> Result<Vec<PersistentVolumeClaim>, kube::Error> {
+    let mut claims =
+        api.list(&ListParams::default().labels(&selector_text(&cluster.name)).limit(MAX_CLAIMS)).await?.items;
+    let first = Names::of(&cluster.name).claim(&format!("{}-0", cluster.name));
+    let matters = cluster.mode == ClusterMode::SharedStore || (is_new && cluster.restore.is_some());
+    if matters && claims.iter().all(|claim| claim.name_any() != first) {
+        claims.extend(api.get_opt(&first).await?);
+    }
+    Ok(claims)
+}
+
+/// A StatefulSet uses an existing claim of the right name, whatever its template says.
+fn shared_claim(cluster: &ValidatedCluster, claims: &[PersistentVolumeClaim]) -> Option<Missing> {
+    let name = Names::of(&cluster.name).claim(&cluster.pod_names().next()?);
+    let claim = claims.iter().find(|claim| cluster.mode == ClusterMode::SharedStore && claim.name_any() == name)?;
+    let modes = claim.spec.as_ref().and_then(|spec| spec.access_modes.as_ref()).map(|modes| modes.join(", "));
+    let modes = modes.unwrap_or_default();
+    (modes != EXCLUSIVE_ACCESS).then_some(Missing::ExclusiveAccess { name, modes })
 }
 
 /// A transient error is returned instead of a guess, because a wrong answer would start a rolling update.

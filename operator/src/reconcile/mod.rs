@@ -2,6 +2,7 @@
 //! [`build`] the objects and [`apply`] them. Reconciliation never contacts a broker.
 
 pub mod apply;
+mod backups;
 pub mod build;
 pub mod claim_metadata;
 mod covers;
@@ -12,6 +13,7 @@ mod gateways;
 mod grow;
 pub(crate) mod ownership;
 mod recreate;
+mod restore;
 pub(crate) mod triggers;
 pub mod validate;
 
@@ -65,6 +67,9 @@ pub(crate) async fn reconcile_objects(
     let mut built = build(&target, &observed, verified, OffsetDateTime::now_utc())?;
     let mut errors: Vec<ReconcileError> = observed.missing.drain(..).map(ReconcileError::from).collect();
     errors.extend(observed.gateways.missing.take().map(ReconcileError::from));
+    errors.extend(observed.backups.missing.take().map(ReconcileError::from));
+    errors.extend(observed.restore.missing.take().map(ReconcileError::from));
+    let restoring = built.restoring.take();
     errors.extend(built.failures.drain(..).map(ReconcileError::from));
     let (mut applied, mut failed) = match target.cluster.orders.paused {
         true => (leave_alone(built, observed.stateful_set), Vec::new()),
@@ -84,8 +89,12 @@ pub(crate) async fn reconcile_objects(
     applied.workload.ip_families = service.and_then(|spec| spec.ip_families).unwrap_or_default();
     applied.workload.claims = observed.claims.iter().map(|claim| (claim.name_any(), Claim::of(claim))).collect();
     applied.workload.pods_refused = observed.pods_refused.filter(|_| missing);
+    applied.workload.backup = observed.backups.cron_job.as_ref().map(backups::summarize);
+    let is_restoring = restoring.is_some();
+    applied.workload.restoring = restoring;
     let again_after = match (missing, uses_given) {
         _ if is_held => HELD_AFTER,
+        _ if is_restoring => PODS_MISSING_AFTER,
         (true, _) => PODS_MISSING_AFTER,
         (false, true) => GIVEN_AFTER,
         (false, false) => RESYNC_AFTER,
@@ -105,6 +114,10 @@ fn pods_for_now(target: &Target, observed: &Observed, limits: ScaleLimits) -> u8
         // The supervisor notifies the brokers first.
         let may_stop = observed.pods.is_empty() || limits.may_stop;
         return if may_stop { target.pods } else { existing };
+    }
+    if cluster.replica_of.is_some() {
+        // Other pods exist only if `replicaOf` was removed by mistake, and have no data.
+        return target.pods;
     }
     replicas_for_now(target.pods, existing, limits.pods_to_keep)
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::stream::poll_fn;
 use futures::{Stream, StreamExt as _};
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
+use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service, ServiceAccount};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
@@ -42,6 +43,8 @@ where
         .reconcile_on(changed)
         .owns_stream(owned::<StatefulSet>(client, namespace))
         .owns_stream(owned::<Deployment>(client, namespace))
+        .owns_stream(owned::<CronJob>(client, namespace))
+        .owns_stream(owned::<Job>(client, namespace))
         .owns_stream(owned::<Service>(client, namespace))
         .owns_stream(owned::<ConfigMap>(client, namespace))
         .owns_stream(owned::<ServiceAccount>(client, namespace))
@@ -140,7 +143,7 @@ mod tests {
             loop {
                 let watches =
                     Vec::from_iter(api.requests().into_iter().filter(|request| request.contains("watch=true")));
-                if watches.len() == 12 {
+                if watches.len() == 14 {
                     return watches;
                 }
                 tokio::time::sleep(Duration::from_millis(10)).await;

@@ -6,10 +6,11 @@ use understudy_election::{Decision, Register, WaitReason};
 use crate::model::scale_down::HeldFor;
 use crate::model::settings::{difference as settings_difference, wanted as wanted_settings};
 
-use super::{RESOURCES_AVAILABLE, Snapshot, Verdict, blocked_text, gateways, pods, role, warnings};
+use super::shared_store::{WAITING_FOR_FENCING, waiting_for_fencing};
+use super::{RESOURCES_AVAILABLE, Snapshot, Verdict, blocked_text, gateways, pods, remote, role, warnings};
 
 /// Reasons for which somebody has to do something: waiting helps nobody.
-const NEEDS_A_PERSON: [&str; 19] = [
+const NEEDS_A_PERSON: [&str; 26] = [
     "ApplyFailed",
     "AwaitsPromotion",
     "AwaitsRestart",
@@ -28,7 +29,14 @@ const NEEDS_A_PERSON: [&str; 19] = [
     "PodsRefused",
     "RecoveryUnsafe",
     "ReferenceMissing",
+    "RestoreFailed",
+    "RestoreRefused",
     "RollHeld",
+    "Sealed",
+    "StandbyNotPromoted",
+    "StandbyPromoted",
+    "VolumeNotExclusive",
+    WAITING_FOR_FENCING,
 ];
 
 /// In the order in which people read them. `Reconciling` and `Stalled` are there while they are true, as kstatus has it.
@@ -108,6 +116,15 @@ fn control_plane_reachable(snapshot: &Snapshot<'_>) -> Verdict {
 fn available(snapshot: &Snapshot<'_>) -> Verdict {
     use ConditionStatus::{False, True, Unknown};
     let verdict = |status, reason: &str, message| Verdict::new("Available", status, reason, message);
+    if let Some(restoring) = &snapshot.workload.restoring {
+        return verdict(False, restoring.reason, restoring.message.clone());
+    }
+    if let Some(message) = waiting_for_fencing(snapshot) {
+        return verdict(False, WAITING_FOR_FENCING, message);
+    }
+    if let Some((reason, message)) = remote::unavailable(snapshot) {
+        return verdict(False, reason, message);
+    }
     if let (Some(lease), Some(_)) = (snapshot.lease(), snapshot.serving()) {
         if let Some(unrouted) = snapshot.unrouted {
             return verdict(False, unrouted.reason, unrouted.message.clone());
@@ -168,6 +185,9 @@ fn ready(snapshot: &Snapshot<'_>, available: &Verdict) -> Verdict {
     if let Some(problem) = snapshot.problem {
         return verdict(False, problem.reason, problem.message.clone());
     }
+    if snapshot.workload.restoring.is_some() || available.reason == WAITING_FOR_FENCING {
+        return verdict(False, &available.reason, available.message.clone());
+    }
     if cluster.orders.hibernated {
         return match snapshot.workload.pods {
             0 => verdict(True, "Hibernated", "the cluster is hibernated and has no pods".into()),
@@ -191,6 +211,9 @@ fn ready(snapshot: &Snapshot<'_>, available: &Verdict) -> Verdict {
         .or_else(|| passing(pods::stuck_terminating(snapshot).or_else(|| pods::pending(snapshot))));
     if let Some((reason, message)) = finding {
         return verdict(False, reason, message);
+    }
+    if available.reason == "Standby" {
+        return remote::standby_ready(snapshot);
     }
     if available.status != True {
         let status = if available.status == Unknown { Unknown } else { False };

@@ -9,6 +9,10 @@ mod gateways;
 mod platform_tests;
 mod pods;
 #[cfg(test)]
+mod recovery_tests;
+mod remote;
+mod shared_store;
+#[cfg(test)]
 mod tests;
 mod warnings;
 
@@ -147,6 +151,10 @@ pub(crate) fn assess(
         definitions: snapshot.definitions.cloned(),
         last_switchover: snapshot.last_switchover.cloned().or_else(|| previous.and_then(|p| p.last_switchover.clone())),
         gateway: gateways::status(snapshot),
+        backup: cluster.backup.as_ref().map(|_| snapshot.workload.backup.clone().unwrap_or_default()),
+        standby: remote::standby(snapshot),
+        observers: remote::observers(snapshot),
+        sealed: snapshot.serving().is_some_and(|primary| primary.sealed),
     }
 }
 
@@ -193,8 +201,10 @@ pub(crate) fn pause_before(written: &BrokerClusterStatus, status: &BrokerCluster
         || written.last_switchover != status.last_switchover
         || written.epoch != status.epoch
         || truths(written) != truths(status);
+    // A standby is unavailable for as long as it follows.
+    let is_outage = |available: &Condition| available.status != ConditionStatus::True && available.reason != "Standby";
     let is_followed = status.replica_statuses.iter().any(|replica| replica.catch_up.is_some())
-        || status.conditions.iter().any(|c| c.kind == "Available" && c.status != ConditionStatus::True);
+        || status.conditions.iter().any(|c| c.kind == "Available" && is_outage(c));
     Some(if is_urgent {
         Duration::ZERO
     } else if without_progress(written) != without_progress(status) {
@@ -223,6 +233,10 @@ fn without_positions(status: &BrokerClusterStatus) -> BrokerClusterStatus {
     let mut plain = status.clone();
     for replica in &mut plain.replica_statuses {
         (replica.position, replica.lag) = (None, None);
+    }
+    plain.observers.iter_mut().for_each(|observer| observer.lag = Default::default());
+    if let Some(standby) = &mut plain.standby {
+        (standby.position, standby.lag) = (None, None);
     }
     plain
 }

@@ -8,7 +8,7 @@ use crate::model::rollout::{RolloutStep, RolloutWait};
 use crate::model::scene::{name, pod};
 
 /// The condition as `Reason: message`. The wall clock is at second 1,000.
-fn told(case: &Case, kind: &str) -> Option<String> {
+pub(super) fn told(case: &Case, kind: &str) -> Option<String> {
     let condition = case.assess(None, 0).conditions.into_iter().find(|condition| condition.kind == kind)?;
     Some(format!("{}: {}", condition.reason, condition.message))
 }

@@ -21,7 +21,7 @@ pub(super) struct Case {
     pub(super) scene: Scene,
     pub(super) cluster: ValidatedCluster,
     pub(super) nodes: Nodes,
-    workload: Workload,
+    pub(super) workload: Workload,
     problem: Option<Problem>,
     pub(super) rollout: RolloutStep,
     pods_held: u8,

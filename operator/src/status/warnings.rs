@@ -3,14 +3,21 @@
 use understudy_crds::{BrokerClusterStatus, Condition, ConditionStatus};
 
 use super::{Snapshot, Verdict};
+use crate::model::names::Names;
 
 const SPREAD: &str = "ReplicasSpread";
 const DRAIN: &str = "DrainTolerated";
+const BACKED_UP: &str = "ScheduledBackupSucceeded";
 const REPLACED: &str = "BackupReplaced";
 
 pub(super) fn all(snapshot: &Snapshot<'_>) -> impl Iterator<Item = Verdict> {
     let replacement = snapshot.replacement.map(|plan| (plan.reason(), plan.to_string()));
-    let findings = [(SPREAD, spread(snapshot)), (DRAIN, drain(snapshot)), (REPLACED, replacement)];
+    let findings = [
+        (SPREAD, spread(snapshot)),
+        (DRAIN, drain(snapshot)),
+        (REPLACED, replacement),
+        (BACKED_UP, failed_backup(snapshot)),
+    ];
     findings.into_iter().filter_map(|(kind, finding)| {
         finding.map(|(reason, message)| Verdict::new(kind, ConditionStatus::False, reason, message))
     })
@@ -22,8 +29,10 @@ pub(crate) fn new_warnings<'a>(
     after: &'a BrokerClusterStatus,
 ) -> impl Iterator<Item = &'a Condition> {
     let is_warning = |condition: &&Condition| {
-        [SPREAD, DRAIN, REPLACED].contains(&condition.kind.as_str())
-            || (condition.kind == "Stalled" && ["EndpointRefused", "PodStuckTerminating"].contains(&&*condition.reason))
+        [SPREAD, DRAIN, REPLACED, BACKED_UP].contains(&condition.kind.as_str())
+            || (condition.kind == "Stalled"
+                && ["EndpointRefused", "PodStuckTerminating", "RestoreFailed", "WaitingForFencing"]
+                    .contains(&&*condition.reason))
     };
     after.conditions.iter().filter(is_warning).filter(move |condition| {
         let mut known = before.into_iter().flat_map(|status| &status.conditions);
@@ -61,5 +70,19 @@ fn drain(snapshot: &Snapshot<'_>) -> Option<(&'static str, String)> {
              sync again: add a replica or lower minInSync"
         );
         ("NoSpareReplica", message)
+    })
+}
+
+/// The last scheduled backup has ended, and none has succeeded since its start.
+fn failed_backup(snapshot: &Snapshot<'_>) -> Option<(&'static str, String)> {
+    let backup = snapshot.workload.backup.as_ref().filter(|it| !it.running && snapshot.cluster.backup.is_some())?;
+    let scheduled = backup.last_schedule_time.as_ref()?;
+    // Timestamps have one format, so they sort as text.
+    backup.last_success_time.as_ref().is_none_or(|success| success.0 < scheduled.0).then(|| {
+        let name = Names::of(&snapshot.cluster.name).backup();
+        (
+            "BackupFailed",
+            format!("the backup that was scheduled for {scheduled} failed: see the logs of CronJob {name}'s last Job"),
+        )
     })
 }

@@ -197,6 +197,11 @@ impl Supervisor {
     }
 
     async fn elect(&mut self) -> Option<Duration> {
+        // A standby reports its source's log and in-sync set, which must not enter this cluster's Lease.
+        let has_standby = self.observer.state().standby(self.cx.now()).is_some();
+        if self.cx.cluster().replica_of.is_some() || (has_standby && self.observer.lease().is_none()) {
+            return None;
+        }
         let overrides = Overrides {
             forced: self.switchover.forced(&self.cx, &self.observer, self.rollout.current()),
             named: self.switchover.named(),
@@ -365,6 +370,9 @@ impl Supervisor {
 #[cfg(test)]
 #[path = "behind_tests.rs"]
 mod behind_tests;
+#[cfg(test)]
+#[path = "promotion_tests.rs"]
+mod promotion_tests;
 #[cfg(test)]
 #[path = "repair_tests.rs"]
 mod repair_tests;

@@ -18,13 +18,16 @@ type Grant = (String, String, String);
 const TOPOLOGY: [&str; 7] = ["vhosts", "users", "permissions", "queues", "exchanges", "bindings", "policies"];
 
 /// Group, resource, verbs, and where the code calls them. Adopting an object counts as `delete`.
-const CALLED: [(&str, &str, &str); 28] = [
+const CALLED: [(&str, &str, &str); 31] = [
     ("understudy.dev", "brokerclusters", "list watch"),   // controller
     ("understudy.dev", "brokerclusters", "get patch"),    // supervisor::switchover: takes annotations off; status
     ("understudy.dev", "brokerclusters/status", "patch"), // status
     ("understudy.dev", "brokerclusters/finalizers", "update"), // owner references, where that is enforced
     ("apps", "statefulsets", "get list watch create patch delete"), // controller, dereference, apply
     ("apps", "deployments", "get list watch create patch delete"), // controller, gateways, apply
+    ("batch", "cronjobs", "get list watch create patch delete"), // controller, backups, apply
+    ("batch", "jobs", "get list watch create delete"),    // controller, restore, apply
+    ("", "persistentvolumeclaims", "get create"),         // dereference, the claim of a restore
     ("", "services", "get list watch create patch delete"), // controller, apply
     ("", "serviceaccounts", "get list watch create patch delete"), // controller, apply
     ("", "secrets", "get list watch create patch delete"), // controller, dereference, apply

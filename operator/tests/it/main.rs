@@ -4,10 +4,14 @@
 
 mod access;
 mod apply;
+mod backup;
 mod fake;
 mod gateway;
+mod links;
 mod management;
 mod manifests;
 mod monitoring;
 mod objects;
 mod platforms;
+mod shared_store;
+mod standby;

@@ -8,12 +8,12 @@ use crate::objects::built;
 
 const NONE: [i64; 0] = [];
 
-fn object<'a>(built: &'a Built, kind: &str, name: &str) -> &'a Value {
+pub(crate) fn object<'a>(built: &'a Built, kind: &str, name: &str) -> &'a Value {
     let found = built.objects.iter().find(|object| object.resource.kind == kind && object.name == name);
     &found.unwrap_or_else(|| panic!("no {kind} {name}")).value
 }
 
-fn container(built: &Built) -> &Value {
+pub(crate) fn container(built: &Built) -> &Value {
     &object(built, "StatefulSet", "orders")["spec"]["template"]["spec"]["containers"][0]
 }
 

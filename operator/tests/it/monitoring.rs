@@ -116,6 +116,8 @@ fn every_reason_of_a_condition_is_explained() {
         "operator/src/model/rollout.rs",
         "operator/src/model/replacement.rs",
         "operator/src/status/pods.rs",
+        "operator/src/status/remote.rs",
+        "operator/src/status/shared_store.rs",
         "operator/src/status/warnings.rs",
     ];
     let conditions: BTreeSet<&str> =

@@ -89,6 +89,27 @@
   - patch
   - delete
 - apiGroups:
+  - batch
+  resources:
+  - cronjobs
+  verbs:
+  - get
+  - list
+  - watch
+  - create
+  - patch
+  - delete
+- apiGroups:
+  - batch
+  resources:
+  - jobs
+  verbs:
+  - get
+  - list
+  - watch
+  - create
+  - delete
+- apiGroups:
   - ''
   resources:
   - services
@@ -136,7 +157,9 @@
   resources:
   - persistentvolumeclaims
   verbs:
+  - get
   - list
+  - create
   - patch
   - delete
 - apiGroups:

@@ -22,7 +22,7 @@ use understudy_crds::ValidatedCluster;
 
 use crate::model::assignment::TlsMaterial;
 use crate::model::names::{Names, metadata};
-use crate::reconcile::dereference::Observed;
+use crate::reconcile::dereference::{Observed, StandbySecrets};
 
 const DEFAULT_CLUSTER_DOMAIN: &str = "cluster.local";
 
@@ -33,6 +33,9 @@ const BACKDATED: Duration = Duration::days(1);
 
 /// Before the next authority issues anything. Kubelets need minutes at most; clients may be given what they trust by hand.
 const TRUSTED_FIRST: Duration = Duration::days(7);
+
+const BOTH_ENDS: &[ExtendedKeyUsagePurpose] =
+    &[ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
 
 const RENEW_AFTER_ANNOTATION: &str = "understudy.dev/renew-after";
 /// On the authority's Secret, where the next one is in it already: when that begins to issue.
@@ -95,6 +98,7 @@ pub(super) fn build(
         kept_authority: observed.authority_secret.as_ref(),
         kept_tls: observed.tls_secret.as_ref(),
         secret_type: "Opaque",
+        usages: BOTH_ENDS,
     };
     purpose.build(cluster, now)
 }
@@ -113,8 +117,41 @@ pub(super) fn for_clients(
         kept_authority: observed.client_authority_secret.as_ref(),
         kept_tls: observed.client_tls_secret.as_ref(),
         secret_type: "kubernetes.io/tls",
+        usages: BOTH_ENDS,
     };
     purpose.build(cluster, now)
+}
+
+/// The Secrets of the standby port: its CA, the brokers' certificate, and the certificate for standbys. A standby's
+/// certificate is valid only for clients, so that its holder cannot pose as the source.
+pub(super) fn for_standbys(
+    cluster: &ValidatedCluster,
+    kept: &StandbySecrets,
+    now: OffsetDateTime,
+) -> Result<[Secret; 3], CertificateError> {
+    let names = Names::of(&cluster.name);
+    let server = Purpose {
+        authority_name: names.standby_authority_secret(),
+        tls_name: names.standby_tls_secret(),
+        // A standby verifies this name, whatever address it uses.
+        hosts: vec!["localhost".into()],
+        kept_authority: kept.authority.as_ref(),
+        kept_tls: kept.server.as_ref(),
+        secret_type: "Opaque",
+        usages: &[ExtendedKeyUsagePurpose::ServerAuth],
+    };
+    let server = server.build(cluster, now)?;
+    let client = Purpose {
+        authority_name: names.standby_authority_secret(),
+        tls_name: names.standby_client_secret(),
+        hosts: vec!["standby".into()],
+        kept_authority: Some(&server.authority_secret),
+        kept_tls: kept.client.as_ref(),
+        secret_type: "Opaque",
+        usages: &[ExtendedKeyUsagePurpose::ClientAuth],
+    };
+    let client = client.build(cluster, now)?;
+    Ok([server.authority_secret, server.tls_secret, client.tls_secret])
 }
 
 /// One certificate and its authority.
@@ -126,6 +163,7 @@ struct Purpose<'a> {
     kept_tls: Option<&'a Secret>,
     /// Of the certificate's Secret.
     secret_type: &'static str,
+    usages: &'static [ExtendedKeyUsagePurpose],
 }
 
 impl Purpose<'_> {
@@ -147,7 +185,7 @@ impl Purpose<'_> {
                 text(secret, KEY)?,
                 annotation(secret, RENEW_AFTER_ANNOTATION).unwrap_or_default().to_owned(),
             ),
-            None => issue(&authority, &self.hosts, now)?,
+            None => issue(&authority, &self.hosts, self.usages, now)?,
         };
         let next = authority.next.as_ref();
         let trusted = [Some(&authority.certificate), next.map(|next| &next.certificate), authority.previous.as_ref()];
@@ -271,6 +309,7 @@ fn authority_params() -> CertificateParams {
 fn issue(
     authority: &Authority,
     hosts: &[String],
+    usages: &[ExtendedKeyUsagePurpose],
     now: OffsetDateTime,
 ) -> Result<(String, String, String), CertificateError> {
     let key = KeyPair::generate()?;
@@ -278,7 +317,7 @@ fn issue(
     params.distinguished_name = common_name("understudy broker");
     (params.not_before, params.not_after) = (now - BACKDATED, now + CERTIFICATE_LIFE);
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    params.extended_key_usages = usages.to_vec();
     params.use_authority_key_identifier_extension = true;
     let issuer_params = authority_params();
     let certificate = params.signed_by(&key, &Issuer::from_params(&issuer_params, &authority.key))?;

@@ -8,7 +8,7 @@ use super::Prepared;
 pub(super) fn add(objects: &mut [Prepared], common: &CommonMetadata) {
     // Brokers and the supervisor write the EndpointSlices, so later changes would not reach them.
     for object in objects.iter_mut().filter(|object| object.resource.kind != "EndpointSlice") {
-        for pointer in ["/metadata", "/spec/template/metadata"] {
+        for pointer in ["/metadata", "/spec/template/metadata", "/spec/jobTemplate/spec/template/metadata"] {
             if let Some(metadata) = object.value.pointer_mut(pointer) {
                 add_to(metadata, common);
             }

@@ -2,6 +2,7 @@
 //! [`Observed`] follow the same objects every time, apart from secrets that do not exist yet or have run out.
 
 mod access;
+mod backup;
 mod certificates;
 mod common_metadata;
 pub(crate) mod credentials;
@@ -10,6 +11,7 @@ mod endpoint_slice;
 mod expiry;
 mod foreign;
 mod gateway;
+mod links;
 mod management;
 mod network_policy;
 mod overlay;
@@ -20,6 +22,7 @@ mod pull_policy;
 mod security;
 mod service;
 mod settings;
+mod standby;
 mod stateful_set;
 mod volumes;
 
@@ -42,9 +45,9 @@ pub use credentials::{CredentialError, VerifiedCredentials};
 pub(crate) use endpoint_slice::{slice_labels, slice_ports};
 pub(crate) use volumes::volume_size;
 
-use crate::model::assignment::Gateways;
+use crate::model::assignment::{Gateways, Problem};
 use crate::model::names::Names;
-use crate::reconcile::dereference::Observed;
+use crate::reconcile::dereference::{Observed, StandbySecrets};
 use crate::reconcile::gateways::summarize;
 use crate::reconcile::validate::Target;
 
@@ -87,6 +90,8 @@ pub struct Built {
     pub resizing: Option<String>,
     /// The gateways' Deployment as it was read.
     pub gateways: Option<Gateways>,
+    /// Why the StatefulSet waits for `spec.restore`.
+    pub restoring: Option<Problem>,
     /// What could not be built. The objects are without it.
     pub failures: Vec<BuildError>,
 }
@@ -101,6 +106,8 @@ pub enum BuildError {
     PodTemplate { source: serde_json::Error },
     #[error("merging spec.gateway.podTemplate produces an invalid pod template: {source}")]
     GatewayPodTemplate { source: serde_json::Error },
+    #[error("merging spec.{field}.access.podTemplate produces an invalid pod template: {source}")]
+    JobPodTemplate { field: &'static str, source: serde_json::Error },
     #[error("cannot encode {kind}: {source}")]
     Encode { kind: String, source: serde_json::Error },
 }
@@ -174,6 +181,13 @@ pub fn build(
             }
         }
     }
+    match standby::objects(cluster, observed, now) {
+        Ok(for_standbys) => objects.extend(for_standbys),
+        Err(error) => {
+            pods_wait = true;
+            failures.push(error);
+        }
+    }
     objects.push(match disruption_budget::build(cluster) {
         Some(budget) => prepare(&budget, Mode::Apply)?,
         None => absent::<PodDisruptionBudget>(names.disruption_budget()),
@@ -184,7 +198,13 @@ pub fn build(
         }
         false => absent::<NetworkPolicy>(names.network_policy()),
     });
+    let restore = backup::restore::next(target, observed).map_err(|error| failures.push(error)).ok();
+    let is_restored = restore.as_ref().is_some_and(|step| step.pending.is_none());
+    let restore = restore.unwrap_or_default();
+    objects.extend(restore.objects);
     objects.push(match stateful_set::build(target, observed) {
+        // Not even without pods: an existing StatefulSet means that the restore is over.
+        Ok(set) if !is_restored => prepare(&set, Mode::Leave)?,
         // What is not there keeps no pod from going.
         Ok(set) => prepare(&set, if pods_wait && target.pods > 0 { Mode::Leave } else { Mode::Apply })?,
         Err(error) => {
@@ -193,6 +213,7 @@ pub fn build(
         }
     });
     objects.extend(gateway::build(target, observed, pods_wait, &mut failures)?);
+    objects.extend(backup::schedule::build(target, observed).map_err(|error| failures.push(error)).ok().flatten());
     // Last: where its kind does not exist, everything else is there all the same.
     objects.push(foreign::pod_monitor(cluster));
     common_metadata::add(&mut objects, &cluster.common_metadata);
@@ -207,6 +228,7 @@ pub fn build(
         claim_templates_before: templates.transpose().map_err(encode)?,
         resizing: volumes::resizing(cluster, observed),
         gateways: observed.gateways.deployment.as_ref().map(summarize),
+        restoring: restore.pending,
         failures,
     })
 }
@@ -216,9 +238,9 @@ pub fn build(
 fn require_observed_secrets(objects: &mut [Prepared], observed: &Observed) {
     let Observed { user_secret, tls_secret, authority_secret, client_tls_secret, client_authority_secret, .. } =
         observed;
-    for read in
-        [user_secret, tls_secret, authority_secret, client_tls_secret, client_authority_secret].into_iter().flatten()
-    {
+    let StandbySecrets { authority, server, client } = &observed.standby_secrets;
+    let own = [user_secret, tls_secret, authority_secret, client_tls_secret, client_authority_secret];
+    for read in own.into_iter().chain([authority, server, client]).flatten() {
         let is_it = |object: &&mut Prepared| {
             object.resource.kind == "Secret" && read.metadata.name.as_ref() == Some(&object.name)
         };

@@ -10,7 +10,8 @@ use understudy_crds::ValidatedCluster;
 
 use super::service::ClientPort;
 use crate::model::names::{
-    GRPC_PORT, HTTP_PORT, Names, gateway_metadata, gateway_selector, metadata, perf_selector, selector,
+    GRPC_PORT, HTTP_PORT, JobKind, Names, STANDBY_PORT, gateway_metadata, gateway_selector, metadata, perf_selector,
+    selector,
 };
 
 const NAMESPACE_NAME_LABEL: &str = "kubernetes.io/metadata.name";
@@ -30,12 +31,18 @@ pub(super) fn brokers(
     let own = [selector(name), gateway_selector(name), perf_selector(name)].map(pods);
     let clients = cluster.allowed_sources.clients.as_ref().map(|given| [given.as_slice(), &own].concat());
     let operator = operator_namespace.map(namespace);
-    let replication = operator.clone().map(|operator| vec![pods(selector(name)), operator]);
+    let backups = cluster
+        .backup
+        .as_ref()
+        .map(|_| pods(LabelSelector { match_labels: Some(JobKind::Backup.pod_labels(name)), match_expressions: None }));
+    let replication =
+        operator.clone().map(|operator| [pods(selector(name)), operator].into_iter().chain(backups).collect());
     let rules = [
         rule(clients.clone(), ports.iter().map(|(_, number)| *number)),
         rule(replication, [GRPC_PORT]),
         rule(cluster.allowed_sources.metrics.clone(), [HTTP_PORT]),
         mesh_rule(cluster, clients, operator),
+        cluster.standby_access.as_ref().and_then(|access| rule(access.sources.clone(), [STANDBY_PORT])),
     ];
     policy(metadata(cluster, Names::of(name).network_policy()), selector(name), rules)
 }

@@ -18,16 +18,16 @@ use understudy_crds::{
     Promotion, Replicate, ResourceAmounts, TlsVersion, TokenSettings, ValidatedCluster,
 };
 
-use super::service::client_ports;
-use super::{management, placement, pull_policy, security, settings};
+use super::service::{ClientPort, client_ports};
+use super::{links, management, placement, pull_policy, security, settings, standby};
 use crate::model::names::{AMQP_PORT, AMQPS_PORT, BROKER_CONTAINER, DATA_VOLUME, GRPC_PORT, HTTP_PORT, Names};
 use crate::reconcile::dereference::Platform;
 use crate::reconcile::validate::Target;
 
-const DATA_DIR: &str = "/var/lib/understudy";
+pub(super) const DATA_DIR: &str = "/var/lib/understudy";
 /// Volumes, and where they are mounted.
-const TLS: &str = "tls";
-const TLS_DIR: &str = "/etc/understudy/tls";
+pub(super) const TLS: &str = "tls";
+pub(super) const TLS_DIR: &str = "/etc/understudy/tls";
 const USERS: &str = "users";
 const USERS_DIR: &str = "/etc/understudy/users";
 const SETTINGS: &str = "settings";
@@ -43,8 +43,20 @@ const GRACE_SECONDS: i64 = 60;
 /// A journal of some hundred gigabytes is read in this time; a start that takes longer is a fault.
 const STARTUP_SECONDS: i32 = 3600;
 
+/// What optional features add to the broker's pod.
+#[derive(Default)]
+pub(super) struct Additions {
+    pub(super) arguments: Vec<String>,
+    pub(super) ports: Vec<ClientPort>,
+    pub(super) mounts: Vec<VolumeMount>,
+    pub(super) volumes: Vec<Volume>,
+}
+
 pub(super) fn build(target: &Target, names: &Names, platform: Platform) -> PodSpec {
     let cluster = &target.cluster;
+    let mut additions = Additions::default();
+    standby::add_to_pod(cluster, &mut additions);
+    links::add_to_pod(cluster, &mut additions);
     PodSpec {
         service_account_name: Some(names.broker_account()),
         automount_service_account_token: Some(true), // brokers renew the Lease themselves
@@ -59,15 +71,16 @@ pub(super) fn build(target: &Target, names: &Names, platform: Platform) -> PodSp
         affinity: Some(placement::affinity(cluster)),
         topology_spread_constraints: Some(placement::spread_constraints(cluster)),
         security_context: Some(security::pod(platform)),
-        containers: vec![container(target)],
-        volumes: Some(volumes(cluster, names)),
+        containers: vec![container(target, &additions)],
+        volumes: Some([volumes(cluster, names), additions.volumes].concat()),
         ..PodSpec::default()
     }
 }
 
-fn container(target: &Target) -> Container {
+fn container(target: &Target, additions: &Additions) -> Container {
     let cluster = &target.cluster;
     let ports = client_ports(cluster).into_iter().chain([("grpc", GRPC_PORT), ("http", HTTP_PORT)]);
+    let ports = ports.chain(additions.ports.iter().copied());
     let environment = [
         field("POD_NAME", "metadata.name"),
         field("POD_NAMESPACE", "metadata.namespace"),
@@ -90,11 +103,12 @@ fn container(target: &Target) -> Container {
         }
     }
     mounts.extend(token_ca_secret(cluster).map(|_| mount(TOKEN_CA, TOKEN_CA_DIR, true)));
+    mounts.extend(additions.mounts.iter().cloned());
     Container {
         name: BROKER_CONTAINER.into(),
         image: Some(target.image.clone()),
         image_pull_policy: Some(pull_policy::for_image(&target.image, cluster.image_pull_policy.as_str())),
-        args: Some(arguments(cluster)),
+        args: Some([arguments(cluster), additions.arguments.clone()].concat()),
         env: Some(environment.into_iter().chain(management::environment(cluster)).collect()),
         ports: Some(ports.chain(management::ports(cluster)).map(|(name, number)| port(name, number)).collect()),
         resources: Some(requirements(&cluster.resources)),
@@ -342,7 +356,7 @@ pub(super) fn secret_volume(name: &str, secret: String, items: &[(&str, &str)]) 
     }
 }
 
-fn toleration(given: &understudy_crds::Toleration) -> Toleration {
+pub(super) fn toleration(given: &understudy_crds::Toleration) -> Toleration {
     Toleration {
         key: given.key.clone(),
         operator: given.operator.clone(),

@@ -82,7 +82,7 @@ pub(super) fn any(cluster: &ValidatedCluster, ports: &[ClientPort]) -> Service {
     service
 }
 
-fn ip_families(given: &understudy_crds::Service) -> ServiceSpec {
+pub(super) fn ip_families(given: &understudy_crds::Service) -> ServiceSpec {
     ServiceSpec {
         ip_family_policy: given.ip_family_policy.map(|policy| policy.as_str().into()),
         ip_families: some_list(given.ip_families.iter().map(|family| family.as_str().into())),
@@ -132,7 +132,7 @@ fn container_ports(pod: &PodSpec) -> impl Iterator<Item = i32> {
     broker.and_then(|broker| broker.ports.as_ref()).into_iter().flatten().map(|port| port.container_port)
 }
 
-fn port(name: &str, number: i32) -> ServicePort {
+pub(super) fn port(name: &str, number: i32) -> ServicePort {
     ServicePort {
         name: Some(name.into()),
         port: number,

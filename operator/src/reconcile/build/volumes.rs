@@ -4,9 +4,9 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec, VolumeResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use understudy_crds::{Amount, ValidatedCluster};
+use understudy_crds::{Amount, ClusterMode, ValidatedCluster};
 
-use crate::model::names::{DATA_VOLUME, Names, claim_annotations, selector_labels};
+use crate::model::names::{DATA_VOLUME, EXCLUSIVE_ACCESS, Names, claim_annotations, selector_labels};
 use crate::reconcile::dereference::Observed;
 
 /// Volume claims of the spec's pods that ask for less than the spec says.
@@ -116,10 +116,14 @@ fn template(
     size: &Amount,
     class: Option<String>,
 ) -> PersistentVolumeClaim {
+    let access_mode = match cluster.mode {
+        ClusterMode::HotStandby => "ReadWriteOnce",
+        ClusterMode::SharedStore => EXCLUSIVE_ACCESS,
+    };
     PersistentVolumeClaim {
         metadata: template_metadata(cluster, observed),
         spec: Some(PersistentVolumeClaimSpec {
-            access_modes: Some(vec!["ReadWriteOnce".into()]),
+            access_modes: Some(vec![access_mode.into()]),
             storage_class_name: class,
             resources: Some(VolumeResourceRequirements {
                 requests: Some([("storage".to_owned(), Quantity(size.to_string()))].into()),

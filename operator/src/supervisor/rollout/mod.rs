@@ -132,6 +132,14 @@ fn health(cx: &Context, observer: &Observer, name: &ReplicaName) -> ReplicaHealt
     let Some(replica) = observer.state().replica(name).filter(|_| observer.pods().contains_key(name)) else {
         return ReplicaHealth::Absent;
     };
+    if let Some(standby) = replica.live_status(now).and_then(|status| status.standby.as_ref()) {
+        // A broker refuses to start if its flags and its store disagree on whether it is a standby.
+        return match (cx.cluster().replica_of.is_some(), standby.promoted) {
+            (true, false) => ReplicaHealth::InSync,
+            (false, true) => ReplicaHealth::Stuck,
+            (true, true) | (false, false) => ReplicaHealth::Busy,
+        };
+    }
     let primary = observer.serving(now);
     let is_slow = primary.is_some_and(|primary| primary.slow_backups.iter().any(|slow| slow == name.as_str()));
     match replica.health(name, observer.lease(), primary.is_some(), now) {

@@ -1,0 +1,37 @@
+//! `spec.replicaOf` and `spec.standbyAccess`: the two ends of replication between clusters.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{ServiceType, TrafficSource};
+
+/// The cluster that a standby follows.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ReplicaOf {
+    /// `HOST:PORT` addresses of the source's standby port, such as its Service `NAME-replication` with port 7673.
+    #[schemars(length(min = 1, max = 16), inner(length(min = 3, max = 260)))]
+    pub addresses: Vec<String>,
+    /// Secret in this namespace with the keys `ca.crt`, `tls.crt` and `tls.key`: a copy of the source's Secret
+    /// `NAME-standby-client`.
+    #[schemars(length(min = 1, max = 253))]
+    pub tls_secret_name: String,
+}
+
+/// How remote standbys reach this cluster.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct StandbyAccess {
+    /// Type of the Service `NAME-replication`. Default: `ClusterIP`.
+    #[serde(default)]
+    pub service_type: ServiceType,
+    /// Annotations to add to that Service, for example to request an internal load balancer.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub service_annotations: BTreeMap<String, String>,
+    /// Sources that the NetworkPolicy admits to the standby port. An empty list admits none. Default: all sources.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 32))]
+    pub standbys_from: Option<Vec<TrafficSource>>,
+}

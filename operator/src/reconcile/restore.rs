@@ -1,0 +1,39 @@
+//! Reads the Job that restores a new cluster from a backup.
+
+use k8s_openapi::api::batch::v1::Job;
+use kube::{Api, Client};
+use understudy_crds::ValidatedCluster;
+
+use crate::model::names::Names;
+use crate::reconcile::backups::missing_access;
+use crate::reconcile::dereference::{DereferenceError, Missing};
+use crate::reconcile::ownership::is_owned_or_adoptable;
+
+#[derive(Clone, Debug, Default)]
+pub struct ObservedRestore {
+    /// Set only if this cluster owns it or can adopt it.
+    pub job: Option<Job>,
+    /// What `spec.restore` needs and does not have. Checked only until the StatefulSet exists.
+    pub missing: Option<Missing>,
+}
+
+pub(super) async fn observe(
+    client: &Client,
+    cluster: &ValidatedCluster,
+    is_new: bool,
+) -> Result<ObservedRestore, DereferenceError> {
+    let restore = cluster.restore.as_ref().filter(|_| is_new);
+    let jobs: Api<Job> = Api::namespaced(client.clone(), &cluster.namespace);
+    let job = match jobs.get_opt(&Names::of(&cluster.name).restore()).await {
+        Err(kube::Error::Api(status)) if status.code == 403 => {
+            let missing = restore.map(|_| Missing::Access { field: "spec.restore", kind: "Job" });
+            return Ok(ObservedRestore { job: None, missing });
+        }
+        result => result.map_err(|source| DereferenceError::Read { what: "the Job", source: Box::new(source) })?,
+    };
+    let missing = match restore {
+        Some(restore) => missing_access(client, &cluster.namespace, "spec.restore.access", &restore.access).await?,
+        None => None,
+    };
+    Ok(ObservedRestore { job: job.filter(|live| is_owned_or_adoptable(cluster, &live.metadata)), missing })
+}
