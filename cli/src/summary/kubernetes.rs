@@ -6,6 +6,7 @@ use serde::Deserialize;
 use understudy_crds::{HIBERNATION_ANNOTATION, MAINTENANCE_ANNOTATION, RECONCILE_ANNOTATION};
 
 use super::model::{Condition, Failover, Overrides, Replica, Summary};
+use super::remote::{Remote, RemoteStatus};
 use crate::kubernetes::{Kubernetes, ObservedCluster};
 
 pub(crate) async fn summary(kubernetes: &Kubernetes, name: Option<&str>) -> anyhow::Result<Summary> {
@@ -18,7 +19,11 @@ pub(crate) fn summarize(cluster: &str, observed: &ObservedCluster) -> Result<Sum
     let status: Option<Status> = serde_json::from_value(observed.full_status())?;
     // The API server gives a new cluster a status with the generation -1.
     let has_status = status.as_ref().is_some_and(|status| status.observed_generation != Some(-1));
-    let status = status.unwrap_or_default();
+    let mut status = status.unwrap_or_default();
+    let remote = Remote::from(status.remote);
+    if remote.is_standby() {
+        status.replica_statuses.iter_mut().take(1).for_each(|replica| replica.role = "standby".into());
+    }
     let note = if !has_status {
         Some("the operator has not reconciled this cluster yet")
     } else if status.observed_generation.is_some_and(|seen| observed.generation().is_some_and(|now| seen < now)) {
@@ -27,7 +32,7 @@ pub(crate) fn summarize(cluster: &str, observed: &ObservedCluster) -> Result<Sum
         None
     };
     Ok(Summary {
-        remote: Default::default(),
+        remote,
         cluster: cluster.into(),
         primary: status.primary,
         epoch: status.epoch,
@@ -66,6 +71,8 @@ struct Status {
     conditions: Vec<Condition>,
     last_failover: Option<Failover>,
     failovers: Vec<Failover>,
+    #[serde(flatten)]
+    remote: RemoteStatus,
 }
 
 #[cfg(test)]

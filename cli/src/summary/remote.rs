@@ -1,6 +1,7 @@
-//! The part of a summary about replication between clusters. Only local clusters have it.
+//! The part of a summary about replication between clusters.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use understudy_crds::{ObserverStatus, ReplicationLag, StandbyStatus};
 use understudy_proto as proto;
 
 use crate::output::mebibytes;
@@ -48,6 +49,38 @@ struct Lag {
 impl From<proto::Lag> for Lag {
     fn from(lag: proto::Lag) -> Self {
         Self { records: lag.records, bytes: lag.bytes, milliseconds: lag.age_ms }
+    }
+}
+
+impl From<ReplicationLag> for Lag {
+    fn from(lag: ReplicationLag) -> Self {
+        let unsigned = |number: i64| u64::try_from(number).unwrap_or(0);
+        let milliseconds = (lag.seconds * 1000.0).round() as u64;
+        Self { records: unsigned(lag.records), bytes: unsigned(lag.bytes), milliseconds }
+    }
+}
+
+/// The fields of a BrokerCluster's status that a [`Remote`] is made of.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct RemoteStatus {
+    sealed: bool,
+    observers: Vec<ObserverStatus>,
+    standby: Option<StandbyStatus>,
+}
+
+impl From<RemoteStatus> for Remote {
+    fn from(RemoteStatus { sealed, observers, standby }: RemoteStatus) -> Self {
+        let observers = observers.into_iter().map(|ObserverStatus { name, store, connected, catching_up, lag }| {
+            Observer { name, store, connected, catching_up, lag: lag.into() }
+        });
+        let standby = standby.map(|StandbyStatus { position, lag, promoted, message }| Standby {
+            position,
+            lag: lag.map(Lag::from),
+            promoted,
+            problem: message,
+        });
+        Self { sealed, observers: observers.collect(), standby }
     }
 }
 
@@ -100,5 +133,26 @@ impl Remote {
             lines.push(format!("Standby: {}", parts.join("; ")));
         }
         lines
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_lag_in_the_status_of_a_broker_cluster_is_shown() {
+        let lag = json!({"records": 9, "bytes": 3 << 20, "seconds": 1.5});
+        let status = json!({
+            "observers": [{"name": "away-0", "store": "5f0c61d2aa", "connected": true, "lag": lag}],
+            "standby": {"position": "3:7", "lag": lag},
+        });
+        let remote = Remote::from(serde_json::from_value::<RemoteStatus>(status).unwrap());
+        assert_eq!(
+            remote.to_lines(),
+            ["Observer away-0 (store 5f0c61d2): lag 1.5 s, 3.0 MiB", "Standby: complete up to 3:7; lag 1.5 s, 3.0 MiB"]
+        );
     }
 }

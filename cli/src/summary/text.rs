@@ -145,11 +145,13 @@ impl Summary {
             _ => "True",
         };
         let intended = self.overrides.hibernated && (condition.reason == "Hibernated" || condition.status == "Unknown");
-        condition.status == wanted || intended || self.follows_from_hibernation(condition)
+        condition.status == wanted || intended || self.is_expected(condition)
     }
 
-    fn follows_from_hibernation(&self, condition: &Condition) -> bool {
-        self.overrides.hibernated && condition.reason == "NoPrimary"
+    fn is_expected(&self, condition: &Condition) -> bool {
+        let reason = condition.reason.as_str();
+        (self.overrides.hibernated && reason == "NoPrimary")
+            || (self.remote.is_standby() && ["Standby", "NoPrimary", "NoLease"].contains(&reason))
     }
 
     fn heading(&self, view: &View) -> String {

@@ -1,10 +1,10 @@
-// The replicas with their role, lag and catch-up progress.
+// The replicas with their role, lag and catch-up progress, and the observers with their lag.
 
 import { bytes, count, duration, plural } from "../lib/format.js";
 import { html } from "../lib/vendor.js";
 import { badge } from "./values.js";
 
-/** @import { CatchUp, Cluster, Replica } from "../lib/types.js" */
+/** @import { CatchUp, Cluster, Observer, Replica } from "../lib/types.js" */
 
 const ROLES = /** @type {const} */ ({
   primary: ["Primary", "accent"],
@@ -45,4 +45,26 @@ export function Replicas({ cluster }) {
     </li>`;
   });
   return html`<ul class="replicas" aria-label="Replicas">${items}</ul>`;
+}
+
+/** @type {(observer: Observer) => [string, string]} */
+function observerState({ connected, catching_up }) {
+  if (!connected) return ["Disconnected", "warn"];
+  return catching_up ? ["Copying a snapshot", "warn"] : ["Following", "good"];
+}
+
+/** @param {{cluster: Cluster}} props */
+export function Observers({ cluster: { observers = [] } }) {
+  if (observers.length === 0) return null;
+  const items = observers.map((observer) => {
+    const [state, tone] = observerState(observer);
+    return html`<li key=${observer.store} class="card replica">
+      <div><strong class="name">${observer.name}</strong>${badge("Observer", "")}</div>
+      <div>
+        <span class="muted">Lag ${observer.lag_seconds.toFixed(1)} s, ${bytes(observer.lag_bytes)}</span>
+        <span class="state ${tone}">${state}</span>
+      </div>
+    </li>`;
+  });
+  return html`<ul class="replicas" aria-label="Remote standbys and running backups">${items}</ul>`;
 }

@@ -28,8 +28,19 @@
  * @property {number | null} min_in_sync
  * @property {number} primary_for_ms
  * @property {Replica[]} replicas
+ * @property {Observer[]} [observers] Absent if the primary is of an earlier release.
  * @property {{severity: "critical" | "warning", reason: string, message: string}[]} problems
  * @property {Failover[]} failovers
+ */
+
+/**
+ * @typedef {object} Observer A remote standby or a running backup.
+ * @property {string} name
+ * @property {string} store
+ * @property {boolean} connected
+ * @property {boolean} catching_up
+ * @property {number} lag_bytes
+ * @property {number} lag_seconds
  */
 
 /** @typedef {{epoch: number, primary: string, previous: string | null, at: number}} Failover */

@@ -4,7 +4,7 @@ import { Button } from "../components/button.js";
 import { Chart } from "../components/chart.js";
 import { openDialog } from "../components/dialog.js";
 import { Card, PageHeader, Pending } from "../components/page.js";
-import { Replicas } from "../components/replicas.js";
+import { Observers, Replicas } from "../components/replicas.js";
 import { Table } from "../components/table.js";
 import { nameText } from "../components/values.js";
 import { SwitchoverDialog } from "../dialogs/switchover.js";
@@ -93,7 +93,8 @@ export function OverviewPage({ cluster: { data: cluster, error } }) {
     html`<${Button} onClick=${() => openDialog(SwitchoverDialog, { cluster })}>Switch over<//>`;
   const failovers = cluster?.failovers ?? [];
   const marks = failovers.map(({ at, epoch }) => ({ ms: at, label: `Epoch ${epoch}` }));
-  const status = html`<${Problems} cluster=${cluster} /><${Replicas} cluster=${cluster} />`;
+  const status = html`<${Problems} cluster=${cluster} /><${Replicas} cluster=${cluster} />
+    <${Observers} cluster=${cluster} />`;
   const traffic = html`<${Traffic} overview=${overview.data} marks=${marks} />`;
   const history = html`<${Card} title="Recent failovers and switchovers">
     <${Table} label="Changes of primary" columns=${FAILOVER_COLUMNS} rows=${failovers.slice(0, MAX_FAILOVERS)}

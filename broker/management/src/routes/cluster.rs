@@ -49,6 +49,7 @@ pub(super) async fn get(call: Call) -> Result<Response> {
         "primary_for_ms": since.as_millis() as u64,
         "problems": problems(&status, &reports, &replicas, shared.retained_letters()),
         "replicas": replicas,
+        "observers": observers(&call),
         "failovers": failovers(&reports),
     })))
 }
@@ -106,6 +107,20 @@ fn replica(name: &str, report: Option<&NodeReport>, status: &NodeStatus, slow: &
         "slow": slow.iter().any(|slow| slow.as_str() == name),
         "catch_up": report.and_then(|report| report.catch_up.as_ref()),
     })
+}
+
+/// Remote standbys and running backups.
+fn observers(call: &Call) -> Vec<Value> {
+    let remote = call.primary().shared().remote();
+    let observers = remote.observers.iter().map(|observer| {
+        json!({
+            "name": observer.identity.name.as_str(), "store": observer.identity.store.to_string(),
+            "connected": observer.is_connected, "catching_up": observer.catching_up,
+            "lag_records": observer.lag.records, "lag_bytes": observer.lag.bytes,
+            "lag_seconds": observer.lag.age.as_secs_f64(),
+        })
+    });
+    observers.collect()
 }
 
 /// The critical ones come first.

@@ -1,7 +1,9 @@
 //! `understudy promote` and `understudy unseal`.
 
+mod kubernetes;
+mod local;
+
 use std::fs::File;
-use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -11,14 +13,12 @@ use tonic::Code;
 use tonic::transport::Channel;
 use understudy_proto as proto;
 use understudy_proto::disaster_recovery_client::DisasterRecoveryClient;
-use understudy_text::escape;
 
+use self::kubernetes::StandbyCluster;
 use super::client::{Primary, Target, administrator};
 use super::retry::{RequestError, with_primary};
-use crate::arguments::{PromoteOptions, UnsealOptions};
-use crate::control::{self, Tls};
+use crate::arguments::{KubeOptions, PromoteOptions, UnsealOptions};
 use crate::local::cluster_file::ClusterFile;
-use crate::local::query;
 use crate::output::{mebibytes, print_line};
 use crate::prompt;
 
@@ -29,28 +29,40 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 const SERVING_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) async fn promote(options: PromoteOptions) -> anyhow::Result<ExitCode> {
-    let mut standby = Standby::connect(&options.dir).await?;
-    let began;
-    let last = match options.source_dir {
-        Some(source) => {
-            began = Instant::now();
-            let (source, timeout) = (Target::Local(source), Duration::from_secs(options.timeout.into()));
-            let _lock = lock(&source)?;
-            standby.take_over(&source, timeout, options.yes).await?
+    let (source, timeout) = (source_of(&options), Duration::from_secs(options.timeout.into()));
+    let outcome = match Target::try_from(options.standby)? {
+        Target::Kubernetes { kube_options, name } => {
+            let cluster = StandbyCluster::find(kube_options, name).await?;
+            let (mut standby, _forward) = cluster.connect().await?;
+            let began = match standby.status.promoted {
+                // An earlier attempt was interrupted before it changed the spec.
+                true => Instant::now(),
+                false => standby.switch(source, timeout, options.yes).await?,
+            };
+            cluster.remove_replica_of().await?;
+            cluster.await_confirms(began).await
         }
-        None => {
-            prompt::confirm_data_loss(&possible_loss(&standby.status), options.yes)?;
-            began = Instant::now();
-            let promoted = standby.promote(None).await;
-            promoted.map_err(|status| {
-                anyhow!("{}; `understudy status` shows whether the standby is promoted", status.message())
-            })?
+        Target::Local(dir) => {
+            let began = local::connect(&dir).await?.switch(source, timeout, options.yes).await?;
+            local::await_confirms(&dir, began).await
         }
+        Target::Direct { .. } => bail!("select the standby with either --cluster or --dir"),
     };
-    print_line(format_args!("promoted the standby at position {}:{} of its source", last.epoch, last.index))?;
-    eprintln!("messages that are not replicated (x-understudy-replicate) are not on the standby");
-    print_line(await_confirms(&options.dir, began).await)?;
+    print_line(outcome)?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// `None` for an emergency promotion.
+fn source_of(options: &PromoteOptions) -> Option<Target> {
+    let Some(name) = options.source_cluster.clone() else { return options.source_dir.clone().map(Target::Local) };
+    let standby = options.standby.kube_options.clone();
+    let kube_options = KubeOptions {
+        namespace: options.source_namespace.clone().or(standby.namespace),
+        // The standby's context means nothing in another file.
+        context: options.source_context.clone().or(standby.context.filter(|_| options.source_kubeconfig.is_none())),
+        kubeconfig: options.source_kubeconfig.clone().or(standby.kubeconfig),
+    };
+    Some(Target::Kubernetes { kube_options, name })
 }
 
 pub(crate) async fn unseal(options: UnsealOptions) -> anyhow::Result<ExitCode> {
@@ -85,22 +97,34 @@ struct Standby {
 
 impl Standby {
     /// Fails unless the cluster is a standby with a complete copy.
-    async fn connect(dir: &Path) -> anyhow::Result<Self> {
-        let file = ClusterFile::read(dir)?;
-        let tls = Tls::read(&file.tls_dir)?;
-        let (broker, reply) =
-            file.brokers.iter().zip(query::statuses(&file, &tls).await).next().context("the cluster has no broker")?;
-        let proto::Status { standby, log_id, .. } = reply.map_err(|reason| {
-            anyhow!("cannot reach the standby ({reason}); start it with `understudy dev --replica-of`, even if the source is down")
-        })?;
-        let status = standby.with_context(|| {
-            format!("the cluster in {} is not a standby; it may be promoted already", dir.display())
-        })?;
+    fn new(channel: Channel, reply: proto::Status, cluster: &str) -> anyhow::Result<Self> {
+        let status =
+            reply.standby.with_context(|| format!("{cluster} is not a standby; it may be promoted already"))?;
         ensure!(
             status.complete.is_some(),
             "the standby has no complete copy of its source yet; watch it with `understudy status`"
         );
-        Ok(Self { client: DisasterRecoveryClient::new(control::connected(broker.grpc, &tls).await?), log_id, status })
+        Ok(Self { client: DisasterRecoveryClient::new(channel), log_id: reply.log_id, status })
+    }
+
+    /// Performs a planned promotion or, without a source, an emergency promotion. Returns when it began.
+    async fn switch(&mut self, source: Option<Target>, timeout: Duration, yes: bool) -> anyhow::Result<Instant> {
+        if source.is_none() {
+            prompt::confirm_data_loss(&possible_loss(&self.status), yes)?;
+        }
+        let began = Instant::now();
+        let last = match source {
+            Some(source) => {
+                let _lock = lock(&source)?;
+                self.take_over(&source, timeout, yes).await?
+            }
+            None => self.promote(None).await.map_err(|status| {
+                anyhow!("{}; `understudy status` shows whether the standby is promoted", status.message())
+            })?,
+        };
+        print_line(format_args!("promoted the standby at position {}:{} of its source", last.epoch, last.index))?;
+        eprintln!("messages that are not replicated (x-understudy-replicate) are not on the standby");
+        Ok(began)
     }
 
     /// Seals the source, and promotes the standby as soon as it has the seal.
@@ -195,28 +219,34 @@ fn possible_loss(standby: &proto::Standby) -> String {
     )
 }
 
-/// Describes the promoted cluster once it confirms messages, or after a timeout.
-async fn await_confirms(dir: &Path, began: Instant) -> String {
-    let deadline = Instant::now() + SERVING_TIMEOUT;
-    let mut state = "has no primary yet".to_owned();
-    while Instant::now() < deadline {
-        if let Ok(file) = ClusterFile::read(dir)
-            && let Ok(tls) = Tls::read(&file.tls_dir)
-            && let Some((broker, status)) = query::primary(&file, &query::statuses(&file, &tls).await)
-        {
-            if status.confirms_held.is_empty() && status.in_sync.len() >= file.min_in_sync.into() {
-                return format!(
-                    "the new cluster confirms messages at {}, after {:.1} s",
-                    broker.amqp,
-                    began.elapsed().as_secs_f64()
-                );
-            }
-            state = format!("delivers at {}, and confirms once its backups have copied the data", broker.amqp);
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+    use crate::arguments::{Arguments, Command};
+
+    fn source(line: &str) -> Result<String, clap::Error> {
+        let Command::Promote(options) = Arguments::try_parse_from(line.split(' '))?.command else { unreachable!() };
+        let Some(Target::Kubernetes { kube_options, name }) = source_of(&options) else { return Ok("none".into()) };
+        let KubeOptions { namespace, context, kubeconfig } = kube_options;
+        let parts = [kubeconfig.map(|path| path.display().to_string()), context, namespace, Some(name)];
+        Ok(parts.map(Option::unwrap_or_default).join("/"))
     }
-    format!(
-        "the new cluster {state}; watch it with `understudy status --dir {} --watch`",
-        escape(&dir.display().to_string())
-    )
+
+    #[test]
+    fn the_source_defaults_to_the_place_of_the_standby() {
+        for (flags, expected) in [
+            ("--source-cluster a", "file/west/shop/a"),
+            ("--source-cluster a --source-context east --source-namespace old", "file/east/old/a"),
+            ("--source-cluster a --source-kubeconfig other", "other//shop/a"),
+            ("--emergency", "none"),
+        ] {
+            let line = format!("understudy promote -c b -n shop --context west --kubeconfig file {flags}");
+            assert_eq!(source(&line).unwrap(), expected);
+        }
+        for flags in ["", " --emergency --source-cluster a", " --emergency --source-context east"] {
+            assert!(source(&format!("understudy promote -c b{flags}")).is_err(), "{flags}");
+        }
+    }
 }
