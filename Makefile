@@ -9,8 +9,8 @@ unexport MAKEFLAGS
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 
 .DEFAULT_GOAL := help
-.PHONY: help demo chaos test unit sim sim-quick sim-broken clients transparent conformance management-suites behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-recovery bench-latency bench-perftest bench-storage bench-growth bench-gateway bench-management bench-backup bench-standby need clean made-up
-.PHONY: check check-all install dist dist-check push push-check cargo-install-check interface-check upgrade-check e2e-main e2e-ipv6 lint-rust lint-scripts doc deny
+.PHONY: help demo chaos test unit sim sim-quick sim-broken clients transparent conformance management-suites links bench-links bench-cold-standby behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-recovery bench-latency bench-perftest bench-storage bench-growth bench-gateway bench-management bench-backup bench-standby need clean made-up
+.PHONY: object-stores check check-all install dist dist-check push push-check cargo-install-check interface-check upgrade-check e2e-main e2e-ipv6 lint-rust lint-scripts doc deny
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-20s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -58,7 +58,7 @@ check-all: need ## Run every check with a fresh, printed seed; CHECK_SEED=N repe
 		"behaviours BEHAVIOURS=--gateway" "behaviours BEHAVIOURS='--gateway --kill-every 3'" \
 		"conformance CONFORMANCE=--gateway" "conformance CONFORMANCE='--gateway --kill-every 3'" \
 		"programs PROGRAMS='--seed $$seed'" \
-		console e2e e2e-ipv6 upgrade-check cargo-install-check push-check
+		object-stores console links e2e e2e-ipv6 upgrade-check cargo-install-check push-check
 
 test: unit clients transparent ## Run the Rust tests and the client library tests; needs no Kubernetes
 
@@ -85,7 +85,7 @@ dist-check: dist ## Run the demo from the archive, outside the checkout
 	e2e/installed archive
 
 push-check: need ## Run `make push` with buildah, prebuilt binaries and a registry on loopback; needs root
-	tools/release understudy-broker understudy-operator understudy-gateway understudy-bench
+	tools/release understudy understudy-broker understudy-operator understudy-gateway understudy-bench
 	e2e/push-check target/release
 
 cargo-install-check: need ## Install the last commit with `cargo install --git` and run the demo outside the checkout
@@ -116,8 +116,14 @@ conformance: release ## Run third-party test suites against Understudy and Rabbi
 management-suites: release ## Run third-party HTTP API suites and tools against Understudy and RabbitMQ: MANAGEMENT_SUITES="--suite amqpstorm --only ours"
 	e2e/management/run $(MANAGEMENT_SUITES)
 
+links: release ## Test shovels, federation, proxies and the migration guide against RabbitMQ while either end is killed: LINKS=shovels
+	e2e/links/run $(LINKS)
+
 programs: release ## Test Celery, Spring and other frameworks through a failover: PROGRAMS="--verbose celery", or --oracle for RabbitMQ
 	e2e/programs/run $(PROGRAMS)
+
+object-stores: need ## Test backups in an object store against SeaweedFS on loopback
+	tools/test-module object_store::
 
 console: release ## Test the web console in headless Chromium: CONSOLE="--only redrive", or --screenshot for the README's picture
 	e2e/console/run $(CONSOLE)
@@ -244,6 +250,12 @@ bench-backup: release ## Back up 5 GiB under load, restore it and consume every 
 
 bench-standby: release ## Measure a remote standby's cost, lag and planned promotion over a delayed link
 	target/release/understudy-bench standby $(BENCH)
+
+bench-links: release ## Compare a shovel's rate with that of RabbitMQ's shovel, in both directions
+	e2e/links/run rate
+
+bench-cold-standby: release ## Freeze and kill the writer of a local shared-store pair, and time the takeover
+	e2e/links/run cold-standby
 
 bench-growth: release ## Measure CPU time and stalls with many queues, bindings, consumers and connections: GROWTH="fanout queues"
 	@# Without the broker argument, the smaller catch-up would replay the log while the larger one fetches a snapshot.

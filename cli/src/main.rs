@@ -11,6 +11,7 @@ mod control;
 mod fake_api;
 mod kubernetes;
 mod local;
+mod object_storage;
 mod output;
 mod private_file;
 mod prompt;
@@ -53,6 +54,8 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Permission(options) => runtime.block_on(admin::permission(options)),
         Command::Limit(options) => runtime.block_on(admin::limit(options)),
         Command::Policy(options) => runtime.block_on(admin::policy(options)),
+        Command::Parameter(options) => runtime.block_on(admin::links::parameter(options)),
+        Command::Link(options) => runtime.block_on(admin::links::link(options)),
         Command::Definitions(options) => runtime.block_on(admin::definitions(options)),
         Command::Backup(options) => runtime.block_on(admin::backup::run(options)),
         Command::Promote(options) => runtime.block_on(admin::promotion::promote(options)),

@@ -302,3 +302,6 @@ pub fn bridged_name(name: &ShortStr) -> Option<ShortStr> {
     let proxy = proxy.strip_prefix(b".").filter(|_| instance.iter().all(u8::is_ascii_hexdigit))?;
     ShortStr::new(name.bytes().slice_ref(proxy))
 }
+
+/// The argument of a bridge exchange that distinguishes it from earlier ones of its name.
+pub const BRIDGE_ID: &str = "x-bridge-id";

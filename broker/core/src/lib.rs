@@ -109,8 +109,8 @@ mod work;
 pub use admin_command::{AdminCommand, Limit, LimitOf, Refusal};
 pub use bounds::*;
 pub use command::{
-    Account, Attach, Command, ConnectionId, ConnectionInfo, DEFAULT_VHOST, LINK_USER, Publish, Restore, SessionCommand,
-    bridge_name, bridged_name,
+    Account, Attach, BRIDGE_ID, Command, ConnectionId, ConnectionInfo, DEFAULT_VHOST, LINK_USER, Publish, Restore,
+    SessionCommand, bridge_name, bridged_name,
 };
 pub use context::{AutoDeleteGrace, Time};
 pub use core::Core;

@@ -256,7 +256,13 @@ impl Reader<'_> {
             _ if links::COMPONENTS.contains(&component.as_str()) => {
                 let value = entry.optional_value("value").ok_or("field 'value' is missing")?;
                 links::check(&component, &value)?;
-                self.push(Change::SetParameter(Parameter { vhost, component, name, value: value.to_string() }));
+                self.push(Change::SetParameter(Parameter {
+                    vhost,
+                    component,
+                    name,
+                    value: value.to_string(),
+                    resume: false,
+                }));
             }
             _ => self.skip_entry(entry, "this broker has no such component"),
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use understudy_protocol::{ClientEvent, Method, PublishRef, confirm, exchange};
 
 use crate::peer::{DATA, Failure, Peer, Step};
-use crate::spec::{Destination, Kind, LinkSpec};
+use crate::spec::{Destination, LinkSpec};
 use crate::window::Window;
 
 /// The shortest pause before a refused message is published again.
@@ -79,13 +79,11 @@ impl Publisher {
             // The queue may have been deleted.
             declare(peer, spec);
         }
-        // A federated exchange may have lost the binding that a message was copied for.
-        let mandatory = !matches!(spec.kind, Kind::Exchange { .. });
         let may_publish = self.paused_until.is_none() && peer.is_idle();
         while may_publish && window.waiting() > 0 && (self.suspects == 0 || window.unconfirmed() == 0) {
             let published = window.publish_next(|message| {
                 let (exchange, routing_key) = (message.exchange.as_bytes(), message.routing_key.as_bytes());
-                let (properties, body) = (message.properties.as_bytes(), &message.body);
+                let (mandatory, properties, body) = (message.mandatory, message.properties.as_bytes(), &message.body);
                 peer.connection().publish(DATA, &PublishRef { exchange, routing_key, mandatory, properties, body })
             });
             published.map_err(|error| Failure { reason: error.to_string(), is_refusal: true })?;

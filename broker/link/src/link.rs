@@ -83,6 +83,8 @@ pub struct Link {
     /// How many messages a shovel moves in all, once that is known.
     limit: Option<u64>,
     holds_cycle: bool,
+    /// Lowered if the source has ended a connection that was not read.
+    prefetch: u16,
     stop: Option<Stop>,
 }
 
@@ -92,6 +94,7 @@ impl Link {
             if let Kind::Shovel { limit: Some(Limit::Messages(count)), .. } = spec.kind { Some(count) } else { None };
         Self {
             has_demand: spec.kind != Kind::Queue,
+            prefetch: spec.prefetch,
             spec,
             sides: [Side::Down(Duration::ZERO), Side::Down(Duration::ZERO)],
             places: Default::default(),
@@ -262,8 +265,7 @@ impl Link {
     }
 
     fn has_taken_all(&self) -> bool {
-        let in_flight = (self.window.waiting() + self.window.unconfirmed()) as u64;
-        self.limit.is_some_and(|limit| self.window.confirmed() + in_flight >= limit)
+        self.limit.is_some_and(|limit| self.window.confirmed() + self.window.in_flight() as u64 >= limit)
     }
 
     /// Subscribes once the destination is ready, and sends the acknowledgements that are due.
@@ -274,7 +276,7 @@ impl Link {
         let source = &self.spec.source;
         if self.subscription.is_none() && is_destination_ready && self.stop.is_none() {
             let bindings = upstream_bindings(&self.spec, &self.bindings, &self.places[End::Destination as usize]);
-            let prefetch = self.limit.map_or(u64::MAX, |limit| limit.max(1)).min(self.spec.prefetch.into()) as u16;
+            let prefetch = self.limit.map_or(u64::MAX, |limit| limit.max(1)).min(self.prefetch.into()) as u16;
             self.subscription = Some(Subscription::start(peer, source, &bindings, prefetch));
         }
         self.window.take_acks().into_iter().for_each(|ack| peer.connection().send_ack(DATA, ack.tag, ack.multiple));
@@ -313,6 +315,10 @@ impl Link {
         match end {
             End::Source => {
                 (self.subscription, self.holds_cycle) = (None, false);
+                // Otherwise it would be ended again and again, and each time would count against a delivery limit.
+                if !self.may_read(end) {
+                    self.prefetch = u16::try_from(self.window.unacknowledged() / 2).unwrap_or(u16::MAX).max(1);
+                }
                 self.window.forget_source();
             }
             End::Destination => self.publisher.note_failure(failure, &mut self.window),

@@ -51,8 +51,10 @@ impl Place {
         FieldTable::new().with("cluster-name", self.cluster_name.as_str()).with("vhost", self.vhost.as_str())
     }
 
-    fn entry(&self, kind: &str, name: &ShortStr) -> FieldValue {
-        let parts = [self.cluster_id.as_bytes(), self.vhost.as_bytes(), kind.as_bytes(), name.as_bytes()];
+    /// It has the routing key, so that a reply which copies its request's headers is not taken for that request.
+    fn entry(&self, kind: &str, name: &ShortStr, key: &ShortStr) -> FieldValue {
+        let parts =
+            [self.cluster_id.as_bytes(), self.vhost.as_bytes(), kind.as_bytes(), name.as_bytes(), key.as_bytes()];
         FieldValue::Text(parts.join(&b' ').into())
     }
 
@@ -80,9 +82,9 @@ pub(crate) fn rewrite(spec: &LinkSpec, [from, to]: &[Place; 2], delivery: Delive
         ["CC", "BCC"].into_iter().for_each(|name| _ = headers.remove(name));
     }
 
-    if spec.kind != Kind::Queue {
+    if !matches!(spec.kind, Kind::Queue | Kind::Bridge) {
         let mut visited = take_list(&mut headers, VISITED);
-        let returns = spec.source.tap.is_some() && visited.contains(&to.entry("exchange", &exchange));
+        let returns = spec.source.tap.is_some() && visited.contains(&to.entry("exchange", &exchange, &routing_key));
         if returns && !is_broken(Variant::ForwardInCycle) {
             return Verdict::Skip;
         }
@@ -90,8 +92,8 @@ pub(crate) fn rewrite(spec: &LinkSpec, [from, to]: &[Place; 2], delivery: Delive
             return Verdict::Hold;
         }
         visited.push(match &spec.source.tap {
-            Some(tap) => from.entry("exchange", &tap.exchange),
-            None => from.entry("queue", &spec.source.queue.name),
+            Some(tap) => from.entry("exchange", &tap.exchange, &delivery.routing_key),
+            None => from.entry("queue", &spec.source.queue.name, &delivery.routing_key),
         });
         headers = headers.with(VISITED, FieldValue::Array(visited));
     }
@@ -124,14 +126,19 @@ pub(crate) fn rewrite(spec: &LinkSpec, [from, to]: &[Place; 2], delivery: Delive
             hops.insert(0, FieldValue::Table(hop));
             headers = headers.with(RECEIVED_FROM, FieldValue::Array(hops));
         }
+        Kind::Bridge => {}
         Kind::Queue if headers.contains("x-original-exchange") => {}
         Kind::Queue => {
             headers = headers.with("x-original-exchange", delivery.exchange);
             headers = headers.with("x-original-routing-key", delivery.routing_key);
         }
     }
+    // A delayed-message exchange returns every message that it accepts, and a binding that a message was copied for may be gone.
+    let is_delayed =
+        !exchange.is_empty() && headers.get("x-delay").and_then(FieldValue::as_int).is_some_and(|it| it > 0);
+    let mandatory = !is_delayed && !matches!(spec.kind, Kind::Exchange { .. } | Kind::Bridge);
     properties.headers = Some(headers);
-    Verdict::Publish(Message { exchange, routing_key, properties: properties.encode(), body: delivery.body })
+    Verdict::Publish(Message { exchange, routing_key, mandatory, properties: properties.encode(), body: delivery.body })
 }
 
 fn take_list(headers: &mut FieldTable, name: &str) -> Vec<FieldValue> {

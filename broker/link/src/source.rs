@@ -130,11 +130,8 @@ fn funnels(source: &Source) -> Option<[ShortStr; 2]> {
 /// The bindings to make at the source for those of the local exchange. Each federation link that passes a binding on takes one
 /// hop from it, so bindings in a cycle do not keep each other alive.
 pub(crate) fn upstream_bindings(spec: &LinkSpec, local: &[Binding], here: &Place) -> Bindings {
-    let is_federated = spec.source.tap.as_ref().is_some_and(|tap| tap.uses_own_exchange);
     let pass_on = |binding: &Binding| match (&spec.kind, &spec.destination) {
-        (Kind::Exchange { max_hops }, crate::Destination::Exchange { exchange: Some(exchange), .. })
-            if is_federated =>
-        {
+        (Kind::Exchange { max_hops }, crate::Destination::Exchange { exchange: Some(exchange), .. }) => {
             with_hop(binding, *max_hops, here.fields().with("exchange", exchange.clone()))
         }
         _ => Some(binding.clone()),

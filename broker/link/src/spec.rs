@@ -33,6 +33,8 @@ pub enum Kind {
     Exchange { max_hops: u16 },
     /// Takes messages from the upstream's queue while local consumers want them.
     Queue,
+    /// Copies from a proxy exchange to the one local queue that is bound to it.
+    Bridge,
 }
 
 /// A shovel finishes after moving this many messages.

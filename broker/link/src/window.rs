@@ -11,6 +11,7 @@ use understudy_record::{Body, ShortStr};
 pub(crate) struct Message {
     pub(crate) exchange: ShortStr,
     pub(crate) routing_key: ShortStr,
+    pub(crate) mandatory: bool,
     pub(crate) properties: Properties,
     pub(crate) body: Body,
 }
@@ -41,6 +42,8 @@ pub(crate) struct Window {
     unfinished: BTreeSet<DeliveryTag>,
     /// Deliveries that may be acknowledged.
     finished: Vec<DeliveryTag>,
+    /// How many of the unfinished ones are held.
+    held: usize,
     /// Of the waiting and published messages.
     bytes: usize,
     confirmed: u64,
@@ -66,6 +69,11 @@ impl Window {
         self.unfinished.len()
     }
 
+    /// The source's current deliveries that a confirm is expected for.
+    pub(crate) fn in_flight(&self) -> usize {
+        self.unfinished.len().saturating_sub(self.held)
+    }
+
     pub(crate) fn waiting(&self) -> usize {
         self.waiting.len()
     }
@@ -82,7 +90,7 @@ impl Window {
 
     /// The delivery is neither published nor acknowledged. It returns to its queue when the source's connection ends.
     pub(crate) fn hold(&mut self, tag: DeliveryTag) {
-        self.unfinished.insert(tag);
+        self.held += usize::from(self.unfinished.insert(tag));
     }
 
     /// The delivery is acknowledged without being published.
@@ -156,6 +164,7 @@ impl Window {
         self.bytes -= std::mem::take(&mut self.waiting).values().map(Message::bytes).sum::<usize>();
         self.published.values_mut().for_each(|published| published.tag = None);
         self.unfinished.clear();
+        self.held = 0;
         self.finished.clear();
     }
 
@@ -186,7 +195,13 @@ mod tests {
 
     fn message(body: &'static str) -> Message {
         let body = Body::new(Bytes::from_static(body.as_bytes()));
-        Message { exchange: ShortStr::EMPTY, routing_key: ShortStr::EMPTY, properties: Properties::EMPTY, body }
+        Message {
+            exchange: ShortStr::EMPTY,
+            routing_key: ShortStr::EMPTY,
+            mandatory: true,
+            properties: Properties::EMPTY,
+            body,
+        }
     }
 
     fn published(bodies: &[&'static str]) -> Window {
@@ -217,7 +232,7 @@ mod tests {
     #[test]
     fn a_return_retains_every_message_that_it_could_be() {
         let mut window = published(&["a", "b", "a"]);
-        let Message { exchange, routing_key, properties, body } = message("a");
+        let Message { exchange, routing_key, properties, body, .. } = message("a");
         window.note_return(&Return { code: 312, text: ShortStr::EMPTY, exchange, routing_key, properties, body });
         assert!(window.note_confirm(3, true, true));
         assert_eq!((acks(&mut window), window.waiting()), (vec![(2, false)], 2));
@@ -228,6 +243,7 @@ mod tests {
         let mut window = published(&["old"]);
         window.forget_source();
         window.add(DeliveryTag(1), message("new"));
+        assert_eq!(window.in_flight(), 1);
         window.note_confirm(1, false, true);
         assert_eq!((acks(&mut window), window.waiting()), (vec![], 1));
     }

@@ -96,8 +96,8 @@ pub struct ParameterSpec {
     pub name: ShortStr,
     /// JSON text. It may contain passwords.
     pub value: String,
-    /// The log in which it was last set. Its links run only there, so a restored or promoted copy takes no messages from the
-    /// original's sources.
+    /// The log in which it was created or resumed. Its links run only there, so a restored or promoted copy takes no messages
+    /// from the original's sources.
     pub owner: LogId,
     /// The log in which it was first set. Queues that its links create on other brokers are named after this.
     pub origin: LogId,

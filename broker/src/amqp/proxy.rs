@@ -22,8 +22,11 @@ use crate::links::{Socket, dial};
 /// Marks a proxy's connection to its upstream. That does not proxy it again, so proxies cannot form a cycle.
 pub(super) const PROXY_CAPABILITY: &str = "understudy.proxy";
 
-/// One side is not read while this much waits to be written to the other.
+/// The brokers are not read while this much waits for the client, nor the client while this much waits for a broker.
 const OUTPUT_BYTES: usize = 1 << 20;
+
+/// A client that does not read is still read itself, because it may be blocked in a write, until this much and one message wait.
+const OVERFULL_BYTES: u64 = 16 << 20;
 
 /// How long a connection that has ended may take to write its last bytes.
 const LINGER: Duration = Duration::from_secs(15);
@@ -133,8 +136,9 @@ impl Driver {
     fn poll_progress(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let (now, unsent) = (self.now(), self.proxy.client().output().len());
         let reads_brokers = unsent < OUTPUT_BYTES || !self.proxy.client().is_open();
+        let is_overfull = unsent as u64 > OVERFULL_BYTES + self.amqp.server.max_message_bytes;
         let has_room =
-            reads_brokers && self.proxy.brokers().all(|it| it.is_closed() || it.output().len() < OUTPUT_BYTES);
+            !is_overfull && self.proxy.brokers().all(|it| it.is_closed() || it.output().len() < OUTPUT_BYTES);
         let reads_client = has_room && self.proxy.wants_requests();
 
         let mut progress = self.client.transfer(context, now, self.proxy.client(), reads_client);

@@ -6,6 +6,9 @@ use understudy_definitions::links;
 use understudy_proto as wire;
 use understudy_record::{LogId, ParameterSpec, ShortStr};
 
+/// The owner of a parameter in a change that asks for its links to be resumed, until [`complete`] replaces it.
+pub(crate) const RESUME: LogId = LogId(1);
+
 /// Validates the value, and completes it from the `stored` parameters. `log` is this cluster's.
 pub(crate) fn complete(
     command: &mut AdminCommand,
@@ -13,16 +16,19 @@ pub(crate) fn complete(
     log: LogId,
 ) -> Result<(), String> {
     let AdminCommand::SetParameter { vhost, parameter } = command else { return Ok(()) };
-    (parameter.owner, parameter.origin) = (log, log);
     if parameter.value.is_empty() {
         return Ok(());
     }
     let mut value: Value = serde_json::from_str(&parameter.value).map_err(|_| "the value is not JSON")?;
-    let is_same = |(of, it): &&(ShortStr, ParameterSpec)| {
-        (of, &it.component, &it.name) == (&*vhost, &parameter.component, &parameter.name)
+    let is_same = |of: &ShortStr, it: &ParameterSpec| {
+        of == vhost && it.component == parameter.component && it.name == parameter.name
     };
+    let stored = stored.iter().find(|(of, it)| is_same(of, it)).map(|(_, it)| it);
+    // An import of the same definitions must not start the links of a restored copy.
+    let owner = stored.filter(|_| parameter.owner != RESUME).map_or(log, |it| it.owner);
+    (parameter.owner, parameter.origin) = (owner, log);
     links::check(&parameter.component.to_text(), &value)?;
-    links::restore_passwords(&mut value, stored.iter().find(is_same).map(|(_, it)| value_of(it)).unwrap_or_default())?;
+    links::restore_passwords(&mut value, stored.map(value_of).unwrap_or_default())?;
     parameter.value = value.to_string();
     Ok(())
 }
@@ -36,7 +42,7 @@ pub(crate) fn to_wire((vhost, parameter): (ShortStr, ParameterSpec)) -> wire::Pa
     let mut value = value_of(&parameter);
     links::redact(&mut value);
     let [vhost, component, name] = [vhost, parameter.component, parameter.name].map(|it| it.to_text().into_owned());
-    wire::Parameter { vhost, component, name, value: value.to_string() }
+    wire::Parameter { vhost, component, name, value: value.to_string(), resume: false }
 }
 
 /// Null if it is not JSON.

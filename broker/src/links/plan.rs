@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use regex::Regex;
 use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
-use understudy_core::{Core, ExchangeDescription, QueueDescription, bridged_name};
+use understudy_core::{BRIDGE_ID, Core, ExchangeDescription, QueueDescription, bridged_name};
 use understudy_definitions::links::{SHOVEL, Shovel, UPSTREAM, UPSTREAM_SET, Upstream, UpstreamSet, Uri};
 use understudy_link::{Binding, LinkSpec, Tap};
 use understudy_management::{LinkId, LinkKind};
@@ -67,9 +67,12 @@ pub(super) async fn plan(amqp: &Amqp, log: LogId) -> Option<Plan> {
     Some(plan)
 }
 
-/// The upstream's queue for the bridge exchange `bridge`.
-pub(crate) fn bridge_queue(upstream: &ParameterSpec, vhost: &ShortStr, bridge: &ShortStr) -> ShortStr {
-    own_queue("proxy", upstream, vhost, &bridge.to_text())
+/// The upstream's queue for a bridge exchange. A bridge that is created again gets another one, because the link of its
+/// predecessor may still be about to delete the old one.
+pub(crate) fn bridge_queue(upstream: &ParameterSpec, bridge: &ExchangeDescription) -> ShortStr {
+    let id = table(&bridge.spec.arguments).get(BRIDGE_ID).and_then(FieldValue::as_int).unwrap_or_default();
+    let proxy = bridged_name(&bridge.spec.name).unwrap_or_default();
+    own_queue("proxy", upstream, &bridge.vhost, &format!("{id:016x}:{proxy}"))
 }
 
 /// A hash that is the same in every process and release.
@@ -153,7 +156,7 @@ impl<'a> Planner<'a> {
         {
             let id = self.id(LinkKind::Bridge, name, Some((parameter, &remote)));
             let tap = Tap { exchange: remote, exchange_type: None, uses_own_exchange: false };
-            let spec = upstream.exchange_link(tap, bridge_queue(parameter, self.vhost, name), name.clone());
+            let spec = upstream.exchange_link(tap, bridge_queue(parameter, exchange), name.clone());
             self.add(id, parameter, incoming(upstream, spec), bindings.to_vec());
         }
         // Nothing can be published to an internal exchange, and those of other clusters' links are internal.

@@ -112,7 +112,7 @@ impl Links {
             match wanted.get(id) {
                 _ if !is_new => {}
                 None => entry.stop(entry.setup.cleans_up),
-                Some(wanted) if wanted.setup != entry.setup => entry.stop(false),
+                Some(wanted) if wanted.setup != entry.setup => entry.replace(id, &wanted.setup),
                 Some(Wanted { bindings, .. }) if *bindings != *entry.control.borrow().bindings => {
                     entry.control.send_modify(|control| control.bindings = Arc::new(bindings.clone()));
                 }
@@ -205,6 +205,22 @@ fn has_demand(core: &Core, id: &LinkId, had_demand: bool, prefetch: u16) -> bool
 impl Entry {
     fn stop(&self, cleans_up: bool) {
         self.control.send_modify(|control| _ = control.stop.get_or_insert(cleans_up));
+    }
+
+    /// Stops the link for one with another setup. Its own queue stays if that one may be using it.
+    fn replace(&self, id: &LinkId, next: &Setup) {
+        let own_queue = |setup: &Setup| {
+            setup.spec.as_ref().ok().filter(|it| it.source.tap.is_some()).map(|it| it.source.queue.name.clone())
+        };
+        let (own, is_running) = (own_queue(&self.setup), self.control.borrow().stop.is_none());
+        let is_given_up = next.spec.is_ok() && own != own_queue(next);
+        if let Some(queue) = own.filter(|_| is_running && !is_given_up && self.setup.uris[0] != next.uris[0]) {
+            tracing::warn!(
+                "{id} has a new source; if {:?} is another broker, delete the queue '{queue}' there",
+                self.setup.uris[0]
+            );
+        }
+        self.stop(is_given_up && self.setup.cleans_up);
     }
 
     fn state(&self) -> LinkState {

@@ -122,8 +122,8 @@ fn command(change: wire::AdminChange) -> Result<AdminCommand, String> {
             let queue_type = QueueType::from_name(&queue_type).ok_or_else(unknown)?;
             AdminCommand::SetDefaultQueueType { vhost: name(&vhost)?, queue_type }
         }
-        Change::SetParameter(wire::Parameter { vhost, component, name: called, value }) => {
-            let (component, owner) = (name(&component)?, LogId(0));
+        Change::SetParameter(wire::Parameter { vhost, component, name: called, value, resume }) => {
+            let (component, owner) = (name(&component)?, if resume { parameters::RESUME } else { LogId(0) });
             let parameter = ParameterSpec { component, name: name(&called)?, value, owner, origin: owner };
             AdminCommand::SetParameter { vhost: name(&vhost)?, parameter }
         }

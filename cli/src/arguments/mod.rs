@@ -6,12 +6,14 @@ use clap::{Parser, Subcommand};
 
 mod administration;
 mod kubernetes;
+mod links;
 mod local;
 mod queues;
 mod recovery;
 
 pub(crate) use administration::*;
 pub(crate) use kubernetes::*;
+pub(crate) use links::*;
 pub(crate) use local::*;
 pub(crate) use queues::*;
 pub(crate) use recovery::*;
@@ -73,9 +75,13 @@ pub(crate) enum Command {
     Limit(LimitOptions),
     /// Manage policies, which apply settings such as length limits and TTLs to queues and exchanges by name
     Policy(PolicyOptions),
+    /// Manage shovels and federation upstreams
+    Parameter(ParameterOptions),
+    /// Show and resume shovels and federation links
+    Link(LinkOptions),
     /// Export or import users, virtual hosts, policies and topology in RabbitMQ's definitions format
     Definitions(DefinitionsOptions),
-    /// Create or verify a backup file, which includes the messages
+    /// Create, verify or restore a backup, which includes the messages
     Backup(BackupOptions),
     /// Turn a remote standby into an independent cluster
     Promote(PromoteOptions),

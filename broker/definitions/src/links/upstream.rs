@@ -81,14 +81,9 @@ impl Upstream {
 
     /// Copies messages from `tap` to a local exchange, through `own_queue` at the upstream.
     pub fn exchange_link(&self, tap: Tap, own_queue: ShortStr, local: ShortStr) -> LinkSpec {
-        // A bridge to a proxy adds no hop of its own to the limit.
-        let max_hops = if tap.uses_own_exchange { self.max_hops } else { MAX_HOPS };
+        let kind = if tap.uses_own_exchange { Kind::Exchange { max_hops: self.max_hops } } else { Kind::Bridge };
         let source = Source { queue: self.own_queue(own_queue), consumer_arguments: FieldTable::new(), tap: Some(tap) };
-        self.link(
-            Kind::Exchange { max_hops },
-            source,
-            Destination::Exchange { exchange: Some(local), routing_key: None },
-        )
+        self.link(kind, source, Destination::Exchange { exchange: Some(local), routing_key: None })
     }
 
     /// Takes messages for a local queue. A missing upstream queue is declared with `arguments`.

@@ -478,7 +478,7 @@ impl PrimaryRole {
     /// Passwords are verified, and links are run, outside the core thread.
     fn publish_configuration(&mut self, cx: &Context) {
         let links = cx.core.links_index();
-        if std::mem::replace(&mut self.links_index, Some(links)) != Some(links) {
+        if self.links_index.replace(links) != Some(links) {
             cx.shared.links.send_replace(links);
         }
         if let Some((version, login)) = cx.core.login_since(self.login_version) {

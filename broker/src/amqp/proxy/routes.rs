@@ -4,16 +4,16 @@
 //! A binding between two brokers goes through a *bridge*: a local queue that a link empties into a proxy queue, or a local
 //! exchange that a link fills from a proxy exchange.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::sync::{oneshot, watch};
-use understudy_core::{AdminCommand, ConnectionInfo, Core, bridge_name, bridged_name};
+use understudy_core::{AdminCommand, BRIDGE_ID, ConnectionInfo, Core, bridge_name, bridged_name};
 use understudy_definitions::links::{UPSTREAM, Upstream};
 use understudy_link::proxy::Request;
 use understudy_node::{ControlEvent, Event, wire};
-use understudy_protocol::{Method, Publish, ReplyCode, exchange, queue};
+use understudy_protocol::{FieldTable, Method, Publish, ReplyCode, exchange, queue};
 use understudy_record::{ExchangeKind, Index, ParameterSpec, ShortStr};
 
 use crate::amqp::Amqp;
@@ -51,6 +51,8 @@ pub(super) struct Routes {
     changes: watch::Receiver<Option<Index>>,
     /// By exchange and routing key. It is cleared when any setting changes.
     publishes: HashMap<(ShortStr, ShortStr), Option<Place>>,
+    /// The exclusive and auto-delete proxy queues that the client has declared. A bridge would outlive them.
+    temporary: HashSet<ShortStr>,
 }
 
 #[derive(Clone)]
@@ -61,7 +63,13 @@ enum Object {
 
 impl Routes {
     pub(super) fn new(amqp: Arc<Amqp>, client: ConnectionInfo) -> Self {
-        Self { changes: amqp.shared.links.subscribe(), amqp, client, publishes: HashMap::new() }
+        Self {
+            changes: amqp.shared.links.subscribe(),
+            amqp,
+            client,
+            publishes: HashMap::new(),
+            temporary: HashSet::new(),
+        }
     }
 
     pub(super) fn client(&self) -> &ConnectionInfo {
@@ -74,6 +82,14 @@ impl Routes {
             Request::Method(method) => method,
         };
         let [target, source] = self.locate(objects(&method), Request::Method(method.clone())).await?;
+        if let (Method::QueueDeclare(it), Some(_)) = (&method, &target)
+            && (it.exclusive || it.auto_delete)
+        {
+            if self.temporary.len() >= MAX_REMEMBERED {
+                self.temporary.clear();
+            }
+            self.temporary.insert(it.queue.detached());
+        }
         let is_together = target.as_ref().map(|it| &it.name) == source.as_ref().map(|it| &it.name);
         match method {
             Method::QueueBind(bind) if !is_together && !bind.exchange.is_empty() => {
@@ -119,6 +135,9 @@ impl Routes {
                 place
             }
         };
+        if place.is_some() && publish.exchange.is_empty() && has_more_keys() {
+            return Err(precondition("a message for a proxy queue cannot name further queues in CC or BCC"));
+        }
         if let (Some(place), Some(claimed)) = (&place, publish.properties.user_id()) {
             if claimed.as_bytes() != self.client.user.as_bytes() {
                 let user = &self.client.user;
@@ -184,29 +203,63 @@ impl Routes {
                 false => queue::Unbind { queue, exchange, routing_key, arguments }.into(),
             }
         };
-        let (vhost, arguments) = (&self.client.vhost, Bytes::new());
-        let (mut queue, mut exchange) = (bind.queue.detached(), bind.exchange.detached());
-        let (mut steps, mut bridges) = (Vec::new(), Vec::new());
-        let is_temporary = self
-            .check_local(target.is_none().then(|| queue.clone()), source.is_none().then(|| exchange.clone()))
-            .await?;
+        if [&target, &source].into_iter().flatten().any(|it| Some(it.parameter.owner) != self.amqp.shared.log_id()) {
+            return Err(precondition(
+                "the links of this restored or promoted cluster are stopped; run `understudy link resume`",
+            ));
+        }
+        if binds && self.temporary.contains(&bind.queue) {
+            return Err(precondition("an exclusive or auto-delete proxy queue can be bound only within its upstream"));
+        }
+        let (mut queue, mut exchange, mut steps) = (bind.queue.detached(), bind.exchange.detached(), Vec::new());
+        let local = (target.is_none().then(|| queue.clone()), source.is_none().then(|| exchange.clone()));
+        let is_temporary = self.check_local(local.0, local.1).await?;
         if target.is_some() {
             steps.push((target, queue::Declare { queue: queue.clone(), passive: true, ..Default::default() }.into()));
             queue = bridge_name(&queue, 0).ok_or_else(too_long)?;
-            let (vhost, name, arguments) = (vhost.clone(), queue.clone(), arguments.clone());
-            bridges.push(AdminCommand::DeclareQueue { vhost, name, durable: true, auto_delete: false, arguments });
+            if binds {
+                let (vhost, name) = (self.client.vhost.clone(), queue.clone());
+                self.declare(AdminCommand::DeclareQueue {
+                    vhost,
+                    name,
+                    durable: true,
+                    auto_delete: false,
+                    arguments: Bytes::new(),
+                })
+                .await?;
+            }
         }
         if let Some(place) = source {
             let bridge = bridge_name(&exchange, fingerprint(bind.queue.as_bytes())).ok_or_else(too_long)?;
-            let mut own = place.upstream.own_queue(bridge_queue(&place.parameter, vhost, &bridge));
-            own.arguments =
-                own.arguments.map(|it| if is_temporary { it.with("x-expires", TEMPORARY_EXPIRES) } else { it });
-            let passive = exchange::Declare { exchange: exchange.clone(), passive: true, ..Default::default() };
-            let preparation = [Some(passive.into()), own.method()].into_iter().flatten().filter(|_| binds);
-            steps.extend(preparation.chain([change(own.name, exchange)]).map(|method| (Some(place.clone()), method)));
+            if let Some(name) = self.upstream_queue(&place, &bridge, binds).await? {
+                let mut own = place.upstream.own_queue(name);
+                own.arguments =
+                    own.arguments.map(|it| if is_temporary { it.with("x-expires", TEMPORARY_EXPIRES) } else { it });
+                let passive = exchange::Declare { exchange: exchange.clone(), passive: true, ..Default::default() };
+                let preparation = [Some(passive.into()), own.method()].into_iter().flatten().filter(|_| binds);
+                steps.extend(
+                    preparation.chain([change(own.name, exchange)]).map(|method| (Some(place.clone()), method)),
+                );
+            }
             exchange = bridge;
-            let (vhost, name, kind) = (vhost.clone(), exchange.clone(), ExchangeKind::Fanout);
-            bridges.push(AdminCommand::DeclareExchange {
+        }
+        steps.push((None, change(queue, exchange)));
+        let main = steps.len() - 1;
+        Ok(Route { steps: steps.into_iter().map(|(place, method)| (place, Request::Method(method))).collect(), main })
+    }
+
+    /// The upstream's queue of a bridge exchange. `creates`: a missing bridge is declared.
+    async fn upstream_queue(
+        &self,
+        place: &Place,
+        bridge: &ShortStr,
+        creates: bool,
+    ) -> Result<Option<ShortStr>, Refusal> {
+        let (vhost, name) = (self.client.vhost.clone(), bridge.clone());
+        if creates {
+            let (vhost, name, kind) = (vhost.clone(), name.clone(), ExchangeKind::Fanout);
+            let arguments = FieldTable::new().with(BRIDGE_ID, rand::random::<i64>()).to_bytes().slice(4..);
+            self.declare(AdminCommand::DeclareExchange {
                 vhost,
                 name,
                 kind,
@@ -214,14 +267,11 @@ impl Routes {
                 auto_delete: true,
                 internal: false,
                 arguments,
-            });
+            })
+            .await?;
         }
-        if binds {
-            self.declare(bridges).await?;
-        }
-        steps.push((None, change(queue, exchange)));
-        let main = steps.len() - 1;
-        Ok(Route { steps: steps.into_iter().map(|(place, method)| (place, Request::Method(method))).collect(), main })
+        let found = self.inspect(move |core| core.describe_exchange(&vhost, &name)).await?;
+        Ok(found.map(|bridge| bridge_queue(&place.parameter, &bridge)))
     }
 
     /// Fails if the local side of a binding is missing. Returns whether it is a temporary queue.
@@ -242,11 +292,11 @@ impl Routes {
         self.inspect(read).await?
     }
 
-    async fn declare(&self, bridges: Vec<AdminCommand>) -> Result<(), Refusal> {
+    async fn declare(&self, bridge: AdminCommand) -> Result<(), Refusal> {
         let (reply, answer) = oneshot::channel();
         self.amqp
             .events
-            .send(Event::Control(ControlEvent::Administer(bridges, reply)))
+            .send(Event::Control(ControlEvent::Administer(vec![bridge], reply)))
             .await
             .map_err(|_| primary_changed())?;
         let outcomes = answer.await.map_err(|_| primary_changed())?.map_err(|_| primary_changed())?;
@@ -258,9 +308,15 @@ impl Routes {
     /// The deletions of the bridges that go with a deleted proxy.
     async fn bridge_removals(&self, method: &Method) -> Result<Vec<Method>, Refusal> {
         match method {
-            Method::QueueDelete(delete) => Ok(Vec::from_iter(
-                bridge_name(&delete.queue, 0).map(|queue| queue::Delete { queue, ..Default::default() }.into()),
-            )),
+            Method::QueueDelete(delete) => {
+                let Some(queue) = bridge_name(&delete.queue, 0) else { return Ok(Vec::new()) };
+                let (vhost, name) = (self.client.vhost.clone(), queue.clone());
+                let bridge = self.inspect(move |core| core.queue_figures(core.find_queue(&vhost, &name)?)).await?;
+                if delete.if_empty && bridge.as_ref().is_some_and(|it| it.ready + it.unacknowledged > 0) {
+                    return Err(precondition(&format!("queue '{}' not empty: its bridge has messages", delete.queue)));
+                }
+                Ok(Vec::from_iter(bridge.map(|_| queue::Delete { queue, ..Default::default() }.into())))
+            }
             Method::ExchangeDelete(delete) => {
                 let vhost = self.client.vhost.clone();
                 let names = self.inspect(move |core| core.exchange_names(Some(&vhost))).await?;

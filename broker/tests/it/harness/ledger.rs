@@ -183,7 +183,7 @@ pub(crate) fn drain_numbers(client: &mut Client, queue: &str) -> BTreeSet<u64> {
 }
 
 /// Behind a number there may be blanks, to make a message large.
-fn number_of(delivery: &Delivery) -> u64 {
+pub(crate) fn number_of(delivery: &Delivery) -> u64 {
     let text = String::from_utf8(delivery.body.to_contiguous().to_vec()).expect("a number");
     text.trim_end().parse().expect("a number")
 }

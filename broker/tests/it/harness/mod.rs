@@ -24,7 +24,7 @@ pub(crate) use cluster::Cluster;
 pub(crate) use command_line::understudy;
 pub(crate) use control::call;
 pub(crate) use dev::Dev;
-pub(crate) use ledger::{Consumer, Load, drain_numbers};
+pub(crate) use ledger::{Consumer, Load, drain_numbers, number_of};
 pub(crate) use ports::free_ports;
 pub(crate) use silent_door::SilentDoor;
 pub(crate) use small_disk::SmallDisk;
@@ -65,11 +65,18 @@ static GIVEN_BACK: Condvar = Condvar::new();
 #[derive(Debug)]
 pub(crate) struct Places(usize);
 
+thread_local! {
+    static HELD: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}
+
 impl Places {
+    /// A test that holds some already does not wait, because two such tests would wait for each other.
     pub(crate) fn take(count: usize) -> Self {
+        let is_first = HELD.replace(HELD.get() + count) == 0;
         let taken = TAKEN.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut taken =
-            GIVEN_BACK.wait_while(taken, |taken| *taken + count > PLACES).unwrap_or_else(PoisonError::into_inner);
+        let mut taken = GIVEN_BACK
+            .wait_while(taken, |taken| is_first && *taken + count > PLACES)
+            .unwrap_or_else(PoisonError::into_inner);
         *taken += count;
         Self(count)
     }
@@ -77,6 +84,7 @@ impl Places {
 
 impl Drop for Places {
     fn drop(&mut self) {
+        HELD.set(HELD.get().saturating_sub(self.0));
         *TAKEN.lock().unwrap_or_else(PoisonError::into_inner) -= self.0;
         GIVEN_BACK.notify_all();
     }

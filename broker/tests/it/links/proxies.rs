@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use serde_json::json;
-use understudy_protocol::{ClientConfig, ClientEnd, tx};
+use understudy_protocol::{ClientConfig, ClientEnd, basic, tx};
 
 use super::*;
 
@@ -37,7 +37,7 @@ fn a_proxy_queue_is_the_upstreams_and_shares_a_channel_with_local_ones() {
 
     let mut client = cluster.client();
     assert_eq!(client.delete("far.jobs").unwrap(), 1);
-    let refused = client.try_get("far.jobs", false).unwrap_err();
+    let refused = client.call(basic::Get { queue: short("far.jobs"), no_ack: false }).unwrap_err();
     assert_eq!(
         (refused.code(), refused.text().as_str()),
         (404, "NOT_FOUND - upstream 'far': no queue 'far.jobs' in vhost '/'")
@@ -94,7 +94,7 @@ fn bindings_reach_across_brokers_in_both_directions() {
         links(&cluster).is_empty()
             && ["queue", "exchange"].iter().all(|it| !cluster.understudy(&[it, "list"]).unwrap().contains("amq.proxy"))
     });
-    await_true("the upstream's queue is gone", || remote.metric("understudy_queues") == Some(0));
+    await_true("the upstream's queue is gone", || remote.metric("queues") == Some(0));
 }
 
 #[test]
@@ -110,15 +110,22 @@ fn local_permissions_apply_and_unsupported_uses_are_refused() {
     config.client_properties = config.client_properties.with("capabilities", capabilities);
     let mut session = Client::connect(cluster.addresses()[0], config).unwrap();
     assert!(session.declare("far.open").unwrap_err().text().contains("is a proxy for upstream 'far'"));
+    session.open_channel(crate::harness::CHANNEL);
+    session.publish("far.open", "x");
+    assert_eq!(session.await_channel_closed().code(), 406);
 
     cluster.understudy(&["user", "add", "app", "secret"]).unwrap();
     cluster.understudy(&["permission", "set", "app", "--vhost", "/", "^$", "^$", "open"]).unwrap();
     let config = ClientConfig { user: "app".into(), password: "secret".into(), ..Default::default() };
     let mut app = Client::connect(cluster.addresses()[0], config.clone()).unwrap();
     assert_eq!(app.get("far.open", false), None);
-    assert_eq!(app.try_get("far.secret", false).unwrap_err().code(), 403);
+    assert_eq!(app.call(basic::Get { queue: short("far.secret"), no_ack: false }).unwrap_err().code(), 403);
+    app.open_channel(crate::harness::CHANNEL);
+    let unknown_type = exchange::Declare { exchange: short("far.x"), kind: short("x-random"), ..Default::default() };
+    assert_eq!(app.call(unknown_type).unwrap_err().code(), 403);
     let mut app = confirming(Client::connect(cluster.addresses()[0], config).unwrap());
-    assert_eq!(app.publish_confirmed("far.open", "x").unwrap_err().code(), 403);
+    app.publish("far.open", "x");
+    assert_eq!(app.await_channel_closed().code(), 403);
     assert_eq!(ready(&mut remote.client(), "far.open"), 0);
     cluster.understudy(&["user", "delete", "app"]).unwrap();
     assert!(matches!(app.await_ended(), ClientEnd::ByServer { code: 320, .. }));

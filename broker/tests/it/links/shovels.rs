@@ -2,7 +2,7 @@ use serde_json::json;
 use understudy_protocol::{BasicProperties, FieldTable};
 
 use super::*;
-use crate::harness::{Dev, Load, drain_numbers, understudy};
+use crate::harness::{Dev, Load, number_of, understudy};
 
 #[test]
 fn shovels_in_both_directions_lose_nothing_when_either_end_is_killed() {
@@ -33,19 +33,11 @@ fn shovels_in_both_directions_lose_nothing_when_either_end_is_killed() {
     load.await_more(300);
     let published = load.stop();
 
-    let (mut here, mut there) = (confirming(cluster.client()), remote.client());
-    here.publish_confirmed("a", u64::MAX.to_string()).unwrap();
-    await_true("the shovels are idle", || {
-        let is_idle = |link: &Value| link["state"] == "running" && link["unacknowledged"] == 0;
-        ready(&mut here, "a") == 0
-            && ready(&mut there, "b") == 0
-            && links(&cluster).iter().filter(|it| is_idle(it)).count() == 2
-    });
-    let mut seen = std::collections::BTreeSet::new();
-    await_true("every confirmed message has arrived", || {
-        seen.extend(drain_numbers(&mut here, "c"));
-        published.confirmed.is_subset(&seen)
-    });
+    let (mut client, mut missing) = (cluster.client(), published.confirmed);
+    client.consume("c", 0).unwrap();
+    while !missing.is_empty() {
+        missing.remove(&number_of(&client.next_delivery(Instant::now() + PATIENCE).expect("a confirmed message")));
+    }
 }
 
 #[test]
@@ -102,7 +94,12 @@ fn a_shovel_with_a_limit_moves_that_many_unchanged_and_deletes_itself() {
     let cluster = Cluster::start();
     let mut client = confirming(cluster.client());
     client.declare("in").unwrap();
-    let properties = BasicProperties { user_id: Some(short("guest")), priority: Some(3), ..Default::default() };
+    let properties = BasicProperties {
+        user_id: Some(short("guest")),
+        priority: Some(3),
+        delivery_mode: Some(2),
+        ..Default::default()
+    };
     let large = "x".repeat(3 << 20);
     [&large, "1", "2", "3", "4"]
         .into_iter()
@@ -201,6 +198,10 @@ fn passwords_are_in_no_listing_or_log_and_a_restored_copy_waits_to_be_resumed() 
     };
     await_true("the copy is stopped", || inline()["state"] == "stopped");
     assert!(inline()["problem"].as_str().unwrap().contains("understudy link resume"));
-    understudy(&["link", "resume", "--dir", restored.dir()]).unwrap();
+    let definitions = cluster.root.path().join("definitions.json");
+    std::fs::write(&definitions, export).unwrap();
+    understudy(&["definitions", "import", definitions.to_str().unwrap(), "--dir", restored.dir()]).unwrap();
+    let resumed = understudy(&["link", "resume", "--dir", restored.dir()]).unwrap();
+    assert_eq!(resumed.trim(), "resumed the links of 3 of 3 parameters");
     await_true("it runs with the stored password", || inline()["state"] == "running");
 }

@@ -29,6 +29,18 @@ fn limit(value: Option<u64>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
+pub(super) fn parameters(definitions: &Definitions, vhost: Option<&str>) -> List {
+    let chosen = || definitions.parameters.iter().filter(|it| vhost.is_none_or(|vhost| vhost == it.vhost));
+    let value = |text: &str| serde_json::from_str::<Value>(text).unwrap_or_default();
+    List {
+        titles: &["VHOST", "COMPONENT", "NAME", "VALUE"],
+        rows: chosen().map(|it| [&it.vhost, &it.component, &it.name, &it.value].map(String::clone).into()).collect(),
+        json: chosen()
+            .map(|it| json!({"vhost": it.vhost, "component": it.component, "name": it.name, "value": value(&it.value)}))
+            .collect(),
+    }
+}
+
 pub(super) fn vhosts(definitions: &Definitions) -> List {
     let rows = definitions.vhosts.iter().map(|vhost| {
         let (connections, queues) = (limit(vhost.max_connections), limit(vhost.max_queues));

@@ -5,6 +5,8 @@
 pub(crate) mod backup;
 mod changes;
 mod client;
+mod direct;
+pub(crate) mod links;
 mod lists;
 pub(crate) mod management;
 mod port_forward;

@@ -264,11 +264,6 @@ fn refuse_reserved_name(kind: &str, name: &ShortStr) -> Result<(), Failure> {
 /// A local object hides the proxy of its name, so only administrators may create one. A client's declaration gets here if its
 /// connection does not use proxies.
 fn refuse_proxy(by: Option<Origin>, upstream: Option<&str>, object: &str) -> Result<(), Failure> {
-    match upstream.filter(|_| by.is_some_and(|by| !by.connection.is_internal())) {
-        Some(upstream) => Err(error::precondition_failed(format!(
-            "{object} is a proxy for upstream '{upstream}'; define that upstream and open a new connection, without the \
-             gateway or a session"
-        ))),
-        None => Ok(()),
-    }
+    let upstream = upstream.filter(|_| by.is_some_and(|by| !by.connection.is_internal()));
+    upstream.map_or(Ok(()), |upstream| Err(error::proxied(object, upstream)))
 }

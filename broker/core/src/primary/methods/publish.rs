@@ -11,6 +11,7 @@ use crate::arguments;
 use crate::command::{Account, ConnectionInfo, LINK_USER, Publish};
 use crate::effect::{EffectKind, Outputs};
 use crate::error::{self, Failure, precondition_failed};
+use crate::policy::selection::Target;
 use crate::primary::Primary;
 use crate::primary::features::letter::mark_client_deaths;
 use crate::primary::methods::lookup::exchange_named;
@@ -50,6 +51,15 @@ impl Primary {
         let batch = RoutingBatch::at(self.cx.time.wall_ms);
         let routed = Routed::new(&publish.routing_key, &more_keys, &publish.properties, &batch);
         let mut targets = self.state.route(vhost, &publish.exchange, &routed);
+        if targets.is_empty() && publish.exchange.is_empty() {
+            let here = self.state.vhost(vhost);
+            // Dropping it as unroutable would confirm a message for a queue that does exist.
+            if let Some(upstream) = here.policies.proxy_upstream(Target::Classic, &publish.routing_key) {
+                let failure = error::proxied(&error::queue(here.name(), &publish.routing_key), upstream);
+                self.state.write_discard(parts.as_ref(), out);
+                return Err(failure);
+            }
+        }
         let (seen, mut is_duplicate) = batch.passed();
         let Publish { exchange, routing_key, mandatory, properties, body, .. } = publish;
         let persistent = Properties::from_raw(properties.clone()).is_persistent();

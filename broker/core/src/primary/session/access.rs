@@ -24,9 +24,11 @@ use hashbrown::{HashMap, HashSet};
 use understudy_protocol::Properties;
 use understudy_record::{ExchangeKind, Permission, ShortStr, TopicPermission, VhostId};
 
+use crate::arguments::{self, ALTERNATE_EXCHANGE, DEAD_LETTER_EXCHANGE};
 use crate::command::{Command, RESERVED_PREFIX, bridged_name, is_pseudo_queue};
 use crate::error::{self, Failure};
 use crate::policy::pattern::{Regex, pattern_error};
+use crate::policy::selection::Target;
 use crate::routing::cc_bcc;
 use crate::state::State;
 
@@ -202,9 +204,13 @@ impl Check<'_> {
         exchange: &ShortStr,
         keys: impl FnOnce() -> Result<Vec<ShortStr>, Failure>,
     ) -> Result<(), Failure> {
+        let proxy = bridged_name(exchange);
+        let exchange = proxy.as_ref().unwrap_or(exchange);
         let Some(patterns) = self.restricted.rules.topics.get(exchange) else { return Ok(()) };
-        let known = self.state.vhost(self.vhost).exchanges.get(exchange);
-        if known.is_none_or(|known| known.spec.kind != ExchangeKind::Topic) {
+        let here = self.state.vhost(self.vhost);
+        // The type of a proxy is not known here.
+        let is_proxy = || here.policies.proxy_upstream(Target::Exchange, exchange).is_some();
+        if !here.exchanges.get(exchange).map_or_else(is_proxy, |known| known.spec.kind == ExchangeKind::Topic) {
             return Ok(());
         }
         let pattern = &patterns[usize::from(need == Need::Read)];
@@ -228,6 +234,26 @@ impl Check<'_> {
         }
         self.of(Need::Read, Kind::Exchange, source)?;
         self.of_topics(Need::Read, source, || Ok(vec![key.clone()]))
+    }
+
+    /// For a command that is not carried out here: also makes the checks that are otherwise part of carrying it out.
+    pub(super) fn whole_command(&mut self, command: &Command) -> Result<(), Failure> {
+        let (kind, name, arguments, forwarding) = match command {
+            Command::ExchangeDeclare { passive: false, name, arguments, .. } => {
+                (Kind::Exchange, name, arguments, ALTERNATE_EXCHANGE)
+            }
+            Command::QueueDeclare { passive: false, name, arguments, .. } => {
+                (Kind::Queue, name, arguments, DEAD_LETTER_EXCHANGE)
+            }
+            command => return self.command(command, &ShortStr::EMPTY),
+        };
+        self.of(Need::Configure, kind, name)?;
+        let table = arguments::decode(arguments).ok_or_else(error::malformed_table)?;
+        let Some(target) = table.get(forwarding).and_then(|it| ShortStr::new(it.as_bytes()?.clone())) else {
+            return Ok(());
+        };
+        self.of(Need::Read, kind, name)?;
+        self.of(Need::Write, Kind::Exchange, &target)
     }
 
     /// `last` is the queue that an empty queue name refers to. An invalid command passes this check, so that executing

@@ -90,7 +90,7 @@ impl Admission {
             known.unwrap_or_else(|| Arc::new(Rules::new(state, &user, vhost)))
         });
         let mut access = Access::by(&rules.unwrap_or_default());
-        access.checker(state, vhost, &info.user).map_or(Ok(()), |mut check| check.command(command, &ShortStr::EMPTY))
+        access.checker(state, vhost, &info.user).map_or(Ok(()), |mut check| check.whole_command(command))
     }
 
     pub(crate) fn forget_vhost(&mut self, vhost: VhostId) {

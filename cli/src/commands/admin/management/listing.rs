@@ -18,6 +18,7 @@ pub(crate) enum Kind {
     Bindings,
     Connections,
     Consumers,
+    Links,
 }
 
 /// A title, a JSON pointer and a format.
@@ -69,6 +70,16 @@ const CONSUMERS: &[Column] = &[
     ("ACKS", "/ack_required", cell),
     ("ACTIVE", "/active", cell),
 ];
+const LINKS: &[Column] = &[
+    ("VHOST", "/vhost", cell),
+    ("TYPE", "/type", cell),
+    ("NAME", "/name", cell),
+    ("UPSTREAM", "/upstream", cell),
+    ("STATE", "/state", cell),
+    ("FORWARDED", "/forwarded", cell),
+    ("UNACKED", "/unacknowledged", cell),
+    ("PROBLEM", "/problem", cell),
+];
 
 impl Kind {
     /// The pages are read one after another, so the list is not an atomic snapshot.
@@ -105,6 +116,7 @@ impl Kind {
             Self::Bindings => BINDINGS,
             Self::Connections => CONNECTIONS,
             Self::Consumers => CONSUMERS,
+            Self::Links => LINKS,
         };
         let mut rows = vec![Vec::from_iter(layout.iter().map(|(title, ..)| (*title).to_owned()))];
         for item in items {
@@ -117,6 +129,7 @@ impl Kind {
     fn path(self, vhost: Option<&str>) -> String {
         let collection = match self {
             Self::Queues => "queues",
+            Self::Links => "understudy/links",
             Self::Exchanges => "exchanges",
             Self::Bindings => "bindings",
             Self::Connections => "connections",

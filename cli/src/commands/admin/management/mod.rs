@@ -56,7 +56,7 @@ pub(crate) async fn list(kind: Kind, options: ListOnlyOptions) -> anyhow::Result
     print_list(kind, options, None).await
 }
 
-async fn print_list(kind: Kind, options: ListOptions, sort: Option<QueueSort>) -> anyhow::Result<ExitCode> {
+pub(super) async fn print_list(kind: Kind, options: ListOptions, sort: Option<QueueSort>) -> anyhow::Result<ExitCode> {
     let api = Api(Grpc::new(options.target.try_into()?));
     let mut items = kind.fetch(&api, options.vhost.as_deref()).await?;
     if let Some(sort) = sort {

@@ -1,0 +1,236 @@
+"""Links and proxies between a local cluster and one RabbitMQ node. Each scenario prints its figures."""
+
+import json
+import os
+import signal
+import statistics
+import subprocess
+import sys
+import time
+from collections import Counter
+from typing import Any
+
+import brokers
+from traffic import PERSISTENT, Consumer, Publisher, account, channel, ready, wait_until
+
+RATE_MESSAGES = 100_000
+RATE_ROUNDS = 3
+
+
+class Pair:
+    def __init__(self, ours: Any, rabbit: Any) -> None:
+        self.ours, self.rabbit = ours, rabbit
+        self.here, self.there = (f"amqp://guest:guest@{it.addresses()[0]}/%2F" for it in (ours, rabbit))
+        self.all_here = [f"amqp://guest:guest@{address}/%2F" for address in ours.addresses()]
+
+    def declare(self, queue: str, *uris: str) -> None:
+        for uri in uris or (self.here, self.there):
+            with channel(uri) as opened:
+                opened.queue_declare(queue, durable=True)
+
+    def set(self, component: str, name: str, value: dict[str, Any]) -> None:
+        self.ours.administer("parameter", "set", component, name, json.dumps(value))
+
+    def shovel(self, name: str, source: str, from_queue: str, destination: str, to_queue: str) -> None:
+        value = {"src-uri": source, "src-queue": from_queue, "dest-uri": destination, "dest-queue": to_queue}
+        self.set("shovel", name, value)
+
+    def link(self, name: str) -> dict[str, Any]:
+        links = json.loads(self.ours.administer("link", "list", "--json"))
+        return next((link for link in links if link["name"] == name), {})
+
+    def await_running(self, name: str) -> None:
+        wait_until(f"link {name} runs", lambda: self.link(name).get("state") == "running")
+
+    def clear(self, component: str, name: str) -> None:
+        self.ours.administer("parameter", "clear", component, name)
+
+    def kill_each_end(self, publisher: Publisher) -> None:
+        publisher.await_more()
+        for _ in range(2):
+            epoch = self.ours.epoch
+            self.ours.kill_primary()
+            self.ours.await_epoch_after(epoch)
+            self.ours.await_in_sync()
+            publisher.await_more()
+        for command in ("kill", "start"):
+            arguments = [brokers.RABBITMQ_CLUSTER, command, self.rabbit.addresses()[0]]
+            quiet = subprocess.DEVNULL
+            subprocess.run(arguments, env=self.rabbit.environment, stdout=quiet, stderr=quiet, check=True)
+        publisher.await_more()
+
+
+def shovels(pair: Pair) -> str:
+    """To RabbitMQ and back, while either end is killed."""
+    pair.declare("out", pair.here)
+    pair.declare("back", pair.here)
+    pair.shovel("out", "amqp://", "out", pair.there, "far")
+    pair.shovel("back", pair.there, "far", "amqp://", "back")
+    received: Counter[int] = Counter()
+    publisher, consumer = Publisher(pair.here, "", "out"), Consumer(pair.here, "back", received)
+    pair.kill_each_end(publisher)
+    figures = account(publisher, received)
+    consumer.stop()
+    for name in ("out", "back"):
+        pair.clear("shovel", name)
+    return figures
+
+
+def federation(pair: Pair) -> str:
+    """Each broker federates an exchange and a queue from the other, while either end is killed."""
+    pair.set("federation-upstream", "rabbit", {"uri": pair.there})
+    upstream = json.dumps({"uri": pair.all_here, "reconnect-delay": 1})
+    pair.rabbit.administer("set_parameter", "federation-upstream", "understudy", upstream)
+    sides = ((pair.ours, pair.here, "rabbit"), (pair.rabbit, pair.there, "understudy"))
+    for broker, uri, other in sides:
+        with channel(uri) as opened:
+            opened.exchange_declare("fed.events", "topic", durable=True)
+            for queue in ("fed.to-ours", "fed.to-oracle", "events"):
+                opened.queue_declare(queue, durable=True)
+            opened.queue_bind("events", "fed.events", broker.name)
+        broker.set_policy("fed", r"^fed\.", json.dumps({"federation-upstream": other}), 0, "all", False)
+    pair.await_running("fed.events")
+    bindings = ("binding", "list")
+    wait_until("RabbitMQ has bound its link", lambda: "oracle" in pair.ours.administer(*bindings))
+
+    flows = []
+    for name, source, destination in (("ours", pair.there, pair.here), ("oracle", pair.here, pair.there)):
+        for exchange, key, queue in (("fed.events", name, "events"), ("", f"fed.to-{name}", f"fed.to-{name}")):
+            received: Counter[int] = Counter()
+            title = f"{'exchange' if exchange else 'queue'} to {'Understudy' if name == 'ours' else 'RabbitMQ'}"
+            flows.append((title, Publisher(source, exchange, key), Consumer(destination, queue, received)))
+    pair.kill_each_end(flows[0][1])
+    for _, publisher, _ in flows:
+        publisher.stop()
+    figures = [f"{title}: {account(publisher, consumer.received)}" for title, publisher, consumer in flows]
+    for _, _, consumer in flows:
+        consumer.stop()
+    pair.rabbit.administer("clear_parameter", "federation-upstream", "understudy")
+    pair.clear("federation-upstream", "rabbit")
+    return "\n    ".join(figures)
+
+
+def proxies(pair: Pair) -> str:
+    """An application uses RabbitMQ's queue and exchange through Understudy, while either end is killed."""
+    pair.set("federation-upstream", "legacy", {"uri": pair.there})
+    pair.ours.set_policy("proxy", r"^legacy\.", json.dumps({"proxy-upstream": "legacy"}), 0, "all", False)
+    with channel(pair.here) as opened:
+        opened.exchange_declare("legacy.events", "fanout", durable=True)
+        for queue in ("legacy.jobs", "local-copy"):
+            opened.queue_declare(queue, durable=True)
+            opened.queue_bind(queue, "legacy.events")
+    assert ready(pair.there, "legacy.jobs") == 0
+    publisher = Publisher(pair.here, "legacy.events", "")
+    consumers = [Consumer(pair.here, queue, Counter()) for queue in ("legacy.jobs", "local-copy")]
+    pair.kill_each_end(publisher)
+    figures = [f"{consumer.queue}: {account(publisher, consumer.received)}" for consumer in consumers]
+    for consumer in consumers:
+        consumer.stop()
+    pair.ours.clear_policy("proxy", False)
+    pair.clear("federation-upstream", "legacy")
+    return "\n    ".join(figures)
+
+
+def migration(pair: Pair) -> str:
+    """The steps of docs/migration.md, in both directions and under load."""
+    with channel(pair.there) as opened:
+        opened.exchange_declare("shop", "direct", durable=True)
+        opened.queue_declare("orders", durable=True, arguments={"x-queue-type": "quorum"})
+        opened.queue_bind("orders", "shop", "order")
+    received: Counter[int] = Counter()
+    publisher, consumer = Publisher(pair.there, "shop", "order"), Consumer(pair.there, "orders", received)
+    publisher.await_more()
+    file = os.path.join(pair.ours.directory.name, "definitions.json")
+    pair.rabbit.administer("export_definitions", file)
+    pair.ours.administer("definitions", "import", file)
+
+    for old, new, source, destination in (
+        (pair.there, pair.here, pair.there, "amqp://"),
+        (pair.here, pair.there, "amqp://", pair.there),
+    ):
+        previous, consumer = consumer, Consumer(new, "orders", received)
+        pair.shovel("orders", source, "orders", destination, "orders")
+        pair.await_running("orders")
+        previous.stop()
+        publisher.await_more()
+        assert pair.link("orders")["forwarded"] > 0
+        publisher.uri = new
+        publisher.await_more()
+
+        def is_drained(uri: str = old) -> bool:
+            return ready(uri, "orders") == 0 and pair.link("orders")["unacknowledged"] == 0
+
+        wait_until("the old queue is empty", is_drained)
+        pair.clear("shovel", "orders")
+        publisher.await_more()
+    figures = account(publisher, received)
+    consumer.stop()
+    return figures
+
+
+def rate(pair: Pair) -> str:
+    """Both brokers' shovels move the same backlog of persistent 1 KiB messages, with their default settings."""
+
+    def fill(uri: str) -> None:
+        with channel(uri) as opened:
+            for _ in range(RATE_MESSAGES):
+                opened.basic_publish("", "rate", b"x" * 1024, PERSISTENT)
+        wait_until("the backlog is queued", lambda: ready(uri, "rate") == RATE_MESSAGES)
+
+    def move(by_ours: bool, source: str, destination: str) -> float:
+        own = pair.here if by_ours else pair.there
+        uris = ["amqp://" if uri == own else uri for uri in (source, destination)]
+        value = {"src-uri": uris[0], "src-queue": "rate", "dest-uri": uris[1], "dest-queue": "rate"}
+        start, stop = (
+            (["parameter", "set"], ["parameter", "clear"]) if by_ours else (["set_parameter"], ["clear_parameter"])
+        )
+        broker = pair.ours if by_ours else pair.rabbit
+        with channel(destination) as opened:
+
+            def arrived() -> int:
+                return int(opened.queue_declare("rate", passive=True).method.message_count or 0)
+
+            broker.administer(*start, "shovel", "rate", json.dumps(value))
+            began, before = time.monotonic(), arrived()
+            wait_until("the backlog has moved", lambda: arrived() >= RATE_MESSAGES)
+            seconds = time.monotonic() - began
+        broker.administer(*stop, "shovel", "rate")
+        with channel(source) as opened:
+            opened.queue_purge("rate")
+        return (RATE_MESSAGES - before) / seconds
+
+    pair.declare("rate")
+    fill(pair.there)
+    directions = {"from RabbitMQ": (pair.there, pair.here), "to RabbitMQ": (pair.here, pair.there)}
+    rates: dict[tuple[str, bool], list[float]] = {}
+    for by_ours in (True, False) * RATE_ROUNDS:
+        for title, (source, destination) in directions.items():
+            rates.setdefault((title, by_ours), []).append(move(by_ours, source, destination))
+    medians = {key: statistics.median(values) for key, values in rates.items()}
+    return "\n    ".join(
+        f"{title}: {medians[title, True]:.0f} msg/s, RabbitMQ's shovel {medians[title, False]:.0f} msg/s, "
+        f"ratio {medians[title, True] / medians[title, False]:.2f}"
+        for title in directions
+    )
+
+
+def main() -> None:
+    # Unwinding stops the brokers.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped by SIGTERM"))
+    scenarios = {it.__name__: it for it in (migration, shovels, federation, proxies, rate)}
+    names = sys.argv[1:] or [name for name in scenarios if name != "rate"]
+    if not set(names) <= set(scenarios):
+        sys.exit(f"the scenarios are: {', '.join(scenarios)}")
+    os.environ["RABBITMQ_CLUSTER_PLUGINS"] = "rabbitmq_shovel,rabbitmq_federation"
+    with brokers.Understudy(lambda _, all_: all_[0]) as ours, brokers.RabbitMq() as rabbit:
+        pair = Pair(ours, rabbit)
+        for name in names:
+            try:
+                print(f"{name}:\n    {scenarios[name](pair)}", flush=True)
+            except Exception:
+                print(f"{name} failed; the links:\n{ours.administer('link', 'list')}", file=sys.stderr)
+                raise
+
+
+if __name__ == "__main__":
+    main()
