@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
-use understudy_journal::{DirStorage, Journal, OpenError, Options, Progress, Quarantine, StandbyState};
+use understudy_journal::{DirStorage, Journal, OpenError, Options, Progress, Quarantine, StandbyFilter, StandbyState};
 use understudy_lease::LeaseStore;
 use understudy_node::{NodeStatus, Rebuild, Recovered, RoleStatus, Shared, fork};
-use understudy_record::{Epoch, Frame, LogId, StoreId};
+use understudy_record::{Epoch, Frame, Index, LogId, StoreId};
 
 use crate::config::Config;
 
@@ -44,11 +44,19 @@ fn open_journal(config: &Config, progress: &Progress) -> anyhow::Result<(Journal
 /// Returns the frames that it appended.
 fn prepare_role(config: &Config, journal: &mut Journal) -> anyhow::Result<Vec<Frame>> {
     let directory = config.data_dir.display();
+    let filter = config.standby.filter();
     match (config.standby.is_standby(), journal.standby_state()) {
-        (false, None) | (true, Some(StandbyState::Following)) => {}
-        (true, None) if journal.known_epoch() == Epoch(0) => {
-            journal.persist_standby_state(Some(StandbyState::Following))?
+        (false, None) => {}
+        (true, Some(StandbyState::Following)) if journal.standby_filter() == filter.as_ref() => {}
+        (true, Some(StandbyState::Following)) if journal.last().index == Index(0) => {
+            journal.persist_following(filter)?
         }
+        (true, Some(StandbyState::Following)) => bail!(
+            "{directory} holds a standby that was made {}. Start it in the same way. To copy other queues, use an empty \
+             directory",
+            describe(journal.standby_filter())
+        ),
+        (true, None) if journal.known_epoch() == Epoch(0) => journal.persist_following(filter)?,
         (true, None | Some(StandbyState::Promoted)) => bail!(
             "{directory} holds a cluster's own data, so it cannot be a standby. If it was promoted, start it without \
              --replica-of. To follow another cluster, use an empty directory"
@@ -63,6 +71,13 @@ fn prepare_role(config: &Config, journal: &mut Journal) -> anyhow::Result<Vec<Fr
         }
     }
     Ok(Vec::new())
+}
+
+fn describe(filter: Option<&StandbyFilter>) -> String {
+    let Some(filter) = filter else { return "without --replica-queues and --replica-vhosts".into() };
+    let given = [("queues", filter.queues()), ("vhosts", filter.vhosts())].into_iter().filter(|(_, it)| !it.is_empty());
+    let flags: Vec<_> = given.map(|(flag, pattern)| format!("--replica-{flag} '{pattern}'")).collect();
+    format!("with {}", flags.join(" "))
 }
 
 pub(crate) fn is_damage(error: &anyhow::Error) -> bool {

@@ -299,7 +299,9 @@ impl Broker {
         let journal = JournalHandle::start(journal, events.clone())?;
         let checkpoints = CheckpointHandle::start(checkpointer, config.checkpoint_rate, events.clone())?;
         let route = match &self.source_tls {
-            Some(tls) => Route::Standby(Source::new(config.standby.replica_of.clone(), tls.clone())),
+            Some(tls) => {
+                Route::Standby(Source::new(config.standby.replica_of.clone(), config.standby.filter(), tls.clone()))
+            }
             None => Route::Backup(self.dialer.clone()),
         };
         let upstream = Upstream::new(

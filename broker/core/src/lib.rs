@@ -114,6 +114,7 @@ pub use command::{
 };
 pub use context::{AutoDeleteGrace, Time};
 pub use core::Core;
+pub use core::queue_filter::QueueFilter;
 pub use core::stats::{QueueStats, Stats};
 pub use definitions::{BindingDefinition, Definitions, Login, UserDefinition, VhostDefinition};
 pub use effect::{AmqpError, CloseOutcome, Effect, EffectKind, Load, Outputs, PartLoad, SessionEffect};

@@ -57,7 +57,7 @@ impl Journal {
         }
         let durable = self.sync()?;
         self.usable()?; // the sync's mark may have failed
-        let meta = StoreMeta { generation: self.log.tail.id().generation, flaw: None, ..self.meta };
+        let meta = StoreMeta { generation: self.log.tail.id().generation, flaw: None, ..self.meta.clone() };
         let written = meta.write(&*self.storage);
         self.or_fail(written)?;
         self.meta = meta;

@@ -56,7 +56,7 @@ pub(crate) enum Checkpoint {
 
 impl Checkpoint {
     /// Never `Damaged`: that it is one is for the caller to make of the error.
-    pub(crate) fn find(storage: &dyn Storage, meta: StoreMeta, names: &[String]) -> Result<Self, FindError> {
+    pub(crate) fn find(storage: &dyn Storage, meta: &StoreMeta, names: &[String]) -> Result<Self, FindError> {
         if !FileName::Checkpoint.is_in(names) {
             return Ok(Self::None);
         }
@@ -99,7 +99,7 @@ pub(crate) struct Leftover {
 }
 
 impl Files {
-    pub(crate) fn sort(names: &[String], meta: StoreMeta, checkpoint: &Checkpoint) -> Self {
+    pub(crate) fn sort(names: &[String], meta: &StoreMeta, checkpoint: &Checkpoint) -> Self {
         let is_damaged = matches!(checkpoint, Checkpoint::Damaged);
         let manifest = checkpoint.in_force().map(|found| &found.manifest);
         let entries: &[Entry] = manifest.map_or(&[], |manifest| &manifest.kept);
@@ -231,6 +231,7 @@ mod tests {
         log_id: None,
         stopped: crate::store::Stopped::NONE,
         standby: None,
+        standby_filter: None,
     };
 
     /// As found on a disk that has a checkpoint of `generation`, for a log from segment 3 on, with one kept segment of each
@@ -243,7 +244,7 @@ mod tests {
         let manifest = Manifest { generation, log_start: 3, first_record: Index(21), kept };
         file.append(&mut [IoSlice::new(&manifest.encode(offset))]).expect("written");
         storage.rename(CHECKPOINT_DRAFT_NAME, CHECKPOINT_NAME).expect("renamed");
-        Checkpoint::find(&storage, META, &[CHECKPOINT_NAME.to_owned()]).expect("found")
+        Checkpoint::find(&storage, &META, &[CHECKPOINT_NAME.to_owned()]).expect("found")
     }
 
     /// A directory with all that may be in one.
@@ -270,7 +271,7 @@ mod tests {
 
     #[test]
     fn a_checkpoint_says_where_the_log_begins_and_what_is_kept() {
-        let files = Files::sort(&names(), META, &checkpoint(2));
+        let files = Files::sort(&names(), &META, &checkpoint(2));
         assert_eq!(sequences(&files.log), [3, 4, 5]);
         let kept: Vec<_> = files.kept.iter().map(|(id, entry)| (*id, entry.is_some())).collect();
         assert_eq!(kept, [(SegmentId::kept(2, 4), true), (SegmentId::log(2, 1), true)]);
@@ -285,7 +286,7 @@ mod tests {
     fn without_a_checkpoint_of_this_log_all_of_it_counts() {
         let other = checkpoint(1);
         assert!(matches!(other, Checkpoint::None), "it is of the log before");
-        let files = Files::sort(&names(), META, &other);
+        let files = Files::sort(&names(), &META, &other);
         assert_eq!((sequences(&files.log), files.kept.len()), (vec![1, 2, 3, 4, 5], 0));
         let kept = ["kept-00000002-00000004.seg", "kept-00000002-00000006.seg"];
         let others = ["store.new", "checkpoint", "checkpoint.new"];
@@ -296,7 +297,7 @@ mod tests {
 
     #[test]
     fn what_a_damaged_checkpoint_may_have_named_is_not_left_over() {
-        let files = Files::sort(&names(), META, &Checkpoint::Damaged);
+        let files = Files::sort(&names(), &META, &Checkpoint::Damaged);
         assert_eq!(sequences(&files.log), [1, 2, 3, 4, 5]);
         assert_eq!(files.kept, [(SegmentId::kept(2, 4), None), (SegmentId::kept(2, 6), None)]);
         assert_eq!(left(&files), [&ALWAYS_LEFT[..], &["store.new", "checkpoint.new"]].concat());
@@ -307,7 +308,7 @@ mod tests {
     fn each_hole_in_the_log_is_named_by_its_first_segment() {
         let names: Vec<_> = [2, 5, 6, 9].map(|sequence| SegmentId::log(2, sequence).name()).to_vec();
         let lacks = |names: &[String], checkpoint| {
-            let files = Files::sort(names, META, &checkpoint);
+            let files = Files::sort(names, &META, &checkpoint);
             files.lacks().map(|lack| (lack.id.sequence, lack.reason)).collect::<Vec<_>>()
         };
         let hole = |sequence| (sequence, "this segment is missing, but a later segment exists".to_owned());

@@ -16,7 +16,7 @@ use crate::reader::{LogReader, Segment, Shared, lock};
 use crate::recovery::{self, Progress, Recovery, Visit, create_segment};
 use crate::segment::{Cursor, Item, SegmentId, encode_mark};
 use crate::state::{Base, LogState};
-use crate::store::{Flaw, StandbyState, Stopped, StoreMeta};
+use crate::store::{Flaw, StandbyFilter, StandbyState, Stopped, StoreMeta};
 use crate::store_map::StoreMap;
 use crate::tail::Tail;
 
@@ -315,7 +315,7 @@ impl Journal {
         if epoch <= self.meta.epoch {
             return Ok(());
         }
-        self.replace_meta(StoreMeta { epoch, ..self.meta })
+        self.replace_meta(StoreMeta { epoch, ..self.meta.clone() })
     }
 
     /// Remembers the cluster's version if it is higher than what is known: from here on the log may hold what it brought.
@@ -325,13 +325,13 @@ impl Journal {
         if version <= self.meta.version {
             return Ok(());
         }
-        self.replace_meta(StoreMeta { version, ..self.meta })
+        self.replace_meta(StoreMeta { version, ..self.meta.clone() })
     }
 
     /// Records which log this store holds. Durable on return.
     pub fn persist_log_id(&mut self, log_id: LogId) -> Result<(), JournalError> {
         self.usable()?;
-        self.replace_meta(StoreMeta { log_id: Some(log_id), ..self.meta })
+        self.replace_meta(StoreMeta { log_id: Some(log_id), ..self.meta.clone() })
     }
 
     /// Remembers that the log is not to be counted on, until another one has taken its place; the first reason stays. Durable
@@ -341,7 +341,7 @@ impl Journal {
         if self.meta.flaw.is_some() {
             return Ok(());
         }
-        self.replace_meta(StoreMeta { flaw: Some(flaw), ..self.meta })
+        self.replace_meta(StoreMeta { flaw: Some(flaw), ..self.meta.clone() })
     }
 
     /// The processes that [`Self::mark_stopped`] has recorded since [`Self::clear_stopped`].
@@ -354,13 +354,13 @@ impl Journal {
     pub fn mark_stopped(&mut self, process: ProcessId) -> Result<(), JournalError> {
         self.sync()?;
         self.usable()?; // the sync's mark may have failed
-        self.replace_meta(StoreMeta { stopped: self.meta.stopped.with(process), ..self.meta })
+        self.replace_meta(StoreMeta { stopped: self.meta.stopped.with(process), ..self.meta.clone() })
     }
 
     /// Durable on return.
     pub fn clear_stopped(&mut self) -> Result<(), JournalError> {
         self.usable()?;
-        self.replace_meta(StoreMeta { stopped: Stopped::NONE, ..self.meta })
+        self.replace_meta(StoreMeta { stopped: Stopped::NONE, ..self.meta.clone() })
     }
 
     /// `None` for the store of an ordinary replica.
@@ -372,7 +372,19 @@ impl Journal {
     pub fn persist_standby_state(&mut self, standby: Option<StandbyState>) -> Result<(), JournalError> {
         self.sync()?;
         self.usable()?; // the sync's mark may have failed
-        self.replace_meta(StoreMeta { standby, ..self.meta })
+        let standby_filter = standby.and(self.meta.standby_filter.clone());
+        self.replace_meta(StoreMeta { standby, standby_filter, ..self.meta.clone() })
+    }
+
+    /// `None` unless this is a standby of chosen queues. It is removed together with the standby state.
+    pub fn standby_filter(&self) -> Option<&StandbyFilter> {
+        self.meta.standby_filter.as_ref()
+    }
+
+    /// Marks the store as a standby that follows with this filter. The log must be empty. Durable on return.
+    pub fn persist_following(&mut self, standby_filter: Option<StandbyFilter>) -> Result<(), JournalError> {
+        self.usable()?;
+        self.replace_meta(StoreMeta { standby: Some(StandbyState::Following), standby_filter, ..self.meta.clone() })
     }
 
     fn replace_meta(&mut self, meta: StoreMeta) -> Result<(), JournalError> {

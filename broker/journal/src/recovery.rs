@@ -96,9 +96,9 @@ pub(crate) fn open(
         return begin(storage, fresh, &names);
     }
     let meta = StoreMeta::read(storage)?;
-    check_version(storage, meta)?;
-    let checkpoint = Checkpoint::find(storage, meta, &names).map_err(|error| error.into_open_error(storage))?;
-    let files = Files::sort(&names, meta, &checkpoint);
+    check_version(storage, &meta)?;
+    let checkpoint = Checkpoint::find(storage, &meta, &names).map_err(|error| error.into_open_error(storage))?;
+    let files = Files::sort(&names, &meta, &checkpoint);
     check(storage, &files)?;
     // Nothing is changed before all of the log is known to be right.
     let mut counted = |frame| {
@@ -106,8 +106,8 @@ pub(crate) fn open(
         visit(frame)
     };
     let found = checkpoint.in_force();
-    let mut scanned = scan::scan(storage, meta, &files, found, progress, &mut counted)?;
-    settle(storage, meta, &mut scanned)?;
+    let mut scanned = scan::scan(storage, &meta, &files, found, progress, &mut counted)?;
+    settle(storage, &meta, &mut scanned)?;
     scanned.cut.take_if(|_| scanned.is_cut_unused);
     let Scanned { order, segments, tail, cut, mut older, .. } = scanned;
     let checkpoint = order.sync_point();
@@ -120,7 +120,7 @@ pub(crate) fn open(
 }
 
 /// The present build must know everything that may stand in the log.
-pub(crate) fn check_version(storage: &dyn Storage, meta: StoreMeta) -> Result<(), OpenError> {
+pub(crate) fn check_version(storage: &dyn Storage, meta: &StoreMeta) -> Result<(), OpenError> {
     let unknown = |why| OpenError::Version { place: storage.place(), name: STORE_NAME.to_owned(), why };
     VersionRange::OWN.check(meta.version).map_err(unknown)
 }
@@ -137,6 +137,7 @@ fn begin(storage: &dyn Storage, id: StoreId, names: &[String]) -> Result<Opened,
         log_id: None,
         stopped: Stopped::NONE,
         standby: None,
+        standby_filter: None,
     };
     let id = SegmentId::log(0, 0);
     let tail = create_segment(storage, meta.id, id, Position::default())?;
@@ -187,7 +188,7 @@ fn check(storage: &dyn Storage, files: &Files) -> Result<(), OpenError> {
 }
 
 /// Cuts what has to go and makes durable what stays: the process that wrote it may have died before its fsync.
-fn settle(storage: &dyn Storage, meta: StoreMeta, scanned: &mut Scanned) -> Result<(), OpenError> {
+fn settle(storage: &dyn Storage, meta: &StoreMeta, scanned: &mut Scanned) -> Result<(), OpenError> {
     let before = scanned.order.last();
     let Scanned { segments, tail, cut, vouched_to, .. } = scanned;
     let segment = segments.last_mut().expect("the tail is one of the segments");

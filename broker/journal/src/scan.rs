@@ -42,7 +42,7 @@ enum End {
 
 struct Scan<'a> {
     storage: &'a dyn Storage,
-    meta: StoreMeta,
+    meta: &'a StoreMeta,
     order: Order,
     segments: Vec<Segment>,
     older: StoreMap,
@@ -53,7 +53,7 @@ struct Scan<'a> {
 /// Reads all that counts; the checkpoint that is `found` is the one in force.
 pub(crate) fn scan(
     storage: &dyn Storage,
-    meta: StoreMeta,
+    meta: &StoreMeta,
     files: &Files,
     found: Option<&Found>,
     progress: &Progress,

@@ -49,7 +49,33 @@ impl StandbyState {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The patterns that choose the queues whose messages a standby has. An empty one matches every name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StandbyFilter {
+    queues: String,
+    vhosts: String,
+}
+
+impl StandbyFilter {
+    /// Both patterns must fit into the file `store`.
+    pub const MAX_PATTERN_BYTES: usize = 1024;
+
+    /// `None` if a pattern is too long or has a control character, and so cannot be stored as a line.
+    pub fn new(queues: &str, vhosts: &str) -> Option<Self> {
+        let fits = |pattern: &str| pattern.len() <= Self::MAX_PATTERN_BYTES && !pattern.contains(char::is_control);
+        (fits(queues) && fits(vhosts)).then(|| Self { queues: queues.into(), vhosts: vhosts.into() })
+    }
+
+    pub fn queues(&self) -> &str {
+        &self.queues
+    }
+
+    pub fn vhosts(&self) -> &str {
+        &self.vhosts
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct StoreMeta {
     pub(crate) id: StoreId,
     /// No record of a lower epoch's primary is taken any more.
@@ -63,6 +89,7 @@ pub(crate) struct StoreMeta {
     /// Earlier builds treat this line in the same way.
     pub(crate) stopped: Stopped,
     pub(crate) standby: Option<StandbyState>,
+    pub(crate) standby_filter: Option<StandbyFilter>,
 }
 
 /// Processes that stopped gracefully, oldest first. There are several if some stopped before their Lease update was answered.
@@ -85,7 +112,7 @@ impl Stopped {
 
 impl StoreMeta {
     fn encode(&self) -> String {
-        let Self { id, epoch, generation, flaw, version, log_id, stopped, standby } = self;
+        let Self { id, epoch, generation, flaw, version, log_id, stopped, standby, standby_filter } = self;
         // The last line is not there without need: a build that does not know it takes the one before for its own.
         let damaged = match flaw {
             None => "no".to_owned(),
@@ -99,8 +126,12 @@ impl StoreMeta {
             Some(StandbyState::Following) => "standby following\n",
             Some(StandbyState::Promoted) => "standby promoted\n",
         };
+        let filter = match standby_filter {
+            Some(StandbyFilter { queues, vhosts }) => format!("replica-queues {queues}\nreplica-vhosts {vhosts}\n"),
+            None => String::new(),
+        };
         let lines = format!(
-            "{TITLE}\nformat {FORMAT}\nid {id}\nepoch {epoch}\ngeneration {generation}\ndamaged {damaged}\nversion {version}\n{log_id}{stopped}{standby}"
+            "{TITLE}\nformat {FORMAT}\nid {id}\nepoch {epoch}\ngeneration {generation}\ndamaged {damaged}\nversion {version}\n{log_id}{stopped}{standby}{filter}"
         );
         format!("{lines}checksum {:08x}\n", crc32c::crc32c(lines.as_bytes()))
     }
@@ -195,9 +226,14 @@ fn decode(bytes: &[u8]) -> Result<StoreMeta, DecodeError> {
         Some("promoted") => Some(StandbyState::Promoted),
         Some(_) => return Err(bad),
     };
+    let standby_filter = match (optional("replica-queues"), optional("replica-vhosts")) {
+        (Some(queues), Some(vhosts)) => Some(StandbyFilter { queues: queues.into(), vhosts: vhosts.into() }),
+        (None, None) => None,
+        _ => return Err(bad),
+    };
     match parsed {
         (Ok(id), Ok(epoch), Ok(generation)) => {
-            Ok(StoreMeta { id, epoch, generation, flaw, version, log_id, stopped, standby })
+            Ok(StoreMeta { id, epoch, generation, flaw, version, log_id, stopped, standby, standby_filter })
         }
         _ => Err(bad),
     }
@@ -216,6 +252,7 @@ mod tests {
         log_id: None,
         stopped: Stopped::NONE,
         standby: None,
+        standby_filter: None,
     };
 
     #[test]
@@ -255,6 +292,19 @@ mod tests {
             assert!(meta.encode().contains(&format!("\nstandby {word}\nchecksum ")), "{}", meta.encode());
             assert_eq!(decode(meta.encode().as_bytes()), Ok(meta));
         }
+    }
+
+    #[test]
+    fn every_accepted_filter_is_read_back() {
+        let longest = "x".repeat(StandbyFilter::MAX_PATTERN_BYTES);
+        let stopped = (1..=20).map(ProcessId).fold(Stopped::NONE, Stopped::with);
+        for (queues, vhosts) in [("^orders\\. ", ""), ("", " é"), (&longest, &longest)] {
+            let standby_filter = Some(StandbyFilter::new(queues, vhosts).expect("it is accepted"));
+            let meta = StoreMeta { standby_filter, stopped, log_id: Some(LogId(1)), ..META };
+            assert!(meta.encode().len() < MAX_BYTES);
+            assert_eq!(decode(meta.encode().as_bytes()), Ok(meta));
+        }
+        assert_eq!([StandbyFilter::new("a\nb", ""), StandbyFilter::new("", &format!("{longest}x"))], [None, None]);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use tokio::sync::{Notify, mpsc, oneshot};
 use understudy_core::{
     AdminCommand, AmqpError, BacklogCursor, ChannelId, Command, ConnectionId, ConnectionInfo, Core, Definitions,
-    Effect, MoveOutcome, MoveRequest, PartLoad, Refusal,
+    Effect, MoveOutcome, MoveRequest, PartLoad, QueueFilter, Refusal,
 };
 use understudy_election::Stored;
 use understudy_journal::{CheckpointError, Finished, Obsolete};
@@ -218,8 +218,8 @@ pub enum FollowerEvent {
 /// A message from an observer. It has a type of its own, so that it can never be taken for a backup's.
 #[derive(Debug)]
 pub enum ObserverEvent {
-    /// The first message. Dropping the sender ends the stream.
-    Hello(Box<Hello>, mpsc::UnboundedSender<PrimaryMessage>),
+    /// The first message, with the filter of a standby of chosen queues. Dropping the sender ends the stream.
+    Hello(Box<Hello>, Option<Box<QueueFilter>>, mpsc::UnboundedSender<PrimaryMessage>),
     Acknowledge(Acknowledge),
     CaughtUp(Index),
     Leaving(String),

@@ -138,8 +138,8 @@ pub enum Variant {
     ForwardInCycle,
     /// A second process opens a shared store while the first is frozen.
     SecondWriter,
-    /// A standby of chosen queues is sent the dequeues of none of them.
-    WithholdChosenDequeues,
+    /// A standby of chosen queues is not sent a message that also goes to another queue.
+    WithholdSharedMessages,
 }
 
 impl Variant {
@@ -211,7 +211,7 @@ impl Variant {
         Self::RepeatConfirmed,
         Self::ForwardInCycle,
         Self::SecondWriter,
-        Self::WithholdChosenDequeues,
+        Self::WithholdSharedMessages,
     ];
 }
 

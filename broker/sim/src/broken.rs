@@ -55,7 +55,7 @@ fn scenario_for(variant: Variant) -> Scenario {
         | Variant::WaitForObserver
         | Variant::ForkKeepsLogId
         | Variant::ServeSealed
-        | Variant::WithholdChosenDequeues => Scenario::Standby,
+        | Variant::WithholdSharedMessages => Scenario::Standby,
         Variant::AckBeforeConfirm
         | Variant::AckAfterNack
         | Variant::AckAfterReturn

@@ -105,6 +105,7 @@ pub(crate) enum Situation {
     StandbyResumed,
     StandbyStalled,
     StandbyForked,
+    StandbyFiltered,
     Sealed,
     LinkForwarded,
     LinkRefused,
@@ -116,7 +117,7 @@ pub(crate) enum Situation {
 }
 
 /// Each situation, the scenario that must produce it, and its name in the report.
-const SITUATIONS: [(Situation, Scenario, &str); 55] = [
+const SITUATIONS: [(Situation, Scenario, &str); 56] = [
     (Situation::SnapshotQueued, Scenario::Elections, "waits for another backup's snapshot"),
     (Situation::SnapshotResumed, Scenario::Elections, "snapshots resumed"),
     (Situation::ElectionAgainstPrimary, Scenario::Elections, "elections requested against a running primary"),
@@ -164,6 +165,7 @@ const SITUATIONS: [(Situation, Scenario, &str); 55] = [
     (Situation::StandbyResumed, Scenario::Standby, "logs resumed by a standby"),
     (Situation::StandbyStalled, Scenario::Standby, "recoveries of a cluster with a stalled standby"),
     (Situation::StandbyForked, Scenario::Standby, "copies of a standby promoted"),
+    (Situation::StandbyFiltered, Scenario::Standby, "standbys of chosen queues compared"),
     (Situation::Sealed, Scenario::Standby, "seals"),
     (Situation::LinkForwarded, Scenario::Links, "messages forwarded by links"),
     (Situation::LinkRefused, Scenario::Links, "waits of a link for a full queue"),

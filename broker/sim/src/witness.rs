@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use understudy_election::Lease;
 use understudy_node::{JournalEvent, Order, Writer};
-use understudy_record::{BasePiece, Epoch, FRAME_HEADER_BYTES, Frame, FrameKind, Identity, Index, Record};
+use understudy_record::{BasePiece, Epoch, FRAME_HEADER_BYTES, Frame, FrameKind, Identity, Index, Position, Record};
 use understudy_replication::Hello;
 
 use crate::bodies::Label;
@@ -221,6 +221,16 @@ impl Witness {
         match self.committed.get(&frame.position.index) {
             Some((epoch, sum)) if *sum != checksum(frame) => {
                 Err(format!("the standby has record {}, but one of epoch {epoch} is committed there", frame.position))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The same for a record that a filter may have rewritten. An epoch has one record at each index.
+    pub(crate) fn check_committed_epoch(&self, position: Position) -> Result<(), String> {
+        match self.committed.get(&position.index) {
+            Some((epoch, _)) if *epoch != position.epoch => {
+                Err(format!("the standby has record {position}, but one of epoch {epoch} is committed there"))
             }
             _ => Ok(()),
         }

@@ -4,6 +4,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args;
+use understudy_core::QueueFilter;
+use understudy_journal::StandbyFilter;
 
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Remote standby")]
@@ -23,12 +25,33 @@ pub(crate) struct Standby {
     /// Directory with ca.crt, tls.crt and tls.key for connecting to --replica-of.
     #[arg(long, value_name = "DIR", requires = "replica_of")]
     pub(crate) source_tls_dir: Option<PathBuf>,
+    /// Copy only the messages of queues whose name matches this regular expression. Other queues exist on the standby, but
+    /// are empty. It cannot be changed once the standby has data. Default: all queues.
+    #[arg(long, value_name = "PATTERN", value_parser = pattern, requires = "replica_of")]
+    replica_queues: Option<String>,
+    /// Copy only the messages of virtual hosts whose name matches this regular expression. With --replica-queues, both must
+    /// match. It cannot be changed once the standby has data. Default: all virtual hosts.
+    #[arg(long, value_name = "PATTERN", value_parser = pattern, requires = "replica_of")]
+    replica_vhosts: Option<String>,
 }
 
 impl Standby {
     pub(crate) fn is_standby(&self) -> bool {
         !self.replica_of.is_empty()
     }
+
+    /// `None` if all queues are copied.
+    pub(crate) fn filter(&self) -> Option<StandbyFilter> {
+        let (queues, vhosts) = (self.replica_queues.as_deref(), self.replica_vhosts.as_deref());
+        queues.or(vhosts).and_then(|_| StandbyFilter::new(queues.unwrap_or_default(), vhosts.unwrap_or_default()))
+    }
+}
+
+fn pattern(text: &str) -> Result<String, String> {
+    if text.is_empty() || StandbyFilter::new(text, "").is_none() {
+        return Err(format!("expected 1 to {} bytes without control characters", StandbyFilter::MAX_PATTERN_BYTES));
+    }
+    QueueFilter::new(text, "").map(|_| text.to_owned())
 }
 
 fn host_and_port(text: &str) -> Result<String, &'static str> {

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use tonic::Status as RpcStatus;
+use understudy_core::QueueFilter;
+use understudy_journal::StandbyFilter;
 use understudy_proto::{self as wire, wire_identity};
 use understudy_record::version::{ClusterVersion, VersionRange};
 use understudy_record::{
@@ -87,6 +89,7 @@ pub(super) fn to_primary_to_wire(
     word: ToPrimary,
     cluster: &str,
     own_address: Option<SocketAddr>,
+    filter: Option<&StandbyFilter>,
 ) -> wire::FollowerMessage {
     use wire::follower_message::Message;
     let alarms = match &word {
@@ -97,7 +100,14 @@ pub(super) fn to_primary_to_wire(
         ToPrimary::Hello(hello, inconsistent_at) => {
             let inconsistent_at = inconsistent_at.map_or(0, |at| at.0);
             let grpc_address = own_address.map(|address| address.to_string()).unwrap_or_default();
-            Message::Hello(wire::Hello { inconsistent_at, grpc_address, ..hello_to_wire(&hello, cluster) })
+            let queue_filter = filter
+                .map(|filter| wire::QueueFilter { queues: filter.queues().into(), vhosts: filter.vhosts().into() });
+            Message::Hello(wire::Hello {
+                inconsistent_at,
+                grpc_address,
+                queue_filter,
+                ..hello_to_wire(&hello, cluster)
+            })
         }
         ToPrimary::Acknowledge(ack, _) => Message::Acknowledge(wire::Acknowledge {
             epoch: ack.epoch.0,
@@ -130,6 +140,7 @@ fn hello_to_wire(hello: &Hello, cluster: &str) -> wire::Hello {
         first: hello.first.0,
         inconsistent_at: 0,
         grpc_address: String::new(),
+        queue_filter: None,
         log_id: hello.history.log_id().map(|id| id.to_string()).unwrap_or_default(),
         committed: hello.history.committed().0,
         half_base: hello.half_base.map(|half| wire::HalfBase { epoch: half.epoch.0, sync_id: half.sync_id.0 }),
@@ -161,6 +172,13 @@ pub(super) fn hello(from: wire::Hello, cluster: &str) -> Result<Hello, ConvertEr
         },
         half_base: from.half_base.map(|half| HalfBase { epoch: Epoch(half.epoch), sync_id: SyncId(half.sync_id) }),
     })
+}
+
+pub(super) fn queue_filter(from: Option<&wire::QueueFilter>) -> Result<QueueFilter, ConvertError> {
+    let wire::QueueFilter { queues, vhosts } = from.ok_or(ConvertError::Missing("queue_filter"))?;
+    let invalid = |value| ConvertError::Field { field: "queue_filter", value };
+    StandbyFilter::new(queues, vhosts).ok_or_else(|| invalid("too long, or with a control character".into()))?;
+    QueueFilter::new(queues, vhosts).map_err(invalid)
 }
 
 pub(super) fn acknowledge(from: &wire::Acknowledge) -> Acknowledge {

@@ -3,6 +3,7 @@
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
+use understudy_core::QueueFilter;
 use understudy_node::{Door, FollowerEvent, ObserverEvent};
 use understudy_proto as wire;
 use understudy_proto::follower_message::Message;
@@ -29,6 +30,7 @@ pub(crate) fn serve_standbys(replica: &ReplicaService, tls: &Tls, listener: TcpL
 #[tonic::async_trait]
 impl Observation for ReplicaService {
     type ObserveStream = Outgoing<wire::PrimaryMessage>;
+    type ObserveQueuesStream = Outgoing<wire::PrimaryMessage>;
 
     async fn probe(&self, _: Request<wire::ProbeRequest>) -> Result<Response<wire::ProbeReply>, Status> {
         match *self.door.borrow() {
@@ -43,13 +45,34 @@ impl Observation for ReplicaService {
     ) -> Result<Response<Self::ObserveStream>, Status> {
         let mut words = request.into_inner();
         let hello = read_hello(&mut words).await?;
+        self.serve_observer(hello, None, words).await
+    }
+
+    async fn observe_queues(
+        &self,
+        request: Request<Streaming<wire::FollowerMessage>>,
+    ) -> Result<Response<Self::ObserveQueuesStream>, Status> {
+        let mut words = request.into_inner();
+        let hello = read_hello(&mut words).await?;
+        let filter = Box::new(convert::queue_filter(hello.queue_filter.as_ref())?);
+        self.serve_observer(hello, Some(filter), words).await
+    }
+}
+
+impl ReplicaService {
+    async fn serve_observer(
+        &self,
+        hello: wire::Hello,
+        filter: Option<Box<QueueFilter>>,
+        mut words: Streaming<wire::FollowerMessage>,
+    ) -> Result<Response<Outgoing<wire::PrimaryMessage>>, Status> {
         // A standby's cluster has a name of its own. The log ID tells whether it belongs here.
         let cluster = hello.cluster.clone();
         let hello = convert::hello(hello, &cluster)?;
         let (stream, events, sent) =
             (self.next_stream(), self.events.clone(), self.sent_to(hello.follower.name.as_str()));
         let (sender, messages) = mpsc::unbounded_channel();
-        send(&events, stream, FollowerEvent::Observer(ObserverEvent::Hello(Box::new(hello), sender))).await?;
+        send(&events, stream, FollowerEvent::Observer(ObserverEvent::Hello(Box::new(hello), filter, sender))).await?;
         tokio::spawn(async move {
             while let Ok(Some(word)) = words.message().await {
                 let event = match word.message {

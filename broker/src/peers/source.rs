@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tonic::transport::Channel;
+use understudy_journal::StandbyFilter;
 use understudy_lease::with_causes;
 use understudy_proto as wire;
 use understudy_proto::observation_client::ObservationClient;
@@ -20,13 +21,19 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) struct Source {
     /// `HOST:PORT` entries. A name may resolve to several replicas.
     addresses: Vec<String>,
+    /// Set for a standby of chosen queues.
+    filter: Option<StandbyFilter>,
     tls: Tls,
     lookups: Lookups,
 }
 
 impl Source {
-    pub(crate) fn new(addresses: Vec<String>, tls: Tls) -> Self {
-        Self { addresses, tls, lookups: Lookups::default() }
+    pub(crate) fn new(addresses: Vec<String>, filter: Option<StandbyFilter>, tls: Tls) -> Self {
+        Self { addresses, filter, tls, lookups: Lookups::default() }
+    }
+
+    pub(super) fn filter(&self) -> Option<&StandbyFilter> {
+        self.filter.as_ref()
     }
 
     pub(super) fn tls(&self) -> &Tls {

@@ -10,6 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::transport::Channel;
+use understudy_journal::StandbyFilter;
 use understudy_lease::with_causes;
 use understudy_proto as wire;
 use understudy_proto::observation_client::ObservationClient;
@@ -65,6 +66,10 @@ impl Route {
             Self::Backup(dialer) | Self::Observer(dialer) => dialer.tls(),
             Self::Standby(source) => source.tls(),
         }
+    }
+
+    fn filter(&self) -> Option<&StandbyFilter> {
+        if let Self::Standby(source) = self { source.filter() } else { None }
     }
 
     fn own_address(&self) -> Option<SocketAddr> {
@@ -152,7 +157,7 @@ impl UpstreamShared {
                     tokio::spawn(me.clone().fetch_batch(Fetch { link, epoch, sync_id }, backlogs.clone(), queues));
                     None
                 }
-                word => Some(convert::to_primary_to_wire(word, &cluster, me.route.own_address())),
+                word => Some(convert::to_primary_to_wire(word, &cluster, me.route.own_address(), me.route.filter())),
             };
             std::future::ready(wire)
         });
@@ -161,11 +166,19 @@ impl UpstreamShared {
                 ReplicaClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES).follow(words).await
             }
             Route::Observer(_) | Route::Standby(_) => {
-                ObservationClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES).observe(words).await
+                let mut client = ObservationClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
+                match self.route.filter() {
+                    Some(_) => client.observe_queues(words).await,
+                    None => client.observe(words).await,
+                }
             }
         };
         let mut messages = match response {
             Ok(response) => response.into_inner(),
+            Err(status) if status.code() == tonic::Code::Unimplemented && self.route.filter().is_some() => {
+                let reason = "the source does not support --replica-queues or --replica-vhosts: upgrade it";
+                return closed(true, reason.into());
+            }
             Err(status) => {
                 return closed(true, format!("{} refused the replication stream: {}", target.name, status.message()));
             }

@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use rustix::process::Signal;
 use understudy_proto as wire;
 use understudy_proto::disaster_recovery_client::DisasterRecoveryClient;
-use understudy_protocol::ClientConfig;
-use understudy_protocol::queue::Declare;
+use understudy_protocol::queue::{Bind, Declare};
+use understudy_protocol::{ClientConfig, tx};
 
 use crate::harness::{
-    Client, Cluster, Dev, Load, Settings, Single, await_true, call, drain_numbers, free_ports, loopback, short,
-    understudy, write_certificates,
+    Client, Cluster, Dev, Load, Settings, Single, await_some, await_true, call, drain_numbers, free_ports, loopback,
+    short, understudy, write_certificates,
 };
 
 fn standby_tls(settings: &Settings) -> PathBuf {
@@ -158,6 +158,79 @@ fn a_frozen_standby_delays_nothing_and_an_emergency_promotion_keeps_a_prefix() {
         kept.iter().copied().eq(0..count) && (replicated..published.confirmed.len() as u64).contains(&count),
         "{kept:?}"
     );
+}
+
+#[test]
+fn a_standby_of_chosen_queues_gets_only_their_messages_and_can_be_promoted() {
+    const OTHER_BYTES: usize = 10_000;
+    let source = Single::start_with(|settings| {
+        accept_standbys(settings);
+        settings.scrub_interval_ms = 50;
+    });
+    let mut client = source.client();
+    for queue in ["orders", "logs"] {
+        client.declare(queue).unwrap();
+        client.call(Bind { queue: short(queue), exchange: short("amq.fanout"), ..Default::default() }).unwrap();
+    }
+    client.select_confirms();
+    let mut publish = |numbers: std::ops::Range<u64>| {
+        for number in numbers {
+            client.publish_to("amq.fanout", "", number.to_string());
+            client.publish("logs", vec![b'x'; OTHER_BYTES]);
+        }
+        client.await_confirms().unwrap();
+    };
+    publish(0..100);
+    let (dir, [addresses, tls]) = (source.root.path().join("standby"), source_arguments(&[&source.settings]));
+    let start = || {
+        let filter = ["--replica-queues=^ord", "--replica-vhosts=^/$", "--broker-arg=--scrub-interval-ms=50"];
+        let standby = Dev::start(&dir, &[&[addresses.as_str(), tls.as_str()][..], &filter[..]].concat());
+        standby.await_event("standby");
+        standby
+    };
+    let standby = start();
+    publish(100..200);
+    await_position(&standby, source.status().unwrap().committed);
+    drop(standby);
+
+    let other = tempfile::tempdir().unwrap();
+    let broker =
+        Settings { data: dir.join("dev-0"), tls: source.settings.tls.clone(), ..Settings::single(other.path()) };
+    for filter in [None, Some("--replica-queues=^logs".to_owned())] {
+        let extra = [addresses.clone(), tls.clone()].into_iter().chain(filter).collect();
+        let error = Settings { extra, ..broker.clone() }.fails();
+        assert!(error.contains("made with --replica-queues '^ord' --replica-vhosts '^/$'"), "{error}");
+    }
+
+    publish(200..210);
+    let mut client = source.client();
+    client.get("orders", true).unwrap();
+    client.get("logs", true).unwrap();
+    client.call(tx::Select {}).unwrap();
+    client.publish("logs", vec![b'x'; 5 * OTHER_BYTES]);
+    client.publish("orders", "210");
+    client.call(tx::Commit {}).unwrap();
+    let standby = start();
+    await_position(&standby, source.status().unwrap().committed);
+    let sent = |kind| source.metric(&format!("replication_sent_bytes_total{{follower=\"standby\",kind=\"{kind}\"}}"));
+    let sent: u64 = ["log", "backlog", "base"].into_iter().map(|kind| sent(kind).unwrap()).sum();
+    assert!(sent < 30 * OTHER_BYTES as u64, "{sent} bytes were sent; the other queue has 215 times {OTHER_BYTES}");
+
+    promote(&standby, &["--emergency", "--yes"]).unwrap();
+    let mut client = Client::guest(standby.await_ready()[0]);
+    assert_eq!(client.declare("logs").unwrap().message_count, 0);
+    // Only scrubs advance the log now. A backup that disagreed with one would log it and leave the set.
+    let position =
+        || Some(standby.status()["replicas"][1]["position"].as_str()?.split_once(':')?.1.parse::<u64>().unwrap());
+    let before = await_some("the new backup has a position", position);
+    await_true("the new backup has applied several scrubs", || position() > Some(before + 5));
+    client.select_confirms();
+    client.publish_to("amq.fanout", "", "211");
+    client.await_confirms().unwrap();
+    let log = std::fs::read_to_string(dir.join("dev-1.log")).unwrap();
+    assert!(!log.contains("diverged"), "{log}");
+    assert_eq!(drain_numbers(&mut client, "orders"), (1..212).collect());
+    assert_eq!(drain_numbers(&mut client, "logs"), [211].into());
 }
 
 #[test]

@@ -69,6 +69,12 @@ pub(crate) struct DevRecoveryOptions {
     /// Directory with the certificates for --replica-of, such as the source's DIR/standby-tls
     #[arg(long, value_name = "DIR", requires = "replica_of")]
     pub(crate) source_tls_dir: Option<PathBuf>,
+    /// Copy only the messages of queues whose name matches this regular expression
+    #[arg(long, value_name = "PATTERN", requires = "replica_of")]
+    pub(crate) replica_queues: Option<String>,
+    /// Copy only the messages of virtual hosts whose name matches this regular expression
+    #[arg(long, value_name = "PATTERN", requires = "replica_of")]
+    pub(crate) replica_vhosts: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

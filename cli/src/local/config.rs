@@ -62,6 +62,8 @@ pub(crate) struct Config {
     pub(crate) standby_ports: Vec<SocketAddr>,
     /// The addresses and the certificate directory of the cluster to follow.
     source: Option<(String, PathBuf)>,
+    /// The broker flags that choose a standby's queues.
+    standby_filter: Vec<String>,
 }
 
 /// The cluster's directory. Dropping it releases the lock and deletes a temporary directory.
@@ -188,6 +190,13 @@ impl TryFrom<&DevOptions> for Config {
         Ok(Self {
             standby_ports: standby_ports.transpose()?.into_iter().flatten().map(loopback).collect(),
             source: options.recovery.replica_of.clone().zip(options.recovery.source_tls_dir.clone()),
+            standby_filter: [
+                ("queues", &options.recovery.replica_queues),
+                ("vhosts", &options.recovery.replica_vhosts),
+            ]
+            .into_iter()
+            .filter_map(|(flag, pattern)| Some(format!("--replica-{flag}={}", pattern.as_ref()?)))
+            .collect(),
             dir,
             program,
             broker_arguments: options.broker_arguments.clone(),
@@ -271,6 +280,7 @@ impl Config {
         launch
             .arguments
             .extend([format!("--replica-of={addresses}"), format!("--source-tls-dir={}", tls_dir.display())]);
+        launch.arguments.extend(self.standby_filter.clone());
         Some(launch)
     }
 

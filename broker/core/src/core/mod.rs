@@ -5,6 +5,7 @@ pub(crate) mod delayed;
 pub(crate) mod inspect;
 mod links;
 pub(crate) mod message_tools;
+pub(crate) mod queue_filter;
 pub(crate) mod serving;
 pub(crate) mod snapshots;
 pub(crate) mod stats;

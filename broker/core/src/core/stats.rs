@@ -1,5 +1,7 @@
 //! The methods that inspect the core, for metrics, flow control, exports and tests. They take constant time unless stated.
 
+use std::collections::BTreeSet;
+
 use understudy_record::{Index, QueueId, ShortStr};
 
 use crate::core::Core;
@@ -145,6 +147,11 @@ impl Core {
     /// in memory on one replica and not on another.
     pub fn replicated_text(&self) -> String {
         self.state().text(false)
+    }
+
+    /// The same as a standby has it that has not chosen the queues `others`.
+    pub fn replicated_text_without(&self, others: &BTreeSet<QueueId>) -> String {
+        self.state().text_without(false, others)
     }
 
     /// The same with the unreplicated messages.

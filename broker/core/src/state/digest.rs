@@ -1,10 +1,10 @@
 //! Renders the replicated state as text and as a hash, which are equal on all replicas that have applied the same
 //! records. Also checks the state's invariants.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write};
 
-use understudy_record::{BasePiece, Index, QueueId, VhostId};
+use understudy_record::{BasePiece, Index, KeyedBy, QueueId, VhostId};
 
 use crate::collections::slots::Slots;
 use crate::queue::Queue;
@@ -16,14 +16,19 @@ use crate::state::{QueueCounts, State};
 impl State {
     /// `whole` includes unreplicated messages.
     pub(crate) fn text(&self, whole: bool) -> String {
+        self.text_without(whole, &BTreeSet::new())
+    }
+
+    /// The same as if no message had ever reached the queues `empty`.
+    pub(crate) fn text_without(&self, whole: bool, empty: &BTreeSet<QueueId>) -> String {
         let mut text = String::new();
-        self.describe(whole, &mut text).expect("writing to a string cannot fail");
+        self.describe(whole, empty, &mut text).expect("writing to a string cannot fail");
         text
     }
 
     pub(crate) fn digest(&self) -> u64 {
         let mut digest = Fnv(0xcbf2_9ce4_8422_2325);
-        self.describe(false, &mut digest).expect("writing to a digest cannot fail");
+        self.describe(false, &BTreeSet::new(), &mut digest).expect("writing to a digest cannot fail");
         digest.0
     }
 
@@ -59,10 +64,18 @@ impl State {
     }
 
     /// `whole` includes unreplicated messages.
-    fn describe(&self, whole: bool, out: &mut impl Write) -> fmt::Result {
+    fn describe(&self, whole: bool, empty: &BTreeSet<QueueId>, out: &mut impl Write) -> fmt::Result {
         writeln!(out, "last index {}", self.last_index)?;
         for piece in self.topology() {
             let (vhost, piece) = piece.in_vhost();
+            let queue = match &piece {
+                BasePiece::Keys { of: KeyedBy::Queue(queue), .. } => Some(*queue),
+                BasePiece::Rejections { rejections } => rejections.first().map(|rejection| rejection.queue),
+                _ => None,
+            };
+            if queue.is_some_and(|queue| empty.contains(&queue)) {
+                continue;
+            }
             if vhost != VhostId::DEFAULT {
                 write!(out, "in {vhost} ")?;
             }
@@ -89,7 +102,7 @@ impl State {
             let built_in = vhost.exchanges.values().filter(|exchange| exchange.is_built_in()).count();
             debug_assert_eq!(built_in, Exchange::built_in(vhost.id.0).count(), "built-in exchanges are never deleted");
         }
-        let mut queues: Vec<_> = self.queues.values().collect();
+        let mut queues: Vec<_> = self.queues.values().filter(|queue| !empty.contains(&queue.id)).collect();
         queues.sort_by_key(|queue| queue.id);
         let mut large: BTreeMap<Index, u32> = BTreeMap::new();
         for queue in queues.into_iter().filter(|queue| whole || queue.is_replicated()) {
@@ -120,6 +133,7 @@ impl State {
         }
         for staged in &self.staged {
             let targets = staged.targets.iter().filter(|queue| whole || !self.is_unreplicated(**queue));
+            let targets = targets.filter(|queue| !empty.contains(queue));
             writeln!(out, "staged {} for {:?}", staged.index, targets.collect::<Vec<_>>())?;
         }
         Ok(())

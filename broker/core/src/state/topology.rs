@@ -35,6 +35,11 @@ impl TopologyReader {
         self.bindings.is_none()
     }
 
+    /// What [`Self::into_backlogs`] would return now.
+    pub fn backlogs(&self) -> &[(QueueId, u64, u64)] {
+        &self.backlogs
+    }
+
     /// The queues that have been read, oldest first, each with the number and bytes of its messages within the scope.
     pub fn into_backlogs(self) -> Vec<(QueueId, u64, u64)> {
         self.backlogs

@@ -64,7 +64,8 @@ pub(super) fn read(storage: &dyn Storage, depth: Depth) -> Result<Inspection, St
             return Ok(found);
         }
     };
-    let StoreMeta { id, epoch: known_epoch, generation, version, .. } = meta;
+    let meta = &meta;
+    let StoreMeta { id, epoch: known_epoch, generation, version, .. } = *meta;
     found.store = Some(StoreSeen { id, known_epoch, generation, version });
     if let Err(error) = recovery::check_version(storage, meta) {
         found.damage.push(Damage::of_opening(STORE_NAME, error)?);
@@ -137,7 +138,7 @@ fn strangers(storage: &dyn Storage, names: &[String], found: &mut Inspection) ->
 
 fn find_checkpoint(
     storage: &dyn Storage,
-    meta: StoreMeta,
+    meta: &StoreMeta,
     names: &[String],
     found: &mut Inspection,
 ) -> Result<Checkpoint, Stopped> {
@@ -170,7 +171,7 @@ fn leftovers(storage: &dyn Storage, files: Files) -> Vec<Leftover> {
 /// Reads the headers of all segments that count; what is missing or wrong with them is damage.
 fn open_segments(
     storage: &dyn Storage,
-    meta: StoreMeta,
+    meta: &StoreMeta,
     files: &Files,
     found: &mut Inspection,
 ) -> Result<Vec<Segment>, Stopped> {
@@ -206,7 +207,7 @@ fn open_segments(
     Ok(segments)
 }
 
-fn open_segment(storage: &dyn Storage, meta: StoreMeta, id: SegmentId, role: SegmentRole) -> Result<Segment, Stopped> {
+fn open_segment(storage: &dyn Storage, meta: &StoreMeta, id: SegmentId, role: SegmentRole) -> Result<Segment, Stopped> {
     let name = id.name();
     let file = storage.open(&name).map_err(Failure::of(storage, "open", &name))?;
     let len = file.len().map_err(Failure::of(storage, "measure", &name))?;

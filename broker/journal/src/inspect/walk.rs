@@ -47,7 +47,7 @@ struct Reading {
 /// Reads what `found.depth` asks for; `order` is `None` if it is not known where the log begins.
 pub(super) fn all(
     storage: &dyn Storage,
-    meta: StoreMeta,
+    meta: &StoreMeta,
     segments: &[Segment],
     order: Option<Order>,
     census: Option<&Census>,

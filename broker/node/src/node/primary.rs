@@ -83,7 +83,7 @@ impl Node {
             return self.settle();
         }
         match event {
-            FollowerEvent::Hello(_, sender) | FollowerEvent::Observer(ObserverEvent::Hello(_, sender)) => {
+            FollowerEvent::Hello(_, sender) | FollowerEvent::Observer(ObserverEvent::Hello(_, _, sender)) => {
                 let refusal = Refusal { epoch: self.role.epoch(), reason: self.cx.not_primary() };
                 _ = sender.send(PrimaryMessage::Refusal(refusal));
             }

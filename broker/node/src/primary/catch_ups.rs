@@ -10,6 +10,7 @@ use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{BasePiece, Frame, Index, PartRef, Position, QueueId};
 use understudy_replication::{BacklogQueue, Primary, PrimaryOutput, StreamId, SyncId};
 
+use super::streams::Streams;
 use crate::context::Context;
 use crate::frames::{check_writable, reserve_arena};
 use crate::{BacklogRequest, BacklogSender, ChunkToSend};
@@ -42,6 +43,8 @@ struct PendingSnapshot {
     committed: Index,
     topology: TopologyReader,
     unclaimed: Option<BacklogQueue>,
+    /// The queues that a standby has not chosen, in the order in which they were read. They are complete without a backlog.
+    omitted: Vec<QueueId>,
     arena: BytesMut,
     frames: Vec<Frame>,
 }
@@ -56,6 +59,7 @@ impl CatchUps {
         &mut self,
         stream: StreamId,
         sync_id: SyncId,
+        streams: &mut Streams,
         replication: &mut Primary,
         outputs: &mut Vec<PrimaryOutput>,
         cx: &mut Context,
@@ -69,6 +73,7 @@ impl CatchUps {
             committed: replication.committed(),
             topology: cx.core.begin_topology(SnapshotScope::Replicated),
             unclaimed: backlog_of(&unclaimed),
+            omitted: Vec::new(),
             arena: BytesMut::new(),
             frames: Vec::new(),
         };
@@ -80,26 +85,40 @@ impl CatchUps {
         check_writable(snapshot.encode([start]), replication.cluster_version());
         self.active.insert(sync_id, CatchUp { snapshot_index: cx.core.begin_sync(), unclaimed });
         self.encoding.push_front(snapshot);
-        self.encode_slice(replication, outputs, cx);
+        self.encode_slice(streams, replication, outputs, cx);
     }
 
     /// Encodes one slice of the next snapshot in rotation, and sends the snapshot if that was its last.
     pub(super) fn encode_slice(
         &mut self,
+        streams: &mut Streams,
         replication: &mut Primary,
         outputs: &mut Vec<PrimaryOutput>,
         cx: &mut Context,
     ) {
         let Some(mut snapshot) = self.encoding.pop_front() else { return };
+        let read = snapshot.topology.backlogs().len();
         let mut pieces = cx.core.read_topology(&mut snapshot.topology, cx.topology_slice());
-        pieces.extend(snapshot.topology.is_done().then_some(BasePiece::TopologyEnd));
+        if let Some(chosen) = streams.chosen(snapshot.stream) {
+            chosen.filter_topology(&mut pieces, &cx.core);
+            for &(queue, ..) in &snapshot.topology.backlogs()[read..] {
+                if !chosen.contains(queue, &cx.core) {
+                    snapshot.omitted.push(queue);
+                }
+            }
+        }
+        if snapshot.topology.is_done() {
+            pieces.push(BasePiece::TopologyEnd);
+            pieces.extend(snapshot.omitted.iter().map(|&queue| BasePiece::QueueDone { queue }));
+        }
         check_writable(snapshot.encode(pieces), replication.cluster_version());
         if !snapshot.topology.is_done() {
             replication.handle_fetch(cx.now, snapshot.sync_id, UNCLAIMED, false);
             return self.encoding.push_back(snapshot);
         }
-        let PendingSnapshot { stream, sync_id, position, topology, unclaimed, frames, .. } = snapshot;
-        let queues = topology.into_backlogs().into_iter();
+        let PendingSnapshot { stream, sync_id, position, topology, unclaimed, omitted, frames, .. } = snapshot;
+        let mut omitted = omitted.iter().peekable();
+        let queues = topology.into_backlogs().into_iter().filter(|(queue, ..)| omitted.next_if_eq(&queue).is_none());
         let queues = queues.map(|(queue, messages, bytes)| BacklogQueue { queue, messages, bytes });
         let queues: Vec<_> = unclaimed.into_iter().chain(queues).collect();
         tracing::info!(?stream, %position, queues = queues.len(), "sending a snapshot to a backup");

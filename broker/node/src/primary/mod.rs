@@ -3,6 +3,7 @@
 mod administration;
 mod allowance;
 mod catch_ups;
+mod chosen_queues;
 mod clients;
 mod jobs;
 mod lease_writer;
@@ -232,7 +233,7 @@ impl PrimaryRole {
 
     pub(crate) fn begin_turn(&mut self, cx: &mut Context) {
         self.jobs.begin_turn();
-        self.catch_ups.encode_slice(&mut self.replication, &mut self.outputs, cx);
+        self.catch_ups.encode_slice(&mut self.streams, &mut self.replication, &mut self.outputs, cx);
     }
 
     pub(crate) fn handle_client(&mut self, event: ClientEvent, cx: &mut Context) -> Result<(), Failure> {
@@ -436,7 +437,7 @@ impl PrimaryRole {
     }
 
     pub(crate) fn begin_snapshot(&mut self, stream: StreamId, sync_id: SyncId, cx: &mut Context) {
-        self.catch_ups.begin(stream, sync_id, &mut self.replication, &mut self.outputs, cx);
+        self.catch_ups.begin(stream, sync_id, &mut self.streams, &mut self.replication, &mut self.outputs, cx);
     }
 
     /// Tells the connections whether they may publish.

@@ -66,10 +66,11 @@ impl PrimaryRole {
     fn handle_observer(&mut self, stream: StreamId, event: ObserverEvent, cx: &Context) {
         let (now, replication, outputs) = (cx.now, &mut self.replication, &mut self.outputs);
         match event {
-            ObserverEvent::Hello(hello, sender) => {
+            ObserverEvent::Hello(hello, filter, sender) => {
                 let live_messages = cx.core.replicated_messages() + cx.core.parts();
                 tracing::info!(?stream, observer = %hello.follower, last = %hello.history.last(), "a standby or backup file connected");
                 self.streams.open(stream, hello.follower.clone(), sender);
+                self.streams.set_filter(stream, filter.map(|filter| *filter));
                 if is_broken(Variant::ObserveAsBackup) {
                     return replication.handle_hello(now, stream, &hello, live_messages, outputs);
                 }
@@ -87,7 +88,13 @@ impl PrimaryRole {
 
     pub(crate) fn carry_out(&mut self, output: PrimaryOutput, cx: &mut Context) -> Option<FollowUp> {
         match output {
-            PrimaryOutput::Send(stream, message) => self.streams.send(stream, message),
+            PrimaryOutput::Send(stream, message) => {
+                if let Err(error) = self.streams.send(stream, message, &cx.core) {
+                    tracing::error!(?stream, "closing a standby's stream: a record cannot be read: {error}");
+                    self.streams.close(stream);
+                    self.replication.handle_stream_closed(cx.now, stream, &mut self.outputs);
+                }
+            }
             PrimaryOutput::Close(stream, reason) => {
                 tracing::warn!(?stream, "closing a backup's stream: {reason}");
                 self.streams.close(stream);

@@ -1,11 +1,13 @@
-//! The primary's open streams to its backups, and the alarms that each backup has reported.
+//! The primary's open streams to its backups and observers, with the alarms and the filter of each.
 
 use std::collections::BTreeMap;
 
 use tokio::sync::mpsc;
-use understudy_record::{Alarms, Identity};
+use understudy_core::{Core, QueueFilter};
+use understudy_record::{Alarms, Identity, RecordError};
 use understudy_replication::{Primary, PrimaryMessage, StreamId};
 
+use super::chosen_queues::ChosenQueues;
 use crate::context::Context;
 
 #[derive(Default)]
@@ -16,11 +18,24 @@ struct Stream {
     /// Dropping it ends the stream.
     sender: mpsc::UnboundedSender<PrimaryMessage>,
     alarms: Alarms,
+    /// Set for a standby of chosen queues.
+    chosen: Option<ChosenQueues>,
 }
 
 impl Streams {
     pub(super) fn open(&mut self, id: StreamId, backup: Identity, sender: mpsc::UnboundedSender<PrimaryMessage>) {
-        self.0.insert(id, Stream { backup, sender, alarms: Alarms::default() });
+        self.0.insert(id, Stream { backup, sender, alarms: Alarms::default(), chosen: None });
+    }
+
+    /// Call it before anything is sent.
+    pub(super) fn set_filter(&mut self, id: StreamId, filter: Option<QueueFilter>) {
+        if let Some(stream) = self.0.get_mut(&id) {
+            stream.chosen = filter.map(ChosenQueues::new);
+        }
+    }
+
+    pub(super) fn chosen(&mut self, id: StreamId) -> Option<&mut ChosenQueues> {
+        self.0.get_mut(&id)?.chosen.as_mut()
     }
 
     /// Returns whether the stream was open.
@@ -32,10 +47,15 @@ impl Streams {
         self.0.get(&id).map(|stream| &stream.backup)
     }
 
-    pub(super) fn send(&self, id: StreamId, message: PrimaryMessage) {
-        if let Some(stream) = self.0.get(&id) {
-            _ = stream.sender.send(message);
+    /// # Errors
+    /// If the stream has a filter and a record cannot be decoded. Nothing is sent then.
+    pub(super) fn send(&mut self, id: StreamId, mut message: PrimaryMessage, core: &Core) -> Result<(), RecordError> {
+        let Some(stream) = self.0.get_mut(&id) else { return Ok(()) };
+        if let (Some(chosen), PrimaryMessage::Records(records)) = (&mut stream.chosen, &mut message) {
+            chosen.filter_records(&mut records.frames, core)?;
         }
+        _ = stream.sender.send(message);
+        Ok(())
     }
 
     pub(super) fn set_alarms(&mut self, id: StreamId, alarms: Alarms) {

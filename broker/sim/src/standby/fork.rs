@@ -92,7 +92,7 @@ impl World {
         for is_observer in [true, false] {
             let ((sender, mut messages), hello) = (mpsc::unbounded_channel(), Box::new(hello.clone()));
             let event = match is_observer {
-                true => FollowerEvent::Observer(ObserverEvent::Hello(hello, sender)),
+                true => FollowerEvent::Observer(ObserverEvent::Hello(hello, None, sender)),
                 false => FollowerEvent::Hello(hello, sender),
             };
             let event = Event::Follower(StreamId(self.network.number()), event);

@@ -77,7 +77,7 @@ impl World {
                 ToPrimary::Hello(hello, _) => {
                     let (sender, messages) = mpsc::unbounded_channel();
                     link.messages = Some(messages);
-                    ObserverEvent::Hello(hello, sender)
+                    ObserverEvent::Hello(hello, standby.filter.clone().map(Box::new), sender)
                 }
                 ToPrimary::Acknowledge(ack, _) => ObserverEvent::Acknowledge(ack),
                 ToPrimary::CaughtUp(floor) => ObserverEvent::CaughtUp(floor),

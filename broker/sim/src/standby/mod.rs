@@ -4,10 +4,12 @@
 //! | Check | Where |
 //! | --- | --- |
 //! | Its complete log is a prefix of the confirmable log, and in the end it has the primary's state | here |
+//! | If it has chosen some queues, it has that state without the messages of the others | `chosen` |
 //! | It never joins the in-sync set, and the cluster recovers without it | here and in `run` |
 //! | A promoted copy opens with the same messages, and never follows or disturbs the source again | `fork` |
 //! | Nothing beyond a seal is confirmed | `seal` |
 
+mod chosen;
 mod fork;
 mod link;
 mod seal;
@@ -15,7 +17,7 @@ mod seal;
 use std::time::Duration;
 
 use rand::Rng;
-use understudy_core::Time;
+use understudy_core::{QueueFilter, Time};
 use understudy_journal::sim::SimStorage;
 use understudy_node::{Brakes, Event, JournalEvent, Order};
 use understudy_record::version::VersionRange;
@@ -34,6 +36,7 @@ const FIRST_KEY: u64 = 1 << 40;
 pub(crate) struct Standby {
     machine: Machine,
     seed: u64,
+    filter: Option<QueueFilter>,
     starts: u64,
     link: Option<Link>,
     seal: Seal,
@@ -52,6 +55,7 @@ impl Standby {
         Self {
             machine: Machine::new("orders-1", VersionRange::OWN),
             seed,
+            filter: chosen::filter_of(seed),
             starts: 0,
             link: None,
             seal: Seal::Open,
@@ -115,9 +119,19 @@ impl World {
     /// Call it when the standby and all replicas have applied the whole log.
     pub(crate) fn check_standby_at_end(&mut self) -> Result<(), String> {
         let Some(standby) = self.standby.take() else { return Ok(()) };
-        standby.received.iter().try_for_each(|frame| self.witness.check_committed(frame))?;
-        let text = |process: Option<&Process>| process.map(|process| process.node.core().replicated_text());
-        if text(standby.machine.process.as_ref()) != text(self.primary_process()) {
+        for frame in &standby.received {
+            match standby.filter.is_some() && chosen::may_be_rewritten(frame) {
+                true => self.witness.check_committed_epoch(frame.position)?,
+                false => self.witness.check_committed(frame)?,
+            }
+        }
+        let processes = standby.machine.process.as_ref().zip(self.primary_process());
+        let (own, primary) = processes.ok_or("the standby or the primary is not running at the end")?;
+        let (own, primary) = (own.node.core(), primary.node.core());
+        if let Some(filter) = &standby.filter {
+            chosen::check_state(filter, &self.plan.workload.queues(), own, primary)?;
+            self.counts.situations.note(Situation::StandbyFiltered);
+        } else if own.replicated_text() != primary.replicated_text() {
             return Err("the standby and the primary differ at the same record".into());
         }
         match self.fork_copy(&standby)? {
