@@ -13,10 +13,12 @@ use understudy_lease::{KubernetesLease, LeaseStore, LocalLease};
 use understudy_net::open_files::allow_many_files;
 use understudy_net::tls::AmqpsMetrics;
 use understudy_node::{ClientEvent, ControlEvent, Event, Node, Recovered, Settings, Shared};
+use understudy_proto::backlogs_server::BacklogsServer;
 use understudy_proto::control_server::ControlServer;
 use understudy_proto::disaster_recovery_server::DisasterRecoveryServer;
 use understudy_proto::hibernation_server::HibernationServer;
 use understudy_proto::observation_server::ObservationServer;
+use understudy_proto::relays_server::RelaysServer;
 use understudy_proto::replica_server::ReplicaServer;
 use understudy_protocol::{FieldTable, FieldValue, ServerConfig};
 use understudy_record::{Identity, ProcessId, ShortStr, StoreId};
@@ -389,6 +391,7 @@ impl Broker {
             dialer: self.dialer.clone(),
             received: self.metrics.received_bytes(),
         });
+        let (backlogs, relays) = (BacklogsServer::new(replica.clone()), RelaysServer::new(replica.clone()));
         let replica = ReplicaServer::new(replica)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
@@ -396,6 +399,8 @@ impl Broker {
         let hibernation = HibernationServer::new(HibernationService { events: events.clone() });
         let router = server_builder()
             .add_service(replica)
+            .add_service(backlogs)
+            .add_service(relays)
             .add_service(observation)
             .add_service(recovery)
             .add_service(hibernation)

@@ -4,6 +4,7 @@
 mod addresses;
 mod administration;
 mod audit;
+mod backlogs;
 mod backup_file;
 mod bandwidth;
 mod control;

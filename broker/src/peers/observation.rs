@@ -6,6 +6,7 @@ use tonic::{Request, Response, Status, Streaming};
 use understudy_core::QueueFilter;
 use understudy_node::{Door, FollowerEvent, ObserverEvent};
 use understudy_proto as wire;
+use understudy_proto::backlogs_server::BacklogsServer;
 use understudy_proto::follower_message::Message;
 use understudy_proto::observation_server::{Observation, ObservationServer};
 use understudy_proto::replica_server::ReplicaServer;
@@ -17,8 +18,10 @@ use super::{ReplicaService, Tls, convert, server_builder};
 /// Serves the standby port for as long as the process runs.
 pub(crate) fn serve_standbys(replica: &ReplicaService, tls: &Tls, listener: TcpListener) {
     let service = replica.read_only();
-    let router =
-        server_builder().add_service(ObservationServer::new(service.clone())).add_service(ReplicaServer::new(service));
+    let router = server_builder()
+        .add_service(ObservationServer::new(service.clone()))
+        .add_service(BacklogsServer::new(service.clone()))
+        .add_service(ReplicaServer::new(service));
     let incoming = tls.incoming(listener);
     tokio::spawn(async move {
         if let Err(error) = router.serve_with_incoming(incoming).await {

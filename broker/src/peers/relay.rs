@@ -15,6 +15,7 @@ use understudy_net::read_buffer::ReadBuffer;
 use understudy_net::socket::sleep_until;
 use understudy_node::Door;
 use understudy_proto as wire;
+use understudy_proto::relays_client::RelaysClient;
 use understudy_proto::replica_client::ReplicaClient;
 use understudy_record::ReplicaName;
 
@@ -109,7 +110,7 @@ async fn end_unless_drained(
 ) {
     if tokio::time::timeout(DRAIN_TIMEOUT, drained).await.is_err() {
         let end = async {
-            let ended = ReplicaClient::new(seat.channel()).end_relay(wire::EndRelayRequest { id }).await;
+            let ended = RelaysClient::new(seat.channel()).end_relay(wire::EndRelayRequest { id }).await;
             // The primary cannot finish its response while that waits for flow-control credit.
             while ended.is_ok() && matches!(answer.message().await, Ok(Some(_))) {}
         };

@@ -1,4 +1,4 @@
-//! The `Replica` service: followers' streams, backlogs, relayed clients.
+//! The `Replica` and `Relays` services: followers' streams, backlogs, relayed clients.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -79,7 +79,7 @@ impl ReplicaService {
     }
 
     /// Fails if a client of the standby port names a backup's catch-up.
-    fn bandwidth_of(&self, sync_id: SyncId) -> Result<Arc<Bandwidth>, Status> {
+    pub(super) fn bandwidth_of(&self, sync_id: SyncId) -> Result<Arc<Bandwidth>, Status> {
         match sync_id.is_for_observer() {
             true => Ok(self.observer_catch_ups.clone()),
             false => self.check_member().map(|()| self.catch_ups.clone()),
@@ -199,29 +199,6 @@ impl wire::replica_server::Replica for ReplicaService {
         Ok(Response::new(ReceiverStream::new(chunks)))
     }
 
-    async fn fetch_queues(
-        &self,
-        request: Request<wire::FetchQueuesRequest>,
-    ) -> Result<Response<wire::BacklogChunks>, Status> {
-        let wire::FetchQueuesRequest { epoch, sync_id, follower, queues } = request.into_inner();
-        let requests = queues.into_iter().map(|wire::QueueCursor { queue, from }| BacklogRequest {
-            epoch: Epoch(epoch),
-            sync_id: SyncId(sync_id),
-            queue: QueueId(Index(queue)),
-            from: convert::cursor(from),
-        });
-        let catch_ups = self.bandwidth_of(SyncId(sync_id))?;
-        let urgent = matches!(*self.amqp.flow.borrow(), Flow::Blocked(_)) && !SyncId(sync_id).is_for_observer();
-        let chunks = catch_ups.make(urgent, fetch_chunks(&self.events, requests.collect())).await?;
-        let last = chunks.last().ok_or_else(|| Status::unavailable("not the primary, or no queue was requested"))?;
-        catch_ups.note(last.as_of);
-        let bytes = chunks.iter().flat_map(|chunk| &chunk.frames).map(Frame::len).sum();
-        catch_ups.pass(bytes).await;
-        let follower = follower.map(|follower| follower.name).unwrap_or_default();
-        self.sent_to(&follower).backlog.inc_by(bytes as u64);
-        Ok(Response::new(wire::BacklogChunks { chunks: chunks.into_iter().map(convert::backlog_to_wire).collect() }))
-    }
-
     async fn relay(
         &self,
         request: Request<Streaming<wire::RelayBytes>>,
@@ -237,7 +214,10 @@ impl wire::replica_server::Replica for ReplicaService {
             .ok_or_else(|| Status::invalid_argument("the proxy stream ended before its first message"))?;
         Ok(Response::new(Box::pin(self.relayed.serve(&self.amqp, first, incoming))))
     }
+}
 
+#[tonic::async_trait]
+impl wire::relays_server::Relays for ReplicaService {
     async fn end_relay(
         &self,
         request: Request<wire::EndRelayRequest>,
@@ -275,19 +255,4 @@ async fn fetch_chunk(events: &mpsc::Sender<Event>, request: BacklogRequest) -> R
     send(events, StreamId(0), FollowerEvent::Backlog { request, reply }).await?;
     let answer = answer.await.map_err(|_| Status::unavailable("the broker is shutting down"))?;
     answer.map_err(Status::failed_precondition)
-}
-
-/// The chunks that the core thread answers, which are those of the first requests.
-async fn fetch_chunks(
-    events: &mpsc::Sender<Event>,
-    requests: Vec<BacklogRequest>,
-) -> Result<Vec<BacklogReply>, Status> {
-    let (replies, answers): (Vec<_>, Vec<_>) = requests.iter().map(|_| oneshot::channel()).unzip();
-    send(events, StreamId(0), FollowerEvent::Backlogs(requests.into_iter().zip(replies).collect())).await?;
-    let mut chunks = Vec::with_capacity(answers.len());
-    for answer in answers {
-        let Ok(chunk) = answer.await else { break };
-        chunks.push(chunk.map_err(Status::failed_precondition)?);
-    }
-    Ok(chunks)
 }

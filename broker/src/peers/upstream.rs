@@ -13,6 +13,7 @@ use tonic::transport::Channel;
 use understudy_journal::StandbyFilter;
 use understudy_lease::with_causes;
 use understudy_proto as wire;
+use understudy_proto::backlogs_client::BacklogsClient;
 use understudy_proto::observation_client::ObservationClient;
 use understudy_proto::replica_client::ReplicaClient;
 use understudy_record::{BacklogCursor, Epoch, Frame, Index, QueueId};
@@ -252,7 +253,7 @@ impl UpstreamShared {
         channel: Channel,
         mut queues: Vec<(QueueId, BacklogCursor)>,
     ) -> Result<(), String> {
-        let mut client = ReplicaClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
+        let mut client = BacklogsClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
         while !queues.is_empty() {
             self.queued.below(QUEUED_BYTES).await;
             let cursor = |(queue, from): &(QueueId, BacklogCursor)| wire::QueueCursor {

@@ -351,7 +351,10 @@ fn the_standby_port_is_read_only_and_has_its_own_certificates() {
     let replies = [
         call(port, &tls, async |channel| replica(channel).follow(tokio_stream::empty()).await).map(drop),
         call(port, &tls, async |channel| replica(channel).relay(tokio_stream::empty()).await).map(drop),
-        call(port, &tls, async |channel| replica(channel).fetch_queues(of_backup).await).map(drop),
+        call(port, &tls, async |channel| {
+            wire::backlogs_client::BacklogsClient::new(channel).fetch_queues(of_backup).await
+        })
+        .map(drop),
     ];
     assert_eq!(replies.map(|reply| reply.unwrap_err().code()), [tonic::Code::PermissionDenied; 3]);
 }
