@@ -24,7 +24,7 @@ use understudy_record::{ReplicaName, Replicate};
 
 pub use arguments::Arguments;
 use arguments::ReplicateDefault;
-pub(crate) use arguments::{BackupConnections, Durability, Promotion};
+pub(crate) use arguments::{BackupConnections, Durability, Promotion, SnapshotSource};
 pub(crate) use clients::{Clients, Mechanism};
 pub use error::ConfigError;
 use known_hosts::KnownHosts;
@@ -93,6 +93,7 @@ pub struct Config {
     /// Bytes a second for all catch-ups together; `None`: no limit.
     pub catch_up_bandwidth: Option<NonZeroU64>,
     pub max_catch_ups: usize,
+    pub snapshot_source: SnapshotSource,
     pub promotion: Promotion,
     pub exit_with_parent: bool,
     pub seed: u64,
@@ -253,6 +254,7 @@ impl TryFrom<Arguments> for Config {
             announce_own_product: given.announce_own_product,
             catch_up_bandwidth: bandwidth(given.catch_up_bandwidth, given.max_catch_ups)?,
             max_catch_ups: given.max_catch_ups,
+            snapshot_source: given.snapshot_source,
             promotion: given.promotion,
             exit_with_parent: given.exit_with_parent,
             seed: given.seed.unwrap_or_else(rand::random),

@@ -307,7 +307,7 @@ impl Broker {
             None => Route::Backup(self.dialer.clone()),
         };
         let upstream = Upstream::new(
-            config.cluster.clone(),
+            config.clone(),
             me.clone(),
             route,
             events.clone(),

@@ -10,12 +10,12 @@ use understudy_core::{
 };
 use understudy_election::Stored;
 use understudy_journal::{CheckpointError, Finished, Obsolete};
-use understudy_record::{Alarms, Body, Epoch, Frame, Index, LogId, Message, Position, QueueId, ReplicaName};
+use understudy_record::{Alarms, Body, Epoch, Frame, Identity, Index, LogId, Message, Position, QueueId, ReplicaName};
 use understudy_replication::{
     Acknowledge, Backlog, Hello, LeaseAnswer, LogReadError, PrimaryMessage, Session, StreamId, SyncId,
 };
 
-use crate::{CheckpointId, Recovered, Settings, Writer};
+use crate::{CheckpointId, ChunkPlans, ChunkToSend, Recovered, Settings, Writer};
 
 /// For each command: whether it changed anything, or why it was refused.
 pub type AdminOutcomes = Vec<Result<bool, Refusal>>;
@@ -211,6 +211,14 @@ pub enum FollowerEvent {
     /// One chunk of each of several queues. If they are too large together, the first ones are answered and the other senders
     /// are dropped.
     Backlogs(Vec<(BacklogRequest, BacklogSender)>),
+    /// Like [`Self::Backlogs`], but the chunks have no content. The caller fetches that from a backup.
+    PlanBacklogs(Vec<BacklogRequest>, AdminReply<ChunkPlans>),
+    /// On a backup: reads the content of planned chunks, if this process is `donor`. `accepted` is answered first.
+    ReadPlanned {
+        donor: Identity,
+        chunks: Vec<(ChunkToSend, BacklogSender)>,
+        accepted: AdminReply<()>,
+    },
     Closed,
     Observer(ObserverEvent),
 }

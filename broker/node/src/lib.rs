@@ -11,6 +11,7 @@ mod checkpoint;
 mod config;
 mod context;
 mod divergence;
+mod donor;
 mod event;
 mod frames;
 mod io;
@@ -28,6 +29,7 @@ mod upstream;
 pub mod wire;
 
 pub use config::{NodeConfig, Settings, TransientOptions};
+pub use donor::ChunkPlans;
 pub use event::{
     AdminOutcomes, AdminReply, BacklogReply, BacklogRequest, BacklogSender, CheckpointEvent, ClientEvent, ControlEvent,
     Event, FollowerEvent, Inspection, Installed, JournalEvent, LeaseEvent, ObserverEvent, Outbox, Outgoing, ToPrimary,

@@ -140,10 +140,12 @@ pub enum Variant {
     SecondWriter,
     /// A standby of chosen queues is not sent a message that also goes to another queue.
     WithholdSharedMessages,
+    /// Any backup reads a snapshot's messages, and leaves out those that it has not written yet.
+    LaggingDonor,
 }
 
 impl Variant {
-    pub const ALL: [Self; 68] = [
+    pub const ALL: [Self; 69] = [
         Self::ElectOutsider,
         Self::AcknowledgeAtOnce,
         Self::UnknownIsRefused,
@@ -212,6 +214,7 @@ impl Variant {
         Self::ForwardInCycle,
         Self::SecondWriter,
         Self::WithholdSharedMessages,
+        Self::LaggingDonor,
     ];
 }
 

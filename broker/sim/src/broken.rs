@@ -55,7 +55,8 @@ fn scenario_for(variant: Variant) -> Scenario {
         | Variant::WaitForObserver
         | Variant::ForkKeepsLogId
         | Variant::ServeSealed
-        | Variant::WithholdSharedMessages => Scenario::Standby,
+        | Variant::WithholdSharedMessages
+        | Variant::LaggingDonor => Scenario::Standby,
         Variant::AckBeforeConfirm
         | Variant::AckAfterNack
         | Variant::AckAfterReturn

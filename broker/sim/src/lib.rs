@@ -20,6 +20,7 @@ mod bodies;
 mod bounds;
 mod client;
 mod disk;
+mod donors;
 mod elections;
 mod elector;
 mod faults;

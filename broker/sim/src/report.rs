@@ -106,6 +106,8 @@ pub(crate) enum Situation {
     StandbyStalled,
     StandbyForked,
     StandbyFiltered,
+    DonorChunk,
+    DonorFailed,
     Sealed,
     LinkForwarded,
     LinkRefused,
@@ -117,7 +119,7 @@ pub(crate) enum Situation {
 }
 
 /// Each situation, the scenario that must produce it, and its name in the report.
-const SITUATIONS: [(Situation, Scenario, &str); 56] = [
+const SITUATIONS: [(Situation, Scenario, &str); 58] = [
     (Situation::SnapshotQueued, Scenario::Elections, "waits for another backup's snapshot"),
     (Situation::SnapshotResumed, Scenario::Elections, "snapshots resumed"),
     (Situation::ElectionAgainstPrimary, Scenario::Elections, "elections requested against a running primary"),
@@ -166,6 +168,8 @@ const SITUATIONS: [(Situation, Scenario, &str); 56] = [
     (Situation::StandbyStalled, Scenario::Standby, "recoveries of a cluster with a stalled standby"),
     (Situation::StandbyForked, Scenario::Standby, "copies of a standby promoted"),
     (Situation::StandbyFiltered, Scenario::Standby, "standbys of chosen queues compared"),
+    (Situation::DonorChunk, Scenario::Standby, "snapshot chunks read by a backup"),
+    (Situation::DonorFailed, Scenario::Standby, "snapshot chunks that a backup failed to read"),
     (Situation::Sealed, Scenario::Standby, "seals"),
     (Situation::LinkForwarded, Scenario::Links, "messages forwarded by links"),
     (Situation::LinkRefused, Scenario::Links, "waits of a link for a full queue"),

@@ -201,6 +201,7 @@ impl World {
     }
 
     pub(crate) fn hear_word(&mut self, place: Place, id: u64, word: ToPrimary) -> Result<(), String> {
+        let uses_donors = self.uses_donors();
         let Some(link) = self.network.links.get_mut(&id) else { return Ok(()) };
         if link.primary != Some(place) || !link.primary_open {
             return Ok(());
@@ -216,6 +217,10 @@ impl World {
             ToPrimary::Leaving(reason, _) => FollowerEvent::Leaving(reason),
             ToPrimary::Fetch { epoch, sync_id, queue, from } => {
                 return self.begin_fetch(place, Fetch { link: id, epoch, sync_id, queue, from });
+            }
+            ToPrimary::FetchBatch { epoch, sync_id, queues } if uses_donors => {
+                let fetch = |(queue, from)| self.begin_fetch(place, Fetch { link: id, epoch, sync_id, queue, from });
+                return queues.into_iter().try_for_each(fetch);
             }
             ToPrimary::FetchBatch { epoch, sync_id, queues } => {
                 let request = |(queue, from)| {
@@ -265,6 +270,10 @@ impl World {
         let request = BacklogRequest { epoch, sync_id, queue, from };
         if let Some(process) = self.process_at(place) {
             process.replies.insert(id, answer);
+        }
+        if self.uses_donors() {
+            self.fetch_from_donor(place, request, reply, Duration::ZERO);
+            return Ok(());
         }
         self.turn(place, |process| {
             process.node.handle(Event::Follower(StreamId(0), FollowerEvent::Backlog { request, reply }));

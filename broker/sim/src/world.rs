@@ -17,6 +17,7 @@ use crate::absence::Absence;
 use crate::api::Api;
 use crate::bounds::Bounds;
 use crate::client::{Client, ClientStep};
+use crate::donors::DonorFetch;
 use crate::elector::Operator;
 use crate::faults::{FaultStep, POWER_IS_BACK};
 use crate::hung::Hung;
@@ -91,6 +92,7 @@ pub(crate) enum Happening {
     Session(sessions::Step),
     Mover,
     Standby,
+    Donor(Box<DonorFetch>),
     Links,
     Successor,
     Start(usize, u64),
@@ -137,7 +139,7 @@ pub(crate) struct World {
     /// Of everything that happened, in order: two runs of a seed end with the same.
     pub(crate) trace: u64,
     pub(crate) story: Option<Vec<String>>,
-    seed: u64,
+    pub(crate) seed: u64,
     made: u64,
 }
 
@@ -235,6 +237,10 @@ impl World {
             Happening::Session(step) => self.session_step(step),
             Happening::Mover => self.mover_step(),
             Happening::Standby => self.standby_step(),
+            Happening::Donor(fetch) => {
+                self.poll_donor(fetch);
+                Ok(())
+            }
             Happening::Links => self.links_step(),
             Happening::Successor => self.successor_step(),
             Happening::Start(machine, start) => self.start(machine, start),
@@ -295,7 +301,7 @@ impl World {
             Happening::Client(client, _) => (1 << 48) | *client as u64,
             Happening::Session(_) => 7 << 48,
             Happening::Mover => 8 << 48,
-            Happening::Standby => 9 << 48,
+            Happening::Standby | Happening::Donor(_) => 9 << 48,
             Happening::Links | Happening::Successor => 10 << 48,
             Happening::Thaw(machine) => (6 << 48) | *machine as u64,
             Happening::Start(machine, _) => (2 << 48) | *machine as u64,

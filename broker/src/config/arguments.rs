@@ -165,6 +165,10 @@ pub struct Arguments {
     /// Maximum number of backups that resync from a snapshot at the same time, from 1 to 8. Others wait.
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub(super) max_catch_ups: usize,
+    /// Where this broker gets the messages of a snapshot: when it resyncs, when it is a standby, and when it produces a backup
+    /// file.
+    #[arg(long, value_enum, value_name = "SOURCE", default_value_t = SnapshotSource::Primary)]
+    pub(super) snapshot_source: SnapshotSource,
     /// How a lost primary is replaced when no operator does it.
     #[arg(long, value_enum, default_value_t = Promotion::Automatic)]
     pub(super) promotion: Promotion,
@@ -210,6 +214,14 @@ pub enum Durability {
     Fsync,
     /// Once it is in the memory of every in-sync replica. Confirmed messages can be lost if all of them crash together.
     Replicated,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum SnapshotSource {
+    /// The primary reads and sends them.
+    Primary,
+    /// An in-sync backup reads and sends them. The primary does so whenever no backup can.
+    Backup,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

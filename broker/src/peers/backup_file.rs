@@ -45,7 +45,7 @@ pub(super) struct Download {
 }
 
 impl Download {
-    pub(super) fn new(config: &Config, dialer: Dialer, received: ReplicationBytes, parts: Parts) -> Self {
+    pub(super) fn new(config: &Arc<Config>, dialer: Dialer, received: ReplicationBytes, parts: Parts) -> Self {
         let me = Identity {
             name: ReplicaName::new(NAME),
             store: StoreId(rand::random()),
@@ -69,7 +69,7 @@ impl Download {
         let (sender, events) = mpsc::channel(WAITING_EVENTS);
         let (cluster, runtime) = (config.cluster.clone(), tokio::runtime::Handle::current());
         let upstream =
-            Upstream::new(cluster.clone(), me, Route::Observer(dialer), sender, Arc::default(), received, runtime);
+            Upstream::new(config.clone(), me, Route::Observer(dialer), sender, Arc::default(), received, runtime);
         let (heartbeat, started) = (backup_timeout / 5, Instant::now());
         Self {
             cluster,

@@ -38,7 +38,7 @@ impl From<ConvertError> for RpcStatus {
     }
 }
 
-fn identity(from: Option<&wire::Identity>) -> Result<Identity, ConvertError> {
+pub(super) fn identity(from: Option<&wire::Identity>) -> Result<Identity, ConvertError> {
     let from = from.ok_or(ConvertError::Missing("identity"))?;
     wire::identity(from).map_err(|error| ConvertError::Field { field: "identity", value: error.to_string() })
 }

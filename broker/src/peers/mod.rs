@@ -11,6 +11,7 @@ mod control;
 mod convert;
 mod dial;
 mod disaster_recovery;
+mod donors;
 mod hibernation;
 mod observation;
 mod relay;

@@ -1,4 +1,4 @@
-//! Finds the primary of a standby's source cluster, by trying all of its addresses at the same time.
+//! Finds the primary, or a backup, of a standby's source cluster, by trying all of its addresses at the same time.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use tonic::Status;
 use tonic::transport::Channel;
 use understudy_journal::StandbyFilter;
 use understudy_lease::with_causes;
@@ -43,10 +44,23 @@ impl Source {
     /// # Errors
     /// If no address leads to a primary, with the reason for each.
     pub(super) async fn connect(&self) -> Result<(Channel, SocketAddr), String> {
+        self.find(|channel| async move { ObservationClient::new(channel).probe(wire::ProbeRequest {}).await.map(drop) })
+            .await
+    }
+
+    /// Connects to the first replica on which the call `probe` succeeds.
+    ///
+    /// # Errors
+    /// If there is none, with the reason for each address.
+    pub(super) async fn find<F: Future<Output = Result<(), Status>>>(
+        &self,
+        probe: impl Fn(Channel) -> F,
+    ) -> Result<(Channel, SocketAddr), String> {
+        let probe = &probe;
         first_success(self.addresses.iter().map(|host| async move {
             let attempt = async {
                 let resolved = self.lookups.resolve(host).await?;
-                first_success(resolved.into_iter().map(|address| self.probe(address))).await
+                first_success(resolved.into_iter().map(|address| self.probe(address, probe))).await
             };
             let outcome = tokio::time::timeout(ATTEMPT_TIMEOUT, attempt).await;
             let outcome =
@@ -56,11 +70,14 @@ impl Source {
         .await
     }
 
-    async fn probe(&self, address: SocketAddr) -> Result<(Channel, SocketAddr), String> {
+    async fn probe<F: Future<Output = Result<(), Status>>>(
+        &self,
+        address: SocketAddr,
+        probe: &impl Fn(Channel) -> F,
+    ) -> Result<(Channel, SocketAddr), String> {
         let channel = self.tls.connect(address).await.map_err(|error| explain(with_causes(&error)))?;
-        let probed = ObservationClient::new(channel.clone()).probe(wire::ProbeRequest {}).await;
-        match probed {
-            Ok(_) => Ok((channel, address)),
+        match probe(channel.clone()).await {
+            Ok(()) => Ok((channel, address)),
             Err(status) if status.code() == tonic::Code::FailedPrecondition => Err(status.message().to_owned()),
             Err(status) => Err(explain(with_causes(&status))),
         }

@@ -20,7 +20,9 @@ use understudy_record::{BacklogCursor, Epoch, Frame, Index, QueueId};
 use understudy_replication::{Backlog, SyncId};
 
 use super::convert;
+use super::donors::Donors;
 use super::{Dialer, MAX_MESSAGE_BYTES, Source, Tls};
+use crate::config::{Config, SnapshotSource};
 use crate::journal_thread::Queued;
 use crate::metrics::ReplicationBytes;
 use understudy_node::{Event, Target, ToPrimary, UpstreamEvent};
@@ -62,7 +64,7 @@ impl Route {
         }
     }
 
-    fn tls(&self) -> &Tls {
+    pub(super) fn tls(&self) -> &Tls {
         match self {
             Self::Backup(dialer) | Self::Observer(dialer) => dialer.tls(),
             Self::Standby(source) => source.tls(),
@@ -86,7 +88,7 @@ pub(crate) struct Upstream {
 }
 
 struct UpstreamShared {
-    cluster: String,
+    config: Arc<Config>,
     me: understudy_record::Identity,
     route: Route,
     events: mpsc::Sender<Event>,
@@ -97,7 +99,7 @@ struct UpstreamShared {
 
 impl Upstream {
     pub(crate) fn new(
-        cluster: String,
+        config: Arc<Config>,
         me: understudy_record::Identity,
         route: Route,
         events: mpsc::Sender<Event>,
@@ -105,7 +107,7 @@ impl Upstream {
         received: ReplicationBytes,
         runtime: Handle,
     ) -> Self {
-        let shared = Arc::new(UpstreamShared { cluster, me, route, events, queued, received });
+        let shared = Arc::new(UpstreamShared { config, me, route, events, queued, received });
         Self { shared, runtime, next_link: 1, task: None }
     }
 
@@ -145,9 +147,11 @@ impl UpstreamShared {
             Ok(channel) => channel,
             Err(error) => return closed(true, format!("{} at {address}: {}", target.name, with_causes(&error))),
         };
+        let donors = (self.config.snapshot_source == SnapshotSource::Backup).then(|| Donors::new(self.config.clone()));
+        let backlogs = Arc::new(BacklogSources { primary: backlogs, donors });
         let (sender, words) = mpsc::unbounded_channel();
         self.say(link, UpstreamEvent::Connected(sender)).await;
-        let (me, cluster) = (self.clone(), self.cluster.clone());
+        let (me, cluster) = (self.clone(), self.config.cluster.clone());
         let words = UnboundedReceiverStream::new(words).filter_map(move |word| {
             let wire = match word {
                 ToPrimary::Fetch { epoch, sync_id, queue, from } => {
@@ -200,17 +204,22 @@ impl UpstreamShared {
     }
 
     /// One queue's backlog. An error ends the connection: the catch-up goes on over the next one.
-    async fn fetch(self: Arc<Self>, fetch: Fetch, channel: Channel, queue: QueueId, from: BacklogCursor) {
-        if let Err(reason) = self.fetch_all(fetch, channel, queue, from).await {
+    async fn fetch(self: Arc<Self>, fetch: Fetch, sources: Arc<BacklogSources>, queue: QueueId, from: BacklogCursor) {
+        if let Err(reason) = self.fetch_all(fetch, &sources, queue, from).await {
             let reason = format!("queue {queue} cannot be fetched: {reason}");
             self.say(fetch.link, UpstreamEvent::Closed { reset: true, reason }).await;
         }
     }
 
     /// The same for several small queues.
-    async fn fetch_batch(self: Arc<Self>, fetch: Fetch, channel: Channel, queues: Vec<(QueueId, BacklogCursor)>) {
+    async fn fetch_batch(
+        self: Arc<Self>,
+        fetch: Fetch,
+        sources: Arc<BacklogSources>,
+        queues: Vec<(QueueId, BacklogCursor)>,
+    ) {
         let count = queues.len();
-        if let Err(reason) = self.fetch_whole_batch(fetch, channel, queues).await {
+        if let Err(reason) = self.fetch_whole_batch(fetch, &sources, queues).await {
             let reason = format!("{count} queues cannot be fetched: {reason}");
             self.say(fetch.link, UpstreamEvent::Closed { reset: true, reason }).await;
         }
@@ -219,12 +228,23 @@ impl UpstreamShared {
     async fn fetch_all(
         &self,
         fetch: Fetch,
-        channel: Channel,
+        sources: &BacklogSources,
         queue: QueueId,
         mut from: BacklogCursor,
     ) -> Result<(), String> {
+        while sources.donors.is_some() {
+            let chunk = match self.request_chunks(fetch, sources, &[(queue, from)]).await {
+                Ok(chunks) => chunks.into_iter().next().ok_or("the response contains no queue")?,
+                Err(status) if status.code() == tonic::Code::Unimplemented => break,
+                Err(status) => return Err(status.message().to_owned()),
+            };
+            let (is_taken, next) = self.pass_chunk(fetch, queue, from, chunk).await?;
+            let (Ok(()), Some(next)) = (is_taken.await, next) else { return Ok(()) };
+            from = next;
+            self.queued.below(QUEUED_BYTES).await;
+        }
         let Fetch { epoch, sync_id, .. } = fetch;
-        let mut client = ReplicaClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
+        let mut client = ReplicaClient::new(sources.primary.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
         let request = wire::FetchQueueRequest {
             epoch: epoch.0,
             sync_id: sync_id.0,
@@ -250,25 +270,13 @@ impl UpstreamShared {
     async fn fetch_whole_batch(
         &self,
         fetch: Fetch,
-        channel: Channel,
+        sources: &BacklogSources,
         mut queues: Vec<(QueueId, BacklogCursor)>,
     ) -> Result<(), String> {
-        let mut client = BacklogsClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
         while !queues.is_empty() {
             self.queued.below(QUEUED_BYTES).await;
-            let cursor = |(queue, from): &(QueueId, BacklogCursor)| wire::QueueCursor {
-                queue: queue.0.0,
-                from: Some(convert::cursor_to_wire(*from)),
-            };
-            let request = wire::FetchQueuesRequest {
-                epoch: fetch.epoch.0,
-                sync_id: fetch.sync_id.0,
-                follower: Some(wire::wire_identity(&self.me)),
-                queues: queues.iter().map(cursor).collect(),
-            };
-            let reply = tokio::time::timeout(BATCH_TIMEOUT, client.fetch_queues(request)).await;
-            let reply = reply.map_err(|_| no_answer(BATCH_TIMEOUT))?.map_err(|status| status.message().to_owned())?;
-            let chunks = reply.into_inner().chunks;
+            let chunks = self.request_chunks(fetch, sources, &queues).await;
+            let chunks = chunks.map_err(|status| status.message().to_owned())?;
             let unanswered = queues.split_off(chunks.len().min(queues.len()));
             let mut last = None;
             for ((queue, from), chunk) in std::mem::replace(&mut queues, unanswered).into_iter().zip(chunks) {
@@ -281,6 +289,34 @@ impl UpstreamShared {
             }
         }
         Ok(())
+    }
+
+    /// One chunk of each of the first queues.
+    async fn request_chunks(
+        &self,
+        fetch: Fetch,
+        sources: &BacklogSources,
+        queues: &[(QueueId, BacklogCursor)],
+    ) -> Result<Vec<wire::BacklogChunk>, tonic::Status> {
+        let cursor = |(queue, from): &(QueueId, BacklogCursor)| wire::QueueCursor {
+            queue: queue.0.0,
+            from: Some(convert::cursor_to_wire(*from)),
+        };
+        let request = wire::FetchQueuesRequest {
+            epoch: fetch.epoch.0,
+            sync_id: fetch.sync_id.0,
+            follower: Some(wire::wire_identity(&self.me)),
+            queues: queues.iter().map(cursor).collect(),
+        };
+        let chunks = async {
+            if let Some(donors) = &sources.donors {
+                return donors.fetch(&self.route, sources.primary.clone(), request).await;
+            }
+            let mut client = BacklogsClient::new(sources.primary.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
+            Ok(client.fetch_queues(request).await?.into_inner().chunks)
+        };
+        let chunks = tokio::time::timeout(BATCH_TIMEOUT, chunks).await;
+        chunks.map_err(|_| tonic::Status::deadline_exceeded(no_answer(BATCH_TIMEOUT)))?
     }
 
     /// Gives a chunk to the core thread. Returns a signal that it was taken, and where the queue continues unless it is done.
@@ -300,6 +336,13 @@ impl UpstreamShared {
         self.say(fetch.link, UpstreamEvent::Backlog(backlog, taken)).await;
         Ok((is_taken, (!done).then_some(next)))
     }
+}
+
+/// Where one connection's snapshot gets its messages.
+struct BacklogSources {
+    primary: Channel,
+    /// Set with `--snapshot-source=backup`.
+    donors: Option<Donors>,
 }
 
 /// The catch-up and the connection to the primary that a fetch belongs to.

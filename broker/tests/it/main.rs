@@ -42,6 +42,7 @@ mod scrub;
 mod selective;
 mod shared_store;
 mod slow_backup;
+mod snapshot_source;
 mod standby;
 mod storage;
 mod successor;

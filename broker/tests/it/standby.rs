@@ -18,7 +18,7 @@ fn standby_tls(settings: &Settings) -> PathBuf {
     settings.tls.with_file_name("standby-tls")
 }
 
-fn accept_standbys(settings: &mut Settings) {
+pub(crate) fn accept_standbys(settings: &mut Settings) {
     let ([port], tls) = (free_ports(), standby_tls(settings));
     if !tls.exists() {
         write_certificates(&tls);
@@ -32,7 +32,7 @@ fn standby_address(settings: &Settings) -> SocketAddr {
 }
 
 /// The arguments of a standby of these brokers.
-fn source_arguments(source: &[&Settings]) -> [String; 2] {
+pub(crate) fn source_arguments(source: &[&Settings]) -> [String; 2] {
     let addresses: Vec<_> = source.iter().map(|settings| standby_address(settings).to_string()).collect();
     [format!("--replica-of={}", addresses.join(",")), format!("--source-tls-dir={}", standby_tls(source[0]).display())]
 }

@@ -6,16 +6,17 @@ use understudy_core::Core;
 use understudy_journal::Flaw;
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::version::UnknownVersion;
-use understudy_record::{Epoch, Frame, ReplicaName};
+use understudy_record::{Epoch, Frame, Identity, ReplicaName};
 use understudy_replication::{Backup, BackupConfig, BackupOutput, FollowError, LeaseRequest, PrimaryMessage};
 
 use super::Node;
 use crate::context::Failure;
+use crate::donor::check_plans;
 use crate::frames::unknown_kind;
 use crate::role::Role;
 use crate::standby::Standby;
 use crate::upstream::Upstream;
-use crate::{Inconsistency, Order, Recovered, ToPrimary, UpstreamEvent, Writer};
+use crate::{BacklogSender, ChunkToSend, Inconsistency, Order, Recovered, ToPrimary, UpstreamEvent, Writer};
 
 impl Node {
     pub(super) fn become_backup(&mut self, recovered: Recovered) {
@@ -236,6 +237,20 @@ impl Node {
                 BackupOutput::Recover => return self.recover(),
             }
         }
+    }
+
+    /// Serves part of another replica's snapshot.
+    pub(super) fn read_planned(
+        &mut self,
+        donor: &Identity,
+        mut chunks: Vec<(ChunkToSend, BacklogSender)>,
+    ) -> Result<(), String> {
+        let (Role::Backup(backup, _), true) = (&self.role, *donor == self.cx.me) else {
+            return Err(format!("this process is not the backup {donor}"));
+        };
+        check_plans(chunks.iter_mut().map(|(chunk, _)| chunk), backup)?;
+        self.cx.io.read_backlogs(chunks);
+        Ok(())
     }
 
     fn disconnect(&mut self, reset: bool) {

@@ -88,6 +88,10 @@ impl Node {
                 _ = sender.send(PrimaryMessage::Refusal(refusal));
             }
             FollowerEvent::Backlog { reply, .. } => _ = reply.send(Err(self.cx.not_primary())),
+            FollowerEvent::PlanBacklogs(_, reply) => _ = reply.send(Err(self.cx.not_primary())),
+            FollowerEvent::ReadPlanned { donor, chunks, accepted } => {
+                _ = accepted.send(self.read_planned(&donor, chunks))
+            }
             _ => {}
         }
     }

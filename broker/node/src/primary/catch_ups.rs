@@ -13,7 +13,7 @@ use understudy_replication::{BacklogQueue, Primary, PrimaryOutput, StreamId, Syn
 use super::streams::Streams;
 use crate::context::Context;
 use crate::frames::{check_writable, reserve_arena};
-use crate::{BacklogRequest, BacklogSender, ChunkToSend};
+use crate::{BacklogRequest, BacklogSender, ChunkPlans, ChunkToSend};
 
 /// One chunk of a backlog: large enough for the disk and the network, small enough that the core thread selects it in some tens
 /// of microseconds.
@@ -145,15 +145,43 @@ impl CatchUps {
         }
     }
 
-    /// Stops once the chunks add up to twice the limits of one chunk. A backup's batches are about half of that.
     pub(super) fn fetch_batch(
         &self,
         requests: Vec<(BacklogRequest, BacklogSender)>,
         replication: &mut Primary,
         cx: &mut Context,
     ) {
+        let selected = self.next_chunks(requests.iter().map(|(request, _)| *request), replication, cx);
+        let mut chunks = Vec::new();
+        for (next, (_, reply)) in selected.into_iter().zip(requests) {
+            match next {
+                Ok(next) => chunks.push((next, reply)),
+                Err(reason) => _ = reply.send(Err(reason)),
+            }
+        }
+        cx.io.read_backlogs(chunks);
+    }
+
+    /// Selects chunks for a backup to read. They can be selected again, so the receiver can still fetch them from here.
+    pub(super) fn plan(
+        &self,
+        requests: Vec<BacklogRequest>,
+        replication: &mut Primary,
+        cx: &mut Context,
+    ) -> Result<ChunkPlans, String> {
+        let chunks = self.next_chunks(requests.into_iter(), replication, cx).into_iter().collect::<Result<_, _>>()?;
+        Ok(ChunkPlans::new(chunks, replication))
+    }
+
+    /// Stops once the chunks add up to twice the limits of one chunk. A backup's batches are about half of that.
+    fn next_chunks(
+        &self,
+        requests: impl Iterator<Item = BacklogRequest>,
+        replication: &mut Primary,
+        cx: &mut Context,
+    ) -> Vec<Result<ChunkToSend, String>> {
         let (mut chunks, mut items, mut bytes) = (Vec::new(), 0, 0);
-        for (request, reply) in requests.into_iter().take(2 * BACKLOG_CHUNK_MESSAGES) {
+        for request in requests.take(2 * BACKLOG_CHUNK_MESSAGES) {
             if items >= 2 * BACKLOG_CHUNK_MESSAGES || bytes >= 2 * BACKLOG_CHUNK_BYTES {
                 break;
             }
@@ -169,12 +197,12 @@ impl CatchUps {
                     // Skipping an unreplicated message is work too.
                     items += next.chunk.items.len() + cx.core.omitted_messages(next.queue).min(BACKLOG_CHUNK_MESSAGES);
                     bytes += next.chunk.items.iter().map(weigh).sum::<usize>();
-                    chunks.push((next, reply));
+                    chunks.push(Ok(next));
                 }
-                Err(reason) => _ = reply.send(Err(reason)),
+                Err(reason) => chunks.push(Err(reason)),
             }
         }
-        cx.io.read_backlogs(chunks);
+        chunks
     }
 
     fn next_chunk(

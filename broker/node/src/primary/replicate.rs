@@ -53,6 +53,10 @@ impl PrimaryRole {
             }
             FollowerEvent::Backlog { request, reply } => self.catch_ups.fetch(request, reply, replication, cx),
             FollowerEvent::Backlogs(requests) => self.catch_ups.fetch_batch(requests, replication, cx),
+            FollowerEvent::PlanBacklogs(requests, reply) => {
+                _ = reply.send(self.catch_ups.plan(requests, replication, cx))
+            }
+            FollowerEvent::ReadPlanned { accepted, .. } => _ = accepted.send(Err("this replica is the primary".into())),
             FollowerEvent::Closed => {
                 if self.streams.close(stream) {
                     tracing::info!(?stream, "a backup's stream ended");

@@ -141,7 +141,10 @@ impl World {
     fn fetch_from_source(&mut self, link: &mut Link, request: BacklogRequest) {
         let (reply, answer) = oneshot::channel();
         link.fetches.push((request, answer));
-        self.send_to_source(link, FollowerEvent::Backlog { request, reply });
+        match self.uses_donors() {
+            true => self.fetch_from_donor(link.source, request, reply, link.up),
+            false => self.send_to_source(link, FollowerEvent::Backlog { request, reply }),
+        }
     }
 
     fn send_to_source(&mut self, link: &Link, event: FollowerEvent) {
