@@ -27,6 +27,9 @@ impl World {
     pub(crate) fn after_turn(&mut self, place: Place) -> Result<(), String> {
         let Some(process) = self.process_at(place) else { return Ok(()) };
         let acts = std::mem::take(&mut process.around.shelf().acts);
+        // Before the process can be killed, because it may have sent these records to the standby already.
+        let confirmable = process.node.core().confirmable();
+        self.standby.iter_mut().for_each(|standby| standby.note_confirmable(confirmable));
         for act in acts {
             self.carry_out(place, act)?;
         }
@@ -40,9 +43,6 @@ impl World {
         self.collect_client_links(place)?;
         let process = self.machines[place.machine].process.as_mut().filter(|process| process.key == place.process);
         let Some(process) = process else { return Ok(()) };
-        if let Some(standby) = &mut self.standby {
-            standby.note_confirmable(process.node.core().confirmable());
-        }
         if process.node.has_ended() {
             let (status, flaw) = (process.shared.status.borrow().clone(), process.around.shelf().flaw);
             self.tell(|_| format!("machine {} ends: {:?}", place.machine, status.failure));

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use understudy_election::Lease;
 use understudy_node::{JournalEvent, Order, Writer};
 use understudy_record::{BasePiece, Epoch, FRAME_HEADER_BYTES, Frame, FrameKind, Identity, Index, Position, Record};
-use understudy_replication::Hello;
+use understudy_replication::{Hello, Session};
 
 use crate::bodies::Label;
 use crate::ledger::{INBOX, MessageId, OUTBOX};
@@ -22,6 +22,8 @@ struct Mirror {
     durable: Index,
     /// The last record before the end of a snapshot that this process received. The journal cannot cut it.
     floor: Index,
+    /// Of a snapshot: the session under which the journal was told to complete it.
+    completed: Option<Session>,
 }
 
 impl Mirror {
@@ -42,12 +44,27 @@ struct Store {
     log: Mirror,
     /// Beside it, while a base comes in.
     building: Option<Mirror>,
+    /// Earlier snapshots, oldest first, whose completion was ordered but is not reported yet.
+    completing: Vec<Mirror>,
     /// Committed up to here has been compared.
     compared: Index,
     /// Messages of the transaction that it is writing as primary.
     staged: Vec<MessageId>,
     /// Records that an earlier process had only in memory, and that the store has not received again.
     forgotten: BTreeSet<RecordId>,
+}
+
+impl Store {
+    /// The last snapshot that was completed up to that session replaces the log.
+    fn complete_snapshots(&mut self, up_to: Session) {
+        let is_done = |log: &mut Mirror| log.completed.is_some_and(|session| session <= up_to);
+        let earlier = self.completing.extract_if(.., is_done).last();
+        let Some(mut log) = self.building.take_if(is_done).or(earlier) else { return };
+        log.durable = log.durable.max(log.floor);
+        self.compared = self.compared.min(log.covered);
+        self.forgotten.retain(|record| !log.has(*record));
+        self.log = log;
+    }
 }
 
 #[derive(Debug, Default)]
@@ -152,7 +169,11 @@ impl Witness {
                     return Err(format!("{who} cuts its log after {after}, and {} is committed", store.compared));
                 }
             }
-            Order::BeginBase => store.building = Some(Mirror::default()),
+            Order::BeginBase => {
+                let earlier = store.building.replace(Mirror::default());
+                store.completing.extend(earlier.filter(|log| log.completed.is_some()));
+            }
+            Order::CompleteBase(session) => store.building.iter_mut().for_each(|log| log.completed = Some(*session)),
             _ => {}
         }
         Ok(())
@@ -170,14 +191,12 @@ impl Witness {
                 let log = store.building.as_mut().unwrap_or(&mut store.log);
                 log.durable = log.durable.max(*index);
             }
-            JournalEvent::BaseCompleted(_) => {
-                if let Some(log) = store.building.take() {
-                    store.compared = store.compared.min(log.covered);
-                    store.forgotten.retain(|record| !log.has(*record));
-                    store.log = log;
-                }
+            JournalEvent::BaseCompleted(session) => store.complete_snapshots(*session),
+            // A completion in the same batch takes effect, but is not reported.
+            JournalEvent::Rebuilt(_) => {
+                store.complete_snapshots(Session::MAX);
+                store.building = None;
             }
-            JournalEvent::Rebuilt(_) => store.building = None,
             _ => {}
         }
         Ok(())
