@@ -33,8 +33,11 @@ impl ChunkPlans {
             }
         }
         let newest = chunks.iter().flat_map(|planned| &planned.chunk.items).map(index_of).max().unwrap_or_default();
+        // A later primary could replace an uncommitted record while the donor reads it.
+        let is_committed = newest <= replication.committed();
         let donors = replication.followers().filter(|backup| {
-            backup.in_sync && !backup.catching_up && backup.durable >= newest || is_broken(Variant::LaggingDonor)
+            is_committed && backup.in_sync && !backup.catching_up && backup.durable >= newest
+                || is_broken(Variant::LaggingDonor)
         });
         Self { donors: donors.map(|backup| backup.identity).collect(), chunks }
     }
