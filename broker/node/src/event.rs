@@ -6,16 +6,16 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use tokio::sync::{Notify, mpsc, oneshot};
 use understudy_core::{
     AdminCommand, AmqpError, BacklogCursor, ChannelId, Command, ConnectionId, ConnectionInfo, Core, Definitions,
-    Effect, MoveOutcome, MoveRequest, PartLoad, Refusal,
+    Effect, MoveOutcome, MoveRequest, PartLoad, QueueFilter, Refusal,
 };
 use understudy_election::Stored;
 use understudy_journal::{CheckpointError, Finished, Obsolete};
-use understudy_record::{Alarms, Body, Epoch, Frame, Index, LogId, Message, Position, QueueId, ReplicaName};
+use understudy_record::{Alarms, Body, Epoch, Frame, Identity, Index, LogId, Message, Position, QueueId, ReplicaName};
 use understudy_replication::{
     Acknowledge, Backlog, Hello, LeaseAnswer, LogReadError, PrimaryMessage, Session, StreamId, SyncId,
 };
 
-use crate::{CheckpointId, Recovered, Settings, Writer};
+use crate::{CheckpointId, ChunkPlans, ChunkToSend, Recovered, Settings, Writer};
 
 /// For each command: whether it changed anything, or why it was refused.
 pub type AdminOutcomes = Vec<Result<bool, Refusal>>;
@@ -211,6 +211,14 @@ pub enum FollowerEvent {
     /// One chunk of each of several queues. If they are too large together, the first ones are answered and the other senders
     /// are dropped.
     Backlogs(Vec<(BacklogRequest, BacklogSender)>),
+    /// Like [`Self::Backlogs`], but the chunks have no content. The caller fetches that from a backup.
+    PlanBacklogs(Vec<BacklogRequest>, AdminReply<ChunkPlans>),
+    /// On a backup: reads the content of planned chunks, if this process is `donor`. `accepted` is answered first.
+    ReadPlanned {
+        donor: Identity,
+        chunks: Vec<(ChunkToSend, BacklogSender)>,
+        accepted: AdminReply<()>,
+    },
     Closed,
     Observer(ObserverEvent),
 }
@@ -218,8 +226,8 @@ pub enum FollowerEvent {
 /// A message from an observer. It has a type of its own, so that it can never be taken for a backup's.
 #[derive(Debug)]
 pub enum ObserverEvent {
-    /// The first message. Dropping the sender ends the stream.
-    Hello(Box<Hello>, mpsc::UnboundedSender<PrimaryMessage>),
+    /// The first message, with the filter of a standby of chosen queues. Dropping the sender ends the stream.
+    Hello(Box<Hello>, Option<Box<QueueFilter>>, mpsc::UnboundedSender<PrimaryMessage>),
     Acknowledge(Acknowledge),
     CaughtUp(Index),
     Leaving(String),

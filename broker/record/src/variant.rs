@@ -138,12 +138,14 @@ pub enum Variant {
     ForwardInCycle,
     /// A second process opens a shared store while the first is frozen.
     SecondWriter,
-    /// A standby of chosen queues is sent the dequeues of none of them.
-    WithholdChosenDequeues,
+    /// A standby of chosen queues is not sent a message that also goes to another queue.
+    WithholdSharedMessages,
+    /// Any backup reads a snapshot's messages, and leaves out those that it has not written yet.
+    LaggingDonor,
 }
 
 impl Variant {
-    pub const ALL: [Self; 68] = [
+    pub const ALL: [Self; 69] = [
         Self::ElectOutsider,
         Self::AcknowledgeAtOnce,
         Self::UnknownIsRefused,
@@ -211,7 +213,8 @@ impl Variant {
         Self::RepeatConfirmed,
         Self::ForwardInCycle,
         Self::SecondWriter,
-        Self::WithholdChosenDequeues,
+        Self::WithholdSharedMessages,
+        Self::LaggingDonor,
     ];
 }
 

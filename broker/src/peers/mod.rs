@@ -4,12 +4,14 @@
 mod addresses;
 mod administration;
 mod audit;
+mod backlogs;
 mod backup_file;
 mod bandwidth;
 mod control;
 mod convert;
 mod dial;
 mod disaster_recovery;
+mod donors;
 mod hibernation;
 mod observation;
 mod relay;

@@ -4,21 +4,23 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use rustix::process::Signal;
+use tonic::transport::{Identity, Server, ServerTlsConfig};
 use understudy_proto as wire;
 use understudy_proto::disaster_recovery_client::DisasterRecoveryClient;
-use understudy_protocol::ClientConfig;
-use understudy_protocol::queue::Declare;
+use understudy_proto::observation_server::{Observation, ObservationServer};
+use understudy_protocol::queue::{Bind, Declare};
+use understudy_protocol::{ClientConfig, tx};
 
 use crate::harness::{
-    Client, Cluster, Dev, Load, Settings, Single, await_true, call, drain_numbers, free_ports, loopback, short,
-    understudy, write_certificates,
+    Client, Cluster, Dev, Load, Places, Settings, Single, await_some, await_true, call, drain_numbers, free_ports,
+    loopback, short, understudy, write_certificates,
 };
 
 fn standby_tls(settings: &Settings) -> PathBuf {
     settings.tls.with_file_name("standby-tls")
 }
 
-fn accept_standbys(settings: &mut Settings) {
+pub(crate) fn accept_standbys(settings: &mut Settings) {
     let ([port], tls) = (free_ports(), standby_tls(settings));
     if !tls.exists() {
         write_certificates(&tls);
@@ -32,7 +34,7 @@ fn standby_address(settings: &Settings) -> SocketAddr {
 }
 
 /// The arguments of a standby of these brokers.
-fn source_arguments(source: &[&Settings]) -> [String; 2] {
+pub(crate) fn source_arguments(source: &[&Settings]) -> [String; 2] {
     let addresses: Vec<_> = source.iter().map(|settings| standby_address(settings).to_string()).collect();
     [format!("--replica-of={}", addresses.join(",")), format!("--source-tls-dir={}", standby_tls(source[0]).display())]
 }
@@ -161,6 +163,124 @@ fn a_frozen_standby_delays_nothing_and_an_emergency_promotion_keeps_a_prefix() {
 }
 
 #[test]
+fn a_standby_of_chosen_queues_gets_only_their_messages_and_can_be_promoted() {
+    const OTHER_BYTES: usize = 10_000;
+    let source = Single::start_with(|settings| {
+        accept_standbys(settings);
+        settings.scrub_interval_ms = 50;
+    });
+    let mut client = source.client();
+    for queue in ["orders", "logs"] {
+        client.declare(queue).unwrap();
+        client.call(Bind { queue: short(queue), exchange: short("amq.fanout"), ..Default::default() }).unwrap();
+    }
+    client.select_confirms();
+    let mut publish = |numbers: std::ops::Range<u64>| {
+        for number in numbers {
+            client.publish_to("amq.fanout", "", number.to_string());
+            client.publish("logs", vec![b'x'; OTHER_BYTES]);
+        }
+        client.await_confirms().unwrap();
+    };
+    publish(0..100);
+    let (dir, [addresses, tls]) = (source.root.path().join("standby"), source_arguments(&[&source.settings]));
+    let start = || {
+        let filter = ["--replica-queues=^ord", "--replica-vhosts=^/$", "--broker-arg=--scrub-interval-ms=50"];
+        let standby = Dev::start(&dir, &[&[addresses.as_str(), tls.as_str()][..], &filter[..]].concat());
+        standby.await_event("standby");
+        standby
+    };
+    let standby = start();
+    publish(100..200);
+    await_position(&standby, source.status().unwrap().committed);
+    drop(standby);
+
+    let other = tempfile::tempdir().unwrap();
+    let broker =
+        Settings { data: dir.join("dev-0"), tls: source.settings.tls.clone(), ..Settings::single(other.path()) };
+    for filter in [None, Some("--replica-queues=^logs".to_owned())] {
+        let extra = [addresses.clone(), tls.clone()].into_iter().chain(filter).collect();
+        let error = Settings { extra, ..broker.clone() }.fails();
+        assert!(error.contains("made with --replica-queues '^ord' --replica-vhosts '^/$'"), "{error}");
+    }
+
+    publish(200..210);
+    let mut client = source.client();
+    client.get("orders", true).unwrap();
+    client.get("logs", true).unwrap();
+    client.call(tx::Select {}).unwrap();
+    client.publish("logs", vec![b'x'; 5 * OTHER_BYTES]);
+    client.publish("orders", "210");
+    client.call(tx::Commit {}).unwrap();
+    let standby = start();
+    await_position(&standby, source.status().unwrap().committed);
+    let sent = |kind| source.metric(&format!("replication_sent_bytes_total{{follower=\"standby\",kind=\"{kind}\"}}"));
+    let sent: u64 = ["log", "backlog", "base"].into_iter().map(|kind| sent(kind).unwrap()).sum();
+    assert!(sent < 30 * OTHER_BYTES as u64, "{sent} bytes were sent; the other queue has 215 times {OTHER_BYTES}");
+
+    promote(&standby, &["--emergency", "--yes"]).unwrap();
+    let mut client = Client::guest(standby.await_ready()[0]);
+    assert_eq!(client.declare("logs").unwrap().message_count, 0);
+    // Only scrubs advance the log now. A backup that disagreed with one would log it and leave the set.
+    let position =
+        || Some(standby.status()["replicas"][1]["position"].as_str()?.split_once(':')?.1.parse::<u64>().unwrap());
+    let before = await_some("the new backup has a position", position);
+    await_true("the new backup has applied several scrubs", || position() > Some(before + 5));
+    client.select_confirms();
+    client.publish_to("amq.fanout", "", "211");
+    client.await_confirms().unwrap();
+    let log = std::fs::read_to_string(dir.join("dev-1.log")).unwrap();
+    assert!(!log.contains("diverged"), "{log}");
+    assert_eq!(drain_numbers(&mut client, "orders"), (1..212).collect());
+    assert_eq!(drain_numbers(&mut client, "logs"), [211].into());
+}
+
+/// The primary of a build that has observers, but no filters.
+struct SourceWithoutFilters;
+
+type Words = tonic::Request<tonic::Streaming<wire::FollowerMessage>>;
+type Messages = tokio_stream::Empty<Result<wire::PrimaryMessage, tonic::Status>>;
+
+#[tonic::async_trait]
+impl Observation for SourceWithoutFilters {
+    type ObserveStream = Messages;
+    type ObserveQueuesStream = Messages;
+
+    async fn probe(&self, _: tonic::Request<wire::ProbeRequest>) -> tonic::Result<tonic::Response<wire::ProbeReply>> {
+        Ok(tonic::Response::new(wire::ProbeReply {}))
+    }
+
+    async fn observe(&self, _: Words) -> tonic::Result<tonic::Response<Messages>> {
+        Err(tonic::Status::aborted("the standby asked for all queues"))
+    }
+
+    async fn observe_queues(&self, _: Words) -> tonic::Result<tonic::Response<Messages>> {
+        Err(tonic::Status::unimplemented(""))
+    }
+}
+
+#[test]
+fn a_standby_of_chosen_queues_does_not_follow_a_source_without_filters() {
+    let (root, [port], _places) = (tempfile::tempdir().unwrap(), free_ports(), Places::take(1));
+    let tls = root.path().join("source-tls");
+    write_certificates(&tls);
+    let read = |file| std::fs::read(tls.join(file)).unwrap();
+    let config = ServerTlsConfig::new().identity(Identity::from_pem(read("tls.crt"), read("tls.key")));
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let server =
+        Server::builder().tls_config(config).unwrap().add_service(ObservationServer::new(SourceWithoutFilters));
+    runtime.spawn(server.serve(loopback(port)));
+
+    let (address, tls) = (loopback(port).to_string(), tls.to_str().unwrap());
+    let arguments = ["--replica-of", &address, "--source-tls-dir", tls, "--replica-queues=a"];
+    let standby = Dev::start(&root.path().join("standby"), &arguments);
+    await_true("the standby says why it does not follow", || {
+        standby.log().contains("the source does not support --replica-queues")
+    });
+    assert!(!standby.log().contains("asked for all queues"));
+}
+
+#[test]
 fn a_standby_is_not_overwritten_by_a_source_that_went_backwards() {
     let mut source = Single::start_with(accept_standbys);
     let (data, old) = (source.settings.data.clone(), source.root.path().join("old"));
@@ -278,7 +398,10 @@ fn the_standby_port_is_read_only_and_has_its_own_certificates() {
     let replies = [
         call(port, &tls, async |channel| replica(channel).follow(tokio_stream::empty()).await).map(drop),
         call(port, &tls, async |channel| replica(channel).relay(tokio_stream::empty()).await).map(drop),
-        call(port, &tls, async |channel| replica(channel).fetch_queues(of_backup).await).map(drop),
+        call(port, &tls, async |channel| {
+            wire::backlogs_client::BacklogsClient::new(channel).fetch_queues(of_backup).await
+        })
+        .map(drop),
     ];
     assert_eq!(replies.map(|reply| reply.unwrap_err().code()), [tonic::Code::PermissionDenied; 3]);
 }

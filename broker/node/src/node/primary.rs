@@ -83,11 +83,15 @@ impl Node {
             return self.settle();
         }
         match event {
-            FollowerEvent::Hello(_, sender) | FollowerEvent::Observer(ObserverEvent::Hello(_, sender)) => {
+            FollowerEvent::Hello(_, sender) | FollowerEvent::Observer(ObserverEvent::Hello(_, _, sender)) => {
                 let refusal = Refusal { epoch: self.role.epoch(), reason: self.cx.not_primary() };
                 _ = sender.send(PrimaryMessage::Refusal(refusal));
             }
             FollowerEvent::Backlog { reply, .. } => _ = reply.send(Err(self.cx.not_primary())),
+            FollowerEvent::PlanBacklogs(_, reply) => _ = reply.send(Err(self.cx.not_primary())),
+            FollowerEvent::ReadPlanned { donor, chunks, accepted } => {
+                _ = accepted.send(self.read_planned(&donor, chunks))
+            }
             _ => {}
         }
     }

@@ -10,9 +10,10 @@ use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{BasePiece, Frame, Index, PartRef, Position, QueueId};
 use understudy_replication::{BacklogQueue, Primary, PrimaryOutput, StreamId, SyncId};
 
+use super::streams::Streams;
 use crate::context::Context;
 use crate::frames::{check_writable, reserve_arena};
-use crate::{BacklogRequest, BacklogSender, ChunkToSend};
+use crate::{BacklogRequest, BacklogSender, ChunkPlans, ChunkToSend};
 
 /// One chunk of a backlog: large enough for the disk and the network, small enough that the core thread selects it in some tens
 /// of microseconds.
@@ -42,6 +43,8 @@ struct PendingSnapshot {
     committed: Index,
     topology: TopologyReader,
     unclaimed: Option<BacklogQueue>,
+    /// The queues that a standby has not chosen, in the order in which they were read. They are complete without a backlog.
+    omitted: Vec<QueueId>,
     arena: BytesMut,
     frames: Vec<Frame>,
 }
@@ -56,6 +59,7 @@ impl CatchUps {
         &mut self,
         stream: StreamId,
         sync_id: SyncId,
+        streams: &mut Streams,
         replication: &mut Primary,
         outputs: &mut Vec<PrimaryOutput>,
         cx: &mut Context,
@@ -69,6 +73,7 @@ impl CatchUps {
             committed: replication.committed(),
             topology: cx.core.begin_topology(SnapshotScope::Replicated),
             unclaimed: backlog_of(&unclaimed),
+            omitted: Vec::new(),
             arena: BytesMut::new(),
             frames: Vec::new(),
         };
@@ -80,26 +85,40 @@ impl CatchUps {
         check_writable(snapshot.encode([start]), replication.cluster_version());
         self.active.insert(sync_id, CatchUp { snapshot_index: cx.core.begin_sync(), unclaimed });
         self.encoding.push_front(snapshot);
-        self.encode_slice(replication, outputs, cx);
+        self.encode_slice(streams, replication, outputs, cx);
     }
 
     /// Encodes one slice of the next snapshot in rotation, and sends the snapshot if that was its last.
     pub(super) fn encode_slice(
         &mut self,
+        streams: &mut Streams,
         replication: &mut Primary,
         outputs: &mut Vec<PrimaryOutput>,
         cx: &mut Context,
     ) {
         let Some(mut snapshot) = self.encoding.pop_front() else { return };
+        let read = snapshot.topology.backlogs().len();
         let mut pieces = cx.core.read_topology(&mut snapshot.topology, cx.topology_slice());
-        pieces.extend(snapshot.topology.is_done().then_some(BasePiece::TopologyEnd));
+        if let Some(chosen) = streams.chosen(snapshot.stream) {
+            chosen.filter_topology(&mut pieces, &cx.core);
+            for &(queue, ..) in &snapshot.topology.backlogs()[read..] {
+                if !chosen.contains(queue, &cx.core) {
+                    snapshot.omitted.push(queue);
+                }
+            }
+        }
+        if snapshot.topology.is_done() {
+            pieces.push(BasePiece::TopologyEnd);
+            pieces.extend(snapshot.omitted.iter().map(|&queue| BasePiece::QueueDone { queue }));
+        }
         check_writable(snapshot.encode(pieces), replication.cluster_version());
         if !snapshot.topology.is_done() {
             replication.handle_fetch(cx.now, snapshot.sync_id, UNCLAIMED, false);
             return self.encoding.push_back(snapshot);
         }
-        let PendingSnapshot { stream, sync_id, position, topology, unclaimed, frames, .. } = snapshot;
-        let queues = topology.into_backlogs().into_iter();
+        let PendingSnapshot { stream, sync_id, position, topology, unclaimed, omitted, frames, .. } = snapshot;
+        let mut omitted = omitted.iter().peekable();
+        let queues = topology.into_backlogs().into_iter().filter(|(queue, ..)| omitted.next_if_eq(&queue).is_none());
         let queues = queues.map(|(queue, messages, bytes)| BacklogQueue { queue, messages, bytes });
         let queues: Vec<_> = unclaimed.into_iter().chain(queues).collect();
         tracing::info!(?stream, %position, queues = queues.len(), "sending a snapshot to a backup");
@@ -126,15 +145,43 @@ impl CatchUps {
         }
     }
 
-    /// Stops once the chunks add up to twice the limits of one chunk. A backup's batches are about half of that.
     pub(super) fn fetch_batch(
         &self,
         requests: Vec<(BacklogRequest, BacklogSender)>,
         replication: &mut Primary,
         cx: &mut Context,
     ) {
+        let selected = self.next_chunks(requests.iter().map(|(request, _)| *request), replication, cx);
+        let mut chunks = Vec::new();
+        for (next, (_, reply)) in selected.into_iter().zip(requests) {
+            match next {
+                Ok(next) => chunks.push((next, reply)),
+                Err(reason) => _ = reply.send(Err(reason)),
+            }
+        }
+        cx.io.read_backlogs(chunks);
+    }
+
+    /// Selects chunks for a backup to read. They can be selected again, so the receiver can still fetch them from here.
+    pub(super) fn plan(
+        &self,
+        requests: Vec<BacklogRequest>,
+        replication: &mut Primary,
+        cx: &mut Context,
+    ) -> Result<ChunkPlans, String> {
+        let chunks = self.next_chunks(requests.into_iter(), replication, cx).into_iter().collect::<Result<_, _>>()?;
+        Ok(ChunkPlans::new(chunks, replication))
+    }
+
+    /// Stops once the chunks add up to twice the limits of one chunk. A backup's batches are about half of that.
+    fn next_chunks(
+        &self,
+        requests: impl Iterator<Item = BacklogRequest>,
+        replication: &mut Primary,
+        cx: &mut Context,
+    ) -> Vec<Result<ChunkToSend, String>> {
         let (mut chunks, mut items, mut bytes) = (Vec::new(), 0, 0);
-        for (request, reply) in requests.into_iter().take(2 * BACKLOG_CHUNK_MESSAGES) {
+        for request in requests.take(2 * BACKLOG_CHUNK_MESSAGES) {
             if items >= 2 * BACKLOG_CHUNK_MESSAGES || bytes >= 2 * BACKLOG_CHUNK_BYTES {
                 break;
             }
@@ -150,12 +197,12 @@ impl CatchUps {
                     // Skipping an unreplicated message is work too.
                     items += next.chunk.items.len() + cx.core.omitted_messages(next.queue).min(BACKLOG_CHUNK_MESSAGES);
                     bytes += next.chunk.items.iter().map(weigh).sum::<usize>();
-                    chunks.push((next, reply));
+                    chunks.push(Ok(next));
                 }
-                Err(reason) => _ = reply.send(Err(reason)),
+                Err(reason) => chunks.push(Err(reason)),
             }
         }
-        cx.io.read_backlogs(chunks);
+        chunks
     }
 
     fn next_chunk(
