@@ -24,8 +24,9 @@ pub use spec::{
     Metadata, Monitoring, NetworkPolicies, ObjectStoreAccess, OidcTokens, Plaintext, PodMonitor, PodTemplate, Primary,
     Promotion, ProxyProtocol, PullPolicy, ReplaceLostBackups, ReplicaOf, Replicate, Replication, Resources, Restore,
     Retention, SaslMechanism, Scheduling, SecretKeyRef, Selector, SelectorOperator, SelectorRequirement, Service,
-    ServiceAccountTokens, ServiceType, Spread, StandbyAccess, Storage, TlsVersion, Tokens, Toleration, TopologyAccess,
-    TopologySpread, TrafficPolicy, TrafficSource, Update, UpdateStrategy, Users, WhatToDo, WhenUnsatisfiable,
+    ServiceAccountTokens, ServiceType, SnapshotSource, Spread, StandbyAccess, Storage, TlsVersion, Tokens, Toleration,
+    TopologyAccess, TopologySpread, TrafficPolicy, TrafficSource, Update, UpdateStrategy, Users, WhatToDo,
+    WhenUnsatisfiable,
 };
 pub use status::{
     BrokerClusterStatus, CatchUpProgress, Condition, ConditionStatus, DefinitionsStatus, FailoverRecord, GatewayStatus,

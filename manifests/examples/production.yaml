@@ -270,6 +270,8 @@ spec:
     catchUpBandwidth: 50Mi
     # Maximum number of backups that resync at the same time.
     maxCatchUps: 1
+    # The replica that sends a snapshot's messages: Primary or Backup.
+    snapshotSource: Primary
     # Replication mode of queues and exchanges without x-understudy-replicate: all, persistent, configuration or none.
     default: all
   update:

@@ -131,6 +131,24 @@ pub struct Replication {
     /// that do not support `persistent` fail to start with it. Default: `all`.
     #[serde(default)]
     pub default: Replicate,
+    /// The replica that sends a snapshot's messages: `Primary`, or `Backup` for an in-sync backup. Broker images that do
+    /// not support `--snapshot-source` fail to start with `Backup`. Default: `Primary`.
+    #[serde(default, skip_serializing_if = "SnapshotSource::is_primary")]
+    pub snapshot_source: SnapshotSource,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub enum SnapshotSource {
+    #[default]
+    Primary,
+    Backup,
+}
+
+impl SnapshotSource {
+    fn is_primary(&self) -> bool {
+        *self == Self::Primary
+    }
 }
 
 fn default_max_catch_ups() -> i32 {
@@ -139,7 +157,12 @@ fn default_max_catch_ups() -> i32 {
 
 impl Default for Replication {
     fn default() -> Self {
-        Self { catch_up_bandwidth: None, max_catch_ups: default_max_catch_ups(), default: Replicate::default() }
+        Self {
+            catch_up_bandwidth: None,
+            max_catch_ups: default_max_catch_ups(),
+            default: Replicate::default(),
+            snapshot_source: SnapshotSource::default(),
+        }
     }
 }
 

@@ -40,7 +40,7 @@ pub use clients::{
 pub use common_metadata::CommonMetadata;
 pub use consent::TopologyAccess;
 pub use contents::{ConfigMapKeyRef, Users};
-pub use failover::{Failover, Primary, Promotion, ReplaceLostBackups, Replicate, Replication};
+pub use failover::{Failover, Primary, Promotion, ReplaceLostBackups, Replicate, Replication, SnapshotSource};
 pub use gateway::{Gateway, GatewayResources};
 pub use links::Links;
 pub use management::Management;

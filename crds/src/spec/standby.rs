@@ -1,15 +1,26 @@
 //! `spec.replicaOf` and `spec.standbyAccess`: the two ends of replication between clusters.
 
+#![allow(unreachable_pub, reason = "KubeSchema derives a private twin of each type that carries its visibility")]
+
 use std::collections::BTreeMap;
 
+use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{ServiceType, TrafficSource};
 
 /// The cluster that a standby follows.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[x_kube(
+    validation = Rule::new(
+        "has(self.queues) == has(oldSelf.queues) && (!has(self.queues) || self.queues == oldSelf.queues)"
+    ).message("replicaOf.queues cannot be changed, because the standby has only the messages that it selected: create a new standby with empty volumes"),
+    validation = Rule::new(
+        "has(self.vhosts) == has(oldSelf.vhosts) && (!has(self.vhosts) || self.vhosts == oldSelf.vhosts)"
+    ).message("replicaOf.vhosts cannot be changed, because the standby has only the messages that it selected: create a new standby with empty volumes")
+)]
 pub struct ReplicaOf {
     /// `HOST:PORT` addresses of the source's standby port, such as its Service `NAME-replication` with port 7673.
     #[schemars(length(min = 1, max = 16), inner(length(min = 3, max = 260)))]
@@ -18,6 +29,16 @@ pub struct ReplicaOf {
     /// `NAME-standby-client`.
     #[schemars(length(min = 1, max = 253))]
     pub tls_secret_name: String,
+    /// Copy only the messages of queues whose name matches this regular expression. Other queues exist on the standby,
+    /// but are empty, so a promotion loses their messages. Cannot be changed. Default: all queues.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 1024))]
+    pub queues: Option<String>,
+    /// Copy only the messages of virtual hosts whose name matches this regular expression. With `queues`, both must
+    /// match. Cannot be changed. Default: all virtual hosts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 1024))]
+    pub vhosts: Option<String>,
 }
 
 /// How remote standbys reach this cluster.

@@ -28,7 +28,8 @@ use kube::ResourceExt;
 use crate::amount::Amount;
 use crate::spec::{
     Backup, BrokerCluster, ClusterMode, CommonMetadata, ConfigMapKeyRef, Durability, PodMonitor, PodTemplate,
-    Promotion, PullPolicy, ReplicaOf, Replicate, Resources, Restore, Retention, Scheduling, Service, UpdateStrategy,
+    Promotion, PullPolicy, ReplicaOf, Replicate, Resources, Restore, Retention, Scheduling, Service, SnapshotSource,
+    UpdateStrategy,
 };
 
 pub use broker::BrokerOptions;
@@ -169,6 +170,7 @@ pub struct ValidatedCluster {
     /// Bytes a second; absent: no limit.
     pub catch_up_bandwidth: Option<u64>,
     pub max_catch_ups: u8,
+    pub snapshot_source: SnapshotSource,
     pub replicate: Replicate,
     pub mode: ClusterMode,
     /// Its destination ends with a slash.
@@ -253,6 +255,7 @@ impl ValidatedCluster {
             management: management::parse(&spec.management, &clients, service_ports)?,
             clients,
             tokens,
+            snapshot_source: spec.replication.snapshot_source,
             broker: broker::parse(&spec.broker)?,
             users_secret: spec.users.secret_name.clone(),
             definitions: spec.definitions.clone(),

@@ -8,6 +8,9 @@ use k8s_openapi::api::networking::v1::NetworkPolicyPeer;
 use super::{InvalidCluster, clients, labels, sources};
 use crate::spec::{ReplicaOf, ServiceType, StandbyAccess};
 
+/// The broker's limit for `--replica-queues` and `--replica-vhosts`.
+const MAX_PATTERN_BYTES: usize = 1024;
+
 #[derive(Clone, Debug, PartialEq)]
 pub struct StandbyAccessSettings {
     pub service_type: ServiceType,
@@ -36,7 +39,18 @@ pub(super) fn parse_replica_of(given: &ReplicaOf) -> Result<ReplicaOf, InvalidCl
         return Err(InvalidCluster::value(FIELD, address, "use HOST:PORT, such as orders-replication.shop.svc:7673"));
     }
     labels::check_object_name("spec.replicaOf.tlsSecretName", &given.tls_secret_name)?;
+    for (field, pattern) in [("spec.replicaOf.queues", &given.queues), ("spec.replicaOf.vhosts", &given.vhosts)] {
+        if pattern.as_deref().is_some_and(|pattern| !is_storable(pattern)) {
+            let remedy = "use a regular expression of 1 to 1024 bytes without control characters";
+            return Err(InvalidCluster::Field { field, remedy });
+        }
+    }
     Ok(given.clone())
+}
+
+/// The syntax is left to the broker, which defines it.
+fn is_storable(pattern: &str) -> bool {
+    (1..=MAX_PATTERN_BYTES).contains(&pattern.len()) && !pattern.contains(char::is_control)
 }
 
 fn is_address(text: &str) -> bool {

@@ -10,8 +10,14 @@ use serde_json::Value;
 use understudy_crds::{BrokerCluster, ValidatedCluster};
 
 /// Fields that exclude one that the production example has, or that suit only a cluster made from another one.
-const LEFT_OUT: [&str; 4] =
-    ["clients.tls.secretName", "replicaOf.addresses", "replicaOf.tlsSecretName", "restore.source"];
+const LEFT_OUT: [&str; 6] = [
+    "clients.tls.secretName",
+    "replicaOf.addresses",
+    "replicaOf.queues",
+    "replicaOf.tlsSecretName",
+    "replicaOf.vhosts",
+    "restore.source",
+];
 
 /// Pairs of fields of one type. The example needs to show each inner field under only one of the two.
 const SAME_TYPE: [(&str, &str); 7] = [

@@ -193,6 +193,7 @@ fn an_empty_spec_is_a_cluster_of_three() {
             mistakes: [],
             catch_up_bandwidth: None,
             max_catch_ups: 1,
+            snapshot_source: Primary,
             replicate: All,
             mode: HotStandby,
             backup: None,

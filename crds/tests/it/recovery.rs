@@ -36,6 +36,8 @@ fn errors_name_the_field_and_the_remedy_but_no_password() {
         ("replicaOf: {addresses: [], tlsSecretName: s}", "replicaOf.addresses", "at least one"),
         ("replicaOf: {addresses: [a], tlsSecretName: s}", "replicaOf.addresses", "HOST:PORT"),
         ("replicaOf: {addresses: ['a:1,b:2'], tlsSecretName: s}", "replicaOf.addresses", "HOST:PORT"),
+        ("replicaOf: {addresses: ['a:1'], tlsSecretName: s, queues: ''}", "replicaOf.queues", "1 to 1024 bytes"),
+        ("replicaOf: {addresses: ['a:1'], tlsSecretName: s, vhosts: \"a\\nb\"}", "replicaOf.vhosts", "control"),
         ("standbyAccess: {standbysFrom: [{}]}", "standbyAccess.standbysFrom", "ipBlock"),
         ("mode: SharedStore", "replicas", "set replicas to 1"),
         ("mode: SharedStore\nreplicas: 1\ndurability: Replicated", "durability", "Fsync"),

@@ -146,7 +146,8 @@ async fn steps(cluster: &Stored, context: &Context) -> Result<Action, Failures> 
     };
     errors.extend(target.cluster.mistakes.iter().cloned().map(ReconcileError::from));
     let limits = || context.supervisors.scale_limits(&target.cluster);
-    let reconciled = reconcile_objects(&context.client, target.clone(), &context.verified, limits);
+    let has_epoch = status.as_ref().is_some_and(|status| status.epoch.is_some());
+    let reconciled = reconcile_objects(&context.client, target.clone(), has_epoch, &context.verified, limits);
     let reconciled = tokio::time::timeout(context.deadline, reconciled).await;
     match reconciled.unwrap_or(Err(ReconcileError::TimedOut(context.deadline))) {
         Ok(Reconciled { target, applied, failed, again_after }) => {
@@ -159,6 +160,11 @@ async fn steps(cluster: &Stored, context: &Context) -> Result<Action, Failures> 
             }
         }
         Err(error) => {
+            // A running supervisor must not send a standby's settings to the brokers.
+            let target = match (&error, last_assigned(object, context)) {
+                (ReconcileError::StandbyHasData, Some(last)) => go_on(last.target, object),
+                _ => target,
+            };
             errors.push(error);
             let failures = Failures::of(errors, RESYNC_AFTER);
             if let Some(problem) = failures.problem() {

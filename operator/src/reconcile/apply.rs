@@ -216,7 +216,11 @@ async fn apply_one(
     }
     match (mode, live) {
         (Mode::Leave, live) => Ok((Outcome::Unchanged, live.map(|live| encode(prepared, &live)).transpose()?)),
-        (Mode::Absent, None) => Ok((Outcome::Unchanged, None)),
+        (Mode::Patch, Some(_)) => {
+            api.patch(name, &PatchParams::default(), &Patch::Merge(&prepared.value)).await.map_err(failed("patch"))?;
+            Ok((Outcome::Written, None))
+        }
+        (Mode::Absent | Mode::Patch, None) => Ok((Outcome::Unchanged, None)),
         (Mode::Absent, Some(live)) => {
             let preconditions = Preconditions { uid: live.uid(), resource_version: None };
             // By default, the pods of a Job would be orphaned.
@@ -280,6 +284,8 @@ fn check_owner(cluster: &ValidatedCluster, prepared: &Prepared, live: &DynamicOb
         Some(owner) => format!("owned by {} {}, uid {}", owner.kind, owner.name, owner.uid),
         // Brokers create the EndpointSlice without an owner if they are faster than we.
         None if prepared.mode == Mode::CreateOnly => return Ok(()),
+        // A volume claim has no owner. The patch names its UID instead.
+        None if prepared.mode == Mode::Patch && prepared.resource.kind == "PersistentVolumeClaim" => return Ok(()),
         // What our Certificate, which is gone, had cert-manager make.
         None if prepared.resource.kind == "Secret" && is_left_by_certificate(cluster, live) => return Ok(()),
         None => "it has no owner".to_owned(),

@@ -3,6 +3,7 @@
 //! cluster's other objects, and what people order, do not depend on it.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{ConfigMap, Event, PersistentVolumeClaim, Pod, Secret, Service};
 use kube::api::{Api, ApiResource, DynamicObject, GetParams, GroupVersionKind, ListParams};
 use kube::{Client, ResourceExt};
@@ -52,6 +53,10 @@ pub struct Observed {
     pub gateways: ObservedGateways,
     pub backups: ObservedBackups,
     pub restore: ObservedRestore,
+    /// The Lease of the cluster's name, whoever owns it. Read only for a standby, and while there is no StatefulSet.
+    pub lease: Option<Lease>,
+    /// Whether the cluster's own status has an epoch. Set by the caller, which has the status.
+    pub has_epoch: bool,
     pub standby_secrets: StandbySecrets,
     pub platform: Platform,
 }
@@ -193,7 +198,14 @@ pub async fn dereference(client: &Client, cluster: &ValidatedCluster) -> Result<
     let claims = list_claims(&claims, cluster, stateful_set.is_none()).await;
     let claims = claims.map_err(read("the PersistentVolumeClaims"))?;
     missing.extend(shared_claim(cluster, &claims));
+    let leases: Api<Lease> = Api::namespaced(client.clone(), namespace);
+    let lease = match stateful_set.is_none() || cluster.replica_of.is_some() {
+        true => leases.get_opt(&names.lease()).await.map_err(read("the Lease"))?,
+        false => None,
+    };
     Ok(Observed {
+        lease,
+        has_epoch: false,
         backups: backups::observe(client, cluster).await?,
         restore: restore::observe(client, cluster, stateful_set.is_none()).await?,
         standby_secrets: standby_secrets(&secrets, cluster).await.map_err(read("the standby certificate Secrets"))?,

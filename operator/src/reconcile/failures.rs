@@ -40,6 +40,11 @@ pub(crate) enum ReconcileError {
     Build(#[from] BuildError),
     #[error(transparent)]
     Apply(#[from] ApplyError),
+    #[error(
+        "spec.replicaOf is set, but this cluster has its own data, so nothing was changed: remove spec.replicaOf, or \
+         create the standby as a new cluster with empty volumes"
+    )]
+    StandbyHasData,
     #[error("the API server did not answer all requests within {} s", .0.as_secs())]
     TimedOut(Duration),
 }
@@ -58,6 +63,7 @@ impl ReconcileError {
             Self::Missing(Missing::GatewayAccess | Missing::Access { .. }) => "ApplyFailed",
             Self::Missing(Missing::ExclusiveAccess { .. }) => "VolumeNotExclusive",
             Self::Missing(_) => "ReferenceMissing",
+            Self::StandbyHasData => "InvalidSpec",
             Self::Build(_) => "BuildFailed",
             Self::Apply(ApplyError::Earlier { .. }) => "EarlierCluster",
             Self::Apply(error) if error.is_passing() => "ApplyPending",
@@ -71,7 +77,12 @@ impl ReconcileError {
             Self::Dereference(DereferenceError::Read { source, .. }) => !is_refusal(source),
             Self::Missing(Missing::NotIssued { failed: false, .. }) | Self::TimedOut(_) => true,
             Self::Apply(error) => error.is_passing(),
-            Self::Missing(_) | Self::Invalid(_) | Self::Unreadable(_) | Self::Mistake(_) | Self::Build(_) => false,
+            Self::Missing(_)
+            | Self::Invalid(_)
+            | Self::Unreadable(_)
+            | Self::Mistake(_)
+            | Self::Build(_)
+            | Self::StandbyHasData => false,
         }
     }
 }

@@ -14,6 +14,7 @@ mod grow;
 pub(crate) mod ownership;
 mod recreate;
 mod restore;
+mod standby;
 pub(crate) mod triggers;
 pub mod validate;
 
@@ -24,7 +25,7 @@ use sha2::{Digest, Sha256};
 use time::OffsetDateTime;
 
 use self::apply::{ApplyError, apply, check_stateful_set, leave_alone};
-use self::build::{VerifiedCredentials, build};
+use self::build::{Mode, VerifiedCredentials, build};
 use self::dereference::{Observed, dereference};
 use self::earlier::leave_behind;
 use self::failures::{GIVEN_AFTER, RESYNC_AFTER, ReconcileError};
@@ -33,6 +34,8 @@ use crate::model::scale_down::{ScaleLimits, replicas_for_now, room_for};
 
 /// Requeue interval while pods are missing, to refresh the reason.
 const PODS_MISSING_AFTER: Duration = Duration::from_secs(10);
+/// Requeue interval after a claim was marked as restored. Claims are not watched.
+const RESTORED_AFTER: Duration = Duration::from_secs(1);
 /// Requeue interval while a scale-down waits, in case the supervisor's notification is lost.
 const HELD_AFTER: Duration = Duration::from_secs(30);
 
@@ -45,21 +48,28 @@ pub(crate) struct Reconciled {
 }
 
 /// Brings the cluster's objects to `target`. Calls `limits` after reading the live objects, so that its answer is fresh.
+/// `has_epoch` says whether the cluster's own status has an epoch.
 ///
 /// # Errors
-/// If too little is known to supervise the cluster, or the pods of this name may belong to another cluster.
+/// If too little is known to supervise the cluster, the pods of this name may belong to another cluster, or
+/// `spec.replicaOf` is set on a cluster that has its own data.
 pub(crate) async fn reconcile_objects(
     client: &Client,
     mut target: Target,
+    has_epoch: bool,
     verified: &VerifiedCredentials,
     limits: impl FnOnce() -> ScaleLimits,
 ) -> Result<Reconciled, ReconcileError> {
     let mut observed = dereference(client, &target.cluster).await?;
+    observed.has_epoch = has_epoch;
     let is_new = observed.stateful_set.is_none();
     match &observed.stateful_set {
         Some(set) => check_stateful_set(&target.cluster, set)?,
         None if target.cluster.orders.paused => {}
         None => leave_behind(client, &target.cluster).await?,
+    }
+    if standby::has_own_data(&target.cluster, &observed) {
+        return Err(ReconcileError::StandbyHasData);
     }
     target.definitions = observed.definitions.as_deref().map(given_definitions);
     let wanted = target.pods;
@@ -69,6 +79,8 @@ pub(crate) async fn reconcile_objects(
     errors.extend(observed.gateways.missing.take().map(ReconcileError::from));
     errors.extend(observed.backups.missing.take().map(ReconcileError::from));
     errors.extend(observed.restore.missing.take().map(ReconcileError::from));
+    let marks_claim =
+        built.objects.iter().any(|it| it.mode == Mode::Patch && it.resource.kind == "PersistentVolumeClaim");
     let restoring = built.restoring.take();
     errors.extend(built.failures.drain(..).map(ReconcileError::from));
     let (mut applied, mut failed) = match target.cluster.orders.paused {
@@ -94,6 +106,7 @@ pub(crate) async fn reconcile_objects(
     applied.workload.restoring = restoring;
     let again_after = match (missing, uses_given) {
         _ if is_held => HELD_AFTER,
+        _ if marks_claim && errors.is_empty() && !target.cluster.orders.paused => RESTORED_AFTER,
         _ if is_restoring => PODS_MISSING_AFTER,
         (true, _) => PODS_MISSING_AFTER,
         (false, true) => GIVEN_AFTER,
@@ -116,7 +129,7 @@ fn pods_for_now(target: &Target, observed: &Observed, limits: ScaleLimits) -> u8
         return if may_stop { target.pods } else { existing };
     }
     if cluster.replica_of.is_some() {
-        // Other pods exist only if `replicaOf` was removed by mistake, and have no data.
+        // The cluster has no in-sync set, so other pods exist only if `replicaOf` was removed by mistake, and have no data.
         return target.pods;
     }
     replicas_for_now(target.pods, existing, limits.pods_to_keep)

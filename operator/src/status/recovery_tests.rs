@@ -29,7 +29,12 @@ fn following() -> wire::Standby {
 
 fn standby(standby: wire::Standby, has_replica_of: bool) -> Case {
     let mut case = Case::new();
-    let source = ReplicaOf { addresses: vec!["source:7673".into()], tls_secret_name: "source".into() };
+    let source = ReplicaOf {
+        addresses: vec!["source:7673".into()],
+        tls_secret_name: "source".into(),
+        queues: None,
+        vhosts: None,
+    };
     (case.cluster.replicas, case.cluster.replica_of) = (1, has_replica_of.then_some(source));
     report(&mut case, wire::Status { standby: Some(standby), ..status(0, 1, wire::Role::Backup) });
     case

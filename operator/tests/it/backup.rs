@@ -1,8 +1,10 @@
 //! The objects for `spec.backup`, and the steps of `spec.restore`.
 
 use serde_json::{Value, json};
-use understudy_operator::build::{Built, Mode};
+use time::OffsetDateTime;
+use understudy_operator::build::{Built, Mode, VerifiedCredentials, build};
 use understudy_operator::dereference::{Missing, Observed};
+use understudy_operator::validate::{Defaults, validate};
 
 use crate::management::object;
 use crate::objects::built;
@@ -54,7 +56,44 @@ fn the_cron_job_follows_the_spec() {
     observed.backups.missing =
         Some(Missing::NotThere { field: "spec.backup.access", kind: "Secret", name: "s3".into() });
     let waiting = built(scheduled(), &observed);
-    assert_eq!((mode(&waiting, "CronJob"), mode(&waiting, "StatefulSet")), (None, Some(Mode::Apply)));
+    assert_eq!((mode(&waiting, "CronJob"), mode(&waiting, "StatefulSet")), (Some(Mode::Apply), Some(Mode::Apply)));
+    assert_eq!(object(&waiting, "CronJob", "orders-backup")["spec"]["suspend"], true);
+    observed.backups.cron_job = None;
+    assert_eq!(mode(&built(scheduled(), &observed), "CronJob"), None);
+}
+
+#[test]
+fn a_cron_job_that_cannot_be_built_is_suspended() {
+    let cluster = json!({
+        "apiVersion": "understudy.dev/v1alpha1", "kind": "BrokerCluster",
+        "metadata": {"name": "orders", "namespace": "shop", "uid": "u-1"}, "spec": scheduled(),
+    });
+    let mut target = validate(&serde_json::from_value(cluster).unwrap(), &Defaults::default()).unwrap();
+    // Set after validation, which would refuse it.
+    target.cluster.backup.as_mut().unwrap().access.pod_template.spec = Some(json!({"tolerations": 7}));
+    let mut observed = Observed::default();
+    observed.backups.cron_job = Some(Default::default());
+    let built = build(&target, &observed, &VerifiedCredentials::default(), OffsetDateTime::UNIX_EPOCH).unwrap();
+    assert_eq!((mode(&built, "CronJob"), built.failures.len()), (Some(Mode::Patch), 1));
+    assert_eq!(object(&built, "CronJob", "orders-backup"), &json!({"spec": {"suspend": true}}));
+}
+
+#[test]
+fn jobs_run_on_the_nodes_of_the_brokers_without_their_pod_affinity() {
+    let term = json!({"matchExpressions": [{"key": "pool", "operator": "Exists"}]});
+    let nodes = json!({"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]}});
+    let pods = json!({"requiredDuringSchedulingIgnoredDuringExecution": [{"topologyKey": "zone"}]});
+    let mut spec = scheduled();
+    spec["podTemplate"] = json!({"spec": {
+        "nodeSelector": {"disk": "fast"},
+        "tolerations": [{"key": "brokers", "operator": "Exists"}],
+        "affinity": {"nodeAffinity": nodes, "podAffinity": pods, "podAntiAffinity": pods},
+    }});
+    let built = built(spec, &Observed::default());
+    let pod = &object(&built, "CronJob", "orders-backup")["spec"]["jobTemplate"]["spec"]["template"]["spec"];
+    assert_eq!(pod["affinity"], json!({"nodeAffinity": nodes}));
+    assert_eq!(pod["nodeSelector"], json!({"disk": "fast"}));
+    assert_eq!(pod["tolerations"], json!([{"key": "brokers", "operator": "Exists"}]));
 }
 
 fn restoring(source: &str, observed: &Observed) -> Built {
@@ -80,6 +119,20 @@ fn with_job(source: &str, condition: &str) -> Observed {
     observed
 }
 
+/// The Job is complete, and the claim has the operator's mark.
+fn marked(source: &str) -> Observed {
+    let mut observed = with_job(source, "Complete");
+    let patch = object(&restoring(source, &observed), "PersistentVolumeClaim", "data-orders-0").clone();
+    assert_eq!(patch["metadata"]["annotations"], json!({"understudy.dev/restored-from": source}));
+    observed.claims[0]
+        .metadata
+        .annotations
+        .as_mut()
+        .unwrap()
+        .insert("understudy.dev/restored-from".into(), source.into());
+    observed
+}
+
 #[test]
 fn no_broker_exists_until_the_restore_is_complete() {
     assert_eq!(step(&Observed::default()), (Some("Restoring"), Some(Mode::CreateOnly), None));
@@ -87,7 +140,8 @@ fn no_broker_exists_until_the_restore_is_complete() {
     assert_eq!(step(&with_job("s3://b/", "Failed")), (Some("RestoreFailed"), None, None));
     assert_eq!(step(&with_job("s3://typo/", "Failed")), (Some("Restoring"), None, Some(Mode::Absent)));
     let mut complete = with_job("s3://b/", "Complete");
-    assert_eq!(step(&complete), (None, None, None));
+    assert_eq!(step(&complete), (Some("Restoring"), Some(Mode::Patch), None));
+    assert_eq!(step(&marked("s3://b/")), (None, None, Some(Mode::Absent)));
     complete.claims.clear();
     assert_eq!(step(&complete), (Some("Restoring"), None, Some(Mode::Absent)), "the restored volume is gone");
 }
@@ -115,4 +169,44 @@ fn existing_volumes_are_never_restored_into() {
         let claims = vec![serde_json::from_value(json!({"metadata": metadata})).unwrap()];
         assert_eq!(step(&Observed { claims, ..Observed::default() }), (Some("RestoreRefused"), None, None));
     }
+}
+
+#[test]
+fn a_restore_of_another_source_does_not_count() {
+    assert_eq!(step(&with_job("s3://a/", "Complete")), (Some("Restoring"), None, Some(Mode::Absent)));
+    assert_eq!(step(&marked("s3://a/")), (Some("RestoreRefused"), None, Some(Mode::Absent)));
+}
+
+#[test]
+fn a_second_claim_does_not_complete_a_restore() {
+    let mut observed = with_job("s3://b/", "Suspended");
+    observed.claims.push(serde_json::from_value(json!({"metadata": {"name": "data-orders-1"}})).unwrap());
+    assert_eq!(step(&observed), (Some("RestoreRefused"), None, None));
+}
+
+#[test]
+fn the_lease_or_the_status_shows_that_a_cluster_has_started() {
+    let with_lease = |uid: &str| {
+        let owner =
+            json!({"apiVersion": "v", "kind": "BrokerCluster", "name": "orders", "uid": uid, "controller": true});
+        let lease = serde_json::from_value(json!({"metadata": {"ownerReferences": [owner]}})).unwrap();
+        Observed { lease, ..Observed::default() }
+    };
+    assert_eq!(step(&with_lease("u-1")), (None, None, None));
+    assert_eq!(step(&with_lease("an-earlier-cluster")), (Some("Restoring"), Some(Mode::CreateOnly), None));
+    let claims = vec![serde_json::from_value(json!({"metadata": {"name": "data-orders-1"}})).unwrap()];
+    assert_eq!(step(&Observed { has_epoch: true, claims, ..Observed::default() }), (None, None, None));
+}
+
+#[test]
+fn removing_the_field_starts_no_broker_on_an_unfinished_claim() {
+    let outcome = |observed: &Observed| {
+        let built = built(json!({}), observed);
+        (built.restoring.as_ref().map(|problem| problem.reason), mode(&built, "StatefulSet"))
+    };
+    let mut unfinished = with_job("s3://b/", "Suspended");
+    assert_eq!(outcome(&unfinished), (Some("RestoreRefused"), Some(Mode::Leave)));
+    unfinished.claims.clear();
+    assert_eq!(outcome(&unfinished), (None, Some(Mode::Apply)));
+    assert_eq!(outcome(&marked("s3://b/")), (None, Some(Mode::Apply)));
 }

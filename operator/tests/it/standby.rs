@@ -61,3 +61,27 @@ fn a_standby_is_one_pod_that_follows_its_source() {
         "source"
     );
 }
+
+#[test]
+fn an_external_service_preserves_the_address_of_the_standby() {
+    for (kind, expected) in [("ClusterIP", None), ("NodePort", Some("Local")), ("LoadBalancer", Some("Local"))] {
+        let built = built(json!({"standbyAccess": {"serviceType": kind}}), &Observed::default());
+        assert_eq!(object(&built, "Service", "orders-replication")["spec"]["externalTrafficPolicy"].as_str(), expected);
+    }
+}
+
+#[test]
+fn filters_and_the_snapshot_source_are_passed_only_when_set() {
+    let mut spec = json!({"replicaOf": {"addresses": ["a:7673"], "tlsSecretName": "source"}});
+    let plain = container(&built(spec.clone(), &Observed::default()))["args"].to_string();
+    for flag in ["--replica-queues", "--replica-vhosts", "--snapshot-source"] {
+        assert!(!plain.contains(flag), "{plain}");
+    }
+    spec["replicaOf"]["queues"] = "^orders$".into();
+    spec["replicaOf"]["vhosts"] = "shop".into();
+    spec["replication"] = json!({"snapshotSource": "Backup"});
+    let built = built(spec, &Observed::default());
+    for argument in ["--replica-queues=^orders$$", "--replica-vhosts=shop", "--snapshot-source=backup"] {
+        assert!(has_argument(&built, argument), "{argument}");
+    }
+}

@@ -1520,6 +1520,14 @@ spec:
                     maxItems: 16
                     minItems: 1
                     type: array
+                  queues:
+                    description: |-
+                      Copy only the messages of queues whose name matches this regular expression. Other queues exist on the standby,
+                      but are empty, so a promotion loses their messages. Cannot be changed. Default: all queues.
+                    maxLength: 1024
+                    minLength: 1
+                    nullable: true
+                    type: string
                   tlsSecretName:
                     description: |-
                       Secret in this namespace with the keys `ca.crt`, `tls.crt` and `tls.key`: a copy of the source's Secret
@@ -1527,10 +1535,23 @@ spec:
                     maxLength: 253
                     minLength: 1
                     type: string
+                  vhosts:
+                    description: |-
+                      Copy only the messages of virtual hosts whose name matches this regular expression. With `queues`, both must
+                      match. Cannot be changed. Default: all virtual hosts.
+                    maxLength: 1024
+                    minLength: 1
+                    nullable: true
+                    type: string
                 required:
                 - addresses
                 - tlsSecretName
                 type: object
+                x-kubernetes-validations:
+                - message: 'replicaOf.queues cannot be changed, because the standby has only the messages that it selected: create a new standby with empty volumes'
+                  rule: has(self.queues) == has(oldSelf.queues) && (!has(self.queues) || self.queues == oldSelf.queues)
+                - message: 'replicaOf.vhosts cannot be changed, because the standby has only the messages that it selected: create a new standby with empty volumes'
+                  rule: has(self.vhosts) == has(oldSelf.vhosts) && (!has(self.vhosts) || self.vhosts == oldSelf.vhosts)
               replicas:
                 default: 3
                 description: |-
@@ -1573,6 +1594,14 @@ spec:
                     maximum: 8.0
                     minimum: 1.0
                     type: integer
+                  snapshotSource:
+                    description: |-
+                      The replica that sends a snapshot's messages: `Primary`, or `Backup` for an in-sync backup. Broker images that do
+                      not support `--snapshot-source` fail to start with `Backup`. Default: `Primary`.
+                    enum:
+                    - Primary
+                    - Backup
+                    type: string
                 type: object
               resources:
                 default: {}

@@ -58,6 +58,8 @@ pub enum Mode {
     Apply,
     /// Made if it does not exist, then left alone: others write into it.
     CreateOnly,
+    /// Changed by a JSON merge patch, if it exists.
+    Patch,
     /// Removed, if it is ours.
     Absent,
     /// Looked at, and left as it is: what it needs is not there.
@@ -213,7 +215,7 @@ pub fn build(
         }
     });
     objects.extend(gateway::build(target, observed, pods_wait, &mut failures)?);
-    objects.extend(backup::schedule::build(target, observed).map_err(|error| failures.push(error)).ok().flatten());
+    objects.extend(backup::schedule::build(target, observed, is_restored, &mut failures));
     // Last: where its kind does not exist, everything else is there all the same.
     objects.push(foreign::pod_monitor(cluster));
     common_metadata::add(&mut objects, &cluster.common_metadata);
@@ -252,6 +254,10 @@ fn require_observed_secrets(objects: &mut [Prepared], observed: &Observed) {
 
 fn absent<K: Resource<DynamicType = ()>>(name: String) -> Prepared {
     Prepared { resource: ApiResource::erase::<K>(&()), name, mode: Mode::Absent, value: Value::Null }
+}
+
+fn patch<K: Resource<DynamicType = ()>>(name: String, value: Value) -> Prepared {
+    Prepared { resource: ApiResource::erase::<K>(&()), name, mode: Mode::Patch, value }
 }
 
 fn prepare<K: Resource<DynamicType = ()> + Serialize>(object: &K, mode: Mode) -> Result<Prepared, BuildError> {

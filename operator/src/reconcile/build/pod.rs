@@ -15,7 +15,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use understudy_crds::{
     Amount, BackupConnections, ClientTls, DEFAULT_MAX_CATCH_UPS, DEFAULT_MEMORY_WATERMARK, Durability, LogFormat,
-    Promotion, Replicate, ResourceAmounts, TlsVersion, TokenSettings, ValidatedCluster,
+    Promotion, Replicate, ResourceAmounts, SnapshotSource, TlsVersion, TokenSettings, ValidatedCluster,
 };
 
 use super::service::{ClientPort, client_ports};
@@ -131,6 +131,11 @@ pub(super) fn proxy_protocol_argument(networks: &[impl ToString]) -> Option<Stri
     (!networks.is_empty()).then(|| format!("--proxy-protocol-from={}", networks.join(",")))
 }
 
+/// Escapes a container argument. The kubelet expands `$(NAME)` and reduces `$$` to `$`.
+pub(super) fn literal(argument: &str) -> String {
+    argument.replace('$', "$$")
+}
+
 pub(super) fn requirements(resources: &ResourceAmounts) -> ResourceRequirements {
     let amounts = |amounts: &BTreeMap<String, Amount>| {
         Some(amounts.iter().map(|(resource, amount)| (resource.clone(), Quantity(amount.to_string()))).collect())
@@ -234,6 +239,9 @@ fn arguments(cluster: &ValidatedCluster) -> Vec<String> {
     }
     if cluster.broker.accept_differences {
         arguments.push("--accept-differences".into());
+    }
+    if cluster.snapshot_source == SnapshotSource::Backup {
+        arguments.push("--snapshot-source=backup".into());
     }
     if cluster.broker.log_format == LogFormat::Json {
         arguments.push("--log-format=json".into());

@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::{Secret, Service, ServicePort, ServiceSpec};
 use time::OffsetDateTime;
 use understudy_crds::{ServiceType, StandbyAccessSettings, ValidatedCluster};
 
-use super::pod::{Additions, mount, secret_volume};
+use super::pod::{Additions, literal, mount, secret_volume};
 use super::{BuildError, Mode, Prepared, absent, certificates, prepare, service};
 use crate::model::names::{Names, ROLE_LABEL, STANDBY_PORT, metadata, selector_labels};
 use crate::reconcile::dereference::Observed;
@@ -36,8 +36,11 @@ fn primary_service(cluster: &ValidatedCluster, access: &StandbyAccessSettings) -
     metadata.annotations = Some(access.service_annotations.clone()).filter(|all| !all.is_empty());
     let mut selector = selector_labels(&cluster.name);
     selector.insert(ROLE_LABEL.into(), "primary".into());
+    let is_external = access.service_type != ServiceType::ClusterIp;
     let spec = ServiceSpec {
-        type_: (access.service_type != ServiceType::ClusterIp).then(|| access.service_type.as_str().into()),
+        type_: is_external.then(|| access.service_type.as_str().into()),
+        // With `Cluster`, the NetworkPolicy would see a node's address instead of the standby's.
+        external_traffic_policy: is_external.then(|| "Local".into()),
         selector: Some(selector),
         // A standby must still reach a primary that refuses clients.
         publish_not_ready_addresses: Some(true),
@@ -58,6 +61,9 @@ pub(super) fn add_to_pod(cluster: &ValidatedCluster, pod: &mut Additions) {
     if let Some(source) = &cluster.replica_of {
         pod.arguments.push(format!("--replica-of={}", source.addresses.join(",")));
         pod.arguments.push(format!("--source-tls-dir={SOURCE_TLS_DIR}"));
+        for (flag, pattern) in [("--replica-queues", &source.queues), ("--replica-vhosts", &source.vhosts)] {
+            pod.arguments.extend(pattern.as_deref().map(|pattern| format!("{flag}={}", literal(pattern))));
+        }
         pod.mounts.push(mount(SOURCE_TLS, SOURCE_TLS_DIR, true));
         pod.volumes.push(secret_volume(SOURCE_TLS, source.tls_secret_name.clone(), &[]));
     }

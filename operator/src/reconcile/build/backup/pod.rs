@@ -1,16 +1,16 @@
 //! The pod of a backup or restore Job. It runs where the brokers may run, and gets no Kubernetes API token.
 
 use k8s_openapi::api::core::v1::{
-    Container, EnvFromSource, EnvVar, LocalObjectReference, PodSpec, PodTemplateSpec, SecretEnvSource, Volume,
-    VolumeMount,
+    Affinity, Container, EnvFromSource, EnvVar, LocalObjectReference, PodSpec, PodTemplateSpec, SecretEnvSource,
+    Volume, VolumeMount,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use understudy_crds::ObjectStoreAccess;
 
 use crate::model::names::JobKind;
-use crate::reconcile::build::pod::{mount, requirements, secret_volume, some_list, toleration};
-use crate::reconcile::build::{BuildError, overlay, pull_policy, security};
-use crate::reconcile::dereference::Platform;
+use crate::reconcile::build::pod::{literal, mount, requirements, secret_volume, some_list};
+use crate::reconcile::build::{BuildError, overlay, pull_policy, security, stateful_set};
+use crate::reconcile::dereference::Observed;
 use crate::reconcile::validate::Target;
 
 const PROGRAM: &str = "/usr/local/bin/understudy";
@@ -26,8 +26,11 @@ pub(super) struct Task<'a> {
     pub(super) mount: VolumeMount,
 }
 
-pub(super) fn template(target: &Target, task: Task<'_>, platform: Platform) -> Result<PodTemplateSpec, BuildError> {
-    let (cluster, access) = (&target.cluster, task.access);
+pub(super) fn template(target: &Target, task: Task<'_>, observed: &Observed) -> Result<PodTemplateSpec, BuildError> {
+    let (cluster, access, platform) = (&target.cluster, task.access, observed.platform);
+    let broker = broker_pod(target, observed)?;
+    // Pod affinity and anti-affinity place the brokers relative to each other, and could leave no node for a Job.
+    let node_affinity = broker.affinity.and_then(|affinity| affinity.node_affinity);
     let ca = access.ca_secret_name.clone().map(|secret| secret_volume(STORE_CA, secret, &[("ca.crt", "ca.crt")]));
     let ca_mount = ca.as_ref().map(|_| mount(STORE_CA, STORE_CA_DIR, true));
     let ca_variable = ca.as_ref().map(|_| EnvVar {
@@ -44,8 +47,7 @@ pub(super) fn template(target: &Target, task: Task<'_>, platform: Platform) -> R
         image: Some(target.image.clone()),
         image_pull_policy: Some(pull_policy::for_image(&target.image, cluster.image_pull_policy.as_str())),
         command: Some(vec![PROGRAM.into()]),
-        // The kubelet expands `$(NAME)` in arguments and reduces `$$` to `$`.
-        args: Some(task.arguments.iter().map(|argument| argument.replace('$', "$$")).collect()),
+        args: Some(task.arguments.iter().map(|argument| literal(argument)).collect()),
         env: some_list(ca_variable.into_iter()),
         env_from: some_list(credentials.into_iter()),
         // Like a broker, the command keeps an entry for each queued message in memory.
@@ -62,9 +64,9 @@ pub(super) fn template(target: &Target, task: Task<'_>, platform: Platform) -> R
         automount_service_account_token: Some(false),
         enable_service_links: Some(false),
         image_pull_secrets: some_list(pull_secrets),
-        node_selector: Some(cluster.scheduling.node_selector.clone()).filter(|labels| !labels.is_empty()),
-        tolerations: some_list(cluster.scheduling.tolerations.iter().map(toleration)),
-        affinity: cluster.affinity.clone(),
+        node_selector: broker.node_selector,
+        tolerations: broker.tolerations,
+        affinity: node_affinity.map(|nodes| Affinity { node_affinity: Some(nodes), ..Affinity::default() }),
         security_context: Some(security::pod(platform)),
         containers: vec![container],
         volumes: some_list([task.volume].into_iter().chain(ca)),
@@ -78,4 +80,10 @@ pub(super) fn template(target: &Target, task: Task<'_>, platform: Platform) -> R
     })?;
     security::default_sidecar_user(&mut template, CONTAINER, platform);
     Ok(template)
+}
+
+/// The brokers' pod with `spec.podTemplate` merged in. If that fails, the brokers keep their template, so the Job uses it too.
+fn broker_pod(target: &Target, observed: &Observed) -> Result<PodSpec, BuildError> {
+    let set = stateful_set::build(target, observed).or_else(|error| observed.stateful_set.clone().ok_or(error))?;
+    Ok(set.spec.and_then(|spec| spec.template.spec).unwrap_or_default())
 }

@@ -1,5 +1,5 @@
-//! The steps of `spec.restore`: create the first broker's volume claim, fill it with a Job, and only then create the
-//! StatefulSet.
+//! The steps of `spec.restore`: create the first broker's volume claim, fill it with a Job, mark the claim as
+//! restored, and only then create the StatefulSet.
 //!
 //! No broker runs before the restore is complete, so none can start an empty cluster. The brokers' pods know nothing of the
 //! restore, so one that later loses its volume resyncs from the primary.
@@ -7,19 +7,23 @@
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimVolumeSource, Volume};
 use kube::ResourceExt;
+use serde_json::json;
 use understudy_crds::{Restore, ValidatedCluster};
 
 use super::pod::{Task, template};
 use crate::model::assignment::Problem;
 use crate::model::names::{DATA_VOLUME, JobKind, Names, metadata};
 use crate::reconcile::build::pod::{DATA_DIR, mount};
-use crate::reconcile::build::{BuildError, Mode, Prepared, absent, prepare, volumes};
+use crate::reconcile::build::{BuildError, Mode, Prepared, absent, patch, prepare, volumes};
 use crate::reconcile::covers::hash;
 use crate::reconcile::dereference::Observed;
+use crate::reconcile::ownership::controller;
 use crate::reconcile::validate::Target;
 
 /// On the claim: the UID of the cluster for whose restore it was created. No other claim is written to.
 const CLAIM_ANNOTATION: &str = "understudy.dev/restore-for";
+/// On the claim, once the Job has succeeded: the source that was restored.
+const COMPLETE_ANNOTATION: &str = "understudy.dev/restored-from";
 /// On the Job: a hash of its spec, which is immutable.
 const SPEC_ANNOTATION: &str = "understudy.dev/restore-spec";
 const RETRIES: i32 = 3;
@@ -31,60 +35,111 @@ pub(in crate::reconcile::build) struct Step {
     pub(in crate::reconcile::build) pending: Option<Problem>,
 }
 
+impl Step {
+    fn pending(reason: &'static str, message: String, objects: Vec<Prepared>) -> Self {
+        Self { objects, pending: Some(Problem { reason, message }) }
+    }
+}
+
 pub(in crate::reconcile::build) fn next(target: &Target, observed: &Observed) -> Result<Step, BuildError> {
-    let (cluster, names) = (&target.cluster, Names::of(&target.cluster.name));
-    let (name, live) = (names.restore(), observed.restore.job.as_ref());
-    let delete_job = || Vec::from_iter(live.map(|_| absent::<Job>(name.clone())));
-    let pending = |reason, message, objects| Ok(Step { objects, pending: Some(Problem { reason, message }) });
-    let is_started = observed.stateful_set.is_some() || !observed.pods.is_empty();
-    let Some(restore) = cluster.restore.as_ref().filter(|_| !is_started) else {
-        return Ok(Step { objects: delete_job(), pending: None });
-    };
-    let claim = names.claim(&format!("{}-0", cluster.name));
-    let is_prepared = |claim: &PersistentVolumeClaim| claim.annotations().get(CLAIM_ANNOTATION) == Some(&cluster.uid);
-    if let Some(other) = observed.claims.iter().find(|claim| !is_prepared(claim)) {
-        // The claims of the other replicas exist only once the restore is complete.
-        if observed.claims.iter().any(is_prepared) {
-            return Ok(Step::default());
+    let cluster = &target.cluster;
+    let done = || Step { objects: delete_job(observed), pending: None };
+    if is_started(cluster, observed) {
+        return Ok(done());
+    }
+    let is_prepared = |claim: &&PersistentVolumeClaim| claim.annotations().get(CLAIM_ANNOTATION) == Some(&cluster.uid);
+    let claim = observed.claims.iter().find(is_prepared);
+    let kept = claim.filter(|claim| claim.metadata.deletion_timestamp.is_none());
+    let restored = kept.and_then(|claim| claim.annotations().get(COMPLETE_ANNOTATION));
+    let name = claim.map(ResourceExt::name_any).unwrap_or_default();
+    let Some(restore) = &cluster.restore else {
+        if claim.is_none() || restored.is_some() {
+            return Ok(done());
         }
         let message = format!(
+            "spec.restore was removed before the restore into the volume claim {name} was complete: set it again to \
+             finish the restore, or delete the claim to start an empty cluster"
+        );
+        return Ok(Step::pending("RestoreRefused", message, delete_job(observed)));
+    };
+    let refusal = match (restored, observed.claims.iter().find(|claim| !is_prepared(claim))) {
+        (Some(source), _) if *source == restore.source => return Ok(done()),
+        (None, None) => return fill_claim(target, restore, observed, claim),
+        (Some(source), _) => format!(
+            "the volume claim {name} was restored from {source}, and a restore never overwrites data: set \
+             spec.restore.source back, or delete the claim to restore {}",
+            restore.source
+        ),
+        (None, Some(other)) if claim.is_some() => format!(
+            "the volume claim {} has this cluster's labels, but is not part of the restore: delete it to continue",
+            other.name_any()
+        ),
+        (None, Some(other)) => format!(
             "the volume claim {} exists, and a restore never overwrites data: remove spec.restore to start from the \
              existing volumes, or delete the cluster's claims to restore",
             other.name_any()
-        );
-        return pending("RestoreRefused", message, Vec::new());
-    }
-    let running = format!("restoring {}; follow it with kubectl logs -f job/{name}", restore.source);
+        ),
+    };
+    // The Job's pod would keep a deleted claim from going.
+    let objects = if kept.is_some() && restored.is_none() { Vec::new() } else { delete_job(observed) };
+    Ok(Step::pending("RestoreRefused", refusal, objects))
+}
+
+/// The Lease and the status outlast a deleted StatefulSet and its volumes.
+fn is_started(cluster: &ValidatedCluster, observed: &Observed) -> bool {
+    let lease_owner = observed.lease.as_ref().and_then(|lease| controller(&lease.metadata));
+    let owns_lease = lease_owner.is_some_and(|owner| owner.uid == cluster.uid);
+    observed.stateful_set.is_some() || !observed.pods.is_empty() || owns_lease || observed.has_epoch
+}
+
+/// Creates the claim, runs the Job and records its success, one step in each reconciliation.
+fn fill_claim(
+    target: &Target,
+    restore: &Restore,
+    observed: &Observed,
+    claim: Option<&PersistentVolumeClaim>,
+) -> Result<Step, BuildError> {
+    let (cluster, names) = (&target.cluster, Names::of(&target.cluster.name));
+    let (name, live) = (names.restore(), observed.restore.job.as_ref());
+    let running = |objects| {
+        let message = format!("restoring {}; follow it with kubectl logs -f job/{name}", restore.source);
+        Ok(Step::pending("Restoring", message, objects))
+    };
     if observed.restore.missing.is_some() {
-        return pending("Restoring", running, Vec::new());
+        return running(Vec::new());
     }
-    match (observed.claims.first(), live) {
+    let claim = match (claim, live) {
         (None, None) => {
-            return pending(
-                "Restoring",
-                running,
-                vec![prepare(&new_claim(cluster, observed, claim), Mode::CreateOnly)?],
-            );
+            let claim = new_claim(cluster, observed, names.claim(&format!("{}-0", cluster.name)));
+            return running(vec![prepare(&claim, Mode::CreateOnly)?]);
         }
-        (Some(claim), _) if claim.metadata.deletion_timestamp.is_none() => {}
+        (Some(claim), _) if claim.metadata.deletion_timestamp.is_none() => claim,
         // The Job's result is gone with the claim.
-        _ => return pending("Restoring", running, delete_job()),
-    }
-    let wanted = job(target, restore, observed, claim)?;
-    let Some(live) = live else { return pending("Restoring", running, vec![prepare(&wanted, Mode::CreateOnly)?]) };
-    if has_condition(live, "Complete") {
-        Ok(Step::default())
-    } else if live.annotations().get(SPEC_ANNOTATION) != wanted.annotations().get(SPEC_ANNOTATION) {
-        pending("Restoring", running, delete_job())
+        _ => return running(delete_job(observed)),
+    };
+    let wanted = job(target, restore, observed, claim.name_any())?;
+    let Some(live) = live else { return running(vec![prepare(&wanted, Mode::CreateOnly)?]) };
+    // Even a complete Job is replaced, because it may have restored another source. The new one checks that.
+    if live.annotations().get(SPEC_ANNOTATION) != wanted.annotations().get(SPEC_ANNOTATION) {
+        running(delete_job(observed))
+    } else if has_condition(live, "Complete") {
+        let mark = json!({"metadata": {"uid": claim.uid(), "annotations": {COMPLETE_ANNOTATION: restore.source}}});
+        running(vec![patch::<PersistentVolumeClaim>(claim.name_any(), mark)])
     } else if has_condition(live, "Failed") {
         let message = format!(
-            "cannot restore {}: see kubectl logs job/{name}, then correct spec.restore or delete the Job to try again",
-            restore.source
+            "cannot restore {}: see kubectl logs job/{name}, then correct spec.restore or delete the Job to try again. \
+             If another source was restored already, delete the volume claim {}",
+            restore.source,
+            claim.name_any()
         );
-        pending("RestoreFailed", message, Vec::new())
+        Ok(Step::pending("RestoreFailed", message, Vec::new()))
     } else {
-        pending("Restoring", running, Vec::new())
+        running(Vec::new())
     }
+}
+
+fn delete_job(observed: &Observed) -> Vec<Prepared> {
+    observed.restore.job.iter().map(|job| absent::<Job>(job.name_any())).collect()
 }
 
 fn has_condition(job: &Job, kind: &str) -> bool {
@@ -113,7 +168,7 @@ fn job(target: &Target, restore: &Restore, observed: &Observed, claim_name: Stri
         },
         mount: mount(DATA_VOLUME, DATA_DIR, false),
     };
-    let template = template(target, task, observed.platform)?;
+    let template = template(target, task, observed)?;
     let spec = JobSpec { backoff_limit: Some(RETRIES), template, ..JobSpec::default() };
     let encoded = serde_json::to_value(&spec).map_err(|source| BuildError::Encode { kind: "Job".into(), source })?;
     let mut metadata = metadata(&target.cluster, Names::of(&target.cluster.name).restore());

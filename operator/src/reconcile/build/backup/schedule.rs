@@ -1,12 +1,13 @@
 //! The CronJob for `spec.backup`.
 
 use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec, JobSpec, JobTemplateSpec};
+use serde_json::json;
 use understudy_crds::Backup;
 
 use super::pod::{Task, template};
 use crate::model::names::{GRPC_PORT, JobKind, Names, metadata};
 use crate::reconcile::build::pod::{TLS, TLS_DIR, mount, secret_volume};
-use crate::reconcile::build::{BuildError, Mode, Prepared, absent, prepare};
+use crate::reconcile::build::{BuildError, Mode, Prepared, absent, patch, prepare};
 use crate::reconcile::dereference::Observed;
 use crate::reconcile::validate::Target;
 
@@ -15,17 +16,29 @@ const RETRIES: i32 = 2;
 /// A Job whose pod cannot start would otherwise block all later backups, without counting as failed.
 const DEADLINE_SECONDS: i64 = 12 * 3600;
 
-/// An existing CronJob is left unchanged while something that its pods need is missing.
-pub(in crate::reconcile::build) fn build(target: &Target, observed: &Observed) -> Result<Option<Prepared>, BuildError> {
-    let name = Names::of(&target.cluster.name).backup();
-    match &target.cluster.backup {
-        None => Ok(observed.backups.cron_job.as_ref().map(|_| absent::<CronJob>(name))),
-        Some(_) if observed.backups.missing.is_some() => Ok(None),
-        Some(backup) => prepare(&cron_job(target, backup, observed)?, Mode::Apply).map(Some),
+/// A CronJob that cannot follow the spec is suspended, so that it does not write and delete backups under an old policy.
+pub(in crate::reconcile::build) fn build(
+    target: &Target,
+    observed: &Observed,
+    is_restored: bool,
+    failures: &mut Vec<BuildError>,
+) -> Option<Prepared> {
+    let (name, live) = (Names::of(&target.cluster.name).backup(), observed.backups.cron_job.as_ref());
+    let Some(backup) = &target.cluster.backup else { return live.map(|_| absent::<CronJob>(name)) };
+    if observed.backups.missing.is_some() && live.is_none() {
+        return None;
+    }
+    match cron_job(target, backup, observed, is_restored).and_then(|wanted| prepare(&wanted, Mode::Apply)) {
+        Ok(prepared) => Some(prepared),
+        Err(error) => {
+            failures.push(error);
+            let is_active = live?.spec.as_ref().and_then(|spec| spec.suspend) != Some(true);
+            is_active.then(|| patch::<CronJob>(name, json!({"spec": {"suspend": true}})))
+        }
     }
 }
 
-fn cron_job(target: &Target, backup: &Backup, observed: &Observed) -> Result<CronJob, BuildError> {
+fn cron_job(target: &Target, backup: &Backup, observed: &Observed, is_restored: bool) -> Result<CronJob, BuildError> {
     let (cluster, names) = (&target.cluster, Names::of(&target.cluster.name));
     let mut arguments = vec![
         "backup".into(),
@@ -45,16 +58,15 @@ fn cron_job(target: &Target, backup: &Backup, observed: &Observed) -> Result<Cro
     let job = JobSpec {
         backoff_limit: Some(RETRIES),
         active_deadline_seconds: Some(DEADLINE_SECONDS),
-        template: template(target, task, observed.platform)?,
+        template: template(target, task, observed)?,
         ..JobSpec::default()
     };
-    let is_restoring = cluster.restore.is_some() && observed.stateful_set.is_none();
-    let has_no_primary = cluster.orders.hibernated || cluster.replica_of.is_some() || is_restoring;
+    let has_no_primary = cluster.orders.hibernated || cluster.replica_of.is_some() || !is_restored;
     let spec = CronJobSpec {
         schedule: backup.schedule.clone(),
         time_zone: Some("Etc/UTC".into()),
         concurrency_policy: Some("Forbid".into()),
-        suspend: Some(backup.suspend || has_no_primary),
+        suspend: Some(backup.suspend || has_no_primary || observed.backups.missing.is_some()),
         successful_jobs_history_limit: Some(1),
         failed_jobs_history_limit: Some(1),
         job_template: JobTemplateSpec { metadata: None, spec: Some(job) },
