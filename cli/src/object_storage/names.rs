@@ -20,9 +20,10 @@ pub(super) fn is_generated(name: &str) -> bool {
     GENERATED.is_match(name)
 }
 
-/// The names to delete so that `keep` remain, oldest first. `written` remains even if a wrong clock made it look old.
+/// The names to delete so that `written` and the `keep - 1` before it remain, oldest first. Later names, from a concurrent
+/// backup or a wrong clock, are neither deleted nor counted.
 pub(super) fn expired(mut names: Vec<String>, written: &str, keep: u32) -> Vec<String> {
-    names.retain(|name| name != written);
+    names.retain(|name| name.as_str() < written);
     names.sort();
     names.truncate(names.len().saturating_sub(keep.saturating_sub(1) as usize));
     names
@@ -43,9 +44,9 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_and_the_one_just_written_remain() {
+    fn only_names_before_the_one_just_written_expire() {
         let expired = |written, keep| expired(["c", "a", "d", "b"].map(String::from).into(), written, keep).concat();
         assert_eq!([expired("d", 1), expired("d", 2), expired("d", 4), expired("d", 9)], ["abc", "ab", "", ""]);
-        assert_eq!(expired("a", 2), "bc");
+        assert_eq!([expired("a", 1), expired("a", 2), expired("c", 1), expired("c", 2)], ["", "", "ab", "a"]);
     }
 }

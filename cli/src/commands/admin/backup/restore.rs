@@ -4,7 +4,7 @@
 //! instead, which is the only content that is ever deleted.
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -17,10 +17,12 @@ use crate::backup_file::Source;
 
 /// A store ignores hidden files.
 const MARKER: &str = ".restore-unfinished";
+/// Holds the source argument of the restore that made the store.
+const SOURCE_FILE: &str = ".restore-source";
 /// Entries that an unused directory may have, besides hidden ones.
 const IGNORED: [&str; 2] = ["lock", "lost+found"];
 
-/// Returns `None` if `skip_existing` is set and the directory holds a store.
+/// Returns `None` if `skip_existing` is set and the directory holds a store, unless that was restored from another source.
 pub(super) async fn restore(file: &Path, dir: &Path, skip_existing: bool) -> anyhow::Result<Option<(Source, Summary)>> {
     let (shown, marker) = (dir.display(), dir.join(MARKER));
     let cannot_write = || format!("cannot write {shown}");
@@ -30,9 +32,10 @@ pub(super) async fn restore(file: &Path, dir: &Path, skip_existing: bool) -> any
         (Ok(Some(StandbyState::Following)), true) => discard(dir).with_context(cannot_write)?,
         // The first restore ended just before it removed the marker.
         (Ok(Some(StandbyState::Promoted)), true) if skip_existing => {
+            check_source(dir, file)?;
             return remove_marker(dir).map(|()| None).with_context(cannot_write);
         }
-        (Ok(_), false) if skip_existing => return Ok(None),
+        (Ok(_), false) if skip_existing => return check_source(dir, file).map(|()| None),
         (Ok(_), _) => {
             bail!("{shown} already holds a store, and a restore never overwrites data; use an empty directory")
         }
@@ -43,16 +46,41 @@ pub(super) async fn restore(file: &Path, dir: &Path, skip_existing: bool) -> any
         "{shown} is not empty, and a restore never overwrites data; use an empty directory"
     );
     let source = Source::find(file).await?;
+    record_source(dir, file).with_context(cannot_write)?;
     File::create(&marker).and_then(|_| File::open(dir)?.sync_all()).with_context(cannot_write)?;
     let restored = source.read(|input, progress| {
         understudy_backup_file::restore(input, storage.clone(), StoreId(rand::random()), progress)
     });
     if restored.is_err() {
-        _ = discard(dir).and_then(|()| remove_marker(dir)); // the first error is the one to report
+        // The first error is the one to report.
+        _ = discard(dir).and_then(|()| fs::remove_file(dir.join(SOURCE_FILE))).and_then(|()| remove_marker(dir));
     }
     let summary = restored?;
     remove_marker(dir).with_context(cannot_write)?;
     Ok(Some((source, summary)))
+}
+
+fn record_source(dir: &Path, source: &Path) -> io::Result<()> {
+    let mut file = File::create(dir.join(SOURCE_FILE))?;
+    file.write_all(source.as_os_str().as_encoded_bytes())?;
+    file.sync_all()
+}
+
+/// Accepts a store that no restore has made.
+fn check_source(dir: &Path, source: &Path) -> anyhow::Result<()> {
+    let path = dir.join(SOURCE_FILE);
+    let recorded = match fs::read(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        read => read.with_context(|| format!("cannot read {}", path.display()))?,
+    };
+    ensure!(
+        recorded == source.as_os_str().as_encoded_bytes(),
+        "{} was restored from another source, {}, and a restore never overwrites data; name that source, or use an \
+         empty directory",
+        dir.display(),
+        understudy_text::escape(&String::from_utf8_lossy(&recorded))
+    );
+    Ok(())
 }
 
 fn contents(dir: &Path) -> io::Result<Vec<fs::DirEntry>> {
@@ -105,6 +133,26 @@ mod tests {
             };
             assert!(outcome.contains(expected), "{state:?}, {has_marker}: {outcome}");
             assert_eq!(dir.path().join("store").exists(), is_kept, "{state:?}, {has_marker}");
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_store_from_another_source_is_not_skipped() {
+        for has_marker in [false, true] {
+            let dir = tempfile::tempdir().unwrap();
+            record_source(dir.path(), "first.backup".as_ref()).unwrap();
+            // The journal ignores the record, both in a new store and in an existing one.
+            for _ in 0..2 {
+                let storage = Arc::new(DirStorage::open(dir.path()).unwrap());
+                let (mut journal, _) = Journal::open(storage, Options::default(), StoreId(1), &mut |_| Ok(())).unwrap();
+                journal.persist_standby_state(Some(StandbyState::Promoted)).unwrap();
+            }
+            if has_marker {
+                File::create(dir.path().join(MARKER)).unwrap();
+            }
+            let error = restore("second.backup".as_ref(), dir.path(), true).await.map(drop).unwrap_err();
+            assert!(error.to_string().contains("restored from another source, first.backup"), "{error}");
+            assert!(restore("first.backup".as_ref(), dir.path(), true).await.unwrap().is_none());
         }
     }
 

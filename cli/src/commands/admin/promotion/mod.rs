@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use tonic::Code;
 use tonic::transport::Channel;
 use understudy_proto as proto;
+use understudy_proto::control_client::ControlClient;
 use understudy_proto::disaster_recovery_client::DisasterRecoveryClient;
 
 use self::kubernetes::StandbyCluster;
@@ -36,7 +37,12 @@ pub(crate) async fn promote(options: PromoteOptions) -> anyhow::Result<ExitCode>
             let (mut standby, _forward) = cluster.connect().await?;
             let began = match standby.status.promoted {
                 // An earlier attempt was interrupted before it changed the spec.
-                true => Instant::now(),
+                true => {
+                    if let Some(source) = &source {
+                        check_still_sealed(source_status(source).await, &standby.log_id)?;
+                    }
+                    Instant::now()
+                }
                 false => standby.switch(source, timeout, options.yes).await?,
             };
             cluster.remove_replica_of().await?;
@@ -201,6 +207,30 @@ async fn seal(source: &Target, sealed: bool, log_id: &str) -> Result<proto::Seal
     with_primary(|| source.primary(), call).await?
 }
 
+async fn source_status(source: &Target) -> anyhow::Result<proto::Status> {
+    // Only the first report is read, so the interval does not matter.
+    let call = async |primary: Primary| {
+        let request = proto::WatchRequest { interval_ms: 1000 };
+        ControlClient::new(primary.channel.clone()).watch(request).await?.into_inner().message().await
+    };
+    let status = with_primary(|| source.primary(), call).await.map_err(|failure| failure.error)?;
+    status.context("its primary sent no status")
+}
+
+/// A planned promotion may be resumed only while the standby's own source serves no clients.
+fn check_still_sealed(source: anyhow::Result<proto::Status>, log_id: &str) -> anyhow::Result<()> {
+    let problem = match source {
+        Err(error) => format!("the source cannot be checked ({error:#})"),
+        Ok(source) if log_id.is_empty() || source.log_id != log_id => "the source does not have its log ID".into(),
+        Ok(source) if !source.sealed => "the source is not sealed and may have newer messages".into(),
+        Ok(_) => return Ok(()),
+    };
+    bail!(
+        "nothing was changed: the standby is promoted already, but {problem}. To start it anyway, keep clients away \
+         from the source and use --emergency; messages that the source confirmed after the promotion are lost"
+    )
+}
+
 fn possible_loss(standby: &proto::Standby) -> String {
     let proto::Position { epoch, index } = standby.complete.unwrap_or_default();
     let loss = match standby.lag {
@@ -232,6 +262,21 @@ mod tests {
         let KubeOptions { namespace, context, kubeconfig } = kube_options;
         let parts = [kubeconfig.map(|path| path.display().to_string()), context, namespace, Some(name)];
         Ok(parts.map(Option::unwrap_or_default).join("/"))
+    }
+
+    #[test]
+    fn a_planned_promotion_resumes_only_while_its_source_is_sealed() {
+        let status = |sealed, log_id: &str| Ok(proto::Status { sealed, log_id: log_id.into(), ..Default::default() });
+        check_still_sealed(status(true, "a"), "a").unwrap();
+        for (source, log_id, expected) in [
+            (status(false, "a"), "a", "not sealed"),
+            (status(true, "b"), "a", "log ID"),
+            (status(true, ""), "", "log ID"),
+            (Err(anyhow!("no primary")), "a", "cannot be checked (no primary)"),
+        ] {
+            let error = check_still_sealed(source, log_id).unwrap_err().to_string();
+            assert!(error.contains(expected) && error.contains("--emergency"), "{error}");
+        }
     }
 
     #[test]
