@@ -276,6 +276,7 @@ impl Broker {
 
     fn control(&self, lease: Arc<dyn LeaseStore>) -> ControlService {
         ControlService {
+            is_partial_standby: self.config.standby.filter().is_some(),
             cluster: self.config.cluster.clone(),
             namespace: self.config.namespace(),
             addresses: self.addresses.clone(),

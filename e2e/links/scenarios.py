@@ -90,8 +90,12 @@ def federation(pair: Pair) -> str:
             opened.queue_bind("events", "fed.events", broker.name)
         broker.set_policy("fed", r"^fed\.", json.dumps({"federation-upstream": other}), 0, "all", False)
     pair.await_running("fed.events")
-    bindings = ("binding", "list")
-    wait_until("RabbitMQ has bound its link", lambda: "oracle" in pair.ours.administer(*bindings))
+
+    def is_bound() -> bool:
+        bindings = json.loads(pair.ours.administer("binding", "list", "--json"))
+        return any(it["source"] == "fed.events" and it["routing_key"] == "oracle" for it in bindings)
+
+    wait_until("RabbitMQ has bound its link", is_bound)
 
     flows = []
     for name, source, destination in (("ours", pair.there, pair.here), ("oracle", pair.here, pair.there)):

@@ -107,5 +107,9 @@ class Consumer(Client):
 def account(publisher: Publisher, received: Counter[int]) -> str:
     """Stops the publisher, and waits until every confirmed message has been received."""
     publisher.stop()
-    wait_until("every confirmed message has arrived", lambda: publisher.confirmed <= set(received))
+    try:
+        wait_until("every confirmed message has arrived", lambda: publisher.confirmed <= set(received))
+    except TimeoutError:
+        missing = sorted(publisher.confirmed - set(received))
+        raise AssertionError(f"{len(missing)} messages for '{publisher.routing_key}' are lost: {missing[:20]}") from None
     return f"{len(publisher.confirmed)} confirmed, 0 lost, {received.total() - len(received)} duplicates"

@@ -13,6 +13,9 @@ use crate::ChunkToSend;
 /// The most chunks and items in one request. A primary plans fewer.
 const MAX_PLANNED: usize = 4096;
 
+/// The most bytes that one request may plan. A primary plans a few MiB.
+const MAX_PLANNED_BYTES: u64 = 32 << 20;
+
 #[derive(Debug)]
 pub struct ChunkPlans {
     /// The backups that have written every planned message. There may be none.
@@ -51,14 +54,15 @@ pub(crate) fn check_plans<'a>(plans: impl Iterator<Item = &'a mut ChunkToSend>, 
     if !backup.is_clean() {
         return Err("this backup has no complete log".into());
     }
-    let mut count = 0;
+    let (mut count, mut bytes) = (0, 0);
     for ChunkToSend { sync_point, chunk, .. } in plans {
         if is_broken(Variant::LaggingDonor) {
             chunk.items.retain(|item| index_of(item) <= backup.durable());
         }
         count += 1 + chunk.items.len();
-        if count > MAX_PLANNED {
-            return Err(format!("the request has more than {MAX_PLANNED} items"));
+        bytes += chunk.items.iter().map(bytes_of).sum::<u64>();
+        if count > MAX_PLANNED || bytes > MAX_PLANNED_BYTES {
+            return Err(format!("the request has more than {MAX_PLANNED} items or {MAX_PLANNED_BYTES} bytes"));
         }
         // Only a later primary can have truncated or replaced the log.
         if sync_point.epoch != backup.known_epoch() {
@@ -82,5 +86,12 @@ fn index_of(item: &BacklogItem) -> Index {
     match item {
         BacklogItem::Part(part) => part.index,
         BacklogItem::Message(message) => message.index,
+    }
+}
+
+fn bytes_of(item: &BacklogItem) -> u64 {
+    match item {
+        BacklogItem::Part(part) => part.bytes.into(),
+        BacklogItem::Message(message) => message.bytes.into(),
     }
 }

@@ -15,7 +15,12 @@ pub fn command(method: Method) -> Option<Command> {
     Some(match method {
         Method::ExchangeDeclare(m) => Command::ExchangeDeclare {
             name: m.exchange.detached(),
-            kind: m.kind.detached(),
+            // RabbitMQ's federation declares this type at its upstream. It is a fanout that also checks hop counts, as the link does.
+            kind: if m.kind.as_bytes() == b"x-federation-upstream" {
+                ShortStr::from_static("fanout")
+            } else {
+                m.kind.detached()
+            },
             passive: m.passive,
             durable: m.durable,
             auto_delete: m.auto_delete,

@@ -32,6 +32,7 @@ const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
 pub(crate) struct ControlService {
+    pub(crate) is_partial_standby: bool,
     pub(crate) cluster: String,
     /// Empty outside Kubernetes.
     pub(crate) namespace: String,
@@ -53,7 +54,7 @@ impl wire::control_server::Control for ControlService {
         let interval = if asked.is_zero() { DEFAULT_INTERVAL } else { asked.max(SHORTEST_INTERVAL) };
         let (sender, statuses) = mpsc::channel(1);
         let (cluster, namespace, started) = (self.cluster.clone(), self.namespace.clone(), self.started);
-        let shared = self.shared.clone();
+        let (shared, is_partial) = (self.shared.clone(), self.is_partial_standby);
         let mut watch = shared.status.subscribe();
         tokio::spawn(async move {
             loop {
@@ -62,7 +63,7 @@ impl wire::control_server::Control for ControlService {
                 status.namespace.clone_from(&namespace);
                 status.relay_streams = super::tls::RELAY_STREAMS;
                 status.slow_backups = shared.slow_backups().iter().map(ToString::to_string).collect();
-                convert::add_remote(&mut status, shared.remote());
+                convert::add_remote(&mut status, shared.remote(), is_partial);
                 if sender.send(Ok(status)).await.is_err() {
                     return;
                 }

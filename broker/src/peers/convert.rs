@@ -429,7 +429,7 @@ fn lag_to_wire(lag: Lag) -> wire::Lag {
     wire::Lag { records: lag.records, bytes: lag.bytes, age_ms: lag.age.as_millis() as u64 }
 }
 
-pub(super) fn add_remote(to: &mut wire::Status, remote: RemoteStatus) {
+pub(super) fn add_remote(to: &mut wire::Status, remote: RemoteStatus, is_partial: bool) {
     to.log_id = remote.log_id.map(|id| id.to_string()).unwrap_or_default();
     to.sealed = remote.is_sealed;
     let observers = remote.observers.into_iter().map(|observer| wire::Observer {
@@ -444,6 +444,7 @@ pub(super) fn add_remote(to: &mut wire::Status, remote: RemoteStatus) {
         lag: standby.lag.zip(standby.lag_age()).map(|((lag, _), age)| lag_to_wire(Lag { age, ..lag })),
         reported_ms_ago: standby.lag.map_or(0, |(_, since)| since.as_millis() as u64),
         promoted: standby.is_promoted,
+        partial: is_partial,
         problem: standby.problem.unwrap_or_default(),
     });
 }

@@ -20,7 +20,6 @@ use crate::config::Config;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The donors of one connection to the primary.
 pub(super) struct Donors {
     config: Arc<Config>,
     /// Held while connecting, so that parallel fetches share one connection.

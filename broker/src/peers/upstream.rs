@@ -95,6 +95,8 @@ struct UpstreamShared {
     /// What waits for this replica's disk.
     queued: Arc<Queued>,
     received: ReplicationBytes,
+    /// They outlast a connection, so that a donor whose timeout has ended one snapshot is not asked in the next.
+    donors: Option<Arc<Donors>>,
 }
 
 impl Upstream {
@@ -107,7 +109,8 @@ impl Upstream {
         received: ReplicationBytes,
         runtime: Handle,
     ) -> Self {
-        let shared = Arc::new(UpstreamShared { config, me, route, events, queued, received });
+        let donors = (config.snapshot_source == SnapshotSource::Backup).then(|| Arc::new(Donors::new(config.clone())));
+        let shared = Arc::new(UpstreamShared { config, me, route, events, queued, received, donors });
         Self { shared, runtime, next_link: 1, task: None }
     }
 
@@ -147,8 +150,7 @@ impl UpstreamShared {
             Ok(channel) => channel,
             Err(error) => return closed(true, format!("{} at {address}: {}", target.name, with_causes(&error))),
         };
-        let donors = (self.config.snapshot_source == SnapshotSource::Backup).then(|| Donors::new(self.config.clone()));
-        let backlogs = Arc::new(BacklogSources { primary: backlogs, donors });
+        let backlogs = Arc::new(BacklogSources { primary: backlogs, donors: self.donors.clone() });
         let (sender, words) = mpsc::unbounded_channel();
         self.say(link, UpstreamEvent::Connected(sender)).await;
         let (me, cluster) = (self.clone(), self.config.cluster.clone());
@@ -342,7 +344,7 @@ impl UpstreamShared {
 struct BacklogSources {
     primary: Channel,
     /// Set with `--snapshot-source=backup`.
-    donors: Option<Donors>,
+    donors: Option<Arc<Donors>>,
 }
 
 /// The catch-up and the connection to the primary that a fetch belongs to.

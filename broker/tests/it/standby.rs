@@ -218,6 +218,7 @@ fn a_standby_of_chosen_queues_gets_only_their_messages_and_can_be_promoted() {
     let sent: u64 = ["log", "backlog", "base"].into_iter().map(|kind| sent(kind).unwrap()).sum();
     assert!(sent < 30 * OTHER_BYTES as u64, "{sent} bytes were sent; the other queue has 215 times {OTHER_BYTES}");
 
+    assert!(promote(&standby, &["--emergency"]).unwrap_err().contains("copies only chosen queues"));
     promote(&standby, &["--emergency", "--yes"]).unwrap();
     let mut client = Client::guest(standby.await_ready()[0]);
     assert_eq!(client.declare("logs").unwrap().message_count, 0);

@@ -33,7 +33,7 @@ pub(crate) enum BackupCommand {
         /// The broker's --data-dir, which must be empty
         #[arg(long, value_name = "DIR")]
         data_dir: PathBuf,
-        /// Succeed without a change if the directory already holds a store
+        /// Succeed without a change if the directory already holds a store, unless that was restored from another source
         #[arg(long)]
         skip_existing: bool,
     },

@@ -99,8 +99,12 @@ impl Node {
     /// A queued message is unreadable for a backup, and would be for a consumer. Any other member of the in-sync set has it and
     /// is a better primary. If none can take over, this replica serves what it can.
     pub(super) fn handle_damaged_backlog(&mut self, epoch: Epoch, reason: &str) {
-        let Some(role) = self.role.primary_of(epoch) else { return };
         let error = format!("messages that a backup fetches cannot be read back: {reason}");
+        // A donor must not stay electable with a message that it cannot read.
+        if matches!(self.role, Role::Backup(..)) && self.role.epoch() == epoch {
+            return self.fail(Failure::DamagedLog(error));
+        }
+        let Some(role) = self.role.primary_of(epoch) else { return };
         self.damaged_reads.note(&error);
         if self.cx.config.automatic_promotion && role.replication().followers().any(|backup| backup.in_sync) {
             self.fail(Failure::DamagedLog(error));

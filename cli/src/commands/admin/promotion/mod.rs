@@ -115,6 +115,10 @@ impl Standby {
 
     /// Performs a planned promotion or, without a source, an emergency promotion. Returns when it began.
     async fn switch(&mut self, source: Option<Target>, timeout: Duration, yes: bool) -> anyhow::Result<Instant> {
+        if self.status.partial {
+            let loss = "this standby copies only chosen queues. All other queues will be empty, and their messages stay only in the source";
+            prompt::confirm_data_loss(loss, yes)?;
+        }
         if source.is_none() {
             prompt::confirm_data_loss(&possible_loss(&self.status), yes)?;
         }
