@@ -368,6 +368,103 @@ spec:
                   rule: '!has(self.ipFamilies) || self.ipFamilies.size() < 2 || (self.ipFamilies[0]
                     != self.ipFamilies[1] && has(self.ipFamilyPolicy) && self.ipFamilyPolicy
                     != ''SingleStack'')'
+              backup:
+                description: 'Writes backups to an object store on a schedule, with
+                  the CronJob `NAME-backup`. Default: no backups.'
+                nullable: true
+                properties:
+                  access:
+                    default:
+                      podTemplate:
+                        metadata: {}
+                    description: Access to the object store.
+                    properties:
+                      caSecretName:
+                        description: Secret with the key `ca.crt`, for an object store
+                          whose certificate is from a private CA.
+                        maxLength: 253
+                        minLength: 1
+                        nullable: true
+                        type: string
+                      credentialsSecretName:
+                        description: |-
+                          Secret whose keys become environment variables, such as `AWS_ACCESS_KEY_ID`, `AWS_ENDPOINT`,
+                          `GOOGLE_SERVICE_ACCOUNT_KEY` or `AZURE_STORAGE_ACCOUNT_NAME`.
+                        maxLength: 253
+                        minLength: 1
+                        nullable: true
+                        type: string
+                      podTemplate:
+                        default:
+                          metadata: {}
+                        description: |-
+                          Overrides merged into the Job's pod template, as in `spec.podTemplate`. The container is named `backup`. By
+                          default it has the resources of a broker.
+                        properties:
+                          metadata:
+                            default: {}
+                            description: |-
+                              Additional labels and annotations of the pods. The labels `app.kubernetes.io/name`, `app.kubernetes.io/instance`
+                              and `app.kubernetes.io/managed-by`, and keys that start with `understudy.dev/`, are reserved.
+                            properties:
+                              annotations:
+                                additionalProperties:
+                                  type: string
+                                description: Annotations to add to the pods.
+                                type: object
+                              labels:
+                                additionalProperties:
+                                  type: string
+                                description: Labels to add to the pods.
+                                type: object
+                            type: object
+                          spec:
+                            description: |-
+                              Partial Pod spec to merge, for example to add a sidecar container. It cannot set `image`, `command` or `args` of
+                              the operator's own container, which is named `broker` or `gateway`.
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                        type: object
+                      serviceAccountName:
+                        description: |-
+                          Existing ServiceAccount for the pod, for workload identity. It needs no Kubernetes permissions. Default: the
+                          namespace's default ServiceAccount.
+                        maxLength: 253
+                        minLength: 1
+                        nullable: true
+                        type: string
+                    type: object
+                  destination:
+                    description: |-
+                      Prefix for the backups: `s3://BUCKET/PATH/`, `gs://BUCKET/PATH/` or `az://CONTAINER/PATH/`. Give each cluster
+                      its own, because retention applies to all backups under a prefix.
+                    maxLength: 1024
+                    minLength: 6
+                    pattern: ^(s3|gs|az)://[-._A-Za-z0-9]+(/[^?#]*)?$
+                    type: string
+                  keep:
+                    description: 'Number of backups to keep. Older ones are deleted
+                      after each successful backup. Default: all are kept.'
+                    format: int32
+                    maximum: 10000
+                    minimum: 1
+                    nullable: true
+                    type: integer
+                  schedule:
+                    description: Schedule in the CronJob format, in UTC, such as `0
+                      3 * * *`.
+                    maxLength: 128
+                    minLength: 1
+                    type: string
+                  suspend:
+                    default: false
+                    description: 'Start no backups. They are also suspended while
+                      the cluster is hibernated or a standby. Default: `false`.'
+                    type: boolean
+                required:
+                - destination
+                - schedule
+                type: object
               broker:
                 default: {}
                 description: Advanced broker settings. A change starts a rolling update.
@@ -1293,6 +1390,22 @@ spec:
                   type: object
                 maxItems: 8
                 type: array
+              links:
+                default: {}
+                description: Credentials for shovels and federation links.
+                properties:
+                  credentialSecrets:
+                    description: |-
+                      Secrets in the cluster's namespace that links can name as their credentials. Each may have the keys `username`,
+                      `password`, `ca.crt`, `tls.crt` and `tls.key`. A change of the list starts a rolling update; a change of a
+                      Secret does not.
+                    items:
+                      maxLength: 253
+                      minLength: 1
+                      type: string
+                    maxItems: 64
+                    type: array
+                type: object
               management:
                 default: {}
                 description: The management API, the web console and per-queue metrics.
@@ -1355,6 +1468,20 @@ spec:
                 minimum: 1
                 nullable: true
                 type: integer
+              mode:
+                default: HotStandby
+                description: |-
+                  How the cluster survives the loss of a node. `HotStandby`: backups replicate the log and take over. `SharedStore`:
+                  one broker uses one ReadWriteOncePod volume, and restarts on another node once the old one is fenced; this
+                  requires `replicas: 1` and `durability: Fsync`. Default: `HotStandby`.
+                enum:
+                - HotStandby
+                - SharedStore
+                type: string
+                x-kubernetes-validations:
+                - message: 'mode cannot be changed: create a new cluster from a backup,
+                    or as a standby of this one'
+                  rule: self == oldSelf
               monitoring:
                 default: {}
                 description: Integration with the Prometheus Operator.
@@ -1706,6 +1833,60 @@ spec:
                     nullable: true
                     type: string
                 type: object
+              replicaOf:
+                description: |-
+                  Makes a new cluster a standby of another one. One pod follows the source and serves no clients; `replicas`
+                  applies after the promotion. `kubectl understudy promote` removes this field. Default: not a standby.
+                nullable: true
+                properties:
+                  addresses:
+                    description: '`HOST:PORT` addresses of the source''s standby port,
+                      such as its Service `NAME-replication` with port 7673.'
+                    items:
+                      maxLength: 260
+                      minLength: 3
+                      type: string
+                    maxItems: 16
+                    minItems: 1
+                    type: array
+                  queues:
+                    description: |-
+                      Copy only the messages of queues whose name matches this regular expression. Other queues exist on the standby,
+                      but are empty, so a promotion loses their messages. Cannot be changed. Default: all queues.
+                    maxLength: 1024
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  tlsSecretName:
+                    description: |-
+                      Secret in this namespace with the keys `ca.crt`, `tls.crt` and `tls.key`: a copy of the source's Secret
+                      `NAME-standby-client`.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                  vhosts:
+                    description: |-
+                      Copy only the messages of virtual hosts whose name matches this regular expression. With `queues`, both must
+                      match. Cannot be changed. Default: all virtual hosts.
+                    maxLength: 1024
+                    minLength: 1
+                    nullable: true
+                    type: string
+                required:
+                - addresses
+                - tlsSecretName
+                type: object
+                x-kubernetes-validations:
+                - message: 'replicaOf.queues cannot be changed, because the standby
+                    has only the messages that it selected: create a new standby with
+                    empty volumes'
+                  rule: has(self.queues) == has(oldSelf.queues) && (!has(self.queues)
+                    || self.queues == oldSelf.queues)
+                - message: 'replicaOf.vhosts cannot be changed, because the standby
+                    has only the messages that it selected: create a new standby with
+                    empty volumes'
+                  rule: has(self.vhosts) == has(oldSelf.vhosts) && (!has(self.vhosts)
+                    || self.vhosts == oldSelf.vhosts)
               replicas:
                 default: 3
                 description: |-
@@ -1750,6 +1931,14 @@ spec:
                     maximum: 8
                     minimum: 1
                     type: integer
+                  snapshotSource:
+                    description: |-
+                      The replica that sends a snapshot's messages: `Primary`, or `Backup` for an in-sync backup. Broker images that do
+                      not support `--snapshot-source` fail to start with `Backup`. Default: `Primary`.
+                    enum:
+                    - Primary
+                    - Backup
+                    type: string
                 type: object
               resources:
                 default: {}
@@ -1785,6 +1974,84 @@ spec:
                     remove one'
                   rule: '!has(self.omitCpuLimit) || !self.omitCpuLimit || !has(self.limits)
                     || !(''cpu'' in self.limits)'
+              restore:
+                description: |-
+                  Starts a new cluster from a backup. It never overwrites a volume, and has no effect once the cluster has
+                  started. Default: the cluster starts empty.
+                nullable: true
+                properties:
+                  access:
+                    default:
+                      podTemplate:
+                        metadata: {}
+                    description: Access to the object store.
+                    properties:
+                      caSecretName:
+                        description: Secret with the key `ca.crt`, for an object store
+                          whose certificate is from a private CA.
+                        maxLength: 253
+                        minLength: 1
+                        nullable: true
+                        type: string
+                      credentialsSecretName:
+                        description: |-
+                          Secret whose keys become environment variables, such as `AWS_ACCESS_KEY_ID`, `AWS_ENDPOINT`,
+                          `GOOGLE_SERVICE_ACCOUNT_KEY` or `AZURE_STORAGE_ACCOUNT_NAME`.
+                        maxLength: 253
+                        minLength: 1
+                        nullable: true
+                        type: string
+                      podTemplate:
+                        default:
+                          metadata: {}
+                        description: |-
+                          Overrides merged into the Job's pod template, as in `spec.podTemplate`. The container is named `backup`. By
+                          default it has the resources of a broker.
+                        properties:
+                          metadata:
+                            default: {}
+                            description: |-
+                              Additional labels and annotations of the pods. The labels `app.kubernetes.io/name`, `app.kubernetes.io/instance`
+                              and `app.kubernetes.io/managed-by`, and keys that start with `understudy.dev/`, are reserved.
+                            properties:
+                              annotations:
+                                additionalProperties:
+                                  type: string
+                                description: Annotations to add to the pods.
+                                type: object
+                              labels:
+                                additionalProperties:
+                                  type: string
+                                description: Labels to add to the pods.
+                                type: object
+                            type: object
+                          spec:
+                            description: |-
+                              Partial Pod spec to merge, for example to add a sidecar container. It cannot set `image`, `command` or `args` of
+                              the operator's own container, which is named `broker` or `gateway`.
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                        type: object
+                      serviceAccountName:
+                        description: |-
+                          Existing ServiceAccount for the pod, for workload identity. It needs no Kubernetes permissions. Default: the
+                          namespace's default ServiceAccount.
+                        maxLength: 253
+                        minLength: 1
+                        nullable: true
+                        type: string
+                    type: object
+                  source:
+                    description: |-
+                      URL of a backup, starting with `s3://`, `gs://` or `az://`. A URL that ends with `/` selects the newest backup
+                      under that prefix.
+                    maxLength: 1024
+                    minLength: 6
+                    pattern: ^(s3|gs|az)://[-._A-Za-z0-9]+(/[^?#]*)?$
+                    type: string
+                required:
+                - source
+                type: object
               scheduling:
                 default:
                   spread: Preferred
@@ -2005,6 +2272,162 @@ spec:
                   rule: '!has(self.ipFamilies) || self.ipFamilies.size() < 2 || (self.ipFamilies[0]
                     != self.ipFamilies[1] && has(self.ipFamilyPolicy) && self.ipFamilyPolicy
                     != ''SingleStack'')'
+              standbyAccess:
+                description: |-
+                  Accepts remote standbys at the Service `NAME-replication`, port 7673. They need a copy of the Secret
+                  `NAME-standby-client`, which gives read access to all messages and password hashes. `{}` uses the defaults.
+                  Adding or removing the field starts a rolling update. Default: no standbys are accepted.
+                nullable: true
+                properties:
+                  serviceAnnotations:
+                    additionalProperties:
+                      type: string
+                    description: Annotations to add to that Service, for example to
+                      request an internal load balancer.
+                    type: object
+                  serviceType:
+                    default: ClusterIP
+                    description: 'Type of the Service `NAME-replication`. Default:
+                      `ClusterIP`.'
+                    enum:
+                    - ClusterIP
+                    - NodePort
+                    - LoadBalancer
+                    type: string
+                  standbysFrom:
+                    description: 'Sources that the NetworkPolicy admits to the standby
+                      port. An empty list admits none. Default: all sources.'
+                    items:
+                      description: Pods or an IP range that traffic may come from.
+                      properties:
+                        ipBlock:
+                          description: Selects an IP range. Cannot be combined with
+                            a selector.
+                          nullable: true
+                          properties:
+                            cidr:
+                              description: The range in CIDR notation, such as `10.0.0.0/16`.
+                              maxLength: 43
+                              pattern: ^(((25[0-5]|2[0-4][0-9]|1[0-9]{2}|[1-9]?[0-9])\.){3}(25[0-5]|2[0-4][0-9]|1[0-9]{2}|[1-9]?[0-9])/(3[0-2]|[12]?[0-9])|([0-9a-fA-F]{0,4}:){2,8}[0-9a-fA-F]{0,4}/(12[0-8]|1[01][0-9]|[1-9]?[0-9]))$
+                              type: string
+                            except:
+                              description: Smaller ranges within `cidr` to exclude.
+                              items:
+                                maxLength: 43
+                                pattern: ^(((25[0-5]|2[0-4][0-9]|1[0-9]{2}|[1-9]?[0-9])\.){3}(25[0-5]|2[0-4][0-9]|1[0-9]{2}|[1-9]?[0-9])/(3[0-2]|[12]?[0-9])|([0-9a-fA-F]{0,4}:){2,8}[0-9a-fA-F]{0,4}/(12[0-8]|1[01][0-9]|[1-9]?[0-9]))$
+                                type: string
+                              maxItems: 32
+                              type: array
+                          required:
+                          - cidr
+                          type: object
+                        namespaceSelector:
+                          description: 'Selects namespaces by their labels; `{}` selects
+                            all. Default: the cluster''s namespace.'
+                          nullable: true
+                          properties:
+                            matchExpressions:
+                              description: Requirements that must all be met.
+                              items:
+                                description: A requirement on one label.
+                                properties:
+                                  key:
+                                    description: Key of the label.
+                                    maxLength: 317
+                                    minLength: 1
+                                    type: string
+                                  operator:
+                                    description: Relation between the label and `values`.
+                                    enum:
+                                    - In
+                                    - NotIn
+                                    - Exists
+                                    - DoesNotExist
+                                    type: string
+                                  values:
+                                    description: Values for the operators `In` and
+                                      `NotIn`.
+                                    items:
+                                      type: string
+                                    maxItems: 64
+                                    type: array
+                                required:
+                                - key
+                                - operator
+                                type: object
+                                x-kubernetes-validations:
+                                - message: matchExpressions needs values with the
+                                    operators In and NotIn, and none with Exists and
+                                    DoesNotExist
+                                  rule: (self.operator in ['In', 'NotIn']) == (has(self.values)
+                                    && self.values.size() > 0)
+                              maxItems: 16
+                              type: array
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              description: Labels that must all be present with these
+                                values.
+                              type: object
+                          type: object
+                        podSelector:
+                          description: 'Selects pods by their labels. Default: all
+                            pods of the selected namespaces.'
+                          nullable: true
+                          properties:
+                            matchExpressions:
+                              description: Requirements that must all be met.
+                              items:
+                                description: A requirement on one label.
+                                properties:
+                                  key:
+                                    description: Key of the label.
+                                    maxLength: 317
+                                    minLength: 1
+                                    type: string
+                                  operator:
+                                    description: Relation between the label and `values`.
+                                    enum:
+                                    - In
+                                    - NotIn
+                                    - Exists
+                                    - DoesNotExist
+                                    type: string
+                                  values:
+                                    description: Values for the operators `In` and
+                                      `NotIn`.
+                                    items:
+                                      type: string
+                                    maxItems: 64
+                                    type: array
+                                required:
+                                - key
+                                - operator
+                                type: object
+                                x-kubernetes-validations:
+                                - message: matchExpressions needs values with the
+                                    operators In and NotIn, and none with Exists and
+                                    DoesNotExist
+                                  rule: (self.operator in ['In', 'NotIn']) == (has(self.values)
+                                    && self.values.size() > 0)
+                              maxItems: 16
+                              type: array
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              description: Labels that must all be present with these
+                                values.
+                              type: object
+                          type: object
+                      type: object
+                      x-kubernetes-validations:
+                      - message: each source in networkPolicies needs either ipBlock,
+                          or one or both of podSelector and namespaceSelector
+                        rule: has(self.ipBlock) != (has(self.podSelector) || has(self.namespaceSelector))
+                    maxItems: 32
+                    nullable: true
+                    type: array
+                type: object
               storage:
                 default:
                   retention:
@@ -2177,6 +2600,17 @@ spec:
                 Relay'
               rule: '!has(self.anyService) || !has(self.clients) || !has(self.clients.backupConnections)
                 || self.clients.backupConnections == ''Relay'''
+            - message: 'restore cannot be used with replicaOf, because a standby gets
+                its data from its source: remove one of them'
+              rule: '!has(self.restore) || !has(self.replicaOf)'
+            - message: 'mode SharedStore runs one broker on one volume: set replicas
+                to 1'
+              rule: self.mode != 'SharedStore' || self.replicas == 1
+            - message: 'mode SharedStore keeps the only copy on its volume: set durability
+                to Fsync'
+              rule: self.mode != 'SharedStore' || self.durability == 'Fsync'
+            - message: 'mode SharedStore has no backups to replace: remove failover.replaceLostBackups'
+              rule: self.mode != 'SharedStore' || !has(self.failover) || !has(self.failover.replaceLostBackups)
           status:
             default:
               observedGeneration: -1
@@ -2184,6 +2618,25 @@ spec:
               informational: elections use the Lease.'
             nullable: true
             properties:
+              backup:
+                description: State of the scheduled backups. Present only with `spec.backup`.
+                nullable: true
+                properties:
+                  lastScheduleTime:
+                    description: Time for which the last backup was scheduled.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  lastSuccessTime:
+                    description: Time at which the last successful backup finished.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  running:
+                    default: false
+                    description: Whether a backup is running.
+                    type: boolean
+                type: object
               clusterVersion:
                 description: |-
                   Version of the log format and replication protocol in use. It is raised once every replica supports the next
@@ -2196,7 +2649,8 @@ spec:
                 description: |-
                   Conditions of the cluster. `Available`, `Ready`, `Durable`, `Progressing`, `ControlPlaneReachable` and
                   `ResourcesAvailable` are always present. `Reconciling` and `Stalled` are present only while true.
-                  `VolumesGrown`, `ReplicasSpread`, `DrainTolerated` and `BackupReplaced` are present only while false.
+                  `VolumesGrown`, `ReplicasSpread`, `DrainTolerated`, `BackupReplaced` and `ScheduledBackupSucceeded` are present
+                  only while false.
                 items:
                   properties:
                     lastTransitionTime:
@@ -2496,6 +2950,58 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              observers:
+                description: Up to 16 remote standbys and running backups that read
+                  this cluster's log.
+                items:
+                  description: A remote standby or a running backup, as the primary
+                    sees it.
+                  properties:
+                    catchingUp:
+                      default: false
+                      description: Whether it is copying a snapshot. The lag then
+                        covers only later records.
+                      type: boolean
+                    connected:
+                      default: false
+                      description: Whether it is connected to the primary.
+                      type: boolean
+                    lag:
+                      default:
+                        bytes: 0
+                        records: 0
+                        seconds: 0
+                      description: The confirmed records that it has not written.
+                      properties:
+                        bytes:
+                          description: Their size in bytes.
+                          format: int64
+                          type: integer
+                        records:
+                          description: Number of records.
+                          format: int64
+                          type: integer
+                        seconds:
+                          description: Age of the oldest one in seconds.
+                          format: double
+                          type: number
+                      required:
+                      - bytes
+                      - records
+                      - seconds
+                      type: object
+                    name:
+                      description: Name of the observing broker.
+                      type: string
+                    store:
+                      description: ID of its store, which distinguishes observers
+                        of the same name.
+                      type: string
+                  required:
+                  - name
+                  - store
+                  type: object
+                type: array
               primary:
                 description: Name of the primary's pod, which holds the Lease.
                 nullable: true
@@ -2603,11 +3109,58 @@ spec:
                 description: Number of broker pods that exist. Used by the scale subresource.
                 format: int32
                 type: integer
+              sealed:
+                description: Whether the cluster is sealed for a planned promotion,
+                  and refuses clients.
+                type: boolean
               selector:
                 description: Label selector of the broker pods. Used by the scale
                   subresource.
                 nullable: true
                 type: string
+              standby:
+                description: State of this cluster's copy of its source. Present only
+                  while it is a standby that the operator can reach.
+                nullable: true
+                properties:
+                  lag:
+                    description: The source's last report of the lag. Without new
+                      reports, the seconds keep growing.
+                    nullable: true
+                    properties:
+                      bytes:
+                        description: Their size in bytes.
+                        format: int64
+                        type: integer
+                      records:
+                        description: Number of records.
+                        format: int64
+                        type: integer
+                      seconds:
+                        description: Age of the oldest one in seconds.
+                        format: double
+                        type: number
+                    required:
+                    - bytes
+                    - records
+                    - seconds
+                    type: object
+                  message:
+                    description: Why the standby does not follow its source.
+                    nullable: true
+                    type: string
+                  position:
+                    description: |-
+                      Position of the last record that a promotion would keep, as `epoch:index`. Omitted until the first snapshot is
+                      complete.
+                    nullable: true
+                    type: string
+                  promoted:
+                    default: false
+                    description: Whether the standby has been promoted and waits for
+                      its restart.
+                    type: boolean
+                type: object
               uid:
                 description: |-
                   UID of the BrokerCluster this status describes. If it differs from `metadata.uid`, the status comes from an
@@ -2637,6 +3190,11 @@ spec:
           rule: quantity(string(self.spec.storage.size)).compareTo(quantity(string(oldSelf.spec.storage.size)))
             >= 0 || (has(oldSelf.status) && has(oldSelf.status.volumeSize) && quantity(string(self.spec.storage.size)).compareTo(quantity(string(oldSelf.status.volumeSize)))
             >= 0)
+        - fieldPath: .spec.replicaOf
+          message: 'replicaOf cannot be added to a cluster that has its own data:
+            remove the field, or create the standby as a new cluster with empty volumes'
+          rule: '!has(self.spec.replicaOf) || has(oldSelf.spec.replicaOf) || !has(oldSelf.status)
+            || !has(oldSelf.status.epoch)'
     served: true
     storage: true
     subresources:
@@ -4025,6 +4583,27 @@ rules:
   - patch
   - delete
 - apiGroups:
+  - batch
+  resources:
+  - cronjobs
+  verbs:
+  - get
+  - list
+  - watch
+  - create
+  - patch
+  - delete
+- apiGroups:
+  - batch
+  resources:
+  - jobs
+  verbs:
+  - get
+  - list
+  - watch
+  - create
+  - delete
+- apiGroups:
   - ""
   resources:
   - services
@@ -4072,7 +4651,9 @@ rules:
   resources:
   - persistentvolumeclaims
   verbs:
+  - get
   - list
+  - create
   - patch
   - delete
 - apiGroups:
