@@ -232,7 +232,7 @@ def main() -> None:
             try:
                 print(f"{name}:\n    {scenarios[name](pair)}", flush=True)
             except Exception:
-                print(f"{name} failed; the links:\n{ours.administer('link', 'list')}", file=sys.stderr)
+                print(f"{name} failed; the links:\n{pair.ours.administer('link', 'list')}", file=sys.stderr)
                 raise
 
 

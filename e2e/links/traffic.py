@@ -111,5 +111,5 @@ def account(publisher: Publisher, received: Counter[int]) -> str:
         wait_until("every confirmed message has arrived", lambda: publisher.confirmed <= set(received))
     except TimeoutError:
         missing = sorted(publisher.confirmed - set(received))
-        raise AssertionError(f"{len(missing)} messages for '{publisher.routing_key}' are lost: {missing[:20]}") from None
+        raise AssertionError(f"{len(missing)} lost for '{publisher.routing_key}': {missing[:20]}") from None
     return f"{len(publisher.confirmed)} confirmed, 0 lost, {received.total() - len(received)} duplicates"
