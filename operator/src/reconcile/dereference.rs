@@ -53,7 +53,7 @@ pub struct Observed {
     pub gateways: ObservedGateways,
     pub backups: ObservedBackups,
     pub restore: ObservedRestore,
-    /// The Lease of the cluster's name, whoever owns it. Read only for a standby, and while there is no StatefulSet.
+    /// The Lease of the cluster's name, whatever its owner. Read only for a standby, and while there is no StatefulSet.
     pub lease: Option<Lease>,
     /// Whether the cluster's own status has an epoch. Set by the caller, which has the status.
     pub has_epoch: bool,
