@@ -459,10 +459,13 @@ fn a_runtime_parameter_whose_value_is_not_printed() {
         origin: understudy_record::LogId(2),
     };
     assert!(!format!("{parameter:?}").contains("{}"));
-    check(&Record::Admin(Admin::Parameter { vhost: SHOP, parameter }), &expect![[r#"
+    check(
+        &Record::Admin(Admin::Parameter { vhost: SHOP, parameter }),
+        &expect![[r#"
         5807000000000000000163016e020000
         007b7d01000000000000000000000000
         00000002000000000000000000000000
         000000
-    "#]]);
+    "#]],
+    );
 }
