@@ -11,8 +11,8 @@ use tokio::time::timeout;
 use understudy_node::{Door, RoleStatus, Shared};
 use understudy_protocol::discovery::{Announcement, KEEP_ALIVE, KEEP_ALIVE_INTERVAL, SESSIONS_CAPABILITY};
 use understudy_protocol::{FieldTable, FieldValue};
-use understudy_record::ReplicaName;
 use understudy_record::version::ClusterVersion;
+use understudy_record::{LogId, ReplicaName};
 
 use super::socket::{part, write_all_of};
 use crate::config::{BackupConnections, Config};
@@ -37,6 +37,7 @@ pub(crate) struct Discovery {
 /// The part of the node's status that clients are told.
 #[derive(PartialEq)]
 struct Snapshot {
+    log_id: Option<LogId>,
     epoch: u64,
     primary: Option<ReplicaName>,
     accepts_clients: bool,
@@ -131,6 +132,7 @@ impl Discovery {
             Door::At { .. } => (false, true),
             Door::Elsewhere(_) | Door::Closed => (false, false),
         };
+        let log_id = self.shared.log_id();
         let status = self.shared.status.borrow();
         // Not the route's name, which may come from a Lease of another epoch than the status has.
         let primary = match &status.role {
@@ -140,6 +142,7 @@ impl Discovery {
         };
         let replicas = status.settings.as_ref().unwrap_or(&self.config.settings).replicas.clone();
         Snapshot {
+            log_id,
             epoch: status.epoch.0,
             primary,
             accepts_clients: is_here || (is_elsewhere && self.config.backup_connections == BackupConnections::Relay),
@@ -159,6 +162,9 @@ impl Discovery {
             .with("role", if snapshot.primary.as_ref() == Some(name) { "primary" } else { "backup" })
             .with("epoch", FieldValue::I64(snapshot.epoch.cast_signed()))
             .with("known_hosts", hosts.join(",").as_str());
+        if let Some(log_id) = snapshot.log_id {
+            server_properties = server_properties.with("cluster_id", log_id.to_string().as_str());
+        }
         if let Some(primary) = &snapshot.primary {
             server_properties = server_properties.with("primary", primary.as_str());
         }

@@ -101,10 +101,7 @@ impl Amqp {
     /// What the client is offered.
     fn server_for(&self, peer: &Peer) -> ServerConfig {
         let mechanisms = self.options.mechanisms.on(peer.tls, peer.certificate_name.is_some());
-        let mut server_properties = self.discovery.server_properties(peer.tls);
-        if let Some(log) = self.shared.log_id() {
-            server_properties = server_properties.with("cluster_id", log.to_string().as_str());
-        }
+        let server_properties = self.discovery.server_properties(peer.tls);
         ServerConfig { server_properties, mechanisms: mechanisms.map(Mechanism::name).collect(), ..self.server }
     }
 

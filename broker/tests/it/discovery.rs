@@ -117,6 +117,7 @@ fn the_handshake_names_the_primary_and_the_known_hosts() {
         assert_eq!(text(&properties, "role"), if at == primary { "primary" } else { "backup" });
         assert_eq!(text(&properties, "primary"), cluster.name(primary));
         assert_eq!(text(&properties, "known_hosts"), hosts);
+        assert_eq!(text(&properties, "cluster_id").len(), 32);
         let number = |name| properties.get(name).and_then(FieldValue::as_int);
         assert_eq!((number("epoch"), number("max_message_size")), (Some(epoch.cast_signed()), Some(4096)));
         let capabilities = properties.get("capabilities").and_then(FieldValue::as_table).unwrap();
