@@ -115,7 +115,9 @@ impl Link {
         let is_up = |side: &Side| matches!(side, Side::Up(peer) if peer.is_open());
         let failure = self.failures.iter().flatten().next().cloned();
         Status {
-            is_running: self.sides.iter().all(is_up) && self.subscription.is_some() && failure.is_none(),
+            is_running: self.sides.iter().all(is_up)
+                && self.subscription.as_ref().is_some_and(Subscription::is_set_up)
+                && failure.is_none(),
             problem: failure.or_else(refused).or_else(|| self.holds_cycle.then(cycle)),
             forwarded: self.window.confirmed(),
             unacknowledged: self.window.unacknowledged(),

@@ -25,6 +25,8 @@ pub(crate) struct Subscription {
     funnel: Option<ShortStr>,
     bound: Bindings,
     is_consuming: bool,
+    /// The source has answered every step of the start, so the bindings are in effect.
+    is_set_up: bool,
 }
 
 impl Subscription {
@@ -42,7 +44,7 @@ impl Subscription {
             });
         }
         peer.push(Step::ensure_queue(&source.queue));
-        let mut subscription = Self { funnel: None, bound: Bindings::new(), is_consuming: false };
+        let mut subscription = Self { funnel: None, bound: Bindings::new(), is_consuming: false, is_set_up: false };
         match funnels(source).filter(|_| peer.has_capability("exchange_exchange_bindings")) {
             // Bindings from an earlier connection cannot be listed, only deleted with their exchange. The spare one routes
             // meanwhile, and a message that passes both reaches the queue once.
@@ -77,7 +79,13 @@ impl Subscription {
         self.bound.clone_from(wanted);
     }
 
+    pub(crate) fn is_set_up(&self) -> bool {
+        self.is_set_up
+    }
+
+    /// Call it only while the peer is idle.
     pub(crate) fn set_consuming(&mut self, peer: &mut Peer, source: &Source, consumes: bool) {
+        self.is_set_up = true;
         if std::mem::replace(&mut self.is_consuming, consumes) == consumes {
             return;
         }
