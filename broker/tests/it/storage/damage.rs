@@ -16,15 +16,18 @@ const DAMAGED: u64 = 60;
 fn damage(data: &Path, number: u64) -> PathBuf {
     let body = body(number);
     let (begin, middle) = (&body[..32], body.len() as u64 / 2);
+    // During a compaction there are two copies, and either may be the one that is read.
+    let mut first = None;
     for file in files(data, "").into_iter().filter(|name| name.ends_with(".seg")).map(|name| data.join(name)) {
-        let bytes = std::fs::read(&file).unwrap();
+        let bytes = std::fs::read(&file).unwrap_or_default();
         let Some(at) = bytes.windows(begin.len()).position(|window| window == begin) else { continue };
         let at = at as u64 + middle;
         let flipped = bytes[usize::try_from(at).unwrap()] ^ 0x10;
-        std::fs::File::options().write(true).open(&file).unwrap().write_all_at(&[flipped], at).unwrap();
-        return file;
+        let Ok(opened) = std::fs::File::options().write(true).open(&file) else { continue };
+        opened.write_all_at(&[flipped], at).unwrap();
+        first.get_or_insert(file);
     }
-    panic!("message {number} is in no segment of {data:?}");
+    first.unwrap_or_else(|| panic!("message {number} is in no segment of {data:?}"))
 }
 
 #[test]
