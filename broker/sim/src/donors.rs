@@ -90,6 +90,10 @@ impl World {
         let place = Place { machine, process: self.machines[machine].process.as_ref()?.key };
         let delay = if self.rng.random_bool(0.05) { self.span(10..800) } else { self.delay() };
         let (reply, read) = oneshot::channel();
+        if self.rng.random_bool(0.03) {
+            // The connection to the donor breaks, which drops the reply.
+            return Some(Stage::Reading(read));
+        }
         let (chunks, accepted) = (vec![(plans.chunks.pop()?, reply)], oneshot::channel().0);
         self.send_fetch_event(place, delay, FollowerEvent::ReadPlanned { donor, chunks, accepted });
         Some(Stage::Reading(read))
