@@ -140,7 +140,7 @@ impl Driver {
                 UpstreamEvent::Resumed { .. } => self.shared.lock().handle_resumed(),
                 UpstreamEvent::Closed => return Some(End::Closed),
                 UpstreamEvent::Failed(failure) => return Some(End::from(*failure)),
-                UpstreamEvent::Authenticated(_) | UpstreamEvent::Opened { .. } => {}
+                UpstreamEvent::Authenticated(_) | UpstreamEvent::Redirected { .. } | UpstreamEvent::Opened { .. } => {}
             }
         }
     }

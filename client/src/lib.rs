@@ -32,7 +32,7 @@
 //! The library needs the sessions of an Understudy cluster, so it does not work with other brokers or through the gateway.
 //! It logs in with a password; client certificates are not supported.
 //!
-//! [`Locator`] and [`upstream`] are the lower layers, which the gateway also uses. Applications rarely need them.
+//! [`Locator`], [`Router`] and [`upstream`] are the lower layers, which the gateway also uses. Applications rarely need them.
 
 mod builder;
 mod channel;
@@ -46,6 +46,7 @@ mod event;
 mod locator;
 mod message;
 mod options;
+mod router;
 mod shared;
 mod state;
 mod transport;
@@ -64,6 +65,7 @@ pub use event::{Event, Events, Failure};
 pub use locator::{Locator, LocatorConfig, Primary};
 pub use message::{Message, Returned};
 pub use options::{ConsumeOptions, ExchangeKind, ExchangeOptions, Queue, QueueDeleteOptions, QueueOptions};
+pub use router::{Router, SetAddresses};
 pub use transport::{Stream, Tls, TlsError};
 pub use understudy_protocol::{BasicProperties, FieldTable, FieldValue, ReplyCode};
 pub use understudy_record::ShortStr;

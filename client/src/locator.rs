@@ -91,6 +91,15 @@ impl Locator {
         self.0.outputs.primary.subscribe()
     }
 
+    pub(crate) fn has_primary(&self) -> bool {
+        self.0.outputs.primary.borrow().is_some()
+    }
+
+    /// The primary's epoch, or 0 while there is none.
+    pub(crate) fn epoch(&self) -> u64 {
+        self.0.outputs.primary.borrow().as_ref().map_or(0, |primary| primary.epoch)
+    }
+
     /// The last known server properties of the primary or, if it is not directly reachable, of another broker.
     pub fn server_properties(&self) -> Option<FieldTable> {
         self.0.outputs.server_properties.borrow().clone()

@@ -43,10 +43,15 @@ impl Tls {
     /// # Errors
     /// If there is no certificate, one is invalid, or `server_name` is neither a DNS name nor an IP address.
     pub fn new(ca_pem: &[u8], server_name: &str) -> Result<Self, TlsError> {
-        let config = watch::Sender::new(trusting(ca_pem)?);
-        let server_name =
-            ServerName::try_from(server_name.to_owned()).map_err(|_| TlsError::ServerName(server_name.to_owned()))?;
-        Ok(Self { config, server_name })
+        Ok(Self { config: watch::Sender::new(trusting(ca_pem)?), server_name: parse_server_name(server_name)? })
+    }
+
+    /// A clone that expects another name in the brokers' certificates.
+    ///
+    /// # Errors
+    /// If `server_name` is neither a DNS name nor an IP address.
+    pub fn with_server_name(&self, server_name: &str) -> Result<Self, TlsError> {
+        Ok(Self { config: self.config.clone(), server_name: parse_server_name(server_name)? })
     }
 
     /// Replaces the trusted CA certificates of this value and all its clones. Open connections are not affected.
@@ -57,6 +62,10 @@ impl Tls {
         self.config.send_replace(trusting(ca_pem)?);
         Ok(())
     }
+}
+
+fn parse_server_name(name: &str) -> Result<ServerName<'static>, TlsError> {
+    ServerName::try_from(name.to_owned()).map_err(|_| TlsError::ServerName(name.to_owned()))
 }
 
 fn trusting(ca_pem: &[u8]) -> Result<Arc<ClientConfig>, TlsError> {

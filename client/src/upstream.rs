@@ -9,6 +9,7 @@
 
 mod link;
 mod outage;
+mod routing;
 mod secret;
 mod socket;
 mod suspend;
@@ -29,8 +30,10 @@ use understudy_record::ShortStr;
 use understudy_session::{Request, Session, SessionConfig};
 
 use crate::locator::{Locator, Primary};
+use crate::router::Router;
 use crate::transport::Stream;
 use outage::Outage;
+use routing::Routing;
 use secret::Renewal;
 use socket::Socket;
 pub use types::{Failure, FailureKind, Offer, UpstreamConfig, UpstreamEvent};
@@ -43,6 +46,8 @@ type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 /// See the module's documentation.
 pub struct Upstream {
     locator: Locator,
+    /// `Some` while a new session looks for its set in a group.
+    routing: Option<Box<Routing>>,
     config: UpstreamConfig,
     /// The first secret was a token.
     uses_token: bool,
@@ -97,7 +102,7 @@ impl Upstream {
         let mut secret = [0; 32];
         rand::rngs::OsRng.try_fill_bytes(&mut secret).map_err(|error| io::Error::other(error.to_string()))?;
         let (timeout, max_buffered_bytes) = (config.session_timeout, config.max_buffered_bytes);
-        let epoch = locator.primary().borrow().as_ref().map_or(0, |primary| primary.epoch);
+        let epoch = locator.epoch();
         let now = Instant::now();
         Ok(Self {
             session: Session::new(SessionConfig { secret, timeout, max_buffered_bytes }),
@@ -113,9 +118,23 @@ impl Upstream {
             events: VecDeque::new(),
             origin: now,
             timer: Timer::default(),
+            routing: None,
             locator,
             config,
         })
+    }
+
+    /// Like [`Self::new`], but logs in at any set of a group and follows redirects until the session is open.
+    ///
+    /// # Errors
+    /// As [`Self::new`].
+    pub fn routed(router: &Router, config: UpstreamConfig) -> io::Result<Self> {
+        if !router.is_routing() {
+            return Self::new(router.first().clone(), config);
+        }
+        let set = router.next_for_login(None).unwrap_or_else(|| router.first_set());
+        let upstream = Self::new(set.locator().clone(), config)?;
+        Ok(Self { routing: Some(Routing::new(router.clone(), set)), ..upstream })
     }
 
     /// Chooses the virtual host. Answered by [`UpstreamEvent::Opened`]. Only the first call counts.
@@ -149,6 +168,7 @@ impl Upstream {
             if self.stage == Stage::Ended {
                 return None;
             }
+            self.route_login();
             self.advance_login();
             if !self.events.is_empty() {
                 continue;
@@ -189,12 +209,14 @@ impl Upstream {
             progress = socket.poll_transfer(context, link, origin, may_read);
             link_timeout = socket.next_timeout(link, origin);
         }
-        let deadline = link_timeout.into_iter().chain(self.outage_timeout()).min();
+        let routing_timeout = self.routing.as_deref().map(Routing::check_at);
+        let deadline = [link_timeout, self.outage_timeout(), routing_timeout].into_iter().flatten().min();
         if self.timer.poll_until(context, deadline).is_ready() {
             if let Some((socket, link)) = self.link() {
                 socket.handle_timeout(link, origin.elapsed(), !may_read);
             }
             self.handle_outage_timeout();
+            self.handle_routing_timeout();
             return Poll::Ready(());
         }
         progress

@@ -17,9 +17,23 @@ use crate::config::{
 #[derive(Debug, Parser)]
 #[command(name = "understudy-gateway", version)]
 pub struct Arguments {
-    /// Comma-separated AMQP addresses of the brokers. A name may resolve to several brokers.
+    /// Comma-separated AMQP addresses of the brokers. A name may resolve to several brokers. In a group, these are the
+    /// brokers of the first set.
     #[arg(long, env = "UNDERSTUDY_GATEWAY_BROKERS", value_name = "HOST:PORT", value_delimiter = ',', required = true)]
     pub(crate) brokers: Vec<String>,
+    /// AMQP address of a broker in another set of the group. Repeat it, or separate entries with commas, for each broker
+    /// and set. Default: only --set-address locates sets.
+    #[arg(long = "set", env = "UNDERSTUDY_GATEWAY_SETS", value_name = "NAME=HOST:PORT", value_delimiter = ',')]
+    pub(crate) sets: Vec<String>,
+    /// Comma-separated AMQP addresses of any set that --set does not name, as HOST:PORT with {set} in place of the set's
+    /// name. A host may resolve to several brokers. Default: without this flag and --set, clients reach only the first set.
+    #[arg(
+        long = "set-address",
+        env = "UNDERSTUDY_GATEWAY_SET_ADDRESS",
+        value_name = "TEMPLATE",
+        value_delimiter = ','
+    )]
+    pub(crate) set_addresses: Vec<String>,
     /// Address to listen on for unencrypted AMQP.
     #[arg(long, env = "UNDERSTUDY_GATEWAY_LISTEN", value_name = "ADDRESS", default_value = "127.0.0.1:5672")]
     pub(crate) listen: SocketAddr,
@@ -50,7 +64,8 @@ pub struct Arguments {
     /// TLS ports. Default: connections to the brokers are not encrypted.
     #[arg(long, env = "UNDERSTUDY_GATEWAY_BROKER_CA", value_name = "FILE")]
     pub(crate) broker_ca: Option<PathBuf>,
-    /// Name that every broker's certificate must contain. Requires --broker-ca. Default: the first host in --brokers.
+    /// Name that every broker's certificate must contain; in a group, {set} stands for the name of the broker's set.
+    /// Requires --broker-ca. Default: the first host in --brokers, or in the addresses of the broker's set.
     #[arg(long, env = "UNDERSTUDY_GATEWAY_BROKER_SERVER_NAME", value_name = "NAME", requires = "broker_ca")]
     pub(crate) broker_server_name: Option<String>,
     /// Address to listen on for HTTP health checks (/healthz, /readyz) and /metrics. Default: no HTTP listener.

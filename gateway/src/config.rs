@@ -11,6 +11,7 @@ use understudy_net::tls::{ClientCertificates, ClientTls, LoginFrom};
 
 use crate::arguments::Arguments;
 use crate::broker_ca::BrokerCa;
+use crate::sets::Sets;
 
 pub(crate) const SESSION_TIMEOUT_MS: u64 = 10_000;
 pub(crate) const RESUME_TIMEOUT_MS: u64 = 60_000;
@@ -25,6 +26,7 @@ const LONGEST_MS: u64 = 86_400_000;
 /// The validated settings of one gateway.
 pub struct Config {
     pub(crate) brokers: LocatorConfig,
+    pub(crate) sets: Sets,
     pub(crate) broker_ca: Option<BrokerCa>,
     pub(crate) listen: Option<SocketAddr>,
     pub(crate) tls: Option<ClientTls>,
@@ -48,6 +50,17 @@ pub(crate) struct Limits {
 pub enum ConfigError {
     #[error("--brokers contains {0:?}; each entry must be HOST:PORT, such as orders-nodes.shop.svc:5672 or [::1]:5672")]
     Broker(String),
+    #[error("--set contains {0:?}; each entry must be NAME=HOST:PORT, such as shop-1=10.0.0.7:5672")]
+    Set(String),
+    #[error(
+        "--set-address contains {0:?}; each entry must be HOST:PORT with {{set}} in the host, such as {{set}}-nodes.shop.svc:5672"
+    )]
+    SetAddress(String),
+    #[error(
+        "--broker-server-name contains {{set}}, but the first set's name is unknown; add --set NAME={0}, or make the \
+         first entry of --brokers match --set-address"
+    )]
+    FirstSetName(String),
     #[error("--no-plain leaves no listener; add --tls-listen or remove --no-plain")]
     NoListener,
     #[error("--{flag} is {value}; it must be between {} and {}", allowed.start(), allowed.end())]
@@ -61,6 +74,7 @@ impl Config {
     pub fn plain(brokers: &[SocketAddr], listen: SocketAddr) -> Self {
         Self {
             brokers: LocatorConfig { addresses: brokers.iter().map(ToString::to_string).collect(), tls: None },
+            sets: Sets::default(),
             broker_ca: None,
             listen: Some(listen),
             tls: None,
@@ -77,6 +91,13 @@ impl Config {
             },
         }
     }
+
+    /// Adds the brokers of another set of the group.
+    #[must_use]
+    pub fn with_set(mut self, name: &str, brokers: &[SocketAddr]) -> Self {
+        brokers.iter().for_each(|broker| self.sets.add(name, broker.to_string()));
+        self
+    }
 }
 
 impl TryFrom<Arguments> for Config {
@@ -84,9 +105,12 @@ impl TryFrom<Arguments> for Config {
 
     fn try_from(given: Arguments) -> Result<Self, ConfigError> {
         let addresses: Vec<String> = given.brokers.iter().map(|address| address.trim().to_owned()).collect();
-        let hosts: Vec<&str> = addresses.iter().map(|address| host_of(address)).collect::<Result<_, _>>()?;
-        let name = given.broker_server_name.as_deref().or(hosts.first().copied()).unwrap_or_default();
-        let broker_ca = given.broker_ca.map(|path| broker_ca(path, name)).transpose()?;
+        if let Some(address) = addresses.iter().find(|address| host_of(address).is_none()) {
+            return Err(ConfigError::Broker(address.clone()));
+        }
+        let sets = Sets::parse(&given.sets, &given.set_addresses, given.broker_server_name)?;
+        let name = sets.first_server_name(addresses.first().map_or("", String::as_str))?;
+        let broker_ca = given.broker_ca.map(|path| broker_ca(path, &name)).transpose()?;
         let tls = match (given.tls_listen, given.tls_cert, given.tls_key) {
             (Some(listen), Some(certificate), Some(key)) => Some(ClientTls {
                 listen,
@@ -105,6 +129,7 @@ impl TryFrom<Arguments> for Config {
         within("max-buffer-bytes", given.max_buffer_bytes as u64, 1 << 20..=1 << 40)?;
         Ok(Self {
             brokers: LocatorConfig { addresses, tls: broker_ca.as_ref().map(BrokerCa::tls) },
+            sets: sets.with_tls(broker_ca.as_ref().map(BrokerCa::tls)),
             broker_ca,
             listen: (!given.no_plain).then_some(given.listen),
             tls,
@@ -128,15 +153,13 @@ fn within(flag: &'static str, value: u64, allowed: RangeInclusive<u64>) -> Resul
 }
 
 /// The host of `HOST:PORT`, without the brackets of an IPv6 address.
-fn host_of(address: &str) -> Result<&str, ConfigError> {
-    let host = address.rsplit_once(':').and_then(|(host, port)| {
-        port.parse::<u16>().ok().filter(|port| *port != 0)?;
-        match host.strip_prefix('[') {
-            Some(bracketed) => bracketed.strip_suffix(']'),
-            None => Some(host).filter(|host| !host.is_empty() && !host.contains([':', '/', '@', ' '])),
-        }
-    });
-    host.ok_or_else(|| ConfigError::Broker(address.to_owned()))
+pub(crate) fn host_of(address: &str) -> Option<&str> {
+    let (host, port) = address.rsplit_once(':')?;
+    port.parse::<u16>().ok().filter(|port| *port != 0)?;
+    match host.strip_prefix('[') {
+        Some(bracketed) => bracketed.strip_suffix(']'),
+        None => Some(host).filter(|host| !host.is_empty() && !host.contains([':', '/', '@', ' '])),
+    }
 }
 
 fn broker_ca(path: PathBuf, name: &str) -> Result<BrokerCa, ConfigError> {

@@ -40,7 +40,7 @@ const LINGER: Duration = Duration::from_secs(5);
 const BLOCKED_LINGER: Duration = Duration::from_millis(500);
 
 /// Server properties that describe one broker at one moment, would lead a client around the gateway, or are meant for it.
-const HIDDEN_PROPERTIES: [&str; 5] = ["role", "epoch", "primary", "known_hosts", "open_guest"];
+const HIDDEN_PROPERTIES: [&str; 6] = ["role", "epoch", "primary", "known_hosts", "open_guest", "group"];
 
 const SHUTTING_DOWN: &str = "the gateway is shutting down";
 
@@ -120,19 +120,18 @@ where
 
 /// The broker's properties for `connection.start`, or why there are none. Only a new gateway has to wait for them.
 async fn server_properties(shared: &Shared) -> Result<FieldTable, String> {
-    let (locator, timeout) = (&shared.locator, shared.limits.resume_timeout);
-    if locator.server_properties().is_none() {
-        let mut primary = locator.primary();
+    let (router, timeout) = (&shared.router, shared.limits.resume_timeout);
+    if router.server_properties().is_none() {
         tokio::select! {
-            _ = primary.wait_for(Option::is_some) => {}
+            () = router.primary_found() => {}
             () = shared.closed_to_new_clients() => return Err(SHUTTING_DOWN.to_owned()),
             () = tokio::time::sleep(timeout) => {
-                let problem = locator.problem().unwrap_or_else(|| "no broker reports a primary".to_owned());
+                let problem = router.first().problem().unwrap_or_else(|| "no broker reports a primary".to_owned());
                 return Err(format!("no primary was available for {} ms: {problem}", timeout.as_millis()));
             }
         }
     }
-    let mut properties = locator.server_properties().unwrap_or_default();
+    let mut properties = router.server_properties().unwrap_or_default();
     HIDDEN_PROPERTIES.iter().for_each(|name| _ = properties.remove(name));
     let mut capabilities = properties.get("capabilities").and_then(FieldValue::as_table).cloned().unwrap_or_default();
     capabilities.remove(SESSIONS_CAPABILITY);

@@ -12,7 +12,7 @@ use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::task::TaskTracker;
-use understudy_client::Locator;
+use understudy_client::Router;
 use understudy_net::open_files::allow_many_files;
 use understudy_net::tls::{CertificateError, ClientCertificate};
 
@@ -100,7 +100,7 @@ fn new_runtime() -> io::Result<Runtime> {
 
 fn start_tasks(config: Config) -> Result<Arc<Shared>, StartError> {
     allow_many_files();
-    let Config { brokers, broker_ca, listen, tls, http_listen, dual_stack, proxies, limits } = config;
+    let Config { brokers, sets, broker_ca, listen, tls, http_listen, dual_stack, proxies, limits } = config;
     let bind =
         |address, flag| {
             understudy_net::listen::bind(address, dual_stack, MAX_NEWCOMERS as u32)
@@ -124,7 +124,7 @@ fn start_tasks(config: Config) -> Result<Arc<Shared>, StartError> {
     let shared = Arc::new(Shared {
         limits,
         proxies,
-        locator: Locator::start(brokers),
+        router: Router::start(brokers, if sets.is_empty() { None } else { Some(Box::new(sets)) }),
         budget: Budget::new(limits.max_buffer_bytes),
         metrics,
         logins: Logins::new(),

@@ -1,7 +1,7 @@
 //! Health and metrics over HTTP.
 //!
-//! Once a primary has been seen, readiness ignores the brokers. Otherwise a failover would take every gateway out of its
-//! Service at the moment it is needed.
+//! Once a primary of any set has been seen, readiness ignores the brokers. Otherwise a failover would take every gateway
+//! out of its Service at the moment it is needed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,14 +21,15 @@ struct Health {
 }
 
 pub(crate) async fn serve(shared: Arc<Shared>, listener: TcpListener) {
-    let (has_seen_primary, mut primary) = (Arc::new(AtomicBool::new(false)), shared.locator.primary());
+    let (has_seen_primary, sets) = (Arc::new(AtomicBool::new(false)), shared.router.clone());
     let router = Router::new()
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(ready))
         .route("/metrics", get(metrics))
         .with_state(Health { shared, has_seen_primary: has_seen_primary.clone() });
     tokio::spawn(async move {
-        has_seen_primary.store(primary.wait_for(Option::is_some).await.is_ok(), Ordering::Relaxed);
+        sets.primary_found().await;
+        has_seen_primary.store(true, Ordering::Relaxed);
     });
     if let Err(error) = axum::serve(listener, router).await {
         tracing::error!("the HTTP server failed; health checks and metrics are unavailable: {error}");
@@ -48,7 +49,7 @@ async fn ready(State(health): State<Health>) -> (StatusCode, &'static str) {
 async fn metrics(
     State(Health { shared, .. }): State<Health>,
 ) -> (StatusCode, [(&'static str, &'static str); 1], String) {
-    let primary_known = shared.locator.primary().borrow().is_some();
+    let primary_known = shared.router.has_primary();
     match shared.metrics.render(shared.budget.used(), primary_known) {
         Ok(text) => (StatusCode::OK, [("content-type", "text/plain; version=0.0.4")], text),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, [("content-type", "text/plain")], error.to_string()),

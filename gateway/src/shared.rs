@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::{Semaphore, watch};
 use tokio_util::task::TaskTracker;
-use understudy_client::Locator;
+use understudy_client::Router;
 use understudy_net::proxy_protocol::Proxies;
 
 use crate::budget::Budget;
@@ -16,7 +16,7 @@ use crate::metrics::Metrics;
 pub(crate) struct Shared {
     pub(crate) limits: Limits,
     pub(crate) proxies: Proxies,
-    pub(crate) locator: Locator,
+    pub(crate) router: Router,
     pub(crate) budget: Arc<Budget>,
     pub(crate) metrics: Metrics,
     pub(crate) logins: Logins,

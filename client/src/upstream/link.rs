@@ -3,7 +3,7 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use understudy_protocol::discovery::SESSIONS_CAPABILITY;
+use understudy_protocol::discovery::{SESSIONS_CAPABILITY, redirected_set};
 use understudy_protocol::{
     ClientConfig, ClientConnection, ClientEnd, ClientEvent, FieldTable, Method, MethodId, ReplyCode,
 };
@@ -48,6 +48,7 @@ impl Upstream {
         let mut link = Box::new(ClientConnection::new(self.origin.elapsed(), config));
         link.defer_open();
         self.renewal = Renewal::default();
+        self.routing.iter_mut().for_each(|routing| routing.handle_new_link());
         self.attempted = Instant::now();
         self.state = State::LoggingIn { socket: Socket::new(stream), link, open_sent: false };
     }
@@ -97,6 +98,7 @@ impl Upstream {
 
     fn handle_login_ended(&mut self, end: &ClientEnd, close: Option<Fault>) {
         match close {
+            Some(fault) if let Some(set) = redirect_of(end) => self.handle_redirect(set, fault),
             // The session's previous link may still count towards the limit. The reply code does not tell limits from
             // revoked access.
             Some(fault) if self.stage == Stage::Opened && is_connection_limit(&fault) => self.retry(end.to_string()),
@@ -111,7 +113,7 @@ impl Upstream {
     }
 
     /// `kind` applies if the session was open before.
-    fn handle_refusal(&mut self, kind: FailureKind, fault: Fault) {
+    pub(super) fn handle_refusal(&mut self, kind: FailureKind, fault: Fault) {
         let failure = match &self.outage {
             Some(outage) if self.stage == Stage::Opened => {
                 outage.refused(kind, format!("cannot resume the session: {}", fault.text))
@@ -136,6 +138,7 @@ impl Upstream {
     }
 
     fn handle_attached(&mut self, session: u64) {
+        self.routing = None;
         let pause = self.outage.take().map_or(Duration::ZERO, |outage| outage.elapsed());
         self.events.push_back(match std::mem::replace(&mut self.stage, Stage::Opened) {
             Stage::Opened => UpstreamEvent::Resumed { pause },
@@ -221,11 +224,15 @@ impl Upstream {
         if let Some(outage) = &mut self.outage {
             outage.note_error(error);
         }
-        match backoff(self.failures) {
-            Duration::ZERO => self.dial(),
-            wait => self.state = State::Waiting { until: Instant::now() + wait },
-        }
+        self.dial_after(backoff(self.failures));
         self.failures = self.failures.saturating_add(1);
+    }
+
+    pub(super) fn dial_after(&mut self, delay: Duration) {
+        match delay {
+            Duration::ZERO => self.dial(),
+            delay => self.state = State::Waiting { until: Instant::now() + delay },
+        }
     }
 
     fn dial(&mut self) {
@@ -233,19 +240,25 @@ impl Upstream {
         self.state = State::dial(&self.locator);
     }
 
-    fn drop_link(&mut self) {
+    pub(super) fn drop_link(&mut self) {
         if let State::Linked(_) = std::mem::replace(&mut self.state, State::Waiting { until: self.origin }) {
             self.session.disconnect();
         }
     }
 
-    fn follow(&mut self, epoch: u64) {
+    pub(super) fn follow(&mut self, epoch: u64) {
         self.newer_epoch = newer_epoch(self.locator.primary(), epoch);
     }
 
-    fn fail(&mut self, failure: Failure) {
+    pub(super) fn fail(&mut self, failure: Failure) {
         self.end(UpstreamEvent::Failed(Box::new(failure)));
     }
+}
+
+/// The set that serves the virtual host, if the broker refused it for that reason.
+fn redirect_of(end: &ClientEnd) -> Option<String> {
+    let ClientEnd::ByServer { code, text } = end else { return None };
+    redirected_set(&text.to_text()).filter(|_| *code == ReplyCode::NotAllowed.number()).map(str::to_owned)
 }
 
 fn is_connection_limit(fault: &Fault) -> bool {

@@ -28,6 +28,9 @@ pub struct UpstreamConfig {
 pub enum UpstreamEvent {
     /// The broker accepted the user and password. Reported once.
     Authenticated(Box<Offer>),
+    /// Another set of the group serves the virtual host, and the login is repeated there. Only for
+    /// [`Upstream::routed`](super::Upstream::routed).
+    Redirected { set: String },
     /// The virtual host is open and the session exists. Reported once.
     Opened { session: u64 },
     /// The link was lost or abandoned. `Resumed` or `Failed` follows.

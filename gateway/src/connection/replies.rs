@@ -24,6 +24,10 @@ impl Connection {
                     }
                 }
                 UpstreamEvent::Authenticated(offer) => self.adopt(&offer),
+                UpstreamEvent::Redirected { set } => {
+                    tracing::debug!(peer = %self.peer, set, "redirected");
+                    self.shared.metrics.redirects.inc();
+                }
                 UpstreamEvent::Opened { session } => {
                     tracing::debug!(peer = %self.peer, session, "opened");
                     if self.step == Step::Opening {

@@ -84,7 +84,7 @@ impl Connection {
             resume: true,
             max_buffered_bytes: SESSION_BYTES,
         };
-        match Upstream::new(self.shared.locator.clone(), config) {
+        match Upstream::routed(&self.shared.router, config) {
             Ok(upstream) => (self.upstream, self.admission) = (Some(Box::new(upstream)), self.shared.logins.queue()),
             Err(error) => {
                 self.fail(fault(ReplyCode::InternalError, format!("cannot create a session secret: {error}")))
