@@ -1,5 +1,7 @@
 //! Connects to a broker's `Control` service over mutual TLS.
 
+pub(crate) mod management;
+
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -50,6 +52,11 @@ pub(crate) fn client(address: SocketAddr, tls: &Tls) -> Result<ControlClient<Cha
 pub(crate) async fn connected(address: SocketAddr, tls: &Tls) -> Result<Channel, ControlError> {
     let dialled = endpoint(address, tls)?.connect().await;
     dialled.map_err(|source| ControlError::Unreachable { address, source })
+}
+
+/// The caller's name in the broker's log.
+pub(crate) fn administrator() -> String {
+    std::env::var("USER").map_or_else(|_| "command line".to_owned(), |user| format!("{user} (command line)"))
 }
 
 pub(crate) fn role_name(role: Role) -> &'static str {

@@ -50,6 +50,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Connection(options) => runtime.block_on(management::list(Kind::Connections, options)),
         Command::Consumer(options) => runtime.block_on(management::list(Kind::Consumers, options)),
         Command::Vhost(options) => runtime.block_on(admin::vhost(options)),
+        Command::Group(options) => runtime.block_on(management::group::run(options)),
         Command::User(options) => runtime.block_on(admin::user(options)),
         Command::Permission(options) => runtime.block_on(admin::permission(options)),
         Command::Limit(options) => runtime.block_on(admin::limit(options)),

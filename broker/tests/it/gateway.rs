@@ -1,6 +1,7 @@
 //! The gateway process in front of real brokers. The client has no reconnect logic.
 
 mod failover;
+mod groups;
 mod handshake;
 mod lifecycle;
 mod limits;

@@ -4,12 +4,13 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 
+use super::group::MoveVhostOptions;
 use super::kubernetes::KubeOptions;
 
 /// Selects the cluster to administer.
 #[derive(Debug, Args)]
 pub(crate) struct TargetOptions {
-    /// Name of the BrokerCluster; required unless --dir is set
+    /// Name of the BrokerCluster or BrokerGroup; required unless --dir is set
     #[arg(long, short, value_name = "NAME", required_unless_present = "dir", conflicts_with = "dir")]
     pub(crate) cluster: Option<String>,
     /// Use the local cluster in this `understudy dev` directory instead of Kubernetes
@@ -52,6 +53,16 @@ pub(crate) enum VhostCommand {
     },
     /// Delete a virtual host with its queues, messages, exchanges and bindings, and close its connections
     Delete {
+        /// Name of the virtual host
+        name: String,
+        #[command(flatten)]
+        target: TargetOptions,
+    },
+    /// Move a virtual host with its messages to another set of the group; its clients are disconnected once
+    Move(MoveVhostOptions),
+    /// Serve a virtual host from all sets of the group, with a fragment of each queue in every set; it must not have
+    /// queues or exchanges yet
+    Spread {
         /// Name of the virtual host
         name: String,
         #[command(flatten)]

@@ -6,7 +6,7 @@ use clap::{Args, ValueEnum};
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DevOptions {
-    /// Number of brokers, from 1 to 9
+    /// Number of brokers, from 1 to 9; in a group, of each set
     #[arg(long, value_name = "N", default_value_t = 3)]
     pub(crate) replicas: u8,
     /// Directory for data, certificates and logs; it is kept, and the next run resumes from it (default: a temporary
@@ -49,7 +49,26 @@ pub(crate) struct DevOptions {
     #[arg(long, short)]
     pub(crate) verbose: bool,
     #[command(flatten)]
+    pub(crate) group: DevGroupOptions,
+    #[command(flatten)]
     pub(crate) recovery: DevRecoveryOptions,
+}
+
+#[derive(Clone, Debug, Default, Args)]
+#[command(next_help_heading = "Groups")]
+pub(crate) struct DevGroupOptions {
+    /// Run a group of N sets, from 1 to 16, named set-0, set-1 and so on. With a lower N than before, the surplus sets are
+    /// drained and then removed (default: the number that --dir last had, or no group)
+    #[arg(long, value_name = "N", conflicts_with = "replica_of")]
+    pub(crate) sets: Option<u8>,
+    /// Place new virtual hosts whose name matches this regular expression in SET; can be repeated, and the first match
+    /// applies (default: the least loaded set)
+    #[arg(long, value_name = "PATTERN=SET")]
+    pub(crate) place: Vec<String>,
+    /// Spread new virtual hosts whose name matches this regular expression over all sets, unless --place matches; can be
+    /// repeated
+    #[arg(long, value_name = "PATTERN")]
+    pub(crate) spread: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, Args)]

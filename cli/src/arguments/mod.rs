@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Parser, Subcommand};
 
 mod administration;
+mod group;
 mod kubernetes;
 mod links;
 mod local;
@@ -12,6 +13,7 @@ mod queues;
 mod recovery;
 
 pub(crate) use administration::*;
+pub(crate) use group::*;
 pub(crate) use kubernetes::*;
 pub(crate) use links::*;
 pub(crate) use local::*;
@@ -67,6 +69,8 @@ pub(crate) enum Command {
     Consumer(ListOnlyOptions),
     /// Manage virtual hosts
     Vhost(VhostOptions),
+    /// Show the sets of a group, drain one, or make a former set standalone
+    Group(GroupOptions),
     /// Manage users, their passwords and their tags
     User(UserOptions),
     /// Manage user permissions in virtual hosts
@@ -172,6 +176,15 @@ mod tests {
         assert!(parse("understudy queue peek a --count 501 --dir x").is_err());
         assert!(parse("understudy queue delete  --yes --dir x").is_err(), "an empty name");
         assert!(parse("understudy queue purge a --yes").is_err(), "no cluster");
+    }
+
+    #[test]
+    fn a_move_needs_a_set_unless_it_is_cancelled() {
+        let parse = |line: &str| Arguments::try_parse_from(line.split(' '));
+        assert!(parse("understudy vhost move shop --to set-1 --no-wait --dir x").is_ok());
+        assert!(parse("understudy vhost move shop --cancel -c shop").is_ok());
+        assert!(parse("understudy vhost move shop --dir x").is_err());
+        assert!(parse("understudy vhost move shop --to set-1 --cancel --dir x").is_err());
     }
 
     #[test]

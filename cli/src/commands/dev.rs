@@ -17,7 +17,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) async fn run(options: DevOptions) -> anyhow::Result<ExitCode> {
     let config = Config::try_from(&options)?;
     if let Some(file) = &options.recovery.restore {
-        eprintln!("restored {}", backup_file::describe(&local::restore(&config, file).await?));
+        eprintln!("restored {}", backup_file::describe(&local::restore(&config.first, file).await?));
     }
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
@@ -41,7 +41,7 @@ pub(crate) async fn run(options: DevOptions) -> anyhow::Result<ExitCode> {
 
 async fn run_until(stop: impl Future<Output = ()>, config: Config, events: Events) -> anyhow::Result<()> {
     tokio::pin!(stop);
-    if let Some(standby) = LocalStandby::start(&config, events.clone())? {
+    if let Some(standby) = LocalStandby::start(&config.first, events.clone())? {
         let is_promoted = tokio::select! {
             () = standby.await_promotion() => true,
             () = &mut stop => false,

@@ -3,6 +3,8 @@
 mod observed;
 mod proxy;
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context, bail};
 use kube::api::{Api, DynamicObject, ListParams};
 use kube::config::{KubeConfigOptions, Kubeconfig};
@@ -61,26 +63,60 @@ impl Kubernetes {
         Api::namespaced(self.client.clone(), &self.namespace)
     }
 
-    /// Reads the named BrokerCluster or, without a name, the only one in the namespace.
+    /// Reads the named BrokerCluster, or else the first set of the named BrokerGroup. Without a name, it selects the
+    /// namespace's only cluster or group.
     pub(crate) async fn cluster(&self, name: Option<&str>) -> anyhow::Result<ObservedCluster> {
+        let Some(name) = name else { return self.only_cluster().await };
+        if let Some(cluster) = self.find_cluster(name).await? {
+            return Ok(cluster);
+        }
+        let first_set = self.first_set_of(name).await?;
+        self.existing_cluster(first_set.as_deref().unwrap_or(name)).await
+    }
+
+    async fn only_cluster(&self) -> anyhow::Result<ObservedCluster> {
         let namespace = &self.namespace;
-        let Some(name) = name else {
-            let few = ListParams::default().limit(MAX_LISTED);
-            let listed = self.clusters().list(&few).await.map_err(api_error);
-            let listed = listed.with_context(|| format!("cannot list {KIND}s in namespace {namespace}"))?;
-            let names = || {
-                let names: Vec<_> = listed.items.iter().filter_map(|object| object.metadata.name.clone()).collect();
-                names.join(", ")
-            };
-            return match listed.items.as_slice() {
-                [] => bail!("there is no {KIND} in namespace {namespace}; select another namespace with --namespace"),
-                [only] => Ok(ObservedCluster::new(only.clone())),
-                _ => bail!("there are several {KIND}s in namespace {namespace}; specify one of {}", names()),
-            };
-        };
+        let listed = self.clusters().list(&ListParams::default().limit(MAX_LISTED)).await.map_err(api_error);
+        let listed = listed.with_context(|| format!("cannot list {KIND}s in namespace {namespace}"))?;
+        let clusters = Vec::from_iter(listed.items.into_iter().map(ObservedCluster::new));
+        let names = BTreeSet::from_iter(clusters.iter().map(|cluster| cluster.group().unwrap_or(cluster.name())));
+        match clusters.as_slice() {
+            [] => bail!("there is no {KIND} in namespace {namespace}; select another namespace with --namespace"),
+            [only] => Ok(only.clone()),
+            [any, ..] if let (1, Some(first_set)) = (names.len(), any.spec("group")["catalog"].as_str()) => {
+                self.existing_cluster(first_set).await
+            }
+            _ => {
+                let names = Vec::from_iter(names).join(", ");
+                bail!("there are several {KIND}s in namespace {namespace}; specify one of {names}")
+            }
+        }
+    }
+
+    async fn existing_cluster(&self, name: &str) -> anyhow::Result<ObservedCluster> {
+        let found = self.find_cluster(name).await?;
+        found.with_context(|| format!("there is no {KIND} {name} in namespace {}", self.namespace))
+    }
+
+    async fn find_cluster(&self, name: &str) -> anyhow::Result<Option<ObservedCluster>> {
         let found = self.clusters().get_opt(name).await.map_err(api_error);
-        let found = found.with_context(|| format!("cannot read {KIND} {namespace}/{name}"))?;
-        found.map(ObservedCluster::new).with_context(|| format!("there is no {KIND} {name} in namespace {namespace}"))
+        Ok(found.with_context(|| format!("cannot read {KIND} {}/{name}", self.namespace))?.map(ObservedCluster::new))
+    }
+
+    /// `None` if there is no such group, or the user's Role does not cover groups.
+    async fn first_set_of(&self, group: &str) -> anyhow::Result<Option<String>> {
+        let kind = GroupVersionKind::gvk(GROUP, VERSION, "BrokerGroup");
+        let resource = ApiResource::from_gvk_with_plural(&kind, "brokergroups");
+        let groups: Api<DynamicObject> = Api::namespaced_with(self.client.clone(), &self.namespace, &resource);
+        let what = format!("BrokerGroup {}/{group}", self.namespace);
+        match groups.get(group).await {
+            Ok(found) => match found.data["status"]["catalog"].as_str() {
+                Some(first_set) => Ok(Some(first_set.to_owned())),
+                None => bail!("the operator has not reconciled {what} yet"),
+            },
+            Err(kube::Error::Api(refusal)) if matches!(refusal.code, 403 | 404) => Ok(None),
+            Err(error) => Err(api_error(error).context(format!("cannot read {what}"))),
+        }
     }
 }
 
@@ -122,6 +158,26 @@ mod tests {
         let absent = KubeOptions { kubeconfig: Some(dir.path().join("absent")), ..KubeOptions::default() };
         let error = Kubernetes::connect(&absent).await.err().map(|error| format!("{error:#}")).unwrap();
         assert!(error.contains("cannot read the kubeconfig"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_group_stands_for_its_first_set() {
+        let api = FakeApi::default();
+        let kubernetes = api.kubernetes();
+        for name in ["big-1", "orders"] {
+            let mut set = crate::fake_api::cluster(name);
+            set["spec"]["group"] = serde_json::json!({"name": "big", "catalog": "orders"});
+            api.put(&cluster_path(name), set);
+        }
+        let group = serde_json::json!({"apiVersion": "understudy.dev/v1alpha1", "kind": "BrokerGroup",
+                                       "metadata": {"name": "big"}, "status": {"catalog": "orders"}});
+        api.put(&cluster_path("big").replace(PLURAL, "brokergroups"), group);
+        for (name, found) in [(None, "orders"), (Some("big"), "orders"), (Some("big-1"), "big-1")] {
+            assert_eq!(kubernetes.cluster(name).await.unwrap().name(), found);
+        }
+        assert_eq!(api.first_not_granted(), None);
+        api.put(&cluster_path("payments"), crate::fake_api::cluster("payments"));
+        assert!(kubernetes.cluster(None).await.unwrap_err().to_string().ends_with("specify one of big, payments"));
     }
 
     #[tokio::test]

@@ -42,6 +42,11 @@ impl ObservedCluster {
         &self.object.data["spec"][field]
     }
 
+    /// The BrokerGroup that the cluster is a set of.
+    pub(crate) fn group(&self) -> Option<&str> {
+        self.spec("group")["name"].as_str()
+    }
+
     pub(crate) fn full_status(&self) -> Value {
         self.object.data.get("status").cloned().unwrap_or_default()
     }

@@ -15,6 +15,9 @@ pub(crate) struct ClusterFile {
     /// The process ID of `understudy dev`.
     pub(crate) pid: u32,
     pub(crate) cluster: String,
+    /// The cluster's name as a set of a group.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) set: Option<String>,
     pub(crate) min_in_sync: u8,
     pub(crate) durability: String,
     pub(crate) tls_dir: PathBuf,
@@ -85,6 +88,7 @@ mod tests {
         let file = ClusterFile {
             pid: 7,
             cluster: "dev".into(),
+            set: None,
             min_in_sync: 2,
             durability: "fsync".into(),
             tls_dir: dir.path().join("tls"),

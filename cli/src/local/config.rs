@@ -1,25 +1,22 @@
-//! Validates the options of a local cluster, picks its ports, locks its directory and builds the brokers' command
-//! lines.
+//! Validates the options of a local cluster or group, picks its ports and locks its directories.
 
-use std::fs::{self, File, TryLockError};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use time::OffsetDateTime;
 use understudy_election::Timings;
 use understudy_record::ReplicaName;
 
-use super::cluster_file::{BrokerEntry, ClusterFile};
+use super::directory::Directory;
 use super::elector::BrokerAddresses;
-use super::pki::{self, PkiError};
+use super::group::{self, Layout, LayoutError};
 use super::ports::{self, PortError, loopback};
-use super::supervisor::Launch;
-use crate::arguments::{DevOptions, Durability};
+use super::set_config::{Member, SetConfig};
+use crate::arguments::DevOptions;
 
 pub(crate) const CLUSTER: &str = "dev";
 /// The same limit as for a BrokerCluster.
-const MAX_REPLICAS: u8 = 9;
+pub(super) const MAX_REPLICAS: u8 = 9;
 const BROKER: &str = "understudy-broker";
 
 #[derive(Debug, thiserror::Error)]
@@ -30,6 +27,8 @@ pub(crate) enum ConfigError {
     MinInSync { min: u8, replicas: u8 },
     #[error(transparent)]
     Port(#[from] PortError),
+    #[error(transparent)]
+    Group(#[from] LayoutError),
     #[error("cannot use {}: {source}", path.display())]
     Directory { path: PathBuf, source: io::Error },
     #[error("{} is in use by another `understudy dev`; stop it or choose another --dir", .0.display())]
@@ -45,108 +44,25 @@ pub(crate) enum ConfigError {
 
 #[derive(Debug)]
 pub(crate) struct Config {
-    pub(crate) dir: Directory,
-    pub(crate) program: PathBuf,
-    /// Appended to every broker's generated arguments.
-    pub(crate) broker_arguments: Vec<String>,
-    pub(crate) brokers: Vec<BrokerAddresses>,
-    pub(crate) gateway: Option<SocketAddr>,
-    /// The cluster's management port, already bound.
-    pub(crate) management: TcpListener,
-    pub(crate) min_in_sync: u8,
-    pub(crate) durability: Durability,
-    pub(crate) confirm_transient_from_memory: bool,
-    pub(crate) timings: Timings,
-    pub(crate) verbose: bool,
+    /// `None` outside a group.
+    pub(super) layout: Option<Layout>,
+    /// The sets after the first, whose directories are inside the first's.
+    pub(super) others: Vec<SetConfig>,
+    /// The only cluster, or the first set of a group.
+    pub(crate) first: SetConfig,
+    pub(super) gateway: Option<SocketAddr>,
+    /// The management port, already bound.
+    pub(super) management: TcpListener,
+}
+
+/// The addresses of all sets' brokers, in the order of the sets.
+struct Allocation {
+    brokers: Vec<BrokerAddresses>,
+    gateway: Option<SocketAddr>,
     /// One for each broker, or none.
-    pub(crate) standby_ports: Vec<SocketAddr>,
-    /// The addresses and the certificate directory of the cluster to follow.
-    source: Option<(String, PathBuf)>,
-    /// The broker flags that choose a standby's queues.
-    standby_filter: Vec<String>,
-}
-
-/// The cluster's directory. Dropping it releases the lock and deletes a temporary directory.
-#[derive(Debug)]
-pub(crate) struct Directory {
-    path: PathBuf,
-    _lock: File,
-    temporary: Option<tempfile::TempDir>,
-}
-
-impl Directory {
-    fn given(path: &Path) -> Result<Self, ConfigError> {
-        let unusable = |source| ConfigError::Directory { path: path.into(), source };
-        fs::create_dir_all(path).map_err(unusable)?;
-        // Brokers get absolute paths, which do not depend on their working directory.
-        let path = path.canonicalize().map_err(unusable)?;
-        let lock = lock(&path)?;
-        Ok(Self { path, _lock: lock, temporary: None })
-    }
-
-    fn temporary() -> Result<Self, ConfigError> {
-        let temporary = tempfile::Builder::new()
-            .prefix("understudy-dev-")
-            .tempdir()
-            .map_err(|source| ConfigError::Directory { path: std::env::temp_dir(), source })?;
-        let path = temporary.path().to_path_buf();
-        Ok(Self { _lock: lock(&path)?, path, temporary: Some(temporary) })
-    }
-
-    pub(crate) fn path(&self) -> &Path {
-        &self.path
-    }
-
-    pub(crate) fn tls(&self) -> PathBuf {
-        self.path.join("tls")
-    }
-
-    /// The certificates for AMQP over TLS.
-    pub(crate) fn amqps(&self) -> PathBuf {
-        self.path.join("amqps")
-    }
-
-    /// The certificates for remote standbys.
-    pub(crate) fn standby_tls(&self) -> PathBuf {
-        self.path.join("standby-tls")
-    }
-
-    /// Whether a cluster has left a Lease or a broker's data here.
-    pub(crate) fn has_cluster(&self) -> bool {
-        let stores = (0..MAX_REPLICAS).map(|n| self.path.join(format!("{CLUSTER}-{n}")));
-        stores.chain([self.lease()]).any(|path| path.exists())
-    }
-
-    pub(crate) fn lease(&self) -> PathBuf {
-        self.path.join("lease")
-    }
-
-    fn data(&self, broker: &ReplicaName) -> PathBuf {
-        self.path.join(broker.as_str())
-    }
-
-    /// Prevents the deletion of a temporary directory.
-    pub(crate) fn keep(&mut self) -> &Path {
-        if let Some(temporary) = &mut self.temporary {
-            temporary.disable_cleanup(true);
-        }
-        &self.path
-    }
-
-    pub(crate) fn log(&self, broker: &ReplicaName) -> PathBuf {
-        self.path.join(format!("{broker}.log"))
-    }
-}
-
-fn lock(dir: &Path) -> Result<File, ConfigError> {
-    let path = dir.join("dev.lock");
-    let unusable = |source| ConfigError::Directory { path: path.clone(), source };
-    let file = File::options().create(true).truncate(false).write(true).open(&path).map_err(unusable)?;
-    match file.try_lock() {
-        Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => Err(ConfigError::InUse(dir.into())),
-        Err(TryLockError::Error(source)) => Err(unusable(source)),
-    }
+    standby: Vec<SocketAddr>,
+    /// One for each broker, or none.
+    group: Vec<SocketAddr>,
 }
 
 impl TryFrom<&DevOptions> for Config {
@@ -168,72 +84,105 @@ impl TryFrom<&DevOptions> for Config {
             None => find_broker().ok_or(ConfigError::BrokerNotFound)?,
         };
         let dir = options.dir.as_deref().map_or_else(Directory::temporary, Directory::given)?;
+        let layout = Layout::plan(dir.path(), &options.group)?;
+        // The first set keeps the names of a standalone cluster, so that one can join with its data.
+        let other_sets = layout.iter().flat_map(|layout| layout.sets().skip(1));
+        let clusters = Vec::from_iter([CLUSTER.to_owned()].into_iter().chain(other_sets));
+        let names = clusters.iter().flat_map(|cluster| (0..replicas).map(move |n| format!("{cluster}-{n}")));
+        let names = Vec::from_iter(names);
         // Bound first, so that it is not among the free ports picked below.
-        let management = ports::management_listener(options.management_port, |port| is_chosen_for_amqp(options, port))?;
-        let (brokers, gateway) = loop {
-            let brokers = allocate_addresses(replicas, options.amqp_port, options.tls)?;
-            let Some(port) = options.gateway_port else { break (brokers, None) };
-            let gateway = loopback(ports::gateway_port(port)?);
-            let is_amqp = |broker: &BrokerAddresses| broker.amqp == gateway && options.amqp_port != 0;
-            let is_amqps = |broker: &BrokerAddresses| broker.amqps == Some(gateway) && options.tls != Some(0);
-            if port != 0 && brokers.iter().any(|broker| is_amqp(broker) || is_amqps(broker)) {
-                return Err(PortError::GatewayOverlap(port).into());
-            }
-            // Any other overlap is with a port that was picked at random.
-            if !brokers.iter().flat_map(addresses).any(|address| address == gateway) {
-                break (brokers, Some(gateway));
+        let is_amqp = |port| is_chosen_for_amqp(options, names.len(), port);
+        let management = ports::management_listener(options.management_port, is_amqp)?;
+        let all = allocate(options, &names, layout.is_some())?;
+
+        let (root, amqps_dir, group_tls) = (dir.path().to_path_buf(), dir.amqps(), dir.group_tls());
+        let set = |index: usize, dir, name: Option<String>| {
+            let own = index * usize::from(replicas)..(index + 1) * usize::from(replicas);
+            let part = |addresses: &[SocketAddr]| addresses.get(own.clone()).unwrap_or_default().to_vec();
+            SetConfig {
+                dir,
+                cluster: clusters[index].clone(),
+                member: name.map(|set| Member { set, addresses: part(&all.group), tls_dir: group_tls.clone() }),
+                program: program.clone(),
+                broker_arguments: options.broker_arguments.clone(),
+                brokers: all.brokers[own.clone()].to_vec(),
+                memory_sharers: names.len(),
+                amqps_dir: amqps_dir.clone(),
+                min_in_sync: min,
+                durability: options.durability,
+                confirm_transient_from_memory: options.confirm_transient_from_memory,
+                timings: Timings::default(),
+                verbose: options.verbose,
+                standby_ports: part(&all.standby),
+                source: options.recovery.replica_of.clone().zip(options.recovery.source_tls_dir.clone()),
+                standby_filter: standby_filter(options),
             }
         };
-        let used: Vec<_> = brokers.iter().flat_map(addresses).chain(gateway).map(|address| address.port()).collect();
-        let standby_ports =
-            options.recovery.standby_port.map(|first| ports::standby_ports(first, brokers.len(), &used));
-        Ok(Self {
-            standby_ports: standby_ports.transpose()?.into_iter().flatten().map(loopback).collect(),
-            source: options.recovery.replica_of.clone().zip(options.recovery.source_tls_dir.clone()),
-            standby_filter: [
-                ("queues", &options.recovery.replica_queues),
-                ("vhosts", &options.recovery.replica_vhosts),
-            ]
-            .into_iter()
-            .filter_map(|(flag, pattern)| Some(format!("--replica-{flag}={}", pattern.as_ref()?)))
-            .collect(),
-            dir,
-            program,
-            broker_arguments: options.broker_arguments.clone(),
-            brokers,
-            gateway,
-            management,
-            min_in_sync: min,
-            durability: options.durability,
-            confirm_transient_from_memory: options.confirm_transient_from_memory,
-            timings: Timings::default(),
-            verbose: options.verbose,
-        })
+        let first = set(0, dir, layout.as_ref().and_then(|layout| layout.sets().next()));
+        let mut others = Vec::new();
+        for (index, name) in clusters.iter().enumerate().skip(1) {
+            others.push(set(index, Directory::given(&group::set_dir(&root, name))?, Some(name.clone())));
+        }
+        Ok(Self { layout, others, first, gateway: all.gateway, management })
     }
+}
+
+fn standby_filter(options: &DevOptions) -> Vec<String> {
+    [("queues", &options.recovery.replica_queues), ("vhosts", &options.recovery.replica_vhosts)]
+        .into_iter()
+        .filter_map(|(flag, pattern)| Some(format!("--replica-{flag}={}", pattern.as_ref()?)))
+        .collect()
+}
+
+fn allocate(options: &DevOptions, names: &[String], is_group: bool) -> Result<Allocation, PortError> {
+    let (brokers, gateway) = loop {
+        let brokers = allocate_addresses(names, options.amqp_port, options.tls)?;
+        let Some(port) = options.gateway_port else { break (brokers, None) };
+        let gateway = loopback(ports::gateway_port(port)?);
+        let is_amqp = |broker: &BrokerAddresses| broker.amqp == gateway && options.amqp_port != 0;
+        let is_amqps = |broker: &BrokerAddresses| broker.amqps == Some(gateway) && options.tls != Some(0);
+        if port != 0 && brokers.iter().any(|broker| is_amqp(broker) || is_amqps(broker)) {
+            return Err(PortError::GatewayOverlap(port));
+        }
+        // Any other overlap is with a port that was picked at random.
+        if !brokers.iter().flat_map(addresses).any(|address| address == gateway) {
+            break (brokers, Some(gateway));
+        }
+    };
+    let mut used: Vec<_> = brokers.iter().flat_map(addresses).chain(gateway).map(|address| address.port()).collect();
+    let mut further = |first: Option<u16>| {
+        let found = first.map(|first| ports::further_ports(first, names.len(), &used)).transpose()?.unwrap_or_default();
+        used.extend(&found);
+        Ok(found.into_iter().map(loopback).collect())
+    };
+    let standby = further(options.recovery.standby_port)?;
+    let group = further(is_group.then_some(0))?;
+    Ok(Allocation { brokers, gateway, standby, group })
 }
 
 fn addresses(broker: &BrokerAddresses) -> impl Iterator<Item = SocketAddr> {
     [broker.amqp, broker.grpc, broker.http, broker.management].into_iter().chain(broker.amqps)
 }
 
-fn is_chosen_for_amqp(options: &DevOptions, port: u16) -> bool {
-    let replicas = u16::from(options.replicas);
-    let blocks = [(Some(options.amqp_port), replicas), (options.tls, replicas), (options.gateway_port, 1)];
+fn is_chosen_for_amqp(options: &DevOptions, brokers: usize, port: u16) -> bool {
+    let blocks = [(Some(options.amqp_port), brokers), (options.tls, brokers), (options.gateway_port, 1)];
     blocks.into_iter().any(|(first, count)| {
-        first.filter(|first| *first != 0).and_then(|first| port.checked_sub(first)).is_some_and(|at| at < count)
+        first
+            .filter(|first| *first != 0)
+            .and_then(|first| port.checked_sub(first))
+            .is_some_and(|at| usize::from(at) < count)
     })
 }
 
-fn allocate_addresses(replicas: u8, amqp_port: u16, tls: Option<u16>) -> Result<Vec<BrokerAddresses>, PortError> {
-    let names: Vec<_> = (0..replicas).map(|n| format!("{CLUSTER}-{n}")).collect();
-    let amqp = ports::amqp_ports(amqp_port, &names)?;
+fn allocate_addresses(names: &[String], amqp_port: u16, tls: Option<u16>) -> Result<Vec<BrokerAddresses>, PortError> {
+    let amqp = ports::amqp_ports(amqp_port, names)?;
     let amqps = match tls {
         None => Vec::new(),
-        Some(first) => ports::amqps_ports(first, &names, &amqp)?,
+        Some(first) => ports::amqps_ports(first, names, &amqp)?,
     };
     // Take one block, so that no port is picked twice, and retry if it overlaps the AMQP ports.
     let others = loop {
-        let others = ports::free_ports(3 * u16::from(replicas))?;
+        let others = ports::free_ports(u16::try_from(3 * names.len()).unwrap_or(u16::MAX))?;
         if !others.iter().any(|port| amqp.contains(port) || amqps.contains(port)) {
             break others;
         }
@@ -256,130 +205,10 @@ fn find_broker() -> Option<PathBuf> {
     beside.into_iter().chain(on_path).find(|path| path.is_file())
 }
 
-impl Config {
-    /// The data directory of the broker that is restored, or that runs as a standby.
-    pub(crate) fn first_store(&self) -> PathBuf {
-        self.dir.data(&self.brokers[0].name)
-    }
-
-    pub(crate) fn ensure_certificates(&self, now: OffsetDateTime) -> Result<(), PkiError> {
-        pki::ensure(&self.dir.tls(), pki::Use::Peers, now)?;
-        if self.brokers.iter().any(|broker| broker.amqps.is_some()) {
-            pki::ensure(&self.dir.amqps(), pki::Use::Clients, now)?;
-        }
-        if !self.standby_ports.is_empty() {
-            pki::ensure(&self.dir.standby_tls(), pki::Use::Peers, now)?;
-        }
-        Ok(())
-    }
-
-    /// `None` without `--replica-of`.
-    pub(crate) fn standby_launch(&self) -> Option<Launch> {
-        let (addresses, tls_dir) = self.source.as_ref()?;
-        let mut launch = self.launch(&self.brokers[0]);
-        launch
-            .arguments
-            .extend([format!("--replica-of={addresses}"), format!("--source-tls-dir={}", tls_dir.display())]);
-        launch.arguments.extend(self.standby_filter.clone());
-        Some(launch)
-    }
-
-    pub(crate) fn launches(&self) -> Vec<Launch> {
-        self.brokers.iter().map(|broker| self.launch(broker)).collect()
-    }
-
-    fn launch(&self, broker: &BrokerAddresses) -> Launch {
-        let peers: Vec<_> = self.brokers.iter().map(|broker| format!("{}={}", broker.name, broker.grpc)).collect();
-        let timings = &self.timings;
-        let with_value = [
-            ("--name", broker.name.to_string()),
-            ("--cluster", CLUSTER.into()),
-            ("--data-dir", self.dir.data(&broker.name).display().to_string()),
-            ("--amqp-listen", broker.amqp.to_string()),
-            ("--grpc-listen", broker.grpc.to_string()),
-            ("--http-listen", broker.http.to_string()),
-            ("--peers", peers.join(",")),
-            ("--replicas", self.brokers.len().to_string()),
-            ("--min-in-sync", self.min_in_sync.to_string()),
-            ("--durability", self.durability.as_argument().into()),
-            ("--lease", format!("local:{}", self.dir.lease().display())),
-            ("--lease-duration-ms", timings.lease_duration.as_millis().to_string()),
-            ("--backup-timeout-ms", timings.backup_timeout.as_millis().to_string()),
-            ("--stall-timeout-ms", timings.stall_timeout.as_millis().to_string()),
-            ("--tls-dir", self.dir.tls().display().to_string()),
-            ("--memory-sharers", self.brokers.len().to_string()),
-        ];
-        let mut arguments: Vec<String> =
-            with_value.into_iter().flat_map(|(flag, value)| [flag.into(), value]).collect();
-        arguments.extend(["--open-guest".into(), "--exit-with-parent".into()]);
-        arguments.extend(self.confirm_transient_from_memory.then(|| "--confirm-transient-from-memory".into()));
-        if let Some(amqps) = broker.amqps {
-            let file = |name: &str| self.dir.amqps().join(name).display().to_string();
-            let with_value = [
-                ("--amqps-listen", amqps.to_string()),
-                ("--amqps-cert", file("tls.crt")),
-                ("--amqps-key", file("tls.key")),
-                ("--amqps-client-ca", file("ca.crt")),
-            ];
-            arguments.extend(with_value.into_iter().flat_map(|(flag, value)| [flag.into(), value]));
-        }
-        if let Some((_, listen)) =
-            self.brokers.iter().zip(&self.standby_ports).find(|(other, _)| other.name == broker.name)
-        {
-            arguments.extend([
-                format!("--standby-listen={listen}"),
-                format!("--standby-tls-dir={}", self.dir.standby_tls().display()),
-            ]);
-        }
-        arguments.extend_from_slice(&self.broker_arguments);
-        Launch {
-            name: broker.name.clone(),
-            program: self.program.clone(),
-            arguments,
-            environment: self.environment(broker),
-            log: self.dir.log(&broker.name),
-            verbose: self.verbose,
-        }
-    }
-
-    /// Environment variables instead of flags, because brokers of earlier releases refuse unknown flags.
-    fn environment(&self, broker: &BrokerAddresses) -> Vec<(&'static str, String)> {
-        let list = |address: fn(&BrokerAddresses) -> Option<std::net::SocketAddr>| {
-            let entries = self.brokers.iter().map(|broker| Some(format!("{}={}", broker.name, address(broker)?)));
-            entries.collect::<Option<Vec<_>>>().map_or("none".to_owned(), |entries| entries.join(","))
-        };
-        vec![
-            ("UNDERSTUDY_KNOWN_HOSTS", list(|broker| Some(broker.amqp))),
-            ("UNDERSTUDY_KNOWN_TLS_HOSTS", list(|broker| broker.amqps)),
-            ("UNDERSTUDY_MANAGEMENT_LISTEN", broker.management.to_string()),
-        ]
-    }
-
-    pub(crate) fn cluster_file(&self) -> ClusterFile {
-        let entry = |broker: &BrokerAddresses| BrokerEntry {
-            name: broker.name.to_string(),
-            pid: None,
-            amqp: broker.amqp,
-            grpc: broker.grpc,
-            http: broker.http,
-            data_dir: self.dir.data(&broker.name),
-            log: self.dir.log(&broker.name),
-        };
-        ClusterFile {
-            pid: std::process::id(),
-            cluster: CLUSTER.into(),
-            min_in_sync: self.min_in_sync,
-            durability: self.durability.as_argument().into(),
-            tls_dir: self.dir.tls(),
-            lease_dir: self.dir.lease(),
-            brokers: self.brokers.iter().map(entry).collect(),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::arguments::{DevGroupOptions, Durability};
 
     fn options() -> DevOptions {
         DevOptions {
@@ -394,6 +223,7 @@ mod tests {
             confirm_transient_from_memory: false,
             json: false,
             broker_bin: Some("/bin/sh".into()),
+            group: Default::default(),
             recovery: Default::default(),
             broker_arguments: Vec::new(),
             verbose: false,
@@ -419,13 +249,13 @@ mod tests {
             let error = refused(&DevOptions { management_port: Some(20_002), ..options });
             assert!(error.starts_with("--management-port 20002 is also an AMQP port"), "{error}");
         }
-        assert!(!is_chosen_for_amqp(&DevOptions { amqp_port: 20_000, ..options() }, 20_003));
+        assert!(!is_chosen_for_amqp(&DevOptions { amqp_port: 20_000, ..options() }, 3, 20_003));
     }
 
     #[test]
     fn the_management_listener_is_set_by_a_variable_that_earlier_releases_ignore() {
         let config = Config::try_from(&options()).unwrap();
-        for (broker, launch) in config.brokers.iter().zip(config.launches()) {
+        for (broker, launch) in config.first.brokers.iter().zip(config.first.launches()) {
             assert!(launch.environment.contains(&("UNDERSTUDY_MANAGEMENT_LISTEN", broker.management.to_string())));
             assert!(!launch.arguments.iter().any(|argument| argument.starts_with("--management")));
         }
@@ -435,7 +265,7 @@ mod tests {
     fn brokers_confirm_from_memory_only_on_request() {
         for enabled in [false, true] {
             let config = Config::try_from(&DevOptions { confirm_transient_from_memory: enabled, ..options() }).unwrap();
-            let launch = config.launches().into_iter().next().unwrap();
+            let launch = config.first.launches().into_iter().next().unwrap();
             assert_eq!(launch.arguments.contains(&"--confirm-transient-from-memory".to_owned()), enabled);
         }
     }
@@ -455,7 +285,7 @@ mod tests {
     #[test]
     fn a_single_replica_confirms_by_itself() {
         let config = Config::try_from(&DevOptions { replicas: 1, ..options() }).unwrap();
-        assert_eq!((config.brokers.len(), config.min_in_sync), (1, 1));
+        assert_eq!((config.first.brokers.len(), config.first.min_in_sync), (1, 1));
     }
 
     #[test]
@@ -468,11 +298,24 @@ mod tests {
     fn no_port_is_assigned_twice() {
         let config = Config::try_from(&DevOptions { replicas: 9, ..options() }).unwrap();
         let ports: std::collections::BTreeSet<_> = config
+            .first
             .brokers
             .iter()
             .flat_map(|broker| [broker.amqp, broker.grpc, broker.http, broker.management])
             .collect();
         assert_eq!(ports.len(), 36);
+    }
+
+    #[test]
+    fn the_sets_of_a_group_have_their_own_names_and_the_following_ports() {
+        let group = DevGroupOptions { sets: Some(2), ..Default::default() };
+        let config = Config::try_from(&DevOptions { replicas: 2, group, ..options() }).unwrap();
+        let brokers = Vec::from_iter(config.first.brokers.iter().chain(&config.others[0].brokers));
+        let names = Vec::from_iter(brokers.iter().map(|broker| broker.name.as_str()));
+        assert_eq!(names, ["dev-0", "dev-1", "set-1-0", "set-1-1"]);
+        assert!(brokers.windows(2).all(|pair| pair[1].amqp.port() == pair[0].amqp.port() + 1));
+        assert_eq!(config.others[0].dir.path(), config.first.dir.path().canonicalize().unwrap().join("sets/set-1"));
+        assert!(config.first.launches()[1].arguments.contains(&"--group-set=set-0".to_owned()));
     }
 
     #[test]
@@ -488,7 +331,7 @@ mod tests {
     #[test]
     fn only_a_temporary_directory_is_deleted() {
         let temporary = Config::try_from(&options()).unwrap();
-        let path = temporary.dir.path().to_path_buf();
+        let path = temporary.first.dir.path().to_path_buf();
         assert!(path.is_dir());
         drop(temporary);
         assert!(!path.exists());
@@ -501,14 +344,18 @@ mod tests {
     #[test]
     fn tls_has_a_port_of_its_own_on_each_broker() {
         let config = Config::try_from(&DevOptions { tls: Some(0), ..options() }).unwrap();
-        let ports: std::collections::BTreeSet<_> =
-            config.brokers.iter().flat_map(|broker| [Some(broker.amqp), broker.amqps, Some(broker.grpc)]).collect();
+        let ports: std::collections::BTreeSet<_> = config
+            .first
+            .brokers
+            .iter()
+            .flat_map(|broker| [Some(broker.amqp), broker.amqps, Some(broker.grpc)])
+            .collect();
         assert_eq!(ports.len(), 9);
-        for (broker, launch) in config.brokers.iter().zip(config.launches()) {
+        for (broker, launch) in config.first.brokers.iter().zip(config.first.launches()) {
             let at = launch.arguments.iter().position(|argument| argument == "--amqps-listen").unwrap();
             assert_eq!(launch.arguments[at + 1], broker.amqps.unwrap().to_string());
         }
-        let taken = config.brokers[0].amqp.port();
+        let taken = config.first.brokers[0].amqp.port();
         let both = DevOptions { amqp_port: taken, tls: Some(taken), ..options() };
         assert!(refused(&both).contains("--tls"), "{}", refused(&both));
     }
@@ -517,7 +364,7 @@ mod tests {
     fn each_broker_gets_the_addresses_of_all_peers() {
         let given = DevOptions { broker_arguments: vec!["--resume-records=7".into()], ..options() };
         let config = Config::try_from(&given).unwrap();
-        let launch = &config.launches()[1];
+        let launch = &config.first.launches()[1];
         let value = |flag: &str| {
             let at = launch.arguments.iter().position(|argument| argument == flag).unwrap();
             launch.arguments[at + 1].clone()
@@ -525,8 +372,9 @@ mod tests {
         assert_eq!(value("--name"), "dev-1");
         assert_eq!(value("--min-in-sync"), "2");
         assert_eq!(value("--memory-sharers"), "3");
-        assert_eq!(value("--grpc-listen"), config.brokers[1].grpc.to_string());
-        let peers: Vec<_> = config.brokers.iter().map(|broker| format!("{}={}", broker.name, broker.grpc)).collect();
+        assert_eq!(value("--grpc-listen"), config.first.brokers[1].grpc.to_string());
+        let peers: Vec<_> =
+            config.first.brokers.iter().map(|broker| format!("{}={}", broker.name, broker.grpc)).collect();
         assert_eq!(value("--peers"), peers.join(","));
         assert!(value("--lease").starts_with("local:/"));
         assert!(launch.arguments.iter().any(|argument| argument == "--open-guest"));

@@ -378,6 +378,7 @@ impl<S: LeaseStore> Elector<S> {
             amqps: broker.amqps,
             http: broker.http,
             role: role.into(),
+            set: None,
         })
     }
 

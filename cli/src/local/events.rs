@@ -59,6 +59,13 @@ pub(crate) enum Event {
     Note {
         text: String,
     },
+    /// An event of one set of a group.
+    OfSet {
+        set: String,
+        event: Box<Event>,
+    },
+    /// The set has been drained and stopped, and its directory deleted. Only inside [`Event::OfSet`].
+    Removed,
 }
 
 /// An election by this process, with the time from its trigger to the Lease update.
@@ -76,6 +83,8 @@ pub(crate) struct BrokerLine {
     pub(crate) amqps: Option<SocketAddr>,
     pub(crate) http: SocketAddr,
     pub(crate) role: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) set: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -104,12 +113,29 @@ enum Line<'a> {
         name: &'a str,
         http: SocketAddr,
     },
+    Removed,
+}
+
+#[derive(Serialize)]
+struct LineOfSet<'a> {
+    #[serde(flatten)]
+    line: Line<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    set: Option<&'a str>,
 }
 
 impl Event {
+    pub(crate) fn of_set(self, set: &str) -> Self {
+        Self::OfSet { set: set.to_owned(), event: Box::new(self) }
+    }
+
     /// Returns one line without a line break, or `None` for events that have no JSON form.
     pub(crate) fn to_json(&self) -> Option<String> {
-        let line = match self {
+        let (set, event) = match self {
+            Self::OfSet { set, event } => (Some(set.as_str()), &**event),
+            event => (None, event),
+        };
+        let line = match event {
             Self::Ready { brokers, gateway, management } => {
                 Line::Ready { brokers, gateway: *gateway, management: *management }
             }
@@ -117,13 +143,17 @@ impl Event {
             Self::Primary { name, epoch, reason, .. } => Line::Primary { name, epoch: epoch.0, reason },
             Self::StandbyPorts { addresses, tls_dir } => Line::Source { addresses, tls_dir },
             Self::Standby { name, http } => Line::Standby { name, http: *http },
+            Self::Removed => Line::Removed,
             _ => return None,
         };
-        Some(serde_json::to_string(&line).expect("strings and numbers are always JSON"))
+        Some(serde_json::to_string(&LineOfSet { line, set }).expect("strings and numbers are always JSON"))
     }
 
     pub(crate) fn to_text(&self) -> String {
         match self {
+            Self::Ready { brokers, gateway, management } if brokers.iter().any(|broker| broker.set.is_some()) => {
+                group_ready_text(brokers, *gateway, *management)
+            }
             Self::Ready { brokers, gateway, management } => ready_text(brokers, *gateway, *management),
             Self::Started { name, pid } => format!("{name} started, process {pid}"),
             Self::Primary { name, epoch, reason, elected } => {
@@ -143,6 +173,8 @@ impl Event {
                  metrics are at http://{http}/metrics"
             ),
             Self::Note { text } => text.clone(),
+            Self::OfSet { set, event } => format!("{set}: {}", event.to_text()),
+            Self::Removed => "drained and removed".to_owned(),
         }
     }
 }
@@ -184,6 +216,38 @@ fn ready_text(brokers: &[BrokerLine], gateway: Option<SocketAddr>, management: S
     text
 }
 
+fn group_ready_text(brokers: &[BrokerLine], gateway: Option<SocketAddr>, management: SocketAddr) -> String {
+    let heading = ["", "SET", "BROKER", "ROLE", "AMQP", "AMQPS", "HTTP", "PROCESS"].map(String::from).to_vec();
+    let row = |broker: &BrokerLine| {
+        let BrokerLine { name, pid, amqp, amqps, http, role, set } = broker.clone();
+        let amqps = amqps.map_or_else(|| "-".to_owned(), |address| address.to_string());
+        vec![
+            String::new(),
+            set.unwrap_or_default(),
+            name,
+            role,
+            amqp.to_string(),
+            amqps,
+            http.to_string(),
+            pid.to_string(),
+        ]
+    };
+    let rows = Vec::from_iter([heading].into_iter().chain(brokers.iter().map(row)));
+    let connect = match gateway {
+        Some(gateway) => {
+            format!("Connect to the gateway at amqp://guest:guest@{gateway}, which reaches every virtual host.")
+        }
+        None => {
+            "A broker serves only its own set's virtual hosts. To reach all at one address, add --gateway-port.".into()
+        }
+    };
+    format!(
+        "\n{}\nReady. {connect}\nThe console and the management API are at http://{management}/ (user guest, password \
+         guest).\nStop with Ctrl-C.\n",
+        crate::output::columns(&rows)
+    )
+}
+
 /// The sending side of the event queue. It never blocks.
 #[derive(Clone, Debug)]
 pub(crate) struct Events(mpsc::Sender<Event>);
@@ -219,6 +283,7 @@ mod tests {
             amqps: None,
             http: ([127, 0, 0, 1], 15000 + n).into(),
             role: role.into(),
+            set: None,
         };
         Event::Ready { brokers: vec![line(0, "primary"), line(1, "backup")], gateway: None, management: management() }
     }
@@ -249,6 +314,15 @@ mod tests {
             expect![[r#"{"event":"primary","name":"dev-1","epoch":2,"reason":"dev-0 has \"ended\""}"#]],
         );
         check_json(Event::Ended { name: "dev-0".into(), pid: 4711, how: "killed".into() }, expect!["(no JSON form)"]);
+    }
+
+    #[test]
+    fn the_events_of_a_group_name_their_set() {
+        check_json(
+            Event::Started { name: "set-1-0".into(), pid: 4711 }.of_set("set-1"),
+            expect![[r#"{"event":"started","name":"set-1-0","pid":4711,"set":"set-1"}"#]],
+        );
+        check_json(Event::Removed.of_set("set-2"), expect![[r#"{"event":"removed","set":"set-2"}"#]]);
     }
 
     #[test]

@@ -1,55 +1,57 @@
 //! A cluster of broker processes on this machine. It uses the same election code and timeouts as on Kubernetes, with
 //! the Lease in a file.
 //!
-//! [`LocalCluster`] runs it for `dev` and `demo`. Other commands find it through [`cluster_file`] and [`query`].
+//! [`LocalCluster`] runs it, or a [`group`] of such clusters, for `dev` and `demo`. Other commands find it through [`cluster_file`] and [`query`].
 
 pub(crate) mod cluster_file;
 mod config;
+mod directory;
 mod elector;
 mod events;
+mod group;
 mod management;
 mod observed;
 pub(crate) mod pki;
 mod ports;
 pub(crate) mod query;
 mod restore;
+mod set;
+mod set_config;
 mod standby;
 mod supervisor;
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use rustix::process::Signal;
-use time::OffsetDateTime;
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
 use understudy_gateway::Gateway;
-use understudy_lease::{LeaseStore, LocalLease};
+use understudy_lease::LocalLease;
 
-pub(crate) use config::{Config, Directory};
+pub(crate) use config::Config;
+pub(crate) use directory::Directory;
 pub(crate) use events::{Event, Events};
+pub(crate) use group::GROUP_NAME;
 pub(crate) use restore::restore;
 pub(crate) use standby::LocalStandby;
 
-use crate::arguments::Durability;
-use crate::control::Tls;
-use elector::{Elector, Plan};
+use group::LocalGroup;
 use management::ManagementProxy;
-use supervisor::{ClusterFileWriter, Listeners, Supervisor};
+use set::{LocalSet, SharedPorts};
+use set_config::SetConfig;
 
 /// How long the gateway may take to close its clients and end their sessions when the cluster stops.
 const GATEWAY_DRAIN: Duration = Duration::from_millis(500);
 
-/// A running cluster. Dropping it kills the brokers; [`LocalCluster::stop`] shuts them down gracefully.
+/// A running cluster or group. Dropping it kills the brokers; [`LocalCluster::stop`] shuts them down gracefully.
 pub(crate) struct LocalCluster {
-    supervisor: Supervisor,
-    elector: JoinHandle<()>,
+    shared_ports: SharedPorts,
     gateway: Option<Gateway>,
     _management: ManagementProxy,
-    /// Declared last, so that a temporary directory is deleted after the brokers are stopped.
-    config: Config,
+    group: Option<LocalGroup>,
+    /// Declared last, so that a temporary directory is deleted after all brokers are stopped.
+    first: LocalSet,
 }
 
 impl LocalCluster {
@@ -60,76 +62,58 @@ impl LocalCluster {
     }
 
     pub(crate) async fn start_with(config: Config, events: Events) -> anyhow::Result<Self> {
-        config.ensure_certificates(OffsetDateTime::now_utc())?;
-        let brokers: Vec<_> = config.brokers.iter().map(|broker| broker.amqp).collect();
-        let gateway = config.gateway.map(|listen| Gateway::start(understudy_gateway::Config::plain(&brokers, listen)));
-        let gateway = gateway.transpose().context("cannot start the gateway on --gateway-port")?;
-        let upstreams = config.brokers.iter().map(|broker| (broker.name.clone(), broker.management)).collect();
-        let management = config
-            .management
-            .try_clone()
-            .and_then(|listener| ManagementProxy::start(listener, upstreams, LocalLease::new(config.dir.lease())))
+        let gateway = start_gateway(&config).context("cannot start the gateway on --gateway-port")?;
+        let Config { layout, others, first, gateway: gateway_address, management } = config;
+        let shared_ports = SharedPorts { gateway: gateway_address, management: management.local_addr()? };
+        let upstreams = first.brokers.iter().map(|broker| (broker.name.clone(), broker.management)).collect();
+        let management = ManagementProxy::start(management, upstreams, LocalLease::new(first.dir.lease()))
             .context("cannot serve the management port")?;
-        let store = LocalLease::new(config.dir.lease());
-        let before = store.read().await.context("cannot read the Lease in the cluster's directory")?;
-        let plan = Plan {
-            cluster: config::CLUSTER.into(),
-            brokers: config.brokers.clone(),
-            gateway: config.gateway,
-            management: config.management.local_addr()?,
-            processes_in_set: config.durability == Durability::Replicated,
-            timings: config.timings,
-            tls: Tls::read(&config.dir.tls())?,
+        let (first, group) = match layout {
+            None => (LocalSet::start(first, shared_ports, events).await?, None),
+            Some(layout) => {
+                let (first, group) = LocalGroup::start(layout, first, others, shared_ports, events).await?;
+                (first, Some(group))
+            }
         };
-        let (elector, inputs) = Elector::new(plan, store, before, events.clone());
-        if !config.standby_ports.is_empty() {
-            let addresses: Vec<_> = config.standby_ports.iter().map(SocketAddr::to_string).collect();
-            events.emit(Event::StandbyPorts {
-                addresses: addresses.join(","),
-                tls_dir: config.dir.standby_tls().display().to_string(),
-            });
-        }
-        let cluster_file = Arc::new(ClusterFileWriter::new(config.dir.path(), config.cluster_file()));
-        let supervisor = Supervisor::start(config.launches(), &Listeners { elector: inputs, events, cluster_file });
-        let elector = tokio::spawn(elector.run());
-        Ok(Self { supervisor, elector, gateway, _management: management, config })
+        Ok(Self { shared_ports, gateway, _management: management, group, first })
     }
 
-    /// See [`Supervisor::signal`].
+    /// Signals a broker of the first set. Returns the time just before the signal, or `None` if it is not running.
     pub(crate) async fn signal(&self, name: &str, signal: Signal) -> Option<Instant> {
-        // A broker that was frozen while it held the local Lease's lock would prevent its own replacement.
-        let _lock = if signal == Signal::STOP { self.lock_lease().await } else { None };
-        self.supervisor.signal(name, signal).await
-    }
-
-    /// `None` if no Lease has been written yet.
-    async fn lock_lease(&self) -> Option<std::fs::File> {
-        let file = std::fs::File::open(self.config.dir.lease().join("lease.lock")).ok()?;
-        tokio::task::spawn_blocking(move || file.lock().map(|()| file)).await.ok()?.ok()
+        self.first.signal(name, signal).await
     }
 
     pub(crate) fn names(&self) -> Vec<String> {
-        self.config.brokers.iter().map(|broker| broker.name.to_string()).collect()
+        self.first.config().brokers.iter().map(|broker| broker.name.to_string()).collect()
     }
 
     pub(crate) fn amqp_addresses(&self) -> Vec<String> {
-        self.config.brokers.iter().map(|broker| broker.amqp.to_string()).collect()
+        self.first.config().brokers.iter().map(|broker| broker.amqp.to_string()).collect()
     }
 
     pub(crate) fn gateway_address(&self) -> Option<SocketAddr> {
-        self.config.gateway
+        self.shared_ports.gateway
     }
 
-    /// Stops the gateway, elections and then the brokers. Dropping the result deletes a temporary directory.
+    /// Stops the gateway and then the sets. Dropping the result deletes a temporary directory.
     pub(crate) async fn stop(self) -> Directory {
         if let Some(gateway) = self.gateway {
             // The brokers are stopped even if this fails.
             _ = tokio::task::spawn_blocking(move || gateway.stop(GATEWAY_DRAIN)).await;
         }
-        self.elector.abort();
-        let lease = LocalLease::new(self.config.dir.lease()).read().await;
-        let primary = lease.ok().and_then(|seen| seen.lease()?.holder().map(|holder| holder.name.clone()));
-        self.supervisor.stop(primary).await;
-        self.config.dir
+        if let Some(group) = self.group {
+            group.stop().await;
+        }
+        self.first.stop().await
     }
+}
+
+fn start_gateway(config: &Config) -> Result<Option<Gateway>, understudy_gateway::StartError> {
+    let Some(listen) = config.gateway else { return Ok(None) };
+    let amqp = |set: &SetConfig| Vec::from_iter(set.brokers.iter().map(|broker| broker.amqp));
+    let mut gateway = understudy_gateway::Config::plain(&amqp(&config.first), listen);
+    for set in &config.others {
+        gateway = gateway.with_set(&set.cluster, &amqp(set));
+    }
+    Gateway::start(gateway).map(Some)
 }

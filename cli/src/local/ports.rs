@@ -122,7 +122,7 @@ pub(crate) fn amqps_ports(first: u16, brokers: &[String], plain: &[u16]) -> Resu
 }
 
 /// Like [`amqp_ports`], but avoids the cluster's `other` ports.
-pub(crate) fn standby_ports(first: u16, count: usize, other: &[u16]) -> Result<Vec<u16>, PortError> {
+pub(crate) fn further_ports(first: u16, count: usize, other: &[u16]) -> Result<Vec<u16>, PortError> {
     loop {
         match amqp_ports(first, &vec![String::new(); count]) {
             Ok(found) if !found.iter().any(|port| other.contains(port)) => return Ok(found),

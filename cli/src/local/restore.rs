@@ -10,11 +10,11 @@ use understudy_backup_file::Summary;
 use understudy_journal::DirStorage;
 use understudy_record::StoreId;
 
-use super::Config;
+use super::SetConfig;
 use crate::backup_file::Source;
 
 /// Creates the first broker's store. It appears under its name only when it is complete.
-pub(crate) async fn restore(config: &Config, file: &Path) -> anyhow::Result<Summary> {
+pub(crate) async fn restore(config: &SetConfig, file: &Path) -> anyhow::Result<Summary> {
     let dir = config.dir.path();
     ensure!(
         !config.dir.has_cluster(),

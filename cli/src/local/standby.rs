@@ -12,7 +12,7 @@ use understudy_text::escape;
 
 use super::cluster_file::ClusterFile;
 use super::supervisor::{ClusterFileWriter, Listeners, Supervisor};
-use super::{Config, Event, Events, query};
+use super::{Event, Events, SetConfig, query};
 use crate::control::Tls;
 
 /// Part of the time that a promotion takes.
@@ -30,7 +30,7 @@ pub(crate) struct LocalStandby {
 
 impl LocalStandby {
     /// Returns `None` if the cluster is not a standby, or is one no longer.
-    pub(crate) fn start(config: &Config, events: Events) -> anyhow::Result<Option<Self>> {
+    pub(crate) fn start(config: &SetConfig, events: Events) -> anyhow::Result<Option<Self>> {
         let (dir, store) = (config.dir.path().display(), ReadOnlyDir::new(&config.first_store()));
         let read = StandbyState::read(&store);
         let state = read.as_ref().ok().copied().flatten();

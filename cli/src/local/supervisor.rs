@@ -347,6 +347,7 @@ mod tests {
         let file = ClusterFile {
             pid: 1,
             cluster: "dev".into(),
+            set: None,
             min_in_sync: 1,
             durability: "fsync".into(),
             tls_dir: dir.path().into(),

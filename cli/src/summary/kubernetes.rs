@@ -5,7 +5,7 @@ use anyhow::Context;
 use serde::Deserialize;
 use understudy_crds::{HIBERNATION_ANNOTATION, MAINTENANCE_ANNOTATION, RECONCILE_ANNOTATION};
 
-use super::model::{Condition, Failover, Overrides, Replica, Summary};
+use super::model::{Condition, Failover, Membership, Overrides, Replica, Summary};
 use super::remote::{Remote, RemoteStatus};
 use crate::kubernetes::{Kubernetes, ObservedCluster};
 
@@ -34,6 +34,7 @@ pub(crate) fn summarize(cluster: &str, observed: &ObservedCluster) -> Result<Sum
     Ok(Summary {
         remote,
         cluster: cluster.into(),
+        group: observed.group().map(|name| Membership { name: name.into(), set: observed.name().into() }),
         primary: status.primary,
         epoch: status.epoch,
         cluster_version: status.cluster_version,

@@ -4,9 +4,10 @@ use std::path::Path;
 
 use understudy_proto as proto;
 
-use super::model::{CatchUp, Replica, Summary};
+use super::model::{CatchUp, Membership, Replica, Summary};
 use super::remote::Remote;
 use crate::control::{Tls, role_name};
+use crate::local::GROUP_NAME;
 use crate::local::cluster_file::{BrokerEntry, ClusterFile};
 use crate::local::query::{self, Reply};
 
@@ -41,6 +42,7 @@ fn summarize(file: &ClusterFile, replies: Vec<Reply>) -> Summary {
     Summary {
         remote: primary.map(|(_, status)| status).or(standby).map(Remote::of).unwrap_or_default(),
         cluster: file.cluster.clone(),
+        group: file.set.clone().map(|set| Membership { name: GROUP_NAME.into(), set }),
         primary: primary.map(|(broker, _)| broker.name.clone()),
         epoch: primary.map(|(_, status)| status.epoch),
         cluster_version: primary.map(|(_, status)| status.cluster_version).filter(|version| *version > 0),
@@ -103,6 +105,7 @@ mod tests {
         ClusterFile {
             pid: 1,
             cluster: "dev".into(),
+            set: None,
             min_in_sync: 2,
             durability: "fsync".into(),
             tls_dir: "tls".into(),

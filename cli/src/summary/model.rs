@@ -9,6 +9,8 @@ use super::remote::Remote;
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Summary {
     pub(crate) cluster: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) group: Option<Membership>,
     pub(crate) primary: Option<String>,
     pub(crate) epoch: Option<u64>,
     pub(crate) cluster_version: Option<u32>,
@@ -29,6 +31,13 @@ pub(crate) struct Summary {
     pub(crate) failovers: Vec<Failover>,
     #[serde(flatten)]
     pub(crate) remote: Remote,
+}
+
+/// The cluster's place in a group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(crate) struct Membership {
+    pub(crate) name: String,
+    pub(crate) set: String,
 }
 
 /// The overrides set by annotations. Local clusters have none.

@@ -4,7 +4,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use understudy_text::escape;
 
-use super::model::{Condition, Failover, Replica, Summary};
+use super::model::{Condition, Failover, Membership, Replica, Summary};
 use crate::output::columns;
 
 /// Display options.
@@ -70,6 +70,10 @@ impl Summary {
         text.push_str(&self.branches(view));
         let good: Vec<&str> = self.conditions.iter().filter(|c| self.is_good(c)).map(|c| c.kind.as_str()).collect();
         let mut more: String = self.remote.to_lines().iter().map(|line| format!("{}\n", escape(line))).collect();
+        if let Some(Membership { name, set }) = &self.group {
+            let (name, set) = (escape(name), escape(set));
+            more.push_str(&format!("Set {set} of group {name}; `understudy group status` shows all sets\n"));
+        }
         if !good.is_empty() {
             more.push_str(&format!("Conditions OK: {}\n", good.join(", ")));
         }

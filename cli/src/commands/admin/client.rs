@@ -17,6 +17,7 @@ use super::direct;
 use super::port_forward::{self, PortForward};
 use super::retry::{ConnectError, RequestError, with_primary};
 use crate::arguments::{KubeOptions, TargetOptions};
+pub(super) use crate::control::administrator;
 use crate::control::{self, ControlError, Tls};
 use crate::kubernetes::{Kubernetes, api_error};
 use crate::local::cluster_file::ClusterFile;
@@ -55,11 +56,6 @@ pub(super) struct Primary {
     pub(super) channel: Channel,
     /// Forwarding stops when this is dropped.
     _forward: Option<PortForward>,
-}
-
-/// The caller's name in the broker's log.
-pub(super) fn administrator() -> String {
-    std::env::var("USER").map_or_else(|_| "command line".to_owned(), |user| format!("{user} (command line)"))
 }
 
 impl TryFrom<TargetOptions> for Target {
@@ -185,7 +181,7 @@ async fn primary_of(kubernetes: &Kubernetes, name: &str) -> Result<(String, Tls)
         let why = cluster.condition_text("Available");
         return Err(ConnectError::Transient(anyhow!("the cluster has no primary: {why}")));
     };
-    Ok((pod.to_owned(), certificates(kubernetes, name).await?))
+    Ok((pod.to_owned(), certificates(kubernetes, cluster.name()).await?))
 }
 
 /// The certificates for connecting to the brokers of a BrokerCluster.

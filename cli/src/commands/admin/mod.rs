@@ -47,6 +47,8 @@ pub(crate) async fn vhost(options: VhostOptions) -> anyhow::Result<ExitCode> {
             let done = format!("deleted virtual host '{name}' with its queues, messages, exchanges and bindings");
             apply(target, Change::DeleteVhost(name), &done, &done).await
         }
+        VhostCommand::Move(options) => management::group::move_vhost(options).await,
+        VhostCommand::Spread { name, target } => management::group::spread(&name, target).await,
         VhostCommand::List { json, target } => {
             let definitions = Target::try_from(target)?.definitions(false).await?;
             lists::print(json, &lists::vhosts(&definitions))

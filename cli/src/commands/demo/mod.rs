@@ -103,6 +103,7 @@ fn dev_options(options: &DemoOptions) -> DevOptions {
         management_port: Some(0),
         broker_arguments: Vec::new(),
         verbose: options.verbose,
+        group: Default::default(),
         recovery: Default::default(),
     }
 }

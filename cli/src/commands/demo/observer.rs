@@ -129,7 +129,7 @@ impl ClusterState {
                 self.in_sync_epoch = epoch;
             }
             Event::Started { .. } | Event::Serving { .. } | Event::Ended { .. } | Event::Note { .. } => {}
-            Event::StandbyPorts { .. } | Event::Standby { .. } => {}
+            Event::StandbyPorts { .. } | Event::Standby { .. } | Event::OfSet { .. } | Event::Removed => {}
         }
     }
 

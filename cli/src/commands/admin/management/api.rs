@@ -10,23 +10,11 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use crate::commands::admin::retry::RequestError;
+pub(super) use crate::control::management::{Request, Response};
 
 /// Covers a request that times out on a frozen primary and the election that follows, twice.
 const REPEAT_TIMEOUT: Duration = Duration::from_secs(60);
 const REPEAT_INTERVAL: Duration = Duration::from_millis(250);
-
-pub(super) struct Request {
-    pub(super) method: Method,
-    /// The percent-encoded path and query.
-    pub(super) path: String,
-    pub(super) body: Option<Value>,
-}
-
-#[derive(Debug)]
-pub(super) struct Response {
-    pub(super) status: StatusCode,
-    pub(super) body: Vec<u8>,
-}
 
 /// Delivers a request to the primary at most once.
 pub(super) trait Transport {
@@ -78,26 +66,22 @@ impl<T: Transport> Api<T> {
     }
 
     async fn send(&self, request: &Request) -> Result<Value, RequestError> {
-        let Response { status, body } = self.0.send(request).await?;
+        let response = self.0.send(request).await?;
+        let Response { status, body } = &response;
         if !status.is_success() {
-            let may_be_applied = status == StatusCode::SERVICE_UNAVAILABLE;
-            return Err(RequestError { error: Refusal::new(status, &body).into(), may_be_applied });
+            let may_be_applied = *status == StatusCode::SERVICE_UNAVAILABLE;
+            let refusal = Refusal { status: *status, reason: response.reason() };
+            return Err(RequestError { error: refusal.into(), may_be_applied });
         }
         if body.is_empty() {
             return Ok(Value::Null);
         }
-        let parsed = serde_json::from_slice(&body).context("the broker's response is not valid JSON");
+        let parsed = serde_json::from_slice(body).context("the broker's response is not valid JSON");
         parsed.map_err(RequestError::maybe_applied)
     }
 }
 
 impl Refusal {
-    fn new(status: StatusCode, body: &[u8]) -> Self {
-        let body: Value = serde_json::from_slice(body).unwrap_or_default();
-        let reason = body["reason"].as_str().map_or_else(|| format!("the broker answered {status}"), str::to_owned);
-        Self { status, reason }
-    }
-
     pub(super) fn is_page_out_of_range(error: &anyhow::Error) -> bool {
         error.downcast_ref::<Self>().is_some_and(|refusal| refusal.reason.starts_with("page_out_of_range"))
     }

@@ -3,20 +3,12 @@
 use std::cell::Cell;
 
 use anyhow::anyhow;
-use bytes::Bytes;
-use http::StatusCode;
-use tonic::transport::Channel;
 use tonic::{Code, Status};
-use understudy_proto::http_request::Caller;
-use understudy_proto::management_client::ManagementClient;
-use understudy_proto::{HttpHeader, HttpRequest};
 
 use super::api::{Request, Response, Transport};
 use crate::commands::admin::client::{Primary, Target};
 use crate::commands::admin::retry::{RequestError, with_primary};
-
-/// Ten times the size of a million bindings.
-const MAX_RESPONSE_BYTES: usize = 1 << 30;
+use crate::control::management::call;
 
 pub(super) struct Grpc {
     target: Target,
@@ -69,39 +61,17 @@ fn classify(outcome: Result<Response, Status>) -> Result<anyhow::Result<Response
     }
 }
 
-async fn call(channel: Channel, request: &Request) -> Result<Response, Status> {
-    let content_type = HttpHeader { name: "content-type".into(), value: Bytes::from_static(b"application/json") };
-    let request = HttpRequest {
-        method: request.method.to_string(),
-        target: request.path.clone(),
-        headers: request.body.is_some().then_some(content_type).into_iter().collect(),
-        body: request.body.as_ref().map(|body| body.to_string().into()).unwrap_or_default(),
-        caller: Some(Caller::Administrator(crate::commands::admin::client::administrator())),
-    };
-    let mut client = ManagementClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES);
-    let mut parts = client.call(request).await?.into_inner();
-    let first = parts.message().await?.ok_or_else(|| Status::unavailable("the broker sent no response"))?;
-    let status = u16::try_from(first.status).ok().and_then(|status| StatusCode::from_u16(status).ok());
-    let status = status.ok_or_else(|| Status::internal("the broker sent an invalid HTTP status"))?;
-    let mut body = first.body.to_vec();
-    while let Some(part) = parts.message().await? {
-        if body.len() + part.body.len() > MAX_RESPONSE_BYTES {
-            return Err(Status::out_of_range("the response is larger than 1 GiB; request less"));
-        }
-        body.extend_from_slice(&part.body);
-    }
-    Ok(Response { status, body })
-}
-
 #[cfg(test)]
 mod tests {
     use futures::stream::{self, BoxStream, StreamExt};
-    use http::Method;
+    use http::{Method, StatusCode};
     use serde_json::json;
     use tokio_stream::wrappers::TcpListenerStream;
     use tonic::service::Routes;
+    use tonic::transport::Channel;
+    use understudy_proto::http_request::Caller;
     use understudy_proto::management_server::{Management, ManagementServer};
-    use understudy_proto::{DescribeRequest, HttpResponse, NodeReport};
+    use understudy_proto::{DescribeRequest, HttpRequest, HttpResponse, NodeReport};
 
     use super::*;
 

@@ -1,11 +1,13 @@
-//! `understudy queue`, `exchange`, `binding`, `connection` and `consumer`. They send management API requests to the
-//! primary's gRPC port, so they need neither a password nor the HTTP listener.
+//! `understudy queue`, `exchange`, `binding`, `connection`, `consumer` and `group`. They send management API requests to
+//! the primary's gRPC port, so they need neither a password nor the HTTP listener.
 
 mod api;
 mod details;
 mod format;
+pub(crate) mod group;
 mod grpc;
 mod listing;
+mod progress;
 mod removal;
 #[cfg(test)]
 mod script;
@@ -20,8 +22,9 @@ use crate::output;
 use api::{Api, QueueName};
 use grpc::Grpc;
 pub(crate) use listing::Kind;
+use progress::Progress;
 use removal::Removal;
-use transfer::{Progress, Transfer};
+use transfer::Transfer;
 
 pub(crate) async fn queue(options: QueueOptions) -> anyhow::Result<ExitCode> {
     match options.command {
@@ -69,7 +72,7 @@ pub(super) async fn print_list(kind: Kind, options: ListOptions, sort: Option<Qu
 async fn move_messages(queue: OneQueue, transfer: Transfer) -> anyhow::Result<ExitCode> {
     let (api, queue, json) = open(queue)?;
     let mut progress = Progress::new();
-    let outcome = transfer.run(&api, &queue, |done, total| progress.show(done, total)).await;
+    let outcome = transfer.run(&api, &queue, |done, total| progress.show_count(done, total)).await;
     progress.finish();
     let report = outcome?;
     print(json, &serde_json::to_value(&report)?, || report.to_text())?;

@@ -3,9 +3,6 @@
 //! The first request only fixes the selection and returns a cursor. A request can be repeated on any later primary,
 //! so a failover neither ends the command nor moves a message twice.
 
-use std::io::{IsTerminal, Write};
-use std::time::{Duration, Instant};
-
 use anyhow::Context;
 use http::Method;
 use serde::{Deserialize, Serialize};
@@ -18,9 +15,6 @@ use crate::arguments::Selection;
 
 /// A redrive may skip millions of messages, usually all for the same reason.
 const MAX_LISTED_SKIPS: usize = 100;
-const TERMINAL_INTERVAL: Duration = Duration::from_millis(100);
-/// Without a terminal, each update is a line in someone's log.
-const LOG_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) struct Transfer {
     /// Absent for a redrive.
@@ -129,36 +123,6 @@ impl Report {
             lines.push(format!("skipped {unlisted} more"));
         }
         lines.iter().map(|line| format!("{}\n", escape(line))).collect()
-    }
-}
-
-/// Writes progress to standard error: in place on a terminal, and otherwise as occasional lines.
-pub(super) struct Progress {
-    is_terminal: bool,
-    shown_at: Option<Instant>,
-}
-
-impl Progress {
-    pub(super) fn new() -> Self {
-        Self { is_terminal: std::io::stderr().is_terminal(), shown_at: None }
-    }
-
-    pub(super) fn show(&mut self, done: u64, total: u64) {
-        let interval = if self.is_terminal { TERMINAL_INTERVAL } else { LOG_INTERVAL };
-        if total == 0 || self.shown_at.is_some_and(|at| at.elapsed() < interval) {
-            return;
-        }
-        self.shown_at = Some(Instant::now());
-        let (start, end) = if self.is_terminal { ("\r", "") } else { ("", "\n") };
-        let percent = u128::from(done) * 100 / u128::from(total);
-        // The move continues if the output is closed.
-        _ = write!(std::io::stderr(), "{start}moving: {done} of {total} ({percent}%){end}");
-    }
-
-    pub(super) fn finish(self) {
-        if self.is_terminal && self.shown_at.is_some() {
-            _ = write!(std::io::stderr(), "\r\x1b[K");
-        }
     }
 }
 

@@ -30,7 +30,7 @@ impl StandbyCluster {
     /// Also checks that the spec may be changed, because the promotion cannot be undone.
     pub(super) async fn find(kube_options: KubeOptions, name: String) -> anyhow::Result<Self> {
         let kubernetes = Kubernetes::connect(&kube_options).await?;
-        kubernetes.cluster(Some(&name)).await?;
+        let name = kubernetes.cluster(Some(&name)).await?.name().to_owned();
         let cluster = Self { kubernetes, kube_options, name };
         cluster.patch(true).await.context("nothing was changed, because spec.replicaOf cannot be removed")?;
         Ok(cluster)

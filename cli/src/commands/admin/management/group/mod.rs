@@ -1,0 +1,112 @@
+//! `understudy group`, `vhost move` and `vhost spread`. The brokers do the work; these commands request it and follow the
+//! group's status, so interrupting one stops nothing.
+
+mod table;
+mod wait;
+
+use std::process::ExitCode;
+
+use anyhow::{Context, anyhow};
+use http::Method;
+use serde_json::{Value, json};
+use understudy_group::GroupStatus;
+use understudy_text::escape;
+
+use super::api::{Api, Refusal, Request, Transport, encode};
+use super::grpc::Grpc;
+use super::progress::Progress;
+use crate::arguments::{GroupCommand, GroupOptions, MoveVhostOptions, TargetOptions};
+use crate::output;
+
+const PATH: &str = "/api/understudy/group";
+
+pub(crate) async fn run(options: GroupOptions) -> anyhow::Result<ExitCode> {
+    match options.command {
+        GroupCommand::Status { json, target } => {
+            let value = read(&connect(target)?).await?;
+            let status = parse(value.clone())?;
+            super::print(json, &value, || table::status(&status))
+        }
+        GroupCommand::Drain { set, no_wait, cancel, target } => drain(&connect(target)?, &set, no_wait, cancel).await,
+        GroupCommand::Leave { target } => {
+            let request = Request { method: Method::DELETE, path: PATH.into(), body: None };
+            connect(target)?.send_repeatable(&request, || {}).await?;
+            done("the cluster is in no group, and serves all its virtual hosts")
+        }
+    }
+}
+
+pub(crate) async fn move_vhost(options: MoveVhostOptions) -> anyhow::Result<ExitCode> {
+    let MoveVhostOptions { name, to, no_wait, target, .. } = options;
+    let (api, path) = (connect(target)?, format!("vhosts/{}/move", encode(&name)));
+    // The arguments have either `--to` or `--cancel`.
+    let Some(to) = to else {
+        change(&api, Method::DELETE, &path, None).await?;
+        return done(&format!("virtual host '{name}' is not being moved any more"));
+    };
+    change(&api, Method::POST, &path, Some(json!({"to": to}))).await?;
+    if no_wait {
+        return done(&format!("moving virtual host '{name}' to {to}; `understudy group status` shows the progress"));
+    }
+    let mut progress = Progress::new();
+    let outcome = wait::until_moved(&api, &name, &to, |text| progress.show(text)).await;
+    progress.finish();
+    outcome?;
+    done(&format!("virtual host '{name}' is served by {to}"))
+}
+
+pub(crate) async fn spread(name: &str, target: TargetOptions) -> anyhow::Result<ExitCode> {
+    change(&connect(target)?, Method::POST, &format!("vhosts/{}/spread", encode(name)), None).await?;
+    done(&format!("virtual host '{name}' is spread over all sets"))
+}
+
+async fn drain(api: &Api<Grpc>, set: &str, no_wait: bool, cancel: bool) -> anyhow::Result<ExitCode> {
+    let path = format!("sets/{}/drain", encode(set));
+    if cancel {
+        change(api, Method::DELETE, &path, None).await?;
+        return done(&format!("withdrew the request to drain {set}; a drain that the group's spec asks for continues"));
+    }
+    change(api, Method::POST, &path, None).await?;
+    if no_wait {
+        return done(&format!("draining {set}; `understudy group status` shows the progress"));
+    }
+    let mut progress = Progress::new();
+    let outcome = wait::until_drained(api, set, |text| progress.show(text)).await;
+    progress.finish();
+    outcome?;
+    done(&format!("{set} is drained"))
+}
+
+fn connect(target: TargetOptions) -> anyhow::Result<Api<Grpc>> {
+    Ok(Api(Grpc::new(target.try_into()?)))
+}
+
+/// Each of these requests may be repeated.
+async fn change(api: &Api<Grpc>, method: Method, path: &str, body: Option<Value>) -> anyhow::Result<()> {
+    match api.send_repeatable(&Request { method, path: format!("{PATH}/{path}"), body }, || {}).await {
+        Ok(_) => Ok(()),
+        // The group itself may be what is missing.
+        Err(error) if Refusal::is_not_found(&error) => {
+            read(api).await?;
+            Err(anyhow!("{error}; `understudy group status` lists the sets and virtual hosts"))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+async fn read(api: &Api<impl Transport>) -> anyhow::Result<Value> {
+    api.read(PATH).await.map_err(|error| match Refusal::is_not_found(&error) {
+        true => anyhow!("the cluster is not in a group; create a BrokerGroup, or run `understudy dev --sets N`"),
+        false => error,
+    })
+}
+
+fn parse(status: Value) -> anyhow::Result<GroupStatus> {
+    serde_json::from_value(status)
+        .context("cannot parse the group's status; the brokers may be newer than this command")
+}
+
+fn done(text: &str) -> anyhow::Result<ExitCode> {
+    output::print_line(escape(text))?;
+    Ok(ExitCode::SUCCESS)
+}

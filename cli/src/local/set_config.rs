@@ -1,0 +1,185 @@
+//! The settings of one local cluster, alone or as a set of a group, and the command lines of its brokers.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use time::OffsetDateTime;
+use understudy_election::Timings;
+
+use super::cluster_file::{BrokerEntry, ClusterFile};
+use super::directory::Directory;
+use super::elector::BrokerAddresses;
+use super::pki::{self, PkiError};
+use super::supervisor::Launch;
+use crate::arguments::Durability;
+
+#[derive(Debug)]
+pub(crate) struct SetConfig {
+    pub(super) dir: Directory,
+    /// The cluster's name, with which its brokers' names start.
+    pub(super) cluster: String,
+    /// `None` outside a group.
+    pub(super) member: Option<Member>,
+    pub(super) program: PathBuf,
+    /// Appended to every broker's generated arguments.
+    pub(super) broker_arguments: Vec<String>,
+    pub(super) brokers: Vec<BrokerAddresses>,
+    /// The number of brokers in all sets.
+    pub(super) memory_sharers: usize,
+    /// The certificates for AMQP over TLS, which all sets share.
+    pub(super) amqps_dir: PathBuf,
+    pub(super) min_in_sync: u8,
+    pub(super) durability: Durability,
+    pub(super) confirm_transient_from_memory: bool,
+    pub(super) timings: Timings,
+    pub(super) verbose: bool,
+    /// One for each broker, or none.
+    pub(super) standby_ports: Vec<SocketAddr>,
+    /// The addresses and the certificate directory of the cluster to follow.
+    pub(super) source: Option<(String, PathBuf)>,
+    /// The broker flags that choose a standby's queues.
+    pub(super) standby_filter: Vec<String>,
+}
+
+/// A cluster's place in its group.
+#[derive(Clone, Debug)]
+pub(super) struct Member {
+    pub(super) set: String,
+    /// The group port of each broker.
+    pub(super) addresses: Vec<SocketAddr>,
+    pub(super) tls_dir: PathBuf,
+}
+
+impl SetConfig {
+    /// The data directory of the broker that is restored, or that runs as a standby.
+    pub(crate) fn first_store(&self) -> PathBuf {
+        self.dir.data(&self.brokers[0].name)
+    }
+
+    pub(crate) fn ensure_certificates(&self, now: OffsetDateTime) -> Result<(), PkiError> {
+        pki::ensure(&self.dir.tls(), pki::Use::Peers, now)?;
+        if self.brokers.iter().any(|broker| broker.amqps.is_some()) {
+            pki::ensure(&self.amqps_dir, pki::Use::Clients, now)?;
+        }
+        if !self.standby_ports.is_empty() {
+            pki::ensure(&self.dir.standby_tls(), pki::Use::Peers, now)?;
+        }
+        if let Some(member) = &self.member {
+            pki::ensure(&member.tls_dir, pki::Use::Peers, now)?;
+        }
+        Ok(())
+    }
+
+    /// `None` without `--replica-of`.
+    pub(crate) fn standby_launch(&self) -> Option<Launch> {
+        let (addresses, tls_dir) = self.source.as_ref()?;
+        let mut launch = self.launch(&self.brokers[0]);
+        launch
+            .arguments
+            .extend([format!("--replica-of={addresses}"), format!("--source-tls-dir={}", tls_dir.display())]);
+        launch.arguments.extend(self.standby_filter.clone());
+        Some(launch)
+    }
+
+    pub(crate) fn launches(&self) -> Vec<Launch> {
+        self.brokers.iter().map(|broker| self.launch(broker)).collect()
+    }
+
+    fn launch(&self, broker: &BrokerAddresses) -> Launch {
+        let peers: Vec<_> = self.brokers.iter().map(|broker| format!("{}={}", broker.name, broker.grpc)).collect();
+        let timings = &self.timings;
+        let with_value = [
+            ("--name", broker.name.to_string()),
+            ("--cluster", self.cluster.clone()),
+            ("--data-dir", self.dir.data(&broker.name).display().to_string()),
+            ("--amqp-listen", broker.amqp.to_string()),
+            ("--grpc-listen", broker.grpc.to_string()),
+            ("--http-listen", broker.http.to_string()),
+            ("--peers", peers.join(",")),
+            ("--replicas", self.brokers.len().to_string()),
+            ("--min-in-sync", self.min_in_sync.to_string()),
+            ("--durability", self.durability.as_argument().into()),
+            ("--lease", format!("local:{}", self.dir.lease().display())),
+            ("--lease-duration-ms", timings.lease_duration.as_millis().to_string()),
+            ("--backup-timeout-ms", timings.backup_timeout.as_millis().to_string()),
+            ("--stall-timeout-ms", timings.stall_timeout.as_millis().to_string()),
+            ("--tls-dir", self.dir.tls().display().to_string()),
+            ("--memory-sharers", self.memory_sharers.to_string()),
+        ];
+        let mut arguments: Vec<String> =
+            with_value.into_iter().flat_map(|(flag, value)| [flag.into(), value]).collect();
+        arguments.extend(["--open-guest".into(), "--exit-with-parent".into()]);
+        arguments.extend(self.confirm_transient_from_memory.then(|| "--confirm-transient-from-memory".into()));
+        if let Some(amqps) = broker.amqps {
+            let file = |name: &str| self.amqps_dir.join(name).display().to_string();
+            let with_value = [
+                ("--amqps-listen", amqps.to_string()),
+                ("--amqps-cert", file("tls.crt")),
+                ("--amqps-key", file("tls.key")),
+                ("--amqps-client-ca", file("ca.crt")),
+            ];
+            arguments.extend(with_value.into_iter().flat_map(|(flag, value)| [flag.into(), value]));
+        }
+        if let Some((_, listen)) =
+            self.brokers.iter().zip(&self.standby_ports).find(|(other, _)| other.name == broker.name)
+        {
+            arguments.extend([
+                format!("--standby-listen={listen}"),
+                format!("--standby-tls-dir={}", self.dir.standby_tls().display()),
+            ]);
+        }
+        if let Some(Member { set, addresses, tls_dir }) = &self.member
+            && let Some((_, listen)) = self.brokers.iter().zip(addresses).find(|(other, _)| other.name == broker.name)
+        {
+            arguments.extend([
+                format!("--group-set={set}"),
+                format!("--group-listen={listen}"),
+                format!("--group-tls-dir={}", tls_dir.display()),
+            ]);
+        }
+        arguments.extend_from_slice(&self.broker_arguments);
+        Launch {
+            name: broker.name.clone(),
+            program: self.program.clone(),
+            arguments,
+            environment: self.environment(broker),
+            log: self.dir.log(&broker.name),
+            verbose: self.verbose,
+        }
+    }
+
+    /// Environment variables instead of flags, because brokers of earlier releases refuse unknown flags.
+    fn environment(&self, broker: &BrokerAddresses) -> Vec<(&'static str, String)> {
+        let list = |address: fn(&BrokerAddresses) -> Option<SocketAddr>| {
+            let entries = self.brokers.iter().map(|broker| Some(format!("{}={}", broker.name, address(broker)?)));
+            entries.collect::<Option<Vec<_>>>().map_or("none".to_owned(), |entries| entries.join(","))
+        };
+        vec![
+            ("UNDERSTUDY_KNOWN_HOSTS", list(|broker| Some(broker.amqp))),
+            ("UNDERSTUDY_KNOWN_TLS_HOSTS", list(|broker| broker.amqps)),
+            ("UNDERSTUDY_MANAGEMENT_LISTEN", broker.management.to_string()),
+        ]
+    }
+
+    pub(crate) fn cluster_file(&self) -> ClusterFile {
+        let entry = |broker: &BrokerAddresses| BrokerEntry {
+            name: broker.name.to_string(),
+            pid: None,
+            amqp: broker.amqp,
+            grpc: broker.grpc,
+            http: broker.http,
+            data_dir: self.dir.data(&broker.name),
+            log: self.dir.log(&broker.name),
+        };
+        ClusterFile {
+            pid: std::process::id(),
+            cluster: self.cluster.clone(),
+            set: self.member.as_ref().map(|member| member.set.clone()),
+            min_in_sync: self.min_in_sync,
+            durability: self.durability.as_argument().into(),
+            tls_dir: self.dir.tls(),
+            lease_dir: self.dir.lease(),
+            brokers: self.brokers.iter().map(entry).collect(),
+        }
+    }
+}
