@@ -9,7 +9,7 @@ unexport MAKEFLAGS
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 
 .DEFAULT_GOAL := help
-.PHONY: help demo chaos test unit sim sim-quick sim-broken clients transparent conformance management-suites links bench-links bench-cold-standby behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-recovery bench-latency bench-perftest bench-storage bench-growth bench-gateway bench-management bench-backup bench-standby need clean made-up
+.PHONY: help demo chaos test unit sim sim-quick sim-broken clients transparent conformance management-suites links bench-links bench-cold-standby behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-recovery bench-latency bench-perftest bench-storage bench-growth bench-gateway bench-group bench-management bench-backup bench-standby need clean made-up
 .PHONY: object-stores check check-all install dist dist-check push push-check cargo-install-check interface-check upgrade-check e2e-main e2e-ipv6 lint-rust lint-scripts doc deny
 
 help: ## List the targets
@@ -263,6 +263,9 @@ bench-growth: release ## Measure CPU time and stalls with many queues, bindings,
 
 bench-gateway: release ## Measure failover pauses, throughput and memory with the gateway: GATEWAY="kills --kills 20"
 	target/release/understudy-bench gateway $(GATEWAY)
+
+bench-group: release ## Move a virtual host under load, and compare three sets with one: BENCH_GROUP="move --backlog-mib 64"
+	target/release/understudy-bench group $(BENCH_GROUP)
 
 bench-management: release ## Measure the management API with 100,000 queues: MANAGEMENT="--queues 1000"
 	target/release/understudy-bench management $(MANAGEMENT)

@@ -2,6 +2,7 @@
 
 mod compare;
 mod gateway;
+mod group;
 mod recovery;
 
 use std::path::PathBuf;
@@ -53,6 +54,8 @@ pub(crate) enum Command {
     /// Measure failover pauses, session resumption, throughput and memory with the gateway; exit with 1 if a goal is
     /// missed
     Gateway(gateway::GatewayArgs),
+    /// Move a virtual host between sets under load, and compare three sets with one; exit with 1 if a goal is missed
+    Group(group::GroupArgs),
     /// Measure the management API's response time and its effect on throughput; exit with 1 if a goal is missed
     Management(ManagementArgs),
     /// Back up a large backlog under load, restore it and consume it; exit with 1 if a goal is missed

@@ -81,6 +81,12 @@ impl Ledger {
         self.book().undelivered()
     }
 
+    /// The number of messages whose first delivery came after that of a later message of the same publisher. It is a
+    /// fault only if each publisher uses one queue with one consumer.
+    pub fn reordered(&self) -> u64 {
+        self.book().reordered()
+    }
+
     /// Waits until every confirmed message is delivered. Returns `false` on timeout.
     pub async fn drained(&self, within: Duration) -> bool {
         wait::until(within, POLL_INTERVAL, || self.undelivered() == 0).await

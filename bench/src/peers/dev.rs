@@ -35,6 +35,9 @@ struct View {
     brokers: BTreeMap<String, Broker>,
     primary: Option<String>,
     management: Option<String>,
+    gateway: Option<String>,
+    /// The primary of each set of a group.
+    set_primaries: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug)]
@@ -68,6 +71,7 @@ enum Line {
     Ready {
         brokers: Vec<ReadyBroker>,
         management: Option<String>,
+        gateway: Option<String>,
     },
     Started {
         name: String,
@@ -75,6 +79,7 @@ enum Line {
     },
     Primary {
         name: String,
+        set: Option<String>,
     },
     Standby,
     #[serde(other)]
@@ -90,6 +95,7 @@ struct ReadyBroker {
     http: String,
     #[serde(default)]
     role: String,
+    set: Option<String>,
 }
 
 impl DevCluster {
@@ -156,6 +162,17 @@ impl DevCluster {
         let name = view.primary.clone()?;
         let address = view.brokers.get(&name)?.address.clone();
         Some((name, address))
+    }
+
+    /// The process ID and AMQP address of the primary of one set of a group.
+    pub(crate) fn primary_of(&self, set: &str) -> Option<(u32, String)> {
+        let view = self.view.lock().expect(UNPOISONED);
+        view.brokers.get(view.set_primaries.get(set)?).map(|broker| (broker.pid, broker.address.clone()))
+    }
+
+    /// The address of the gateway that `--gateway-port` starts.
+    pub(crate) fn gateway(&self) -> Option<String> {
+        self.view.lock().expect(UNPOISONED).gateway.clone()
     }
 
     /// Kills a broker's process with SIGKILL and says when it was done.
@@ -282,11 +299,11 @@ async fn follow(stdout: ChildStdout, view: Arc<Mutex<View>>) {
 impl View {
     fn take(&mut self, line: Line) {
         match line {
-            Line::Ready { brokers, management } => {
-                (self.is_ready, self.management) = (true, management);
-                for ReadyBroker { name, pid, amqp, http, role } in brokers {
+            Line::Ready { brokers, management, gateway } => {
+                (self.is_ready, self.management, self.gateway) = (true, management, gateway);
+                for ReadyBroker { name, pid, amqp, http, role, set } in brokers {
                     if role.eq_ignore_ascii_case("primary") {
-                        self.primary = Some(name.clone());
+                        self.note_primary(name.clone(), set);
                     }
                     self.brokers.insert(name, Broker { pid, started: Instant::now(), address: amqp, http });
                 }
@@ -297,9 +314,16 @@ impl View {
                     broker.started = Instant::now();
                 }
             }
-            Line::Primary { name } => self.primary = Some(name),
+            Line::Primary { name, set } => self.note_primary(name, set),
             Line::Standby => self.is_standby = true,
             Line::Other => {}
+        }
+    }
+
+    fn note_primary(&mut self, name: String, set: Option<String>) {
+        match set {
+            Some(set) => _ = self.set_primaries.insert(set, name),
+            None => self.primary = Some(name),
         }
     }
 }

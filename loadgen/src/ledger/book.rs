@@ -44,6 +44,9 @@ pub(crate) struct Arrival {
 pub(crate) struct Book {
     ack_grace: Duration,
     producers: Vec<Vec<Entry>>,
+    /// The highest sequence number delivered of each producer.
+    newest: Vec<Sequence>,
+    reordered: u64,
     connections: Vec<Connection>,
     failures: Vec<Duration>,
     repeats: Vec<Repeat>,
@@ -94,6 +97,8 @@ impl Book {
         Self {
             ack_grace,
             producers: Vec::new(),
+            newest: Vec::new(),
+            reordered: 0,
             connections: Vec::new(),
             failures: Vec::new(),
             repeats: Vec::new(),
@@ -106,6 +111,7 @@ impl Book {
 
     pub(crate) fn open_producer(&mut self) -> ProducerId {
         self.producers.push(Vec::new());
+        self.newest.push(Sequence(0));
         ProducerId(u32::try_from(self.producers.len() - 1).expect("a run has few producers"))
     }
 
@@ -145,7 +151,12 @@ impl Book {
             };
             let outcome = entry.outcome;
             match entry.latest.replace(receipt) {
-                None => self.undelivered -= u64::from(outcome == Outcome::Confirmed),
+                None => {
+                    self.undelivered -= u64::from(outcome == Outcome::Confirmed);
+                    let newest = &mut self.newest[arrival.producer.0 as usize];
+                    self.reordered += u64::from(arrival.sequence < *newest);
+                    *newest = arrival.sequence.max(*newest);
+                }
                 Some(earlier) => self.repeat(arrival, earlier),
             }
         }
@@ -187,6 +198,10 @@ impl Book {
 
     pub(crate) fn undelivered(&self) -> u64 {
         self.undelivered
+    }
+
+    pub(crate) fn reordered(&self) -> u64 {
+        self.reordered
     }
 
     pub(crate) fn account(&self) -> Account {
@@ -437,5 +452,17 @@ mod tests {
         assert_eq!(connection.acknowledged(3), Some(ms(10)));
         assert_eq!(connection.acknowledged(4), Some(ms(20)));
         assert_eq!(connection.acknowledged(6), None);
+    }
+
+    #[test]
+    fn only_a_late_first_delivery_is_out_of_order() {
+        let mut book = Book::new(GRACE);
+        let (producer, connection) = (book.open_producer(), book.open_connection(ms(0)));
+        (0..4).for_each(|_| _ = book.send(producer));
+        let arrival = |number| Arrival { producer, sequence: Sequence(number), tag: 1, redelivered: false };
+        book.deliver(connection, &[0, 1, 0, 3].map(arrival));
+        assert_eq!(book.reordered(), 0);
+        book.deliver(connection, &[2, 2].map(arrival));
+        assert_eq!(book.reordered(), 1);
     }
 }
