@@ -10,6 +10,7 @@ use crate::arguments;
 use crate::command::ConnectionId;
 use crate::definitions::BindingDefinition;
 use crate::policy::keys::keys_without_effect;
+use crate::transfer::Assignment;
 use crate::unenforced::{ENFORCED_ON_EXCHANGES, ENFORCED_ON_QUEUES, arguments_without_effect, without_effect};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,6 +113,30 @@ pub enum AdminCommand {
     CloseConnection {
         id: ConnectionId,
         reason: String,
+    },
+    /// Stores JSON text about the group. While there is one, a virtual host without a placement refuses clients. An empty text
+    /// leaves the group: copies of unfinished moves are discarded, and this cluster serves all its virtual hosts.
+    SetGroup {
+        state: String,
+    },
+    /// Applies an entry of the cluster map. A stale one changes nothing, and none discards an owner's messages.
+    Assign {
+        vhost: ShortStr,
+        generation: u64,
+        to: Assignment,
+    },
+    /// Starts to move a virtual host that this set owns.
+    MoveVhost {
+        vhost: ShortStr,
+        to: ShortStr,
+    },
+    /// Refused once the virtual host is sealed.
+    CancelMove {
+        vhost: ShortStr,
+    },
+    /// Spreads an empty virtual host that this set owns over all sets.
+    SpreadVhost {
+        vhost: ShortStr,
     },
 }
 

@@ -67,7 +67,7 @@ pub(crate) const CACHE_PERSISTENCE: &str = "x-cache-persistence";
 pub(crate) const DEDUPLICATION_HEADER: &str = "x-deduplication-header";
 
 /// Decodes a table that has no length prefix. `None` if it is malformed.
-pub(crate) fn decode(arguments: &Bytes) -> Option<FieldTable> {
+pub fn decode(arguments: &Bytes) -> Option<FieldTable> {
     let mut whole = BytesMut::with_capacity(4 + arguments.len());
     whole.put_u32(u32::try_from(arguments.len()).ok()?);
     whole.extend_from_slice(arguments);

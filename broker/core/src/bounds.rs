@@ -245,3 +245,20 @@ pub const MAX_OUTCOMES: usize = 1 << 21;
 
 /// Deliveries that a session may claim in one resume: eight full channels.
 pub const MAX_CLAIMS: usize = 8 * MAX_UNACKED_PER_CHANNEL;
+
+// ---- groups
+
+/// The text of a group's state: enough for several hundred sets with their addresses.
+pub const MAX_GROUP_STATE_BYTES: usize = 256 << 10;
+
+/// One batch of a move has at most this many messages, a few milliseconds of work for either set.
+pub const TRANSFER_BATCH_MESSAGES: usize = 4096;
+
+/// A batch ends with the message that reaches this size.
+pub const TRANSFER_BATCH_BYTES: u64 = 4 << 20;
+
+/// A move that has not sealed its virtual host this long after closing the clients gives up the attempt and serves them again.
+pub const MAX_MOVE_PAUSE: std::time::Duration = std::time::Duration::from_secs(5);
+
+/// A moved message keeps its delivery count up to this number. Each count costs eight bytes of log.
+pub const MAX_MOVED_DELIVERY_COUNT: u32 = 1024;

@@ -16,6 +16,13 @@ impl ConnectionId {
     /// connections and channels neither count nor refuse them.
     pub const FIRST_INTERNAL: Self = Self(1 << 63);
 
+    /// Internal IDs from this one on are for the links that pull messages between the fragments of a queue.
+    pub const FIRST_PULL: Self = Self(3 << 62);
+
+    pub(crate) fn is_pull(self) -> bool {
+        self >= Self::FIRST_PULL
+    }
+
     pub(crate) fn is_internal(self) -> bool {
         self >= Self::FIRST_INTERNAL
     }

@@ -50,6 +50,14 @@ pub(crate) fn access_refused(object: &str, user: &str) -> Failure {
     Failure::new(ReplyCode::AccessRefused, format!("access to {object} refused for user '{user}'"))
 }
 
+pub(crate) fn served_by(set: &ShortStr, vhost: &ShortStr) -> Failure {
+    Failure::new(ReplyCode::NotAllowed, understudy_protocol::discovery::redirect(&set.to_text(), &vhost.to_text()))
+}
+
+pub(crate) fn moving(vhost: &ShortStr, to: &ShortStr) -> Failure {
+    connection_forced(format!("vhost '{vhost}' is moving to set '{to}'; connect again"))
+}
+
 pub(crate) fn no_vhost(name: &ShortStr) -> Failure {
     Failure::new(ReplyCode::NotAllowed, format!("vhost {name} not found"))
 }

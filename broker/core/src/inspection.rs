@@ -8,6 +8,19 @@ use understudy_record::{ExchangeSpec, Index, QueueId, QueueSpec, SessionId, Shor
 
 use crate::command::ConnectionId;
 
+/// What this set's clients want from one queue of a spread virtual host. Links and administrators do not count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FragmentDemand {
+    pub queue: QueueId,
+    pub ready: u64,
+    /// How many messages the consumers could take now. At least 1 after a `basic.get`, until a pulled message arrives.
+    pub credit: u64,
+    /// Deliveries to clients since this primary's promotion.
+    pub taken: u64,
+    /// A pulled message has arrived a moment ago.
+    pub is_receiving: bool,
+}
+
 /// Message counts since this primary's promotion.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {

@@ -49,6 +49,7 @@
 //! | `collections` | Data structures that are independent of AMQP |
 //! | `policy` | Policy keys, patterns and selection |
 //! | `unenforced` | Warnings about arguments and policy keys without effect |
+//! | `transfer` | The placement of virtual hosts in a group, and the steps of a move |
 //! | `admin_command` | Administrative commands and their refusals |
 //! | `move_command` | Requests to move messages, their results and cursors |
 //! | `routing` | Exchanges, bindings and deduplication keys |
@@ -103,10 +104,12 @@ mod primary;
 mod queue;
 mod routing;
 mod state;
+mod transfer;
 mod unenforced;
 mod work;
 
 pub use admin_command::{AdminCommand, Limit, LimitOf, Refusal};
+pub use arguments::decode as decode_arguments;
 pub use bounds::*;
 pub use command::{
     Account, Attach, BRIDGE_ID, Command, ConnectionId, ConnectionInfo, DEFAULT_VHOST, LINK_USER, Publish, Restore,
@@ -120,7 +123,7 @@ pub use definitions::{BindingDefinition, Definitions, Login, UserDefinition, Vho
 pub use effect::{AmqpError, CloseOutcome, Effect, EffectKind, Load, Outputs, PartLoad, SessionEffect};
 pub use inspection::{
     AppliedPolicies, ChannelDescription, ConnectionDescription, ConsumerDescription, ExchangeDescription,
-    QueueDescription, QueueFigures, SessionDescription, Traffic, UserAccess,
+    FragmentDemand, QueueDescription, QueueFigures, SessionDescription, Traffic, UserAccess,
 };
 pub use move_command::{
     MoveCursor, MoveOutcome, MoveProgress, MoveRefusal, MoveReport, MoveRequest, MoveSelection, MoveTarget, SkipReason,
@@ -134,5 +137,9 @@ pub use state::divergence::Difference;
 pub use state::error::ApplyError;
 pub use state::scrub::ScrubPass;
 pub use state::topology::TopologyReader;
+pub use transfer::{
+    Assignment, Holding, MovePhase, MoveStatus, OutgoingTransfer, TransferAnswer, TransferItem, TransferRecord,
+    TransferRequest, TransferStep, TransferTicket,
+};
 pub use understudy_protocol::{ChannelId, DeliveryTag};
 pub use understudy_record::BacklogCursor;

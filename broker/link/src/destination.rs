@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use understudy_protocol::{ClientEvent, Method, PublishRef, confirm, exchange};
+use understudy_protocol::{ClientEvent, Method, PublishRef, confirm, exchange, queue};
 
 use crate::peer::{DATA, Failure, Peer, Step};
-use crate::spec::{Destination, LinkSpec};
+use crate::spec::{Destination, Kind, LinkSpec};
 use crate::window::Window;
 
 /// The shortest pause before a refused message is published again.
@@ -94,6 +94,10 @@ impl Publisher {
 
 fn declare(peer: &mut Peer, spec: &LinkSpec) {
     match &spec.destination {
+        // A pull connection publishes to its channel's last declared queue.
+        Destination::Queue(queue) if spec.kind == Kind::Fragment => {
+            peer.push(Step::Data(queue::Declare { queue: queue.name.clone(), passive: true, ..Default::default() }.into()));
+        }
         Destination::Queue(queue) => peer.push(Step::ensure_queue(queue)),
         Destination::Exchange { exchange: Some(exchange), .. } if !exchange.is_empty() => {
             let declare = exchange::Declare { exchange: exchange.clone(), passive: true, ..Default::default() };

@@ -80,6 +80,8 @@ pub struct Link {
     window: Window,
     bindings: Vec<Binding>,
     has_demand: bool,
+    /// How many messages a fragment's link may move in all.
+    allowance: u64,
     /// How many messages a shovel moves in all, once that is known.
     limit: Option<u64>,
     holds_cycle: bool,
@@ -94,6 +96,7 @@ impl Link {
             if let Kind::Shovel { limit: Some(Limit::Messages(count)), .. } = spec.kind { Some(count) } else { None };
         Self {
             has_demand: spec.kind != Kind::Queue,
+            allowance: 0,
             prefetch: spec.prefetch,
             spec,
             sides: [Side::Down(Duration::ZERO), Side::Down(Duration::ZERO)],
@@ -177,6 +180,11 @@ impl Link {
     /// Whether a federated queue's consumers want messages.
     pub fn set_demand(&mut self, has_demand: bool) {
         self.has_demand = has_demand;
+    }
+
+    /// A fragment's link takes messages until [`Status::forwarded`] reaches `total`.
+    pub fn set_allowance(&mut self, total: u64) {
+        self.allowance = total;
     }
 
     /// Stops consuming, finishes the messages that are in flight, and closes. `cleans_up`: also deletes the link's own queue.
@@ -281,10 +289,18 @@ impl Link {
             let prefetch = self.limit.map_or(u64::MAX, |limit| limit.max(1)).min(self.prefetch.into()) as u16;
             self.subscription = Some(Subscription::start(peer, source, &bindings, prefetch));
         }
-        self.window.take_acks().into_iter().for_each(|ack| peer.connection().send_ack(DATA, ack.tag, ack.multiple));
-        if let Some(subscription) = self.subscription.as_mut().filter(|_| peer.is_idle()) {
-            subscription.set_consuming(peer, source, consumes);
+        let is_fragment = self.spec.kind == Kind::Fragment;
+        match self.subscription.as_mut().filter(|_| peer.is_idle()) {
+            Some(subscription) if is_fragment => {
+                let left = if consumes { self.allowance.saturating_sub(self.window.confirmed()) } else { 0 };
+                subscription.set_window(peer, source, left.min(self.prefetch.into()) as u16);
+            }
+            Some(subscription) => subscription.set_consuming(peer, source, consumes),
+            // The acknowledgements wait until the window can be changed first.
+            None if is_fragment => return,
+            None => {}
         }
+        self.window.take_acks().into_iter().for_each(|ack| peer.connection().send_ack(DATA, ack.tag, ack.multiple));
     }
 
     fn wind_down(&mut self, now: Duration) {

@@ -67,6 +67,11 @@ impl Place {
 }
 
 pub(crate) fn rewrite(spec: &LinkSpec, [from, to]: &[Place; 2], delivery: Delivery, unix_seconds: u64) -> Verdict {
+    if spec.kind == Kind::Fragment {
+        // On a pull connection, `mandatory` carries the flag `redelivered`.
+        let Delivery { exchange, routing_key, redelivered: mandatory, properties, body, .. } = delivery;
+        return Verdict::Publish(Message { exchange, routing_key, mandatory, properties, body });
+    }
     let (exchange, routing_key) = match &spec.destination {
         Destination::Queue(queue) => (ShortStr::EMPTY, queue.name.clone()),
         Destination::Exchange { exchange, routing_key } => (
@@ -126,7 +131,7 @@ pub(crate) fn rewrite(spec: &LinkSpec, [from, to]: &[Place; 2], delivery: Delive
             hops.insert(0, FieldValue::Table(hop));
             headers = headers.with(RECEIVED_FROM, FieldValue::Array(hops));
         }
-        Kind::Bridge => {}
+        Kind::Bridge | Kind::Fragment => {}
         Kind::Queue if headers.contains("x-original-exchange") => {}
         Kind::Queue => {
             headers = headers.with("x-original-exchange", delivery.exchange);

@@ -25,6 +25,8 @@ pub(crate) struct Subscription {
     funnel: Option<ShortStr>,
     bound: Bindings,
     is_consuming: bool,
+    /// The channel's shared prefetch limit. 0: none is set.
+    window: u16,
     /// The source has answered every step of the start, so the bindings are in effect.
     is_set_up: bool,
 }
@@ -44,7 +46,7 @@ impl Subscription {
             });
         }
         peer.push(Step::ensure_queue(&source.queue));
-        let mut subscription = Self { funnel: None, bound: Bindings::new(), is_consuming: false, is_set_up: false };
+        let mut subscription = Self { funnel: None, bound: Bindings::new(), is_consuming: false, window: 0, is_set_up: false };
         match funnels(source).filter(|_| peer.has_capability("exchange_exchange_bindings")) {
             // Bindings from an earlier connection cannot be listed, only deleted with their exchange. The spare one routes
             // meanwhile, and a message that passes both reaches the queue once.
@@ -95,6 +97,15 @@ impl Subscription {
             true => basic::Consume { queue, consumer_tag, arguments, ..Default::default() }.into(),
             false => basic::Cancel { consumer_tag, no_wait: false }.into(),
         }));
+    }
+
+    /// Lets the source have this many unacknowledged deliveries. Call it only while the peer is idle, and before sending
+    /// acknowledgements, which would make room under the old limit.
+    pub(crate) fn set_window(&mut self, peer: &mut Peer, source: &Source, window: u16) {
+        if window > 0 && std::mem::replace(&mut self.window, window) != window {
+            peer.push(Step::Data(basic::Qos { prefetch_count: window, global: true, ..Default::default() }.into()));
+        }
+        self.set_consuming(peer, source, window > 0);
     }
 
     /// Deletes the link's own queue and exchange, with any messages that were collected since the consumer ended.

@@ -5,6 +5,12 @@ use std::time::Duration;
 use understudy_protocol::{BasicProperties, FieldTable, Method, queue};
 use understudy_record::ShortStr;
 
+/// Bounds the duplicates after a failure, per pair of fragments.
+const FRAGMENT_PREFETCH: u16 = 1000;
+
+/// About as long as a failover takes.
+const FRAGMENT_RETRY: Duration = Duration::from_millis(500);
+
 #[derive(Clone, Debug, PartialEq)]
 pub struct LinkSpec {
     pub kind: Kind,
@@ -35,6 +41,9 @@ pub enum Kind {
     Queue,
     /// Copies from a proxy exchange to the one local queue that is bound to it.
     Bridge,
+    /// Moves messages unchanged from another set's fragment of a queue, as far as [`crate::Link::set_allowance`] says. Both ends
+    /// must be pull connections.
+    Fragment,
 }
 
 /// A shovel finishes after moving this many messages.
@@ -85,6 +94,21 @@ pub enum Destination {
 pub struct Binding {
     pub routing_key: ShortStr,
     pub arguments: FieldTable,
+}
+
+impl LinkSpec {
+    /// A link of [`Kind::Fragment`].
+    pub fn between_fragments(from: ShortStr, to: ShortStr) -> Self {
+        let [queue, to] = [from, to].map(|name| Declaration { name, arguments: None });
+        Self {
+            kind: Kind::Fragment,
+            source: Source { queue, consumer_arguments: FieldTable::new(), tap: None },
+            destination: Destination::Queue(to),
+            prefetch: FRAGMENT_PREFETCH,
+            retry: Some(FRAGMENT_RETRY),
+            keeps_user_id: true,
+        }
+    }
 }
 
 impl Declaration {

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use tokio::sync::{Notify, mpsc, oneshot};
 use understudy_core::{
     AdminCommand, AmqpError, BacklogCursor, ChannelId, Command, ConnectionId, ConnectionInfo, Core, Definitions,
-    Effect, MoveOutcome, MoveRequest, PartLoad, QueueFilter, Refusal,
+    Effect, MoveOutcome, MoveRequest, OutgoingTransfer, PartLoad, QueueFilter, Refusal, TransferAnswer,
+    TransferRequest,
 };
 use understudy_election::Stored;
 use understudy_journal::{CheckpointError, Finished, Obsolete};
@@ -345,6 +346,10 @@ pub enum ControlEvent {
     PrepareHibernation,
     /// One request of a move or a redrive. The primary answers when a publish would be confirmed.
     Move(Box<MoveRequest>, AdminReply<MoveOutcome>),
+    /// Gives the source of a virtual host's move the answer to its last step, and asks for the next.
+    AdvanceTransfer(Option<TransferAnswer>, AdminReply<Option<OutgoingTransfer>>),
+    /// A step of another set's move to this one.
+    ReceiveTransfer(Box<TransferRequest>, AdminReply<()>),
     /// Seals or unseals the cluster. The primary answers once that is confirmable. After sealing, nothing beyond the position in
     /// the answer is confirmed.
     Seal(bool, AdminReply<Position>),

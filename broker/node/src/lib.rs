@@ -46,3 +46,4 @@ pub use storage::journal_worker::{JournalWorker, Order, Writer};
 pub use storage::log_reads::{ChunkToSend, read_log, read_messages, read_part};
 pub use storage::recorded_sets::RecordedSets;
 pub use storage::recovery::{Inconsistency, Rebuild, Recovered};
+pub use storage::transfer_reads::TransferReader;

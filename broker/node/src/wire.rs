@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use understudy_core::{Attach, Command, EffectKind, Restore, SessionCommand, SessionEffect};
 use understudy_protocol::{
-    Claim, DeliverRef, DeliveryTag, FieldTable, GetOkRef, HeaderTooLarge, Method, MethodId, Properties, ReplyCode,
-    ReturnRef, ServerConnection, basic, exchange, queue, session,
+    Claim, DeliverRef, DeliveryTag, FieldTable, GetOkRef, HeaderTooLarge, Method, MethodId, Properties, ReturnRef,
+    ServerConnection, basic, exchange, queue, session,
 };
 use understudy_record::{Body, Message, PartRef, ShortStr};
 
@@ -238,11 +238,21 @@ pub fn send(
         // The error crossed the client's own close, which is answered after its commit.
         EffectKind::CloseChannel { .. } if to.is_channel_closing(channel) => return Ok(None),
         EffectKind::CloseChannel { error } => {
-            to.close_channel(channel, error.code, bare(&error.text, error.code), cause(error.class, error.method));
+            to.close_channel(
+                channel,
+                error.code,
+                error.code.without_name(&error.text),
+                cause(error.class, error.method),
+            );
             return Ok(None);
         }
         EffectKind::CloseConnection { error } => {
-            to.close_connection(now, error.code, bare(&error.text, error.code), cause(error.class, error.method));
+            to.close_connection(
+                now,
+                error.code,
+                error.code.without_name(&error.text),
+                cause(error.class, error.method),
+            );
             return Ok(None);
         }
         EffectKind::Session(effect) => session_method(effect),
@@ -306,11 +316,6 @@ fn tag(tag: DeliveryTag) -> understudy_core::DeliveryTag {
 
 fn cause(class: u16, method: u16) -> MethodId {
     MethodId { class, method }
-}
-
-/// The text without the code's name, which the connection puts there itself.
-pub fn bare(text: &str, code: ReplyCode) -> &str {
-    text.strip_prefix(code.name()).and_then(|rest| rest.strip_prefix(" - ")).unwrap_or(text)
 }
 
 /// A name for people.

@@ -24,6 +24,17 @@ pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 /// The server capability that is true once the cluster version supports client sessions.
 pub const SESSIONS_CAPABILITY: &str = "understudy.sessions";
 
+/// The cause with which a set of a group refuses a virtual host that `set` serves. The set comes first, because a reply text is
+/// cut at 255 bytes.
+pub fn redirect(set: &str, vhost: &str) -> String {
+    format!("set '{set}' serves vhost '{vhost}'; connect through the group's gateway")
+}
+
+/// The set that the reply text of a [`redirect`] names.
+pub fn redirected_set(text: &str) -> Option<&str> {
+    Some(text.strip_prefix("NOT_ALLOWED - set '")?.split_once("' serves vhost '")?.0)
+}
+
 /// Nine replicas with the longest host names need less than 8 KiB.
 const MAX_UPDATE_BYTES: usize = 64 << 10;
 

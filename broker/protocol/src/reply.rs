@@ -60,6 +60,11 @@ impl ReplyCode {
         self as u16
     }
 
+    /// A reply text without this code's name in front.
+    pub fn without_name(self, text: &str) -> &str {
+        text.strip_prefix(self.name()).and_then(|rest| rest.strip_prefix(" - ")).unwrap_or(text)
+    }
+
     /// Whether it closes the connection; a soft one closes the channel (311 and 312 come in `basic.return` and close
     /// nothing).
     pub const fn is_hard(self) -> bool {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::record::RecordError;
 use crate::wire::{Reader, Writer};
-use crate::{LogId, ShortStr, VhostId};
+use crate::{LogId, ShortStr, VhostId, VhostPlacement};
 
 /// One change. What it names exists, or does not, as it says.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,6 +86,14 @@ pub enum Admin {
     Parameter {
         vhost: VhostId,
         parameter: ParameterSpec,
+    },
+    Placement {
+        vhost: VhostId,
+        placement: VhostPlacement,
+    },
+    /// JSON text about the group that this cluster is a set of. An empty one leaves the group and removes all placements.
+    Group {
+        state: String,
     },
 }
 
@@ -272,6 +280,8 @@ impl Admin {
     const VHOST_DESCRIPTION: u8 = 86;
     const SEAL: u8 = 87;
     const PARAMETER: u8 = 88;
+    const PLACEMENT: u8 = 89;
+    const GROUP: u8 = 90;
 
     /// Whether a record with this tag is one.
     pub(crate) const fn is_tag(tag: u8) -> bool {
@@ -286,6 +296,8 @@ impl Admin {
                     | Self::VHOST_DESCRIPTION
                     | Self::SEAL
                     | Self::PARAMETER
+                    | Self::PLACEMENT
+                    | Self::GROUP
         )
     }
 
@@ -349,6 +361,8 @@ impl Admin {
                 w.u8(Self::PARAMETER).vhost(*vhost).short(component.as_bytes()).short(name.as_bytes());
                 w.text(value).u128(owner.0).u128(origin.0);
             }
+            Self::Placement { vhost, placement } => placement.write(w.u8(Self::PLACEMENT).vhost(*vhost)),
+            Self::Group { state } => _ = w.u8(Self::GROUP).text(state),
         }
     }
 
@@ -420,6 +434,8 @@ impl Admin {
                 let (owner, origin) = (LogId(r.u128()?), LogId(r.u128()?));
                 Self::Parameter { vhost, parameter: ParameterSpec { component, name, value, owner, origin } }
             }
+            Self::PLACEMENT => Self::Placement { vhost: r.vhost()?, placement: VhostPlacement::read(r)? },
+            Self::GROUP => Self::Group { state: r.text()? },
             tag => return Err(RecordError::UnknownTag { tag }),
         })
     }

@@ -13,6 +13,7 @@ mod frame;
 mod ids;
 mod keys;
 mod marks;
+mod placement;
 mod record;
 mod rejections;
 mod retained;
@@ -36,6 +37,7 @@ pub use ids::{
     VhostId,
 };
 pub use marks::DeliveryMark;
+pub use placement::{VhostPlacement, VhostRole};
 pub use record::{
     Binding, Destination, ExchangeKind, ExchangeSpec, Message, MessageKey, PartRef, QueueSpec, Record, RecordError,
     Replicate, SeenKey, Settled,

@@ -136,16 +136,26 @@ pub enum Variant {
     RepeatConfirmed,
     /// A link copies a message to an exchange that it has already passed.
     ForwardInCycle,
+    /// The consumers of links count as demand for a fragment of a queue.
+    PullForLinks,
     /// A second process opens a shared store while the first is frozen.
     SecondWriter,
     /// A standby of chosen queues is not sent a message that also goes to another queue.
     WithholdSharedMessages,
     /// Any backup reads a snapshot's messages, and leaves out those that it has not written yet.
     LaggingDonor,
+    /// A set serves a virtual host that it has sealed.
+    ServeMovedVhost,
+    /// The target of a move is activated before the source's seal is committed.
+    ActivateBeforeSeal,
+    /// A stale cluster map makes a set the owner of a virtual host.
+    TrustStaleMap,
+    /// The source of a move serves clients until the seal.
+    MoveWithoutPause,
 }
 
 impl Variant {
-    pub const ALL: [Self; 69] = [
+    pub const ALL: [Self; 74] = [
         Self::ElectOutsider,
         Self::AcknowledgeAtOnce,
         Self::UnknownIsRefused,
@@ -212,9 +222,14 @@ impl Variant {
         Self::AckAfterReturn,
         Self::RepeatConfirmed,
         Self::ForwardInCycle,
+        Self::PullForLinks,
         Self::SecondWriter,
         Self::WithholdSharedMessages,
         Self::LaggingDonor,
+        Self::ServeMovedVhost,
+        Self::ActivateBeforeSeal,
+        Self::TrustStaleMap,
+        Self::MoveWithoutPause,
     ];
 }
 

@@ -8,7 +8,7 @@
 //! | 1 | everything up to large messages in parts |
 //! | 2 | transactions, records withheld from replicas that do not need them, records of the scrub |
 //! | 3 | the time, messages that expire, priorities in checkpoints; virtual hosts, users, permissions, limits, policies; message de-duplication |
-//! | 4 | delivery marks; which auto-delete queues have had a consumer; the log ID on the replication stream; fetching several queues in one request; rejections in transactions; retained dead letters; property sizes in checkpoints; default queue types; global parameters; look-around in patterns; `BCC` keys stored with a message's properties; client sessions; consistent-hash and delayed-message exchanges; unreplicated messages in replicated queues; the seal; runtime parameters |
+//! | 4 | delivery marks; which auto-delete queues have had a consumer; the log ID on the replication stream; fetching several queues in one request; rejections in transactions; retained dead letters; property sizes in checkpoints; default queue types; global parameters; look-around in patterns; `BCC` keys stored with a message's properties; client sessions; consistent-hash and delayed-message exchanges; unreplicated messages in replicated queues; the seal; runtime parameters; groups and the placement of virtual hosts |
 //!
 //! A new kind of record gets the next version that has not been released, a row here, and its place in `Record::since` or
 //! `BasePiece::since`. A build that a rolling upgrade may start from must know the version before: `OLDEST` moves up no
@@ -120,7 +120,7 @@ impl Record {
             1..=15 => Some(ClusterVersion(1)),
             16..=29 => Some(ClusterVersion(2)),
             30 | 40..=50 | 60..=61 | 70..=72 => Some(ClusterVersion(3)),
-            80..=88 | 95..=96 | 110 => Some(ClusterVersion(4)),
+            80..=90 | 95..=96 | 110 => Some(ClusterVersion(4)),
             #[cfg(feature = "made-up-version")]
             Self::MADE_UP => Some(ClusterVersion::NEWEST),
             _ => None,

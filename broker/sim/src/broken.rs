@@ -61,7 +61,11 @@ fn scenario_for(variant: Variant) -> Scenario {
         | Variant::AckAfterNack
         | Variant::AckAfterReturn
         | Variant::RepeatConfirmed
+        | Variant::PullForLinks
         | Variant::ForwardInCycle => Scenario::Links,
+        Variant::ServeMovedVhost | Variant::ActivateBeforeSeal | Variant::TrustStaleMap | Variant::MoveWithoutPause => {
+            Scenario::Group
+        }
         Variant::SecondWriter => Scenario::SharedStore,
         _ => Scenario::Standard,
     }

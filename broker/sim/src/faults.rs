@@ -134,7 +134,7 @@ impl World {
         Duration::from_millis(self.rng.random_range(millis))
     }
 
-    fn isolate(&mut self, machine: usize) {
+    pub(crate) fn isolate(&mut self, machine: usize) {
         let until = self.schedule.now + self.span(100..5000);
         let (with_operator, with_api) = (self.rng.random_bool(0.7), self.rng.random_bool(0.5));
         let others =

@@ -8,10 +8,10 @@
 //! publish, consume, return, purge and delete, also in transactions, with large messages, on several channels and with bounded
 //! queues (`workload`). The checks are in `ledger`, `transactions` and `bodies` (clients), `bounds` (queues), `witness` (logs)
 //! and `versions`. Separate [`Scenario`]s add arbitrary elections, upgrades, resumable sessions, moves,
-//! transient messages, a remote standby, links and a shared store.
+//! transient messages, a remote standby, links, a shared store and a group of several clusters.
 //!
 //! Not simulated: sockets, TLS, Kubernetes' objects other than the Lease, threads of one process running at the same moment.
-//! Only the clients in `sessions` and `links` use the AMQP codec.
+//! Only the clients in `sessions`, `links` and `group` use the AMQP codec.
 
 mod absence;
 mod api;
@@ -25,6 +25,7 @@ mod elections;
 mod elector;
 mod faults;
 mod graceful_stop;
+mod group;
 mod hung;
 mod lease;
 mod ledger;

@@ -143,6 +143,7 @@ impl Plan {
             Scenario::Standby => Self::standby(rng),
             Scenario::Links => Self::links(rng),
             Scenario::SharedStore => Self::shared_store(rng),
+            Scenario::Group => Self { scenario: Scenario::Group, ..Self::moves(rng) },
         }
     }
 

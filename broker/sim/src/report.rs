@@ -114,12 +114,18 @@ pub(crate) enum Situation {
     LinkReturned,
     LinkDuplicate,
     LinkUndisturbed,
+    FragmentPulled,
     StoreMoved,
     StoreAwaited,
+    VhostCopied,
+    VhostMoved,
+    MoveAttemptFailed,
+    ActivationRepeated,
+    StaleMap,
 }
 
 /// Each situation, the scenario that must produce it, and its name in the report.
-const SITUATIONS: [(Situation, Scenario, &str); 58] = [
+const SITUATIONS: [(Situation, Scenario, &str); 64] = [
     (Situation::SnapshotQueued, Scenario::Elections, "waits for another backup's snapshot"),
     (Situation::SnapshotResumed, Scenario::Elections, "snapshots resumed"),
     (Situation::ElectionAgainstPrimary, Scenario::Elections, "elections requested against a running primary"),
@@ -176,8 +182,14 @@ const SITUATIONS: [(Situation, Scenario, &str); 58] = [
     (Situation::LinkReturned, Scenario::Links, "waits of a link for a binding"),
     (Situation::LinkDuplicate, Scenario::Links, "duplicates after a link's connection failed"),
     (Situation::LinkUndisturbed, Scenario::Links, "runs in which no link's connection failed"),
+    (Situation::FragmentPulled, Scenario::Links, "messages pulled from another fragment"),
     (Situation::StoreMoved, Scenario::SharedStore, "moves of a store to another machine"),
     (Situation::StoreAwaited, Scenario::SharedStore, "waits for the store of a frozen writer"),
+    (Situation::VhostCopied, Scenario::Group, "complete copies of a virtual host"),
+    (Situation::VhostMoved, Scenario::Group, "moves of a virtual host"),
+    (Situation::MoveAttemptFailed, Scenario::Group, "failed attempts to move one"),
+    (Situation::ActivationRepeated, Scenario::Group, "activations repeated"),
+    (Situation::StaleMap, Scenario::Group, "stale cluster maps sent"),
 ];
 
 /// How often the situations of the additional scenarios occurred.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use understudy_node::{Door, NodeStatus, RoleStatus};
 use understudy_record::Member;
 
+use crate::group;
 use crate::report::{Counts, Situation};
 use crate::scenario::Scenario;
 use crate::world::World;
@@ -44,8 +45,10 @@ pub fn run_seed(seed: u64, tells: bool) -> Outcome {
 
 /// Runs one scenario of one seed. `tells`: with the story.
 pub fn run_scenario(scenario: Scenario, seed: u64, tells: bool) -> Outcome {
-    let mut world = World::new(scenario, seed, tells);
-    let outcome = catch_unwind(AssertUnwindSafe(|| run(&mut world)));
+    let is_group = scenario == Scenario::Group;
+    let mut worlds = if is_group { group::sets(seed, tells) } else { vec![World::new(scenario, seed, tells)] };
+    let outcome =
+        catch_unwind(AssertUnwindSafe(|| if is_group { group::run(&mut worlds) } else { run(&mut worlds[0]) }));
     let reason = match outcome {
         Ok(Ok(())) => None,
         Ok(Err(reason)) => Some(reason),
@@ -55,7 +58,21 @@ pub fn run_scenario(scenario: Scenario, seed: u64, tells: bool) -> Outcome {
             Some(format!("panicked: {}", text.unwrap_or_default()))
         }
     };
-    let reason = reason.map(|reason| format!("after {:.3} s: {reason}", world.schedule.now.as_secs_f64()));
+    let reason = reason.map(|reason| format!("after {:.3} s: {reason}", worlds[0].schedule.now.as_secs_f64()));
+    let (mut counts, mut trace, mut story) = (Counts::default(), 0_u64, Vec::new());
+    for world in &mut worlds {
+        counts += &counts_of(world);
+        trace = trace.rotate_left(1) ^ world.trace;
+        story.extend(world.story.take().unwrap_or_default());
+    }
+    Outcome {
+        counts: Counts { seeds: 1, ..counts },
+        trace,
+        failure: reason.map(|reason| Failure { seed, reason, story }),
+    }
+}
+
+fn counts_of(world: &World) -> Counts {
     let mut counts = world.counts.clone();
     counts.events = world.schedule.made();
     counts.published = world.ledger.published();
@@ -67,8 +84,7 @@ pub fn run_scenario(scenario: Scenario, seed: u64, tells: bool) -> Outcome {
     counts.expired = world.ledger.expired;
     counts.sent_again = world.ledger.sent_again;
     counts.clients.dropped = world.ledger.dropped;
-    let story = world.story.take().unwrap_or_default();
-    Outcome { counts, trace: world.trace, failure: reason.map(|reason| Failure { seed, reason, story }) }
+    counts
 }
 
 fn run(world: &mut World) -> Result<(), String> {
@@ -76,6 +92,11 @@ fn run(world: &mut World) -> Result<(), String> {
         world.step()?;
     }
     world.calm_down();
+    finish(world)
+}
+
+/// Service returns, and the clients' messages are drained and counted.
+pub(crate) fn finish(world: &mut World) -> Result<(), String> {
     let returned = run_until(world, RETURNS_WITHIN, "service has not returned", |world| {
         is_whole(world) && world.is_unsealed() && world.publishers_are_served() && world.is_upgraded()
     });
@@ -178,7 +199,7 @@ fn run_until(
 
 /// Faults spare the last copy as far as they can foresee it. An elector that decided by what it had heard a moment before a disk
 /// was lost may still have left nobody else in the set: then it is right that everything waits for a person.
-fn no_member_is_left(world: &World) -> bool {
+pub(crate) fn no_member_is_left(world: &World) -> bool {
     let standings = world.standings();
     let exists = |member: &Member| standings.iter().any(|it| it.name == member.name && it.store == Some(member.store));
     world.api.lease().is_some_and(|lease| !lease.in_sync().iter().any(exists))

@@ -29,6 +29,8 @@ pub enum Scenario {
     Links,
     /// One store passes from machine to machine.
     SharedStore,
+    /// A virtual host moves between several clusters, whose cluster map is often stale.
+    Group,
 }
 
 impl Scenario {

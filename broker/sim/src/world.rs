@@ -95,6 +95,8 @@ pub(crate) enum Happening {
     Donor(Box<DonorFetch>),
     Links,
     Successor,
+    /// The other sets of a group have their turn.
+    Group,
     Start(usize, u64),
     /// A machine goes on, if nothing has frozen it anew.
     Thaw(usize),
@@ -243,6 +245,7 @@ impl World {
             }
             Happening::Links => self.links_step(),
             Happening::Successor => self.successor_step(),
+            Happening::Group => Ok(()),
             Happening::Start(machine, start) => self.start(machine, start),
             Happening::Thaw(machine) => self.thaw(machine),
             Happening::Fault => {
@@ -302,7 +305,7 @@ impl World {
             Happening::Session(_) => 7 << 48,
             Happening::Mover => 8 << 48,
             Happening::Standby | Happening::Donor(_) => 9 << 48,
-            Happening::Links | Happening::Successor => 10 << 48,
+            Happening::Links | Happening::Successor | Happening::Group => 10 << 48,
             Happening::Thaw(machine) => (6 << 48) | *machine as u64,
             Happening::Start(machine, _) => (2 << 48) | *machine as u64,
             Happening::Fault
@@ -331,6 +334,7 @@ impl World {
                 | Happening::Standby
                 | Happening::Links
                 | Happening::Successor
+                | Happening::Group
                 | Happening::To(_, ForProcess::Client(_) | ForProcess::Link(..) | ForProcess::Checkpoint) => return,
                 Happening::To(place, ForProcess::Message(link, PrimaryMessage::Records(records))) => {
                     let (first, last) = (records.frames.first(), records.frames.last());

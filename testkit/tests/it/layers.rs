@@ -6,10 +6,10 @@ use crate::imports::{imported_modules, violations};
 
 // Each list has all modules of one folder. A module may import only those listed before it.
 const CORE: &str = "bounds work context command effect error arguments definitions inspection collections policy \
-                    unenforced admin_command move_command routing queue state primary core";
+                    unenforced transfer admin_command move_command routing queue state primary core";
 /// The components come before the type `Primary`, so they cannot use it.
-const PRIMARY: &str = "records session consumers features Primary flows methods resume admin";
-const OPERATOR: &str = "model metrics stop_after_writes clients watch_retry reconcile status supervisor config topology controller http leader";
+const PRIMARY: &str = "records session consumers features Primary flows methods resume group admin";
+const OPERATOR: &str = "model metrics stop_after_writes clients watch_retry reconcile status supervisor config topology group controller http leader";
 const CLI: &str = "output prompt private_file object_storage backup_file arguments control kubernetes fake_api local summary commands";
 
 fn check(src: &str, folder: Option<&str>, layers: &str) -> Vec<String> {

@@ -1,15 +1,22 @@
-//! The parts of the state that shovels, federation and proxies depend on. These methods change nothing.
+//! The parts of the state that shovels, federation, proxies and fragmented queues depend on. These methods change nothing.
 
+use understudy_protocol::ChannelId;
 use understudy_record::{Index, ParameterSpec, ShortStr};
 
+use crate::admin_command::AdminCommand;
+use crate::command::{Command, ConnectionId};
 use crate::core::Core;
+use crate::inspection::FragmentDemand;
 use crate::policy::keys::{FEDERATION, PROXY_UPSTREAM};
 use crate::policy::selection::Target;
+use crate::primary::Primary;
+use crate::primary::session::origin::Origin;
 
 impl Core {
-    /// Changes whenever the set of links or proxies may have changed. `None` if there is no runtime parameter, and so no link.
+    /// Changes whenever the set of links or proxies may have changed. `None` if there is neither a runtime parameter nor a
+    /// group, and so no link.
     pub fn links_index(&self) -> Option<Index> {
-        (self.state().parameters().len() > 0).then(|| self.state().configuration_index())
+        (self.state().parameters().len() > 0 || self.group().is_some()).then(|| self.state().configuration_index())
     }
 
     /// Each with its virtual host. The values include passwords.
@@ -19,6 +26,27 @@ impl Core {
 
     pub fn parameter(&self, vhost: &ShortStr, component: &ShortStr, name: &ShortStr) -> Option<ParameterSpec> {
         self.state().parameters().get(self.state().vhosts().named(vhost)?.id, component, name).cloned()
+    }
+
+    pub fn is_spread(&self, vhost: &ShortStr) -> bool {
+        self.state().vhosts().named(vhost).is_some_and(|it| it.is_spread())
+    }
+
+    /// Of the fragments that have a client's consumer or a recent `basic.get`.
+    pub fn fragment_demands(&self) -> Vec<FragmentDemand> {
+        self.primary().map(Primary::fragment_demands).unwrap_or_default()
+    }
+
+    /// The change that every set needs before a client's command in a spread virtual host can succeed. `None` if there is
+    /// none, or the command is invalid or not permitted. `last_queue` is the name in the channel's last `queue.declare`, which
+    /// the core may not have seen yet.
+    pub fn spread_change(
+        &self,
+        (connection, channel): (ConnectionId, ChannelId),
+        command: &Command,
+        last_queue: Option<&ShortStr>,
+    ) -> Option<AdminCommand> {
+        self.primary()?.spread_change(Origin { connection, channel }, command, last_queue)
     }
 
     /// Whether a policy of the virtual host has a federation key.

@@ -2,6 +2,7 @@
 //! the modules below have the other methods.
 
 pub(crate) mod delayed;
+mod group;
 pub(crate) mod inspect;
 mod links;
 pub(crate) mod message_tools;

@@ -1,12 +1,14 @@
 //! Everything that only a primary has. It is created at promotion and is never replicated.
 //!
 //! The components in `session`, `consumers` and `features` own their state, including what they keep per queue, and receive
-//! the components that they use as arguments. The work that spans components is in `flows`, `methods`, `resume` and `admin`.
+//! the components that they use as arguments. The work that spans components is in `flows`, `methods`, `resume`, `group`
+//! and `admin`.
 
 pub(crate) mod admin;
 pub(crate) mod consumers;
 pub(crate) mod features;
 pub(crate) mod flows;
+pub(crate) mod group;
 pub(crate) mod methods;
 pub(crate) mod records;
 pub(crate) mod resume;
@@ -16,18 +18,20 @@ use hashbrown::HashMap;
 use understudy_record::{Index, QueueId};
 
 use crate::context::Context;
-use crate::inspection::TrafficCounter;
+use crate::inspection::{FragmentDemand, TrafficCounter};
 use crate::primary::consumers::dispatch::Consumers;
 use crate::primary::consumers::marks::Marks;
 use crate::primary::features::ack_timeouts::AckTimeouts;
 use crate::primary::features::dead_letters::DeadLetters;
 use crate::primary::features::expiry::Expiries;
+use crate::primary::features::fragments::Fragments;
 use crate::primary::features::length_limits::LengthLimits;
 use crate::primary::features::loads::Loads;
 use crate::primary::features::moves::Moves;
 use crate::primary::features::retries::Retries;
 use crate::primary::features::router::Router;
 use crate::primary::features::settlements::Settlements;
+use crate::primary::features::transfers::Transfers;
 use crate::primary::features::unused::Unused;
 use crate::primary::features::warnings::Warnings;
 use crate::primary::flows::announcement::Membership;
@@ -59,10 +63,12 @@ pub(crate) struct Primary {
     loads: Loads,
     dead_letters: DeadLetters,
     moves: Moves,
+    transfers: Transfers,
     retries: Retries,
     expiries: Expiries,
     length_limits: LengthLimits,
     unused: Unused,
+    fragments: Fragments,
     warnings: Warnings,
     traffic: TrafficCounter,
     /// What `amq.failover` announced last.
@@ -91,10 +97,12 @@ impl Primary {
             loads: Loads::default(),
             dead_letters: DeadLetters::default(),
             moves: Moves::default(),
+            transfers: Transfers::default(),
             retries: Retries::default(),
             expiries: Expiries::default(),
             length_limits: LengthLimits::default(),
             unused: Unused::default(),
+            fragments: Fragments::default(),
             warnings: Warnings::default(),
             traffic: TrafficCounter::default(),
             membership: None,
@@ -135,6 +143,10 @@ impl Primary {
 
     pub(crate) fn traffic(&self) -> &TrafficCounter {
         &self.traffic
+    }
+
+    pub(crate) fn fragment_demands(&self) -> Vec<FragmentDemand> {
+        self.fragments.demands(&self.state, &self.consumers, &self.sessions, &self.cx)
     }
 
     pub(crate) fn take_warnings(&mut self) -> Vec<String> {

@@ -10,6 +10,7 @@ use crate::effect::Outputs;
 use crate::queue::Queue;
 use crate::routing::batch::RoutedMessage;
 use crate::state::State;
+use crate::state::error::ApplyError;
 use crate::state::incoming::{Placement, Residency};
 
 impl State {
@@ -25,6 +26,14 @@ impl State {
         }
         out.records.push((index, record));
         index
+    }
+
+    /// Writes a record that came from another set, and so may not fit. On an error nothing has changed.
+    pub(super) fn try_write(&mut self, record: Record, out: &mut Outputs) -> Result<Index, ApplyError> {
+        let index = self.last_index().next();
+        self.apply(index, &record, Residency::Resident)?;
+        out.records.push((index, record));
+        Ok(index)
     }
 
     /// Writes the armed stamp, if there is one, for a command that has no further record.

@@ -3,6 +3,7 @@
 use understudy_record::{DeliveryMark, Index};
 
 use crate::queue::Queue;
+use crate::queue::lane::Lane;
 use crate::queue::lane_mark::LaneMark;
 
 impl Queue {
@@ -15,6 +16,16 @@ impl Queue {
     pub(crate) fn marks(&self) -> impl Iterator<Item = DeliveryMark> {
         let lanes = self.lanes_by_priority().filter(|(_, lane)| lane.mark.logged() > Index(0));
         lanes.map(|(priority, lane)| DeliveryMark { queue: self.id, priority, up_to: lane.mark.logged() })
+    }
+
+    /// For each lane, a mark that covers its logged one and everything up to `floor`.
+    pub(crate) fn marks_at_least(&self, floor: Index) -> impl Iterator<Item = DeliveryMark> {
+        let mark = move |(priority, lane): (u8, &Lane)| DeliveryMark {
+            queue: self.id,
+            priority,
+            up_to: lane.mark.logged().max(floor),
+        };
+        self.lanes_by_priority().map(mark).filter(|mark| mark.up_to > Index(0))
     }
 
     pub(crate) fn set_mark(&mut self, mark: &DeliveryMark) {

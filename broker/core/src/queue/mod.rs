@@ -3,6 +3,7 @@
 //! [`lane`] defines the delivery order. Consumers are tracked in `primary::consumers`.
 
 pub(crate) mod claims;
+pub(crate) mod copied;
 pub(crate) mod deadlines;
 pub(crate) mod entry;
 pub(crate) mod evict;
@@ -37,6 +38,7 @@ use crate::collections::slots::Slots;
 use crate::inspection::TrafficCounter;
 use crate::policy::selection::Settings;
 use crate::queue::claims::Restraints;
+use crate::queue::copied::Copied;
 use crate::queue::entry::Entry;
 use crate::queue::lane::Lane;
 use crate::queue::residency::{Listed, ReadAheadDepth};
@@ -75,6 +77,7 @@ pub(crate) struct Queue {
     reach: ReadAheadDepth,
     listed: Listed,
     restraints: Restraints,
+    copied: Option<Box<Copied>>,
 }
 
 /// The effects of records that refer to snapshot messages which have not arrived yet.
@@ -109,6 +112,7 @@ impl Queue {
             reach: ReadAheadDepth::default(),
             listed: Listed::No,
             restraints: Restraints::default(),
+            copied: None,
         }
     }
 
@@ -268,6 +272,7 @@ impl Queue {
     fn take_entry(&mut self, index: Index) -> Option<Entry> {
         let entry = self.remove_from_lane(index).or_else(|| self.retained.remove(index))?;
         self.unreplicated.note_removed(&entry);
+        self.copied.iter_mut().for_each(|copied| copied.note_removed(index, &entry));
         Some(entry)
     }
 
@@ -291,6 +296,7 @@ impl Queue {
     /// Requeues a delivered message at its original position. `syncs` has the positions of the snapshots being sent.
     pub(crate) fn give_back(&mut self, index: Index, syncs: &BTreeMap<Index, usize>) {
         if self.lane_of_mut(index).give_back(index) || self.retained.count_return(index) {
+            self.copied.iter_mut().for_each(|copied| copied.note_returned(index));
             for sync_point in syncs.range(index..).map(|(sync_point, _)| sync_point) {
                 *self.returns_since_sync.entry((*sync_point, index)).or_default() += 1;
             }
@@ -301,15 +307,16 @@ impl Queue {
 
     pub(crate) fn purge(&mut self, up_to: Index, except: &[Index], mut gone: impl FnMut(Index, Entry)) {
         let except: HashSet<Index> = except.iter().copied().collect();
-        let (mut keys, mut unreplicated) = (self.keys.take(), self.unreplicated);
+        let (mut keys, mut unreplicated, mut copied) = (self.keys.take(), self.unreplicated, self.copied.take());
         self.lanes_mut().for_each(|lane| {
             lane.purge(up_to, &except, &mut |index, entry| {
                 keys.iter_mut().for_each(|keys| keys.left(index));
                 unreplicated.note_removed(&entry);
+                copied.iter_mut().for_each(|copied| copied.note_removed(index, &entry));
                 gone(index, entry);
             });
         });
-        (self.keys, self.unreplicated) = (keys, unreplicated);
+        (self.keys, self.unreplicated, self.copied) = (keys, unreplicated, copied);
         self.rejected.retain(|index, _| *index > up_to || except.contains(index));
         if let Some(backlog) = &mut self.backlog {
             backlog.purges.push((up_to, except));

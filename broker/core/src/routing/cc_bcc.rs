@@ -1,9 +1,11 @@
 //! The `CC` and `BCC` headers, which give a message additional routing keys. `BCC` is removed from the headers, and
 //! [`bcc_storage`] stores its keys.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use understudy_protocol::{BasicProperties, FieldTable, FieldValue, Properties};
-use understudy_record::ShortStr;
+use understudy_record::{Message, ShortStr};
 
 use crate::bounds::MAX_COPIES;
 use crate::error::{Failure, precondition_failed};
@@ -37,6 +39,17 @@ pub(crate) fn of(properties: &Properties, keep_blind: bool) -> Result<(Vec<Short
     headers.remove(BCC);
     let stripped = BasicProperties { headers: Some(headers), ..properties.decode() }.encode();
     Ok((all, Some(bcc_storage::attach(stripped.as_bytes(), if keep_blind { &blind } else { &[] }))))
+}
+
+/// Turns the stored `BCC` keys into the header again, for a message that goes to another fragment of its queue.
+pub(crate) fn restore_header(message: &mut Arc<Message>) {
+    let keys = bcc_storage::read(&message.properties);
+    bcc_storage::hide(message);
+    if !keys.is_empty() {
+        let keys = FieldValue::Array(keys.iter().map(|key| FieldValue::Text(key.bytes().clone())).collect());
+        let restored = Properties::from_raw(message.properties.clone()).with_header(BCC, keys);
+        Arc::make_mut(message).properties = restored.as_bytes().clone();
+    }
 }
 
 /// The routing keys in one header, without a limit on their number.

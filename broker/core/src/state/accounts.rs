@@ -93,6 +93,8 @@ impl Accounts {
             | Admin::GlobalParameter { .. }
             | Admin::Parameter { .. }
             | Admin::Seal { .. }
+            | Admin::Placement { .. }
+            | Admin::Group { .. }
             | Admin::PolicyPut { .. }
             | Admin::PolicyDelete { .. } => {}
         }

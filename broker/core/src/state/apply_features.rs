@@ -74,6 +74,7 @@ impl State {
                 self.tally.evict_message(message, entry.memory_bytes());
             }
             queue.retained.insert(message, entry, reason);
+            queue.note_retained(message);
             queue.retained.set_property_size(message, property_bytes);
         }
         Ok(())

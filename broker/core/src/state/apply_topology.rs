@@ -178,6 +178,12 @@ impl State {
                 self.parameters.set(*vhost, parameter);
             }
             Admin::Seal { sealed } => self.is_sealed = *sealed,
+            Admin::Placement { vhost, placement } => self.vhost_mut(index, *vhost)?.placement = Some(placement.clone()),
+            Admin::Group { state } if state.is_empty() => {
+                self.group = None;
+                self.vhosts.clear_placements();
+            }
+            Admin::Group { state } => self.group = Some(state.clone()),
             Admin::GlobalParameter { name, value } if value.is_empty() => _ = self.global_parameters.remove(name),
             Admin::GlobalParameter { name, value } => _ = self.global_parameters.insert(name.detached(), value.clone()),
             change => {

@@ -92,6 +92,8 @@ pub(crate) struct State {
     /// The last administrative record.
     admin_index: Index,
     is_sealed: bool,
+    /// The caller's JSON text, while this cluster is a set of a group.
+    group: Option<String>,
     sessions: SessionTable,
 }
 
@@ -177,6 +179,10 @@ impl State {
 
     pub(crate) fn is_sealed(&self) -> bool {
         self.is_sealed
+    }
+
+    pub(crate) fn group(&self) -> Option<&str> {
+        self.group.as_deref()
     }
 
     pub(crate) fn global_parameters(&self) -> &BTreeMap<ShortStr, String> {

@@ -294,6 +294,12 @@ impl Digest {
                 self.word(10).word(vhost.0.0).bytes(description.as_bytes()).names(tags)
             }
             Admin::Seal { sealed } => self.word(11).flags([*sealed]),
+            Admin::Placement { vhost, placement } => {
+                let (role, set) = placement.role.parts();
+                let digest = self.word(13).word(vhost.0.0).word(placement.generation).word(role.into());
+                digest.bytes(set.map_or(&[], ShortStr::as_bytes))
+            }
+            Admin::Group { state } => self.word(14).bytes(state.as_bytes()),
             Admin::Parameter { vhost, parameter } => {
                 let digest = self.word(12).word(vhost.0.0).bytes(parameter.component.as_bytes());
                 let digest = digest.bytes(parameter.name.as_bytes()).bytes(parameter.value.as_bytes());

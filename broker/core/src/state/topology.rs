@@ -149,10 +149,15 @@ impl State {
         let description =
             is_described.then_some(Admin::VhostDescription { vhost: VhostId::DEFAULT, description, tags });
         let of_vhosts = self.parameters.iter().map(|(vhost, it)| Admin::Parameter { vhost, parameter: it.clone() });
+        let placements = self.vhosts.iter();
+        let placements =
+            placements.filter_map(|it| Some(Admin::Placement { vhost: it.id, placement: it.placement.clone()? }));
         types
             .chain(parameters)
             .chain(description)
             .chain(of_vhosts)
+            .chain(placements)
+            .chain(self.group.clone().map(|state| Admin::Group { state }))
             .chain(self.is_sealed.then_some(Admin::Seal { sealed: true }))
     }
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use hashbrown::{HashMap, HashSet};
 use understudy_record::{
     BasePiece, Binding, Destination, ExchangeSpec, Index, KeyedBy, QueueId, QueueSpec, QueueType, ShortStr, VhostId,
-    VhostLimits, VhostSpec,
+    VhostLimits, VhostPlacement, VhostRole, VhostSpec,
 };
 
 use crate::bounds::BINDINGS_PER_SLICE;
@@ -36,6 +36,8 @@ pub(crate) struct Vhost {
     pub(crate) id: VhostId,
     pub(crate) spec: VhostSpec,
     pub(crate) limits: VhostLimits,
+    /// `None` outside a group, and until the group has placed it.
+    pub(crate) placement: Option<VhostPlacement>,
     pub(crate) default_queue_type: QueueType,
     pub(crate) policies: Policies,
     pub(crate) exchanges: Exchanges,
@@ -55,6 +57,7 @@ impl Vhost {
             id,
             spec,
             limits,
+            placement: None,
             default_queue_type: QueueType::default(),
             policies,
             exchanges,
@@ -139,6 +142,25 @@ impl Vhost {
     }
 
     // ---- reading
+
+    pub(crate) fn role(&self) -> Option<&VhostRole> {
+        self.placement.as_ref().map(|placement| &placement.role)
+    }
+
+    /// Whether its queues are fragments.
+    pub(crate) fn is_spread(&self) -> bool {
+        matches!(self.role(), Some(VhostRole::Spread | VhostRole::Draining { .. }))
+    }
+
+    /// Whether its contents are the copy that a move is making.
+    pub(crate) fn is_staged(&self) -> bool {
+        matches!(self.role(), Some(VhostRole::Receiving { .. } | VhostRole::Received { .. }))
+    }
+
+    /// Whether it has no queues, and only the built-in exchanges.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.names.is_empty() && self.exchanges.values().all(Exchange::is_built_in)
+    }
 
     /// Includes the internal queues. Unordered.
     pub(crate) fn queue_ids(&self) -> impl Iterator<Item = QueueId> {
@@ -314,6 +336,10 @@ impl Vhosts {
     /// Oldest first, starting with the default virtual host.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Vhost> {
         std::iter::once(&self.default).chain(self.others.values())
+    }
+
+    pub(super) fn clear_placements(&mut self) {
+        std::iter::once(&mut self.default).chain(self.others.values_mut()).for_each(|vhost| vhost.placement = None);
     }
 
     /// The ID and the name must be unused.

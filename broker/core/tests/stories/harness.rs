@@ -711,6 +711,10 @@ fn describe_admin(change: &Admin) -> String {
         Admin::DefaultQueueType { vhost, queue_type } => format!("default type {} in @{vhost}", queue_type.name()),
         Admin::VhostDescription { vhost, description, .. } => format!("description '{description}' of @{vhost}"),
         Admin::Seal { sealed } => format!("sealed: {sealed}"),
+        Admin::Placement { vhost, placement } => {
+            format!("@{vhost} is {:?} in generation {}", placement.role, placement.generation)
+        }
+        Admin::Group { state } => format!("group '{state}'"),
         Admin::GlobalParameter { name, value } => format!("global parameter {name} '{value}'"),
         Admin::Parameter { vhost, parameter: it } => format!("{} {} '{}' in @{vhost}", it.component, it.name, it.value),
         Admin::UserLimits { user, limits } => {

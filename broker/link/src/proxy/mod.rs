@@ -15,7 +15,6 @@ use std::time::Duration;
 use understudy_protocol::{
     ChannelId, ClientConfig, ClientConnection, Event, Method, MethodId, Publish, ReplyCode, ServerConnection,
 };
-use understudy_record::ShortStr;
 
 use self::channel::Channel;
 
@@ -141,10 +140,4 @@ impl Proxy {
             self.client.channel_closed(id);
         }
     }
-}
-
-/// A broker's reply text without the name of its code, which is added again.
-fn bare(code: ReplyCode, text: &ShortStr) -> String {
-    let text = text.to_text();
-    text.strip_prefix(code.name()).and_then(|rest| rest.strip_prefix(" - ")).unwrap_or(&text).to_owned()
 }

@@ -8,7 +8,7 @@ use understudy_protocol::{
 };
 use understudy_record::ShortStr;
 
-use super::{BrokerId, Proxy, bare};
+use super::{BrokerId, Proxy};
 
 impl Proxy {
     pub(super) fn handle_replies(&mut self, now: Duration) {
@@ -148,7 +148,7 @@ impl Proxy {
             return self.close_channel(id);
         }
         let code = ReplyCode::from_number(code).filter(|code| !code.is_hard()).unwrap_or(ReplyCode::PreconditionFailed);
-        let text = format!("{}{}", self.brokers[broker.0].label, bare(code, text));
+        let text = format!("{}{}", self.brokers[broker.0].label, code.without_name(&text.to_text()));
         self.refuse(now, id, code, &text);
     }
 
@@ -159,7 +159,7 @@ impl Proxy {
             ClientEnd::ByUs => return self.finish_close(),
             ClientEnd::ByServer { code, text } if broker == BrokerId::HOME => {
                 let code = ReplyCode::from_number(*code).unwrap_or(ReplyCode::InternalError);
-                (code, bare(code, text))
+                (code, code.without_name(&text.to_text()).to_owned())
             }
             end => (ReplyCode::ConnectionForced, format!("{label}{end}")),
         };

@@ -234,6 +234,14 @@ impl Node {
             (ControlEvent::ReadDefinitions { reply, .. }, _) => _ = reply.send(Err(cx.not_primary())),
             (ControlEvent::Move(request, reply), Role::Primary(role)) => role.request_move(*request, reply),
             (ControlEvent::Move(_, reply), _) => _ = reply.send(Err(cx.not_primary())),
+            (ControlEvent::AdvanceTransfer(answer, reply), Role::Primary(role)) => {
+                role.advance_transfer(answer, reply, cx)
+            }
+            (ControlEvent::AdvanceTransfer(_, reply), _) => _ = reply.send(Err(cx.not_primary())),
+            (ControlEvent::ReceiveTransfer(request, reply), Role::Primary(role)) => {
+                role.receive_transfer(*request, reply, cx)
+            }
+            (ControlEvent::ReceiveTransfer(_, reply), _) => _ = reply.send(Err(cx.not_primary())),
             (ControlEvent::Seal(sealed, reply), Role::Primary(role)) => role.seal(sealed, reply, cx),
             (ControlEvent::Seal(_, reply), _) => _ = reply.send(Err(cx.not_primary())),
             (ControlEvent::PromoteStandby(required, reply), _) => self.promote_standby(required, reply),

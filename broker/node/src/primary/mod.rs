@@ -16,6 +16,7 @@ mod scrubber;
 mod seal;
 mod streams;
 mod switchover;
+mod transfers;
 
 use std::time::Duration;
 
@@ -42,6 +43,7 @@ use self::scrubber::Scrubber;
 use self::seal::{SEALED, SealReplies};
 use self::streams::Streams;
 use self::switchover::Switchover;
+use self::transfers::TransferReplies;
 use crate::context::{Context, Failure};
 use crate::divergence::Divergences;
 use crate::frames::{ARENA_BYTES, check_writable, reserve_arena};
@@ -66,6 +68,7 @@ pub(crate) struct PrimaryRole {
     clients: Clients,
     admin_replies: AdminReplies,
     seal_replies: SealReplies,
+    transfer_replies: TransferReplies,
     moves: Moves,
     streams: Streams,
     catch_ups: CatchUps,
@@ -146,6 +149,7 @@ impl PrimaryRole {
             clients: Clients::default(),
             admin_replies: AdminReplies::default(),
             seal_replies: SealReplies::default(),
+            transfer_replies: TransferReplies::default(),
             streams: Streams::default(),
             catch_ups: CatchUps::default(),
             loads: Loads::default(),
@@ -469,6 +473,7 @@ impl PrimaryRole {
         self.lease_writer.poll(&self.replication, &mut self.out, cx);
         self.clients.dispatch(&mut cx.core, &mut self.out);
         self.request_loads(cx);
+        self.transfer_replies.release(cx.core.confirmable().min(self.replication.own_durable()));
         let overhead = (cx.core.resident_messages().saturating_mul(MESSAGE_OVERHEAD_BYTES))
             .saturating_add(cx.core.transaction_bytes())
             .saturating_add(cx.core.remembered_keys().saturating_mul(KEY_BYTES));

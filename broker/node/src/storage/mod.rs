@@ -6,3 +6,4 @@ pub(crate) mod journal_worker;
 pub(crate) mod log_reads;
 pub(crate) mod recorded_sets;
 pub(crate) mod recovery;
+pub(crate) mod transfer_reads;

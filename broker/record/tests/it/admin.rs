@@ -469,3 +469,20 @@ fn a_runtime_parameter_whose_value_is_not_printed() {
     "#]],
     );
 }
+
+#[test]
+fn a_placement_and_a_group() {
+    use understudy_record::{VhostPlacement, VhostRole};
+    let placed =
+        |role| Record::Admin(Admin::Placement { vhost: SHOP, placement: VhostPlacement { generation: 2, role } });
+    check(&placed(VhostRole::Owned), &expect![""]);
+    check(&placed(VhostRole::Sending { to: short("b") }), &expect![""]);
+    check(&placed(VhostRole::Sealed { to: short("b") }), &expect![""]);
+    check(&placed(VhostRole::Receiving { from: short("a") }), &expect![""]);
+    check(&placed(VhostRole::Received { from: short("a") }), &expect![""]);
+    check(&placed(VhostRole::Elsewhere { set: short("b") }), &expect![""]);
+    check(&placed(VhostRole::Spread), &expect![""]);
+    check(&placed(VhostRole::Draining { set: short("b") }), &expect![""]);
+    check(&placed(VhostRole::Deleting), &expect![""]);
+    check(&Record::Admin(Admin::Group { state: "{}".to_owned() }), &expect![""]);
+}

@@ -2,18 +2,22 @@
 //!
 //! One moves [`IN`] to [`OUT`], which is often full, through [`GATE`], which sometimes has no binding. Two copy between [`EAST`]
 //! and [`WEST`] in a cycle. Every confirmed message must arrive, twice only if a connection has failed, and the cycle must end.
+//! [`fragments`] adds the links of a fragmented queue.
 
 mod application;
-mod pipe;
+mod fragments;
+pub(crate) mod pipe;
 
 use std::time::Duration;
 
 use rand::Rng;
+use understudy_core::Core;
 use understudy_link::{Binding, Declaration, Destination, End, Kind, Link, LinkSpec, Source, Tap};
-use understudy_protocol::{ClientConnection, FieldTable};
+use understudy_protocol::{ClientConfig, ClientConnection, FieldTable};
 use understudy_record::ShortStr;
 
 use self::application::{Application, name};
+use self::fragments::Fragments;
 use self::pipe::{Pipe, config};
 use crate::report::Situation;
 use crate::world::{Happening, World};
@@ -26,7 +30,8 @@ const WEST: &str = "link-west";
 const COPIES: &str = "link-copies";
 
 pub(crate) struct Links {
-    shovels: Vec<Shovel>,
+    shovels: Vec<Runner>,
+    fragments: Fragments,
     application: Application,
     connection: Option<(Pipe, ClientConnection)>,
     connections: u64,
@@ -37,12 +42,46 @@ pub(crate) struct Links {
     is_disturbed: bool,
 }
 
-struct Shovel {
+/// A link with its connections.
+struct Runner {
     link: Link,
+    config: ClientConfig,
     pipes: [Option<Pipe>; 2],
 }
 
-fn shovel(queue: &'static str, tapped: Option<&'static str>, to: &'static str) -> Shovel {
+impl Runner {
+    fn new(link: Link, config: ClientConfig) -> Self {
+        Self { link, config, pipes: [None, None] }
+    }
+
+    /// `next_number` numbers new connections. Returns whether a connection has ended.
+    fn run(&mut self, world: &mut World, next_number: &mut impl FnMut() -> u64) -> Result<bool, String> {
+        let (Self { link, config, pipes }, now) = (self, world.schedule.now);
+        let (may_cut, mut has_ended) = (!world.is_calm && !world.plan.faults.is_empty(), false);
+        for (end, pipe) in End::BOTH.into_iter().zip(pipes) {
+            match (link.connection(end), pipe.as_mut()) {
+                (Some(connection), _) if may_cut && world.rng.random_bool(0.003) => connection.handle_eof(),
+                (Some(connection), Some(pipe)) if world.rng.random_bool(0.7) => pipe.transfer(world, connection)?,
+                (Some(_), _) => {}
+                (None, _) => {
+                    has_ended |= pipe.is_some();
+                    pipe.take().map_or(Ok(()), |pipe| pipe.close(world))?;
+                }
+            }
+            if pipe.is_none() && link.wants_connection(now, end) {
+                *pipe = Pipe::open(world, next_number());
+                match pipe {
+                    Some(_) => link.handle_connected(now, end, config.clone(), "amqp://simulated".to_owned()),
+                    None => link.handle_unreachable(now, end, "there is no primary"),
+                }
+            }
+        }
+        link.advance(now, 0);
+        Ok(has_ended)
+    }
+}
+
+fn shovel(queue: &'static str, tapped: Option<&'static str>, to: &'static str) -> Runner {
     let tap = tapped.map(|it| Tap { exchange: name(it), exchange_type: None, uses_own_exchange: true });
     let queue = Declaration { name: name(queue), arguments: Some(FieldTable::new()) };
     let mut link = Link::new(LinkSpec {
@@ -54,7 +93,7 @@ fn shovel(queue: &'static str, tapped: Option<&'static str>, to: &'static str) -
         keeps_user_id: true,
     });
     link.set_bindings(vec![Binding { routing_key: ShortStr::EMPTY, arguments: FieldTable::new() }]);
-    Shovel { link, pipes: [None, None] }
+    Runner::new(link, config())
 }
 
 impl Links {
@@ -66,6 +105,7 @@ impl Links {
                 shovel("link-to-east", Some(WEST), EAST),
             ],
             application: Application::default(),
+            fragments: Fragments::new(),
             connection: None,
             connections: 0,
             is_ready: false,
@@ -76,9 +116,11 @@ impl Links {
 
     pub(crate) fn finish(&mut self) {
         self.is_finishing = true;
+        self.fragments.finish();
     }
 
     fn step(&mut self, world: &mut World) -> Result<(), String> {
+        self.fragments.step(world)?;
         self.run_application(world)?;
         if self.application.is_set_up() || self.is_ready {
             (0..self.shovels.len()).try_for_each(|shovel| self.run_shovel(world, shovel))?;
@@ -106,30 +148,13 @@ impl Links {
     }
 
     fn run_shovel(&mut self, world: &mut World, at: usize) -> Result<(), String> {
-        let (Shovel { link, pipes }, now) = (&mut self.shovels[at], world.schedule.now);
-        let may_cut = !world.is_calm && !world.plan.faults.is_empty();
-        for (end, pipe) in End::BOTH.into_iter().zip(pipes) {
-            match (link.connection(end), pipe.as_mut()) {
-                (Some(connection), _) if may_cut && world.rng.random_bool(0.003) => connection.handle_eof(),
-                (Some(connection), Some(pipe)) if world.rng.random_bool(0.7) => pipe.transfer(world, connection)?,
-                (Some(_), _) => {}
-                (None, _) => {
-                    self.is_disturbed |= self.is_ready && pipe.is_some();
-                    pipe.take().map_or(Ok(()), |pipe| pipe.close(world))?;
-                }
-            }
-            if pipe.is_none() && link.wants_connection(now, end) {
-                self.connections += 1;
-                *pipe = Pipe::open(world, self.connections);
-                match pipe {
-                    Some(_) => link.handle_connected(now, end, config(), "amqp://simulated".to_owned()),
-                    None => link.handle_unreachable(now, end, "there is no primary"),
-                }
-            }
-        }
-        let before = link.status();
-        link.advance(now, 0);
-        let after = link.status();
+        let before = self.shovels[at].link.status();
+        let has_ended = self.shovels[at].run(world, &mut || {
+            self.connections += 1;
+            self.connections
+        })?;
+        self.is_disturbed |= self.is_ready && has_ended;
+        let after = self.shovels[at].link.status();
         (before.forwarded..after.forwarded).for_each(|_| world.counts.situations.note(Situation::LinkForwarded));
         if let Some(problem) = after.problem.filter(|problem| before.problem.as_ref() != Some(problem)) {
             let kinds = [("was refused", Situation::LinkRefused), ("has no queue", Situation::LinkReturned)];
@@ -143,9 +168,13 @@ impl Links {
     }
 }
 
+fn core_of(world: &World) -> Option<&Core> {
+    Some(world.machines[world.primary()?].process.as_ref()?.node.core())
+}
+
 /// The messages and consumers of a queue on the primary.
 fn figures(world: &World, queue: &'static str) -> Option<(u64, u64)> {
-    let core = world.machines[world.primary()?].process.as_ref()?.node.core();
+    let core = core_of(world)?;
     let figures = core.queue_figures(core.find_queue(&name("/"), &name(queue))?)?;
     Some((figures.ready + figures.unacknowledged, figures.consumers))
 }
@@ -163,12 +192,13 @@ impl World {
         let is_empty = |queue| figures(self, queue) == Some((0, 1));
         let is_idle =
             |links: &Links| links.application.is_idle() && links.shovels.iter().all(|it| it.link.status().is_running);
-        self.links.as_deref().is_some_and(is_idle)
+        self.links.as_deref().is_some_and(|links| is_idle(links) && links.fragments.is_at_rest(self))
             && [IN, OUT, COPIES, "link-to-west", "link-to-east"].into_iter().all(is_empty)
     }
 
     pub(crate) fn check_links(&mut self) -> Result<(), String> {
         let Some(links) = &self.links else { return Ok(()) };
+        links.fragments.check()?;
         let missing = links.application.missing();
         if !missing.is_empty() {
             return Err(format!("links have lost the confirmed messages {missing:?}"));

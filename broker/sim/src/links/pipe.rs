@@ -13,26 +13,31 @@ use crate::world::{ForProcess, Happening, World};
 /// Far above the IDs of the other clients' connections.
 const FIRST_ID: u64 = 1 << 50;
 
-pub(super) struct Pipe {
+pub(crate) struct Pipe {
     place: Place,
     server: Server,
     input: BytesMut,
 }
 
 /// The simulated broker sends no heartbeats.
-pub(super) fn config() -> ClientConfig {
+pub(crate) fn config() -> ClientConfig {
     ClientConfig { heartbeat_seconds: 0, ..ClientConfig::default() }
 }
 
 impl Pipe {
-    /// `None` while there is no primary. `number` must differ for each connection.
-    pub(super) fn open(world: &World, number: u64) -> Option<Self> {
+    /// `None` while there is no primary. `number` must differ for each connection. One from
+    /// [`ConnectionId::FIRST_PULL`] on makes a pull connection.
+    pub(crate) fn open(world: &World, number: u64) -> Option<Self> {
         let machine = world.primary()?;
         let place = Place { machine, process: world.machines[machine].process.as_ref()?.key };
         Some(Self { place, server: Server::new(ConnectionId(FIRST_ID + number)), input: BytesMut::new() })
     }
 
-    pub(super) fn transfer(&mut self, world: &mut World, client: &mut ClientConnection) -> Result<(), String> {
+    pub(crate) fn place(&self) -> Place {
+        self.place
+    }
+
+    pub(crate) fn transfer(&mut self, world: &mut World, client: &mut ClientConnection) -> Result<(), String> {
         let now = world.schedule.now;
         if world.process_at(self.place).is_none() {
             client.handle_eof();
@@ -45,7 +50,7 @@ impl Pipe {
     }
 
     /// The broker sees the end of the stream. What the client had not sent yet is lost.
-    pub(super) fn close(mut self, world: &mut World) -> Result<(), String> {
+    pub(crate) fn close(mut self, world: &mut World) -> Result<(), String> {
         self.exchange(world, None)
     }
 

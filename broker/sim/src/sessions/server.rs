@@ -10,6 +10,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use tokio::sync::{mpsc, oneshot};
 use understudy_core::{AmqpError, Command, ConnectionId, ConnectionInfo};
 use understudy_node::{ClientEvent, Flow, Outbox, Outgoing, Upload, effect_cost, read_part, wire};
+use understudy_protocol::discovery::redirected_set;
 use understudy_protocol::{ChannelId, End, Event, MethodId, ReplyCode, ServerConfig, ServerConnection};
 use understudy_record::{Body, PartRef};
 
@@ -106,6 +107,13 @@ impl Server {
                 (self.opening, self.is_registered) = (None, true);
                 self.protocol.open_connection(now);
             }
+            // A set of a group sends clients elsewhere.
+            Some(Ok(Err(error)))
+                if error.code == ReplyCode::ConnectionForced || redirected_set(&error.text).is_some() =>
+            {
+                self.opening = None;
+                self.protocol.close_connection(now, error.code, &error.text, MethodId::NONE);
+            }
             Some(Ok(Err(error))) => return Err(format!("a connection was refused: {error}")),
             // The outbox carries the reason.
             Some(Err(oneshot::error::TryRecvError::Closed)) => self.opening = None,
@@ -187,9 +195,9 @@ impl Server {
                     self.protocol.accept_authentication(now);
                     continue;
                 }
-                Event::Open { .. } => {
+                Event::Open { virtual_host: vhost } => {
                     let (answer, opening) = oneshot::channel();
-                    let info = ConnectionInfo { consumer_cancel_notify: true, ..ConnectionInfo::default() };
+                    let info = ConnectionInfo { vhost, consumer_cancel_notify: true, ..ConnectionInfo::default() };
                     self.events.push(ClientEvent::Opened { id, info, outbox: self.outbox.clone(), answer });
                     self.opening = Some(opening);
                     continue;

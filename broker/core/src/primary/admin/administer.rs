@@ -7,23 +7,20 @@
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
-use understudy_protocol::FieldValue;
-use understudy_record::{Admin, Binding, QueueId, Record, ShortStr, UserSpec, VhostId};
+use understudy_record::{Admin, QueueId, Record, ShortStr, UserSpec, VhostId};
 
 use crate::admin_command::{AdminCommand, Refusal, refused};
 use crate::arguments;
-use crate::command::{Account, ConnectionId};
+use crate::command::Account;
 use crate::definitions::BindingDefinition;
 use crate::effect::Outputs;
 use crate::error::{self, Failure};
 use crate::policy::keys::keys_without_effect;
 use crate::primary::Primary;
 use crate::primary::admin::plan::{Planner, policy_kind};
-use crate::primary::methods::binding::BindRequest;
+use crate::primary::methods::binding::{BindRequest, has_equivalent_binding};
 use crate::primary::methods::declare::{ExchangeRequest, QueueRequest};
 use crate::primary::session::connection::Connection;
-use crate::state::State;
 use crate::unenforced::without_effect;
 
 impl Primary {
@@ -31,13 +28,13 @@ impl Primary {
         let planner = Planner { state: &self.state, cluster_version: self.cx.cluster_version };
         match command {
             AdminCommand::DeclareExchange { vhost, name, kind, durable, auto_delete, internal, arguments } => {
-                let vhost = planner.writable_vhost(&vhost)?;
+                let vhost = self.served(planner.writable_vhost(&vhost)?)?;
                 let exists = self.state.vhost(vhost).exchanges.contains_key(&name);
                 let request = ExchangeRequest { name, kind, durable, auto_delete, internal, arguments };
                 self.ensure_exchange(vhost, None, request, out).map_err(|failure| refusal(exists, &failure))?;
             }
             AdminCommand::DeclareQueue { vhost, name, durable, auto_delete, arguments } => {
-                let vhost = planner.writable_vhost(&vhost)?;
+                let vhost = self.served(planner.writable_vhost(&vhost)?)?;
                 if name.is_empty() {
                     return refused("a queue needs a name");
                 }
@@ -47,7 +44,7 @@ impl Primary {
             }
             AdminCommand::Bind(BindingDefinition { vhost, source, destination, to_queue, routing_key, arguments }) => {
                 let (vhost, request) =
-                    (planner.writable_vhost(&vhost)?, BindRequest { source, routing_key, arguments });
+                    (self.served(planner.writable_vhost(&vhost)?)?, BindRequest { source, routing_key, arguments });
                 let binding = match to_queue {
                     true => self.queue_binding(vhost, None, &destination, &request),
                     false => request.to_exchange(&self.state, vhost, destination),
@@ -58,13 +55,21 @@ impl Primary {
                 }
             }
             AdminCommand::CloseConnection { id, reason } => {
-                let closed = self.end_connections(|other, _| other == id, out);
-                self.closes.force_after(self.state.last_index(), closed, error::connection_forced(reason));
-                self.closes.emit_forced(self.cx.committed, out);
+                self.close_connections(|other, _| other == id, error::connection_forced(reason), out);
             }
+            AdminCommand::SetGroup { state } => self.set_group(state, out)?,
+            AdminCommand::Assign { vhost, generation, to } => self.assign(&vhost, generation, to, out)?,
+            AdminCommand::MoveVhost { vhost, to } => self.move_vhost(&vhost, to, out)?,
+            AdminCommand::CancelMove { vhost } => self.cancel_vhost_move(&vhost, out)?,
+            AdminCommand::SpreadVhost { vhost } => self.spread_vhost(&vhost, out)?,
             command => self.write_changes(planner.plan(command)?, out),
         }
         Ok(())
+    }
+
+    /// A change to the topology of a virtual host that this set does not serve would be lost.
+    fn served(&self, vhost: VhostId) -> Result<VhostId, Refusal> {
+        self.check_served(vhost).map(|()| vhost).map_err(|failure| Refusal::Refused(failure.text()))
     }
 
     /// All changes of one command concern the same user, so the first says whose permissions to renew.
@@ -87,6 +92,7 @@ impl Primary {
     }
 
     fn delete_vhost(&mut self, vhost: VhostId, out: &mut Outputs) {
+        self.forget_transfers(vhost, out);
         let failure = error::deleted("vhost", self.state.vhost(vhost).name());
         let closed = self.end_connections(|_, connection| connection.vhost == vhost, out);
         let queues: BTreeSet<QueueId> = self.state.vhost(vhost).queue_ids().collect();
@@ -103,25 +109,6 @@ impl Primary {
         let closed = self.end_connections(is_of_user, out);
         let gate = self.state.write(Record::Admin(Admin::UserDelete { name: name.clone() }), out);
         self.closes.force_after(gate, closed, error::deleted("user", name));
-    }
-
-    /// Releases what the connections hold and ignores their further commands. Returns them in order.
-    fn end_connections(
-        &mut self,
-        ends: impl Fn(ConnectionId, &Connection) -> bool,
-        out: &mut Outputs,
-    ) -> Vec<ConnectionId> {
-        let mut ended: Vec<_> =
-            self.sessions.iter().filter(|(id, it)| !it.failed && ends(*id, it)).map(|(id, _)| id).collect();
-        ended.sort_unstable();
-        for id in &ended {
-            self.sessions.get_mut(*id).into_iter().for_each(|connection| connection.failed = true);
-            self.release_connection(*id, out);
-            if self.sessions.get(*id).is_some_and(|connection| connection.is_detached) {
-                self.sessions.remove(*id);
-            }
-        }
-        ended
     }
 
     fn warn_of_policy(&mut self, change: &Admin) {
@@ -150,29 +137,4 @@ fn changed_access(change: &Admin) -> Option<(ShortStr, Option<VhostId>)> {
 /// `exists`: the declaration failed because a different object has that name.
 fn refusal(exists: bool, failure: &Failure) -> Refusal {
     if exists { Refusal::Differs(failure.text()) } else { Refusal::Refused(failure.text()) }
-}
-
-/// A definitions file does not keep the types of numbers, so arguments are compared by value.
-fn has_equivalent_binding(state: &State, vhost: VhostId, binding: &Binding) -> bool {
-    const MAX_SEARCHED: usize = 32;
-    let is_same = |other: &Binding| {
-        state.work().add(1);
-        (&other.destination, &other.source, &other.routing_key)
-            == (&binding.destination, &binding.source, &binding.routing_key)
-            && have_same_values(&other.arguments, &binding.arguments)
-    };
-    let to_destination = || state.bindings_to(vhost, &binding.destination);
-    match state.vhost(vhost).similar_bindings(binding) {
-        Some(mut similar) if to_destination().nth(MAX_SEARCHED).is_some() => similar.any(is_same),
-        _ => to_destination().any(is_same),
-    }
-}
-
-fn have_same_values(one: &Bytes, other: &Bytes) -> bool {
-    let (Some(one), Some(other)) = (arguments::decode(one), arguments::decode(other)) else { return false };
-    let is_in_other = |(name, value): (&ShortStr, &FieldValue)| {
-        let found = std::str::from_utf8(name.as_bytes()).ok().and_then(|name| other.get(name));
-        found.is_some_and(|found| arguments::same_value(value, found))
-    };
-    one.len() == other.len() && one.iter().all(is_in_other)
 }

@@ -107,6 +107,7 @@ impl Primary {
         let MoveRequest { user, account, vhost, source, .. } = request;
         let id = self.state.vhosts().named(vhost).map(|vhost| vhost.id);
         let id = id.ok_or_else(|| MoveRefusal::NotFound(format!("vhost '{vhost}' does not exist")))?;
+        self.check_served(id).map_err(|failure| MoveRefusal::Invalid(failure.text()))?;
         let info = ConnectionInfo { user: user.clone(), account: *account, ..ConnectionInfo::default() };
         let needs = [(Need::Read, Kind::Queue, source), (Need::Write, Kind::Exchange, &ShortStr::EMPTY)];
         self.admission.check(&info, id, &needs, &self.state).map_err(|failure| MoveRefusal::Forbidden(failure.text()))

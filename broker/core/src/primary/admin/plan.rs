@@ -100,6 +100,11 @@ impl Planner<'_> {
             AdminCommand::DeclareExchange { .. }
             | AdminCommand::DeclareQueue { .. }
             | AdminCommand::Bind(_)
+            | AdminCommand::SetGroup { .. }
+            | AdminCommand::Assign { .. }
+            | AdminCommand::MoveVhost { .. }
+            | AdminCommand::CancelMove { .. }
+            | AdminCommand::SpreadVhost { .. }
             | AdminCommand::CloseConnection { .. } => Vec::new(),
         };
         if changes.is_empty() { Ok(changes) } else { self.check_version().map(|()| changes) }

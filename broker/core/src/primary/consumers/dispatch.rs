@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use hashbrown::HashMap;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Index, QueueId, ShortStr};
 
 use crate::bounds::MAX_LOOK_AHEAD;
@@ -19,6 +20,9 @@ use crate::primary::session::origin::{ConsumerId, Origin};
 use crate::primary::session::sessions::Sessions;
 use crate::queue::rules::QueueRules;
 use crate::state::State;
+
+/// Consumers of one queue whose credit is added up. The bound keeps the cost per queue constant.
+const MAX_COUNTED_CONSUMERS: usize = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct Consumers {
@@ -76,6 +80,8 @@ struct QueueConsumers {
     exclusive: bool,
     /// Those that are not in a session.
     ordinary: usize,
+    /// Those of the links of other fragments.
+    pulls: usize,
     /// Set on queues with `x-single-active-consumer`.
     single_active: Option<SingleActive>,
     is_runnable: bool,
@@ -97,8 +103,13 @@ impl Consumers {
         self.by_id.len()
     }
 
+    /// Without the links of other fragments.
     pub(crate) fn count(&self, queue: QueueId) -> usize {
-        self.queues.get(&queue).map_or(0, |queue| queue.all.len())
+        self.queues.get(&queue).map_or(0, |queue| queue.all.len() - queue.pulls)
+    }
+
+    pub(crate) fn is_pull(&self, id: ConsumerId) -> bool {
+        self.by_id.get(&id).is_some_and(|consumer| consumer.spec.origin.connection.is_pull())
     }
 
     pub(crate) fn tag(&self, id: ConsumerId) -> Option<&ShortStr> {
@@ -110,7 +121,7 @@ impl Consumers {
     }
 
     pub(crate) fn describe(&self, id: ConsumerId, state: &State) -> Option<ConsumerDescription> {
-        let Consumer { spec, unacked, .. } = self.by_id.get(&id)?;
+        let Consumer { spec, unacked, .. } = self.by_id.get(&id).filter(|_| !self.is_pull(id))?;
         let (queue, single_active) = (state.queue(spec.queue)?, self.queues.get(&spec.queue)?.single_active);
         // The name of a session's reply queue is the secret that addresses it.
         let name =
@@ -168,13 +179,18 @@ impl Consumers {
     /// For each of the queue's ready consumers, how many messages it could take now, up to [`MAX_LOOK_AHEAD`].
     pub(crate) fn credits(&self, queue: QueueId, sessions: &Sessions) -> impl Iterator<Item = usize> {
         let ready = self.queues.get(&queue).into_iter().flat_map(|queue| queue.turns.iter());
-        ready.filter_map(|id| self.by_id.get(&id)).map(|consumer| {
-            match sessions.writable_channel(consumer.spec.origin) {
-                None => 0,
-                Some(_) if consumer.spec.no_ack => MAX_LOOK_AHEAD,
-                Some(channel) => consumer.room().min(channel.prefetch.room()).min(MAX_LOOK_AHEAD),
-            }
-        })
+        ready.filter_map(|id| self.by_id.get(&id)).map(|consumer| consumer.credit(sessions))
+    }
+
+    /// How many messages the queue's consumers could take now, up to [`MAX_LOOK_AHEAD`]. `None` if it has none. The links of
+    /// other fragments do not count.
+    pub(crate) fn client_credit(&self, id: QueueId, sessions: &Sessions) -> Option<usize> {
+        let counts_links = is_broken(Variant::PullForLinks);
+        let queue =
+            self.queues.get(&id).filter(|queue| queue.all.len() > if counts_links { 0 } else { queue.pulls })?;
+        let ready = queue.turns.iter().filter(|id| counts_links || !self.is_pull(*id)).take(MAX_COUNTED_CONSUMERS);
+        let credit: usize = ready.filter_map(|id| self.by_id.get(&id)).map(|consumer| consumer.credit(sessions)).sum();
+        Some(credit.min(MAX_LOOK_AHEAD))
     }
 
     // ---- adding and removing
@@ -187,6 +203,7 @@ impl Consumers {
         queue.all.insert(id, priority);
         queue.exclusive = spec.exclusive;
         queue.ordinary += usize::from(!spec.in_session);
+        queue.pulls += usize::from(spec.origin.connection.is_pull());
         self.by_id.insert(id, Consumer { spec, unacked: 0, turn: Turn::NotStarted });
         match queue.single_active {
             None | Some(SingleActive::Vacant) if rules.single_active_consumer => {
@@ -213,6 +230,7 @@ impl Consumers {
         let queue = self.queues.get_mut(&consumer.spec.queue)?;
         queue.all.remove(id, consumer.spec.priority);
         queue.ordinary -= usize::from(!consumer.spec.in_session);
+        queue.pulls -= usize::from(consumer.spec.origin.connection.is_pull());
         consumer.leave_turn(queue);
         let (was_last, was_active) = (queue.all.is_empty(), queue.single_active == Some(SingleActive::Active(id)));
         queue.exclusive &= !was_last;
@@ -425,6 +443,14 @@ impl Consumers {
 }
 
 impl Consumer {
+    fn credit(&self, sessions: &Sessions) -> usize {
+        match sessions.writable_channel(self.spec.origin) {
+            None => 0,
+            Some(_) if self.spec.no_ack => MAX_LOOK_AHEAD,
+            Some(channel) => self.room().min(channel.prefetch.room()).min(MAX_LOOK_AHEAD),
+        }
+    }
+
     /// Free places under its own prefetch limit; `usize::MAX` without one.
     fn room(&self) -> usize {
         match self.spec.prefetch {

@@ -99,6 +99,11 @@ impl Marks {
         (inherited, u32::from(inherited && queue.rules.is_quorum))
     }
 
+    /// Every message up to this index is flagged, whatever the marks say.
+    pub(crate) fn flag_up_to(&self) -> Index {
+        self.flag_up_to
+    }
+
     /// Whether this primary or an earlier one may have delivered the message.
     pub(crate) fn may_have_delivered(&self, queue: &Queue, index: Index) -> bool {
         !self.applies_to(queue) || index <= self.flag_up_to.max(queue.mark_of(index).logged())

@@ -48,9 +48,9 @@ impl LengthLimits {
         }
     }
 
-    /// Queues that are over their limit now keep their messages.
-    pub(crate) fn keep_excess(&mut self, state: &State) {
-        for queue in state.queues().values().filter(|queue| queue.is_too_long()) {
+    /// Those of the queues that are over their limit now keep their messages.
+    pub(crate) fn keep_excess<'a>(&mut self, queues: impl Iterator<Item = &'a Queue>, state: &State) {
+        for queue in queues.filter(|queue| queue.is_too_long()) {
             if is_broken(Variant::DropAtPromotion) {
                 self.watched.insert(queue.id);
             } else if let Some(limits) = queue.rules.limits {

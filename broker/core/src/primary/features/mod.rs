@@ -5,6 +5,8 @@
 pub(crate) mod ack_timeouts;
 pub(crate) mod dead_letters;
 pub(crate) mod expiry;
+pub(crate) mod export;
+pub(crate) mod fragments;
 pub(crate) mod length_limits;
 pub(crate) mod letter;
 pub(crate) mod loads;
@@ -13,5 +15,6 @@ pub(crate) mod part_copy;
 pub(crate) mod retries;
 pub(crate) mod router;
 pub(crate) mod settlements;
+pub(crate) mod transfers;
 pub(crate) mod unused;
 pub(crate) mod warnings;

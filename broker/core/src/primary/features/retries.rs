@@ -116,6 +116,11 @@ impl Retries {
     ) -> usize {
         let Some(retry) = self.queues.get_mut(&id) else { return 0 };
         let queue = state.queue(id).filter(|queue| !queue.retained.is_empty());
+        // The source of the move still forwards these letters.
+        if queue.is_some_and(|queue| state.vhost(queue.vhost).is_staged()) {
+            self.due.insert((now + DEAD_LETTER_RETRY_INTERVAL, id, target));
+            return 0;
+        }
         let is_running = |batch: &[Index]| batch.last().is_some_and(|last| dead_letters.is_pending(id, *last));
         let group = target.and_then(|target| retry.groups.get_mut(&target)).filter(|it| !it.letters.is_empty());
         let (queue, batch) = match (queue, target, group) {

@@ -8,6 +8,7 @@ use understudy_record::{Index, QueueId};
 use crate::command::{ConnectionId, ConnectionInfo};
 use crate::effect::{AmqpError, EffectKind, Outputs};
 use crate::primary::Primary;
+use crate::primary::features::settlements::Fate;
 use crate::primary::session::connection::Channel;
 use crate::primary::session::deliveries::Settlement;
 use crate::primary::session::origin::{ConsumerId, Origin};
@@ -17,6 +18,7 @@ const CONNECTION_OPEN: MethodId = MethodId::new(10, 40);
 
 impl Primary {
     pub(crate) fn connection_opened(&mut self, id: ConnectionId, info: ConnectionInfo) -> Result<(), AmqpError> {
+        self.check_placement(id, &info).map_err(|failure| failure.of(CONNECTION_OPEN))?;
         let admitted = self.admission.admit(id, info, &mut self.sessions, &self.state, &self.cx);
         admitted.map_err(|failure| failure.of(CONNECTION_OPEN))
     }
@@ -122,7 +124,13 @@ impl Primary {
     /// Cancels a closed channel's consumers, requeues its deliveries, and deletes the queues that thereby become abandoned.
     fn release_channel(&mut self, origin: Origin, channel: Channel, out: &mut Outputs) {
         let (left, handed_out) = self.dismantle_channel(origin, channel, out);
-        handed_out.into_iter().for_each(|(queue, index)| self.note_settled(queue, index, Settlement::Requeue));
+        for (queue, index) in handed_out {
+            // A failed pull must not drop a message for its delivery limit.
+            match origin.connection.is_pull() && self.state.queue(queue).is_some() {
+                true => self.settlements.add(queue, index, Fate::Requeued),
+                false => self.note_settled(queue, index, Settlement::Requeue),
+            }
+        }
         self.dead_letters.assign_rejections(origin);
         self.write_settled(out);
         self.consumers.end_draining(origin);

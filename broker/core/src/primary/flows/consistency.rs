@@ -21,13 +21,15 @@ impl Primary {
         self.expiries.assert_consistent(state);
         self.assert_handed_out_have_owners();
         let kept = self.expiries.queue_ids().chain(self.length_limits.queue_ids()).chain(self.unused.queue_ids());
-        for id in kept.chain(self.warnings.queue_ids()).chain(self.last_purges.keys()) {
+        for id in kept.chain(self.fragments.queue_ids()).chain(self.warnings.queue_ids()).chain(self.last_purges.keys())
+        {
             assert!(state.queue(*id).is_some(), "a component keeps deleted queue {id}");
         }
 
         let held = self.sessions.channels().filter_map(Channel::transaction).flat_map(|it| &it.published);
         let held = held.flat_map(|held| held.routed.message.parts.as_deref().unwrap_or_default());
-        let copied = self.dead_letters.copied_parts().chain(self.moves.copied_parts());
+        let copied =
+            self.dead_letters.copied_parts().chain(self.moves.copied_parts()).chain(self.transfers.imported_parts());
         let mut parts: Vec<_> = self.uploads.parts().chain(held).chain(copied).copied().collect();
         parts.sort_unstable_by_key(|part| part.index);
         assert_eq!(state.parts().unclaimed().collect::<Vec<_>>(), parts, "each unclaimed part has one owner");
@@ -39,7 +41,8 @@ impl Primary {
             assert_ne!(is_running, self.links.has_deadline(id), "{id:?} must either run or have a deadline");
         }
         for queue in state.queues().values() {
-            assert_eq!(queue.holds(), self.links.count_holds(queue.id), "the holds of queue {}", queue.id);
+            let holds = self.links.count_holds(queue.id) + usize::from(state.vhost(queue.vhost).is_staged());
+            assert_eq!(queue.holds(), holds, "the holds of queue {}", queue.id);
         }
         for Queue { id, .. } in state
             .queues()
@@ -49,6 +52,7 @@ impl Primary {
             let continues = consumers.is_runnable(*id)
                 || consumers.is_waiting(*id)
                 || loads.is_busy(*id)
+                || self.fragments.is_withholding(*id)
                 || self.marks.is_stalled(*id);
             assert!(continues, "queue {id} has messages and ready consumers, and no turn is coming");
         }

@@ -56,7 +56,12 @@ impl Primary {
     }
 
     /// The exchange's delayed messages are deleted with it. Returns the exchanges that had a binding to it.
-    fn delete_one_exchange(&mut self, vhost: VhostId, name: ShortStr, out: &mut Outputs) -> Vec<ShortStr> {
+    pub(in crate::primary) fn delete_one_exchange(
+        &mut self,
+        vhost: VhostId,
+        name: ShortStr,
+        out: &mut Outputs,
+    ) -> Vec<ShortStr> {
         let here = self.state.vhost(vhost);
         let (sources, delay_queue) = (here.sources_of(&Destination::Exchange(name.clone())), here.delay_queue(&name));
         let gate = self.state.write(Record::ExchangeDelete { name }.within(vhost), out);
@@ -82,6 +87,7 @@ impl Primary {
         self.expiries.forget_queue(id);
         self.length_limits.forget_queue(id);
         self.unused.forget_queue(id);
+        self.fragments.forget_queue(id);
         self.warnings.forget_queue(id);
         self.last_purges.remove(&id);
         self.state.write_discard(self.dead_letters.forget_queue(id).as_ref(), out);
@@ -96,8 +102,8 @@ impl Primary {
     /// Deletes an auto-delete queue that has just lost its last consumer. Returns whether it did; the deletion may have to
     /// wait for dead letters.
     pub(in crate::primary) fn delete_if_abandoned(&mut self, id: QueueId, out: &mut Outputs) -> bool {
-        // Consumers that a seal disconnects get the same grace period as after a change of primary.
-        if self.state.is_sealed() {
+        // Consumers that a seal or a move disconnects get the same grace period as after a change of primary.
+        if self.state.is_sealed() || self.is_unserved(id) {
             return false;
         }
         if self.consumers.has_any(id) || !self.state.queue(id).is_some_and(|it| it.spec.auto_delete && !it.is_held()) {
@@ -116,12 +122,22 @@ impl Primary {
     pub(super) fn delete_unused(&mut self, out: &mut Outputs) -> bool {
         for _ in 0..MAX_DELETIONS_PER_STEP {
             let Some(id) = self.unused.pop_due(&self.cx) else { return false };
+            // One set cannot tell whether a fragmented queue is unused.
+            if self.state.queue(id).is_some_and(|queue| self.state.vhost(queue.vhost).is_spread()) {
+                continue;
+            }
             // The timer of a queue with consumers restarts when the last one leaves, and that of a held queue when the hold ends.
-            if !self.consumers.has_any(id) && !self.state.queue(id).is_some_and(Queue::is_held) {
+            if !self.consumers.has_any(id) && !self.state.queue(id).is_some_and(Queue::is_held) && !self.is_unserved(id)
+            {
                 self.delete_after_letters(id, out);
             }
         }
         true
+    }
+
+    /// The timers of such a queue restart when this set serves its virtual host again.
+    fn is_unserved(&self, id: QueueId) -> bool {
+        self.state.queue(id).is_some_and(|queue| self.check_served(queue.vhost).is_err())
     }
 
     fn delete_after_letters(&mut self, id: QueueId, out: &mut Outputs) -> bool {

@@ -34,8 +34,10 @@ impl Primary {
     pub(crate) fn deliver(&mut self, out: &mut Outputs) -> bool {
         self.begin_marks(out);
         let have_expired = self.expire_sessions(out);
+        self.end_overdue_pause();
         self.write_settled(out);
         self.direct_replies.deliver(&mut self.sessions, &self.cx, out);
+        self.fragments.wake_due(&mut self.consumers, &self.cx);
         self.run_queues(out);
         self.consumers.resume_channels(&mut self.sessions);
         self.write_settled(out);
@@ -138,6 +140,9 @@ impl Primary {
         let (message, bytes) = (entry.message().ok_or(TurnEnd::Stored)?.clone(), entry.memory_bytes());
         if self.marks.gate(queue, index).is_none_or(|gate| gate > self.cx.committed) {
             return Err(TurnEnd::Unmarked);
+        }
+        if self.consumers.is_pull(consumer) && !self.fragments.try_give(queue, &self.sessions, &self.cx) {
+            return Err(TurnEnd::Idle);
         }
         let (redelivered, delivery_count) = self.marks.redelivery(&self.state, queue, index, entry.delivery_count);
         let delivery = DeliveryId { queue: id, index, requeues: entry.delivery_count };

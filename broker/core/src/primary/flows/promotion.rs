@@ -8,9 +8,15 @@ use understudy_record::{DeathReason as Reason, QueueId, Record, Rejection, Repli
 use crate::effect::Outputs;
 use crate::primary::Primary;
 use crate::primary::features::retries::Retries;
+use crate::queue::Queue;
+use crate::state::vhost::Vhost;
 
 impl Primary {
     pub(crate) fn start(&mut self, out: &mut Outputs) {
+        let staged = self.state.vhosts().iter().filter(|vhost| vhost.is_staged()).flat_map(Vhost::queue_ids);
+        for id in staged.collect::<Vec<_>>() {
+            self.state.queue_mut(id).into_iter().for_each(Queue::hold);
+        }
         self.inherit_sessions(out);
         let exclusive = self.state.queues().values().filter(|it| it.spec.exclusive && !self.sessions.has_owner(it.id));
         let exclusive: BTreeSet<QueueId> = exclusive.map(|queue| queue.id).collect();
@@ -33,7 +39,7 @@ impl Primary {
     }
 
     pub(crate) fn keep_excess_messages(&mut self) {
-        self.length_limits.keep_excess(&self.state);
+        self.length_limits.keep_excess(self.state.queues().values(), &self.state);
     }
 
     pub(crate) fn restart_unused_timers(&mut self) {

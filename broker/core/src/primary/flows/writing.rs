@@ -88,7 +88,7 @@ impl Primary {
     }
 
     /// The queue has something to deliver once `index` is committed.
-    pub(super) fn note_published(&mut self, id: QueueId, index: Index) {
+    pub(in crate::primary) fn note_published(&mut self, id: QueueId, index: Index) {
         let Some(queue) = self.state.queue(id) else { return };
         self.length_limits.watch(queue);
         self.expiries.watch(queue);

@@ -98,7 +98,9 @@ impl Primary {
         let queue = request.resolve(self.sessions.channel(caller.origin), queue)?;
         let binding = self.queue_binding(caller.vhost, Some(caller.origin), &queue, &request)?;
         let subscriber = Self::announced_to(&binding);
-        self.state.write_bind(caller.vhost, binding, out);
+        if !self.has_spread_binding(caller.vhost, &binding) {
+            self.state.write_bind(caller.vhost, binding, out);
+        }
         if let Some(queue) = subscriber {
             self.write_announcement(vec![queue], out);
         }
@@ -141,4 +143,29 @@ impl Primary {
         }
         Ok(self.state.topology_index())
     }
+}
+
+/// A definitions file does not keep the types of numbers, so arguments are compared by value.
+pub(in crate::primary) fn has_equivalent_binding(state: &State, vhost: VhostId, binding: &Binding) -> bool {
+    const MAX_SEARCHED: usize = 32;
+    let is_same = |other: &Binding| {
+        state.work().add(1);
+        (&other.destination, &other.source, &other.routing_key)
+            == (&binding.destination, &binding.source, &binding.routing_key)
+            && have_same_values(&other.arguments, &binding.arguments)
+    };
+    let to_destination = || state.bindings_to(vhost, &binding.destination);
+    match state.vhost(vhost).similar_bindings(binding) {
+        Some(mut similar) if to_destination().nth(MAX_SEARCHED).is_some() => similar.any(is_same),
+        _ => to_destination().any(is_same),
+    }
+}
+
+fn have_same_values(one: &Bytes, other: &Bytes) -> bool {
+    let (Some(one), Some(other)) = (arguments::decode(one), arguments::decode(other)) else { return false };
+    let is_in_other = |(name, value): (&ShortStr, &FieldValue)| {
+        let found = std::str::from_utf8(name.as_bytes()).ok().and_then(|name| other.get(name));
+        found.is_some_and(|found| arguments::same_value(value, found))
+    };
+    one.len() == other.len() && one.iter().all(is_in_other)
 }

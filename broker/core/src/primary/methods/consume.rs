@@ -86,7 +86,9 @@ impl Primary {
         let (queue, vhost_name) = (self.unlocked_queue(vhost, &name, Some(origin))?, self.state.vhost(vhost).name());
         let table = arguments::decode(&arguments).ok_or_else(error::malformed_table)?;
         arguments::check_consumer(&table, &error::queue(vhost_name, &name))?;
-        let (id, priority) = (queue.id, arguments::consumer_priority(&table));
+        // A link gets only the messages that no client here can take.
+        let priority = if origin.connection.is_pull() { i64::MIN } else { arguments::consumer_priority(&table) };
+        let id = queue.id;
         if self.consumers.has_exclusive(id)
             || exclusive && (queue.rules.single_active_consumer || self.consumers.has_any(id))
         {
@@ -99,6 +101,9 @@ impl Primary {
             Subscription { origin, tag: tag.clone(), queue: id, no_ack, exclusive, prefetch, priority, in_session };
         let (consumer, has_displaced) = self.consumers.add(spec, &queue.rules);
         self.sessions.channel(origin).consumers.insert(tag, consumer);
+        if self.state.vhost(vhost).is_spread() {
+            self.fragments.note_consumer(id);
+        }
         if has_displaced {
             self.marks.withdraw(queue);
         }
@@ -128,6 +133,9 @@ impl Primary {
         self.begin_marks(out);
         self.write_settled_of(id, out);
         self.note_use(id);
+        if self.state.vhost(caller.vhost).is_spread() && !origin.connection.is_internal() {
+            self.fragments.note_get(id, origin.connection, &self.cx);
+        }
         let in_session = self.note_taker(origin, id, out)?;
         self.expire_head(id, usize::MAX);
         let channel = self.sessions.channel(origin);

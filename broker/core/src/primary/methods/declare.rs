@@ -61,6 +61,7 @@ impl Primary {
         let replicate = replication(&self.cx, &table, here.policies.of(Target::Exchange, &name), &object)?;
         let deduplicates = deduplicates(&self.cx, Some(routing_kind(kind, &arguments)), &table, &object)?;
         let wanted = ExchangeSpec { name, kind, durable, auto_delete, internal, replicate, deduplicates, arguments };
+        self.check_spread_exchange(vhost, &wanted)?;
         if let Ok(exchange) = exchange_named(&self.state, vhost, &wanted.name) {
             assert_same_exchange(&wanted, &table, &exchange.spec, &object)?;
             return Ok(exchange.declared);
@@ -163,6 +164,7 @@ impl Primary {
         let replicate = if exclusive && !in_session { replication_of_exclusive(&self.cx) } else { replicate };
         let deduplicates = deduplicates(&self.cx, None, &table, &object)?;
         let wanted = QueueSpec { name, durable, exclusive, auto_delete, replicate, deduplicates, arguments };
+        self.check_spread_queue(vhost, &wanted, &table)?;
         let Some(queue) = known else { return self.create_queue(vhost, by, wanted, &table, &object, out) };
         if exclusive != queue.spec.exclusive || self.sessions.is_locked(queue.id, by) {
             return Err(error::locked(here.name(), &wanted.name));
@@ -189,7 +191,7 @@ impl Primary {
             if if_empty && (queue.ready() > 0 || self.dead_letters.has_any(queue, &self.cx)) {
                 return Err(error::not_empty(vhost, &name));
             }
-            if if_unused && self.consumers.has_any(id) {
+            if if_unused && self.consumers.count(id) > 0 {
                 return Err(error::in_use(error::queue(vhost, &name)));
             }
             message_count = amqp_count(queue.ready());
@@ -213,17 +215,7 @@ impl Primary {
         object: &str,
         out: &mut Outputs,
     ) -> Result<QueueId, Failure> {
-        let here = self.state.vhost(vhost);
-        if let Some(limit) = here.limits.max_queues.filter(|limit| here.names.len() as u64 >= *limit) {
-            return Err(error::too_many_queues(here.name(), &spec.name, limit));
-        }
-        refuse_proxy(by, here.policies.proxy_upstream(Target::Classic, &spec.name), object)?;
-        arguments::check_queue(table, object)?;
-        if table.get(QUEUE_TYPE).and_then(|kind| kind.as_str()) == Some("stream") {
-            return Err(error::not_implemented(format!(
-                "{object}: x-queue-type 'stream' is not supported; declare it as 'classic' or 'quorum', every queue is replicated"
-            )));
-        }
+        self.check_new_queue(vhost, by, &spec.name, table, object)?;
         self.check_forwarding(by, Kind::Queue, &spec.name, table.get(DEAD_LETTER_EXCHANGE))?;
         let owner = by.filter(|_| spec.exclusive);
         owner.map_or(Ok(()), |owner| self.check_session_queues(owner))?;
@@ -236,6 +228,28 @@ impl Primary {
             self.track(id, out);
         }
         Ok(id)
+    }
+
+    pub(super) fn check_new_queue(
+        &self,
+        vhost: VhostId,
+        by: Option<Origin>,
+        name: &ShortStr,
+        table: &FieldTable,
+        object: &str,
+    ) -> Result<(), Failure> {
+        let here = self.state.vhost(vhost);
+        if let Some(limit) = here.limits.max_queues.filter(|limit| here.names.len() as u64 >= *limit) {
+            return Err(error::too_many_queues(here.name(), name, limit));
+        }
+        refuse_proxy(by, here.policies.proxy_upstream(Target::Classic, name), object)?;
+        arguments::check_queue(table, object)?;
+        if table.get(QUEUE_TYPE).and_then(|kind| kind.as_str()) == Some("stream") {
+            return Err(error::not_implemented(format!(
+                "{object}: x-queue-type 'stream' is not supported; declare it as 'classic' or 'quorum', every queue is replicated"
+            )));
+        }
+        Ok(())
     }
 
     /// Checks the permissions for an argument by which a new queue or exchange passes messages on to `exchange`.
@@ -257,7 +271,7 @@ impl Primary {
     }
 }
 
-fn refuse_reserved_name(kind: &str, name: &ShortStr) -> Result<(), Failure> {
+pub(super) fn refuse_reserved_name(kind: &str, name: &ShortStr) -> Result<(), Failure> {
     if name.as_bytes().starts_with(RESERVED_PREFIX) { Err(error::reserved_name(kind, name)) } else { Ok(()) }
 }
 

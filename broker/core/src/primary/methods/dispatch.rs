@@ -57,12 +57,16 @@ impl Primary {
         connection.link.as_ref().map_or(Some(0), |link| link.sequence)?;
         connection.check_command(&self.state, origin.channel, command)?.ok()?;
         let caller = Caller { origin, vhost: connection.vhost };
+        self.check_spread(caller, command).ok()?;
         self.resolve_queue(caller, name.clone()).ok()
     }
 
     /// Methods with an ordinary reply return it with its gate. The others send their own.
     fn carry_out(&mut self, caller: Caller, command: Command, out: &mut Outputs) -> Result<(), Failure> {
         let Caller { origin, vhost } = caller;
+        if !matches!(command, Command::BasicPublish(_) | Command::BasicAck { .. }) {
+            self.check_spread(caller, &command)?;
+        }
         let (gate, no_wait, reply) = match command {
             Command::ChannelOpen | Command::ChannelClose => return Ok(()),
             Command::ExchangeDeclare { passive: true, name, no_wait, .. } => {
@@ -81,7 +85,9 @@ impl Primary {
             Command::ExchangeBind { destination, source, routing_key, no_wait, arguments } => {
                 let binding =
                     BindRequest { source, routing_key, arguments }.to_exchange(&self.state, vhost, destination)?;
-                self.state.write_bind(vhost, binding, out);
+                if !self.has_spread_binding(vhost, &binding) {
+                    self.state.write_bind(vhost, binding, out);
+                }
                 (self.state.topology_index(), no_wait, EffectKind::ExchangeBindOk)
             }
             Command::ExchangeUnbind { destination, source, routing_key, no_wait, arguments } => {
@@ -123,6 +129,10 @@ impl Primary {
             }
             Command::BasicCancel { consumer_tag, no_wait } => {
                 (self.cancel(origin, &consumer_tag, out), no_wait, EffectKind::BasicCancelOk { consumer_tag })
+            }
+            Command::PublishBegin(_) if origin.connection.is_pull() => return Ok(()),
+            Command::BasicPublish(publish) if origin.connection.is_pull() => {
+                return self.publish_pulled(caller, publish, out);
             }
             Command::PublishBegin(head) => return self.check_publish(caller, &head).map(drop),
             Command::PublishPart { body } => {

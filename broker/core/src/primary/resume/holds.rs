@@ -71,7 +71,7 @@ impl Primary {
         }
     }
 
-    pub(super) fn lift_holds(&mut self, queues: Vec<QueueId>, out: &mut Outputs) {
+    pub(in crate::primary) fn lift_holds(&mut self, queues: Vec<QueueId>, out: &mut Outputs) {
         self.state.work().add(queues.len());
         for id in queues {
             if self.state.queue_mut(id).is_some_and(Queue::lift_hold) {

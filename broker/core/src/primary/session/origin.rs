@@ -7,7 +7,7 @@ use understudy_record::VhostId;
 
 use crate::command::ConnectionId;
 use crate::effect::{Effect, EffectKind, Outputs};
-use crate::routing::bcc_storage;
+use crate::routing::{bcc_storage, cc_bcc};
 
 /// The channel that a command came from and its replies go to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,7 +39,7 @@ impl Origin {
         | EffectKind::BasicGetOk { message, .. }
         | EffectKind::BasicReturn { message, .. } = &mut kind
         {
-            bcc_storage::hide(message);
+            if self.connection.is_pull() { cc_bcc::restore_header(message) } else { bcc_storage::hide(message) }
         }
         out.effects.push(Effect { connection: self.connection, channel: self.channel, kind });
     }

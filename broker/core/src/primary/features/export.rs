@@ -1,0 +1,185 @@
+//! Turns one virtual host into batches of records for the target of a move, while the virtual host keeps changing.
+//!
+//! Each batch has the changes to the topology, the changes to messages that were copied earlier, and further messages, oldest
+//! first. After a complete batch the copy equals the virtual host at that moment. Exclusive queues are left out.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use hashbrown::HashSet;
+use understudy_record::{Binding, Destination, Index, QueueId, Record, SeenKey, ShortStr, VhostId};
+
+use crate::bounds::{
+    MARKS_PER_RECORD, MAX_MESSAGES_PER_RECORD, MAX_MOVED_DELIVERY_COUNT, SEEN_PER_RECORD, TRANSFER_BATCH_BYTES,
+    TRANSFER_BATCH_MESSAGES,
+};
+use crate::queue::Queue;
+use crate::queue::copied::CopiedChanges;
+use crate::state::State;
+use crate::state::vhost::Vhost;
+use crate::transfer::{TransferItem, TransferRecord};
+
+/// What the target has been sent.
+#[derive(Debug)]
+pub(crate) struct Export {
+    vhost: VhostId,
+    topology_index: Option<Index>,
+    /// With the record that declared each.
+    exchanges: BTreeMap<ShortStr, Index>,
+    /// With whether each is internal.
+    queues: BTreeMap<QueueId, bool>,
+    bindings: Vec<Binding>,
+    bytes_copied: u64,
+}
+
+/// A batch in the making.
+#[derive(Default)]
+struct Batch {
+    items: Vec<TransferItem>,
+    messages: usize,
+    bytes: u64,
+}
+
+impl Export {
+    pub(crate) fn new(vhost: VhostId) -> Self {
+        let (exchanges, queues, bindings) = Default::default();
+        Self { vhost, topology_index: None, exchanges, queues, bindings, bytes_copied: 0 }
+    }
+
+    /// The next batch, and whether it is complete.
+    pub(crate) fn next_batch(&mut self, state: &mut State) -> (Vec<TransferItem>, bool) {
+        let mut batch = Batch::default();
+        if self.topology_index.replace(state.topology_index()) != Some(state.topology_index()) {
+            self.add_topology(state, &mut batch.items);
+        }
+        let mut is_complete = true;
+        for id in self.queues.keys() {
+            let Some(mut changes) = state.queue_mut(*id).map(Queue::take_copied_changes) else { continue };
+            let Some(queue) = state.queue(*id) else { continue };
+            let before = batch.bytes;
+            let (up_to, has_all) = batch.add_messages(queue, state, &mut changes);
+            add_changes(queue, changes, &mut batch.items);
+            state.queue_mut(*id).into_iter().for_each(|queue| queue.note_copied(up_to, batch.bytes - before));
+            is_complete &= has_all;
+        }
+        self.bytes_copied += batch.bytes;
+        (batch.items, is_complete)
+    }
+
+    /// The state that only clients change, for the last batch. Messages up to `flag_up_to` count as delivered.
+    pub(crate) fn closing_items(&self, state: &State, flag_up_to: Index) -> Vec<TransferItem> {
+        let marks: Vec<_> = self.queues(state).flat_map(|queue| queue.marks_at_least(flag_up_to)).collect();
+        let marks = marks.chunks(MARKS_PER_RECORD).map(|marks| Record::Marks { marks: marks.to_vec() });
+        let consumed = self.queues(state).filter(|it| it.had_consumer).map(|it| Record::Consumed { queue: it.id });
+        let mut keys = Vec::new();
+        for name in self.exchanges.keys() {
+            let held = state.vhost(self.vhost).exchanges.get(name).and_then(|exchange| exchange.keys.as_deref());
+            keys.extend(held.into_iter().flat_map(|held| held.held()).map(|held| SeenKey {
+                vhost: self.vhost,
+                exchange: name.clone(),
+                key: held.key,
+                expires_ms: held.expires_ms,
+            }));
+        }
+        let seen = keys.chunks(SEEN_PER_RECORD).map(|keys| Record::Seen { keys: keys.to_vec(), alone: true });
+        marks.chain(consumed).chain(seen).map(TransferItem::from).collect()
+    }
+
+    pub(crate) fn queues<'a>(&'a self, state: &'a State) -> impl Iterator<Item = &'a Queue> {
+        self.queues.keys().filter_map(|id| state.queue(*id))
+    }
+
+    pub(crate) fn bytes_copied(&self) -> u64 {
+        self.bytes_copied
+    }
+
+    /// Stops tracking changes.
+    pub(crate) fn end(self, state: &mut State) {
+        self.queues.keys().for_each(|id| state.queue_mut(*id).into_iter().for_each(Queue::forget_copied));
+    }
+
+    fn add_topology(&mut self, state: &State, items: &mut Vec<TransferItem>) {
+        let vhost = state.vhost(self.vhost);
+        let is_replaced =
+            |name: &ShortStr, declared: &Index| vhost.exchanges.get(name).is_none_or(|it| it.declared != *declared);
+        let deleted = self.exchanges.extract_if(.., |name, declared| is_replaced(name, declared));
+        let deleted: BTreeSet<ShortStr> = deleted.map(|(name, _)| name).collect();
+        // The target removes the bindings of a deleted exchange, also if its successor has the same ones.
+        let is_gone = |binding: &mut Binding| {
+            let to_deleted = matches!(&binding.destination, Destination::Exchange(name) if deleted.contains(name));
+            to_deleted || deleted.contains(&binding.source) || !vhost.is_bound(binding)
+        };
+        items.extend(self.bindings.extract_if(.., is_gone).map(|binding| Record::Unbind(binding).into()));
+        let gone = self.queues.extract_if(.., |id, _| state.queue(*id).is_none());
+        items.extend(
+            gone.filter(|(_, is_internal)| !is_internal).map(|(queue, _)| Record::QueueDelete { queue }.into()),
+        );
+        items.extend(deleted.into_iter().map(|name| Record::ExchangeDelete { name }.into()));
+        self.add_declarations(vhost, state, items);
+        let known: HashSet<&Binding> = self.bindings.iter().collect();
+        let is_copied = |binding: &Binding| match &binding.destination {
+            Destination::Queue(queue) => self.queues.contains_key(queue),
+            Destination::Exchange(_) => true,
+        };
+        let new: Vec<_> = vhost.binding_snapshot().filter(|it| is_copied(it) && !known.contains(it)).collect();
+        drop(known);
+        items.extend(new.iter().map(|binding| Record::Bind(binding.clone()).into()));
+        self.bindings.extend(new);
+    }
+
+    fn add_declarations(&mut self, vhost: &Vhost, state: &State, items: &mut Vec<TransferItem>) {
+        let creating = |index, record| TransferItem::Record(TransferRecord { index, expires_ms: 0, record });
+        let exchanges =
+            vhost.exchanges.values().filter(|it| !it.is_built_in() && !self.exchanges.contains_key(&it.spec.name));
+        for (name, exchange) in exchanges.map(|it| (it.spec.name.clone(), it)).collect::<BTreeMap<_, _>>() {
+            self.exchanges.insert(name, exchange.declared);
+            self.queues.extend(exchange.delay_queue.map(|id| (id, true)));
+            let index = exchange.delay_queue.map_or(Index(0), |id| id.0);
+            items.push(creating(index, Record::ExchangeDeclare(exchange.spec.clone())));
+        }
+        let queues: BTreeSet<_> = vhost.names.values().copied().filter(|id| !self.queues.contains_key(id)).collect();
+        for queue in queues.into_iter().filter_map(|id| state.queue(id)).filter(|queue| !queue.spec.exclusive) {
+            self.queues.insert(queue.id, false);
+            items.push(creating(queue.id.0, Record::QueueDeclare(queue.spec.clone())));
+        }
+    }
+}
+
+impl Batch {
+    /// Adds the queue's next messages, and their delivery counts to `changes`. Returns the newest copied message, and whether
+    /// the queue has none beyond it.
+    fn add_messages(&mut self, queue: &Queue, state: &State, changes: &mut CopiedChanges) -> (Index, bool) {
+        let mut up_to = queue.copied_up_to();
+        for (index, entry) in queue.entries_from(up_to.next()) {
+            if self.messages >= TRANSFER_BATCH_MESSAGES || self.bytes >= TRANSFER_BATCH_BYTES {
+                return (up_to, false);
+            }
+            self.items.push(TransferItem::Message {
+                queue: queue.id,
+                index,
+                expires_ms: queue.expires(index).map_or(0, |deadline| deadline.get()),
+                message: entry.message().cloned(),
+                parts: state.parts().of(index).cloned(),
+            });
+            changes.returned.extend((entry.delivery_count > 0).then_some((index, entry.delivery_count)));
+            changes.retained.extend(queue.retained.reason(index).map(|_| index));
+            (self.messages, self.bytes, up_to) = (self.messages + 1, self.bytes + u64::from(entry.bytes()), index);
+        }
+        (up_to, true)
+    }
+}
+
+fn add_changes(
+    of: &Queue,
+    CopiedChanges { removed, returned, retained }: CopiedChanges,
+    items: &mut Vec<TransferItem>,
+) {
+    let queue = of.id;
+    let repeat =
+        |(index, count): (Index, u32)| std::iter::repeat_n(index, count.min(MAX_MOVED_DELIVERY_COUNT) as usize);
+    let returned: Vec<_> = returned.into_iter().flat_map(repeat).collect();
+    let retained: Vec<_> = retained.into_iter().filter_map(|index| Some((index, of.retained.reason(index)?))).collect();
+    let dequeues = removed.chunks(MAX_MESSAGES_PER_RECORD).map(|it| Record::Dequeue { queue, messages: it.to_vec() });
+    let requeues = returned.chunks(MAX_MESSAGES_PER_RECORD).map(|it| Record::Requeue { queue, messages: it.to_vec() });
+    let retains = retained.chunks(MAX_MESSAGES_PER_RECORD).map(|it| Record::Retain { queue, messages: it.to_vec() });
+    items.extend(dequeues.chain(requeues).chain(retains).map(TransferItem::from));
+}

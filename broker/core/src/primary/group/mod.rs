@@ -1,0 +1,6 @@
+//! This set's part in a group: the placement of its virtual hosts, and both ends of a move. [`crate::transfer`] describes the
+//! protocol.
+
+pub(crate) mod placement;
+pub(crate) mod receiving;
+pub(crate) mod sending;

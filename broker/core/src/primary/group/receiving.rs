@@ -1,0 +1,290 @@
+//! The target's side of a move. It replays the source's records under its own IDs. The copied queues are held until the
+//! activation, so they expire, drop and deliver nothing.
+
+use std::collections::BTreeMap;
+
+use understudy_record::{
+    Binding, DeliveryMark, Destination, Index, Message, PartRef, QueueId, Record, SeenKey, ShortStr, VhostId,
+    VhostPlacement, VhostRole,
+};
+
+use crate::effect::Outputs;
+use crate::primary::Primary;
+use crate::primary::features::transfers::{Import, ImportedQueue};
+use crate::queue::Queue;
+use crate::routing::batch::RoutedMessage;
+use crate::routing::dedup_keys::headers_of;
+use crate::state::incoming::{Placement, release_time};
+use crate::transfer::{TransferRecord, TransferRequest, TransferStep};
+
+const RESTARTED: &str = "the target no longer has this attempt's copy; its primary may have changed";
+
+impl Primary {
+    pub(crate) fn receive_transfer(&mut self, request: TransferRequest, out: &mut Outputs) -> Result<(), String> {
+        let TransferRequest { vhost: name, from, generation, step } = request;
+        let unknown = || format!("the target has not received virtual host '{name}' from the catalog yet");
+        let vhost = self.state.vhosts().named(&name).ok_or_else(unknown)?;
+        let (id, from, known) = (vhost.id, from.detached(), vhost.placement.as_ref().ok_or_else(unknown)?);
+        let is_current = known.generation == generation;
+        match (step, &known.role) {
+            (TransferStep::Begin, VhostRole::Elsewhere { .. }) if !vhost.is_empty() => {
+                return Err(format!(
+                    "the target still has queues or exchanges of virtual host '{name}' that it does not serve"
+                ));
+            }
+            (TransferStep::Begin, VhostRole::Elsewhere { .. }) if is_current => {
+                self.begin_import(id, generation, from, out)
+            }
+            (
+                TransferStep::Begin,
+                VhostRole::Elsewhere { .. } | VhostRole::Receiving { .. } | VhostRole::Received { .. },
+            ) if known.generation < generation => {
+                self.begin_import(id, generation, from, out);
+            }
+            (TransferStep::Records(records), VhostRole::Receiving { .. }) if is_current => {
+                self.import(id, records, out)?
+            }
+            (TransferStep::Finish(counts), VhostRole::Receiving { .. }) if is_current => {
+                self.check_import(id, &counts, out)?;
+                self.place(id, VhostPlacement { generation, role: VhostRole::Received { from } }, out);
+            }
+            (TransferStep::Activate, VhostRole::Received { .. }) if is_current => {
+                self.activate(id, generation.saturating_add(1), out);
+            }
+            // The source is sealed, so only an earlier activation can have raised the generation.
+            (TransferStep::Activate, _) if known.generation > generation => {}
+            (TransferStep::Activate, _) => {
+                return Err(format!("the target has lost its copy of virtual host '{name}'; the source keeps its own"));
+            }
+            (_, role) => {
+                return Err(format!(
+                    "the target has virtual host '{name}' as {role:?} in generation {}, not {generation}",
+                    known.generation
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn activate(&mut self, vhost: VhostId, generation: u64, out: &mut Outputs) {
+        self.place(vhost, VhostPlacement { generation, role: VhostRole::Owned }, out);
+        self.keep_excess_of(vhost);
+        let mut queues: Vec<_> = self.state.vhost(vhost).queue_ids().collect();
+        queues.sort_unstable();
+        self.lift_holds(queues, out);
+    }
+
+    fn begin_import(&mut self, vhost: VhostId, generation: u64, from: ShortStr, out: &mut Outputs) {
+        self.forget_transfers(vhost, out);
+        // First, so that no log has a complete copy with some of its queues deleted.
+        self.place(vhost, VhostPlacement { generation, role: VhostRole::Receiving { from } }, out);
+        self.clear_vhost(vhost, out);
+        self.transfers.put_import(vhost, Import::default());
+    }
+
+    /// After an error the attempt cannot continue.
+    fn import(&mut self, vhost: VhostId, records: Vec<TransferRecord>, out: &mut Outputs) -> Result<(), String> {
+        let mut import = self.transfers.take_import(vhost).ok_or(RESTARTED)?;
+        let time_before = self.state.wall_ms();
+        let outcome = records.into_iter().try_for_each(|record| self.import_record(vhost, &mut import, record, out));
+        if self.state.wall_ms() != time_before {
+            self.write_wall_ms(self.cx.time.wall_ms, out);
+        }
+        self.transfers.put_import(vhost, import);
+        outcome.inspect_err(|_| self.forget_transfers(vhost, out))
+    }
+
+    /// Ends the import, and checks that each queue has as many messages as at the source.
+    fn check_import(&mut self, vhost: VhostId, counts: &[(QueueId, u64)], out: &mut Outputs) -> Result<(), String> {
+        let import = self.transfers.take_import(vhost).ok_or(RESTARTED)?;
+        let length = |source| Some(self.state.queue(import.queues.get(source)?.id)?.len() as u64);
+        let is_whole = counts.len() == self.state.vhost(vhost).queue_ids().count()
+            && counts.iter().all(|(source, count)| length(source) == Some(*count));
+        self.transfers.put_import(vhost, import);
+        self.forget_transfers(vhost, out);
+        if is_whole {
+            Ok(())
+        } else {
+            Err("the copy differs from the source in its number of queues or messages".to_owned())
+        }
+    }
+
+    fn import_record(
+        &mut self,
+        vhost: VhostId,
+        import: &mut Import,
+        TransferRecord { index: source, expires_ms, record }: TransferRecord,
+        out: &mut Outputs,
+    ) -> Result<(), String> {
+        match record {
+            Record::Publish { targets, message } => {
+                let [queue] = targets[..] else { return Err(unexpected("a message for several queues")) };
+                let index = self.import_message(import, queue, message, expires_ms, out)?;
+                queue_of(import, queue)?.messages.insert(source, index);
+            }
+            Record::Part { body } if !import.parts.contains_key(&source) => {
+                let bytes = u32::try_from(body.len()).map_err(|_| unexpected("an oversized part"))?;
+                import.parts.insert(source, PartRef { index: self.state.write(Record::Part { body }, out), bytes });
+            }
+            Record::Dequeue { queue, messages } => {
+                let queue = queue_of(import, queue)?;
+                self.state.write_dequeue(
+                    queue.id,
+                    messages.iter().filter_map(|it| queue.messages.remove(it)).collect(),
+                    out,
+                );
+            }
+            Record::Requeue { queue, messages } => {
+                let queue = queue_of(import, queue)?;
+                self.state.write_requeue(
+                    queue.id,
+                    messages.iter().filter_map(|it| queue.messages.get(it).copied()).collect(),
+                    out,
+                );
+            }
+            Record::Retain { queue, messages } => {
+                let queue = queue_of(import, queue)?;
+                let messages =
+                    messages.iter().filter_map(|(it, reason)| Some((*queue.messages.get(it)?, *reason))).collect();
+                self.state.write(Record::Retain { queue: queue.id, messages }, out);
+                self.retries.schedule(queue.id, [], self.cx.time.steady);
+            }
+            Record::Marks { marks } => self.import_marks(import, marks, out)?,
+            Record::Consumed { queue } => {
+                _ = self.state.write(Record::Consumed { queue: queue_of(import, queue)?.id }, out)
+            }
+            Record::Seen { keys, alone: true } => {
+                self.write_wall_ms(self.cx.time.wall_ms, out);
+                let keys = keys.into_iter().map(|key| SeenKey { vhost, ..key }).collect();
+                self.write_imported(Record::Seen { keys, alone: true }, out)?;
+            }
+            record => self.import_topology(vhost, import, source, record, out)?,
+        }
+        Ok(())
+    }
+
+    fn import_topology(
+        &mut self,
+        vhost: VhostId,
+        import: &mut Import,
+        source: Index,
+        record: Record,
+        out: &mut Outputs,
+    ) -> Result<(), String> {
+        match record {
+            Record::QueueDeclare(_) | Record::ExchangeDeclare(_) => {
+                // A delayed-message exchange creates a queue too.
+                let id = QueueId(self.write_imported(record.within(vhost), out)?);
+                if let Some(queue) = self.state.queue_mut(id) {
+                    queue.hold();
+                    import.queues.insert(QueueId(source), ImportedQueue { id, messages: BTreeMap::new() });
+                }
+            }
+            Record::QueueDelete { queue } => {
+                let id = queue_of(import, queue)?.id;
+                if self.state.queue(id).is_none_or(Queue::is_internal) {
+                    return Err(unexpected("the deletion of an internal queue"));
+                }
+                import.queues.remove(&queue);
+                self.discard_queue(id, out);
+            }
+            Record::ExchangeDelete { name }
+                if self.state.vhost(vhost).exchanges.get(&name).is_some_and(|it| !it.is_built_in()) =>
+            {
+                self.delete_one_exchange(vhost, name, out);
+                import.queues.retain(|_, queue| self.state.queue(queue.id).is_some());
+            }
+            Record::Bind(binding) => {
+                _ = self.write_imported(Record::Bind(own_binding(import, binding)?).within(vhost), out)?
+            }
+            Record::Unbind(binding) => {
+                _ = self.write_imported(Record::Unbind(own_binding(import, binding)?).within(vhost), out)?
+            }
+            _ => return Err(unexpected("a record that does not belong in a move")),
+        }
+        Ok(())
+    }
+
+    fn import_message(
+        &mut self,
+        import: &mut Import,
+        source: QueueId,
+        mut message: Message,
+        expires_ms: u64,
+        out: &mut Outputs,
+    ) -> Result<Index, String> {
+        let id = queue_of(import, source)?.id;
+        let claimed = message.parts.take();
+        if let Some(parts) = &claimed {
+            let parts = parts.iter().map(|part| import.parts.get(&part.index).copied()).collect::<Option<_>>();
+            message.parts = Some(parts.ok_or_else(|| unexpected("a message without its parts"))?);
+        }
+        self.state
+            .check_publish(self.state.last_index().next(), &[id], &[], &message)
+            .map_err(|error| unexpected(&error.to_string()))?;
+        claimed.iter().flat_map(|parts| parts.iter()).for_each(|part| _ = import.parts.remove(&part.index));
+        let routed = RoutedMessage { message, targets: vec![id], seen: Vec::new() };
+        match self.state.queue(id).and_then(|queue| published_at(queue, &routed.message, expires_ms)) {
+            Some(wall_ms) => self.write_wall_ms(wall_ms, out),
+            None => self.state.write_time(std::slice::from_ref(&routed), &self.cx, out),
+        }
+        let index = self.state.write_message(routed.targets, routed.message, false, out);
+        self.note_published(id, index);
+        Ok(index)
+    }
+
+    /// The messages that the source may have delivered are flagged like those of an earlier primary.
+    fn import_marks(
+        &mut self,
+        import: &mut Import,
+        source: Vec<DeliveryMark>,
+        out: &mut Outputs,
+    ) -> Result<(), String> {
+        let mut marks = Vec::new();
+        for DeliveryMark { queue, priority, up_to } in source {
+            let queue = queue_of(import, queue)?;
+            let last = queue.messages.range(..=up_to).next_back();
+            marks.extend(last.map(|(_, up_to)| DeliveryMark { queue: queue.id, priority, up_to: *up_to }));
+        }
+        if !marks.is_empty() {
+            self.write_imported(Record::Marks { marks: marks.clone() }, out)?;
+        }
+        marks.iter().for_each(|mark| self.state.queue_mut(mark.queue).into_iter().for_each(Queue::inherit_marks));
+        Ok(())
+    }
+
+    fn write_wall_ms(&mut self, wall_ms: u64, out: &mut Outputs) {
+        if self.state.wall_ms() != wall_ms {
+            self.state.write(Record::Time { wall_ms }, out);
+        }
+    }
+
+    fn write_imported(&mut self, record: Record, out: &mut Outputs) -> Result<Index, String> {
+        self.state.try_write(record, out).map_err(|error| unexpected(&error.to_string()))
+    }
+}
+
+/// The time at which a publish gives the message this deadline. Replicas compute deadlines from the logged time.
+fn published_at(queue: &Queue, message: &Message, expires_ms: u64) -> Option<u64> {
+    let from_one = match queue.is_internal() {
+        _ if expires_ms == 0 => None,
+        true => release_time(&headers_of(&message.properties), 1),
+        false => Placement::of(&message.properties).deadline(queue, 1),
+    };
+    Some(expires_ms.saturating_sub(from_one?.get()) + 1)
+}
+
+fn queue_of(import: &mut Import, source: QueueId) -> Result<&mut ImportedQueue, String> {
+    import.queues.get_mut(&source).ok_or_else(|| unexpected("a record for an unknown queue"))
+}
+
+fn own_binding(import: &mut Import, mut binding: Binding) -> Result<Binding, String> {
+    if let Destination::Queue(queue) = &mut binding.destination {
+        *queue = queue_of(import, *queue)?.id;
+    }
+    Ok(binding)
+}
+
+fn unexpected(what: &str) -> String {
+    format!("the target cannot apply what the source sent: {what}")
+}

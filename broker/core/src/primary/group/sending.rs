@@ -1,0 +1,128 @@
+//! The source's side of a move.
+//!
+//! The caller sends a step only when the log up to that point is confirmable. So an attempt begins only under a committed
+//! generation, which no deposed primary can exceed, and the target is activated only after a committed seal.
+
+use understudy_record::variant::{Variant, is_broken};
+use understudy_record::{Index, VhostId, VhostPlacement, VhostRole};
+
+use crate::effect::Outputs;
+use crate::error;
+use crate::primary::Primary;
+use crate::primary::features::transfers::{Attempt, NextStep};
+use crate::queue::Queue;
+use crate::transfer::{MovePhase, MoveStatus, OutgoingTransfer, TransferAnswer, TransferItem, TransferStep};
+
+type Step = TransferStep<TransferItem>;
+
+impl Primary {
+    pub(crate) fn advance_transfer(
+        &mut self,
+        answer: Option<TransferAnswer>,
+        out: &mut Outputs,
+    ) -> Option<OutgoingTransfer> {
+        let (vhost, to) = self.outgoing_move()?;
+        let (id, name, to) = (vhost.id, vhost.name().clone(), to.clone());
+        let is_sealed = matches!(vhost.role(), Some(VhostRole::Sealed { .. }));
+        let outcome = self.transfers.take_outstanding().map(|ticket| match answer {
+            Some((answered, outcome)) if answered == ticket => outcome,
+            _ => Err("the answer of the target was lost".to_owned()),
+        });
+        let step = match outcome {
+            Some(Err(problem)) => {
+                self.fail_attempt(problem);
+                return None;
+            }
+            None if is_sealed => Step::Activate,
+            Some(Ok(())) if is_sealed => {
+                self.clear_vhost(id, out);
+                self.advance_role(id, VhostRole::Elsewhere { set: to }, out);
+                return None;
+            }
+            None => {
+                self.advance_role(id, VhostRole::Sending { to: to.clone() }, out);
+                self.transfers.begin_attempt(id);
+                Step::Begin
+            }
+            Some(Ok(())) => self.next_step(out)?,
+        };
+        let ticket = self.transfers.issue_ticket(self.state.vhost(id).placement.as_ref()?.generation);
+        Some(OutgoingTransfer { vhost: name, to, ticket, step })
+    }
+
+    pub(crate) fn move_status(&self) -> Option<MoveStatus> {
+        let (vhost, to) = self.outgoing_move()?;
+        let phase = match vhost.role() {
+            Some(VhostRole::Sealed { .. }) => MovePhase::Sealed,
+            _ if self.transfers.is_paused(vhost.id) => MovePhase::Paused,
+            _ => MovePhase::Copying,
+        };
+        let queues = vhost.queue_ids().filter_map(|id| self.state.queue(id)).filter(|queue| !queue.spec.exclusive);
+        let total = queues.map(Queue::uncopied_bytes).sum();
+        let (bytes_copied, bytes_left) = match phase {
+            MovePhase::Sealed => (total, 0),
+            _ => (self.transfers.attempt().map_or(0, |attempt| attempt.export.bytes_copied()), total),
+        };
+        let (attempts, problem) = self.transfers.history();
+        let (vhost, to, problem) = (vhost.name().clone(), to.clone(), problem.map(str::to_owned));
+        Some(MoveStatus { vhost, to, phase, bytes_copied, bytes_left, attempts, problem })
+    }
+
+    fn next_step(&mut self, out: &mut Outputs) -> Option<Step> {
+        let mut attempt = self.transfers.take_attempt()?;
+        let (id, placement) = (attempt.vhost, self.state.vhost(attempt.vhost).placement.clone()?);
+        let VhostPlacement { generation, role: VhostRole::Sending { to } } = placement else { return None };
+        let step = match std::mem::replace(&mut attempt.next, NextStep::Copy) {
+            NextStep::Copy => self.copy(&mut attempt, false),
+            NextStep::Pause if is_broken(Variant::MoveWithoutPause) => self.copy(&mut attempt, true),
+            NextStep::Pause => {
+                attempt.paused_at = Some(self.cx.time.steady);
+                self.transfers.put_attempt(attempt);
+                self.close_unadmitted(id, error::moving(self.state.vhost(id).name(), &to), out);
+                self.keep_excess_of(id);
+                // The commit of this step also withdraws the look-ahead of the delivery marks, before they are copied.
+                return Some(Step::Records(Vec::new()));
+            }
+            NextStep::Finish(counts) => {
+                attempt.next = NextStep::Seal;
+                Step::Finish(counts)
+            }
+            NextStep::Seal => {
+                attempt.export.end(&mut self.state);
+                self.place(id, VhostPlacement { generation, role: VhostRole::Sealed { to } }, out);
+                return Some(Step::Activate);
+            }
+        };
+        self.transfers.put_attempt(attempt);
+        Some(step)
+    }
+
+    /// The first complete batch without clients is the last. Expiry and delayed messages may change the virtual host after it,
+    /// but no client sees that, and the target does the same to its copy.
+    fn copy(&mut self, attempt: &mut Attempt, must_end: bool) -> Step {
+        let (mut items, is_complete) = attempt.export.next_batch(&mut self.state);
+        let queues = || attempt.export.queues(&self.state);
+        attempt.next = match attempt.paused_at.is_some() || must_end {
+            _ if !is_complete => NextStep::Copy,
+            false => NextStep::Pause,
+            true if queues().any(|queue| self.has_unwritten_letters(queue)) => NextStep::Copy,
+            true => {
+                items.extend(attempt.export.closing_items(&self.state, self.marks.flag_up_to()));
+                NextStep::Finish(queues().map(|queue| (queue.id, queue.len() as u64)).collect())
+            }
+        };
+        Step::Records(items)
+    }
+
+    /// Whether the queue has rejected or dropped messages that the target would take for ready ones.
+    fn has_unwritten_letters(&self, queue: &Queue) -> bool {
+        let has_expired = |index: Index| queue.expires(index).is_some_and(|at| at.get() <= self.cx.time.wall_ms);
+        self.dead_letters.in_queue(queue).any(|index| queue.retained.reason(index).is_none() && !has_expired(index))
+    }
+
+    /// Those of the virtual host's queues that are over their limit keep their messages, as after a change of primary.
+    pub(super) fn keep_excess_of(&mut self, vhost: VhostId) {
+        let queues = self.state.vhost(vhost).queue_ids().filter_map(|id| self.state.queue(id));
+        self.length_limits.keep_excess(queues, &self.state);
+    }
+}

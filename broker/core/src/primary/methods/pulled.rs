@@ -1,0 +1,58 @@
+//! A publish on a pull connection: a message from another set's fragment enters this set's.
+//!
+//! It goes to the channel's last declared queue, and is not routed or checked again, so it keeps its exchange, routing key and
+//! properties. The flag `mandatory` says that the source has flagged it as redelivered.
+
+use understudy_protocol::{FieldValue, Properties};
+use understudy_record::{Message, ShortStr, VhostRole};
+
+use crate::command::Publish;
+use crate::effect::Outputs;
+use crate::error::Failure;
+use crate::primary::Primary;
+use crate::primary::session::confirms::ConfirmGate;
+use crate::primary::session::origin::Caller;
+use crate::routing::batch::RoutedMessage;
+use crate::routing::cc_bcc;
+
+/// A pulled message keeps its delivery count up to this value. Each costs a record.
+const MAX_KEPT_REQUEUES: i64 = 100;
+
+impl Primary {
+    pub(super) fn publish_pulled(
+        &mut self,
+        caller: Caller,
+        publish: Publish,
+        out: &mut Outputs,
+    ) -> Result<(), Failure> {
+        let (origin, parts) = (caller.origin, self.uploads.take(caller.origin));
+        let id = self.resolve_queue(caller, ShortStr::EMPTY);
+        let id = id.inspect_err(|_| self.state.write_discard(parts.as_ref(), out))?;
+        let Publish { exchange, routing_key, mandatory: is_redelivered, properties, body, .. } = publish;
+        let sent = Properties::from_raw(properties.clone());
+        let properties = cc_bcc::of(&sent, true).ok().and_then(|(_, stored)| stored).unwrap_or(properties);
+        let persistent = sent.is_persistent() && self.state.is_durable(id);
+        let message = Message { exchange, routing_key, properties, persistent, parts, body };
+
+        // A draining set may have reported that it is empty, and a full fragment must not drop a message for this one.
+        let receives = self.state.vhost(caller.vhost).role() == Some(&VhostRole::Spread);
+        if !receives || self.state.queue(id).is_none_or(|queue| queue.overflows(1, message.body_bytes())) {
+            self.state.write_discard(message.parts.as_ref(), out);
+            self.sessions.nack_now(origin, out);
+            return Ok(());
+        }
+        let index = self.write_publish(RoutedMessage { message, targets: vec![id], seen: Vec::new() }, out);
+        for _ in 0..if is_redelivered { requeues(&sent) } else { 0 } {
+            self.state.write_requeue(id, vec![index], out);
+        }
+        self.fragments.note_pulled(id, &self.cx);
+        self.sessions.confirm_after(origin, ConfirmGate { index: self.state.last_index(), from_memory: false });
+        Ok(())
+    }
+}
+
+/// Of a redelivered message. Only a requeue can set the flag here, so a flag from a failover counts as one.
+fn requeues(properties: &Properties) -> i64 {
+    let count = properties.headers().and_then(|headers| headers.get("x-delivery-count").and_then(FieldValue::as_int));
+    count.unwrap_or(1).clamp(1, MAX_KEPT_REQUEUES)
+}

@@ -1,0 +1,229 @@
+//! The rules of a spread virtual host, whose topology has to be the same in every set.
+//!
+//! A client never changes that topology here. Its connection task asks [`Primary::spread_change`] what a declaration would add,
+//! has the group add it to all sets, and only then submits the command. Features that need one place for a whole queue are refused.
+
+use understudy_protocol::FieldTable;
+use understudy_record::{Binding, ExchangeKind, ExchangeSpec, QueueSpec, Replicate, ShortStr, VhostId};
+
+use crate::admin_command::AdminCommand;
+use crate::arguments::{self, ALTERNATE_EXCHANGE, EXPIRES, SINGLE_ACTIVE_CONSUMER};
+use crate::command::{Command, is_pseudo_queue, is_reply_queue};
+use crate::definitions::BindingDefinition;
+use crate::error::{self, Failure, precondition_failed};
+use crate::policy::selection::Target;
+use crate::primary::Primary;
+use crate::primary::methods::binding::{BindRequest, has_equivalent_binding};
+use crate::primary::methods::declare::refuse_reserved_name;
+use crate::primary::methods::deduplication::deduplicates;
+use crate::primary::methods::exchange_types::check_exchange_type;
+use crate::primary::methods::lookup::refuse_default_exchange;
+use crate::primary::methods::selective::replication;
+use crate::primary::session::origin::{Caller, Origin};
+use crate::routing::delay::routing_kind;
+
+const ELSEWHERE: &str = "use a vhost that is not spread";
+const UNREPLICATED: (&str, &str) =
+    ("the replication mode 'none'", "set x-understudy-replicate to 'all' or 'configuration'");
+const BY_API: &str = "use the management API, which does it in every set";
+
+impl Primary {
+    /// The change that all sets need before a client's command can succeed. `None` if there is none, or the command will fail.
+    /// `last_queue` replaces the channel's last declared queue.
+    pub(crate) fn spread_change(
+        &self,
+        origin: Origin,
+        command: &Command,
+        last_queue: Option<&ShortStr>,
+    ) -> Option<AdminCommand> {
+        let connection = self.sessions.get(origin.connection).filter(|it| !it.failed)?;
+        let caller = Caller { origin, vhost: connection.vhost };
+        self.state.vhost(caller.vhost).is_spread().then(|| self.missing(caller, command, last_queue).ok())??
+    }
+
+    /// Refuses the commands that a spread virtual host does not allow.
+    pub(super) fn check_spread(&self, caller: Caller, command: &Command) -> Result<(), Failure> {
+        if !self.state.vhost(caller.vhost).is_spread() {
+            return Ok(());
+        }
+        let (what, remedy) = match command {
+            Command::BasicConsume { queue, .. } if is_pseudo_queue(queue) => ("direct reply-to", ELSEWHERE),
+            Command::BasicConsume { exclusive: true, .. } => ("exclusive consumers", ELSEWHERE),
+            _ if caller.origin.connection.is_internal() => return Ok(()),
+            Command::QueuePurge { .. } => ("queue.purge", BY_API),
+            Command::QueueDelete { .. } => ("queue.delete", BY_API),
+            Command::QueueUnbind { .. } => ("queue.unbind", BY_API),
+            Command::ExchangeDelete { .. } => ("exchange.delete", BY_API),
+            Command::ExchangeUnbind { .. } => ("exchange.unbind", BY_API),
+            _ if self.missing(caller, command, None)?.is_none() => return Ok(()),
+            _ => {
+                return Err(precondition_failed(format!(
+                    "vhost '{}' is spread, and the group's first set has not made this change; check that the set is \
+                     available, and try again",
+                    self.state.vhost(caller.vhost).name()
+                )));
+            }
+        };
+        Err(self.unsupported(caller.vhost, what, remedy))
+    }
+
+    /// Applies to administrators too.
+    pub(super) fn check_spread_queue(
+        &self,
+        vhost: VhostId,
+        spec: &QueueSpec,
+        table: &FieldTable,
+    ) -> Result<(), Failure> {
+        let (what, remedy) = match spec {
+            _ if !self.state.vhost(vhost).is_spread() => return Ok(()),
+            QueueSpec { exclusive: true, .. } => ("exclusive queues", ELSEWHERE),
+            QueueSpec { auto_delete: true, .. } => ("auto-delete queues", "declare the queue without auto-delete"),
+            QueueSpec { deduplicates: true, .. } => ("deduplication", ELSEWHERE),
+            QueueSpec { replicate: Replicate::Nothing, .. } => UNREPLICATED,
+            _ if table.contains(EXPIRES) => (EXPIRES, "declare the queue without it"),
+            _ if table.get(SINGLE_ACTIVE_CONSUMER).and_then(|it| it.as_bool()) == Some(true) => {
+                (SINGLE_ACTIVE_CONSUMER, ELSEWHERE)
+            }
+            _ => return Ok(()),
+        };
+        Err(self.unsupported(vhost, what, remedy))
+    }
+
+    /// Applies to administrators too.
+    pub(super) fn check_spread_exchange(&self, vhost: VhostId, spec: &ExchangeSpec) -> Result<(), Failure> {
+        let (what, remedy) = match spec {
+            _ if !self.state.vhost(vhost).is_spread() => return Ok(()),
+            ExchangeSpec { auto_delete: true, .. } => {
+                ("auto-delete exchanges", "declare the exchange without auto-delete")
+            }
+            ExchangeSpec { deduplicates: true, .. } => ("deduplication", ELSEWHERE),
+            ExchangeSpec { replicate: Replicate::Nothing, .. } => UNREPLICATED,
+            _ => return Ok(()),
+        };
+        Err(self.unsupported(vhost, what, remedy))
+    }
+
+    /// Whether a spread virtual host has the binding. The group compares arguments by value, so their types may differ.
+    pub(super) fn has_spread_binding(&self, vhost: VhostId, binding: &Binding) -> bool {
+        let here = self.state.vhost(vhost);
+        let has_equivalent = || !binding.arguments.is_empty() && has_equivalent_binding(&self.state, vhost, binding);
+        here.is_spread() && (here.is_bound(binding) || has_equivalent())
+    }
+
+    /// What the command would add to the topology, if it is valid and permitted.
+    fn missing(
+        &self,
+        Caller { origin, vhost }: Caller,
+        command: &Command,
+        last_queue: Option<&ShortStr>,
+    ) -> Result<Option<AdminCommand>, Failure> {
+        let (here, mut resolved) = (self.state.vhost(vhost), None);
+        let change = match command {
+            Command::QueueDeclare { passive: false, name, .. } if !here.names.contains_key(name) => {
+                self.new_queue(vhost, origin, command)?
+            }
+            Command::ExchangeDeclare { passive: false, name, .. } if !here.exchanges.contains_key(name) => {
+                self.new_exchange(vhost, command)?
+            }
+            Command::QueueBind { queue, exchange, routing_key, arguments, .. } => {
+                let channel = self.sessions.get(origin.connection).and_then(|it| it.channels().get(&origin.channel));
+                let last_queue = last_queue.or(channel.map(|channel| &channel.last_queue)).filter(|it| !it.is_empty());
+                let named =
+                    Some(queue).filter(|it| !it.is_empty()).or(last_queue).ok_or_else(error::no_previous_queue)?;
+                let routing_key = if queue.is_empty() && routing_key.is_empty() { named } else { routing_key }.clone();
+                let (queue, exchange, arguments) = (named.clone(), exchange.clone(), arguments.clone());
+                let request = BindRequest {
+                    source: exchange.clone(),
+                    routing_key: routing_key.clone(),
+                    arguments: arguments.clone(),
+                };
+                resolved = Some(Command::QueueBind { queue, exchange, routing_key, no_wait: false, arguments });
+                self.new_binding(vhost, self.queue_binding(vhost, None, named, &request)?, named, true)
+            }
+            Command::ExchangeBind { destination, source, routing_key, arguments, .. } => {
+                let request = BindRequest {
+                    source: source.clone(),
+                    routing_key: routing_key.clone(),
+                    arguments: arguments.clone(),
+                };
+                self.new_binding(
+                    vhost,
+                    request.to_exchange(&self.state, vhost, destination.clone())?,
+                    destination,
+                    false,
+                )
+            }
+            _ => None,
+        };
+        let Some((change, connection)) = change.zip(self.sessions.get(origin.connection)) else { return Ok(None) };
+        self.admission.check_command(&connection.info, vhost, resolved.as_ref().unwrap_or(command), &self.state)?;
+        Ok(Some(change))
+    }
+
+    fn new_queue(&self, vhost: VhostId, by: Origin, command: &Command) -> Result<Option<AdminCommand>, Failure> {
+        let Command::QueueDeclare { name, durable, exclusive, auto_delete, arguments, .. } = command.clone() else {
+            return Ok(None);
+        };
+        if name.is_empty() {
+            return Err(self.unsupported(vhost, "server-named queues", "give the queue a name"));
+        }
+        if is_reply_queue(&name) {
+            return Err(self.unsupported(vhost, "direct reply-to", ELSEWHERE));
+        }
+        refuse_reserved_name("queue", &name)?;
+        self.refuse_spread_proxy(vhost, Target::Classic, &name)?;
+        let (here, table) =
+            (self.state.vhost(vhost), arguments::decode(&arguments).ok_or_else(error::malformed_table)?);
+        let object = error::queue(here.name(), &name);
+        let replicate = replication(&self.cx, &table, here.policies.of(Target::of_queue(&table), &name), &object)?;
+        let deduplicates = deduplicates(&self.cx, None, &table, &object)?;
+        let spec = QueueSpec { name, durable, exclusive, auto_delete, replicate, deduplicates, arguments };
+        self.check_spread_queue(vhost, &spec, &table)?;
+        self.check_new_queue(vhost, Some(by), &spec.name, &table, &object)?;
+        let QueueSpec { name, arguments, .. } = spec;
+        Ok(Some(AdminCommand::DeclareQueue { vhost: here.name().clone(), name, durable, auto_delete, arguments }))
+    }
+
+    fn new_exchange(&self, vhost: VhostId, command: &Command) -> Result<Option<AdminCommand>, Failure> {
+        let Command::ExchangeDeclare { name, kind, durable, auto_delete, internal, arguments, .. } = command.clone()
+        else {
+            return Ok(None);
+        };
+        let kind = ExchangeKind::from_name(kind.as_bytes()).ok_or_else(|| error::unknown_exchange_type(&kind))?;
+        refuse_default_exchange(&name)?;
+        refuse_reserved_name("exchange", &name)?;
+        self.refuse_spread_proxy(vhost, Target::Exchange, &name)?;
+        let (here, table) =
+            (self.state.vhost(vhost), arguments::decode(&arguments).ok_or_else(error::malformed_table)?);
+        let object = error::exchange(here.name(), &name);
+        let replicate = replication(&self.cx, &table, here.policies.of(Target::Exchange, &name), &object)?;
+        let deduplicates = deduplicates(&self.cx, Some(routing_kind(kind, &arguments)), &table, &object)?;
+        let spec = ExchangeSpec { name, kind, durable, auto_delete, internal, replicate, deduplicates, arguments };
+        self.check_spread_exchange(vhost, &spec)?;
+        check_exchange_type(&self.cx, kind, &table, &object)?;
+        arguments::check_exchange_name(ALTERNATE_EXCHANGE, &table, &object)?;
+        let (ExchangeSpec { name, arguments, .. }, vhost) = (spec, here.name().clone());
+        Ok(Some(AdminCommand::DeclareExchange { vhost, name, kind, durable, auto_delete, internal, arguments }))
+    }
+
+    fn new_binding(&self, vhost: VhostId, binding: Binding, to: &ShortStr, to_queue: bool) -> Option<AdminCommand> {
+        if self.has_spread_binding(vhost, &binding) {
+            return None;
+        }
+        let (Binding { source, routing_key, arguments, .. }, vhost) = (binding, self.state.vhost(vhost).name().clone());
+        let destination = to.clone();
+        Some(AdminCommand::Bind(BindingDefinition { vhost, source, destination, to_queue, routing_key, arguments }))
+    }
+
+    fn refuse_spread_proxy(&self, vhost: VhostId, target: Target, name: &ShortStr) -> Result<(), Failure> {
+        let upstream = self.state.vhost(vhost).policies.proxy_upstream(target, name);
+        upstream.map_or(Ok(()), |_| Err(self.unsupported(vhost, "proxies", "remove proxy-upstream from the policy")))
+    }
+
+    fn unsupported(&self, vhost: VhostId, what: &str, remedy: &str) -> Failure {
+        let vhost = self.state.vhost(vhost).name();
+        precondition_failed(format!(
+            "vhost '{vhost}' is spread over several sets and does not support {what}; {remedy}"
+        ))
+    }
+}
