@@ -24,6 +24,7 @@ use crate::logins::Logins;
 use crate::primary::Primary;
 use crate::response::Response;
 use crate::routes::Routes;
+use crate::sets::{Asked, Routed, Sets};
 use crate::statistics::{QueueMetrics, Statistics};
 
 /// The largest request body, as in RabbitMQ. The caller of [`Api::handle`] enforces it while reading.
@@ -67,6 +68,7 @@ pub enum Caller {
 
 pub struct Api {
     host: Box<dyn Host>,
+    sets: Box<dyn Sets>,
     primary: Primary,
     settings: Settings,
     connections: Arc<Connections>,
@@ -74,6 +76,8 @@ pub struct Api {
     logins: Logins,
     routes: Routes,
     requests: Arc<Semaphore>,
+    /// Separate, or two busy sets could wait for each other.
+    requests_of_sets: Arc<Semaphore>,
     message_reads: Arc<Semaphore>,
 }
 
@@ -81,6 +85,7 @@ impl Api {
     /// Also starts the task that samples rates.
     pub fn start(
         host: Box<dyn Host>,
+        sets: Box<dyn Sets>,
         replica: Replica,
         settings: Settings,
         connections: Arc<Connections>,
@@ -88,6 +93,7 @@ impl Api {
         let (primary, statistics, logins) = (Primary::new(replica), Statistics::default(), Logins::default());
         let api = Arc::new(Self {
             host,
+            sets,
             primary,
             settings,
             connections,
@@ -95,6 +101,7 @@ impl Api {
             logins,
             routes: Routes::new(),
             requests: Arc::new(Semaphore::new(MAX_REQUESTS)),
+            requests_of_sets: Arc::new(Semaphore::new(MAX_REQUESTS)),
             message_reads: Arc::new(Semaphore::new(MAX_MESSAGE_READS)),
         });
         let sampler = api.clone();
@@ -104,13 +111,24 @@ impl Api {
 
     /// Answers a request under `/api`. A replica that is not the primary answers 503.
     pub async fn handle(self: &Arc<Self>, caller: Caller, request: Request<Bytes>) -> Response {
+        self.admit(caller, request, None).await
+    }
+
+    /// Answers a request that another set of the group has passed on, without passing it on again.
+    pub async fn handle_for_set(self: &Arc<Self>, caller: Caller, request: Request<Bytes>) -> Response {
+        let asked = Asked::of(request.headers());
+        self.admit(caller, request, Some(asked)).await
+    }
+
+    async fn admit(self: &Arc<Self>, caller: Caller, request: Request<Bytes>, asked: Option<Asked>) -> Response {
         // The console has its own login form, and does not want the browser's.
         let challenges = !request.headers().contains_key("x-requested-with");
-        let (api, permit) = (self.clone(), self.requests.clone().acquire_owned().await);
+        let requests = if asked.is_some() { &self.requests_of_sets } else { &self.requests };
+        let (api, permit) = (self.clone(), requests.clone().acquire_owned().await);
         // A task of its own, so that a change is finished and logged even if the client disconnects.
         let task = tokio::spawn(async move {
             let _permit = permit;
-            api.answer(caller, request).await
+            api.answer(caller, request, asked).await
         });
         let outcome = task.await.unwrap_or_else(|error| Err(error.into()));
         let mut response = outcome.unwrap_or_else(ApiError::into_response);
@@ -155,7 +173,12 @@ impl Api {
         &self.statistics
     }
 
-    async fn answer(self: Arc<Self>, caller: Caller, request: Request<Bytes>) -> Result<Response> {
+    async fn answer(
+        self: Arc<Self>,
+        caller: Caller,
+        request: Request<Bytes>,
+        asked: Option<Asked>,
+    ) -> Result<Response> {
         let (user, client) = match &caller {
             Caller::Administrator(name) => (User::administrator(name), "gRPC".to_owned()),
             Caller::Client(client) => {
@@ -164,7 +187,7 @@ impl Api {
             }
         };
         let (name, method, path) = (user.name().to_owned(), request.method().clone(), request.uri().path().to_owned());
-        let outcome = tokio::time::timeout(TIMEOUT, self.run(user, caller, request)).await;
+        let outcome = tokio::time::timeout(TIMEOUT, self.run(user, caller, request, asked)).await;
         let response = outcome.unwrap_or_else(|_| Err(self.timed_out())).unwrap_or_else(ApiError::into_response);
         if !method.is_safe() {
             let status = response.status().as_u16();
@@ -173,10 +196,16 @@ impl Api {
         Ok(response)
     }
 
-    async fn run(self: &Arc<Self>, user: User, caller: Caller, request: Request<Bytes>) -> Result<Response> {
+    async fn run(
+        self: &Arc<Self>,
+        user: User,
+        caller: Caller,
+        request: Request<Bytes>,
+        asked: Option<Asked>,
+    ) -> Result<Response> {
         let (route, parameters) = self.routes.find(request.method(), request.uri().path())?;
-        let via = if let Caller::Client(client) = caller { client.via } else { None };
-        let call = Call::new(self.clone(), user, via, parameters, request);
+        let members = self.sets.members().await.map(Arc::new);
+        let call = Call::new(self.clone(), user, caller, parameters, request, members.clone());
         let vhost = call.optional("vhost");
         call.user().check(route.need, vhost.as_ref())?;
         if let Some(vhost) = vhost
@@ -184,7 +213,12 @@ impl Api {
         {
             return Err(ApiError::not_found());
         }
-        (route.handler)(call).await
+        let Some(members) = members else { return (route.handler)(call).await };
+        let routed = Routed::new(&*self.sets, &members, call, route.path, route.handler)?;
+        match asked {
+            Some(asked) => routed.serve(asked).await,
+            None => routed.route().await,
+        }
     }
 
     async fn log_in(&self, client: &Client, headers: &HeaderMap) -> Result<User> {

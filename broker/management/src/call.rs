@@ -8,13 +8,18 @@ use bytes::Bytes;
 use http::Request;
 use serde_json::{Map, Value};
 use understudy_definitions::{Entry, to_arguments};
+use understudy_proto::AdminChange;
+use understudy_proto::admin_change::Change;
+use understudy_proto::admin_outcome::Kind;
 use understudy_record::ShortStr;
 
 use crate::access::User;
-use crate::api::Api;
+use crate::api::{Api, Caller};
 use crate::direct::Direct;
 use crate::error::{ApiError, Result};
+use crate::host::Client;
 use crate::primary::Primary;
+use crate::sets::{self, Members, Placements};
 
 /// The largest table of arguments or properties: what fits into an AMQP frame of the default size.
 pub(crate) const MAX_TABLE_BYTES: usize = 120 << 10;
@@ -25,25 +30,37 @@ const MAX_OBJECT_BYTES: usize = 256 << 10;
 /// The decoded values of a path's placeholders.
 pub(crate) type Parameters = BTreeMap<String, Bytes>;
 
+/// The decoded query.
+#[derive(Clone)]
+pub(crate) struct QueryPairs(BTreeMap<String, String>);
+
+#[derive(Clone)]
 pub(crate) struct Call {
     api: Arc<Api>,
     user: User,
-    via: Option<String>,
+    caller: Caller,
     parameters: Parameters,
-    query: BTreeMap<String, String>,
+    query: QueryPairs,
     request: Request<Bytes>,
+    /// `None` outside a group.
+    members: Option<Arc<Members>>,
+    /// The objects in the answer get a field `set`.
+    names_set: bool,
+    /// The answer will be merged with those of other sets.
+    part: Option<Arc<Placements>>,
 }
 
 impl Call {
     pub(crate) fn new(
         api: Arc<Api>,
         user: User,
-        via: Option<String>,
+        caller: Caller,
         parameters: Parameters,
         request: Request<Bytes>,
+        members: Option<Arc<Members>>,
     ) -> Self {
-        let query = form_urlencoded::parse(request.uri().query().unwrap_or_default().as_bytes()).into_owned().collect();
-        Self { api, user, via, parameters, query, request }
+        let query = QueryPairs::parse(request.uri().query().unwrap_or_default());
+        Self { api, user, caller, parameters, query, request, members, names_set: false, part: None }
     }
 
     pub(crate) fn api(&self) -> &Arc<Api> {
@@ -60,12 +77,63 @@ impl Call {
 
     /// The name of the broker that the client is connected to.
     pub(crate) fn entry_node(&self) -> String {
-        self.via.clone().unwrap_or_else(|| self.primary().name())
+        match &self.caller {
+            Caller::Client(Client { via: Some(via), .. }) => via.clone(),
+            _ => self.primary().name(),
+        }
+    }
+
+    pub(crate) fn caller(&self) -> &Caller {
+        &self.caller
+    }
+
+    pub(crate) fn request(&self) -> &Request<Bytes> {
+        &self.request
     }
 
     /// Connects as the user to the virtual host in the path.
     pub(crate) async fn connect(&self) -> Result<Direct> {
-        self.primary().connect(self.user.connection_info(self.name("vhost")?)).await
+        match self.primary().connect(self.user.connection_info(self.name("vhost")?)).await {
+            Err(_) if self.members.is_some() && sets::has_left(self).await? => Err(ApiError::misdirected()),
+            outcome => outcome,
+        }
+    }
+
+    /// Makes the changes in the whole group, if there is one, and waits for their commit. Fails with the first refusal.
+    pub(crate) async fn administer(&self, changes: Vec<Change>) -> Result<()> {
+        let changes = changes.into_iter().map(|change| AdminChange { change: Some(change) }).collect();
+        let outcomes = self.api.host().administer(changes).await?;
+        let refusal = outcomes.into_iter().find(|outcome| !matches!(outcome.kind(), Kind::Changed | Kind::Unchanged));
+        refusal.map_or(Ok(()), |refusal| Err(ApiError::bad_request(refusal.why)))
+    }
+
+    // ---- the group
+
+    pub(crate) fn members(&self) -> Option<&Members> {
+        self.members.as_deref()
+    }
+
+    /// The same request, about objects that belong to one set.
+    pub(crate) fn for_set(&self, part: Option<Arc<Placements>>) -> Self {
+        Self { names_set: true, part, ..self.clone() }
+    }
+
+    /// The value for the field `set` of the objects in the answer.
+    pub(crate) fn answering_set(&self) -> Option<&str> {
+        self.members().filter(|_| self.names_set).map(|members| members.own.as_str())
+    }
+
+    pub(crate) fn name_set(&self, object: &mut Value) {
+        self.answering_set().into_iter().for_each(|set| object["set"] = set.into());
+    }
+
+    pub(crate) fn part(&self) -> Option<&Arc<Placements>> {
+        self.part.as_ref()
+    }
+
+    /// Whether the virtual host and its objects belong in this answer, and not in another set's.
+    pub(crate) fn lists(&self, vhost: &[u8]) -> bool {
+        self.part.as_ref().is_none_or(|placements| placements.lists(vhost))
     }
 
     // ---- the path
@@ -96,18 +164,20 @@ impl Call {
 
     // ---- the query and the headers
 
-    /// An empty value counts as absent.
+    pub(crate) fn parsed_query(&self) -> &QueryPairs {
+        &self.query
+    }
+
     pub(crate) fn query(&self, name: &str) -> Option<&str> {
-        self.query.get(name).map(String::as_str).filter(|value| !value.is_empty())
+        self.query.text(name)
     }
 
     pub(crate) fn flag(&self, name: &str) -> bool {
-        self.query(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+        self.query.flag(name)
     }
 
     pub(crate) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>> {
-        let invalid = |_| ApiError::bad_request(format!("parameter '{name}' must be a non-negative integer"));
-        self.query(name).map(|value| value.parse().map_err(invalid)).transpose()
+        self.query.number(name)
     }
 
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
@@ -127,6 +197,26 @@ impl Call {
 
     pub(crate) fn fields(&self) -> Result<Entry> {
         self.object().map(Entry::new)
+    }
+}
+
+impl QueryPairs {
+    pub(crate) fn parse(query: &str) -> Self {
+        Self(form_urlencoded::parse(query.as_bytes()).into_owned().collect())
+    }
+
+    /// An empty value counts as absent.
+    pub(crate) fn text(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str).filter(|value| !value.is_empty())
+    }
+
+    pub(crate) fn flag(&self, name: &str) -> bool {
+        self.text(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    }
+
+    pub(crate) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>> {
+        let invalid = |_| ApiError::bad_request(format!("parameter '{name}' must be a non-negative integer"));
+        self.text(name).map(|value| value.parse().map_err(invalid)).transpose()
     }
 }
 

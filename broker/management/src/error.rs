@@ -45,6 +45,11 @@ impl ApiError {
         Self::new(StatusCode::UNAUTHORIZED, "not_authorised", reason)
     }
 
+    /// Another set serves the virtual host, or none does at present. Nothing was changed.
+    pub(crate) fn misdirected() -> Self {
+        Self::new(StatusCode::MISDIRECTED_REQUEST, "misdirected", "this set does not serve the virtual host")
+    }
+
     pub(crate) fn internal(reason: impl ToString) -> Self {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal_error", reason.to_string())
     }
@@ -63,7 +68,7 @@ impl From<String> for ApiError {
 
 impl From<AmqpError> for ApiError {
     fn from(error: AmqpError) -> Self {
-        let reason = understudy_node::wire::bare(&error.text, error.code).to_owned();
+        let reason = error.code.without_name(&error.text).to_owned();
         match error.code {
             ReplyCode::NotFound => Self::new(StatusCode::NOT_FOUND, "not_found", reason),
             ReplyCode::AccessRefused | ReplyCode::NotAllowed => Self::unauthorised(reason),

@@ -7,6 +7,7 @@
 //! - Requests on queues, exchanges, bindings and messages run as AMQP commands of the logged-in user (`direct`), so they have
 //!   AMQP's permissions and errors. Other changes are administrative commands. Both are answered after their commit.
 //! - `routes` has the table of all routes, with the access that each one needs.
+//! - In a group, `sets` passes a request to the sets that hold its objects, and merges their answers.
 
 mod access;
 mod api;
@@ -25,6 +26,7 @@ mod message;
 mod primary;
 mod response;
 mod routes;
+mod sets;
 mod statistics;
 
 pub use api::{Api, Caller, MAX_BODY_BYTES, Replica, Settings};
@@ -32,8 +34,9 @@ pub use connections::{Connection, Connections, Registration};
 pub use console::console_file;
 pub use error::ApiError;
 pub use held::with_permit;
-pub use host::{Client, Failover, Host, Listener, NodeReport, Progress};
+pub use host::{Client, Failover, GroupChange, GroupOutcome, Host, Listener, NodeReport, Progress};
 pub use link::{LinkId, LinkKind, LinkReport, LinkState};
 pub use response::Response;
 pub use routes::route_list;
+pub use sets::{CallFailure, Members, Sets};
 pub use statistics::{QueueMetrics, QueueSample};

@@ -2,17 +2,19 @@
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
+use std::ops::Range;
 
 use axum::body::Body;
 use bytes::Bytes;
 use fancy_regex::{Regex, RegexBuilder};
-use futures::{Stream, StreamExt, stream};
+use futures::{Stream, StreamExt, TryFutureExt, TryStreamExt, stream};
 use serde_json::{Map, Value};
 
-use crate::call::Call;
+use crate::call::{Call, QueryPairs};
 use crate::error::{ApiError, Result};
 use crate::primary::DESCRIPTIONS_PER_SLICE;
 use crate::response::{self, Response};
+use crate::sets::{self, Head, Placements};
 
 const DEFAULT_PAGE_SIZE: usize = 100;
 const MAX_PAGE_SIZE: usize = 500;
@@ -22,7 +24,15 @@ const MAX_BACKTRACKING: usize = 2000;
 
 /// An item of a list, in a form that is cheaper to keep than its JSON.
 pub(crate) trait Row: Send + 'static {
+    /// In a group, the row is wherever its virtual host is. Such rows are ordered by virtual host first.
+    const IS_PLACED: bool = false;
+
     fn to_json(&self) -> Value;
+
+    /// Only needed for placed rows.
+    fn vhost(&self) -> &[u8] {
+        &[]
+    }
 
     /// What the `name` filter is applied to.
     fn name(&self) -> Cow<'_, str> {
@@ -50,19 +60,23 @@ impl Row for Value {
 pub(crate) struct Selection<T> {
     rows: Vec<T>,
     page: Option<Page>,
-    columns: Option<String>,
+    query: Query,
+    /// The value of each row's field `set`.
+    set: Option<String>,
+    /// For one set's part of a group's list: its first line, and the rows of spread virtual hosts.
+    part: Option<(Head, Vec<T>)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Page {
+pub(crate) struct Page {
     number: usize,
     size: usize,
     total: usize,
     filtered: usize,
 }
 
-#[derive(Default)]
-struct Query {
+#[derive(Clone, Default)]
+pub(crate) struct Query {
     /// Its number, from 1, and its size.
     page: Option<(usize, usize)>,
     filter: Option<Regex>,
@@ -73,44 +87,99 @@ struct Query {
 
 /// Answers with the rows that the query selects.
 pub(crate) async fn respond<T: Row>(call: &Call, rows: Vec<T>) -> Result<Response> {
-    Ok(select(call, rows).await?.respond(|rows| std::future::ready(Ok(rows.iter().map(Row::to_json).collect()))))
+    Ok(select(call, rows).await?.respond_with_rows())
 }
 
-/// Answers with one object, reduced to the requested `columns`.
-pub(crate) fn respond_with_one(call: &Call, object: Value) -> Response {
-    response::json(&project(object, call.query("columns")))
+/// Answers with one object, reduced to the requested `columns` unless it is still to be merged.
+pub(crate) fn respond_with_one(call: &Call, mut object: Value) -> Response {
+    call.name_set(&mut object);
+    response::json(&project(object, call.query("columns").filter(|_| call.part().is_none())))
 }
 
 pub(crate) async fn select<T: Row>(call: &Call, rows: Vec<T>) -> Result<Selection<T>> {
-    let query = Query::of(call)?;
-    tokio::task::spawn_blocking(move || query.select(rows)).await?
+    let (query, part) = (Query::parse(call.parsed_query())?, call.part().cloned());
+    let select = move || match part {
+        Some(placements) => query.select_part(rows, &placements),
+        None => query.select(rows),
+    };
+    Ok(Selection { set: call.answering_set().map(str::to_owned), ..tokio::task::spawn_blocking(select).await?? })
 }
 
-impl<T: Send + 'static> Selection<T> {
+impl<T: Row> Selection<T> {
     /// `render` gets one slice of the rows at a time, and may leave out those that no longer exist. If it fails, the response
     /// breaks off.
-    pub(crate) fn respond<F>(self, render: impl FnMut(Vec<T>) -> F + Send + 'static) -> Response
+    pub(crate) fn respond<F>(self, mut render: impl FnMut(Vec<T>) -> F + Send + 'static) -> Response
     where
         F: Future<Output = Result<Vec<Value>>> + Send + 'static,
     {
-        let slices = stream::iter(self.rows).chunks(DESCRIPTIONS_PER_SLICE).then(render);
-        response::json_body(Body::from_stream(encode(slices.boxed(), self.page, self.columns)))
+        let Self { rows, page, query, set, part } = self;
+        let (head, spread) = part.unzip();
+        let slices = |rows, is_spread| stream::iter(rows).chunks(DESCRIPTIONS_PER_SLICE).map(move |it| (is_spread, it));
+        let rendered = slices(spread.unwrap_or_default(), true)
+            .chain(slices(rows, false))
+            .then(move |(is_spread, slice)| render(slice).map_ok(move |objects| (is_spread, objects)))
+            .map_ok(move |(is_spread, mut objects)| {
+                set.iter().for_each(|set| objects.iter_mut().for_each(|object| object["set"] = set.as_str().into()));
+                (is_spread, objects)
+            });
+        response::json_body(match head {
+            Some(head) => sets::encode_part(head, rendered.boxed(), query, T::IS_PLACED),
+            None => Body::from_stream(encode(rendered.map_ok(|(_, objects)| objects).boxed(), page, query.columns)),
+        })
+    }
+
+    pub(crate) fn respond_with_rows(self) -> Response {
+        self.respond(|rows| std::future::ready(Ok(rows.iter().map(Row::to_json).collect())))
     }
 }
 
 impl Query {
-    fn of(call: &Call) -> Result<Self> {
-        let size = call.number("page_size")?.unwrap_or(DEFAULT_PAGE_SIZE);
-        let page = call.number("page")?.map(|number| (number, size));
+    pub(crate) fn parse(query: &QueryPairs) -> Result<Self> {
+        let size = query.number("page_size")?.unwrap_or(DEFAULT_PAGE_SIZE);
+        let page = query.number("page")?.map(|number| (number, size));
         if page.is_some_and(|(number, size)| number == 0 || !(1..=MAX_PAGE_SIZE).contains(&size)) {
             return Err(format!("'page' must be at least 1, and 'page_size' from 1 to {MAX_PAGE_SIZE}").into());
         }
-        let filter = call.query("name").map(|name| filter(name, call.flag("use_regex"))).transpose()?;
-        let [sort, columns] = ["sort", "columns"].map(|name| call.query(name).map(str::to_owned));
-        Ok(Self { page, filter, sort, reverse: call.flag("sort_reverse"), columns })
+        let filter = query.text("name").map(|name| filter(name, query.flag("use_regex"))).transpose()?;
+        let [sort, columns] = ["sort", "columns"].map(|name| query.text(name).map(str::to_owned));
+        Ok(Self { page, filter, sort, reverse: query.flag("sort_reverse"), columns })
     }
 
-    fn select<T: Row>(self, rows: Vec<T>) -> Result<Selection<T>> {
+    pub(crate) fn is_reversed(&self) -> bool {
+        self.reverse
+    }
+
+    pub(crate) fn sort_key(&self, object: &Value) -> Value {
+        self.sort.as_ref().and_then(|path| lookup(object, path)).cloned().unwrap_or_default()
+    }
+
+    pub(crate) fn project(&self, object: Value) -> Value {
+        project(object, self.columns.as_deref())
+    }
+
+    /// The requested page of a list with these numbers of rows. Fails if the list is too short.
+    pub(crate) fn page(&self, total: usize, filtered: usize) -> Result<Option<Page>> {
+        match self.page.map(|(number, size)| Page { number, size, total, filtered }) {
+            Some(page @ Page { number, .. }) if number > page.count().max(1) => {
+                Err(format!("page_out_of_range: page {number} was requested, of {}", page.count()).into())
+            }
+            page => Ok(page),
+        }
+    }
+
+    /// Selects the rows that could be on the page once other sets' rows are merged in.
+    pub(crate) fn select_part<T: Row>(self, rows: Vec<T>, placements: &Placements) -> Result<Selection<T>> {
+        let (spread, own): (Vec<T>, Vec<T>) =
+            rows.into_iter().partition(|row| T::IS_PLACED && placements.is_spread(row.vhost()));
+        let (total, spread_total) = (own.len(), spread.len());
+        let spread = Self { page: None, sort: None, ..self.clone() }.select(spread)?.rows;
+        let own =
+            Self { page: self.page.map(|(number, size)| (1, number.saturating_mul(size))), ..self }.select(own)?;
+        let head = Head::new(placements, total, own.page.map_or(own.rows.len(), |page| page.filtered), spread_total);
+        Ok(Selection { part: Some((head, spread)), ..own })
+    }
+
+    pub(crate) fn select<T: Row>(self, rows: Vec<T>) -> Result<Selection<T>> {
         let mut keys = Vec::with_capacity(rows.len());
         for (place, row) in rows.iter().enumerate() {
             let matches = self.filter.as_ref().map_or(Ok(true), |filter| filter.is_match(&*row.name()));
@@ -122,13 +191,10 @@ impl Query {
             let order = compare(one, other).then_with(|| rows[*at].tie_break(&rows[*other_at])).then(at.cmp(other_at));
             if self.reverse { order.reverse() } else { order }
         };
-        let page = self.page.map(|(number, size)| Page { number, size, total: rows.len(), filtered: keys.len() });
-        if let Some(page @ Page { number, size, .. }) = page {
-            if number > page.count().max(1) {
-                return Err(format!("page_out_of_range: page {number} was requested, of {}", page.count()).into());
-            }
+        let page = self.page(rows.len(), keys.len())?;
+        if let Some(page) = page {
             // Only the page has to be sorted.
-            let start = (number - 1) * size;
+            let (start, size) = (page.range().start, page.size);
             if start > 0 {
                 keys.select_nth_unstable_by(start, order);
                 keys.drain(..start);
@@ -141,11 +207,16 @@ impl Query {
         keys.sort_unstable_by(order);
         let mut rows: Vec<Option<T>> = rows.into_iter().map(Some).collect();
         let rows = keys.into_iter().filter_map(|(_, place)| rows[place].take()).collect();
-        Ok(Selection { rows, page, columns: self.columns })
+        Ok(Selection { rows, page, query: self, set: None, part: None })
     }
 }
 
 impl Page {
+    /// The positions of its rows in the filtered list.
+    pub(crate) fn range(self) -> Range<usize> {
+        (self.number - 1) * self.size..self.number * self.size
+    }
+
     fn count(self) -> usize {
         self.filtered.div_ceil(self.size)
     }
@@ -178,7 +249,7 @@ fn encode(
     stream::iter([Ok(opening)]).chain(rest)
 }
 
-fn closing(page: Option<Page>, items: usize) -> String {
+pub(crate) fn closing(page: Option<Page>, items: usize) -> String {
     let Some(page @ Page { number, size, total, filtered }) = page else { return "]".to_owned() };
     format!(
         r#"],"item_count":{items},"filtered_count":{filtered},"total_count":{total},"page":{number},"page_size":{size},"page_count":{}}}"#,
@@ -204,7 +275,7 @@ pub(crate) fn lookup<'a>(object: &'a Value, path: &str) -> Option<&'a Value> {
 }
 
 /// Values of different kinds are ordered by kind, absent ones first. Arrays and objects count as absent.
-fn compare(one: &Value, other: &Value) -> Ordering {
+pub(crate) fn compare(one: &Value, other: &Value) -> Ordering {
     let number = |value: &Value| value.as_f64().unwrap_or(f64::NEG_INFINITY);
     (one.as_str().cmp(&other.as_str()))
         .then_with(|| number(one).total_cmp(&number(other)))

@@ -12,6 +12,7 @@ use understudy_record::ShortStr;
 use crate::api::Replica;
 use crate::direct::Direct;
 use crate::error::{ApiError, Result};
+use crate::sets::listed_queues;
 
 /// Objects per turn of the core thread, about a millisecond's worth: figures of queues, and full descriptions of anything.
 const FIGURES_PER_SLICE: usize = 4096;
@@ -86,7 +87,7 @@ impl Primary {
 
     /// The figures of all queues, or those of one virtual host, oldest queue first.
     pub(crate) async fn queue_figures(&self, vhost: Option<ShortStr>) -> Result<Vec<QueueFigures>> {
-        let mut ids = self.inspect(move |core| core.queue_ids(vhost.as_ref())).await?;
+        let mut ids = self.inspect(move |core| listed_queues(core, vhost)).await?;
         // Queues that were created together are close in memory.
         ids.sort_unstable();
         self.in_slices(&ids, FIGURES_PER_SLICE, Core::queue_figures).await

@@ -18,7 +18,7 @@ use super::service::{headers_from_wire, headers_to_wire};
 use crate::amqp::{DOOR_TIMEOUT, RELAY_PAUSE};
 
 /// Why an attempt has no response.
-enum Failure {
+pub(super) enum Failure {
     NotSent(String),
     /// The primary may have carried the request out.
     Unanswered,
@@ -86,8 +86,9 @@ impl Management {
                 tokio::time::sleep(self.config.backup_timeout).await;
             }
         };
+        let sent = to_wire(&Caller::Client(client.clone()), self.config.name.as_str(), request);
         tokio::select! {
-            answered = call(ManagementClient::new(channel), self.to_wire(client, request)) => answered,
+            answered = call(ManagementClient::new(channel), sent) => answered,
             () = given_up => Err(Failure::Unanswered),
         }
     }
@@ -101,24 +102,28 @@ impl Management {
         };
         _ = self.amqp.shared.door.subscribe().wait_for(is_another).await;
     }
+}
 
-    fn to_wire(&self, client: &Client, request: &Request<Bytes>) -> wire::HttpRequest {
-        let client = wire::HttpClient {
-            address: client.address.to_string(),
-            via: self.config.name.to_string(),
-            tls: client.tls,
-        };
-        wire::HttpRequest {
-            method: request.method().to_string(),
-            target: request.uri().path_and_query().map(ToString::to_string).unwrap_or_default(),
-            headers: headers_to_wire(request.headers()),
-            body: request.body().clone(),
-            caller: Some(wire::http_request::Caller::Client(client)),
-        }
+/// `name` is this broker's. The client counts as connected to it, unless another broker has forwarded the request here.
+pub(super) fn to_wire(caller: &Caller, name: &str, request: &Request<Bytes>) -> wire::HttpRequest {
+    let caller = match caller {
+        Caller::Administrator(name) => wire::http_request::Caller::Administrator(name.clone()),
+        Caller::Client(Client { address, via, tls }) => wire::http_request::Caller::Client(wire::HttpClient {
+            address: address.to_string(),
+            via: via.as_deref().unwrap_or(name).to_owned(),
+            tls: *tls,
+        }),
+    };
+    wire::HttpRequest {
+        method: request.method().to_string(),
+        target: request.uri().path_and_query().map(ToString::to_string).unwrap_or_default(),
+        headers: headers_to_wire(request.headers()),
+        body: request.body().clone(),
+        caller: Some(caller),
     }
 }
 
-async fn call(
+pub(super) async fn call(
     mut primary: ManagementClient<tonic::transport::Channel>,
     request: wire::HttpRequest,
 ) -> Result<Response, Failure> {

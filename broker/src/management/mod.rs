@@ -1,13 +1,14 @@
 //! Connects [`understudy_management`] to the broker process.
 //!
 //! Every broker listens and serves the console's files. Only the primary answers the API: a backup forwards each request over
-//! gRPC (`forward`, `service`).
+//! gRPC (`forward`, `service`). In a group, the primary may pass it on to other sets (`sets`).
 
 mod forward;
 mod host;
 mod listener;
 mod queue_metrics;
 mod service;
+mod sets;
 
 use std::sync::Arc;
 
@@ -19,6 +20,7 @@ use self::host::Process;
 pub(crate) use self::queue_metrics::QueueMetrics;
 #[cfg(test)]
 pub(crate) use self::queue_metrics::example as example_queue_metrics;
+use self::sets::OtherSets;
 use crate::amqp::Amqp;
 use crate::config::{Config, Users};
 use crate::links::Links;
@@ -57,7 +59,8 @@ impl Management {
             max_connections: config.clients.max_connections,
         };
         let host = Process::new(config.clone(), amqp.clone(), links, control, dialer.clone(), tls_metrics);
-        let api = Api::start(Box::new(host), replica, settings, amqp.connections.clone());
+        let sets = OtherSets::new(amqp.clone(), config.name.to_string());
+        let api = Api::start(Box::new(host), Box::new(sets), replica, settings, amqp.connections.clone());
         Arc::new(Self { api, config, amqp, dialer, large_bodies: Arc::new(Semaphore::new(listener::LARGE_BODIES)) })
     }
 

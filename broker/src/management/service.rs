@@ -1,4 +1,4 @@
-//! The gRPC service through which backups and the command line reach the API.
+//! The gRPC service through which backups, other sets and the command line reach the API.
 
 use std::sync::Arc;
 
@@ -13,6 +13,7 @@ use understudy_proto::management_server::ManagementServer;
 use understudy_proto::{self as wire, http_request};
 
 use super::Management;
+use crate::group::ViaGroupPort;
 
 /// Well below gRPC's default limit on a message, 4 MiB.
 const PIECE_BYTES: usize = 1 << 20;
@@ -32,11 +33,16 @@ impl wire::management_server::Management for Management {
 
     async fn call(&self, request: Request<wire::HttpRequest>) -> Result<Response<Self::CallStream>, Status> {
         let invalid = || Status::invalid_argument("the request has no caller, or an invalid method, target or header");
+        let is_from_set = request.extensions().get::<ViaGroupPort>().is_some();
         let (caller, request) = from_wire(request.into_inner()).ok_or_else(invalid)?;
         if *self.amqp.shared.door.borrow() != Door::Here {
             return Err(Status::failed_precondition(format!("{} is not serving as the primary", self.config.name)));
         }
-        let (head, body) = self.api.handle(caller, request).await.into_parts();
+        let response = match is_from_set {
+            true => self.api.handle_for_set(caller, request).await,
+            false => self.api.handle(caller, request).await,
+        };
+        let (head, body) = response.into_parts();
         let (status, headers) = (head.status.as_u16().into(), headers_to_wire(&head.headers));
         let split = |mut data: Bytes| {
             let next = move || (!data.is_empty()).then(|| data.split_to(data.len().min(PIECE_BYTES)));

@@ -2,7 +2,7 @@
 
 mod access;
 mod cluster;
-mod http;
+pub(crate) mod http;
 mod limits;
 mod messages;
 mod objects;

@@ -19,6 +19,7 @@ use crate::call::{Call, arguments, short};
 use crate::error::{ApiError, Result};
 use crate::list::{self, Row};
 use crate::response::{self, Response};
+use crate::sets;
 
 /// `~` is escaped, because it separates the routing key from the hash of the arguments.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
@@ -63,7 +64,7 @@ pub(super) async fn create(call: Call) -> Result<Response> {
         true => Command::QueueBind { queue: destination, exchange: source, routing_key, no_wait: false, arguments },
         false => Command::ExchangeBind { destination, source, routing_key, no_wait: false, arguments },
     };
-    call.connect().await?.call(bind).await?;
+    sets::declare(&call, bind).await?;
     let mut response = response::put(false);
     response.headers_mut().insert(LOCATION, HeaderValue::try_from(location.join("/")).map_err(ApiError::internal)?);
     Ok(response)
@@ -180,6 +181,12 @@ fn properties_key(routing_key: &ShortStr, arguments: &Bytes) -> String {
 }
 
 impl Row for BindingDefinition {
+    const IS_PLACED: bool = true;
+
+    fn vhost(&self) -> &[u8] {
+        self.vhost.as_bytes()
+    }
+
     fn to_json(&self) -> Value {
         json!({
             "vhost": self.vhost.to_text(),

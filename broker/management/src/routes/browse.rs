@@ -63,7 +63,9 @@ pub(super) async fn list(call: Call) -> Result<Response> {
         (item["delivery_count"], item["redelivered"]) = (browsed.delivery_count.into(), browsed.redelivered.into());
         items.push(item);
     }
-    Ok(response::json_with_permit(&json!({"items": items, "next": next.map(|index| index.to_string())}), permit))
+    let mut answer = json!({"items": items, "next": next.map(|index| index.to_string())});
+    call.name_set(&mut answer);
+    Ok(response::json_with_permit(&answer, permit))
 }
 
 pub(super) async fn move_to_queue(call: Call) -> Result<Response> {
@@ -103,10 +105,12 @@ async fn move_batch(call: &Call, target: MoveTarget, fields: Entry) -> Result<Re
     let report = call.primary().ask(|reply| ControlEvent::Move(request, reply)).await?;
     let MoveReport { moved, skipped, total, remaining, cursor } = report?;
     let skipped = skipped.iter().map(|(id, reason)| json!({"id": id.to_string(), "reason": reason.to_string()}));
-    Ok(response::json(&json!({
+    let mut answer = json!({
         "moved": moved, "skipped": skipped.collect::<Value>(), "total": total, "remaining": remaining,
         "cursor": cursor.map(|cursor| cursor.to_string()),
-    })))
+    });
+    call.name_set(&mut answer);
+    Ok(response::json(&answer))
 }
 
 fn selection(mut fields: Entry) -> Result<MoveSelection> {

@@ -12,6 +12,7 @@ use crate::error::{ApiError, Result};
 use crate::host::{Failover, NodeReport};
 use crate::list;
 use crate::response::{self, Response};
+use crate::sets::Members;
 
 const MAX_FAILOVERS: usize = 20;
 
@@ -19,8 +20,13 @@ const MAX_FAILOVERS: usize = 20;
 pub(super) type Reports = BTreeMap<String, Option<NodeReport>>;
 
 pub(super) async fn nodes(call: Call) -> Result<Response> {
-    list::respond(&call, reports(&call).await.iter().map(|(name, report)| node_json(name, report.as_ref())).collect())
-        .await
+    let mut nodes: Vec<_> =
+        reports(&call).await.iter().map(|(name, report)| node_json(name, report.as_ref())).collect();
+    if call.part().is_none() {
+        return list::respond(&call, nodes).await;
+    }
+    nodes.iter_mut().for_each(|node| call.name_set(node));
+    Ok(response::json(&nodes.into()))
 }
 
 pub(super) async fn node(call: Call) -> Result<Response> {
@@ -40,7 +46,7 @@ pub(super) async fn get(call: Call) -> Result<Response> {
     let slow = shared.slow_backups();
     let replicas: Vec<_> =
         reports.iter().map(|(name, report)| replica(name, report.as_ref(), &status, &slow)).collect();
-    Ok(response::json(&json!({
+    let mut cluster = json!({
         "name": call.api().settings().cluster,
         "primary": status.me.name.as_str(),
         "epoch": status.epoch.0,
@@ -51,7 +57,11 @@ pub(super) async fn get(call: Call) -> Result<Response> {
         "replicas": replicas,
         "observers": observers(&call),
         "failovers": failovers(&reports),
-    })))
+    });
+    if let Some(Members { group, own, .. }) = call.members() {
+        (cluster["group"], cluster["set"]) = (group.as_str().into(), own.as_str().into());
+    }
+    Ok(response::json(&cluster))
 }
 
 pub(super) async fn switch_over(call: Call) -> Result<Response> {

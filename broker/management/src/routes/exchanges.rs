@@ -12,6 +12,7 @@ use crate::call::{Call, arguments, short};
 use crate::error::{ApiError, Result};
 use crate::list::{self, Row};
 use crate::response::{self, Response};
+use crate::sets;
 
 enum Exchange {
     Default { vhost: ShortStr },
@@ -21,7 +22,7 @@ enum Exchange {
 pub(super) async fn list(call: Call) -> Result<Response> {
     let vhost = call.optional("vhost");
     let mut names = call.primary().inspect(move |core| core.exchange_names(vhost.as_ref())).await?;
-    names.retain(|(vhost, _)| call.user().sees(vhost.as_bytes()));
+    names.retain(|(vhost, _)| call.user().sees(vhost.as_bytes()) && call.lists(vhost.as_bytes()));
     names.extend(vhosts::visible(&call).await?.into_iter().map(|vhost| (vhost, ShortStr::EMPTY)));
     names.sort_unstable();
     list::respond(&call, call.primary().describe(&names, describe).await?).await
@@ -44,7 +45,7 @@ pub(super) async fn put(call: Call) -> Result<Response> {
         arguments: arguments(&mut fields)?,
     };
     let existed = find(&call).await?.is_some();
-    call.connect().await?.call(declare).await?;
+    sets::declare(&call, declare).await?;
     Ok(response::put(existed))
 }
 
@@ -70,6 +71,15 @@ fn describe(core: &Core, (vhost, name): (ShortStr, ShortStr)) -> Option<Exchange
 }
 
 impl Row for Exchange {
+    const IS_PLACED: bool = true;
+
+    fn vhost(&self) -> &[u8] {
+        match self {
+            Self::Default { vhost } => vhost.as_bytes(),
+            Self::Named { description, .. } => description.vhost.as_bytes(),
+        }
+    }
+
     fn to_json(&self) -> Value {
         let (mut object, policies) = match self {
             Self::Default { vhost } => (

@@ -7,6 +7,7 @@ use time::OffsetDateTime;
 use time::macros::format_description;
 use understudy_definitions::links::SHOVEL;
 use understudy_link::Destination;
+use understudy_record::ShortStr;
 
 use super::parameters;
 use crate::call::Call;
@@ -39,7 +40,14 @@ pub(super) async fn shovel(call: Call) -> Result<Response> {
 }
 
 pub(super) async fn delete_shovel(call: Call) -> Result<Response> {
-    find(&call)?;
+    if call.members().is_some() {
+        // The link may run in another set.
+        let (vhost, name) = (call.name("vhost")?, call.name("name")?);
+        let stored = call.primary().inspect(move |core| core.parameter(&vhost, &ShortStr::from_static(SHOVEL), &name));
+        stored.await?.ok_or_else(ApiError::not_found)?;
+    } else {
+        find(&call)?;
+    }
     parameters::remove(&call, SHOVEL).await
 }
 

@@ -85,6 +85,7 @@ pub(super) async fn get(call: Call) -> Result<Response> {
         bytes += payload.len() + message.properties.len();
         let mut object = message::to_json(&message, &payload, as_base64);
         (object["redelivered"], object["message_count"]) = (redelivered.into(), message_count.into());
+        call.name_set(&mut object);
         messages.push(object);
     }
     connection.send(Vec::from_iter((!messages.is_empty()).then_some(settle))).await?;

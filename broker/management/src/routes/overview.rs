@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use understudy_record::ExchangeKind;
+use understudy_core::{Core, QueueFigures};
+use understudy_record::{ExchangeKind, ShortStr};
 
 use super::{clients, cluster, parameters, queues, vhosts};
 use crate::call::Call;
@@ -48,7 +49,16 @@ pub(super) async fn get(call: Call) -> Result<Response> {
 async fn of_cluster(call: &Call) -> Result<Value> {
     let (stats, traffic, vhosts) =
         call.primary().inspect(|core| (core.stats(), core.traffic(), core.vhost_names().len())).await?;
-    let (ready, unacknowledged) = (stats.messages_ready as u64, stats.messages_unacked as u64);
+    let (mut ready, mut unacknowledged) = (stats.messages_ready as u64, stats.messages_unacked as u64);
+    // Each virtual host also has a default exchange.
+    let mut objects = [stats.queues, stats.exchanges + vhosts];
+    if call.part().is_some() {
+        // The core's totals include the stubs of other sets' virtual hosts, and staged copies.
+        let queues = call.primary().queue_figures(None).await?;
+        (ready, unacknowledged) =
+            (queues.iter().map(|queue| queue.ready).sum(), queues.iter().map(|queue| queue.unacknowledged).sum());
+        objects = count_objects(call, &queues, call.primary().inspect(Core::vhost_names).await?).await?;
+    }
     let now = Sample { at: std::time::Instant::now(), unix_ms: 0, traffic, ready, unacknowledged };
     let (mut listeners, mut contexts) = (Vec::new(), Vec::new());
     // Clients that map protocols to ports keep the last entry, which is then the first replica's.
@@ -66,8 +76,7 @@ async fn of_cluster(call: &Call) -> Result<Value> {
         "message_stats": with_history(call, &now, TRAFFIC, "msg_rates")?,
         "queue_totals": with_history(call, &now, DEPTHS, "lengths")?,
         "object_totals": {
-            // Each virtual host also has a default exchange.
-            "queues": stats.queues, "exchanges": stats.exchanges + vhosts, "connections": call.api().connections().len(),
+            "queues": objects[0], "exchanges": objects[1], "connections": call.api().connections().len(),
             "channels": stats.channels, "consumers": stats.consumers,
         },
         "listeners": listeners, "contexts": contexts,
@@ -76,19 +85,28 @@ async fn of_cluster(call: &Call) -> Result<Value> {
 
 async fn of_user(call: &Call) -> Result<Value> {
     let (queues, vhosts) = (queues::visible(call).await?, vhosts::visible(call).await?);
-    let exchanges =
-        call.primary().describe(&vhosts, |core, vhost| [core.exchange_names(Some(&vhost)).len() + 1]).await?;
+    let figures: Vec<_> = queues.iter().map(|queue| queue.figures.clone()).collect();
+    let objects = count_objects(call, &figures, vhosts).await?;
     let ([connections, channels, consumers], mut totals) =
         (clients::totals(call).await?, queues::totals(queues.iter()));
     Ok(json!({
         "message_stats": totals.as_object_mut().and_then(|totals| totals.remove("message_stats")),
         "queue_totals": totals,
         "object_totals": {
-            "queues": queues.len(), "exchanges": exchanges.iter().sum::<usize>(), "connections": connections,
+            "queues": objects[0], "exchanges": objects[1], "connections": connections,
             "channels": channels, "consumers": consumers,
         },
         "listeners": [], "contexts": [],
     }))
+}
+
+/// The numbers of these queues and of the virtual hosts' exchanges, without those that another set counts.
+async fn count_objects(call: &Call, queues: &[QueueFigures], mut vhosts: Vec<ShortStr>) -> Result<[usize; 2]> {
+    let counts = |vhost: &ShortStr| call.part().is_none_or(|placements| placements.counts(vhost.as_bytes()));
+    let queues = queues.iter().filter(|queue| counts(&queue.vhost)).count();
+    vhosts.retain(counts);
+    let exchanges = call.primary().describe(&vhosts, |core, vhost| [core.exchange_names(Some(&vhost)).len() + 1]);
+    Ok([queues, exchanges.await?.iter().sum()])
 }
 
 /// Each figure with its rate and, if the query has `PREFIX_age`, its samples.

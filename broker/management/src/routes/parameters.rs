@@ -99,9 +99,8 @@ pub(super) async fn set_cluster_name(call: Call) -> Result<Response> {
 
 pub(super) async fn displayed_name(call: &Call) -> Result<String> {
     let stored = call.primary().inspect(|core| core.global_parameter(&ShortStr::from_static(CLUSTER_NAME))).await?;
-    Ok(stored
-        .and_then(|text| serde_json::from_str(&text).ok())
-        .unwrap_or_else(|| call.api().settings().cluster.clone()))
+    let default = call.members().map_or(&call.api().settings().cluster, |members| &members.group);
+    Ok(stored.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_else(|| default.clone()))
 }
 
 async fn find(call: &Call, section: &str) -> Result<Option<Value>> {

@@ -15,6 +15,7 @@ use crate::call::{Call, arguments};
 use crate::error::{ApiError, Result};
 use crate::list::{self, Row, lookup};
 use crate::response::{self, Response};
+use crate::sets;
 use crate::statistics::{QueueSample, unix_millis};
 
 /// Fields that are read only for the queues on the requested page.
@@ -53,12 +54,18 @@ pub(super) async fn put(call: Call) -> Result<Response> {
         arguments: arguments(&mut fields)?,
     };
     let existed = find(&call).await?.is_some();
-    call.connect().await?.call(declare).await?;
+    sets::declare(&call, declare).await?;
     Ok(response::put(existed))
 }
 
 pub(super) async fn delete(call: Call) -> Result<Response> {
     let (if_unused, if_empty) = (call.flag("if-unused"), call.flag("if-empty"));
+    if (if_unused || if_empty) && sets::is_spread(&call).await? {
+        return Err(ApiError::bad_request(
+            "if-empty and if-unused cannot be checked in all fragments at once; stop the queue's clients, check its \
+             figures, and delete it without them",
+        ));
+    }
     change(&call, Command::QueueDelete { queue: call.name("name")?, if_unused, if_empty, no_wait: false }).await
 }
 
@@ -157,6 +164,12 @@ fn depth(queue: &QueueFigures) -> u64 {
 }
 
 impl Row for QueueSample {
+    const IS_PLACED: bool = true;
+
+    fn vhost(&self) -> &[u8] {
+        self.figures.vhost.as_bytes()
+    }
+
     fn to_json(&self) -> Value {
         let mut object = totals(std::iter::once(self));
         object["name"] = self.name().into();

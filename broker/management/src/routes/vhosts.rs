@@ -4,18 +4,23 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use understudy_core::{Account, AdminCommand, Core};
-use understudy_record::{Permission, QueueType, ShortStr, VhostSpec};
+use understudy_proto::admin_change::Change;
+use understudy_proto::{DefaultQueueType, PermissionDefinition, VhostDefinition};
+use understudy_record::{QueueType, ShortStr, VhostSpec};
 
 use super::definitions::Stored;
 use super::queues;
 use crate::call::{Call, short};
 use crate::error::{ApiError, Result};
-use crate::list;
+use crate::list::{self, Row};
 use crate::response::{self, Response};
 
+struct Vhost(Value);
+
 pub(super) async fn list(call: Call) -> Result<Response> {
-    list::respond(&call, describe(&call, |name| call.user().is_monitor() || call.user().sees(name.as_bytes())).await?)
-        .await
+    let is_visible = |name: &str| call.user().is_monitor() || call.user().sees(name.as_bytes());
+    let vhosts = describe(&call, |name| is_visible(name) && call.lists(name.as_bytes())).await?;
+    list::respond(&call, vhosts.into_iter().map(Vhost).collect()).await
 }
 
 pub(super) async fn get(call: Call) -> Result<Response> {
@@ -44,24 +49,18 @@ pub(super) async fn put(call: Call) -> Result<Response> {
         description: fields.text_or("description", &before.text_or("description", "")?)?,
         tags: tags.iter().map(|tag| short("tags", tag)).collect::<Result<_>>()?,
     };
-    let mut commands =
-        vec![if known.is_some() { AdminCommand::DescribeVhost(spec) } else { AdminCommand::AddVhost(spec) }];
-    if known.is_none() && call.user().account() == Account::Recorded {
-        let permission = Permission { configure: ".*".into(), write: ".*".into(), read: ".*".into() };
-        commands.push(AdminCommand::SetPermission {
-            user: short("user", call.user().name())?,
-            vhost: name.clone(),
-            permission,
-        });
+    if known.is_some() {
+        let set_type = queue_type.map(|queue_type| AdminCommand::SetDefaultQueueType { vhost: name, queue_type });
+        call.primary().administer([AdminCommand::DescribeVhost(spec)].into_iter().chain(set_type).collect()).await?;
+    } else {
+        create(&call, spec, queue_type).await?;
     }
-    commands.extend(queue_type.map(|queue_type| AdminCommand::SetDefaultQueueType { vhost: name, queue_type }));
-    call.primary().administer(commands).await?;
     Ok(response::put(known.is_some()))
 }
 
 pub(super) async fn delete(call: Call) -> Result<Response> {
     Stored::read(&call).await?.named("vhosts", &call.text("name")?).ok_or_else(ApiError::not_found)?;
-    call.primary().administer(vec![AdminCommand::DeleteVhost { name: call.name("name")? }]).await?;
+    call.administer(vec![Change::DeleteVhost(call.text("name")?)]).await?;
     Ok(response::no_content())
 }
 
@@ -71,8 +70,22 @@ pub(super) async fn visible(call: &Call) -> Result<Vec<ShortStr>> {
         return Ok(vec![vhost]);
     }
     let mut names = call.primary().inspect(Core::vhost_names).await?;
-    names.retain(|name| call.user().sees(name.as_bytes()));
+    names.retain(|name| call.user().sees(name.as_bytes()) && call.lists(name.as_bytes()));
     Ok(names)
+}
+
+/// A group also places it.
+async fn create(call: &Call, VhostSpec { name, description, tags }: VhostSpec, kind: Option<QueueType>) -> Result<()> {
+    let (name, tags) = (name.to_string(), tags.iter().map(ToString::to_string).collect());
+    let vhost = VhostDefinition { name: name.clone(), description, tags, ..VhostDefinition::default() };
+    let mut changes = vec![Change::AddVhost(vhost)];
+    if call.user().account() == Account::Recorded {
+        let (user, [configure, write, read]) = (call.user().name().to_owned(), [".*"; 3].map(str::to_owned));
+        changes.push(Change::SetPermission(PermissionDefinition { user, vhost: name.clone(), configure, write, read }));
+    }
+    let default_type = kind.map(|kind| DefaultQueueType { vhost: name, queue_type: kind.name().to_owned() });
+    changes.extend(default_type.map(Change::SetDefaultQueueType));
+    call.administer(changes).await
 }
 
 /// Sorted by name.
@@ -97,4 +110,16 @@ async fn describe(call: &Call, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<V
         vhosts.insert(name, object);
     }
     Ok(vhosts.into_values().collect())
+}
+
+impl Row for Vhost {
+    const IS_PLACED: bool = true;
+
+    fn vhost(&self) -> &[u8] {
+        self.0["name"].as_str().unwrap_or_default().as_bytes()
+    }
+
+    fn to_json(&self) -> Value {
+        self.0.clone()
+    }
 }

@@ -1,0 +1,143 @@
+//! The table of which sets answer each route.
+
+use http::Method;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// The set that received the request.
+    Local,
+    /// The set that holds the catalog. It answers a change once the other sets have applied it.
+    First,
+    /// The set that `?set=` names, or else the local one.
+    Chosen,
+    /// The owner of the path's virtual host.
+    Vhost(InSpread),
+    All(Merge),
+}
+
+/// What takes the owner's place if the virtual host is spread.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum InSpread {
+    /// The set that `?set=` names, or else the local one.
+    Chosen,
+    /// The same, but a draining set passes the request on, so that it gets no new messages.
+    Publish,
+    /// The first set, and then all others.
+    Removal,
+    All(Merge),
+}
+
+/// How the answers of all sets become one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Merge {
+    List(Kind),
+    /// One object, with the sums of its figures.
+    Object(Kind),
+    /// The answer of whichever set has the object.
+    Find,
+    /// It succeeds if it succeeds in every set that has the object.
+    Each,
+    /// It passes if it passes in every set.
+    Check,
+    Overview,
+    Nodes,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Queues,
+    Exchanges,
+    Bindings,
+    Vhosts,
+    /// Connections, channels, consumers, sessions and links. Each is in one set, even if its virtual host is spread.
+    Clients,
+}
+
+/// `path` is a route's, with placeholders. The first matching row counts.
+pub(super) fn of(method: &Method, path: &str) -> Option<Scope> {
+    use InSpread::{Publish, Removal};
+    use Kind::{Bindings, Clients, Exchanges, Queues, Vhosts};
+    use Merge::{Check, Each, Find, List, Nodes, Object, Overview};
+    use Scope::{All, Chosen, First, Local, Vhost};
+    let (summed, anywhere) = (|merge| Vhost(InSpread::All(merge)), Vhost(InSpread::Chosen));
+    let method = if method == Method::HEAD { "GET" } else { method.as_str() };
+    Some(match (method, &path.split('/').collect::<Vec<_>>()[..]) {
+        ("GET", ["overview"]) => All(Overview),
+        ("GET", ["nodes"]) => All(Nodes),
+        ("GET", ["nodes", _] | ["healthchecks", "node", _]) => All(Find),
+        ("GET", ["health", "checks", "alarms" | "virtual-hosts"]) => All(Check),
+        ("GET", ["health" | "healthchecks" | "whoami" | "deprecated-features" | "extensions", ..]) => Local,
+        (_, ["feature-flags", ..]) => Local,
+        (_, ["understudy", "cluster" | "switchover"]) => Chosen,
+        (_, ["understudy", "group", ..]) => First,
+        ("GET", ["aliveness-test", _]) => Vhost(Publish),
+
+        ("GET", ["queues"]) => All(List(Queues)),
+        ("GET", ["queues", _]) => summed(List(Queues)),
+        ("GET", ["queues", _, _]) => summed(Object(Queues)),
+        ("GET", ["exchanges"]) => All(List(Exchanges)),
+        ("GET", ["exchanges", _]) => summed(List(Exchanges)),
+        ("GET", ["exchanges", _, _]) => summed(Object(Exchanges)),
+        ("GET", ["bindings"]) => All(List(Bindings)),
+        ("POST", ["exchanges", _, _, "publish"]) => Vhost(Publish),
+        ("DELETE", ["queues" | "exchanges" | "bindings", "{vhost}", ..]) => Vhost(Removal),
+        // Every set has the same topology, and any set passes a declaration to the catalog.
+        (_, ["queues" | "exchanges" | "bindings", "{vhost}", ..]) => anywhere,
+
+        ("GET", ["connections" | "channels" | "consumers"] | ["connections", "username", _]) => All(List(Clients)),
+        ("GET", ["understudy", "sessions"]) => All(List(Clients)),
+        ("DELETE", ["connections", "username", _]) => All(Each),
+        (_, ["connections", "{connection}", ..] | ["channels", _]) => All(Find),
+        ("GET", ["consumers", _] | ["vhosts", _, "connections" | "channels"]) => summed(List(Clients)),
+
+        ("GET", ["shovels" | "federation-links"] | ["understudy", "links"]) => All(List(Clients)),
+        ("GET", ["shovels" | "federation-links", _] | ["understudy", "links", _]) => summed(List(Clients)),
+        ("GET", ["shovels", "vhost", _, _]) => summed(Find),
+        ("DELETE", ["shovels" | "federation-links", .., "restart"]) => summed(Each),
+        ("DELETE", ["shovels", "vhost", _, _]) => First,
+
+        ("GET", ["vhosts"]) => All(List(Vhosts)),
+        ("GET", ["vhosts", _]) => summed(Object(Vhosts)),
+        ("GET", [subject, ..]) if CATALOG.contains(subject) => Local,
+        (_, [subject, ..]) if CATALOG.contains(subject) => First,
+        _ => return None,
+    })
+}
+
+/// Every set has a copy of these.
+const CATALOG: [&str; 12] = [
+    "vhosts",
+    "users",
+    "permissions",
+    "topic-permissions",
+    "policies",
+    "operator-policies",
+    "vhost-limits",
+    "user-limits",
+    "parameters",
+    "global-parameters",
+    "cluster-name",
+    "definitions",
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::routes::route_list;
+
+    #[test]
+    fn every_route_has_a_scope_that_suits_it() {
+        for (method, path) in route_list() {
+            let scope = of(&method, &path["/api/".len()..]).unwrap_or_else(|| panic!("{method} {path} has no scope"));
+            if let Scope::Vhost(_) = scope {
+                assert!(path.contains("{vhost}") || path == "/api/vhosts/{name}", "{path} names no virtual host");
+            }
+            if let Scope::All(merge) | Scope::Vhost(InSpread::All(merge)) = scope {
+                assert!(method.is_safe() || matches!(merge, Merge::Find | Merge::Each), "{method} {path} is repeated");
+            }
+            let changes_one_copy = scope == Scope::Local && !method.is_safe();
+            assert!(!changes_one_copy || path.starts_with("/api/feature-flags"), "{method} {path} changes one set");
+        }
+        assert_eq!(of(&Method::GET, "understudy/new"), None);
+    }
+}
