@@ -3,6 +3,7 @@
 mod arguments;
 mod clients;
 mod error;
+mod group;
 mod known_hosts;
 mod links;
 mod management;
@@ -105,6 +106,7 @@ pub struct Config {
     pub(crate) known_hosts: KnownHosts,
     pub(crate) management: Management,
     pub(crate) standby: Standby,
+    pub(crate) group: Option<group::GroupConfig>,
     pub(crate) links: links::Links,
     pub(crate) wait_for_store: bool,
 }
@@ -218,6 +220,7 @@ impl TryFrom<Arguments> for Config {
             known_hosts: KnownHosts::new(given.known_hosts, &name, &peers, &clients)?,
             management: given.management,
             standby: given.standby,
+            group: given.group.into_config(),
             links: given.links,
             wait_for_store: given.wait_for_store,
             name,
@@ -437,7 +440,10 @@ mod tests {
 
     #[test]
     fn what_makes_no_sense_is_refused_with_its_cure() {
-        let cases: [(&[&str], &str); 10] = [
+        let cases: [(&[&str], &str); 13] = [
+            (&["--open-guest", "--group-set", "a"], "--group-listen"),
+            (&["--open-guest", "--group-tls-dir", "tls"], "--group-set"),
+            (&["--open-guest", "--group-set", "a/b"], "1 to 63 letters"),
             (&["--open-guest"], "--peers or --peer-pattern"),
             (&["--open-guest", "--peers", "a-1=h:1"], "does not list this replica, a-0"),
             (&["--open-guest", "--peers", "a-0=h:1"], "must be a loopback address"),

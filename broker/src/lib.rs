@@ -13,6 +13,7 @@ mod config;
 mod core_thread;
 mod elector;
 mod fence;
+mod group;
 mod http;
 mod inspect;
 mod journal_thread;

@@ -16,6 +16,7 @@ use understudy_record::{Frame, ReplicaName};
 use understudy_replication::{CatchUpProgress, PrimaryMessage};
 
 use self::remote::RemoteMetrics;
+use crate::group::GroupMetrics;
 use crate::links::LinkMetrics;
 use crate::tokens::TokenMetrics;
 use understudy_node::{CheckpointCounts, NodeStatus, RemoteStatus, RoleStatus, Usage};
@@ -232,6 +233,11 @@ impl Metrics {
         AmqpsMetrics::register(&self.registry)
     }
 
+    /// Only in a set of a group.
+    pub(crate) fn group(&self) -> Result<GroupMetrics, prometheus::Error> {
+        GroupMetrics::register(&self.registry)
+    }
+
     pub(crate) fn links(&self) -> Result<LinkMetrics, prometheus::Error> {
         LinkMetrics::register(&self.registry)
     }
@@ -418,6 +424,7 @@ mod tests {
         let metrics = Metrics::new().unwrap();
         metrics.amqps().unwrap();
         metrics.links().unwrap();
+        metrics.group().unwrap();
         // A metric with labels is exported only once it has a series.
         metrics.sent_to(&ReplicaName::new("orders-1"));
         metrics.received_bytes();
@@ -432,7 +439,7 @@ mod tests {
         let mut families = metrics.registry.gather();
         families.extend(crate::management::example_queue_metrics());
         families.sort_by(|one, other| one.name().cmp(other.name()));
-        assert_eq!(families.len(), 73);
+        assert_eq!(families.len(), 79);
         if let Ok(file) = std::env::var("UNDERSTUDY_BROKER_METRICS") {
             std::fs::write(file, TextEncoder::new().encode_to_string(&families).unwrap()).unwrap();
         }

@@ -31,6 +31,7 @@ use crate::config::{Config, LeasePlace};
 use crate::core_thread::CoreThread;
 use crate::elector::BackupElector;
 use crate::fence;
+use crate::group::{self, Group, Membership};
 use crate::http::Health;
 use crate::journal_thread::{JournalHandle, Queued};
 use crate::kubernetes::Announcer;
@@ -40,8 +41,8 @@ use crate::management::{Management, QueueMetrics};
 use crate::metrics::Metrics;
 use crate::open_log;
 use crate::peers::{
-    AddressBook, Bandwidth, ControlService, Dialer, DisasterRecoveryService, HibernationService, MAX_MESSAGE_BYTES,
-    RelayPool, ReplicaService, Route, Source, Tls, Upstream, serve_standbys, server_builder,
+    AddressBook, Bandwidth, ControlService, Dialer, DisasterRecoveryService, HibernationService, LocalNode,
+    MAX_MESSAGE_BYTES, RelayPool, ReplicaService, Route, Source, Tls, Upstream, serve_standbys, server_builder,
 };
 use crate::resources::Sampler;
 use crate::tokens::Tokens;
@@ -93,6 +94,7 @@ async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
     broker.serve_health()?;
     let grpc = listen(&config, config.grpc_listen, "grpc-listen")?;
     let standby_port = config.standby.listen.map(|address| listen(&config, address, "standby-listen")).transpose()?;
+    let group_port = config.group.as_ref().map(|group| listen(&config, group.listen, "group-listen")).transpose()?;
     // Report a port conflict before the data directory is touched.
     drop(ClientListeners::bind(&config)?);
 
@@ -135,6 +137,10 @@ async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
     let control = broker.control(lease.clone());
     let links = Links::start(amqp.clone(), broker.metrics.links()?);
     let management = broker.management(&amqp, links, &control, amqps.as_ref());
+    broker.group.start(&amqp);
+    if let Some(listener) = group_port {
+        group::serve_port(&amqp, management.clone(), listener);
+    }
     broker.serve_peers(control, grpc, standby_port, &amqp, management.clone(), catch_ups);
     if is_standby {
         // A client is refused at once, and tries its next address.
@@ -170,6 +176,7 @@ struct Broker {
     events: mpsc::Sender<Event>,
     addresses: AddressBook,
     dialer: Dialer,
+    group: Arc<Group>,
     /// Set once the log is open.
     queue_metrics: Arc<OnceLock<QueueMetrics>>,
 }
@@ -199,6 +206,11 @@ impl Broker {
         let tokens = Arc::new(Tokens::start(&config.tokens, &metrics.tokens()?)?);
         let addresses = AddressBook::new(config.name.clone(), config.own_address);
         let dialer = Dialer::new(config.cluster.clone(), config.namespace(), tls.clone(), addresses.clone());
+        let membership = config.group.as_ref().map(|group| {
+            let tls = watch_tls(&group.tls_dir, "group-tls-dir")?;
+            anyhow::Ok(Membership { set: group.set.clone(), tls, metrics: metrics.group()? })
+        });
+        let group = Group::new(LocalNode::new(shared.clone(), events.clone()), membership.transpose()?);
         let heartbeat = Arc::default();
         let broker = Self {
             config,
@@ -215,6 +227,7 @@ impl Broker {
             events,
             addresses,
             dialer,
+            group,
             queue_metrics: Arc::default(),
         };
         Ok((broker, amqps))
@@ -285,6 +298,7 @@ impl Broker {
             shared: self.shared.clone(),
             events: self.events.clone(),
             lease,
+            group: self.group.clone(),
         }
     }
 
@@ -332,6 +346,7 @@ impl Broker {
                 self.shared.clone(),
                 self.addresses.clone(),
                 server.server_properties.clone(),
+                self.group.view(),
             ),
             server,
             options: options.clone(),
@@ -350,6 +365,7 @@ impl Broker {
             reader,
             connections: Arc::default(),
             events: self.events.clone(),
+            group: self.group.clone(),
             link_credentials: self.config.links.credentials_dir.clone(),
         })
     }

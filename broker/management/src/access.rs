@@ -31,21 +31,28 @@ pub(crate) struct User {
     tags: Vec<String>,
     /// Those in which it has permissions, sorted. `None`: all.
     vhosts: Option<Vec<ShortStr>>,
+    /// It holds a gRPC certificate, instead of a password or a token.
+    has_certificate: bool,
 }
 
 impl User {
     pub(crate) fn new(name: String, account: Account, access: UserAccess) -> Self {
-        match access {
-            UserAccess::Full => Self { name, account, tags: vec![ADMINISTRATOR.to_owned()], vhosts: None },
+        let (tags, vhosts) = match access {
+            UserAccess::Full => (vec![ADMINISTRATOR.to_owned()], None),
             UserAccess::Stored { tags, mut vhosts } => {
                 vhosts.sort_unstable();
-                Self { name, account, tags: tags.iter().map(ToString::to_string).collect(), vhosts: Some(vhosts) }
+                (tags.iter().map(ToString::to_string).collect(), Some(vhosts))
             }
-        }
+        };
+        Self { name, account, tags, vhosts, has_certificate: false }
     }
 
     pub(crate) fn administrator(name: &str) -> Self {
-        Self::new(name.to_owned(), Account::Elsewhere, UserAccess::Full)
+        Self { has_certificate: true, ..Self::new(name.to_owned(), Account::Elsewhere, UserAccess::Full) }
+    }
+
+    pub(crate) fn has_certificate(&self) -> bool {
+        self.has_certificate
     }
 
     pub(crate) fn name(&self) -> &str {

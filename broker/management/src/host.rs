@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 use understudy_core::Account;
+use understudy_group::{GroupSpec, GroupStatus};
 use understudy_proto::{AdminChange, AdminOutcome, Definitions};
 use understudy_record::{Epoch, ReplicaName};
 
@@ -28,6 +29,11 @@ pub trait Host: Send + Sync {
     /// Returns the new epoch and primary.
     async fn switch_over(&self, from: Epoch, to: Option<String>) -> Result<(u64, String), ApiError>;
 
+    /// The cluster map, on the first set of a group. 404 outside a group.
+    async fn group_status(&self) -> Result<GroupStatus, ApiError>;
+
+    async fn change_group(&self, change: GroupChange) -> Result<GroupOutcome, ApiError>;
+
     fn links(&self) -> Vec<LinkReport>;
 
     /// Returns whether the link exists.
@@ -38,6 +44,34 @@ pub trait Host: Send + Sync {
 
     /// Another replica's report, or `None` if it does not answer promptly.
     async fn peer_report(&self, name: &ReplicaName) -> Option<NodeReport>;
+}
+
+#[derive(Debug)]
+pub enum GroupChange {
+    Spec(GroupSpec),
+    /// Makes a former set, or a copy of one, a standalone cluster.
+    Leave,
+    Drain {
+        set: String,
+        drains: bool,
+    },
+    Move {
+        vhost: String,
+        to: String,
+    },
+    CancelMove {
+        vhost: String,
+    },
+    Spread {
+        vhost: String,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GroupOutcome {
+    Done,
+    /// It is logged, and continues in the background.
+    Accepted,
 }
 
 /// The other end of an HTTP connection.

@@ -16,6 +16,7 @@ use understudy_record::{LogId, ReplicaName};
 
 use super::socket::{part, write_all_of};
 use crate::config::{BackupConnections, Config};
+use crate::group::View;
 use crate::peers::AddressBook;
 
 const SESSIONS_SINCE: ClusterVersion = ClusterVersion(4);
@@ -27,6 +28,7 @@ pub(crate) struct Discovery {
     config: Arc<Config>,
     shared: Arc<Shared>,
     addresses: AddressBook,
+    group: watch::Receiver<Option<Arc<View>>>,
     /// The server properties that never change.
     properties: FieldTable,
     /// The encoded announcements for the unencrypted and the TLS listener, which all watchers share.
@@ -45,6 +47,7 @@ struct Snapshot {
     replicas: Vec<ReplicaName>,
     /// Of the replicas, as far as they are known.
     ips: Vec<IpAddr>,
+    group: Option<Arc<View>>,
 }
 
 impl Discovery {
@@ -54,10 +57,18 @@ impl Discovery {
         shared: Arc<Shared>,
         addresses: AddressBook,
         properties: FieldTable,
+        group: watch::Receiver<Option<Arc<View>>>,
     ) -> Arc<Self> {
         let watchers = Semaphore::new(config.clients.max_connections.max(MIN_WATCHERS));
-        let discovery =
-            Arc::new(Self { config, shared, addresses, properties, encoded: watch::Sender::default(), watchers });
+        let discovery = Arc::new(Self {
+            config,
+            shared,
+            addresses,
+            group,
+            properties,
+            encoded: watch::Sender::default(),
+            watchers,
+        });
         discovery.publish(&discovery.snapshot());
         tokio::spawn(discovery.clone().follow());
         discovery
@@ -106,7 +117,7 @@ impl Discovery {
     /// The status changes on every tick under load, so one task filters it for all watchers.
     async fn follow(self: Arc<Self>) {
         let (mut status, mut door) = (self.shared.status.subscribe(), self.shared.door.subscribe());
-        let mut published = None;
+        let (mut group, mut published) = (self.group.clone(), None);
         loop {
             let snapshot = self.snapshot();
             if published.as_ref() != Some(&snapshot) {
@@ -117,6 +128,7 @@ impl Discovery {
             tokio::select! {
                 _ = status.changed() => {}
                 _ = door.changed() => {}
+                Ok(()) = group.changed() => {}
             }
         }
     }
@@ -149,6 +161,7 @@ impl Discovery {
             sessions: status.cluster_version >= SESSIONS_SINCE,
             ips: replicas.iter().filter_map(|replica| self.addresses.ip_of(replica)).collect(),
             replicas,
+            group: self.group.borrow().clone(),
         }
     }
 
@@ -167,6 +180,9 @@ impl Discovery {
         }
         if let Some(primary) = &snapshot.primary {
             server_properties = server_properties.with("primary", primary.as_str());
+        }
+        if let Some(group) = &snapshot.group {
+            server_properties = server_properties.with("group", group.server_property());
         }
         // DNS caches a replaced pod's old address for longer than a rolling update takes to make it the primary.
         let by_ip = snapshot.ips.iter().filter_map(|ip| known_hosts.at(*ip, tls)).map(|address| address.to_string());

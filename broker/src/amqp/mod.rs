@@ -41,6 +41,7 @@ use understudy_net::{read_buffer, socket, tls};
 use understudy_protocol::ServerConfig;
 
 use crate::config::{BackupConnections, Clients, Mechanism};
+use crate::group::Group;
 use crate::metrics::Metrics;
 use crate::peers::{RelayPool, Way, relay};
 use crate::tokens::Tokens;
@@ -83,6 +84,7 @@ pub(crate) struct Amqp {
     pub(crate) reader: LogReader,
     pub(crate) connections: Arc<Connections>,
     pub(crate) events: mpsc::Sender<Event>,
+    pub(crate) group: Arc<Group>,
     pub(crate) link_credentials: Option<PathBuf>,
 }
 
@@ -98,6 +100,10 @@ pub(crate) struct Doorway {
 }
 
 impl Amqp {
+    pub(crate) fn group(&self) -> &Arc<Group> {
+        &self.group
+    }
+
     /// What the client is offered.
     fn server_for(&self, peer: &Peer) -> ServerConfig {
         let mechanisms = self.options.mechanisms.on(peer.tls, peer.certificate_name.is_some());
@@ -117,6 +123,7 @@ impl Amqp {
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
+        self.group.await_view().await;
         connection::Connection::new(self, peer).run(stream).await;
     }
 }

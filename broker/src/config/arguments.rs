@@ -198,6 +198,8 @@ pub struct Arguments {
     #[command(flatten)]
     pub(super) standby: Standby,
     #[command(flatten)]
+    pub(super) group: super::group::GroupArguments,
+    #[command(flatten)]
     pub(super) links: super::links::Links,
 }
 

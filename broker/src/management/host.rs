@@ -9,7 +9,8 @@ use http::StatusCode;
 use rustix::process::{Resource, getrlimit};
 use tonic::{Code, Request, Status};
 use understudy_core::Account;
-use understudy_management::{ApiError, Client, Host, LinkId, LinkReport, Listener, NodeReport, Progress};
+use understudy_group::GroupStatus;
+use understudy_management::{ApiError, Client, GroupChange, GroupOutcome, Host, LinkId, LinkReport, Listener, NodeReport, Progress};
 use understudy_net::tls::AmqpsMetrics;
 use understudy_node::RoleStatus;
 use understudy_proto as wire;
@@ -107,6 +108,14 @@ impl Host for Process {
             }
             Err(status) => Err(unavailable(status)),
         }
+    }
+
+    async fn group_status(&self) -> Result<GroupStatus, ApiError> {
+        self.amqp.group().status().await
+    }
+
+    async fn change_group(&self, change: GroupChange) -> Result<GroupOutcome, ApiError> {
+        self.amqp.group().change(change).await
     }
 
     fn links(&self) -> Vec<LinkReport> {

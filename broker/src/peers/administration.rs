@@ -25,15 +25,14 @@ const MAX_CHANGES: usize = 1000;
 /// As much as one gRPC request can carry. An import over HTTP could otherwise exceed the size of a record.
 const MAX_ARGUMENT_BYTES: usize = 4 << 20;
 
-/// Each change, or what is wrong with it.
-pub(super) fn commands(request: wire::AdministerRequest) -> Result<Vec<Result<AdminCommand, String>>, Status> {
-    if request.changes.len() > MAX_CHANGES {
-        return Err(Status::invalid_argument(format!("more than {MAX_CHANGES} changes in one request")));
+pub(crate) fn check_change_count(changes: &[wire::AdminChange]) -> Result<(), Status> {
+    match changes.len() > MAX_CHANGES {
+        true => Err(Status::invalid_argument(format!("more than {MAX_CHANGES} changes in one request"))),
+        false => Ok(()),
     }
-    Ok(request.changes.into_iter().map(command).collect())
 }
 
-fn command(change: wire::AdminChange) -> Result<AdminCommand, String> {
+pub(crate) fn command(change: wire::AdminChange) -> Result<AdminCommand, String> {
     Ok(match change.change.ok_or("a change that this version does not know")? {
         Change::AddVhost(vhost) => AdminCommand::AddVhost(VhostSpec {
             name: name(&vhost.name)?,
@@ -210,7 +209,7 @@ pub(super) fn outcomes(checked: Vec<Result<String, String>>, outcomes: AdminOutc
 }
 
 /// In messages of a bounded size.
-pub(super) fn definitions(definitions: Definitions) -> Vec<wire::Definitions> {
+pub(crate) fn definitions(definitions: Definitions) -> Vec<wire::Definitions> {
     let Definitions {
         vhosts,
         users,
@@ -253,6 +252,15 @@ pub(super) fn definitions(definitions: Definitions) -> Vec<wire::Definitions> {
     }));
     let parameters = parameters.into_iter().map(parameters::to_wire);
     messages.extend(parameters.map(|it| wire::Definitions { parameters: vec![it], ..wire::Definitions::default() }));
+    messages
+}
+
+/// The exchanges, queues and bindings of `whole`, in messages of a bounded size.
+pub(crate) fn topology_messages(whole: wire::Definitions) -> Vec<wire::Definitions> {
+    let mut messages = vec![wire::Definitions::default()];
+    fill(&mut messages, whole.exchanges.into_iter(), |message| &mut message.exchanges);
+    fill(&mut messages, whole.queues.into_iter(), |message| &mut message.queues);
+    fill(&mut messages, whole.bindings.into_iter(), |message| &mut message.bindings);
     messages
 }
 

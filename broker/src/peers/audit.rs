@@ -68,6 +68,9 @@ fn describe(command: &AdminCommand) -> Option<String> {
             format!("{verb} {} '{}' in '{vhost}'", parameter.component, parameter.name)
         }
         CloseConnection { .. } => "close a connection".to_owned(),
-        DeclareExchange { .. } | DeclareQueue { .. } | Bind(_) => return None,
+        MoveVhost { vhost, to } => format!("move vhost '{vhost}' to set '{to}'"),
+        CancelMove { vhost } => format!("cancel the move of vhost '{vhost}'"),
+        SpreadVhost { vhost } => format!("spread vhost '{vhost}'"),
+        DeclareExchange { .. } | DeclareQueue { .. } | Bind(_) | SetGroup { .. } | Assign { .. } => return None,
     })
 }

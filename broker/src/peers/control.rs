@@ -14,11 +14,9 @@ use understudy_lease::LeaseStore;
 use understudy_proto as wire;
 use understudy_record::Epoch;
 
-use super::audit::Audit;
-use super::{AddressBook, administration, convert};
+use super::{AddressBook, Caller, LocalNode, convert};
 use crate::fence;
-use crate::links::parameters;
-use understudy_core::AdminCommand;
+use crate::group::Group;
 use understudy_node::{AdminReply, ControlEvent, Event, LeaseEvent, RoleStatus, Shared};
 
 /// Between two statuses at least, however fast things change: a watcher needs no more.
@@ -42,6 +40,7 @@ pub(crate) struct ControlService {
     pub(crate) shared: Arc<Shared>,
     pub(crate) events: mpsc::Sender<Event>,
     pub(crate) lease: Arc<dyn LeaseStore>,
+    pub(crate) group: Arc<Group>,
 }
 
 #[tonic::async_trait]
@@ -160,59 +159,24 @@ impl wire::control_server::Control for ControlService {
         &self,
         request: Request<wire::AdministerRequest>,
     ) -> Result<Response<wire::AdministerReply>, Status> {
-        let (user, client) = (wire::caller_of(&request), request.remote_addr());
-        let mut changes = administration::commands(request.into_inner())?;
-        self.complete_parameters(&mut changes).await?;
-        let checked = changes.iter().map(|change| change.as_ref().map(administration::warning).map_err(String::clone));
-        let checked = checked.collect();
-        let commands: Vec<_> = changes.into_iter().flatten().collect();
-        let (audit, service) = (Audit::new(user, client, &commands), self.clone());
-        // A task of its own, so that a change is logged even if the caller disconnects.
-        let task = tokio::spawn(async move {
-            let outcomes = service.ask(|reply| ControlEvent::Administer(commands, reply)).await;
-            if outcomes.as_ref().err().is_none_or(|status| status.code() != tonic::Code::FailedPrecondition) {
-                audit.log(outcomes.as_ref().ok());
-            }
-            outcomes
-        });
-        let outcomes = task.await.map_err(|error| Status::internal(error.to_string()))??;
-        Ok(Response::new(administration::outcomes(checked, outcomes)))
+        let caller = Caller { user: wire::caller_of(&request), client: request.remote_addr() };
+        let outcomes = self.group.administer_for(&caller, request.into_inner().changes).await?;
+        Ok(Response::new(wire::AdministerReply { outcomes }))
     }
 
     async fn read_definitions(
         &self,
         request: Request<wire::ReadDefinitionsRequest>,
     ) -> Result<Response<Self::ReadDefinitionsStream>, Status> {
-        let topology = request.into_inner().topology;
-        let definitions = self.ask(|reply| ControlEvent::ReadDefinitions { topology, reply }).await?;
-        let messages = administration::definitions(definitions).into_iter().map(Ok);
+        let messages = self.group.read_definitions(request.into_inner().topology).await?.into_iter().map(Ok);
         Ok(Response::new(Box::pin(futures::stream::iter(messages))))
     }
 }
 
 impl ControlService {
-    async fn complete_parameters(&self, changes: &mut [Result<AdminCommand, String>]) -> Result<(), Status> {
-        if !changes.iter().any(|change| matches!(change, Ok(AdminCommand::SetParameter { .. }))) {
-            return Ok(());
-        }
-        let stored = self.ask(|reply| ControlEvent::ReadDefinitions { topology: false, reply }).await?.parameters;
-        let log = self.shared.log_id().ok_or_else(|| Status::failed_precondition("the primary has not started yet"))?;
-        for change in changes {
-            if let Ok(Err(why)) = change.as_mut().map(|command| parameters::complete(command, &stored, log)) {
-                *change = Err(why);
-            }
-        }
-        Ok(())
-    }
-
     /// A question to the core thread that only a primary answers.
     pub(super) async fn ask<T>(&self, event: impl FnOnce(AdminReply<T>) -> ControlEvent) -> Result<T, Status> {
-        let (reply, answer) = oneshot::channel();
-        let sent = self.events.send(Event::Control(event(reply))).await;
-        sent.map_err(|_| Status::unavailable("the broker is shutting down"))?;
-        let lost =
-            |_| Status::unavailable("the primary changed during the request; it may or may not have been applied");
-        answer.await.map_err(lost)?.map_err(Status::failed_precondition)
+        LocalNode::new(self.shared.clone(), self.events.clone()).ask(event).await
     }
 
     async fn read_lease(&self) -> Result<Option<Lease>, Status> {

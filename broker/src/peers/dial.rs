@@ -135,7 +135,7 @@ fn describe(error: &(dyn std::error::Error + 'static)) -> String {
 /// DNS lookups in progress, at most one per name. A lookup cannot be cancelled and occupies a thread of the pool that also reads
 /// the log, so one lookup per dial would use up that pool while DNS is silent.
 #[derive(Clone, Default)]
-pub(super) struct Lookups(Arc<Mutex<BTreeMap<String, Lookup>>>);
+pub(crate) struct Lookups(Arc<Mutex<BTreeMap<String, Lookup>>>);
 
 impl Lookups {
     pub(super) fn resolve(&self, host: &str) -> Lookup {

@@ -13,6 +13,8 @@ mod dial;
 mod disaster_recovery;
 mod donors;
 mod hibernation;
+mod local;
+mod locator;
 mod observation;
 mod relay;
 mod relay_pool;
@@ -24,12 +26,17 @@ mod tls;
 mod upstream;
 
 pub(crate) use addresses::AddressBook;
+pub(crate) use administration::{
+    check_change_count, command as command_from_wire, definitions as definitions_to_wire, topology_messages,
+};
 pub(crate) use bandwidth::Bandwidth;
 pub(crate) use control::ControlService;
 pub(crate) use convert::status_to_wire;
-pub(crate) use dial::Dialer;
+pub(crate) use dial::{Dialer, Lookups};
 pub(crate) use disaster_recovery::DisasterRecoveryService;
 pub(crate) use hibernation::HibernationService;
+pub(crate) use local::{Caller, LocalNode};
+pub(crate) use locator::Locator;
 pub(crate) use observation::serve_standbys;
 pub(crate) use relay::{Way, relay};
 pub(crate) use relay_pool::RelayPool;

@@ -1,23 +1,21 @@
-//! Finds the primary, or a backup, of a standby's source cluster, by trying all of its addresses at the same time.
+//! Finds the primary, or a backup, of a standby's source cluster.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
+use futures::TryFutureExt;
 use tonic::Status;
 use tonic::transport::Channel;
 use understudy_journal::StandbyFilter;
-use understudy_lease::with_causes;
 use understudy_proto as wire;
 use understudy_proto::observation_client::ObservationClient;
 
-use super::Tls;
-use super::dial::Lookups;
+use super::{Locator, Lookups, Tls};
 
 /// For a lookup, a connection, its handshake and one call over a wide area network.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
+
+const CA_RULE: &str = "the certificates in --source-tls-dir and the source's --standby-tls-dir must have the same CA";
 
 pub(crate) struct Source {
     /// `HOST:PORT` entries. A name may resolve to several replicas.
@@ -56,53 +54,8 @@ impl Source {
         &self,
         probe: impl Fn(Channel) -> F,
     ) -> Result<(Channel, SocketAddr), String> {
-        let probe = &probe;
-        first_success(self.addresses.iter().map(|host| async move {
-            let attempt = async {
-                let resolved = self.lookups.resolve(host).await?;
-                first_success(resolved.into_iter().map(|address| self.probe(address, probe))).await
-            };
-            let outcome = tokio::time::timeout(ATTEMPT_TIMEOUT, attempt).await;
-            let outcome =
-                outcome.unwrap_or_else(|_| Err(format!("no response within {} s", ATTEMPT_TIMEOUT.as_secs())));
-            outcome.map_err(|reason| format!("{host}: {reason}"))
-        }))
-        .await
+        let Self { addresses, tls, lookups, .. } = self;
+        let locator = Locator { addresses, tls, lookups, timeout: ATTEMPT_TIMEOUT, ca_rule: CA_RULE };
+        locator.find(|channel| probe(channel.clone()).map_ok(|()| channel)).await
     }
-
-    async fn probe<F: Future<Output = Result<(), Status>>>(
-        &self,
-        address: SocketAddr,
-        probe: &impl Fn(Channel) -> F,
-    ) -> Result<(Channel, SocketAddr), String> {
-        let channel = self.tls.connect(address).await.map_err(|error| explain(with_causes(&error)))?;
-        match probe(channel.clone()).await {
-            Ok(()) => Ok((channel, address)),
-            Err(status) if status.code() == tonic::Code::FailedPrecondition => Err(status.message().to_owned()),
-            Err(status) => Err(explain(with_causes(&status))),
-        }
-    }
-}
-
-fn explain(mut error: String) -> String {
-    if error.to_lowercase().contains("certificate") {
-        error.push_str(
-            " (the certificates in --source-tls-dir and the source's --standby-tls-dir must have the same CA)",
-        );
-    }
-    error
-}
-
-/// The errors are sorted, so that an unchanged problem has an unchanged text.
-async fn first_success<T>(
-    attempts: impl Iterator<Item = impl Future<Output = Result<T, String>>>,
-) -> Result<T, String> {
-    let (mut attempts, mut errors) = (attempts.collect::<FuturesUnordered<_>>(), BTreeSet::new());
-    while let Some(outcome) = attempts.next().await {
-        match outcome {
-            Ok(found) => return Ok(found),
-            Err(error) => _ = errors.insert(error),
-        }
-    }
-    Err(Vec::from_iter(errors).join("; "))
 }

@@ -25,6 +25,7 @@ mod fencing;
 mod full_disk;
 mod gateway;
 mod graceful_stop;
+mod group;
 mod handshake;
 mod harness;
 mod inspect;

@@ -1,0 +1,161 @@
+//! A set's virtual hosts, users, permissions, limits, policies and parameters, each as the command that creates it.
+
+use std::collections::BTreeMap;
+
+use understudy_core::{AdminCommand, Limit, LimitOf};
+use understudy_record::{LogId, ParameterSpec, QueueType, ShortStr};
+
+/// The owner of a parameter whose links run. Each set replaces it with the ID of its own log.
+pub const RUNNING: LogId = LogId(1);
+
+/// The owner of a parameter whose links wait to be resumed after a restore.
+pub const STOPPED: LogId = LogId(0);
+
+pub(crate) const GUEST: &str = "guest";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Configuration {
+    items: BTreeMap<Key, AdminCommand>,
+    /// The exchanges, queues and bindings of spread virtual hosts.
+    topology: Vec<AdminCommand>,
+    /// Whether the built-in user `guest` exists. It cannot be created again.
+    has_open_guest: bool,
+}
+
+/// Identifies an item. An item sorts after those that it refers to.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Key {
+    Vhost(ShortStr),
+    VhostConnections(ShortStr),
+    VhostQueues(ShortStr),
+    QueueType(ShortStr),
+    User(ShortStr),
+    UserConnections(ShortStr),
+    UserChannels(ShortStr),
+    Permission { vhost: ShortStr, user: ShortStr },
+    TopicPermission { vhost: ShortStr, user: ShortStr, exchange: ShortStr },
+    Policy { vhost: ShortStr, operator: bool, name: ShortStr },
+    GlobalParameter(ShortStr),
+    Parameter { vhost: ShortStr, component: ShortStr, name: ShortStr },
+}
+
+impl Configuration {
+    /// Commands that create nothing are ignored. The owner of each parameter is [`RUNNING`] or [`STOPPED`].
+    pub fn new(commands: impl IntoIterator<Item = AdminCommand>, has_open_guest: bool) -> Self {
+        let mut configuration = Self { has_open_guest, ..Self::default() };
+        for command in commands {
+            match (Key::of(&command), &command) {
+                (Some(key), _) => _ = configuration.items.insert(key, command),
+                (
+                    _,
+                    AdminCommand::DeclareExchange { .. } | AdminCommand::DeclareQueue { .. } | AdminCommand::Bind(_),
+                ) => {
+                    configuration.topology.push(command);
+                }
+                _ => {}
+            }
+        }
+        configuration
+    }
+
+    pub(crate) fn items(&self) -> &BTreeMap<Key, AdminCommand> {
+        &self.items
+    }
+
+    pub(crate) fn topology(&self) -> &[AdminCommand] {
+        &self.topology
+    }
+
+    pub(crate) fn has_open_guest(&self) -> bool {
+        self.has_open_guest
+    }
+
+    pub(crate) fn has_vhost(&self, name: &ShortStr) -> bool {
+        self.items.contains_key(&Key::Vhost(name.clone()))
+    }
+
+    pub(crate) fn has_stored_guest(&self) -> bool {
+        self.items.contains_key(&Key::User(ShortStr::from_static(GUEST)))
+    }
+}
+
+/// An item's command as the set with this log carries it out.
+pub(crate) fn localised(item: &AdminCommand, log: LogId) -> AdminCommand {
+    let mut command = item.clone();
+    if let AdminCommand::SetParameter { parameter, .. } = &mut command
+        && parameter.owner == RUNNING
+    {
+        parameter.owner = log;
+    }
+    command
+}
+
+impl Key {
+    fn of(command: &AdminCommand) -> Option<Self> {
+        use AdminCommand::*;
+        Some(match command {
+            AddVhost(spec) => Self::Vhost(spec.name.clone()),
+            PutUser(spec) => Self::User(spec.name.clone()),
+            SetLimit { of, limit, value: Some(_) } => match (of.clone(), limit) {
+                (LimitOf::Vhost(name), Limit::MaxConnections) => Self::VhostConnections(name),
+                (LimitOf::Vhost(name), _) => Self::VhostQueues(name),
+                (LimitOf::User(name), Limit::MaxConnections) => Self::UserConnections(name),
+                (LimitOf::User(name), _) => Self::UserChannels(name),
+            },
+            SetDefaultQueueType { vhost, .. } => Self::QueueType(vhost.clone()),
+            SetPermission { user, vhost, .. } => Self::Permission { vhost: vhost.clone(), user: user.clone() },
+            SetTopicPermission { user, vhost, exchange, .. } => {
+                Self::TopicPermission { vhost: vhost.clone(), user: user.clone(), exchange: exchange.clone() }
+            }
+            SetPolicy { vhost, operator, policy } => {
+                Self::Policy { vhost: vhost.clone(), operator: *operator, name: policy.name.clone() }
+            }
+            SetGlobalParameter { name, .. } => Self::GlobalParameter(name.clone()),
+            SetParameter { vhost, parameter: ParameterSpec { component, name, .. } } => {
+                Self::Parameter { vhost: vhost.clone(), component: component.clone(), name: name.clone() }
+            }
+            _ => return None,
+        })
+    }
+
+    /// The virtual host that the item is or belongs to.
+    pub(crate) fn vhost(&self) -> Option<&ShortStr> {
+        match self {
+            Self::Vhost(vhost)
+            | Self::VhostConnections(vhost)
+            | Self::VhostQueues(vhost)
+            | Self::QueueType(vhost)
+            | Self::Permission { vhost, .. }
+            | Self::TopicPermission { vhost, .. }
+            | Self::Policy { vhost, .. }
+            | Self::Parameter { vhost, .. } => Some(vhost),
+            Self::User(_) | Self::UserConnections(_) | Self::UserChannels(_) | Self::GlobalParameter(_) => None,
+        }
+    }
+
+    /// The command that removes the item.
+    pub(crate) fn removal(self) -> AdminCommand {
+        use AdminCommand::*;
+        let lift = |of, limit| SetLimit { of, limit, value: None };
+        match self {
+            Self::Vhost(name) => DeleteVhost { name },
+            Self::VhostConnections(name) => lift(LimitOf::Vhost(name), Limit::MaxConnections),
+            Self::VhostQueues(name) => lift(LimitOf::Vhost(name), Limit::MaxQueues),
+            Self::QueueType(vhost) => SetDefaultQueueType { vhost, queue_type: QueueType::Classic },
+            Self::User(name) => DeleteUser { name },
+            Self::UserConnections(name) => lift(LimitOf::User(name), Limit::MaxConnections),
+            Self::UserChannels(name) => lift(LimitOf::User(name), Limit::MaxChannels),
+            Self::Permission { vhost, user } => ClearPermission { user, vhost },
+            Self::TopicPermission { vhost, user, exchange } => {
+                ClearTopicPermission { user, vhost, exchange: Some(exchange) }
+            }
+            Self::Policy { vhost, operator, name } => ClearPolicy { vhost, operator, name },
+            Self::GlobalParameter(name) => SetGlobalParameter { name, value: String::new() },
+            Self::Parameter { vhost, component, name } => {
+                let parameter =
+                    ParameterSpec { component, name, value: String::new(), owner: STOPPED, origin: STOPPED };
+                SetParameter { vhost, parameter }
+            }
+        }
+    }
+}

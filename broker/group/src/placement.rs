@@ -1,0 +1,119 @@
+//! Chooses the set for a new virtual host, and for one that leaves a draining set.
+//!
+//! The least loaded set is the one that owns the fewest virtual hosts, then the fewest message bytes, then the fewest
+//! connections, then the first in the spec. The count comes first because it rises with each choice, while the other figures
+//! lag: a burst of new virtual hosts would otherwise go to one set.
+
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+
+use regex::Regex;
+use understudy_core::AdminCommand;
+
+use crate::{Catalog, GroupState, Held, Hint, Hints, Peers, Role, Rule, SetState, Target};
+
+/// The commands with which the first set takes over newer hints from the reports, and places its unplaced `vhosts`.
+pub fn place(state: &GroupState, vhosts: &[Held], peers: &Peers) -> Vec<AdminCommand> {
+    let own = state.own_set();
+    let mut hints = Hints::of(own, vhosts);
+    for (set, _) in state.sets().filter(|(set, it)| *it != SetState::Joining && *set != own) {
+        for held in peers.get(set).iter().flat_map(|peer| &peer.report.vhosts) {
+            held.claim(set).into_iter().for_each(|hint| hints.learn(&held.name, hint));
+        }
+    }
+    let mut chooser = Chooser::new(state, &hints, peers);
+    let mut assign = |held: &Held| {
+        let hint = match (hints.get(&held.name), state.claims().get(&held.name)) {
+            (Some(hint), _) => hint.clone(),
+            (None, _) if !held.is_empty => Hint::first(Target::Set(own.to_owned())),
+            (None, Some(set)) => Hint::first(Target::Set(set.clone())),
+            (None, None) => Hint::first(chooser.for_new(&held.name)?),
+        };
+        hint.assignment(held, state)
+    };
+    let mut commands: Vec<_> = vhosts.iter().filter_map(&mut assign).collect();
+    if !state.claims().is_empty() {
+        commands.push(state.with_claims(BTreeMap::new()).store());
+    }
+    commands
+}
+
+/// The virtual host that a draining `set` is to move next, and its destination. The smallest goes first.
+pub fn next_move(catalog: &Catalog, set: &str, peers: &Peers) -> Option<(String, String)> {
+    let is_current = |set: &str| peers.get(set).is_some_and(|peer| peer.has_applied(catalog.stamp));
+    let report = &peers.get(set)?.report;
+    if catalog.state.state_of(set)? != SetState::Draining || !is_current(set) || report.destinations().next().is_some()
+    {
+        return None;
+    }
+    let is_listed = |held: &&Held| catalog.hints.get(&held.name).is_some();
+    let owned = report.vhosts.iter().filter(|held| held.role == Role::Owned).filter(is_listed);
+    let vhost = &owned.min_by_key(|held| (held.bytes, &held.name))?.name;
+    let to = Chooser::new(&catalog.state, &catalog.hints, peers).for_move(vhost)?;
+    is_current(&to).then(|| (vhost.clone(), to))
+}
+
+struct Chooser<'a> {
+    state: &'a GroupState,
+    /// Of the active sets, in the order of the spec.
+    loads: Vec<(&'a str, Load)>,
+    /// Compiled when they are first needed.
+    rules: OnceCell<Vec<(Regex, &'a Rule)>>,
+}
+
+/// The order of the fields is the order of comparison.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Load {
+    is_unreachable: bool,
+    vhosts: usize,
+    bytes: u64,
+    connections: u64,
+}
+
+impl<'a> Chooser<'a> {
+    fn new(state: &'a GroupState, hints: &Hints, peers: &Peers) -> Self {
+        let mut counts = BTreeMap::<_, usize>::new();
+        let owners = hints.iter().filter_map(|(_, hint)| match &hint.target {
+            Target::Set(set) => Some(set.as_str()),
+            Target::Spread | Target::Deleting => None,
+        });
+        let arriving = peers.values().flat_map(|peer| peer.report.destinations());
+        owners.chain(arriving).for_each(|set| *counts.entry(set).or_default() += 1);
+        let load = |set: &'a str| {
+            let peer = peers.get(set).cloned().unwrap_or_default();
+            let (bytes, connections) = (peer.report.total(|it| it.bytes), peer.report.total(|it| it.connections));
+            let vhosts = counts.get(set).copied().unwrap_or_default();
+            (set, Load { is_unreachable: peer.error.is_some(), vhosts, bytes, connections })
+        };
+        Self { state, loads: state.sets_in(SetState::Active).map(load).collect(), rules: OnceCell::new() }
+    }
+
+    /// `None` while the set that a rule names is joining, or no set is active.
+    fn for_new(&mut self, vhost: &str) -> Option<Target> {
+        let rule = self.rule(vhost);
+        let named = rule.and_then(|rule| rule.set.as_deref());
+        if rule.is_some_and(|rule| rule.spread) {
+            Some(Target::Spread)
+        } else if named.is_some_and(|set| self.state.state_of(set) == Some(SetState::Joining)) {
+            None
+        } else {
+            self.take(named).map(Target::Set)
+        }
+    }
+
+    fn for_move(&mut self, vhost: &str) -> Option<String> {
+        self.take(self.rule(vhost).and_then(|rule| rule.set.as_deref()))
+    }
+
+    /// Adds a virtual host to the `named` set if that is active, and otherwise to the least loaded one.
+    fn take(&mut self, named: Option<&str>) -> Option<String> {
+        let (set, load) = self.loads.iter_mut().min_by_key(|(set, load)| (Some(*set) != named, *load))?;
+        load.vhosts += 1;
+        Some((*set).to_owned())
+    }
+
+    fn rule(&self, vhost: &str) -> Option<&'a Rule> {
+        let compile = || self.state.spec().rules.iter().filter_map(|rule| Some((rule.regex().ok()?, rule))).collect();
+        self.rules.get_or_init(compile).iter().find(|(regex, _)| regex.is_match(vhost)).map(|(_, rule)| *rule)
+    }
+}

@@ -1,0 +1,179 @@
+//! What every set stores about its group, as JSON in its log. Fields may be added but not changed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use understudy_core::AdminCommand;
+
+use crate::{GroupSpec, Hints, SetState};
+
+/// The first set's log position when it read a catalog. A later catalog has a higher stamp.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Stamp {
+    pub epoch: u64,
+    pub index: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupState {
+    /// The set whose log this is.
+    set: String,
+    spec: GroupSpec,
+    /// Sets that have applied a catalog.
+    joined: BTreeSet<String>,
+    /// Sets that drain because of a request, whatever the spec says.
+    drains: BTreeSet<String>,
+    drained: BTreeSet<String>,
+    /// The virtual hosts that are being imported, each with its set. A failover can keep a virtual host's creation and lose its
+    /// placement, which must then not be chosen by load.
+    claims: BTreeMap<String, String>,
+    /// Of the latest catalog that this set has begun to apply. Zero in the first set.
+    stamp: Stamp,
+}
+
+impl GroupState {
+    /// The first set's state in a new group.
+    pub fn new(spec: GroupSpec) -> Self {
+        let set = spec.first_set().to_owned();
+        let (joined, drains, drained) = (BTreeSet::from([set.clone()]), BTreeSet::new(), BTreeSet::new());
+        Self { set, spec, joined, drains, drained, claims: BTreeMap::new(), stamp: Stamp::default() }
+    }
+
+    /// # Errors
+    /// If the text is not a group state.
+    pub fn parse(json: &str) -> Result<Self, String> {
+        serde_json::from_str(json).map_err(|error| format!("the group state cannot be read: {error}"))
+    }
+
+    pub fn to_json(&self) -> String {
+        serde_json::to_string(self).expect("every map has text keys")
+    }
+
+    /// The command that stores this state.
+    pub fn store(&self) -> AdminCommand {
+        AdminCommand::SetGroup { state: self.to_json() }
+    }
+
+    pub fn spec(&self) -> &GroupSpec {
+        &self.spec
+    }
+
+    pub fn own_set(&self) -> &str {
+        &self.set
+    }
+
+    pub fn is_first(&self) -> bool {
+        self.set == self.spec.first_set()
+    }
+
+    pub fn stamp(&self) -> Stamp {
+        self.stamp
+    }
+
+    /// `None` if the set is not in the group.
+    pub fn state_of(&self, name: &str) -> Option<SetState> {
+        let set = self.spec.set(name)?;
+        Some(match set.draining || self.drains.contains(name) {
+            _ if !self.joined.contains(name) => SetState::Joining,
+            true if self.drained.contains(name) => SetState::Drained,
+            true => SetState::Draining,
+            false => SetState::Active,
+        })
+    }
+
+    /// In the order of the spec.
+    pub fn sets(&self) -> impl Iterator<Item = (&str, SetState)> {
+        self.spec.sets.iter().filter_map(|set| Some((set.name.as_str(), self.state_of(&set.name)?)))
+    }
+
+    pub fn sets_in(&self, wanted: SetState) -> impl Iterator<Item = &str> {
+        self.sets().filter(move |(_, state)| *state == wanted).map(|(name, _)| name)
+    }
+
+    /// # Errors
+    /// If the set cannot receive a virtual host.
+    pub fn check_destination(&self, name: &str) -> Result<(), String> {
+        match self.state_of(name) {
+            Some(SetState::Active) => Ok(()),
+            Some(state) => Err(format!("set '{name}' is {}; only an active set can receive a vhost", state.name())),
+            None => Err(format!("there is no set '{name}' in group '{}'", self.spec.name)),
+        }
+    }
+
+    /// The state after a change of the spec. `hints` are the first set's.
+    ///
+    /// # Errors
+    /// If the change would lose messages or the catalog.
+    pub fn with_spec(&self, spec: GroupSpec, hints: &Hints) -> Result<Self, String> {
+        let GroupSpec { name, id, .. } = &self.spec;
+        if spec.id != *id {
+            return Err(format!("this cluster belongs to group '{name}' with id '{id}', and the id cannot change"));
+        }
+        if spec.first_set() != self.spec.first_set() {
+            return Err(format!("set '{}' holds the catalog, and must stay the first set", self.spec.first_set()));
+        }
+        for (set, state) in self.sets().filter(|(set, _)| spec.set(set).is_none()) {
+            if matches!(state, SetState::Active | SetState::Draining) || hints.names(set) {
+                return Err(format!(
+                    "set '{set}' is {} and may hold messages; drain it, and remove it once it is drained",
+                    state.name()
+                ));
+            }
+        }
+        let next = Self { spec, ..self.clone() }.pruned();
+        match next.spec.sets.iter().all(|set| set.draining || next.drains.contains(&set.name)) {
+            true => Err("every set would be draining; cancel the drain of a set that is to remain".to_owned()),
+            false => Ok(next),
+        }
+    }
+
+    /// The state after a request to drain a set, or to stop that.
+    ///
+    /// # Errors
+    /// If the request cannot take effect.
+    pub fn with_drain(&self, set: &str, drains: bool) -> Result<Self, String> {
+        let mut next = self.clone();
+        if drains {
+            if self.sets_in(SetState::Active).all(|other| other == set) {
+                return Err(format!("no other set is active, so none could take the vhosts of set '{set}'"));
+            }
+            next.drains.insert(set.to_owned());
+        } else if self.spec.set(set).is_some_and(|set| set.draining) {
+            return Err(format!("set '{set}' drains because the group spec says so; change the spec"));
+        } else {
+            next.drains.remove(set);
+        }
+        Ok(next.pruned())
+    }
+
+    /// The state that `set` stores when it applies the catalog with this stamp.
+    pub fn for_set(&self, set: &str, stamp: Stamp) -> Self {
+        Self { set: set.to_owned(), stamp, claims: BTreeMap::new(), ..self.clone() }
+    }
+
+    pub fn set_joined(&mut self, set: &str) {
+        self.joined.insert(set.to_owned());
+    }
+
+    pub fn set_drained(&mut self, set: &str, is_drained: bool) {
+        _ = if is_drained { self.drained.insert(set.to_owned()) } else { self.drained.remove(set) };
+    }
+
+    pub(crate) fn claims(&self) -> &BTreeMap<String, String> {
+        &self.claims
+    }
+
+    pub(crate) fn with_claims(&self, claims: BTreeMap<String, String>) -> Self {
+        Self { claims, ..self.clone() }
+    }
+
+    /// Forgets removed sets, and that a set which no longer drains was drained.
+    fn pruned(mut self) -> Self {
+        let Self { spec, joined, drains, drained, claims, .. } = &mut self;
+        joined.retain(|set| spec.set(set).is_some());
+        drains.retain(|set| spec.set(set).is_some());
+        claims.retain(|_, set| spec.set(set).is_some());
+        drained.retain(|set| spec.set(set).is_some_and(|it| it.draining || drains.contains(set)));
+        self
+    }
+}

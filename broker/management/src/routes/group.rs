@@ -1,0 +1,60 @@
+//! The group's spec and cluster map, moves and drains. The first set answers these.
+
+use http::StatusCode;
+use serde_json::Value;
+
+use crate::call::Call;
+use crate::error::{ApiError, Result};
+use crate::host::{GroupChange, GroupOutcome};
+use crate::response::{self, Response};
+
+pub(super) async fn get(call: Call) -> Result<Response> {
+    let mut status = call.api().host().group_status().await?;
+    status.vhosts.retain(|vhost| call.user().sees(vhost.name.as_bytes()));
+    if !call.user().is_monitor() {
+        // A problem can name any virtual host or user.
+        let hidden = "ask an administrator for details";
+        status.sets.iter_mut().filter_map(|set| set.problem.as_mut()).for_each(|problem| *problem = hidden.to_owned());
+    }
+    Ok(response::json(&serde_json::to_value(status).map_err(ApiError::internal)?))
+}
+
+/// The spec says to which addresses the catalog is sent, so a password is not enough to set it.
+pub(super) async fn put(call: Call) -> Result<Response> {
+    if !call.user().has_certificate() {
+        return Err(ApiError::unauthorised("the group spec can be set only over gRPC, with the cluster's certificate"));
+    }
+    let spec = serde_json::from_value(Value::Object(call.object()?));
+    change(&call, GroupChange::Spec(spec.map_err(|error| format!("the group spec is invalid: {error}"))?)).await
+}
+
+pub(super) async fn leave(call: Call) -> Result<Response> {
+    change(&call, GroupChange::Leave).await
+}
+
+pub(super) async fn drain<const DRAINS: bool>(call: Call) -> Result<Response> {
+    change(&call, GroupChange::Drain { set: call.text("set")?, drains: DRAINS }).await
+}
+
+pub(super) async fn begin_move(call: Call) -> Result<Response> {
+    let Some(Value::String(to)) = call.object()?.remove("to") else {
+        return Err(ApiError::bad_request("'to' must be the name of a set"));
+    };
+    change(&call, GroupChange::Move { vhost: call.text("vhost")?, to }).await
+}
+
+pub(super) async fn cancel_move(call: Call) -> Result<Response> {
+    change(&call, GroupChange::CancelMove { vhost: call.text("vhost")? }).await
+}
+
+pub(super) async fn spread(call: Call) -> Result<Response> {
+    change(&call, GroupChange::Spread { vhost: call.text("vhost")? }).await
+}
+
+async fn change(call: &Call, change: GroupChange) -> Result<Response> {
+    let mut response = response::no_content();
+    if call.api().host().change_group(change).await? == GroupOutcome::Accepted {
+        *response.status_mut() = StatusCode::ACCEPTED;
+    }
+    Ok(response)
+}

@@ -1,0 +1,191 @@
+//! Takes each administrative change to the set that must log it.
+
+use std::collections::BTreeMap;
+
+use tonic::Status;
+use understudy_core::{AdminCommand, Assignment, Core};
+use understudy_group::{GroupState, Role};
+use understudy_proto::admin_change::Change;
+use understudy_proto::admin_outcome::Kind;
+use understudy_proto::catalog_client::CatalogClient;
+use understudy_proto::{self as wire, AdminChange, AdminOutcome};
+use understudy_record::ShortStr;
+
+use super::Group;
+use super::board::SETTLE_TIMEOUT;
+use crate::peers::{Caller, check_change_count};
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Destination {
+    Catalog,
+    Owner(String),
+}
+
+impl Group {
+    /// [`Self::administer_for`] for a change that the broker makes by itself.
+    pub(crate) async fn administer(&self, changes: Vec<AdminChange>) -> Result<Vec<AdminOutcome>, String> {
+        let caller = Caller { user: "broker".to_owned(), client: None };
+        self.administer_for(&caller, changes).await.map_err(|status| status.message().to_owned())
+    }
+
+    /// Applies the changes in order. After an error, any of them may have been applied.
+    pub(crate) async fn administer_for(
+        &self,
+        caller: &Caller,
+        changes: Vec<AdminChange>,
+    ) -> Result<Vec<AdminOutcome>, Status> {
+        let Some(state) = self.state().await? else { return self.node.administer(caller, changes).await };
+        check_change_count(&changes)?;
+        let mut outcomes = Vec::with_capacity(changes.len());
+        for run in changes.chunk_by(|one, next| declared_in(one).is_some() == declared_in(next).is_some()) {
+            let answered = match run.first().and_then(declared_in) {
+                Some(_) => self.declare(&state, caller, run).await,
+                None => self.send(&state, &Destination::Catalog, caller, run.to_vec()).await,
+            };
+            // FAILED_PRECONDITION would tell the caller that nothing was done.
+            outcomes.extend(answered.map_err(|status| Status::unavailable(status.message()))?);
+        }
+        Ok(outcomes)
+    }
+
+    /// On the first set: applies the changes, and waits for the other sets.
+    pub(super) async fn change_catalog(
+        &self,
+        caller: &Caller,
+        changes: &[AdminChange],
+    ) -> Result<Vec<AdminOutcome>, Status> {
+        let mut outcomes = Vec::with_capacity(changes.len());
+        for run in changes.chunk_by(|one, next| deleted(one).or(deleted(next)).is_none()) {
+            self.refuse_reuse(run).await?;
+            let answered = self.node.administer_as(caller, run.to_vec(), begin_deletion).await?;
+            if let Some((vhost, outcome)) = run.first().and_then(deleted).zip(answered.first())
+                && matches!(outcome.kind(), Kind::Changed | Kind::Unchanged)
+            {
+                self.await_deletion(vhost).await?;
+            }
+            outcomes.extend(answered);
+        }
+        self.settle().await;
+        Ok(outcomes)
+    }
+
+    /// Declarations in different virtual hosts are independent, so each destination gets one request.
+    async fn declare(
+        &self,
+        state: &GroupState,
+        caller: &Caller,
+        changes: &[AdminChange],
+    ) -> Result<Vec<AdminOutcome>, Status> {
+        let vhosts: Vec<_> = changes.iter().map(|change| declared_in(change).unwrap_or_default()).collect();
+        let mut batches = BTreeMap::<_, Vec<_>>::new();
+        for (at, (vhost, role)) in vhosts.iter().zip(self.roles(&vhosts).await?).enumerate() {
+            batches.entry(destination(vhost, role, state.own_set())?).or_default().push(at);
+        }
+        let mut outcomes = vec![AdminOutcome::default(); changes.len()];
+        for (destination, places) in batches {
+            let batch = places.iter().map(|at| changes[*at].clone()).collect();
+            let answered = self.send(state, &destination, caller, batch).await?;
+            places.into_iter().zip(answered).for_each(|(at, outcome)| outcomes[at] = outcome);
+        }
+        Ok(outcomes)
+    }
+
+    async fn send(
+        &self,
+        state: &GroupState,
+        destination: &Destination,
+        caller: &Caller,
+        changes: Vec<AdminChange>,
+    ) -> Result<Vec<AdminOutcome>, Status> {
+        let (set, for_catalog) = match destination {
+            Destination::Catalog if state.is_first() => return self.change_catalog(caller, &changes).await,
+            Destination::Owner(set) if set == state.own_set() => return self.node.administer(caller, changes).await,
+            Destination::Catalog => (state.spec().first_set(), true),
+            Destination::Owner(set) => (set.as_str(), false),
+        };
+        let user = caller.user.clone();
+        let call = |mut client: CatalogClient<_>, to| async move {
+            client.administer(wire::SetChanges { to, user, changes, for_catalog }).await
+        };
+        Ok(self.call_catalog(set, call).await?.outcomes)
+    }
+
+    /// A virtual host that is being deleted would count as existing, and then vanish.
+    async fn refuse_reuse(&self, changes: &[AdminChange]) -> Result<(), Status> {
+        let added = changes.iter().filter_map(|change| match &change.change {
+            Some(Change::AddVhost(vhost)) => Some(vhost.name.as_str()),
+            _ => None,
+        });
+        let added: Vec<_> = added.collect();
+        match added.iter().zip(self.roles(&added).await?).find(|(_, role)| *role == Some(Role::Deleting)) {
+            Some((vhost, _)) => Err(self.still_deleting(vhost)),
+            None => Ok(()),
+        }
+    }
+
+    async fn await_deletion(&self, vhost: &str) -> Result<(), Status> {
+        let mut changes = self.node.shared().links.subscribe();
+        let deletion = async {
+            self.settle().await;
+            while self.roles(&[vhost]).await? == [Some(Role::Deleting)] {
+                _ = changes.changed().await; // the node holds the sender
+            }
+            self.node.await_earlier_changes().await
+        };
+        tokio::time::timeout(SETTLE_TIMEOUT, deletion).await.unwrap_or_else(|_| Err(self.still_deleting(vhost)))
+    }
+
+    fn still_deleting(&self, vhost: &str) -> Status {
+        let errors = self.board.peers().into_values().filter_map(|peer| peer.error).map(|error| format!("; {error}"));
+        let causes: String = errors.collect();
+        Status::unavailable(format!(
+            "vhost '{vhost}' refuses clients, and its deletion finishes once every set has deleted it{causes}"
+        ))
+    }
+
+    /// `None` for a virtual host that does not exist.
+    async fn roles(&self, vhosts: &[&str]) -> Result<Vec<Option<Role>>, Status> {
+        let names: Vec<_> = vhosts.iter().map(|vhost| ShortStr::try_from(*vhost).ok()).collect();
+        let role = |core: &Core, name: Option<ShortStr>| {
+            let name = name.filter(|name| core.has_vhost(name))?;
+            Some(core.placement(&name).map_or(Role::Unplaced, |placement| (&placement.role).into()))
+        };
+        self.node.inspect(move |core| names.into_iter().map(|name| role(core, name)).collect()).await
+    }
+}
+
+fn destination(vhost: &str, role: Option<Role>, own_set: &str) -> Result<Destination, Status> {
+    let later = |why: &str| Err(Status::unavailable(format!("vhost '{vhost}' {why}; repeat the request later")));
+    match role {
+        Some(Role::Spread | Role::Draining(_)) => Ok(Destination::Catalog),
+        Some(Role::Elsewhere(set) | Role::Receiving(set)) => Ok(Destination::Owner(set)),
+        Some(Role::Sealed(_) | Role::Received(_)) => later("is moving to another set"),
+        Some(Role::Unplaced) => later("is not placed yet, for example because the set in its rule is still joining"),
+        // The core says why it refuses a missing or deleted virtual host.
+        Some(Role::Owned | Role::Sending(_) | Role::Deleting) | None => Ok(Destination::Owner(own_set.to_owned())),
+    }
+}
+
+/// The coordinator deletes the virtual host here once all other sets have deleted it.
+fn begin_deletion(command: AdminCommand) -> AdminCommand {
+    match command {
+        AdminCommand::DeleteVhost { name } => {
+            AdminCommand::Assign { vhost: name, generation: u64::MAX, to: Assignment::Deleting }
+        }
+        command => command,
+    }
+}
+
+/// The virtual host of a change of topology.
+fn declared_in(change: &AdminChange) -> Option<&str> {
+    match change.change.as_ref()? {
+        Change::DeclareExchange(exchange) => Some(&exchange.vhost),
+        Change::DeclareQueue(queue) => Some(&queue.vhost),
+        Change::Bind(binding) => Some(&binding.vhost),
+        _ => None,
+    }
+}
+
+fn deleted(change: &AdminChange) -> Option<&str> {
+    if let Some(Change::DeleteVhost(vhost)) = &change.change { Some(vhost) } else { None }
+}

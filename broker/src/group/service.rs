@@ -1,0 +1,88 @@
+//! The `Catalog` service.
+
+use std::sync::Arc;
+
+use tonic::{Request, Response, Status};
+use understudy_group::GroupState;
+use understudy_node::Door;
+use understudy_proto as wire;
+use understudy_proto::catalog_server::Catalog;
+
+use super::Group;
+use super::wire::{read_catalog, to_json};
+use crate::peers::Caller;
+
+pub(super) struct CatalogService(pub(super) Arc<Group>);
+
+#[tonic::async_trait]
+impl Catalog for CatalogService {
+    async fn identify(&self, request: Request<wire::SetAddress>) -> Result<Response<wire::SetIdentity>, Status> {
+        self.admit(Some(request.get_ref())).await?;
+        Ok(Response::new(wire::SetIdentity { epoch: self.0.node.epoch() }))
+    }
+
+    async fn sync(&self, request: Request<wire::CatalogSync>) -> Result<Response<wire::CatalogSyncReply>, Status> {
+        let wire::CatalogSync { to, catalog } = request.into_inner();
+        self.admit(to.as_ref()).await?;
+        let configuration = match catalog {
+            Some(catalog) => self.0.receive(&read_catalog(catalog).map_err(Status::invalid_argument)?).await?,
+            None => None,
+        };
+        let report = self.0.report(&self.0.applied()).await?;
+        Ok(Response::new(wire::CatalogSyncReply { report: to_json(&report), configuration }))
+    }
+
+    async fn place(&self, request: Request<wire::PlacementChange>) -> Result<Response<wire::PlacementReply>, Status> {
+        let wire::PlacementChange { to, vhost, action } = request.into_inner();
+        self.admit(to.as_ref()).await?;
+        let action = action.ok_or_else(|| Status::invalid_argument("this broker version does not know the change"))?;
+        let refusal = self.0.place_here(&vhost, action).await?;
+        Ok(Response::new(wire::PlacementReply { refusal }))
+    }
+
+    async fn administer(&self, request: Request<wire::SetChanges>) -> Result<Response<wire::AdministerReply>, Status> {
+        let client = request.remote_addr();
+        let wire::SetChanges { to, user, changes, for_catalog } = request.into_inner();
+        let (state, caller) = (self.admit(to.as_ref()).await?, Caller { user, client });
+        let outcomes = match for_catalog {
+            true if state.is_some_and(|state| state.is_first()) => self.0.change_catalog(&caller, &changes).await?,
+            true => return Err(Status::failed_precondition("this set does not hold the catalog")),
+            false => self.0.node.administer(&caller, changes).await?,
+        };
+        Ok(Response::new(wire::AdministerReply { outcomes }))
+    }
+
+    async fn read_topology(&self, request: Request<wire::SetAddress>) -> Result<Response<wire::SetTopology>, Status> {
+        let state = self.admit(Some(request.get_ref())).await?;
+        Ok(Response::new(self.0.own_topology(state.is_some_and(|state| state.is_first())).await?))
+    }
+}
+
+impl CatalogService {
+    /// A certificate proves only that the caller has the group's CA, and an address may have passed to another broker.
+    async fn admit(&self, to: Option<&wire::SetAddress>) -> Result<Option<GroupState>, Status> {
+        let to = to.ok_or_else(|| Status::invalid_argument("the request names no set"))?;
+        let own = self.0.own_set().unwrap_or_default();
+        if to.set != own {
+            return Err(Status::failed_precondition(format!("the address belongs to set '{own}'")));
+        }
+        if *self.0.node.shared().door.borrow() != Door::Here {
+            return Err(Status::failed_precondition("not the primary"));
+        }
+        let state = self.0.state().await.map_err(|status| Status::failed_precondition(status.message()))?;
+        state.iter().try_for_each(|state| check_group(state, &to.group_id))?;
+        Ok(state)
+    }
+}
+
+pub(super) fn check_group(state: &GroupState, id: &str) -> Result<(), Status> {
+    let spec = state.spec();
+    if spec.id == id {
+        return Ok(());
+    }
+    Err(Status::failed_precondition(format!(
+        "the set belongs to group '{}' with id '{}'; to release it, start it without the group flags and run `understudy \
+         group leave`",
+        spec.name, spec.id
+    )))
+}

@@ -1,0 +1,249 @@
+//! Carries the move of a virtual host over the group port. The core decides every step; this file sends and receives them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use tokio::sync::oneshot;
+use tonic::{Request, Response, Status};
+use understudy_core::{
+    Core, MovePhase, MoveStatus, OutgoingTransfer, TransferAnswer, TransferRecord, TransferRequest, TransferStep,
+};
+use understudy_group::SetState;
+use understudy_node::{AdminReply, ControlEvent, Event, TransferReader};
+use understudy_proto::transfers_client::TransfersClient;
+use understudy_proto::transfers_server::{Transfers, TransfersServer};
+use understudy_proto::{self as wire, TransferKind};
+use understudy_record::{Body, Index, MAX_BODY_BYTES, MAX_META_BYTES, QueueId, Record, ShortStr};
+
+use crate::amqp::Amqp;
+use crate::peers::MAX_MESSAGE_BYTES;
+
+/// The wait after the first failed attempt. It doubles up to the longest.
+const FIRST_RETRY: Duration = Duration::from_millis(100);
+const LONGEST_RETRY: Duration = Duration::from_secs(10);
+
+/// The same for attempts that have closed the clients in vain.
+const FIRST_RETRY_AFTER_PAUSE: Duration = Duration::from_secs(5);
+const LONGEST_RETRY_AFTER_PAUSE: Duration = Duration::from_secs(3600);
+
+/// A sealed virtual host has no owner until its activation succeeds, so that is retried sooner.
+const ACTIVATION_RETRY: Duration = Duration::from_millis(100);
+
+/// Leaves room for what the target adds to a record.
+const MAX_RECORD_META_BYTES: usize = MAX_META_BYTES / 2;
+
+/// Runs this set's moves whenever this replica is its primary.
+pub(super) async fn send_moves(amqp: Arc<Amqp>) {
+    let (mut changes, mut doors) = (amqp.shared.links.subscribe(), amqp.shared.door.subscribe());
+    loop {
+        changes.mark_unchanged();
+        doors.mark_unchanged();
+        if let Some(status) = move_status(&amqp).await {
+            run_move(&amqp, &status).await;
+            continue;
+        }
+        tokio::select! {
+            Ok(()) = changes.changed() => {}
+            Ok(()) = doors.changed() => {}
+            else => return,
+        }
+    }
+}
+
+/// Repeats attempts until the move is complete or cancelled, or this replica is no longer the primary.
+async fn run_move(amqp: &Amqp, status: &MoveStatus) {
+    let (vhost, to) = (status.vhost.to_text(), status.to.to_text());
+    let (mut retry, mut retry_after_pause, mut logged) = (FIRST_RETRY, FIRST_RETRY_AFTER_PAUSE, None);
+    while let Err(Failure { reason, phase }) = run_attempt(amqp).await {
+        let wait = match phase {
+            MovePhase::Copying => double(&mut retry, LONGEST_RETRY),
+            MovePhase::Paused => double(&mut retry_after_pause, LONGEST_RETRY_AFTER_PAUSE),
+            MovePhase::Sealed => ACTIVATION_RETRY,
+        };
+        if phase != MovePhase::Sealed {
+            tracing::warn!(
+                ?vhost,
+                ?to,
+                ?reason,
+                "an attempt to move a virtual host failed; the next starts in {wait:?}"
+            );
+        } else if logged.replace(reason.clone()).as_ref() != Some(&reason) {
+            tracing::warn!(?vhost, ?to, ?reason, "a sealed virtual host is unavailable until its target takes over");
+        }
+        if tokio::time::timeout(wait, replaced(amqp)).await.is_ok() {
+            return;
+        }
+    }
+}
+
+/// Returns the previous value.
+fn double(wait: &mut Duration, longest: Duration) -> Duration {
+    std::mem::replace(wait, longest.min(2 * *wait))
+}
+
+/// Completes when the current move is cancelled or requested again, or the primary changes.
+async fn replaced(amqp: &Amqp) {
+    let (mut changes, mut doors) = (amqp.shared.links.subscribe(), amqp.shared.door.subscribe());
+    let identify = async || move_status(amqp).await.map(|status| (status.vhost, status.to, status.attempts));
+    let current = identify().await;
+    while current.is_some() {
+        tokio::select! {
+            Ok(()) = changes.changed() => {}
+            _ = doors.changed() => return,
+        }
+        if identify().await != current {
+            return;
+        }
+    }
+}
+
+async fn move_status(amqp: &Amqp) -> Option<MoveStatus> {
+    amqp.inspect(Core::move_status).await.flatten()
+}
+
+struct Failure {
+    reason: String,
+    /// How far the attempt had come.
+    phase: MovePhase,
+}
+
+/// Sends steps until the move is complete or cancelled, or one fails.
+async fn run_attempt(amqp: &Amqp) -> Result<(), Failure> {
+    let (mut answer, mut phase): (Option<TransferAnswer>, _) = (None, MovePhase::Copying);
+    loop {
+        let outgoing = match ask(amqp, |reply| ControlEvent::AdvanceTransfer(answer.take(), reply)).await {
+            Ok(Some(outgoing)) => outgoing,
+            Ok(None) => {
+                let problem = move_status(amqp).await.and_then(|status| status.problem);
+                return problem.map_or(Ok(()), |reason| Err(Failure { reason, phase }));
+            }
+            Err(reason) => return Err(Failure { reason, phase }),
+        };
+        let (ticket, vhost, to) =
+            (outgoing.ticket, outgoing.vhost.to_text().into_owned(), outgoing.to.to_text().into_owned());
+        match outgoing.step {
+            TransferStep::Begin => {
+                tracing::info!(?vhost, ?to, generation = ticket.generation, "copying a virtual host to another set")
+            }
+            TransferStep::Activate => phase = MovePhase::Sealed,
+            _ if outgoing.is_paused => phase = MovePhase::Paused,
+            _ => {}
+        }
+        let outcome = send_step(amqp, outgoing, &to).await;
+        if phase == MovePhase::Sealed && outcome.is_ok() {
+            tracing::info!(?vhost, ?to, "moved a virtual host");
+        }
+        answer = Some((ticket, outcome));
+    }
+}
+
+async fn send_step(amqp: &Amqp, outgoing: OutgoingTransfer, to: &str) -> Result<(), String> {
+    let from = amqp.group.own_set().and_then(|name| ShortStr::try_from(name).ok());
+    let mut step = TransferReader::new(outgoing, from.ok_or("this broker runs without --group-set")?);
+    loop {
+        let (mut log, target) = (amqp.reader.clone(), to.to_owned());
+        let read = move || {
+            let request = step.next_request(&mut log).map(|request| request.map(|it| to_wire(it, target)));
+            (step, request)
+        };
+        let (rest, request) = tokio::task::spawn_blocking(read).await.map_err(|error| error.to_string())?;
+        let Some(request) = request.map_err(|error| format!("cannot read the log: {error}"))? else { return Ok(()) };
+        let call = |channel| async { TransfersClient::new(channel).transfer(request).await };
+        amqp.group.call(to, call).await.map_err(|status| status.message().to_owned())?;
+        step = rest;
+    }
+}
+
+pub(super) struct TransferService(Arc<Amqp>);
+
+impl TransferService {
+    pub(super) fn server(amqp: Arc<Amqp>) -> TransfersServer<Self> {
+        TransfersServer::new(Self(amqp)).max_decoding_message_size(MAX_MESSAGE_BYTES)
+    }
+}
+
+#[tonic::async_trait]
+impl Transfers for TransferService {
+    async fn transfer(&self, request: Request<wire::TransferRequest>) -> Result<Response<wire::TransferReply>, Status> {
+        let (Self(amqp), request) = (self, request.into_inner());
+        let own = amqp.group.own_set().filter(|own| *own == request.to);
+        let own =
+            own.ok_or_else(|| Status::failed_precondition(format!("this broker is not in set {:?}", request.to)))?;
+        let request = Box::new(from_wire(request)?);
+        // A set that has reported itself drained must not get a virtual host afterwards.
+        let is_begin = matches!(request.step, TransferStep::Begin);
+        let _catalog = if is_begin { Some(amqp.group.lock_catalog().await) } else { None };
+        let is_active =
+            |view: &super::View| view.sets.iter().any(|set| set.name == own && set.state == SetState::Active);
+        if is_begin && !amqp.group.view().borrow().as_deref().is_some_and(is_active) {
+            return Err(Status::aborted(format!("set '{own}' is joining or draining; cancel the move, or wait")));
+        }
+        ask(amqp, |reply| ControlEvent::ReceiveTransfer(request, reply)).await.map_err(Status::aborted)?;
+        Ok(Response::new(wire::TransferReply {}))
+    }
+}
+
+async fn ask<T>(amqp: &Amqp, event: impl FnOnce(AdminReply<T>) -> ControlEvent) -> Result<T, String> {
+    let (reply, answer) = oneshot::channel();
+    amqp.events.send(Event::Control(event(reply))).await.map_err(|_| "the broker is shutting down")?;
+    answer.await.map_err(|_| "the primary has changed")?
+}
+
+fn to_wire(TransferRequest { vhost, from, generation, step }: TransferRequest, to: String) -> wire::TransferRequest {
+    let (vhost, from) = (vhost.as_bytes().to_vec().into(), from.to_text().into_owned());
+    let mut request = wire::TransferRequest { vhost, from, to, generation, ..Default::default() };
+    let mut arena = BytesMut::new();
+    let encode = |TransferRecord { index, expires_ms, record }| {
+        record.encode_meta(&mut arena);
+        wire::TransferRecord {
+            index: index.0,
+            expires_ms,
+            meta: arena.split().freeze(),
+            body: record.body().to_contiguous(),
+        }
+    };
+    let kind = match step {
+        TransferStep::Begin => TransferKind::Begin,
+        TransferStep::Records(records) => {
+            request.records = records.into_iter().map(encode).collect();
+            TransferKind::Records
+        }
+        TransferStep::Finish(counts) => {
+            request.counts = counts
+                .into_iter()
+                .map(|(queue, messages)| wire::TransferCount { queue: queue.0.0, messages })
+                .collect();
+            TransferKind::Finish
+        }
+        TransferStep::Activate => TransferKind::Activate,
+    };
+    request.set_kind(kind);
+    request
+}
+
+fn from_wire(request: wire::TransferRequest) -> Result<TransferRequest, Status> {
+    let decode = |wire::TransferRecord { index, expires_ms, meta, body }| {
+        if meta.len() > MAX_RECORD_META_BYTES || body.len() > MAX_BODY_BYTES {
+            return Err(Status::invalid_argument("a record is too large for the log"));
+        }
+        let record = Record::decode(meta, Body::new(body));
+        let record =
+            record.map_err(|error| Status::aborted(format!("{error}; upgrade the target before the source")))?;
+        Ok(TransferRecord { index: Index(index), expires_ms, record })
+    };
+    let step = match request.kind() {
+        TransferKind::Begin => TransferStep::Begin,
+        TransferKind::Records => {
+            TransferStep::Records(request.records.into_iter().map(decode).collect::<Result<_, Status>>()?)
+        }
+        TransferKind::Finish => {
+            TransferStep::Finish(request.counts.iter().map(|it| (QueueId(Index(it.queue)), it.messages)).collect())
+        }
+        TransferKind::Activate => TransferStep::Activate,
+        TransferKind::Unspecified => return Err(Status::invalid_argument("the kind of step is unknown")),
+    };
+    let names = ShortStr::new(request.vhost).zip(ShortStr::try_from(request.from.as_str()).ok());
+    let (vhost, from) = names.ok_or_else(|| Status::invalid_argument("a name is longer than 255 bytes"))?;
+    Ok(TransferRequest { vhost, from, generation: request.generation, step })
+}

@@ -1,0 +1,167 @@
+//! Administrative requests to this process's core thread. Only a primary answers them.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot};
+use tonic::{Code, Status};
+use understudy_core::{AdminCommand, Core, Definitions};
+use understudy_node::{AdminReply, ControlEvent, Event, Inspection, RoleStatus, Shared};
+use understudy_proto as wire;
+use understudy_record::LogId;
+
+use super::administration;
+use super::audit::Audit;
+use crate::links::parameters;
+
+/// A commit that takes longer is held, or waits for a disk that has stalled.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(4);
+
+#[derive(Clone)]
+pub(crate) struct LocalNode {
+    shared: Arc<Shared>,
+    events: mpsc::Sender<Event>,
+}
+
+/// Who asks for a change, for the log.
+pub(crate) struct Caller {
+    /// The name that it gave.
+    pub(crate) user: String,
+    pub(crate) client: Option<SocketAddr>,
+}
+
+impl LocalNode {
+    pub(crate) fn new(shared: Arc<Shared>, events: mpsc::Sender<Event>) -> Self {
+        Self { shared, events }
+    }
+
+    pub(crate) fn shared(&self) -> &Shared {
+        &self.shared
+    }
+
+    pub(crate) fn epoch(&self) -> u64 {
+        self.shared.status.borrow().epoch.0
+    }
+
+    pub(crate) fn log_id(&self) -> Result<LogId, Status> {
+        self.shared.log_id().ok_or_else(|| Status::failed_precondition("the primary has not started yet"))
+    }
+
+    /// Validates, applies and logs the changes in this cluster. Returns one outcome for each, once they are committed.
+    pub(crate) async fn administer(
+        &self,
+        caller: &Caller,
+        changes: Vec<wire::AdminChange>,
+    ) -> Result<Vec<wire::AdminOutcome>, Status> {
+        self.administer_as(caller, changes, std::convert::identity).await
+    }
+
+    /// Like [`Self::administer`], but the core gets the `substitute` of each command.
+    pub(crate) async fn administer_as(
+        &self,
+        caller: &Caller,
+        changes: Vec<wire::AdminChange>,
+        substitute: fn(AdminCommand) -> AdminCommand,
+    ) -> Result<Vec<wire::AdminOutcome>, Status> {
+        administration::check_change_count(&changes)?;
+        let mut changes: Vec<_> = changes.into_iter().map(administration::command).collect();
+        self.complete_parameters(&mut changes).await?;
+        let checked = changes.iter().map(|change| change.as_ref().map(administration::warning).map_err(String::clone));
+        let checked = checked.collect();
+        let commands: Vec<_> = changes.into_iter().flatten().collect();
+        let (audit, node) = (Audit::new(caller.user.clone(), caller.client, &commands), self.clone());
+        let commands = commands.into_iter().map(substitute).collect();
+        // A task of its own, so that a change is logged even if the caller disconnects.
+        let task = tokio::spawn(async move {
+            let outcomes = node.ask(|reply| ControlEvent::Administer(commands, reply)).await;
+            if outcomes.as_ref().err().is_none_or(|status| status.code() != Code::FailedPrecondition) {
+                audit.log(outcomes.as_ref().ok());
+            }
+            outcomes
+        });
+        let outcomes = task.await.map_err(|error| Status::internal(error.to_string()))??;
+        Ok(administration::outcomes(checked, outcomes).outcomes)
+    }
+
+    /// Carries out the broker's own commands and waits for their commit. Returns the refusals.
+    pub(crate) async fn run(&self, commands: Vec<AdminCommand>) -> Result<Vec<String>, Status> {
+        if commands.is_empty() {
+            return Ok(Vec::new());
+        }
+        let outcomes = self.ask(|reply| ControlEvent::Administer(commands, reply)).await?;
+        Ok(outcomes.into_iter().filter_map(|outcome| Some(outcome.err()?.to_string())).collect())
+    }
+
+    /// Waits until all earlier commands have run, even those whose callers have gone, and the log so far is confirmable.
+    pub(crate) async fn await_earlier_changes(&self) -> Result<(), Status> {
+        let answer =
+            tokio::time::timeout(COMMIT_TIMEOUT, self.ask(|reply| ControlEvent::Administer(Vec::new(), reply)));
+        answer.await.map_err(|_| self.cannot_commit())?.map(drop)
+    }
+
+    /// `topology`: with exchanges, queues and bindings.
+    pub(crate) async fn definitions(&self, topology: bool) -> Result<Definitions, Status> {
+        self.ask(|reply| ControlEvent::ReadDefinitions { topology, reply }).await
+    }
+
+    /// Runs `read` on the core thread. It may see changes that are not committed.
+    pub(crate) async fn inspect<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Core) -> T + Send + 'static,
+    ) -> Result<T, Status> {
+        let (inspection, answer) = Inspection::new(read);
+        self.send(ControlEvent::Inspect(inspection)).await?;
+        match answer.await {
+            Ok(value) => Ok(value),
+            // The refusal of a command names the primary.
+            Err(_) => self.await_earlier_changes().await.and_then(|()| Err(primary_changed())),
+        }
+    }
+
+    /// Like [`Self::inspect`], but returns once no failover can undo what `read` saw. Also returns the epoch.
+    pub(crate) async fn committed<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Core) -> T + Send + 'static,
+    ) -> Result<(u64, T), Status> {
+        let epoch = self.epoch();
+        let value = self.inspect(read).await?;
+        self.await_earlier_changes().await?;
+        if self.epoch() == epoch { Ok((epoch, value)) } else { Err(primary_changed()) }
+    }
+
+    pub(super) async fn ask<T>(&self, event: impl FnOnce(AdminReply<T>) -> ControlEvent) -> Result<T, Status> {
+        let (reply, answer) = oneshot::channel();
+        self.send(event(reply)).await?;
+        answer.await.map_err(|_| primary_changed())?.map_err(Status::failed_precondition)
+    }
+
+    async fn send(&self, event: ControlEvent) -> Result<(), Status> {
+        self.events.send(Event::Control(event)).await.map_err(|_| Status::unavailable("the broker is shutting down"))
+    }
+
+    async fn complete_parameters(&self, changes: &mut [Result<AdminCommand, String>]) -> Result<(), Status> {
+        if !changes.iter().any(|change| matches!(change, Ok(AdminCommand::SetParameter { .. }))) {
+            return Ok(());
+        }
+        let (stored, log) = (self.definitions(false).await?.parameters, self.log_id()?);
+        for change in changes {
+            if let Ok(Err(why)) = change.as_mut().map(|command| parameters::complete(command, &stored, log)) {
+                *change = Err(why);
+            }
+        }
+        Ok(())
+    }
+
+    fn cannot_commit(&self) -> Status {
+        let cause = match &self.shared.status.borrow().role {
+            RoleStatus::Primary { held: Some(why), .. } => format!(" ({why})"),
+            _ => String::new(),
+        };
+        Status::unavailable(format!("the primary could not commit within {} s{cause}", COMMIT_TIMEOUT.as_secs()))
+    }
+}
+
+fn primary_changed() -> Status {
+    Status::unavailable("the primary changed during the request; it may or may not have been applied")
+}
