@@ -96,7 +96,9 @@ fn declare(peer: &mut Peer, spec: &LinkSpec) {
     match &spec.destination {
         // A pull connection publishes to its channel's last declared queue.
         Destination::Queue(queue) if spec.kind == Kind::Fragment => {
-            peer.push(Step::Data(queue::Declare { queue: queue.name.clone(), passive: true, ..Default::default() }.into()));
+            peer.push(Step::Data(
+                queue::Declare { queue: queue.name.clone(), passive: true, ..Default::default() }.into(),
+            ));
         }
         Destination::Queue(queue) => peer.push(Step::ensure_queue(queue)),
         Destination::Exchange { exchange: Some(exchange), .. } if !exchange.is_empty() => {

@@ -46,7 +46,8 @@ impl Subscription {
             });
         }
         peer.push(Step::ensure_queue(&source.queue));
-        let mut subscription = Self { funnel: None, bound: Bindings::new(), is_consuming: false, window: 0, is_set_up: false };
+        let mut subscription =
+            Self { funnel: None, bound: Bindings::new(), is_consuming: false, window: 0, is_set_up: false };
         match funnels(source).filter(|_| peer.has_capability("exchange_exchange_bindings")) {
             // Bindings from an earlier connection cannot be listed, only deleted with their exchange. The spare one routes
             // meanwhile, and a message that passes both reaches the queue once.

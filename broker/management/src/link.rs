@@ -23,6 +23,8 @@ pub enum LinkKind {
     Queue,
     /// Implements a binding to or from a proxy.
     Bridge,
+    /// Pulls from the fragment of a queue in another set, which is its upstream.
+    Fragment,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +59,7 @@ impl LinkKind {
             Self::Exchange => "exchange",
             Self::Queue => "queue",
             Self::Bridge => "bridge",
+            Self::Fragment => "fragment",
         }
     }
 }
@@ -78,6 +81,7 @@ impl fmt::Display for LinkId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let federated = if matches!(self.kind, LinkKind::Exchange | LinkKind::Queue) { "federated " } else { "" };
         write!(f, "{federated}{} '{}' in vhost '{}'", self.kind.name(), self.name, self.vhost)?;
-        self.upstream.iter().try_for_each(|(upstream, _)| write!(f, " (upstream '{upstream}')"))
+        let from = if self.kind == LinkKind::Fragment { "from set" } else { "upstream" };
+        self.upstream.iter().try_for_each(|(upstream, _)| write!(f, " ({from} '{upstream}')"))
     }
 }

@@ -8,6 +8,7 @@
 //! During a disk alarm a worker may be exempt: see `worker_credit`.
 //! A blocked connection is probed with heartbeats, since the end of its stream is behind the data that is not read.
 
+mod declaring;
 mod in_process;
 mod opening;
 mod renewal;
@@ -25,6 +26,7 @@ use understudy_management::Registration;
 use understudy_protocol::{ChannelId, End, Event, MethodId, ReplyCode, ServerConfig, ServerConnection};
 use understudy_record::{Body, ShortStr};
 
+use self::declaring::Declaring;
 use super::credentials::Proof;
 use super::gets::Gets;
 use super::large::{self, Streaming};
@@ -67,6 +69,7 @@ pub(super) struct Connection {
     /// Where among them the first publish is.
     first_publish: Option<usize>,
     gets: Gets,
+    declaring: Declaring,
     traffic: Traffic,
     credit: WorkerCredit,
     /// It has ever published, or begun to: it is told when publishers must wait.
@@ -118,6 +121,7 @@ impl Connection {
             commands: Vec::new(),
             first_publish: None,
             gets: Gets::default(),
+            declaring: Declaring::default(),
             credit: WorkerCredit::default(),
             is_publisher: false,
             outbox,
@@ -166,7 +170,8 @@ impl Connection {
             let uploads = upload.is_full();
             let overfull = self.untaken_bytes() > OVERFULL_BYTES;
             let is_over = self.closing || self.protocol.is_closed();
-            let may_read = !has_commands && !begun && !uploads && !overfull && !is_over;
+            let declares = self.declaring.is_waiting();
+            let may_read = !has_commands && !declares && !begun && !uploads && !overfull && !is_over;
             let excused = begun || uploads || (self.first_publish.is_some() && self.publishers_must_wait());
             let waits = self.blocked || begun || sendable < self.commands.len() || self.is_exempt();
             let is_held = begun || (self.first_publish.is_some() && self.is_flow_blocked());
@@ -193,6 +198,10 @@ impl Connection {
                 }
                 piece = next_piece(&mut self.streaming), if has_room && streams => {
                     self.take_piece(piece).await;
+                }
+                Some((channel, command)) = self.declaring.finish(), if declares => {
+                    self.push(channel, command);
+                    self.drain_events().await;
                 }
                 () = upload.shrunk(), if uploads => {}
                 written = write_some(&mut writing, output), if has_output => {
@@ -318,6 +327,7 @@ impl Connection {
     /// whoever publishes and closes at once would never have to wait.
     async fn drain_events(&mut self) {
         while !(self.first_publish.is_some() && self.publishers_must_wait())
+            && !self.declaring.is_waiting()
             && let Some(event) = self.protocol.poll_event()
         {
             match event {
@@ -325,7 +335,10 @@ impl Connection {
                     Box::pin(self.authenticate(&mechanism, response)).await
                 }
                 Event::Open { virtual_host } => Box::pin(self.open(&virtual_host)).await,
-                Event::ChannelOpen(channel) => self.push(channel, Command::ChannelOpen),
+                Event::ChannelOpen(channel) => {
+                    self.declaring.forget_channel(channel);
+                    self.push(channel, Command::ChannelOpen);
+                }
                 Event::ChannelClose(channel) => self.push(channel, Command::ChannelClose),
                 Event::PublishBegin(channel, head) => self.push(channel, wire::publish_begin(head)),
                 Event::PublishPart(channel, body) => {
@@ -342,7 +355,7 @@ impl Connection {
                 Event::Method(channel, method) => {
                     let (id, name) = (method.id(), method.name());
                     match wire::command(method) {
-                        Some(command) => self.push(channel, command),
+                        Some(command) => self.submit(channel, command),
                         None => {
                             if self.traffic.is_session() {
                                 self.push(ChannelId::CONNECTION, Command::Session(SessionCommand::Abort));
@@ -491,6 +504,7 @@ impl Connection {
                 self.registered = false; // the core has forgotten it
                 self.commands.clear();
                 self.gets = Gets::default();
+                self.declaring = Declaring::default();
                 self.first_publish = None;
                 self.protocol.close_connection(now, ReplyCode::ConnectionForced, &reason, MethodId::NONE);
                 self.protocol.refuse_close(ReplyCode::ConnectionForced, &reason);

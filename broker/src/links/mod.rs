@@ -1,7 +1,10 @@
 //! Runs shovels and federation links on the primary. `plan` derives them from the core's state, `supervisor` starts and stops
-//! them, and `task` gives each [`understudy_link::Link`] its sockets.
+//! them, and `task` gives each [`understudy_link::Link`] its sockets. `fragments` is the supervisor of the
+//! links between the fragments of a queue.
 
 mod dial;
+mod fragments;
+mod group_port;
 mod metrics;
 pub(crate) mod parameters;
 mod plan;
@@ -10,6 +13,7 @@ mod supervisor;
 mod task;
 
 pub(crate) use self::dial::dial;
+pub(crate) use self::group_port::FragmentService;
 pub(crate) use self::metrics::LinkMetrics;
 pub(crate) use self::plan::{bridge_queue, fingerprint};
 pub(crate) use self::socket::Socket;

@@ -1,16 +1,16 @@
 //! Derives the links that should run from the runtime parameters, policies, queues, exchanges and bindings.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use regex::Regex;
 use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
-use understudy_core::{BRIDGE_ID, Core, ExchangeDescription, QueueDescription, bridged_name};
+use understudy_core::{BRIDGE_ID, Core, ExchangeDescription, QueueDescription, bridged_name, decode_arguments};
 use understudy_definitions::links::{SHOVEL, Shovel, UPSTREAM, UPSTREAM_SET, Upstream, UpstreamSet, Uri};
 use understudy_link::{Binding, LinkSpec, Tap};
 use understudy_management::{LinkId, LinkKind};
 use understudy_protocol::{FieldTable, FieldValue};
-use understudy_record::{Destination, LogId, ParameterSpec, ShortStr};
+use understudy_record::{Destination, LogId, ParameterSpec, ShortStr, VhostRole};
 
 use super::parameters::value_of;
 use crate::amqp::Amqp;
@@ -24,7 +24,14 @@ const MAX_QUEUE_NAME_BYTES: usize = 232;
 const PAUSED: &str =
     "it was set in the cluster that this one was restored or promoted from; run `understudy link resume`";
 
-pub(super) type Plan = BTreeMap<LinkId, Wanted>;
+const SPREAD: &str = "its vhost is spread over several sets, where no shovel or federation runs; define it in a vhost that is not spread";
+
+#[derive(Default)]
+pub(super) struct Plan {
+    pub(super) links: BTreeMap<LinkId, Wanted>,
+    /// The virtual hosts that are in another set, or on their way. Their links' queues stay for that set.
+    pub(super) unserved: BTreeSet<ShortStr>,
+}
 
 #[derive(Clone, Debug)]
 pub(super) struct Wanted {
@@ -49,28 +56,45 @@ struct Planner<'a> {
     log: LogId,
     vhost: &'a ShortStr,
     parameters: Vec<&'a ParameterSpec>,
+    is_spread: bool,
     plan: &'a mut Plan,
 }
 
 /// `None` if this replica is not the primary.
 pub(super) async fn plan(amqp: &Amqp, log: LogId) -> Option<Plan> {
-    let (parameters, mut plan) = (amqp.inspect(Core::parameters).await?, Plan::new());
+    let read = |core: &Core| (core.parameters(), unserved(core));
+    let (parameters, unserved_before) = amqp.inspect(read).await?;
+    let mut plan = Plan { unserved: unserved_before, ..Plan::default() };
     for group in parameters.chunk_by(|(one, _), (other, _)| one == other) {
         let (vhost, parameters) = (&group[0].0, group.iter().map(|(_, parameter)| parameter).collect());
-        let mut planner = Planner { amqp, log, vhost, parameters, plan: &mut plan };
-        planner.add_shovels();
+        if plan.unserved.contains(vhost) {
+            continue;
+        }
         let name = vhost.clone();
-        if amqp.inspect(move |core| core.has_federation(&name) || core.has_proxies(&name)).await? {
+        let read = move |core: &Core| (core.is_spread(&name), core.has_federation(&name) || core.has_proxies(&name));
+        let (is_spread, has_federation) = amqp.inspect(read).await?;
+        let mut planner = Planner { amqp, log, vhost, parameters, is_spread, plan: &mut plan };
+        planner.add_shovels();
+        if has_federation {
             planner.add_federation().await?;
         }
     }
+    // A virtual host that has left meanwhile looks as if its queues and exchanges had been deleted.
+    if !parameters.is_empty() {
+        plan.unserved.extend(amqp.inspect(unserved).await?);
+    }
     Some(plan)
+}
+
+fn unserved(core: &Core) -> BTreeSet<ShortStr> {
+    let is_deleted = |vhost: &ShortStr| core.placement(vhost).is_some_and(|it| it.role == VhostRole::Deleting);
+    core.vhost_names().into_iter().filter(|vhost| !core.serves(vhost) && !is_deleted(vhost)).collect()
 }
 
 /// The upstream's queue for a bridge exchange. A bridge that is created again gets another one, because the link of its
 /// predecessor may still be about to delete the old one.
 pub(crate) fn bridge_queue(upstream: &ParameterSpec, bridge: &ExchangeDescription) -> ShortStr {
-    let id = table(&bridge.spec.arguments).get(BRIDGE_ID).and_then(FieldValue::as_int).unwrap_or_default();
+    let id = decode_arguments(&bridge.spec.arguments).and_then(|it| it.get(BRIDGE_ID)?.as_int()).unwrap_or_default();
     let proxy = bridged_name(&bridge.spec.name).unwrap_or_default();
     own_queue("proxy", upstream, &bridge.vhost, &format!("{id:016x}:{proxy}"))
 }
@@ -109,12 +133,12 @@ impl<'a> Planner<'a> {
             move |core: &Core| (core.exchange_names(Some(&vhost)), core.queue_ids(Some(&vhost)), core.bindings(&vhost));
         let (exchanges, queues, bindings) = self.amqp.inspect(read).await?;
         let mut by_source = BTreeMap::<_, Vec<_>>::new();
-        let mut bound_queues = std::collections::BTreeSet::new();
+        let mut bound_queues = BTreeSet::new();
         for binding in bindings {
             if let Destination::Queue(queue) = binding.destination {
                 bound_queues.insert(queue);
             }
-            let arguments = table(&binding.arguments);
+            let arguments = decode_arguments(&binding.arguments).unwrap_or_default();
             by_source.entry(binding.source).or_default().push(Binding { routing_key: binding.routing_key, arguments });
         }
         for slice in exchanges.chunks(OBJECTS_PER_SLICE).map(<[_]>::to_vec) {
@@ -192,7 +216,7 @@ impl<'a> Planner<'a> {
             return;
         }
         for (parameter, upstream) in self.upstreams(&queue.policies.definition) {
-            let spec = upstream.queue_link(name.clone(), table(&queue.spec.arguments));
+            let spec = upstream.queue_link(name.clone(), decode_arguments(&queue.spec.arguments).unwrap_or_default());
             let id = self.id(LinkKind::Queue, name, Some((parameter, &spec.source.queue.name)));
             self.add(id, parameter, incoming(upstream, spec), Vec::new());
         }
@@ -242,19 +266,15 @@ impl<'a> Planner<'a> {
     }
 
     fn add(&mut self, id: LinkId, parameter: &ParameterSpec, mut setup: Setup, bindings: Vec<Binding>) {
-        if parameter.owner != self.log {
+        if self.is_spread {
+            setup.spec = Err(SPREAD);
+        } else if parameter.owner != self.log {
             setup.spec = Err(PAUSED);
         }
-        self.plan.insert(id, Wanted { setup, bindings });
+        self.plan.links.insert(id, Wanted { setup, bindings });
     }
 }
 
 fn incoming(upstream: Upstream, spec: LinkSpec) -> Setup {
     Setup { uris: [upstream.uris, vec![Uri::local()]], spec: Ok(spec), cleans_up: upstream.cleans_up }
-}
-
-/// The core keeps tables without their length.
-fn table(arguments: &bytes::Bytes) -> FieldTable {
-    let length = u32::try_from(arguments.len()).unwrap_or_default().to_be_bytes();
-    FieldTable::from_bytes(&[&length[..], arguments].concat().into()).unwrap_or_default()
 }

@@ -12,11 +12,13 @@ use understudy_definitions::links::SHOVEL;
 use understudy_link::Status;
 use understudy_management::{LinkId, LinkKind, LinkReport, LinkState};
 use understudy_node::{ControlEvent, Door, Event};
+use understudy_proto as wire;
 use understudy_record::{LogId, ParameterSpec, ShortStr};
 
 use super::LinkMetrics;
+use super::fragments::Fragments;
 use super::plan::{Plan, Setup, Wanted, plan};
-use super::task::{Control, Task};
+use super::task::{Address, Control, Task};
 use crate::amqp::Amqp;
 
 /// How often changed settings and the demand of federated queues are looked at.
@@ -32,6 +34,7 @@ pub(crate) struct Links {
     amqp: Arc<Amqp>,
     metrics: LinkMetrics,
     entries: Mutex<BTreeMap<LinkId, Entry>>,
+    fragments: Fragments,
 }
 
 struct Entry {
@@ -45,7 +48,8 @@ struct Entry {
 
 impl Links {
     pub(crate) fn start(amqp: Arc<Amqp>, metrics: LinkMetrics) -> Arc<Self> {
-        let links = Arc::new(Self { amqp, metrics, entries: Mutex::default() });
+        let fragments = Fragments::new(amqp.clone(), metrics.clone());
+        let links = Arc::new(Self { amqp, metrics, entries: Mutex::default(), fragments });
         tokio::spawn(links.clone().run());
         links
     }
@@ -58,12 +62,12 @@ impl Links {
             let (id, state, since, spec) = (id.clone(), entry.state(), entry.since, entry.setup.spec.clone().ok());
             LinkReport { id, state, problem, forwarded, unacknowledged, source, destination, since, spec }
         };
-        self.entries().iter().map(report).collect()
+        self.entries().iter().map(report).chain(self.fragments.reports()).collect()
     }
 
     /// Returns whether the link exists.
     pub(crate) fn restart(&self, id: &LinkId) -> bool {
-        self.entries().get(id).map(|entry| entry.stop(false)).is_some()
+        self.entries().get(id).map(|entry| entry.stop(false)).is_some() || self.fragments.restart(id)
     }
 
     async fn run(self: Arc<Self>) {
@@ -73,18 +77,20 @@ impl Links {
                 _ = door.wait_for(|door| *door != Door::Here).map(drop) => {}
                 // The primary has gone, or is sealed. The pause keeps the loop from spinning until the route shows that.
                 _ = async { self.supervise(&mut index).await; tokio::time::sleep(INTERVAL).await } => {}
+                _ = async { self.fragments.supervise().await; tokio::time::sleep(INTERVAL).await } => {}
             }
             // The sources requeue what the links had taken. Their queues stay, for the next primary.
             self.entries().clear();
+            self.fragments.clear();
             self.metrics.set_states(&[]);
         }
     }
 
     /// Returns if this replica cannot run links.
     async fn supervise(&self, index: &mut watch::Receiver<Option<understudy_record::Index>>) -> Option<()> {
-        let (mut wanted, mut planned_for, mut plan_after) = (Plan::new(), None, Instant::now());
+        let (mut wanted, mut planned_for, mut plan_after) = (Plan::default(), None, Instant::now());
         loop {
-            if wanted.is_empty() && self.entries().is_empty() {
+            if wanted.links.is_empty() && self.entries().is_empty() {
                 index.wait_for(|index| *index != planned_for).await.ok()?;
             }
             let current = *index.borrow_and_update();
@@ -109,9 +115,9 @@ impl Links {
     fn reconcile(&self, wanted: &Plan, is_new: bool) -> Vec<LinkId> {
         let (mut entries, mut complete) = (self.entries(), Vec::new());
         entries.retain(|id, entry| {
-            match wanted.get(id) {
+            match wanted.links.get(id) {
                 _ if !is_new => {}
-                None => entry.stop(entry.setup.cleans_up),
+                None => entry.stop(entry.setup.cleans_up && !wanted.unserved.contains(&id.vhost)),
                 Some(wanted) if wanted.setup != entry.setup => entry.replace(id, &wanted.setup),
                 Some(Wanted { bindings, .. }) if *bindings != *entry.control.borrow().bindings => {
                     entry.control.send_modify(|control| control.bindings = Arc::new(bindings.clone()));
@@ -126,7 +132,7 @@ impl Links {
             entry.task.is_some() || !is_stopped
         });
         let mut running = entries.values().filter(|entry| entry.task.is_some()).count();
-        for (id, wanted) in wanted {
+        for (id, wanted) in &wanted.links {
             if !entries.contains_key(id) {
                 let entry = self.start_link(id, wanted, running < MAX_LINKS);
                 running += usize::from(entry.task.is_some());
@@ -145,7 +151,7 @@ impl Links {
         let spec = wanted.setup.spec.clone().and_then(|spec| if has_room { Ok(spec) } else { Err(full.as_str()) });
         let task = match spec {
             Ok(spec) => {
-                let task = Task::new(self.amqp.clone(), id.clone(), spec, wanted.setup.uris.clone());
+                let task = Task::new(self.amqp.clone(), id.clone(), spec, wanted.setup.uris.clone().map(Address::Uris));
                 Some(tokio::spawn(task.run(controlled, reporter, self.metrics.clone())))
             }
             Err(why) => {
@@ -159,6 +165,19 @@ impl Links {
 
     async fn delete_shovel(&self, id: LinkId) {
         tracing::info!("{id} has moved all its messages, and is deleted");
+        let group = self.amqp.group().clone();
+        if group.view().borrow().is_some() {
+            // The next catalog would restore a parameter that only this set has deleted.
+            let [vhost, name] = [&id.vhost, &id.name].map(|it| it.to_text().into_owned());
+            let parameter = wire::Parameter { vhost, component: SHOVEL.to_owned(), name, ..Default::default() };
+            let change = wire::AdminChange { change: Some(wire::admin_change::Change::SetParameter(parameter)) };
+            tokio::spawn(async move {
+                if let Err(reason) = group.administer(vec![change]).await {
+                    tracing::warn!("cannot delete {id}: {reason}; delete it with `understudy parameter clear`");
+                }
+            });
+            return;
+        }
         let (component, owner) = (ShortStr::from_static(SHOVEL), LogId(0));
         let parameter = ParameterSpec { component, name: id.name, value: String::new(), owner, origin: owner };
         let (command, (reply, _)) = (AdminCommand::SetParameter { vhost: id.vhost, parameter }, oneshot::channel());

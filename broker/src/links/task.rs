@@ -14,7 +14,7 @@ use understudy_management::LinkId;
 use understudy_net::timer::Timer;
 use understudy_protocol::ClientConfig;
 
-use super::{LinkMetrics, Socket, dial};
+use super::{LinkMetrics, Socket, dial, group_port};
 use crate::amqp::Amqp;
 
 /// What the supervisor wants of a running link. The task ends at once if the sender is dropped.
@@ -22,6 +22,8 @@ use crate::amqp::Amqp;
 pub(super) struct Control {
     pub(super) bindings: Arc<Vec<Binding>>,
     pub(super) has_demand: Option<bool>,
+    /// How many messages a fragment's link may move in all.
+    pub(super) allowance: u64,
     /// Set to stop the link: whether it deletes its own queue.
     pub(super) stop: Option<bool>,
 }
@@ -35,16 +37,25 @@ pub(super) struct Task {
     timer: Timer,
 }
 
-struct Endpoint {
+/// Where one end of a link connects to.
+pub(super) enum Address {
     /// Tried in turn. The last is the current one.
-    uris: Vec<Uri>,
-    dialling: Option<BoxFuture<'static, Result<(Socket, ClientConfig), String>>>,
+    Uris(Vec<Uri>),
+    /// The fragment in another set, or in this one.
+    Fragment(Option<String>),
+}
+
+type Dialling = BoxFuture<'static, Result<(Socket, ClientConfig), String>>;
+
+struct Endpoint {
+    address: Address,
+    dialling: Option<Dialling>,
     socket: Option<Socket>,
 }
 
 impl Task {
-    pub(super) fn new(amqp: Arc<Amqp>, id: LinkId, spec: LinkSpec, uris: [Vec<Uri>; 2]) -> Self {
-        let ends = uris.map(|uris| Endpoint { uris, dialling: None, socket: None });
+    pub(super) fn new(amqp: Arc<Amqp>, id: LinkId, spec: LinkSpec, addresses: [Address; 2]) -> Self {
+        let ends = addresses.map(|address| Endpoint { address, dialling: None, socket: None });
         Self { amqp, id, link: Link::new(spec), ends, started: Instant::now(), timer: Timer::default() }
     }
 
@@ -67,6 +78,7 @@ impl Task {
                         self.link.set_bindings(Vec::clone(&wanted.bindings));
                     }
                     wanted.has_demand.into_iter().for_each(|has_demand| self.link.set_demand(has_demand));
+                    self.link.set_allowance(wanted.allowance);
                     wanted.stop.into_iter().for_each(|cleans_up| self.link.stop(self.started.elapsed(), cleans_up));
                 }
                 () = poll_fn(|context| self.poll_progress(context)) => {}
@@ -100,10 +112,7 @@ impl Task {
             _ => endpoint.socket = None,
         }
         if self.link.wants_connection(now, end) {
-            endpoint.uris.rotate_left(1);
-            let (amqp, uri) = (self.amqp.clone(), endpoint.uri());
-            let (vhost, name) = (self.id.vhost.to_text().into_owned(), self.id.to_string());
-            endpoint.dialling = Some(async move { dial(&amqp, &uri, &vhost, &name).await }.boxed());
+            endpoint.dialling = Some(endpoint.address.dial(self.amqp.clone(), &self.id));
         }
         let Some(Poll::Ready(outcome)) = endpoint.dialling.as_mut().map(|it| it.poll_unpin(context)) else {
             return false;
@@ -112,7 +121,7 @@ impl Task {
         match outcome {
             Ok((socket, config)) => {
                 endpoint.socket = Some(socket);
-                self.link.handle_connected(now, end, config, endpoint.uri().to_string());
+                self.link.handle_connected(now, end, config, endpoint.address.label());
             }
             Err(reason) => self.link.handle_unreachable(now, end, &reason),
         }
@@ -120,8 +129,30 @@ impl Task {
     }
 }
 
-impl Endpoint {
-    fn uri(&self) -> Uri {
-        self.uris.last().cloned().unwrap_or_else(Uri::local)
+impl Address {
+    fn dial(&mut self, amqp: Arc<Amqp>, id: &LinkId) -> Dialling {
+        let vhost = id.vhost.to_text().into_owned();
+        match self {
+            Self::Uris(uris) => {
+                uris.rotate_left(1);
+                let (uri, name) = (current(uris), id.to_string());
+                async move { dial(&amqp, &uri, &vhost, &name).await }.boxed()
+            }
+            Self::Fragment(set) => {
+                let set = set.clone();
+                async move { group_port::dial(&amqp, set.as_deref(), vhost).await }.boxed()
+            }
+        }
     }
+
+    fn label(&self) -> String {
+        match self {
+            Self::Uris(uris) => current(uris).to_string(),
+            Self::Fragment(_) => "fragment".to_owned(),
+        }
+    }
+}
+
+fn current(uris: &[Uri]) -> Uri {
+    uris.last().cloned().unwrap_or_else(Uri::local)
 }

@@ -11,7 +11,7 @@ use rand::Rng;
 use tokio::sync::oneshot;
 use understudy_core::{AdminCommand, Assignment, ConnectionId, Core};
 use understudy_link::{Demand, Link, LinkSpec, Reading};
-use understudy_node::ControlEvent;
+use understudy_node::{AdminOutcomes, ControlEvent};
 use understudy_protocol::{
     BasicProperties, ChannelId, ClientConfig, ClientConnection, ClientEvent, DeliveryTag, Method, PublishRef, basic,
     confirm,
@@ -37,6 +37,8 @@ const MAX_MESSAGES: u32 = 60;
 /// Long enough for the links to notice a change of demand, and for a fragment to stop withholding its messages.
 const QUIET: Duration = Duration::from_secs(1);
 
+type Answer = oneshot::Receiver<Result<AdminOutcomes, String>>;
+
 #[derive(Clone, Copy, PartialEq)]
 enum Stage {
     Busy,
@@ -53,6 +55,8 @@ pub(super) struct Fragments {
     /// Each pulls into the queue of its index.
     links: [(Runner, Demand); 2],
     stage: Stage,
+    /// The request that creates the queues, until it has succeeded.
+    creation: Option<Answer>,
     /// The fragment that the client should consume from.
     wanted: Option<usize>,
     client: Option<Client>,
@@ -79,6 +83,7 @@ impl Fragments {
         Self {
             links: [0, 1].map(|into| (Runner::new(link(into), spread_config()), Demand::default())),
             stage: Stage::Busy,
+            creation: Some(oneshot::channel().1),
             wanted: None,
             client: None,
             connections: FIRST_CONNECTION,
@@ -102,8 +107,12 @@ impl Fragments {
     }
 
     pub(super) fn step(&mut self, world: &mut World) -> Result<(), String> {
-        if core_of(world).is_some_and(|core| core.find_queue(&name(VHOST), &name(QUEUES[1])).is_none()) {
-            create(world);
+        if let Some(creation) = &mut self.creation {
+            match creation.try_recv() {
+                Ok(Ok(outcomes)) if outcomes.iter().all(Result::is_ok) => self.creation = None,
+                Err(oneshot::error::TryRecvError::Empty) => {}
+                _ => *creation = create(world),
+            }
             return Ok(());
         }
         self.run_client(world)?;
@@ -264,9 +273,10 @@ fn reading(core: &Core, queue: &'static str) -> Option<Reading> {
     Some(Reading { ready: it.ready, credit: it.credit, taken: it.taken, is_receiving: it.is_receiving })
 }
 
-/// It is repeated until the primary has the queues.
-fn create(world: &mut World) {
-    let (vhost, Some(primary)) = (name(VHOST), world.primary()) else { return };
+/// Without a primary the request is dropped.
+fn create(world: &mut World) -> Answer {
+    let (reply, answer) = oneshot::channel();
+    let (vhost, Some(primary)) = (name(VHOST), world.primary()) else { return answer };
     let declare = |queue| AdminCommand::DeclareQueue {
         vhost: vhost.clone(),
         name: name(queue),
@@ -277,5 +287,6 @@ fn create(world: &mut World) {
     let add = AdminCommand::AddVhost(VhostSpec { name: vhost.clone(), description: String::new(), tags: Vec::new() });
     let spread = AdminCommand::Assign { vhost: vhost.clone(), generation: 1, to: Assignment::Spread };
     let commands = [add, spread].into_iter().chain(QUEUES.map(declare)).collect();
-    world.control(primary, ControlEvent::Administer(commands, oneshot::channel().0));
+    world.control(primary, ControlEvent::Administer(commands, reply));
+    answer
 }

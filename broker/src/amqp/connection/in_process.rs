@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tokio::io::DuplexStream;
-use understudy_core::{Account, ConnectionInfo, LINK_USER};
+use understudy_core::{Account, ConnectionId, ConnectionInfo, Core, LINK_USER};
 use understudy_protocol::discovery::SESSIONS_CAPABILITY;
 use understudy_record::ShortStr;
 
@@ -23,9 +23,20 @@ impl Amqp {
         let connection = Connection::new(self.clone(), Peer::in_process());
         connection.start_as(LINK_USER.to_owned(), Account::Elsewhere, Proof::Lasting, Mechanism::Plain)
     }
+
+    /// For a link between the fragments of a queue. The connection has full access, and is neither listed nor limited.
+    pub(crate) fn connect_pull(self: &Arc<Self>) -> DuplexStream {
+        let mut connection = Connection::new(self.clone(), Peer::in_process());
+        connection.id.0 += ConnectionId::FIRST_PULL.0;
+        connection.start_as(LINK_USER.to_owned(), Account::Elsewhere, Proof::Lasting, Mechanism::Plain)
+    }
 }
 
 impl Connection {
+    pub(super) fn is_pull(&self) -> bool {
+        self.id >= ConnectionId::FIRST_PULL
+    }
+
     /// Whether this connection has to be served by a proxy. A session numbers its commands in the log, so it cannot be.
     pub(super) async fn needs_proxy(&mut self, vhost: &ShortStr) -> bool {
         let is_exempt =
@@ -34,7 +45,8 @@ impl Connection {
             return false;
         }
         let vhost = vhost.clone();
-        self.amqp.inspect(move |core| core.has_proxies(&vhost)).await.unwrap_or(false)
+        let read = move |core: &Core| core.has_proxies(&vhost) && core.serves(&vhost) && !core.is_spread(&vhost);
+        self.amqp.inspect(read).await.unwrap_or(false)
     }
 
     /// Hands the client to a proxy, whose connection to this broker takes over the client's identity.

@@ -8,7 +8,7 @@ use understudy_node::ClientEvent;
 use understudy_protocol::{ReplyCode, connection, sasl};
 use understudy_record::ShortStr;
 
-use super::Connection;
+use super::{Connection, Declaring};
 use crate::amqp::credentials::{Admitted, Refused};
 use understudy_node::wire;
 
@@ -60,13 +60,13 @@ impl Connection {
             self.proxied = Some(virtual_host.detached());
             return;
         }
-        let Ok(place) = self.amqp.places.clone().try_acquire_owned() else {
+        let Ok(place) = (!self.is_pull()).then(|| self.amqp.places.clone().try_acquire_owned()).transpose() else {
             let text =
                 format!("connection refused: node connection limit ({}) is reached", self.amqp.options.max_connections);
             let cause = connection::Open::ID;
             return self.protocol.close_connection(self.now(), ReplyCode::NotAllowed, &text, cause);
         };
-        self.place = Some(place);
+        (self.place, self.declaring) = (place, Declaring::new(virtual_host.detached()));
         let info = ConnectionInfo {
             user: self.user.clone(),
             account: self.account,
@@ -81,7 +81,7 @@ impl Connection {
         match answered.await {
             Ok(Ok(())) => {
                 self.registered = true;
-                self.listing = Some(self.amqp.connections.register(self.id, self.describe()));
+                self.listing = (!self.is_pull()).then(|| self.amqp.connections.register(self.id, self.describe()));
                 let known_hosts = self.amqp.discovery.known_hosts(self.peer.tls);
                 self.protocol.open_connection_with_hosts(self.now(), &known_hosts);
             }
@@ -90,7 +90,7 @@ impl Connection {
                 self.protocol.close_connection(
                     self.now(),
                     error.code,
-                    wire::bare(&error.text, error.code),
+                    error.code.without_name(&error.text),
                     connection::Open::ID,
                 );
             }

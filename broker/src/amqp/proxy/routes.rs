@@ -174,7 +174,7 @@ impl Routes {
         };
         let found = self.inspect(read).await?;
         let found = found
-            .map_err(|error| Refusal { code: error.code, text: wire::bare(&error.text, error.code).to_owned() })?;
+            .map_err(|error| Refusal { code: error.code, text: error.code.without_name(&error.text).to_owned() })?;
         let [target, source] = found.map(|found| {
             found.map(|(name, parameter)| {
                 let parsed = parameter.and_then(|it| Some((Upstream::parse(&value_of(&it)).ok()?.0, it)));

@@ -1,0 +1,231 @@
+//! Runs the links that pull messages into this set's fragments, and tells them how many to take.
+//!
+//! A queue has one link per other set, but only while clients here consume from it or that set is draining. One inspection per
+//! interval reads the demand of those queues. Unused queues cost nothing.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
+
+use tokio::sync::watch;
+use understudy_core::{Core, FragmentDemand};
+use understudy_group::SetState;
+use understudy_link::{Demand, LinkSpec, Reading, Status};
+use understudy_management::{LinkId, LinkKind, LinkReport, LinkState};
+use understudy_record::{QueueId, ShortStr, VhostRole};
+
+use super::LinkMetrics;
+use super::task::{Address, Control, Task};
+use crate::amqp::Amqp;
+
+/// How often the demand is read. An idle consumer waits up to this long for a message from another set.
+const INTERVAL: Duration = Duration::from_millis(50);
+
+/// Links that pull at a time. If more are wanted, they take turns.
+const MAX_PULLING: usize = 2000;
+
+/// How long a link stays connected after it was last wanted, and the length of a turn.
+const LINGER: Duration = Duration::from_secs(10);
+
+pub(super) struct Fragments {
+    amqp: Arc<Amqp>,
+    metrics: LinkMetrics,
+    /// By the local queue and the other set.
+    entries: Mutex<BTreeMap<(QueueId, ShortStr), Entry>>,
+}
+
+struct Entry {
+    id: LinkId,
+    /// The task ends when this is dropped.
+    control: watch::Sender<Control>,
+    status: watch::Receiver<Status>,
+    since: SystemTime,
+    wanted_at: Instant,
+    /// What it had moved before the demand was last read.
+    forwarded: u64,
+}
+
+/// A local queue that may receive messages.
+struct Fragment {
+    id: QueueId,
+    vhost: ShortStr,
+    name: ShortStr,
+}
+
+/// One link's share of an interval.
+struct Pull<'a> {
+    into: &'a Fragment,
+    from: &'a ShortStr,
+    messages: u64,
+}
+
+impl Fragments {
+    pub(super) fn new(amqp: Arc<Amqp>, metrics: LinkMetrics) -> Self {
+        Self { amqp, metrics, entries: Mutex::default() }
+    }
+
+    pub(super) fn reports(&self) -> Vec<LinkReport> {
+        let own_set = self.amqp.group().own_set().unwrap_or_default();
+        let report = |((_, set), entry): (&(QueueId, ShortStr), &Entry)| {
+            let Status { is_running, problem, forwarded, unacknowledged } = entry.status.borrow().clone();
+            let state = match (&problem, is_running) {
+                (Some(_), _) => LinkState::Failing,
+                (None, true) => LinkState::Running,
+                (None, false) => LinkState::Starting,
+            };
+            let (source, destination) = (vec![format!("set {set}")], vec![format!("set {own_set}")]);
+            let (id, since) = (entry.id.clone(), entry.since);
+            LinkReport { id, state, problem, forwarded, unacknowledged, source, destination, since, spec: None }
+        };
+        self.entries().iter().map(report).collect()
+    }
+
+    /// Returns whether the link exists.
+    pub(super) fn restart(&self, id: &LinkId) -> bool {
+        self.entries().values().find(|entry| entry.id == *id).map(Entry::stop).is_some()
+    }
+
+    /// The sources requeue what the links had taken.
+    pub(super) fn clear(&self) {
+        self.entries().clear();
+    }
+
+    /// Returns if this replica cannot run links.
+    pub(super) async fn supervise(&self) -> Option<()> {
+        let (mut index, mut demands) = (self.amqp.shared.links.subscribe(), BTreeMap::<QueueId, Demand>::new());
+        let (mut read_for, mut is_receiving, mut all) = (None, false, Vec::new());
+        let started = Instant::now();
+        loop {
+            let [active, draining] = [SetState::Active, SetState::Draining].map(|state| self.other_sets(state));
+            let (current, needs_all) = (*index.borrow_and_update(), !draining.is_empty());
+            if read_for.replace((current, needs_all)) != Some((current, needs_all)) && current.is_some() {
+                (is_receiving, all) = self.amqp.inspect(move |core| read_topology(core, needs_all)).await?;
+            }
+            if !is_receiving && self.entries().is_empty() {
+                index.changed().await.ok()?;
+            }
+            self.entries().values_mut().for_each(|entry| entry.forwarded = entry.status.borrow().forwarded);
+            let read = if is_receiving { self.amqp.inspect(read_demands).await? } else { Vec::new() };
+
+            let (mut pulls, mut earlier) = (Vec::new(), std::mem::take(&mut demands));
+            for (into, FragmentDemand { ready, credit, taken, is_receiving, .. }) in &read {
+                let demand = demands.entry(into.id).or_insert_with(|| earlier.remove(&into.id).unwrap_or_default());
+                let reading = Reading { ready: *ready, credit: *credit, taken: *taken, is_receiving: *is_receiving };
+                let messages = demand.wanted(reading);
+                pulls.extend(active.iter().map(|from| Pull { into, from, messages }));
+            }
+            pulls.extend(
+                all.iter().flat_map(|into| draining.iter().map(move |from| Pull { into, from, messages: u64::MAX })),
+            );
+            take_turns(&mut pulls, started.elapsed());
+            self.apply(&pulls, |set| is_receiving && (active.contains(set) || draining.contains(set)));
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+
+    fn other_sets(&self, state: SetState) -> Vec<ShortStr> {
+        let (group, view) = (self.amqp.group(), self.amqp.group().view().borrow().clone());
+        let sets = view.iter().flat_map(|view| &view.sets);
+        let others = sets.filter(|set| set.state == state && Some(set.name.as_str()) != group.own_set());
+        others.filter_map(|set| ShortStr::try_from(set.name.as_str()).ok()).collect()
+    }
+
+    fn apply(&self, pulls: &[Pull<'_>], is_source: impl Fn(&ShortStr) -> bool) {
+        let (mut entries, now) = (self.entries(), Instant::now());
+        entries.retain(|_, entry| !entry.control.is_closed());
+        for pull in pulls {
+            let key = (pull.into.id, pull.from.clone());
+            if pull.messages > 0 || entries.contains_key(&key) {
+                let entry = entries.entry(key).or_insert_with(|| self.start_link(pull));
+                entry.wanted_at = now;
+                entry.allow(pull.messages);
+            }
+        }
+        for ((_, set), entry) in entries.iter().filter(|(_, entry)| entry.wanted_at < now) {
+            match is_source(set) && now < entry.wanted_at + LINGER {
+                true => entry.allow(0),
+                false => entry.stop(),
+            }
+        }
+    }
+
+    fn start_link(&self, Pull { into: Fragment { vhost, name, .. }, from, .. }: &Pull<'_>) -> Entry {
+        let upstream = Some((ShortStr::clone(from), name.clone()));
+        let id = LinkId { vhost: vhost.clone(), kind: LinkKind::Fragment, name: name.clone(), upstream };
+        let ends = [Address::Fragment(Some(from.to_text().into_owned())), Address::Fragment(None)];
+        let task =
+            Task::new(self.amqp.clone(), id.clone(), LinkSpec::between_fragments(name.clone(), name.clone()), ends);
+        let ((control, controlled), (reporter, status)) =
+            (watch::channel(Control::default()), watch::channel(Status::default()));
+        tokio::spawn(task.run(controlled, reporter, self.metrics.clone()));
+        Entry { id, control, status, since: SystemTime::now(), wanted_at: Instant::now(), forwarded: 0 }
+    }
+
+    fn entries(&self) -> MutexGuard<'_, BTreeMap<(QueueId, ShortStr), Entry>> {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Entry {
+    fn allow(&self, messages: u64) {
+        let total = self.forwarded.saturating_add(messages);
+        self.control.send_if_modified(|control| std::mem::replace(&mut control.allowance, total) != total);
+    }
+
+    fn stop(&self) {
+        self.control.send_if_modified(|control| control.stop.replace(false).is_none());
+    }
+}
+
+/// A draining set pulls nothing.
+fn receives(core: &Core, vhost: &ShortStr) -> bool {
+    core.placement(vhost).is_some_and(|placement| placement.role == VhostRole::Spread)
+}
+
+fn fragment(core: &Core, id: QueueId) -> Option<Fragment> {
+    core.queue_figures(id).filter(|it| receives(core, &it.vhost)).map(|it| Fragment {
+        id,
+        vhost: it.vhost,
+        name: it.name,
+    })
+}
+
+/// Whether any virtual host may receive messages and, with `lists_queues`, the queues of those.
+fn read_topology(core: &Core, lists_queues: bool) -> (bool, Vec<Fragment>) {
+    let mut vhosts = core.vhost_names();
+    vhosts.retain(|vhost| receives(core, vhost));
+    let ids = vhosts.iter().filter(|_| lists_queues).flat_map(|vhost| core.queue_ids(Some(vhost)));
+    (!vhosts.is_empty(), ids.filter_map(|id| fragment(core, id)).collect())
+}
+
+fn read_demands(core: &Core) -> Vec<(Fragment, FragmentDemand)> {
+    core.fragment_demands().into_iter().filter_map(|demand| Some((fragment(core, demand.queue)?, demand))).collect()
+}
+
+/// Keeps the items whose turn it is.
+fn take_turns<T>(items: &mut Vec<T>, elapsed: Duration) {
+    if items.len() > MAX_PULLING {
+        let first = (elapsed.as_secs() / LINGER.as_secs()) as usize * MAX_PULLING % items.len();
+        items.rotate_left(first);
+        items.truncate(MAX_PULLING);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn every_link_gets_a_turn() {
+        let mut served = BTreeSet::new();
+        for turn in 0..3 {
+            let mut items = Vec::from_iter(0..2 * MAX_PULLING + 1);
+            take_turns(&mut items, LINGER * turn);
+            assert_eq!(items.len(), MAX_PULLING);
+            served.extend(items);
+        }
+        assert_eq!(served.len(), 2 * MAX_PULLING + 1);
+    }
+}

@@ -1,0 +1,81 @@
+//! The connections of a fragment's link. The one to another set is a byte stream over that set's group port.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::stream::BoxStream;
+use futures::{Stream, StreamExt, TryStreamExt};
+use tokio::io::{AsyncRead, AsyncWriteExt};
+use tokio_util::io::{ReaderStream, StreamReader};
+use tonic::{Request, Response, Status, Streaming};
+use understudy_net::read_buffer::ReadBuffer;
+use understudy_node::Door;
+use understudy_proto::FragmentBytes;
+use understudy_proto::fragments_client::FragmentsClient;
+use understudy_proto::fragments_server::{Fragments, FragmentsServer};
+use understudy_protocol::ClientConfig;
+
+use super::Socket;
+use crate::amqp::Amqp;
+
+/// For finding the set's primary and starting the call.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Either end gives up after two intervals of silence. The source then requeues what the link had taken.
+const HEARTBEAT_SECONDS: u16 = 2;
+
+/// The most bytes in one gRPC message.
+const PIECE_BYTES: usize = 64 << 10;
+
+pub(crate) struct FragmentService(Arc<Amqp>);
+
+impl FragmentService {
+    pub(crate) fn server(amqp: Arc<Amqp>) -> FragmentsServer<Self> {
+        FragmentsServer::new(Self(amqp))
+    }
+}
+
+#[tonic::async_trait]
+impl Fragments for FragmentService {
+    type PullStream = BoxStream<'static, Result<FragmentBytes, Status>>;
+
+    async fn pull(&self, request: Request<Streaming<FragmentBytes>>) -> Result<Response<Self::PullStream>, Status> {
+        if *self.0.shared.door.borrow() != Door::Here {
+            return Err(Status::unavailable("this replica is not serving as the primary"));
+        }
+        let (reading, mut writing) = tokio::io::split(self.0.connect_pull());
+        let mut incoming = reader(request.into_inner());
+        tokio::spawn(async move {
+            _ = tokio::io::copy_buf(&mut incoming, &mut writing).await;
+            _ = writing.shutdown().await;
+        });
+        Ok(Response::new(pieces(reading).map(Ok).boxed()))
+    }
+}
+
+/// Opens a pull connection to the primary of `set`, or to this broker.
+pub(super) async fn dial(amqp: &Arc<Amqp>, set: Option<&str>, vhost: String) -> Result<(Socket, ClientConfig), String> {
+    let config = ClientConfig { virtual_host: vhost, heartbeat_seconds: 0, ..ClientConfig::default() };
+    let Some(set) = set else { return Ok((Socket::new(amqp.connect_pull(), ReadBuffer::default()), config)) };
+    let (writing, outgoing) = tokio::io::duplex(PIECE_BYTES);
+    let call = async {
+        let mut client = FragmentsClient::new(amqp.group().connect(set).await?);
+        client.pull(pieces(outgoing)).await.map_err(|status| status.message().to_owned())
+    };
+    let answer =
+        tokio::time::timeout(TIMEOUT, call).await.unwrap_or_else(|_| Err(format!("no answer within {TIMEOUT:?}")));
+    let incoming = answer.map_err(|reason| format!("cannot connect to set '{set}': {reason}"))?.into_inner();
+    let socket = Socket::new(tokio::io::join(reader(incoming), writing), ReadBuffer::default());
+    Ok((socket, ClientConfig { heartbeat_seconds: HEARTBEAT_SECONDS, ..config }))
+}
+
+fn pieces(stream: impl AsyncRead) -> impl Stream<Item = FragmentBytes> {
+    tokio_stream::StreamExt::map_while(ReaderStream::with_capacity(stream, PIECE_BYTES), |data| {
+        Some(FragmentBytes { data: data.ok()? })
+    })
+}
+
+fn reader(pieces: Streaming<FragmentBytes>) -> impl tokio::io::AsyncBufRead + Send + Unpin {
+    StreamReader::new(pieces.map_ok(|piece| piece.data).map_err(io::Error::other))
+}

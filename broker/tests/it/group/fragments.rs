@@ -1,0 +1,180 @@
+//! Fragmented queues: declarations, pulling on demand, draining and failovers. `/` is the spread virtual host.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+use understudy_group::SetState;
+use understudy_proto as wire;
+use understudy_proto::admin_change::Change;
+use understudy_protocol::{BasicProperties, Delivery, FieldTable, exchange, queue};
+
+use super::{GROUP, Group, Set};
+use crate::harness::{Broker, Client, Consumer, Load, PATIENCE, await_some, await_true, short};
+
+const QUEUE: &str = "work";
+
+/// Longer than a fragment keeps what it has pulled, so that a link would have moved a message within it.
+const QUIET: Duration = Duration::from_millis(800);
+
+#[test]
+fn consumers_on_another_set_get_every_message_through_failovers() {
+    let mut group = spread_group(&[3, 3]);
+    let load = Load::paced(addresses(&group.sets[0]), QUEUE, 1000);
+    let consumer = Consumer::start(addresses(&group.sets[1]), QUEUE);
+    await_flow(&group);
+    let killed = group.sets[0].primary_at();
+    for set in [0, 1] {
+        group.sets[set].fail_over();
+        await_flow(&group);
+    }
+
+    group.sets[0].brokers_mut()[killed].restart();
+    group.sets[0].primary().await_metric("in_sync_replicas", 3);
+    let frozen = group.sets[0].primary_at();
+    group.sets[0].brokers()[frozen].freeze();
+    let frozen_at = Instant::now();
+    await_true("the link gives up", || group.sets[1].primary().log().contains("missed heartbeats"));
+    await_flow(&group);
+    let pause = frozen_at.elapsed();
+    group.sets[0].brokers_mut()[frozen].kill();
+
+    load.await_more(100);
+    let published = load.stop();
+    await_true("the fragments are empty", || group.sets.iter().all(|set| held(set) == 0));
+    let seen = consumer.stop();
+    published.check(&seen.keys().copied().collect());
+    let duplicates: u32 = seen.values().map(|times| times - 1).sum();
+    println!("{} confirmed, 0 lost, {duplicates} duplicates, {pause:?} after the freeze", published.confirmed.len());
+}
+
+#[test]
+fn messages_move_only_on_demand_and_arrive_unchanged() {
+    let group = spread_group(&[1, 1, 1]);
+    // Not the first set, and without waiting for the queue's declaration.
+    let mut publisher = group.sets[1].client("/");
+    publisher.call(exchange::Declare { exchange: short("x"), kind: short("topic"), ..Default::default() }).unwrap();
+    publisher.declare_no_wait(QUEUE);
+    publisher.call(queue::Bind { exchange: short("x"), routing_key: short("#"), ..Default::default() }).unwrap();
+    publisher.select_confirms();
+    let properties = BasicProperties {
+        delivery_mode: Some(2),
+        user_id: Some(short("guest")),
+        headers: Some(FieldTable::new().with("n", 1_i32)),
+        ..Default::default()
+    };
+    let body = |number: u8| vec![number; if number == 1 { 3 << 20 } else { 1 }];
+    (0..20).for_each(|number| publisher.publish_to_as("x", "a.b", properties.clone(), body(number)));
+    publisher.await_confirms().unwrap();
+    assert_stays(&group, [0, 20, 0]);
+
+    // A consumer with a prefetch of 1 makes its fragment pull one message at a time.
+    let mut worker = group.sets[2].client("/");
+    worker.consume(QUEUE, 1).unwrap();
+    let first = next(&mut worker);
+    assert_eq!((&first.exchange, &first.routing_key, first.redelivered), (&short("x"), &short("a.b"), false));
+    assert_eq!(first.properties.as_bytes(), properties.encode().as_bytes());
+    assert_stays(&group, [0, 19, 1]);
+    let links = group.sets[2].expect(200, "GET", "/api/understudy/links", &Value::Null);
+    assert!(links.as_array().unwrap().iter().any(|it| it["type"] == "fragment" && it["forwarded"] == 1), "{links}");
+    worker.ack(first.delivery_tag, false);
+    assert!(next(&mut worker).body.to_contiguous() == body(1));
+    worker.close();
+
+    // Gets find the messages of both other fragments, including the one that the worker has left.
+    let mut poller = group.sets[0].client("/");
+    let mut got: Vec<_> = (1..20).map(|_| await_some("a get finds a message", || poller.get(QUEUE, true))).collect();
+    got.sort_by_key(|message| message.body.to_contiguous()[0]);
+    assert!(
+        got.iter()
+            .zip(1..)
+            .all(|(it, number)| it.body.to_contiguous() == body(number) && it.redelivered == (number == 1))
+    );
+    assert_stays(&group, [0, 0, 0]);
+}
+
+#[test]
+fn a_draining_set_is_emptied_without_consumers() {
+    let group = spread_group(&[1, 1, 1]);
+    let mut client = group.sets[1].client("/");
+    client.select_confirms();
+    for queue in [QUEUE, "other"] {
+        client.declare(queue).unwrap();
+        (0..1500).for_each(|number| client.publish(queue, number.to_string()));
+    }
+    client.await_confirms().unwrap();
+    client.consume(QUEUE, 10).unwrap();
+    next(&mut client);
+
+    let (status, body) = group.sets[0].request("POST", &format!("{GROUP}/sets/shop-1/drain"), &Value::Null);
+    assert!(status < 300, "{status}: {body}");
+    group.await_status("the set is drained", |status| status.sets[1].state == SetState::Drained);
+    await_true("the others have every message once", || group.sets.iter().map(held).sum::<u64>() == 3000);
+    assert_eq!(held(&group.sets[1]), 0);
+}
+
+#[test]
+fn a_declaration_waits_for_the_first_set_and_no_shovel_runs() {
+    let mut group = spread_group(&[1, 1]);
+    let mut client = group.sets[1].client("/");
+    client.declare(QUEUE).unwrap();
+    let value = json!({"src-uri": "amqp://", "src-queue": QUEUE, "dest-uri": "amqp://", "dest-queue": "b"}).to_string();
+    let [vhost, component, name] = ["/", "shovel", "s"].map(str::to_owned);
+    group.sets[0].administer([Change::SetParameter(wire::Parameter { vhost, component, name, value, resume: false })]);
+    group.sets[1].primary().await_log("is not started: its vhost is spread");
+
+    group.sets[0].brokers_mut()[0].kill();
+    client.declare(QUEUE).unwrap();
+    client.select_confirms();
+    client.declare_no_wait("late");
+    client.publish("late", "behind the declaration");
+    assert!(!client.await_confirm(Instant::now() + QUIET));
+    group.sets[0].brokers_mut()[0].restart();
+    client.await_confirms().unwrap();
+    assert!(client.get("late", true).is_some());
+    group.sets[0]
+        .client("/")
+        .declare_as(queue::Declare { queue: short("late"), passive: true, ..Default::default() })
+        .unwrap();
+}
+
+fn spread_group(replicas: &[usize]) -> Group {
+    let group = Group::start(replicas);
+    group.sets[0].expect(204, "POST", &format!("{GROUP}/vhosts/%2F/spread"), &Value::Null);
+    group
+}
+
+fn addresses(set: &Set) -> Vec<SocketAddr> {
+    set.brokers().iter().map(Broker::amqp).collect()
+}
+
+#[track_caller]
+fn next(client: &mut Client) -> Delivery {
+    client.next_delivery(Instant::now() + PATIENCE).expect("a delivery")
+}
+
+/// The messages in the set, including unacknowledged ones.
+fn held(set: &Set) -> u64 {
+    let count = |name| await_some(name, || set.primary().metric(name));
+    count("messages_ready") + count("messages_unacknowledged")
+}
+
+/// Waits until the second set has pulled more messages.
+#[track_caller]
+fn await_flow(group: &Group) {
+    let pulled = || group.sets[1].primary().metric("link_messages_total");
+    let before = await_some("the metric is read", pulled);
+    await_true("messages are pulled", || pulled().is_some_and(|now| now >= before + 500));
+}
+
+#[track_caller]
+fn assert_stays(group: &Group, counts: [u64; 3]) {
+    let read = || [0, 1, 2].map(|set| held(&group.sets[set]));
+    let pulled = || group.sets.iter().filter_map(|set| set.primary().metric("link_messages_total")).sum::<u64>();
+    await_true(&format!("the fragments hold {counts:?}"), || read() == counts);
+    let (before, end) = (pulled(), Instant::now() + QUIET);
+    await_true("nothing moves for a while", || {
+        assert_eq!((read(), pulled()), (counts, before));
+        Instant::now() >= end
+    });
+}
