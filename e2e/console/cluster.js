@@ -41,20 +41,27 @@ class Cluster {
   pids = new Map();
   url = "";
   gateway = "";
-  #dev = spawn(
-    join(process.env.BIN_DIR ?? "", "understudy"),
-    ["dev", "--json", "--dir", this.directory, "--amqp-port=0", "--gateway-port=0", "--management-port=0"],
-    { stdio: ["ignore", "pipe", "inherit"] },
-  );
-  #exited = once(this.#dev, "exit");
-  #ready = new Promise((resolve) => {
-    process.on("exit", () => this.#dev.kill());
-    createInterface({ input: this.#dev.stdout }).on("line", (line) => {
-      const event = JSON.parse(line);
-      if (event.event === "started") this.pids.set(event.name, event.pid);
-      if (event.event === "ready") resolve(event);
+  #dev;
+  #exited;
+  #ready;
+
+  /** @param {string[]} flags More flags of `understudy dev`. */
+  constructor(...flags) {
+    const ports = ["--amqp-port=0", "--gateway-port=0", "--management-port=0"];
+    const program = join(process.env.BIN_DIR ?? "", "understudy");
+    this.#dev = spawn(program, ["dev", "--json", "--dir", this.directory, ...ports, ...flags], {
+      stdio: ["ignore", "pipe", "inherit"],
     });
-  });
+    this.#exited = once(this.#dev, "exit");
+    this.#ready = new Promise((resolve) => {
+      process.on("exit", () => this.#dev.kill());
+      createInterface({ input: this.#dev.stdout }).on("line", (line) => {
+        const event = JSON.parse(line);
+        if (event.event === "started") this.pids.set(event.name, event.pid);
+        if (event.event === "ready") resolve(event);
+      });
+    });
+  }
 
   async ready() {
     const event = await Promise.race([this.#ready, this.#exited]);

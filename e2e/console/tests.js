@@ -6,3 +6,4 @@ require("./messages.test.js");
 require("./administration.test.js");
 require("./keyboard.test.js");
 require("./failover.test.js");
+require("./group.test.js");

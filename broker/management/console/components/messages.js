@@ -60,12 +60,13 @@ function MessageRow({ message, selected, onToggle }) {
   </li>`;
 }
 
-/** @param {{vhost: string, name: string}} props */
-export function Messages({ vhost, name }) {
+/** @param {{vhost: string, name: string, set?: string}} props `set` selects the fragment of a fragmented queue. */
+export function Messages({ vhost, name, set }) {
   // The `after` value of each page up to the current one.
   const [trail, setTrail] = useState(/** @type {string[]} */ ([]));
   const [ticked, setTicked] = useState(/** @type {string[]} */ ([]));
   const query = new URLSearchParams({ count: String(PAGE_SIZE), truncate: String(MAX_BODY_BYTES) });
+  if (set) query.set("set", set);
   if (trail.length > 0) query.set("after", trail[trail.length - 1]);
   /** @type {import("../lib/poll.js").Polled<{items: Message[], next: string | null}>} */
   const { data, error } = usePoll(`${path`queues/${vhost}/${name}/messages`}?${query}`, null);
@@ -76,7 +77,7 @@ export function Messages({ vhost, name }) {
   /** @param {string} id */
   const toggle = (id) => setTicked(ids.includes(id) ? ids.filter((other) => other !== id) : [...ids, id]);
   /** @param {"move" | "redrive"} kind */
-  const transfer = (kind) => () => openDialog(TransferDialog, { kind, vhost, name, ids });
+  const transfer = (kind) => () => openDialog(TransferDialog, { kind, vhost, name, ids, set });
 
   const actions = html`
     ${ids.length > 0 && html`<span class="muted">${plural(ids.length, "message")} selected</span>`}

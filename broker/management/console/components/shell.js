@@ -1,6 +1,7 @@
 // The frame around every page: navigation, the account, and the reconnection banner.
 
 import { account, isAdministrator, isPolicymaker, logOut } from "../lib/account.js";
+import { inSet } from "../lib/api.js";
 import { usePoll, useReconnecting } from "../lib/poll.js";
 import { href, route } from "../lib/route.js";
 import { useStore } from "../lib/store.js";
@@ -9,6 +10,7 @@ import { html, useEffect } from "../lib/vendor.js";
 import { ConnectionsPage } from "../pages/connections.js";
 import { ExchangePage } from "../pages/exchange.js";
 import { ExchangesPage } from "../pages/exchanges.js";
+import { GroupPage } from "../pages/group.js";
 import { OverviewPage } from "../pages/overview.js";
 import { PoliciesPage } from "../pages/policies.js";
 import { QueuePage } from "../pages/queue.js";
@@ -17,17 +19,19 @@ import { SessionsPage } from "../pages/sessions.js";
 import { UsersPage } from "../pages/users.js";
 import { DialogHost } from "./dialog.js";
 import { Notices } from "./notices.js";
-import { focusHeading, PageHeader } from "./page.js";
+import { focusHeading, PageHeader, Pending } from "./page.js";
 
 /** @import { Polled } from "../lib/poll.js" */
 /** @import { Cluster, Content, User } from "../lib/types.js" */
 
 /**
  * A page with a `label` is in the navigation. The others belong to their `parent`.
- * @type {{id: string, label?: string, parent?: string, allowed?: () => boolean, view: (props: never) => Content}[]}
+ * @type {{id: string, label?: string, parent?: string, allowed?: (cluster?: Cluster) => boolean,
+ *   view: (props: never) => Content}[]}
  */
 const PAGES = [
   { id: "overview", label: "Overview", view: OverviewPage },
+  { id: "group", label: "Cluster map", view: GroupPage, allowed: (cluster) => Boolean(cluster?.group) },
   { id: "queues", label: "Queues", view: QueuesPage },
   { id: "queue", parent: "queues", view: QueuePage },
   { id: "exchanges", label: "Exchanges", view: ExchangesPage },
@@ -67,7 +71,7 @@ function Sidebar({ cluster, current, pages }) {
   return html`<header class="sidebar">
     <div class="brand">
       <img src="logo.svg" alt="" width="30" height="30" />
-      <div><strong>Understudy</strong><span class="muted name">${cluster?.name}</span></div>
+      <div><strong>Understudy</strong><span class="muted name">${cluster?.group ?? cluster?.name}</span></div>
     </div>
     <nav aria-label="Main">${pages.filter(({ label }) => label).map(link)}</nav>
     <div class="account">
@@ -90,9 +94,11 @@ export function Shell() {
   const { page: id, params } = useStore(route);
   const reconnecting = useReconnecting();
   /** @type {Polled<Cluster>} */
-  const cluster = usePoll("understudy/cluster");
-  const pages = PAGES.filter(({ allowed }) => allowed?.() ?? true);
+  const cluster = usePoll(`understudy/cluster${inSet(id === "overview" ? params.get("set") : null)}`);
+  const pages = PAGES.filter(({ allowed }) => allowed?.(cluster.data) ?? true);
   const page = pages.find((candidate) => candidate.id === id);
+  // Whether there is a cluster map is not known before the first answer.
+  const fallback = id === "group" && !cluster.data ? Pending : MissingPage;
   const vhost = params.get("vhost") ?? "/";
   const name = params.get("name") ?? "";
   // A new key discards the previous object's data and open dialog.
@@ -104,12 +110,12 @@ export function Shell() {
       <div role="status" class="outage">
         ${
           reconnecting &&
-          html`<p><strong>Reconnecting…</strong> The primary is not answering.
+          html`<p><strong>Reconnecting…</strong> ${cluster.data?.group ? "A set's" : "The"} primary is not answering.
           This page shows the last data received.</p>`
         }
       </div>
       <div key=${key} class="page">
-        <${page?.view ?? MissingPage} cluster=${cluster} vhost=${vhost} name=${name} />
+        <${page?.view ?? fallback} cluster=${cluster} vhost=${vhost} name=${name} />
         <${DialogHost} />
       </div>
     </main>

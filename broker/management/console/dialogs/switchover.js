@@ -3,22 +3,23 @@
 import { FormDialog } from "../components/dialog.js";
 import { Select } from "../components/form.js";
 import { nameText } from "../components/values.js";
-import { request } from "../lib/api.js";
+import { inSet, request } from "../lib/api.js";
 import { html } from "../lib/vendor.js";
 
 const ANY = "Any in-sync backup";
 
-/** @param {import("../components/form.js").Values} values */
-async function switchOver({ to }) {
+/** @type {(set: string | undefined, values: import("../components/form.js").Values) => Promise<string>} */
+async function switchOver(set, { to }) {
+  const body = to === ANY ? {} : { to };
   /** @type {{primary: string, epoch: number}} */
-  const { primary, epoch } = await request("POST", "understudy/switchover", { body: to === ANY ? {} : { to } });
+  const { primary, epoch } = await request("POST", `understudy/switchover${inSet(set)}`, { body });
   return `${primary} is now the primary, in epoch ${epoch}.`;
 }
 
 /** @param {{cluster: import("../lib/types.js").Cluster}} props */
 export function SwitchoverDialog({ cluster }) {
   const backups = cluster.replicas.filter(({ role, in_sync }) => role === "backup" && in_sync).map(({ name }) => name);
-  return html`<${FormDialog} title="Switch over" action="Switch over" onSubmit=${switchOver}>
+  return html`<${FormDialog} title="Switch over" action="Switch over" onSubmit=${switchOver.bind(null, cluster.set)}>
     <p>A backup replaces ${nameText(cluster.primary)} as the primary.</p>
     <ul class="consequences">
       <li>Publishers pause until the new primary has every record.</li>

@@ -4,7 +4,7 @@ import { Button } from "../components/button.js";
 import { closeDialog, Dialog, DialogForm } from "../components/dialog.js";
 import { Field } from "../components/form.js";
 import { nameText } from "../components/values.js";
-import { errorText, path } from "../lib/api.js";
+import { errorText, inSet, path } from "../lib/api.js";
 import { count, plural } from "../lib/format.js";
 import { NOT_STARTED, transfer } from "../lib/transfer.js";
 import { html, useLayoutEffect, useRef, useState } from "../lib/vendor.js";
@@ -45,9 +45,10 @@ function ProgressView({ progress, outcome, onStop }) {
 
 /**
  * Closing the dialog stops the transfer.
- * @param {{kind: "move" | "redrive", vhost: string, name: string, ids?: string[]}} props
+ * @param {{kind: "move" | "redrive", vhost: string, name: string, ids?: string[], set?: string}} props
+ *   `set` selects the fragment of a fragmented queue.
  */
-export function TransferDialog({ kind, vhost, name, ids }) {
+export function TransferDialog({ kind, vhost, name, ids, set }) {
   const [progress, setProgress] = useState(NOT_STARTED);
   const [outcome, setOutcome] = useState(/** @type {Outcome | undefined} */ (undefined));
   const [stop] = useState(() => new AbortController());
@@ -56,9 +57,10 @@ export function TransferDialog({ kind, vhost, name, ids }) {
   /** @param {import("../components/form.js").Values} values */
   async function onSubmit({ destination, limit }) {
     const selection = { destination, ids, count: limit ? Number(limit) : undefined };
+    const target = path`queues/${vhost}/${name}/${kind}` + inSet(set);
     let started = false;
     try {
-      const finished = await transfer(path`queues/${vhost}/${name}/${kind}`, selection, stop.signal, (next) => {
+      const finished = await transfer(target, selection, stop.signal, (next) => {
         started = true;
         setProgress(next);
       });
@@ -75,7 +77,7 @@ export function TransferDialog({ kind, vhost, name, ids }) {
   const where =
     kind === "move" ? "to another queue in the same virtual host" : "back to the queues that dead-lettered them";
   const form = html`<${DialogForm} action=${action} onSubmit=${onSubmit}>
-    <p>Move ${which} from ${nameText(name)} ${where}. Each message moves atomically.
+    <p>Move ${which} from ${nameText(name)}${set && html` in ${nameText(set)}`} ${where}. Each message moves atomically.
       Keep this dialog open until it finishes.</p>
     ${kind === "move" && html`<${Field} label="Destination queue" name="destination" required />`}
     ${

@@ -35,6 +35,12 @@ export const errorText = (error) => (error instanceof Error ? error.message : St
 export const path = (parts, ...names) => String.raw(parts, ...names.map(encodeURIComponent));
 
 /**
+ * The query that selects one set of a group, if a set is given.
+ * @type {(set?: string | null) => string}
+ */
+export const inSet = (set) => (set ? path`?set=${set}` : "");
+
+/**
  * Keeps 64-bit integers in headers and arguments exact, in browsers that give a reviver the source text.
  * @type {(key: string, value: unknown, context?: {source?: string}) => unknown}
  */

@@ -13,6 +13,7 @@
 
 /**
  * @typedef {object} Overview
+ * @property {{name: string, problem: string}[]} [missing_sets]
  * @property {MessageStats} [message_stats]
  * @property {{messages_ready?: number, messages_unacknowledged?: number, messages_ready_details?: Details,
  *   messages_unacknowledged_details?: Details}} [queue_totals]
@@ -22,6 +23,8 @@
 /**
  * @typedef {object} Cluster
  * @property {string} name
+ * @property {string} [group] The group's name, in a group.
+ * @property {string} [set] This cluster's name in the group.
  * @property {string} primary
  * @property {number} epoch
  * @property {number} cluster_version
@@ -81,6 +84,8 @@
  * @property {number} dead_letters_waiting
  * @property {"all" | "configuration" | "none"} replication
  * @property {Consumer[]} [consumer_details]
+ * @property {string} [set] In a group, unless the queue is fragmented.
+ * @property {Fragment[]} [fragments]
  */
 
 /**
@@ -130,6 +135,29 @@
 /**
  * @typedef {{name: string, vhost: string, pattern: string, "apply-to": string, priority: number,
  *   definition: Fields}} Policy
+ */
+
+/**
+ * @typedef {{set: string, messages_ready: number, messages_unacknowledged: number, message_bytes: number,
+ *   consumers: number}} Fragment
+ */
+
+/** @typedef {{name: string, catalog: string, sets: ResourceSet[], vhosts: PlacedVhost[]}} Group */
+
+/**
+ * @typedef {{name: string, state: "joining" | "active" | "draining" | "drained", reachable: boolean,
+ *   primary: string | null, vhosts: number, queues: number, messages: number, bytes: number, connections: number,
+ *   problem: string | null}} ResourceSet
+ */
+
+/**
+ * @typedef {{name: string, set: string | null, spread: boolean, messages: number, bytes: number, connections: number,
+ *   move: Move | null}} PlacedVhost
+ */
+
+/**
+ * @typedef {{to: string, phase: "copying" | "paused" | "sealed", bytes_copied: number, bytes_left: number,
+ *   attempts: number, problem: string | null}} Move
  */
 
 export {};

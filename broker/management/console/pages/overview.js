@@ -74,11 +74,15 @@ function Traffic({ overview: { message_stats: stats, queue_totals: totals }, mar
 }
 
 /** @type {(cluster: Cluster, overview?: Overview) => string} */
-function subtitle({ epoch, cluster_version }, overview) {
+function subtitle({ epoch, cluster_version, set }, overview) {
   const totals = /** @type {const} */ (["queue", "connection", "consumer"]).flatMap((noun) => {
     const total = overview?.object_totals?.[`${noun}s`];
     return total === undefined ? [] : [plural(total, noun)];
   });
+  if (set) {
+    const group = totals.length > 0 ? ` · In all sets: ${totals.join(", ")}` : "";
+    return `Set ${set}: epoch ${epoch}, cluster version ${cluster_version}${group}`;
+  }
   return [`Epoch ${epoch}`, `cluster version ${cluster_version}`, ...totals].join(" · ");
 }
 
@@ -95,7 +99,11 @@ export function OverviewPage({ cluster: { data: cluster, error } }) {
   const marks = failovers.map(({ at, epoch }) => ({ ms: at, label: `Epoch ${epoch}` }));
   const status = html`<${Problems} cluster=${cluster} /><${Replicas} cluster=${cluster} />
     <${Observers} cluster=${cluster} />`;
-  const traffic = html`<${Traffic} overview=${overview.data} marks=${marks} />`;
+  const missing = overview.data?.missing_sets?.map(
+    ({ name, problem }) => html`<p class="callout bad" role="alert">
+      <strong>The figures omit ${nameText(name)}</strong><span>${problem}</span></p>`,
+  );
+  const traffic = html`${missing}<${Traffic} overview=${overview.data} marks=${marks} />`;
   const history = html`<${Card} title="Recent failovers and switchovers">
     <${Table} label="Changes of primary" columns=${FAILOVER_COLUMNS} rows=${failovers.slice(0, MAX_FAILOVERS)}
       rowKey=${(/** @type {Failover} */ { epoch }) => epoch} empty="No change of primary is recorded." />

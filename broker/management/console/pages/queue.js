@@ -17,7 +17,7 @@ import { navigate, route, setParams } from "../lib/route.js";
 import { useStore } from "../lib/store.js";
 import { html, useMemo } from "../lib/vendor.js";
 
-/** @import { Consumer, Queue } from "../lib/types.js" */
+/** @import { Consumer, Fragment, Queue } from "../lib/types.js" */
 
 const TABS = { summary: "Summary", messages: "Messages", consumers: "Consumers", bindings: "Bindings" };
 
@@ -46,6 +46,33 @@ const CONSUMER_COLUMNS = [
   },
 ];
 
+/** @type {import("../components/table.js").Column<Fragment>[]} */
+const FRAGMENT_COLUMNS = [
+  { label: "Set", cell: ({ set }) => nameText(set) },
+  { label: "Ready", kind: "number", cell: (row) => count(row.messages_ready) },
+  { label: "Unacked", kind: "number", cell: (row) => count(row.messages_unacknowledged) },
+  { label: "Size", kind: "number", cell: (row) => bytes(row.message_bytes) },
+  { label: "Consumers", kind: "number", cell: (row) => count(row.consumers) },
+];
+
+/**
+ * The set whose fragment is browsed, moved and redriven, if the queue is fragmented.
+ * @param {Queue} queue
+ */
+function useFragment({ fragments = [] }) {
+  const chosen = useStore(route).params.get("set");
+  return (fragments.find(({ set }) => set === chosen) ?? fragments[0])?.set;
+}
+
+/** @param {{queue: Queue}} props */
+function FragmentSelector({ queue }) {
+  /** @param {{currentTarget: HTMLSelectElement}} event */
+  const onChange = (event) => setParams({ set: event.currentTarget.value });
+  return html`<select aria-label="Fragment" value=${useFragment(queue)} onChange=${onChange}>
+    ${queue.fragments?.map(({ set }) => html`<option key=${set} value=${set}>Fragment in ${set}</option>`)}
+  </select>`;
+}
+
 /** @param {Consumer} consumer */
 const consumerKey = ({ channel_details, consumer_tag }) => [channel_details?.name, consumer_tag];
 
@@ -53,6 +80,7 @@ const consumerKey = ({ channel_details, consumer_tag }) => [channel_details?.nam
 function Actions({ queue }) {
   const { vhost, name, messages_ready, messages_unacknowledged } = queue;
   const target = path`queues/${vhost}/${name}`;
+  const set = useFragment(queue);
   const purge = () =>
     confirmAction({
       title: "Purge queue",
@@ -71,8 +99,9 @@ function Actions({ queue }) {
       done: `Deleted the queue ${name}.`,
     });
   return html`<${Button} onClick=${() => openDialog(PublishDialog, { vhost, queue: name })}>Publish<//>
-    <${Button} onClick=${() => openDialog(TransferDialog, { kind: "move", vhost, name })}>Move<//>
-    <${Button} onClick=${() => openDialog(TransferDialog, { kind: "redrive", vhost, name })}>Redrive<//>
+    ${set && html`<${FragmentSelector} queue=${queue} />`}
+    <${Button} onClick=${() => openDialog(TransferDialog, { kind: "move", vhost, name, set })}>Move<//>
+    <${Button} onClick=${() => openDialog(TransferDialog, { kind: "redrive", vhost, name, set })}>Redrive<//>
     <${Button} kind="danger" onClick=${purge}>Purge<//>
     <${Button} kind="danger" onClick=${remove}>Delete<//>`;
 }
@@ -96,22 +125,29 @@ function Summary({ queue }) {
   const flags = flagBadges({ durable, transient: !durable, exclusive, "auto-delete": auto_delete });
   const settings = facts({
     Type: html`<span>${queue.type}</span>${flags}`,
+    ...(queue.set && { Set: nameText(queue.set) }),
     Replication: REPLICATION[queue.replication],
     Arguments: fieldList(queue.arguments),
     Policy: nameText(queue.policy),
     "Operator policy": nameText(queue.operator_policy),
     "Effective policy": fieldList(queue.effective_policy_definition),
   });
+  const fragments = html`<${Card} title="Fragments">
+    <${Table} label="Fragments" columns=${FRAGMENT_COLUMNS} rows=${queue.fragments}
+      rowKey=${(/** @type {Fragment} */ { set }) => set} empty="There are no fragments." />
+  <//>`;
   return html`<div class="columns">
       <${Chart} title="Message rates" lines=${traffic} format=${rate} />
       <${Chart} title="Queued messages" lines=${depth} format=${count} />
     </div>
+    ${queue.fragments && fragments}
     <${Card} title="Settings">${settings}<//>`;
 }
 
 /** @param {{queue: Queue}} props */
 function Details({ queue }) {
   const { vhost, name } = queue;
+  const set = useFragment(queue);
   const chosen = useStore(route).params.get("tab") ?? "";
   const tab = Object.hasOwn(TABS, chosen) ? chosen : "summary";
   const figures = {
@@ -136,7 +172,7 @@ function Details({ queue }) {
   return html`<${Figures} items=${figures} />
     <nav class="tabs" aria-label="Queue">${tabs}</nav>
     <div class="stack" hidden=${tab !== "summary"}><${Summary} queue=${queue} /></div>
-    ${tab === "messages" && html`<${Messages} vhost=${vhost} name=${name} />`}
+    ${tab === "messages" && html`<${Messages} key=${set} vhost=${vhost} name=${name} set=${set} />`}
     ${tab === "consumers" && consumers}
     ${tab === "bindings" && bindings}`;
 }
