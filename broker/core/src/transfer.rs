@@ -111,6 +111,8 @@ pub struct OutgoingTransfer {
     pub to: ShortStr,
     pub ticket: TransferTicket,
     pub step: TransferStep<TransferItem>,
+    /// The clients are closed, and are served again if this attempt fails.
+    pub is_paused: bool,
 }
 
 /// The target's answer to a step, or why there is none.

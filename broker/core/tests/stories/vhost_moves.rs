@@ -296,6 +296,7 @@ fn a_silent_target_pauses_clients_for_a_limited_time() {
     pair.wait(MAX_MOVE_PAUSE.as_millis() as u64);
     pair.a.say(2, 1, [publish("q", "two")]);
     // The answer to the first attempt arrives late, and must not seal.
+    assert_eq!(pair.step(), None);
     assert_eq!(pair.step().unwrap().step, TransferStep::Begin);
     pair.finish();
     assert_eq!(drain(&mut pair.b, "q"), ["one", "two"]);
@@ -384,4 +385,53 @@ fn records_that_do_not_fit_end_the_attempt() {
         assert!(receive(&mut pair.b, TransferRequest { step, ..begin.clone() }).is_err());
         assert!(receive(&mut pair.b, TransferRequest { step: TransferStep::Finish(Vec::new()), ..begin }).is_err());
     }
+}
+
+#[test]
+fn the_pause_does_not_count_towards_the_delivery_limit() {
+    let mut pair = pair();
+    let limited = arguments(&[("x-queue-type", text_value("quorum")), ("x-delivery-limit", 0_i32.into())]);
+    pair.a.say(1, 1, [declare_with("q", "durable", limited), persistent("q", "held"), persistent("q", "ready")]).say(
+        1,
+        1,
+        [get("q", "")],
+    );
+    pair.start().finish();
+    let flags: Vec<_> = take_all(&mut pair.b, "q").iter().map(|line| line.contains("redelivered")).collect();
+    assert_eq!(flags, [true, false]);
+}
+
+#[test]
+fn the_copy_gives_no_message_a_deadline_and_revives_no_key() {
+    let mut pair = pair();
+    let keys = arguments(&[
+        ("x-message-deduplication", true.into()),
+        ("x-cache-size", 9_i32.into()),
+        ("x-cache-ttl", 1000_i32.into()),
+    ]);
+    let keyed = |body| with_headers("", "q", body, FieldTable::new().with("x-deduplication-header", "k"));
+    pair.a.say(1, 1, [declare_with("q", "durable", keys), keyed("old")]);
+    pair.wait(2000);
+    for set in [&mut pair.a, &mut pair.b] {
+        set.administer([policy("later", "q", 0, &[("message-ttl", 100_i32.into())])]);
+    }
+    pair.start().finish();
+    pair.wait(200);
+    pair.b.say(1, 1, [keyed("new")]);
+    assert_eq!(drain(&mut pair.b, "q"), ["old", "new"]);
+}
+
+#[test]
+fn a_copy_is_not_logged_as_complete_while_it_is_deleted() {
+    let mut pair = pair();
+    for set in [&mut pair.a, &mut pair.b] {
+        set.administer([add_vhost("v")]);
+    }
+    let assign = |generation, to| AdminCommand::Assign { vhost: short("v"), generation, to };
+    pair.b.administer([assign(1, at("a"))]);
+    pair.a.administer([assign(1, Assignment::Here)]).enter(1, "guest", "v").say(1, 1, [declare("q", "")]);
+    pair.a.administer([AdminCommand::MoveVhost { vhost: short("v"), to: short("b") }]);
+    pair.until(|step| matches!(step, TransferStep::Finish(_)));
+    let text = pair.b.skip().administer([assign(u64::MAX, Assignment::Deleting)]).take_text();
+    assert!(text.lines().next().unwrap().contains("Deleting") && text.lines().count() == 2, "{text}");
 }

@@ -475,14 +475,73 @@ fn a_placement_and_a_group() {
     use understudy_record::{VhostPlacement, VhostRole};
     let placed =
         |role| Record::Admin(Admin::Placement { vhost: SHOP, placement: VhostPlacement { generation: 2, role } });
-    check(&placed(VhostRole::Owned), &expect![""]);
-    check(&placed(VhostRole::Sending { to: short("b") }), &expect![""]);
-    check(&placed(VhostRole::Sealed { to: short("b") }), &expect![""]);
-    check(&placed(VhostRole::Receiving { from: short("a") }), &expect![""]);
-    check(&placed(VhostRole::Received { from: short("a") }), &expect![""]);
-    check(&placed(VhostRole::Elsewhere { set: short("b") }), &expect![""]);
-    check(&placed(VhostRole::Spread), &expect![""]);
-    check(&placed(VhostRole::Draining { set: short("b") }), &expect![""]);
-    check(&placed(VhostRole::Deleting), &expect![""]);
-    check(&Record::Admin(Admin::Group { state: "{}".to_owned() }), &expect![""]);
+    check(
+        &placed(VhostRole::Owned),
+        &expect![[r#"
+        59070000000000000002000000000000
+        000100
+    "#]],
+    );
+    check(
+        &placed(VhostRole::Sending { to: short("b") }),
+        &expect![[r#"
+        59070000000000000002000000000000
+        00020162
+    "#]],
+    );
+    check(
+        &placed(VhostRole::Sealed { to: short("b") }),
+        &expect![[r#"
+        59070000000000000002000000000000
+        00030162
+    "#]],
+    );
+    check(
+        &placed(VhostRole::Receiving { from: short("a") }),
+        &expect![[r#"
+        59070000000000000002000000000000
+        00040161
+    "#]],
+    );
+    check(
+        &placed(VhostRole::Received { from: short("a") }),
+        &expect![[r#"
+        59070000000000000002000000000000
+        00050161
+    "#]],
+    );
+    check(
+        &placed(VhostRole::Elsewhere { set: short("b") }),
+        &expect![[r#"
+        59070000000000000002000000000000
+        00060162
+    "#]],
+    );
+    check(
+        &placed(VhostRole::Spread),
+        &expect![[r#"
+        59070000000000000002000000000000
+        000700
+    "#]],
+    );
+    check(
+        &placed(VhostRole::Draining { set: short("b") }),
+        &expect![[r#"
+        59070000000000000002000000000000
+        00080162
+    "#]],
+    );
+    check(
+        &placed(VhostRole::Deleting),
+        &expect![[r#"
+        59070000000000000002000000000000
+        000900
+    "#]],
+    );
+    check(
+        &Record::Admin(Admin::Group { state: "{}".to_owned() }),
+        &expect![[r#"
+        5a020000007b7d
+    "#]],
+    );
 }

@@ -33,7 +33,7 @@ impl Catalog {
     }
 
     pub(super) fn is_set_up(&self) -> bool {
-        !matches!(self.sets[0], Member::Joining(_))
+        !self.sets.iter().any(|set| matches!(set, Member::Joining(_)))
     }
 
     pub(super) fn step(&mut self, sets: &mut [World], rng: &mut StdRng, starts_moves: bool) {

@@ -48,7 +48,9 @@ impl Primary {
         }
         self.membership = Some(membership);
         let name = ShortStr::from_static(FAILOVER);
-        let bound: Vec<_> = self.state.vhosts().iter().map(|vhost| vhost.queues_bound_to(&name)).collect();
+        // The copy that a move is making must have only the source's messages.
+        let vhosts = self.state.vhosts().iter().filter(|vhost| !vhost.is_staged());
+        let bound: Vec<_> = vhosts.map(|vhost| vhost.queues_bound_to(&name)).collect();
         bound.into_iter().filter(|queues| !queues.is_empty()).for_each(|queues| self.write_announcement(queues, out));
     }
 

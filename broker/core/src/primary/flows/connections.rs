@@ -125,16 +125,27 @@ impl Primary {
     fn release_channel(&mut self, origin: Origin, channel: Channel, out: &mut Outputs) {
         let (left, handed_out) = self.dismantle_channel(origin, channel, out);
         for (queue, index) in handed_out {
-            // A failed pull must not drop a message for its delivery limit.
-            match origin.connection.is_pull() && self.state.queue(queue).is_some() {
-                true => self.settlements.add(queue, index, Fate::Requeued),
-                false => self.note_settled(queue, index, Settlement::Requeue),
+            if origin.connection.is_pull() && self.state.queue(queue).is_some() {
+                // A failed pull must not drop a message for its delivery limit.
+                self.settlements.add(queue, index, Fate::Requeued);
+            } else if self.is_leaving(queue) {
+                self.take_back_flagged(queue, index);
+            } else {
+                self.note_settled(queue, index, Settlement::Requeue);
             }
         }
         self.dead_letters.assign_rejections(origin);
         self.write_settled(out);
         self.consumers.end_draining(origin);
         left.into_iter().for_each(|id| _ = self.delete_if_abandoned(id, out));
+    }
+
+    /// As after a change of primary, the message is flagged as redelivered, and that does not count towards its delivery limit.
+    fn take_back_flagged(&mut self, id: QueueId, index: Index) {
+        let Some(queue) = self.state.queue_mut(id) else { return };
+        queue.flag_up_to_cursor();
+        queue.take_back(index);
+        self.note_ready(id);
     }
 
     /// Removes the channel from all components. Returns the queues of its consumers, and the messages that it had been given.

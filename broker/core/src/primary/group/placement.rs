@@ -74,6 +74,13 @@ impl Primary {
             (Some(VhostRole::Receiving { .. }), VhostRole::Owned) => {
                 return refused(format!("this set has only a partial copy of virtual host '{name}'"));
             }
+            // The placement comes first, because the source may still activate a copy that is logged as complete.
+            (Some(VhostRole::Receiving { .. } | VhostRole::Received { .. }), VhostRole::Deleting) => {
+                self.forget_transfers(id, out);
+                self.place(id, wanted, out);
+                self.clear_vhost(id, out);
+                return Ok(());
+            }
             // Only the target's activation raises the generation of a sealed virtual host.
             (Some(VhostRole::Receiving { .. } | VhostRole::Received { .. } | VhostRole::Sealed { .. }), _) => {
                 self.forget_transfers(id, out);

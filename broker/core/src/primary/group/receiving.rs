@@ -12,7 +12,6 @@ use crate::effect::Outputs;
 use crate::primary::Primary;
 use crate::primary::features::transfers::{Import, ImportedQueue};
 use crate::queue::Queue;
-use crate::routing::batch::RoutedMessage;
 use crate::routing::dedup_keys::headers_of;
 use crate::state::incoming::{Placement, release_time};
 use crate::transfer::{TransferRecord, TransferRequest, TransferStep};
@@ -85,11 +84,8 @@ impl Primary {
     /// After an error the attempt cannot continue.
     fn import(&mut self, vhost: VhostId, records: Vec<TransferRecord>, out: &mut Outputs) -> Result<(), String> {
         let mut import = self.transfers.take_import(vhost).ok_or(RESTARTED)?;
-        let time_before = self.state.wall_ms();
         let outcome = records.into_iter().try_for_each(|record| self.import_record(vhost, &mut import, record, out));
-        if self.state.wall_ms() != time_before {
-            self.write_wall_ms(self.cx.time.wall_ms, out);
-        }
+        self.write_wall_ms(self.cx.time.wall_ms, out);
         self.transfers.put_import(vhost, import);
         outcome.inspect_err(|_| self.forget_transfers(vhost, out))
     }
@@ -223,12 +219,11 @@ impl Primary {
             .check_publish(self.state.last_index().next(), &[id], &[], &message)
             .map_err(|error| unexpected(&error.to_string()))?;
         claimed.iter().flat_map(|parts| parts.iter()).for_each(|part| _ = import.parts.remove(&part.index));
-        let routed = RoutedMessage { message, targets: vec![id], seen: Vec::new() };
-        match self.state.queue(id).and_then(|queue| published_at(queue, &routed.message, expires_ms)) {
-            Some(wall_ms) => self.write_wall_ms(wall_ms, out),
-            None => self.state.write_time(std::slice::from_ref(&routed), &self.cx, out),
-        }
-        let index = self.state.write_message(routed.targets, routed.message, false, out);
+        // Without a deadline, the time is logged as unknown. The message then gets none from a TTL that was set after its publish,
+        // and a deduplication key that may have expired does not come back to life.
+        let wall_ms = self.state.queue(id).and_then(|queue| published_at(queue, &message, expires_ms));
+        self.write_wall_ms(wall_ms.unwrap_or(0), out);
+        let index = self.state.write_message(vec![id], message, false, out);
         self.note_published(id, index);
         Ok(index)
     }

@@ -24,6 +24,7 @@ impl Primary {
         let (vhost, to) = self.outgoing_move()?;
         let (id, name, to) = (vhost.id, vhost.name().clone(), to.clone());
         let is_sealed = matches!(vhost.role(), Some(VhostRole::Sealed { .. }));
+        let is_answer = answer.is_some();
         let outcome = self.transfers.take_outstanding().map(|ticket| match answer {
             Some((answered, outcome)) if answered == ticket => outcome,
             _ => Err("the answer of the target was lost".to_owned()),
@@ -33,6 +34,8 @@ impl Primary {
                 self.fail_attempt(problem);
                 return None;
             }
+            // That attempt has already ended. The caller decides when the next begins.
+            None if is_answer => return None,
             None if is_sealed => Step::Activate,
             Some(Ok(())) if is_sealed => {
                 self.clear_vhost(id, out);
@@ -47,7 +50,7 @@ impl Primary {
             Some(Ok(())) => self.next_step(out)?,
         };
         let ticket = self.transfers.issue_ticket(self.state.vhost(id).placement.as_ref()?.generation);
-        Some(OutgoingTransfer { vhost: name, to, ticket, step })
+        Some(OutgoingTransfer { vhost: name, to, ticket, step, is_paused: self.transfers.is_paused(id) })
     }
 
     pub(crate) fn move_status(&self) -> Option<MoveStatus> {
