@@ -80,7 +80,7 @@ fn publish(address: SocketAddr, vhost: &str, body: &'static str) -> Client {
 fn take_all(address: SocketAddr, vhost: &str) -> Vec<String> {
     let mut client = connect(address, vhost).unwrap();
     let bodies = std::iter::from_fn(|| client.get("work", true));
-    let bodies = bodies.map(|message| String::from_utf8(message.body.to_vec()).unwrap()).collect();
+    let bodies = bodies.map(|message| String::from_utf8(message.body.to_contiguous().to_vec()).unwrap()).collect();
     client.close();
     bodies
 }
