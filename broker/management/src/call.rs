@@ -94,7 +94,9 @@ impl Call {
     /// Connects as the user to the virtual host in the path.
     pub(crate) async fn connect(&self) -> Result<Direct> {
         match self.primary().connect(self.user.connection_info(self.name("vhost")?)).await {
-            Err(_) if self.members.is_some() && sets::has_left(self).await? => Err(ApiError::misdirected()),
+            Err(_) if self.members.is_some() && sets::has_left(self.primary(), vec![self.name("vhost")?]).await? => {
+                Err(ApiError::misdirected())
+            }
             outcome => outcome,
         }
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 use understudy_core::{ChannelId, Command, ConnectionId, ConnectionInfo, EffectKind};
 use understudy_node::{ClientEvent, Outbox, Outgoing, Upload};
+use understudy_protocol::ReplyCode;
 
 use crate::error::{ApiError, Result};
 
@@ -68,6 +69,11 @@ impl Direct {
     async fn receive(&mut self) -> Result<Option<EffectKind>> {
         loop {
             match self.effects.pop_front() {
+                // A move closes connections whose commands are logged but not confirmed yet.
+                Some(EffectKind::CloseConnection { mut error }) if error.code == ReplyCode::ConnectionForced => {
+                    error.text = format!("{}; a change may or may not have been applied", error.text);
+                    return Err(error.into());
+                }
                 Some(EffectKind::CloseChannel { error } | EffectKind::CloseConnection { error }) => {
                     return Err(error.into());
                 }

@@ -29,12 +29,12 @@ const FAILOVER_COLUMNS = [
 ];
 
 /** @param {{cluster: Cluster}} props */
-function Problems({ cluster: { problems, replicas, min_in_sync } }) {
+function Problems({ cluster: { problems, replicas, min_in_sync, set } }) {
   const reconnecting = useReconnecting();
   const inSync = replicas.filter(({ in_sync }) => in_sync).length;
   const needed = min_in_sync !== null && `Confirms need ${min_in_sync}.`;
   const healthy = html`<p class="callout good">
-    <strong>No problems</strong>
+    <strong>No problems${set && ` in ${set}`}</strong>
     <span>${inSync} of ${plural(replicas.length, "replica")} in sync. ${needed}</span>
   </p>`;
   const unknown = html`<p class="callout"><strong>Status unknown</strong>
@@ -103,12 +103,13 @@ export function OverviewPage({ cluster: { data: cluster, error } }) {
     ({ name, problem }) => html`<p class="callout bad" role="alert">
       <strong>The figures omit ${nameText(name)}</strong><span>${problem}</span></p>`,
   );
-  const traffic = html`${missing}<${Traffic} overview=${overview.data} marks=${marks} />`;
+  const traffic = html`<${Traffic} overview=${overview.data} marks=${marks} />`;
   const history = html`<${Card} title="Recent failovers and switchovers">
     <${Table} label="Changes of primary" columns=${FAILOVER_COLUMNS} rows=${failovers.slice(0, MAX_FAILOVERS)}
       rowKey=${(/** @type {Failover} */ { epoch }) => epoch} empty="No change of primary is recorded." />
   <//>`;
   return html`<${PageHeader} title="Overview" subtitle=${cluster && subtitle(cluster, overview.data)}>${switchover}<//>
+    ${missing}
     ${cluster ? status : html`<${Pending} error=${error} />`}
     ${overview.data ? traffic : html`<${Pending} error=${overview.error} />`}
     ${cluster && history}`;

@@ -84,7 +84,8 @@ function Actions({ queue }) {
   const purge = () =>
     confirmAction({
       title: "Purge queue",
-      text: html`Permanently delete all ready messages in ${nameText(name)}? It has ${count(messages_ready)} now.`,
+      text: html`Permanently delete all ready messages in ${set && "every fragment of "}${nameText(name)}?
+        It has ${count(messages_ready)} now.`,
       action: "Purge",
       run: () => request("DELETE", `${target}/contents`),
       done: `Purged the queue ${name}.`,

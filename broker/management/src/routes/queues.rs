@@ -28,8 +28,20 @@ pub(super) async fn list(call: Call) -> Result<Response> {
     }
     let selection = list::select(&call, visible(&call).await?).await?;
     let (api, with_samples) = (call.api().clone(), call.query("lengths_age").is_some());
+    let is_in_group = call.members().is_some();
     Ok(selection.respond(move |rows: Vec<QueueSample>| {
-        describe(api.clone(), rows.iter().map(|row| row.figures.id).collect(), with_samples)
+        let api = api.clone();
+        async move {
+            let queues = describe(api.clone(), rows.iter().map(|row| row.figures.id).collect(), with_samples).await?;
+            // Queues that have moved to another set must not look deleted.
+            if is_in_group
+                && queues.len() < rows.len()
+                && sets::has_left(api.primary(), rows.into_iter().map(|row| row.figures.vhost).collect()).await?
+            {
+                return Err(ApiError::unavailable("a virtual host has moved during the request"));
+            }
+            Ok(queues)
+        }
     }))
 }
 

@@ -14,8 +14,10 @@ mod spread;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::body::{Body, HttpBody};
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use futures::{StreamExt, stream};
 use http::{HeaderMap, HeaderValue, Request};
 use tokio::time::Instant;
 use understudy_group::SetState;
@@ -35,6 +37,9 @@ const SET_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Between attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// Several hundred queues. A list up to this size is complete before its placements are checked again.
+const READ_AHEAD_BYTES: usize = 256 << 10;
 
 /// Tells another set how it is [`Asked`]. Only the group port honours it.
 const ASKED_HEADER: &str = "x-understudy-asked";
@@ -166,8 +171,10 @@ impl<'a> Routed<'a> {
 
     /// Runs the handler. Objects outside the catalog get this set's name.
     async fn run(&self, part: Option<Arc<Placements>>) -> Result<Response> {
-        let names_set = matches!(self.scope, Scope::Vhost(_) | Scope::All(_));
-        (self.handler)(if names_set { self.call.for_set(part) } else { self.call.clone() }).await
+        match self.scope {
+            Scope::Vhost(_) | Scope::All(_) => Ok(read_ahead((self.handler)(self.call.for_set(part)).await?).await),
+            Scope::Local | Scope::First | Scope::Chosen => (self.handler)(self.call.clone()).await,
+        }
     }
 
     /// Answers with one set's response.
@@ -234,4 +241,20 @@ impl<'a> Routed<'a> {
 async fn pause_before(deadline: Instant) -> bool {
     tokio::time::sleep(RETRY_PAUSE).await;
     Instant::now() + RETRY_PAUSE < deadline
+}
+
+/// Produces the start of a body that would otherwise be produced while it is sent.
+async fn read_ahead(response: Response) -> Response {
+    if response.body().size_hint().exact().is_some() {
+        return response;
+    }
+    let (head, body) = response.into_parts();
+    let (mut rest, mut start, mut bytes) = (body.into_data_stream().fuse(), Vec::new(), 0);
+    while bytes < READ_AHEAD_BYTES
+        && let Some(piece) = rest.next().await
+    {
+        bytes += piece.as_ref().map_or(READ_AHEAD_BYTES, Bytes::len);
+        start.push(piece);
+    }
+    Response::from_parts(head, Body::from_stream(stream::iter(start).chain(rest)))
 }

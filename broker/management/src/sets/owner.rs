@@ -4,13 +4,14 @@
 
 use http::{HeaderValue, StatusCode};
 use tokio::time::Instant;
+use understudy_core::Core;
 use understudy_record::ShortStr;
 
 use super::placement::Location;
-use super::scope::InSpread;
+use super::scope::{InSpread, Scope};
 use super::{Asked, Routed, SET_TIMEOUT, pause_before};
-use crate::call::Call;
 use crate::error::{ApiError, Result};
+use crate::primary::Primary;
 use crate::response::Response;
 
 /// In a 421: the set to ask next.
@@ -45,8 +46,8 @@ impl Routed<'_> {
         let mut location = self.locate().await?;
         if location == Location::Here {
             let response = self.run(None).await.unwrap_or_else(ApiError::into_response);
-            // A refusal or a read is wrong if the virtual host has left meanwhile. Both may be repeated.
-            if !self.is_read() && !response.status().is_client_error() {
+            // A refusal or a read is wrong if the virtual host has left meanwhile.
+            if !self.may_repeat(response.status()) {
                 return Ok(response);
             }
             location = self.locate().await?;
@@ -74,6 +75,12 @@ impl Routed<'_> {
         Ok(None)
     }
 
+    /// A rejected message may have reached other queues. No other refusal has an effect.
+    fn may_repeat(&self, status: StatusCode) -> bool {
+        let may_be_rejected = self.scope == Scope::Vhost(InSpread::Publish) && status == StatusCode::BAD_REQUEST;
+        self.is_read() || (status.is_client_error() && !may_be_rejected)
+    }
+
     async fn locate(&self) -> Result<Location> {
         let vhost = self.vhost()?;
         self.call.primary().inspect(move |core| Location::read(core, &vhost)).await
@@ -85,8 +92,8 @@ impl Routed<'_> {
     }
 }
 
-/// Whether a move has paused the path's virtual host or taken it to another set.
-pub(crate) async fn has_left(call: &Call) -> Result<bool> {
-    let vhost = call.name("vhost")?;
-    call.primary().inspect(move |core| matches!(Location::read(core, &vhost), Location::Paused | Location::At(_))).await
+/// Whether a move has paused one of these virtual hosts, or taken it to another set.
+pub(crate) async fn has_left(primary: &Primary, vhosts: Vec<ShortStr>) -> Result<bool> {
+    let has_left = |core: &Core, vhost| matches!(Location::read(core, &vhost), Location::Paused | Location::At(_));
+    primary.inspect(move |core| vhosts.into_iter().any(|vhost| has_left(core, vhost))).await
 }
