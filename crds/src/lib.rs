@@ -1,4 +1,4 @@
-//! The `BrokerCluster` custom resource, `understudy.dev/v1alpha1`.
+//! The `BrokerCluster` custom resource, `understudy.dev/v1alpha1`. The other kinds are in [`group`] and [`topology`].
 //!
 //! Two shapes of the same thing. [`BrokerCluster`] is what the API server stores: serde and schemars types, every field
 //! as a person may have written it. [`ValidatedCluster`] is what the operator builds from: made only by
@@ -9,6 +9,7 @@
 //! What this crate does not do: it speaks to no API server and knows no other Kubernetes object.
 
 mod amount;
+pub mod group;
 mod recovery_status;
 mod spec;
 mod status;
@@ -16,17 +17,18 @@ pub mod topology;
 mod validated;
 
 pub use amount::{Amount, AmountError, Quantity};
+pub use group::{BrokerGroup, BrokerGroupStatus};
 pub use recovery_status::{BackupStatus, ObserverStatus, ReplicationLag, StandbyStatus};
 pub use spec::{
     Backup, BackupConnections, Broker, BrokerCluster, BrokerClusterSpec, ClientCertificates, ClientTls, Clients,
-    ClusterMode, CommonMetadata, ConfigMapKeyRef, Day, Durability, Failover, Gateway, GatewayResources, IpBlock,
-    IpFamily, IpFamilyPolicy, IssuerRef, Links, LocalRef, LogFormat, LoginFrom, MaintenanceWindow, Management, Memory,
-    Metadata, Monitoring, NetworkPolicies, ObjectStoreAccess, OidcTokens, Plaintext, PodMonitor, PodTemplate, Primary,
-    Promotion, ProxyProtocol, PullPolicy, ReplaceLostBackups, ReplicaOf, Replicate, Replication, Resources, Restore,
-    Retention, SaslMechanism, Scheduling, SecretKeyRef, Selector, SelectorOperator, SelectorRequirement, Service,
-    ServiceAccountTokens, ServiceType, SnapshotSource, Spread, StandbyAccess, Storage, TlsVersion, Tokens, Toleration,
-    TopologyAccess, TopologySpread, TrafficPolicy, TrafficSource, Update, UpdateStrategy, Users, WhatToDo,
-    WhenUnsatisfiable,
+    ClusterMode, CommonMetadata, ConfigMapKeyRef, Day, Durability, Failover, Gateway, GatewayResources,
+    GroupMembership, IpBlock, IpFamily, IpFamilyPolicy, IssuerRef, Links, LocalRef, LogFormat, LoginFrom,
+    MaintenanceWindow, Management, Memory, Metadata, Monitoring, NetworkPolicies, ObjectStoreAccess, OidcTokens,
+    Plaintext, PodMonitor, PodTemplate, Primary, Promotion, ProxyProtocol, PullPolicy, ReplaceLostBackups, ReplicaOf,
+    Replicate, Replication, Resources, Restore, Retention, SaslMechanism, Scheduling, SecretKeyRef, Selector,
+    SelectorOperator, SelectorRequirement, Service, ServiceAccountTokens, ServiceType, SnapshotSource, Spread,
+    StandbyAccess, Storage, TlsVersion, Tokens, Toleration, TopologyAccess, TopologySpread, TrafficPolicy,
+    TrafficSource, Update, UpdateStrategy, Users, WhatToDo, WhenUnsatisfiable,
 };
 pub use status::{
     BrokerClusterStatus, CatchUpProgress, Condition, ConditionStatus, DefinitionsStatus, FailoverRecord, GatewayStatus,
@@ -36,6 +38,6 @@ pub use validated::{
     AllowedSources, BrokerOptions, ClientSettings, ClusterName, DEFAULT_MAX_CATCH_UPS, DEFAULT_MEMORY_WATERMARK,
     FENCED_ANNOTATION, FORCE_PRIMARY_ANNOTATION, FORCE_RECOVERY_ANNOTATION, FailoverTimes, GatewaySettings,
     HIBERNATION_ANNOTATION, InvalidCluster, MAINTENANCE_ANNOTATION, MANAGEMENT_PORT, MANAGEMENT_TLS_PORT,
-    MAX_NAME_BYTES, ManagementSettings, Mistake, Orders, RECONCILE_ANNOTATION, ResourceAmounts, SWITCHOVER_ANNOTATION,
-    ServicePorts, StandbyAccessSettings, TokenSettings, UpdateWindows, ValidatedCluster,
+    MAX_NAME_BYTES, ManagementSettings, Membership, Mistake, Orders, RECONCILE_ANNOTATION, ResourceAmounts,
+    SWITCHOVER_ANNOTATION, ServicePorts, StandbyAccessSettings, TokenSettings, UpdateWindows, ValidatedCluster,
 };

@@ -16,6 +16,7 @@ fn commands(namespace: &str) -> Vec<(&'static str, Vec<String>)> {
             "cluster.yaml",
             words(&format!("get brokerclusters,leases,endpointslices,statefulsets,deployments -o yaml -n {namespace}")),
         ),
+        ("group.yaml", words(&format!("get brokergroups -o yaml -n {namespace}"))),
         ("pods.txt", words(&format!("describe pods -n {namespace}"))),
         ("events.txt", words(&format!("get events --sort-by=.lastTimestamp -n {namespace}"))),
         ("nodes.txt", words("describe nodes")),

@@ -7,6 +7,7 @@
 //! - [`status`]: computes and writes the status.
 //! - `supervisor`: one task per cluster for elections, switchovers, rollouts and routing.
 //! - `topology`: reconciles queues, users and the other topology resources with the brokers.
+//! - `group`: reconciles BrokerGroups, whose sets are ordinary clusters.
 //!
 //! `controller` passes each reconciliation's result to the cluster's supervisor.
 //!
@@ -16,6 +17,7 @@
 mod clients;
 pub mod config;
 mod controller;
+mod group;
 mod http;
 mod leader;
 mod metrics;

@@ -88,6 +88,28 @@ fn default_replicas() -> i32 {
     2
 }
 
+impl Default for Gateway {
+    fn default() -> Self {
+        Self {
+            replicas: default_replicas(),
+            image: None,
+            image_pull_policy: None,
+            image_pull_secrets: None,
+            resources: GatewayResources::default(),
+            session_timeout: None,
+            resume_timeout: None,
+            drain_timeout: None,
+            max_connections: None,
+            log_format: LogFormat::default(),
+            broker_ca: None,
+            broker_server_name: None,
+            proxy_protocol: None,
+            service: Service::default(),
+            pod_template: PodTemplate::default(),
+        }
+    }
+}
+
 /// Resource requests and limits of the gateway container.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

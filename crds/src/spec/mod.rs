@@ -15,6 +15,7 @@ mod failover;
 mod gateway;
 mod links;
 mod management;
+mod membership;
 mod network;
 mod network_policies;
 mod operation;
@@ -44,6 +45,7 @@ pub use failover::{Failover, Primary, Promotion, ReplaceLostBackups, Replicate, 
 pub use gateway::{Gateway, GatewayResources};
 pub use links::Links;
 pub use management::Management;
+pub use membership::GroupMembership;
 pub use network::ProxyProtocol;
 pub use network_policies::{IpBlock, NetworkPolicies, Selector, SelectorOperator, SelectorRequirement, TrafficSource};
 pub use operation::{Day, MaintenanceWindow, Monitoring, PodMonitor, Update, UpdateStrategy};
@@ -267,6 +269,10 @@ pub struct BrokerClusterSpec {
     /// Credentials for shovels and federation links.
     #[serde(default)]
     pub links: Links,
+    /// The BrokerGroup that this cluster is a set of. The operator sets this field: to join a group, add the cluster to
+    /// the group's `spec.join`. Adding or removing it starts a rolling update. Default: no group.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group: Option<GroupMembership>,
 }
 
 fn default_replicas() -> i32 {
@@ -309,6 +315,7 @@ impl Default for BrokerClusterSpec {
             replica_of: None,
             standby_access: None,
             links: Links::default(),
+            group: None,
         }
     }
 }

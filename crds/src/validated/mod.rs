@@ -27,9 +27,9 @@ use kube::ResourceExt;
 
 use crate::amount::Amount;
 use crate::spec::{
-    Backup, BrokerCluster, ClusterMode, CommonMetadata, ConfigMapKeyRef, Durability, PodMonitor, PodTemplate,
-    Promotion, PullPolicy, ReplicaOf, Replicate, Resources, Restore, Retention, Scheduling, Service, SnapshotSource,
-    UpdateStrategy,
+    Backup, BrokerCluster, ClusterMode, CommonMetadata, ConfigMapKeyRef, Durability, GroupMembership, PodMonitor,
+    PodTemplate, Promotion, PullPolicy, ReplicaOf, Replicate, Resources, Restore, Retention, Scheduling, Service,
+    SnapshotSource, UpdateStrategy,
 };
 
 pub use broker::BrokerOptions;
@@ -180,6 +180,17 @@ pub struct ValidatedCluster {
     pub standby_access: Option<StandbyAccessSettings>,
     /// Sorted, so that reordering the list restarts no pod.
     pub link_secrets: BTreeSet<String>,
+    /// The BrokerGroup that this cluster is a set of.
+    pub group: Option<Membership>,
+    /// Present only if this value stands for a BrokerGroup, whose gateways connect to this set.
+    pub first_set: Option<ClusterName>,
+}
+
+/// A group's name and the name of its first set.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Membership {
+    pub name: ClusterName,
+    pub catalog: ClusterName,
 }
 
 /// Requests and limits, which include cpu and memory unless the CPU limit is omitted.
@@ -286,6 +297,8 @@ impl ValidatedCluster {
             replica_of: spec.replica_of.as_ref().map(standby::parse_replica_of).transpose()?,
             standby_access: spec.standby_access.as_ref().map(standby::parse_access).transpose()?,
             link_secrets: parse_link_secrets(&spec.links.credential_secrets)?,
+            group: spec.group.as_ref().map(parse_group).transpose()?,
+            first_set: None,
         };
         if valid.replica_of.is_some() {
             (valid.replicas, valid.min_in_sync, valid.preferred_primary) = (1, 1, None);
@@ -313,6 +326,12 @@ fn parse_topology_namespaces(names: &[String]) -> Result<Vec<String>, InvalidClu
         }
         None => Ok(names.to_vec()),
     }
+}
+
+fn parse_group(given: &GroupMembership) -> Result<Membership, InvalidCluster> {
+    let remedy = "remove spec.group, and add the cluster to spec.join of a BrokerGroup";
+    let parse = |name: &str| ClusterName::parse(name).map_err(|_| InvalidCluster::value("spec.group", name, remedy));
+    Ok(Membership { name: parse(&given.name)?, catalog: parse(&given.catalog)? })
 }
 
 fn parse_link_secrets(names: &[String]) -> Result<BTreeSet<String>, InvalidCluster> {

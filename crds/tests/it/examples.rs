@@ -9,9 +9,12 @@ use serde::Deserialize;
 use serde_json::Value;
 use understudy_crds::{BrokerCluster, ValidatedCluster};
 
-/// Fields that exclude one that the production example has, or that suit only a cluster made from another one.
-const LEFT_OUT: [&str; 6] = [
+/// Fields that exclude one that the production example has, that the operator sets, or that suit only a cluster made
+/// from another one.
+const LEFT_OUT: [&str; 8] = [
     "clients.tls.secretName",
+    "group.catalog",
+    "group.name",
     "replicaOf.addresses",
     "replicaOf.queues",
     "replicaOf.tlsSecretName",
@@ -68,7 +71,8 @@ fn every_example_is_valid() {
 }
 
 fn check_other(document: &Value, path: &Path) {
-    let crds = understudy_crds::topology::definitions();
+    let mut crds = understudy_crds::topology::definitions();
+    crds.push(understudy_crds::group::definition());
     let Some(crd) = crds.iter().find(|crd| crd["spec"]["names"]["kind"] == document["kind"]) else {
         let is_known = ["ConfigMap", "Job", "ServiceAccount"].iter().any(|kind| document["kind"] == *kind);
         return assert!(is_known, "{}", path.display());

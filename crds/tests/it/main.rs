@@ -4,6 +4,7 @@
 
 mod examples;
 mod gateway;
+mod group;
 mod management;
 mod parse;
 mod platforms;

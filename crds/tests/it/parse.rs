@@ -201,6 +201,8 @@ fn an_empty_spec_is_a_cluster_of_three() {
             replica_of: None,
             standby_access: None,
             link_secrets: {},
+            group: None,
+            first_set: None,
         }
     "#]]
     .assert_debug_eq(&parsed);

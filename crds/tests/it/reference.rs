@@ -12,12 +12,19 @@ const HEAD: &str = "<!-- Generated from crds/src by `make generate`; do not edit
 # BrokerCluster reference
 
 API version `understudy.dev/v1alpha1`, short names `ubc` and `bc`. `kubectl explain brokercluster.spec` shows the same
-descriptions.
+descriptions. [BrokerGroup](#brokergroup) is at the end.
 
 - Fields are optional unless marked *Required*.
 - A duration is an integer followed by `ms`, `s` or `m`, such as `500ms`.
 - A quantity is a Kubernetes quantity, such as `500m`, `2` or `8Gi`.
 - `NAME` stands for the name of the BrokerCluster.
+";
+
+const GROUP_HEAD: &str = "
+## BrokerGroup
+
+API version `understudy.dev/v1alpha1`, short name `ubg`. Here `NAME` stands for the name of the BrokerGroup. See
+[Groups on Kubernetes](groups-kubernetes.md).
 ";
 
 #[test]
@@ -32,13 +39,33 @@ fn the_reference_is_current() {
     }
     text.push_str("\n## Validation rules\n\nBesides checking types and ranges, the API server rejects a BrokerCluster with these messages:\n\n");
     rules(&mut text, schema);
+    group(&mut text);
     expect_file!["../../../docs/reference.md"].assert_eq(&text);
+}
+
+fn group(text: &mut String) {
+    text.push_str(GROUP_HEAD);
+    let mut crd = understudy_crds::group::definition();
+    let schema = &mut crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
+    // These have the fields of a BrokerCluster.
+    for pointer in ["spec/properties/template", "spec/properties/gateway", "status/properties/gateway"] {
+        schema["properties"].pointer_mut(&format!("/{pointer}/properties")).unwrap().take();
+    }
+    schema["properties"]["status"]["properties"]["conditions"]["items"]["properties"].take();
+    for part in ["spec", "status"] {
+        write!(text, "\n### BrokerGroup.{part}\n").unwrap();
+        tables(text, &format!("BrokerGroup.{part}"), &schema["properties"][part]);
+    }
+    text.push_str(
+        "\n### BrokerGroup validation rules\n\nThe rules of a BrokerCluster apply to the template, and also these:\n\n",
+    );
+    rules(text, schema);
 }
 
 /// One table for the fields of an object, then those of the objects in it.
 fn tables(text: &mut String, path: &str, schema: &Value) {
     let Some(properties) = schema["properties"].as_object() else { return };
-    let is_spec = path.starts_with("spec");
+    let is_spec = path.trim_start_matches("BrokerGroup.").starts_with("spec");
     text.push_str(match is_spec {
         true => "\n| Field | Type | Default | Description |\n| --- | --- | --- | --- |\n",
         false => "\n| Field | Type | Description |\n| --- | --- | --- |\n",

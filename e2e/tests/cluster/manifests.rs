@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use understudy_e2e::{Space, with_temp_ns};
 
-const EXAMPLES: [(&str, &str); 8] = [
+const EXAMPLES: [(&str, &str); 9] = [
     ("application", include_str!("../../../manifests/examples/application.yaml")),
     ("minimal", include_str!("../../../manifests/examples/minimal.yaml")),
     ("production", include_str!("../../../manifests/examples/production.yaml")),
@@ -15,6 +15,7 @@ const EXAMPLES: [(&str, &str); 8] = [
     ("definitions", include_str!("../../../manifests/examples/definitions.yaml")),
     ("gateway", include_str!("../../../manifests/examples/gateway.yaml")),
     ("gateway-sidecar", include_str!("../../../manifests/examples/gateway-sidecar.yaml")),
+    ("group", include_str!("../../../manifests/examples/group.yaml")),
 ];
 const INSTALL: &str = include_str!("../../../manifests/install.yaml");
 const FLOW_CONTROL: &str = include_str!("../../../manifests/flow-control/flow-schema.yaml");

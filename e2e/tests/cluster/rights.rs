@@ -45,9 +45,12 @@ const BROKER: Rights = &[
 /// Of an operator that looks after all namespaces.
 const OPERATOR: Rights = &[
     ("", "nodes", "list watch", &[]),
-    ("understudy.dev", "brokerclusters", "get list watch patch", &[]),
+    ("understudy.dev", "brokerclusters", "get list watch create patch delete", &[]),
     ("understudy.dev", "brokerclusters/status", "patch", &[]),
     ("understudy.dev", "brokerclusters/finalizers", "update", &[]),
+    ("understudy.dev", "brokergroups", "get list watch", &[]),
+    ("understudy.dev", "brokergroups/status", "patch", &[]),
+    ("understudy.dev", "brokergroups/finalizers", "update", &[]),
     ("understudy.dev", "vhosts", "get list watch patch", &[]),
     ("understudy.dev", "vhosts/status", "patch", &[]),
     ("understudy.dev", "vhosts/finalizers", "update", &[]),

@@ -21,13 +21,13 @@ use understudy_crds::{BrokerCluster, Timestamp};
 
 use crate::clients::Clients;
 use crate::config::Config;
-use crate::model::assignment::Assignment;
+use crate::model::assignment::{Assignment, ClusterKey};
 use crate::reconcile::build::VerifiedCredentials;
 use crate::reconcile::failures::{Complaints, Failures, RESYNC_AFTER, ReconcileError};
 use crate::reconcile::validate::{Defaults, go_on, validate};
 use crate::reconcile::{Reconciled, reconcile_objects, triggers};
-use crate::status;
 use crate::supervisor::Supervisors;
+use crate::{group, status, topology};
 
 /// Changes of objects that come together are reconciled together.
 const DEBOUNCE: Duration = Duration::from_millis(100);
@@ -77,9 +77,13 @@ pub(crate) async fn run(Clients { retrying: client, direct }: Clients, config: &
             }
         });
     let shared = context.clone();
+    let assigned = move |key: &ClusterKey| shared.supervisors.assigned(key);
+    let primaries = topology::Clusters::new(client.clone(), clusters.clone(), Box::new(assigned.clone()));
+    let sets = group::LiveClusters::new(clusters.clone(), context.supervisors.nodes(), primaries);
     tokio::select! {
         () = reconciliations => {}
-        () = crate::topology::run(client, config, clusters.clone(), move |key| shared.supervisors.assigned(key)) => {}
+        () = topology::run(client.clone(), config, clusters.clone(), assigned) => {}
+        () = group::run(client, namespace, context.defaults.clone(), sets) => {}
         () = sweep(&context, &clusters) => {}
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta, OwnerReference};
 use kube::Resource;
-use understudy_crds::{BrokerCluster, ClusterName, ValidatedCluster};
+use understudy_crds::{BrokerCluster, BrokerGroup, ClusterName, ValidatedCluster};
 
 pub const FIELD_MANAGER: &str = "understudy-operator";
 pub const MANAGED_BY_LABEL: &str = "app.kubernetes.io/managed-by";
@@ -15,6 +15,13 @@ pub const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
 pub const EPOCH_ANNOTATION: &str = "understudy.dev/epoch";
 /// On pods, for people: what the broker in it does.
 pub const ROLE_LABEL: &str = "understudy.dev/role";
+/// On the broker pods of a group's sets: the name of the group.
+pub const GROUP_LABEL: &str = "understudy.dev/group";
+/// On sets that use the first set's user Secret: its resource version. A change makes the operator read it again.
+pub const USER_VERSION_ANNOTATION: &str = "understudy.dev/user-version";
+/// On the first set that a group has created, until the other sets have joined. A virtual host that is created before
+/// then would stay in the first set, whatever the placement rules say.
+pub const FORMING_ANNOTATION: &str = "understudy.dev/group-forming";
 
 /// On pods: a change of it has the kubelet look at the pod's volumes at once.
 pub const SETTINGS_ANNOTATION: &str = "understudy.dev/settings";
@@ -25,6 +32,7 @@ pub const AMQP_PORT: i32 = 5672;
 pub const AMQPS_PORT: i32 = 5671;
 pub const GRPC_PORT: i32 = 7672;
 pub const STANDBY_PORT: i32 = 7673;
+pub const GROUP_PORT: i32 = 7674;
 pub const HTTP_PORT: i32 = 15692;
 pub const MANAGEMENT_PORT: i32 = understudy_crds::MANAGEMENT_PORT as i32;
 pub const MANAGEMENT_TLS_PORT: i32 = understudy_crds::MANAGEMENT_TLS_PORT as i32;
@@ -140,6 +148,26 @@ impl Names {
         format!("{}-standby-client", self.0)
     }
 
+    /// The Service that leads to the group port of a set's primary.
+    pub fn group_service(&self) -> String {
+        format!("{}-group-port", self.0)
+    }
+
+    /// Of a group: the CA of its group port.
+    pub fn group_authority_secret(&self) -> String {
+        format!("{}-group-authority", self.0)
+    }
+
+    /// Of a group: the certificate that its brokers present to each other.
+    pub fn group_tls_secret(&self) -> String {
+        format!("{}-group-peer", self.0)
+    }
+
+    /// Of a group: the Service of the management API.
+    pub fn management_service(&self) -> String {
+        format!("{}-management", self.0)
+    }
+
     pub fn network_policy(&self) -> String {
         self.cluster()
     }
@@ -160,6 +188,12 @@ impl Names {
     pub fn pod_host(&self, pod: &str, namespace: &str) -> String {
         format!("{pod}.{}.{namespace}.svc", self.nodes_service())
     }
+}
+
+/// The Secret with the certificate that clients see, whoever issues it. `None` without TLS.
+pub fn client_tls_secret(cluster: &ValidatedCluster) -> Option<String> {
+    let tls = cluster.clients.tls.as_ref()?;
+    Some(tls.secret_name.clone().unwrap_or_else(|| Names::of(&cluster.name).client_tls_secret()))
 }
 
 pub const DATA_VOLUME: &str = "data";
@@ -190,6 +224,11 @@ pub fn labels(name: &ClusterName) -> BTreeMap<String, String> {
     let mut labels = selector_labels(name);
     labels.insert(MANAGED_BY_LABEL.into(), FIELD_MANAGER.into());
     labels
+}
+
+/// Selects the broker pods of all sets of a group.
+pub fn group_selector(group: &ClusterName) -> LabelSelector {
+    LabelSelector { match_labels: Some([(GROUP_LABEL.to_owned(), group.to_string())].into()), match_expressions: None }
 }
 
 /// Metadata of an object that belongs to `cluster`: labelled, and owned, so that it goes when the cluster goes.
@@ -269,7 +308,10 @@ pub fn claim_annotations(cluster: &ValidatedCluster) -> BTreeMap<String, String>
 pub fn owner(cluster: &ValidatedCluster) -> OwnerReference {
     OwnerReference {
         api_version: BrokerCluster::api_version(&()).into_owned(),
-        kind: BrokerCluster::kind(&()).into_owned(),
+        kind: match cluster.first_set {
+            Some(_) => BrokerGroup::kind(&()).into_owned(),
+            None => BrokerCluster::kind(&()).into_owned(),
+        },
         name: cluster.name.to_string(),
         uid: cluster.uid.clone(),
         controller: Some(true),

@@ -141,6 +141,22 @@ pub async fn apply(
     (Applied { tls: built.tls, certificates_end: built.certificates_end, workload, slice_version }, failures)
 }
 
+/// Applies one object that belongs to `owner`. Returns the live object, unless it was deleted or patched.
+pub(crate) async fn apply_object(
+    client: &Client,
+    owner: &ValidatedCluster,
+    prepared: &Prepared,
+) -> Result<Option<Value>, ApplyError> {
+    let (outcome, live) = apply_one(client, owner, prepared).await?;
+    crate::metrics::OBJECTS_WRITTEN.inc_by(u64::from(outcome == Outcome::Written));
+    Ok(live)
+}
+
+/// Whether applying `prepared` would leave `live` as it is.
+pub(crate) fn is_current(live: &Value, prepared: &Prepared) -> bool {
+    covers(live, &with_hash(&prepared.value))
+}
+
 /// What [`apply`] would return if it changed nothing: for a cluster whose reconciliation is paused.
 pub(crate) fn leave_alone(built: Built, set: Option<StatefulSet>) -> Applied {
     let wanted = built.objects.iter().find(|object| object.resource.kind == "StatefulSet");
@@ -150,7 +166,7 @@ pub(crate) fn leave_alone(built: Built, set: Option<StatefulSet>) -> Applied {
         for field in ["apiVersion", "kind"] {
             live[field] = wanted.value[field].clone();
         }
-        covers(&live, &with_hash(&wanted.value))
+        is_current(&live, wanted)
     });
     let (resizing, gateways) = (built.resizing, built.gateways);
     let workload =

@@ -244,6 +244,10 @@ async fn missing_remote_secrets(
         let (field, keys) = ("spec.replicaOf.tlsSecretName", ["ca.crt", "tls.crt", "tls.key"]);
         missing.extend(given_secret(secrets, field, &source.tls_secret_name, &keys).await?.err());
     }
+    if let Some(group) = &cluster.group {
+        let name = Names::of(&group.name).group_tls_secret();
+        missing.extend(given_secret(secrets, "spec.group", &name, &["ca.crt", "tls.crt", "tls.key"]).await?.err());
+    }
     for name in &cluster.link_secrets {
         missing.extend(given_secret(secrets, LINKS_FIELD, name, &[]).await?.err());
     }
@@ -289,7 +293,7 @@ fn shared_claim(cluster: &ValidatedCluster, claims: &[PersistentVolumeClaim]) ->
 }
 
 /// A transient error is returned instead of a guess, because a wrong answer would start a rolling update.
-async fn platform(client: &Client) -> Result<Platform, kube::Error> {
+pub(super) async fn platform(client: &Client) -> Result<Platform, kube::Error> {
     let request = kube::core::Request::new("/apis").get("security.openshift.io", &GetParams::default());
     match client.request_text(request.map_err(kube::Error::BuildRequest)?).await {
         Ok(_) => Ok(Platform::OpenShift),

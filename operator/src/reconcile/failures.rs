@@ -54,6 +54,10 @@ fn read_failure(DereferenceError::Read { what, source }: &DereferenceError) -> S
 }
 
 impl ReconcileError {
+    pub(crate) fn problem(&self) -> Problem {
+        Problem { reason: self.reason(), message: self.to_string() }
+    }
+
     fn reason(&self) -> &'static str {
         match self {
             Self::Invalid(_) | Self::Unreadable(_) | Self::Mistake(Mistake::Preferred { .. }) => "InvalidSpec",

@@ -7,7 +7,7 @@ use kube::api::{Api, ListParams};
 use understudy_crds::{SecretKeyRef, ValidatedCluster};
 
 use crate::model::assignment::Gateways;
-use crate::model::names::{GATEWAY_CONTAINER, Names, gateway_selector_text};
+use crate::model::names::{GATEWAY_CONTAINER, Names, client_tls_secret, gateway_selector_text};
 use crate::reconcile::dereference::{DereferenceError, Missing, given_secret};
 use crate::reconcile::ownership::is_owned_or_adoptable;
 
@@ -52,8 +52,7 @@ pub(super) async fn observe(client: &Client, cluster: &ValidatedCluster) -> Resu
 
 /// The CA with which gateways verify the brokers. `None` without TLS.
 pub(super) fn broker_ca(cluster: &ValidatedCluster) -> Option<SecretKeyRef> {
-    let (gateway, tls) = (cluster.gateway.as_ref()?, cluster.clients.tls.as_ref()?);
-    let secret_name = tls.secret_name.clone().unwrap_or_else(|| Names::of(&cluster.name).client_tls_secret());
+    let (gateway, secret_name) = (cluster.gateway.as_ref()?, client_tls_secret(cluster)?);
     Some(gateway.broker_ca.clone().unwrap_or(SecretKeyRef { secret_name, key: "ca.crt".into() }))
 }
 

@@ -14,6 +14,7 @@ mod grow;
 pub(crate) mod ownership;
 mod recreate;
 mod restore;
+pub(crate) mod shared;
 mod standby;
 pub(crate) mod triggers;
 pub mod validate;
@@ -23,6 +24,7 @@ use std::time::Duration;
 use kube::{Client, ResourceExt};
 use sha2::{Digest, Sha256};
 use time::OffsetDateTime;
+use understudy_crds::ValidatedCluster;
 
 use self::apply::{ApplyError, apply, check_stateful_set, leave_alone};
 use self::build::{Mode, VerifiedCredentials, build};
@@ -30,6 +32,7 @@ use self::dereference::{Observed, dereference};
 use self::earlier::leave_behind;
 use self::failures::{GIVEN_AFTER, RESYNC_AFTER, ReconcileError};
 use crate::model::assignment::{Applied, Claim, GivenDefinitions, Target};
+use crate::model::names::Names;
 use crate::model::scale_down::{ScaleLimits, replicas_for_now, room_for};
 
 /// Requeue interval while pods are missing, to refresh the reason.
@@ -95,7 +98,7 @@ pub(crate) async fn reconcile_objects(
     errors.extend(claim_metadata::update(client, &target.cluster, &observed.claims).await.map(ReconcileError::from));
     let is_held = target.pods > wanted;
     let volumes_wait = applied.workload.growth_refused.is_some() || applied.workload.resizing.is_some();
-    let uses_given = target.cluster.users_secret.is_some() || target.cluster.definitions.is_some() || volumes_wait;
+    let uses_given = polls_user_secret(&target.cluster) || target.cluster.definitions.is_some() || volumes_wait;
     let missing = applied.workload.pods < i32::from(target.pods);
     let service = observed.failover_service.and_then(|service| service.spec);
     applied.workload.ip_families = service.and_then(|spec| spec.ip_families).unwrap_or_default();
@@ -113,6 +116,12 @@ pub(crate) async fn reconcile_objects(
         (false, false) => RESYNC_AFTER,
     };
     Ok(Reconciled { target, applied, failed: errors, again_after })
+}
+
+/// A group reads its first set's Secret once for all sets, and annotates them when it changes.
+fn polls_user_secret(cluster: &ValidatedCluster) -> bool {
+    let of_group = cluster.group.as_ref().map(|group| Names::of(&group.catalog).user_secret());
+    cluster.users_secret.is_some() && cluster.users_secret != of_group
 }
 
 /// The spec's number of pods, or more while a scale-down or a hibernation has to wait.

@@ -4,8 +4,9 @@
 //! from a backup, and after the BrokerCluster was deleted with `--cascade=orphan`.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use kube::api::{ApiResource, DynamicObject};
 use kube::{Api, Client};
-use understudy_crds::{BrokerCluster, ValidatedCluster};
+use understudy_crds::{BrokerCluster, BrokerGroup, ValidatedCluster};
 
 use crate::model::names::{FIELD_MANAGER, INSTANCE_LABEL, MANAGED_BY_LABEL};
 
@@ -21,10 +22,14 @@ pub(crate) fn is_owned_or_adoptable(cluster: &ValidatedCluster, metadata: &Objec
     }
 }
 
-/// Whether the BrokerCluster exists and is not being deleted. Call it after reading an object that has no owner. The operator's
-/// cache may not show an orphaning deletion yet, and the garbage collector would delete an object that was adopted then.
+/// Whether the cluster or group exists and is not being deleted. Call it after reading an object that has no owner. The
+/// operator's cache may not show an orphaning deletion yet, and the garbage collector would delete an object that was adopted then.
 pub(crate) async fn may_adopt(client: &Client, cluster: &ValidatedCluster) -> Result<bool, kube::Error> {
-    let api: Api<BrokerCluster> = Api::namespaced(client.clone(), &cluster.namespace);
+    let resource = match cluster.first_set {
+        Some(_) => ApiResource::erase::<BrokerGroup>(&()),
+        None => ApiResource::erase::<BrokerCluster>(&()),
+    };
+    let api: Api<DynamicObject> = Api::namespaced_with(client.clone(), &cluster.namespace, &resource);
     let live = api.get_metadata_opt(cluster.name.as_str()).await?.map(|live| live.metadata);
     Ok(live.is_some_and(|live| live.uid.as_ref() == Some(&cluster.uid) && live.deletion_timestamp.is_none()))
 }

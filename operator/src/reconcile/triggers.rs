@@ -61,12 +61,21 @@ where
     K: Resource<DynamicType = (), Scope = kube::core::NamespaceResourceScope>,
     K: Clone + DeserializeOwned + Debug + Send + Sync + 'static,
 {
+    for_specs(client, namespace).owns_stream(owned::<Secret>(client, namespace))
+}
+
+/// Triggered only by changes of the object itself, other than its status.
+pub(crate) fn for_specs<K>(client: &Client, namespace: Option<&str>) -> Controller<K>
+where
+    K: Resource<DynamicType = (), Scope = kube::core::NamespaceResourceScope>,
+    K: Clone + DeserializeOwned + Debug + Send + Sync + 'static,
+{
     let (clusters, writer) = reflector::store();
     let watched = retried(watcher(api::<K>(client, namespace), watch_config()))
         .reflect(writer)
         .applied_objects()
         .predicate_filter(what_counts::<K>, PredicateConfig::default());
-    Controller::for_stream(watched, clusters).trigger_backoff(NoPause).owns_stream(owned::<Secret>(client, namespace))
+    Controller::for_stream(watched, clusters).trigger_backoff(NoPause)
 }
 
 /// A hash of all that a reconciliation reads of a cluster's object: what its spec is (the generation goes up with it), what a

@@ -1,15 +1,19 @@
 //! The gateways' part of the status.
 
-use understudy_crds::GatewayStatus;
+use understudy_crds::{GatewayStatus, ValidatedCluster};
 
 use super::Snapshot;
+use crate::model::assignment::Gateways;
 use crate::model::names::Names;
 
 pub(super) fn status(snapshot: &Snapshot<'_>) -> Option<GatewayStatus> {
-    let cluster = snapshot.cluster;
+    describe(snapshot.cluster, snapshot.workload.gateways.as_ref())
+}
+
+pub(crate) fn describe(cluster: &ValidatedCluster, live: Option<&Gateways>) -> Option<GatewayStatus> {
     let settings = cluster.gateway.as_ref()?;
     let port = if settings.plaintext { settings.service_ports.amqp } else { settings.service_ports.amqps };
-    let live = snapshot.workload.gateways.clone().unwrap_or_default();
+    let live = live.cloned().unwrap_or_default();
     Some(GatewayStatus {
         address: format!("{}:{port}", Names::of(&cluster.name).gateway_host(&cluster.namespace)),
         replicas: live.pods,
@@ -20,9 +24,12 @@ pub(super) fn status(snapshot: &Snapshot<'_>) -> Option<GatewayStatus> {
 
 /// The reason and message for the `Ready` condition, unless the gateways match the spec.
 pub(super) fn not_ready(snapshot: &Snapshot<'_>) -> Option<(&'static str, String)> {
-    let cluster = snapshot.cluster;
+    waits_for(snapshot.cluster, snapshot.workload.gateways.as_ref())
+}
+
+pub(crate) fn waits_for(cluster: &ValidatedCluster, live: Option<&Gateways>) -> Option<(&'static str, String)> {
     let wanted = i32::from(cluster.gateway.as_ref()?.replicas);
-    let live = snapshot.workload.gateways.clone().unwrap_or_default();
+    let live = live.cloned().unwrap_or_default();
     if live.is_updated && live.pods == wanted && live.ready == wanted {
         return None;
     }

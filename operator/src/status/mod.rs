@@ -4,7 +4,7 @@
 //! `PROGRESS_EVERY`; where it is only that all logs grow, every `POSITIONS_EVERY`; and never when nothing has.
 
 mod conditions;
-mod gateways;
+pub(crate) mod gateways;
 #[cfg(test)]
 mod platform_tests;
 mod pods;
@@ -369,6 +369,7 @@ fn replica_status(snapshot: &Snapshot<'_>, name: &str) -> ReplicaStatus {
         name: name.to_owned(),
         role,
         in_sync: snapshot.in_set(name, seen),
+        node: seen.and_then(|seen| seen.pod.as_ref()?.node.clone()),
         position: status.and_then(|s| s.last.as_ref()).map(|last| format!("{}:{}", last.epoch, last.index)),
         lag,
         catch_up: status.filter(|_| role == ReplicaRole::CatchingUp).and_then(|s| s.catch_up.as_ref()).map(
@@ -421,6 +422,6 @@ fn condition(
 }
 
 /// Wire numbers are unsigned, the API's are not.
-fn to_i64(number: u64) -> i64 {
+pub(crate) fn to_i64(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }

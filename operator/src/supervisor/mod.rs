@@ -151,6 +151,10 @@ impl Supervisors {
         events.warning(problem.reason, "Reconcile", problem.message.clone());
     }
 
+    pub(crate) fn nodes(&self) -> watch::Receiver<Nodes> {
+        self.nodes.clone()
+    }
+
     /// The last assignment of the supervisor with this key.
     pub(crate) fn assigned(&self, key: &ClusterKey) -> Option<Assignment> {
         let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);

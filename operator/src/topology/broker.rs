@@ -19,17 +19,17 @@ pub(super) trait Brokers: Send + Sync {
     fn call<'a>(&'a self, key: &'a ClusterKey, request: Request) -> BoxFuture<'a, Result<Response, String>>;
 }
 
-pub(super) struct Request {
-    pub(super) method: Method,
-    pub(super) path: String,
-    pub(super) body: Option<Value>,
+pub(crate) struct Request {
+    pub(crate) method: Method,
+    pub(crate) path: String,
+    pub(crate) body: Option<Value>,
     /// Names the sender in the broker's log.
-    pub(super) caller: String,
+    pub(crate) caller: String,
 }
 
-pub(super) struct Response {
-    pub(super) status: u32,
-    pub(super) body: Value,
+pub(crate) struct Response {
+    pub(crate) status: u32,
+    pub(crate) body: Value,
 }
 
 /// The cluster of one resource. It exists only if the cluster allows the resource's namespace.

@@ -24,7 +24,7 @@ use understudy_proto::management_client::ManagementClient;
 use super::broker::{Brokers, Request, Response};
 use super::status::{Problem, Reason};
 use crate::model::assignment::{Assignment, ClusterKey, TlsMaterial};
-use crate::model::names::{Names, selector_text};
+use crate::model::names::{FORMING_ANNOTATION, Names, selector_text};
 use crate::model::pod::PodFacts;
 use crate::supervisor::{Address, endpoint};
 
@@ -37,10 +37,10 @@ const PAUSE_AFTER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Enough for 100,000 bindings between one exchange and one queue.
 const MAX_RESPONSE_BYTES: usize = 32 << 20;
 
-pub(super) type ClusterStore = Store<DeserializeGuard<BrokerCluster>>;
+pub(crate) type ClusterStore = Store<DeserializeGuard<BrokerCluster>>;
 type Assigned = Box<dyn Fn(&ClusterKey) -> Option<Assignment> + Send + Sync>;
 
-pub(super) struct Clusters {
+pub(crate) struct Clusters {
     client: Client,
     store: ClusterStore,
     assigned: Assigned,
@@ -65,7 +65,7 @@ struct Connection {
 }
 
 impl Clusters {
-    pub(super) fn new(client: Client, store: ClusterStore, assigned: Assigned) -> Self {
+    pub(crate) fn new(client: Client, store: ClusterStore, assigned: Assigned) -> Self {
         Self { client, store, assigned, connections: Mutex::default() }
     }
 
@@ -121,14 +121,14 @@ impl Clusters {
         endpoint(&address).map_err(failed)?.connect().await.map_err(failed)
     }
 
-    async fn send(&self, key: &ClusterKey, request: Request) -> Result<Response, String> {
+    pub(crate) async fn send(&self, key: &ClusterKey, request: Request) -> Result<Response, String> {
         let connection = self.connection(key)?;
         let Connection { primary, channel, failure } = &*connection;
         let attempt = async {
             let channel = channel.get_or_try_init(|| self.connect(&key.0, primary)).await?;
             exchange(channel.clone(), request).await.map_err(|status| match status.code() {
                 Code::Unimplemented => {
-                    format!("{} is inactive, or its image is too old for topology resources", primary.pod)
+                    format!("{} is inactive, or its image is too old for the management API", primary.pod)
                 }
                 _ => format!("the request to {} failed: {}", primary.pod, status.message()),
             })
@@ -151,6 +151,11 @@ impl Brokers for Clusters {
                 "BrokerCluster {namespace}/{name} does not exist, or the operator does not watch its namespace"
             )));
         };
+        if stored.annotations().contains_key(FORMING_ANNOTATION) {
+            let message =
+                format!("waiting for BrokerCluster {namespace}/{name}: the other sets of its group have not joined");
+            return Err(Reason::ClusterUnavailable.with(message));
+        }
         // The assignment may lag behind a change of the allowed namespaces, so it serves only while the spec is invalid.
         let current = stored.0.as_ref().ok().and_then(|cluster| ValidatedCluster::parse(cluster).ok());
         current.or_else(|| Some(self.assignment(key, stored.meta().uid.as_ref())?.target.cluster)).ok_or_else(|| {

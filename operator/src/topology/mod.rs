@@ -29,9 +29,11 @@ use kube::runtime::{Predicate, PredicateConfig, WatchStreamExt, predicates, watc
 use tokio::time::sleep;
 
 use self::broker::Brokers;
-use self::clusters::{ClusterStore, Clusters};
+pub(crate) use self::broker::{Request, Response};
+pub(crate) use self::clusters::{ClusterStore, Clusters};
 use self::context::{Context, kubernetes};
 use self::resource::{Kind, Resource};
+pub(crate) use self::status::printable;
 use crate::config::Config;
 use crate::model::assignment::{Assignment, ClusterKey};
 use crate::reconcile::triggers::NoPause;

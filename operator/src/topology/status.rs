@@ -81,7 +81,7 @@ impl Problem {
 }
 
 /// Escapes and shortens text for a condition, an event or the log.
-pub(super) fn printable(text: &str) -> String {
+pub(crate) fn printable(text: &str) -> String {
     let escaped = understudy_text::escape(text);
     escaped[..escaped.floor_char_boundary(MAX_MESSAGE_BYTES)].to_owned()
 }

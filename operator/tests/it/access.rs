@@ -18,11 +18,15 @@ type Grant = (String, String, String);
 const TOPOLOGY: [&str; 7] = ["vhosts", "users", "permissions", "queues", "exchanges", "bindings", "policies"];
 
 /// Group, resource, verbs, and where the code calls them. Adopting an object counts as `delete`.
-const CALLED: [(&str, &str, &str); 31] = [
+const CALLED: [(&str, &str, &str); 35] = [
     ("understudy.dev", "brokerclusters", "list watch"),   // controller
     ("understudy.dev", "brokerclusters", "get patch"),    // supervisor::switchover: takes annotations off; status
     ("understudy.dev", "brokerclusters/status", "patch"), // status
     ("understudy.dev", "brokerclusters/finalizers", "update"), // owner references, where that is enforced
+    ("understudy.dev", "brokerclusters", "create delete"), // group::sets
+    ("understudy.dev", "brokergroups", "get list watch"), // group, ownership
+    ("understudy.dev", "brokergroups/status", "patch"),   // group::status
+    ("understudy.dev", "brokergroups/finalizers", "update"), // owner references, where that is enforced
     ("apps", "statefulsets", "get list watch create patch delete"), // controller, dereference, apply
     ("apps", "deployments", "get list watch create patch delete"), // controller, gateways, apply
     ("batch", "cronjobs", "get list watch create patch delete"), // controller, backups, apply
@@ -93,9 +97,13 @@ fn aggregated_to(built_in: &str) -> BTreeSet<Grant> {
 fn the_built_in_roles_cover_every_crd_and_write_no_status() {
     let mut crds: Vec<CustomResourceDefinition> = documents("crds/yaml/brokercluster.yaml");
     crds.extend(documents("crds/yaml/topology.yaml"));
-    assert_eq!(crds.len(), 1 + TOPOLOGY.len());
-    let mut view = BTreeSet::from_iter(own_grants("brokerclusters/scale", "get"));
-    let mut edit = BTreeSet::from_iter(own_grants("brokerclusters/scale", "update patch"));
+    crds.extend(documents("crds/yaml/brokergroup.yaml"));
+    assert_eq!(crds.len(), 2 + TOPOLOGY.len());
+    let (mut view, mut edit) = (BTreeSet::new(), BTreeSet::new());
+    for scale in ["brokerclusters/scale", "brokergroups/scale"] {
+        view.extend(own_grants(scale, "get"));
+        edit.extend(own_grants(scale, "update patch"));
+    }
     for plural in crds.iter().map(|crd| &crd.spec.names.plural) {
         view.extend(own_grants(plural, "get list watch"));
         view.extend(own_grants(&format!("{plural}/status"), "get"));

@@ -158,6 +158,7 @@ fn assert_same(mut kustomize: Objects, helm: &Objects) {
 fn the_chart_has_the_crd_and_the_rules() {
     for source in [
         "../crds/yaml/brokercluster.yaml",
+        "../crds/yaml/brokergroup.yaml",
         "../crds/yaml/topology.yaml",
         "base/user-roles.yaml",
         "flow-control/flow-schema.yaml",
@@ -226,7 +227,7 @@ fn the_operator_accepts_any_user_id_and_spreads_over_nodes_and_zones() {
 #[test]
 fn every_object_fits_client_side_apply() {
     let objects = objects(&read("install.yaml"));
-    assert_eq!(names(&objects, "CustomResourceDefinition").len(), 8);
+    assert_eq!(names(&objects, "CustomResourceDefinition").len(), 9);
     for (key, object) in objects {
         // kubectl escapes these three characters as `\\u003c` and so on.
         let text = object.to_string();
@@ -239,7 +240,10 @@ fn every_object_fits_client_side_apply() {
 #[ignore = "needs helm"]
 fn the_chart_can_leave_out_cluster_scoped_objects() {
     let without_topology = templated(&["--set", "crd.topology=false"]);
-    assert_eq!(names(&without_topology, "CustomResourceDefinition"), ["brokerclusters.understudy.dev"]);
+    assert_eq!(
+        names(&without_topology, "CustomResourceDefinition"),
+        ["brokerclusters.understudy.dev", "brokergroups.understudy.dev"]
+    );
     assert_eq!(names(&templated(&["--set", "userRoles.enabled=false"]), "ClusterRole"), ["understudy-operator"]);
     let without_crds = templated(&["--set", "crd.install=false"]);
     assert!(names(&without_crds, "CustomResourceDefinition").is_empty());

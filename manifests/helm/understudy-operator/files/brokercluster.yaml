@@ -1065,6 +1065,26 @@ spec:
                     pattern: ^[0-9]+(ms|s|m)$
                     type: string
                 type: object
+              group:
+                description: |-
+                  The BrokerGroup that this cluster is a set of. The operator sets this field: to join a group, add the cluster to
+                  the group's `spec.join`. Adding or removing it starts a rolling update. Default: no group.
+                nullable: true
+                properties:
+                  catalog:
+                    description: Name of the group's first set.
+                    maxLength: 40
+                    minLength: 1
+                    type: string
+                  name:
+                    description: Name of the BrokerGroup, in the cluster's namespace.
+                    maxLength: 40
+                    minLength: 1
+                    type: string
+                required:
+                - catalog
+                - name
+                type: object
               image:
                 description: 'Container image of the brokers. Default: the operator''s `UNDERSTUDY_BROKER_IMAGE`.'
                 maxLength: 512
@@ -2654,6 +2674,10 @@ spec:
                       type: string
                     name:
                       description: Name of the replica's pod.
+                      type: string
+                    node:
+                      description: Node that the replica's pod is scheduled on.
+                      nullable: true
                       type: string
                     position:
                       description: Position of the last record in the replica's log, as `epoch:index`.

@@ -30,6 +30,33 @@
 - apiGroups:
   - understudy.dev
   resources:
+  - brokergroups
+  verbs:
+  - get
+  - list
+  - watch
+- apiGroups:
+  - understudy.dev
+  resources:
+  - brokergroups/status
+  verbs:
+  - patch
+- apiGroups:
+  - understudy.dev
+  resources:
+  - brokergroups/finalizers
+  verbs:
+  - update
+- apiGroups:
+  - understudy.dev
+  resources:
+  - brokerclusters
+  verbs:
+  - create
+  - delete
+- apiGroups:
+  - understudy.dev
+  resources:
   - vhosts
   - users
   - permissions

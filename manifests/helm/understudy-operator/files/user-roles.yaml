@@ -9,12 +9,14 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [understudy.dev]
-    resources: [brokerclusters, vhosts, users, permissions, queues, exchanges, bindings, policies]
+    resources: [brokerclusters, brokergroups, vhosts, users, permissions, queues, exchanges, bindings, policies]
     verbs: [get, list, watch]
   - apiGroups: [understudy.dev]
     resources:
       - brokerclusters/scale
       - brokerclusters/status
+      - brokergroups/scale
+      - brokergroups/status
       - vhosts/status
       - users/status
       - permissions/status
@@ -33,8 +35,8 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [understudy.dev]
-    resources: [brokerclusters, vhosts, users, permissions, queues, exchanges, bindings, policies]
+    resources: [brokerclusters, brokergroups, vhosts, users, permissions, queues, exchanges, bindings, policies]
     verbs: [get, list, watch, create, update, patch, delete, deletecollection]
   - apiGroups: [understudy.dev]
-    resources: [brokerclusters/scale]
+    resources: [brokerclusters/scale, brokergroups/scale]
     verbs: [get, update, patch]

@@ -1,5 +1,5 @@
 {{- if .Values.crd.install }}
-{{- $files := list "files/brokercluster.yaml" }}
+{{- $files := list "files/brokercluster.yaml" "files/brokergroup.yaml" }}
 {{- /* `helm upgrade --reuse-values` omits values that the earlier chart lacked, so each has its default here too. */}}
 {{- if dig "topology" true .Values.crd }}
 {{- $files = append $files "files/topology.yaml" }}

@@ -122,6 +122,25 @@ pub(super) fn for_clients(
     purpose.build(cluster, now)
 }
 
+/// The brokers of a group, towards each other. They verify one name, whatever address they use.
+pub(super) fn for_group(
+    group: &ValidatedCluster,
+    observed: &Observed,
+    now: OffsetDateTime,
+) -> Result<Certificates, CertificateError> {
+    let names = Names::of(&group.name);
+    let purpose = Purpose {
+        authority_name: names.group_authority_secret(),
+        tls_name: names.group_tls_secret(),
+        hosts: vec!["localhost".into()],
+        kept_authority: observed.authority_secret.as_ref(),
+        kept_tls: observed.tls_secret.as_ref(),
+        secret_type: "Opaque",
+        usages: BOTH_ENDS,
+    };
+    purpose.build(group, now)
+}
+
 /// The Secrets of the standby port: its CA, the brokers' certificate, and the certificate for standbys. A standby's
 /// certificate is valid only for clients, so that its holder cannot pose as the source.
 pub(super) fn for_standbys(
@@ -220,9 +239,10 @@ pub(super) fn client_hosts(cluster: &ValidatedCluster) -> Vec<String> {
     let mut hosts = hosts(cluster, domain);
     // Inside the namespace, too.
     hosts.extend([names.failover_service(), names.any_service()]);
-    if cluster.gateway.is_some() {
-        let host = names.gateway_host(&cluster.namespace);
-        hosts.extend([format!("{host}.{domain}"), host, names.gateway()]);
+    let gateway = cluster.gateway.as_ref().map(|_| names.gateway());
+    for service in gateway.into_iter().chain(cluster.first_set.as_ref().map(|_| names.management_service())) {
+        let host = format!("{service}.{}.svc", cluster.namespace);
+        hosts.extend([format!("{host}.{domain}"), host, service]);
     }
     hosts.extend(tls.dns_names);
     hosts

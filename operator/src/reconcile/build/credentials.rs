@@ -118,6 +118,35 @@ pub(super) fn secret(
     Ok(Secret { metadata, data: Some(data), type_: Some("Opaque".into()), ..Secret::default() })
 }
 
+/// The initial user. It has no `Debug`, so that the password is never logged.
+#[derive(PartialEq, Eq)]
+pub(crate) struct Login {
+    username: String,
+    password: String,
+}
+
+impl Login {
+    pub(crate) fn read(secret: &Secret) -> Result<Self, CredentialError> {
+        Ok(Self { username: text(secret, "username")?, password: text(secret, "password")? })
+    }
+}
+
+/// A group's Secret for clients: the first set's initial user, with the address of the gateways.
+pub(super) fn for_group(
+    group: &ValidatedCluster,
+    login: &Login,
+    numbers: ServicePorts,
+    ports: &[ClientPort],
+) -> Secret {
+    let names = Names::of(&group.name);
+    let account = format!("{}:{}", percent_encoded(&login.username), percent_encoded(&login.password));
+    let mut entries = addresses(&account, names.gateway_host(&group.namespace), numbers, ports);
+    entries.extend([("username".into(), login.username.clone()), ("password".into(), login.password.clone())]);
+    let data = entries.into_iter().map(|(key, text)| (key, ByteString(text.into_bytes()))).collect();
+    let metadata = metadata(group, names.user_secret());
+    Secret { metadata, data: Some(data), type_: Some("Opaque".into()), ..Secret::default() }
+}
+
 /// The keys that describe one Service: `host`, `port` and `uri`, and with TLS also `tls-port` and `tls-uri`.
 fn addresses(account: &str, host: String, numbers: ServicePorts, ports: &[ClientPort]) -> Vec<(String, String)> {
     let has = |wanted: i32| ports.iter().any(|(_, number)| *number == wanted);

@@ -11,8 +11,10 @@ mod endpoint_slice;
 mod expiry;
 mod foreign;
 mod gateway;
+pub(crate) mod group;
 mod links;
 mod management;
+mod membership;
 mod network_policy;
 mod overlay;
 pub(crate) mod password;
@@ -43,6 +45,7 @@ pub use certificates::CertificateError;
 pub use credentials::{CredentialError, VerifiedCredentials};
 
 pub(crate) use endpoint_slice::{slice_labels, slice_ports};
+pub(crate) use gateway::uses_broker_tls;
 pub(crate) use volumes::volume_size;
 
 use crate::model::assignment::{Gateways, Problem};
@@ -190,6 +193,7 @@ pub fn build(
             failures.push(error);
         }
     }
+    objects.extend(membership::primary_service(cluster, observed)?);
     objects.push(match disruption_budget::build(cluster) {
         Some(budget) => prepare(&budget, Mode::Apply)?,
         None => absent::<PodDisruptionBudget>(names.disruption_budget()),

@@ -10,8 +10,8 @@ use understudy_crds::ValidatedCluster;
 
 use super::service::ClientPort;
 use crate::model::names::{
-    GRPC_PORT, HTTP_PORT, JobKind, Names, STANDBY_PORT, gateway_metadata, gateway_selector, metadata, perf_selector,
-    selector,
+    GROUP_PORT, GRPC_PORT, HTTP_PORT, JobKind, Names, STANDBY_PORT, gateway_metadata, gateway_selector, group_selector,
+    metadata, perf_selector, selector,
 };
 
 const NAMESPACE_NAME_LABEL: &str = "kubernetes.io/metadata.name";
@@ -28,7 +28,10 @@ pub(super) fn brokers(
     operator_namespace: Option<&str>,
 ) -> NetworkPolicy {
     let name = &cluster.name;
-    let own = [selector(name), gateway_selector(name), perf_selector(name)].map(pods);
+    let group = cluster.group.as_ref().map(|group| &group.name);
+    let mut own = [selector(name), gateway_selector(name), perf_selector(name)].map(pods).to_vec();
+    own.extend(group.map(|group| pods(gateway_selector(group))));
+    let other_sets = group.map(|group| pods(group_selector(group)));
     let clients = cluster.allowed_sources.clients.as_ref().map(|given| [given.as_slice(), &own].concat());
     let operator = operator_namespace.map(namespace);
     let backups = cluster
@@ -41,8 +44,9 @@ pub(super) fn brokers(
         rule(clients.clone(), ports.iter().map(|(_, number)| *number)),
         rule(replication, [GRPC_PORT]),
         rule(cluster.allowed_sources.metrics.clone(), [HTTP_PORT]),
-        mesh_rule(cluster, clients, operator),
+        mesh_rule(cluster, clients, operator.into_iter().chain(other_sets.clone())),
         cluster.standby_access.as_ref().and_then(|access| rule(access.sources.clone(), [STANDBY_PORT])),
+        other_sets.and_then(|sets| rule(Some(vec![sets]), [GROUP_PORT])),
     ];
     policy(metadata(cluster, Names::of(name).network_policy()), selector(name), rules)
 }
@@ -61,10 +65,10 @@ pub(super) fn gateways(cluster: &ValidatedCluster, ports: &[ClientPort]) -> Netw
 fn mesh_rule(
     cluster: &ValidatedCluster,
     clients: Sources,
-    operator: Option<NetworkPolicyPeer>,
+    peers: impl IntoIterator<Item = NetworkPolicyPeer>,
 ) -> Option<NetworkPolicyIngressRule> {
     let scrapers = cluster.allowed_sources.metrics.iter().flatten().cloned();
-    rule(clients.map(|clients| clients.into_iter().chain(operator).chain(scrapers).collect()), MESH_PORTS)
+    rule(clients.map(|clients| clients.into_iter().chain(peers).chain(scrapers).collect()), MESH_PORTS)
 }
 
 /// Omits a rule without sources, because Kubernetes reads an empty `from` as "everyone".

@@ -5,15 +5,18 @@ use k8s_openapi::api::core::v1::{
 };
 use understudy_crds::{Spread, ValidatedCluster, WhenUnsatisfiable};
 
-use crate::model::names::selector;
+use crate::model::names::{group_selector, selector};
 
 pub(super) const HOSTNAME_KEY: &str = "kubernetes.io/hostname";
 const ZONE_KEY: &str = "topology.kubernetes.io/zone";
 const NODE_WEIGHT: i32 = 100;
 /// Lower than `NODE_WEIGHT`, because sharing a node is worse than sharing a zone.
 const ZONE_WEIGHT: i32 = 50;
+/// Counts for each broker of the group on a node. It is the lowest weight, so that it does not outweigh the other two.
+const GROUP_WEIGHT: i32 = 1;
 
-/// Separates the brokers by node and zone. A `podAntiAffinity` in the spec replaces both rules.
+/// Separates the brokers by node and zone, and spreads a group's brokers over the nodes. A `podAntiAffinity` in the spec
+/// replaces these rules.
 ///
 /// Zones use anti-affinity because a spread constraint would rank nodes without the zone label last.
 pub(super) fn affinity(cluster: &ValidatedCluster) -> Affinity {
@@ -31,6 +34,10 @@ pub(super) fn affinity(cluster: &ValidatedCluster) -> Affinity {
     if !has_own_constraints(cluster) && !prefers_a_zone(&given) {
         preferred.push(weighted(ZONE_WEIGHT, ZONE_KEY));
     }
+    preferred.extend(cluster.group.as_ref().map(|group| WeightedPodAffinityTerm {
+        weight: GROUP_WEIGHT,
+        pod_affinity_term: PodAffinityTerm { label_selector: Some(group_selector(&group.name)), ..term(HOSTNAME_KEY) },
+    }));
     let apart = PodAntiAffinity {
         required_during_scheduling_ignored_during_execution: required,
         preferred_during_scheduling_ignored_during_execution: Some(preferred).filter(|terms| !terms.is_empty()),

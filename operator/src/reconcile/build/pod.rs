@@ -19,7 +19,7 @@ use understudy_crds::{
 };
 
 use super::service::{ClientPort, client_ports};
-use super::{links, management, placement, pull_policy, security, settings, standby};
+use super::{links, management, membership, placement, pull_policy, security, settings, standby};
 use crate::model::names::{AMQP_PORT, AMQPS_PORT, BROKER_CONTAINER, DATA_VOLUME, GRPC_PORT, HTTP_PORT, Names};
 use crate::reconcile::dereference::Platform;
 use crate::reconcile::validate::Target;
@@ -57,6 +57,7 @@ pub(super) fn build(target: &Target, names: &Names, platform: Platform) -> PodSp
     let mut additions = Additions::default();
     standby::add_to_pod(cluster, &mut additions);
     links::add_to_pod(cluster, &mut additions);
+    membership::add_to_pod(cluster, &mut additions);
     PodSpec {
         service_account_name: Some(names.broker_account()),
         automount_service_account_token: Some(true), // brokers renew the Lease themselves

@@ -12,7 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use understudy_crds::WhatToDo;
 
 use super::{BuildError, overlay, pod, security, volumes};
-use crate::model::names::{BROKER_CONTAINER, Names, labels, metadata, selector};
+use crate::model::names::{BROKER_CONTAINER, GROUP_LABEL, Names, labels, metadata, selector};
 use crate::reconcile::dereference::Observed;
 use crate::reconcile::validate::Target;
 
@@ -26,8 +26,10 @@ pub(super) fn build(target: &Target, observed: &Observed) -> Result<StatefulSet,
         true => WhatToDo::Retain,
         false => cluster.retention.when_scaled,
     };
+    let mut labels = labels(&cluster.name);
+    labels.extend(cluster.group.as_ref().map(|group| (GROUP_LABEL.to_owned(), group.name.to_string())));
     let template = PodTemplateSpec {
-        metadata: Some(ObjectMeta { labels: Some(labels(&cluster.name)), ..ObjectMeta::default() }),
+        metadata: Some(ObjectMeta { labels: Some(labels), ..ObjectMeta::default() }),
         spec: Some(pod::build(target, &names, observed.platform)),
     };
     let mut template = overlay::pod_template(template, &cluster.pod_template)?;

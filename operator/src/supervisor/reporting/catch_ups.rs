@@ -87,6 +87,7 @@ mod tests {
             name: name.into(),
             role: ReplicaRole::Backup,
             in_sync,
+            node: None,
             position: None,
             lag: None,
             catch_up: bytes_done.map(|bytes_done| CatchUpProgress {

@@ -164,6 +164,7 @@ mod tests {
             name: name.into(),
             role: ReplicaRole::Backup,
             in_sync,
+            node: None,
             position: None,
             lag: Some(7),
             catch_up: None,

@@ -38,6 +38,15 @@ fn clusters(api: &FakeApi) -> (Clusters, impl FnMut(Value) + use<>) {
 }
 
 #[tokio::test]
+async fn resources_wait_while_the_clusters_group_is_forming() {
+    let (clusters, mut store) = clusters(&FakeApi::default());
+    let mut forming = cluster(json!({}), "");
+    forming["metadata"]["annotations"] = json!({"understudy.dev/group-forming": "true"});
+    store(forming);
+    assert_eq!(clusters.cluster(&key()).unwrap_err().reason(), Reason::ClusterUnavailable);
+}
+
+#[tokio::test]
 async fn consent_comes_from_the_newest_valid_spec() {
     let (clusters, mut store) = clusters(&FakeApi::default());
     let allows = || clusters.cluster(&key()).map(|it| it.allows_topology_from("team")).map_err(|it| it.reason());

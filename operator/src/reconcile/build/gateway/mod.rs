@@ -66,6 +66,11 @@ fn must_wait(cluster: &ValidatedCluster, observed: &Observed, brokers_wait: bool
     lacks_secret || (is_running && !service::all_brokers_serve(observed, pod::broker_port(cluster)))
 }
 
+/// Whether the Deployment's pods connect to the brokers over TLS.
+pub(crate) fn uses_broker_tls(deployment: &Deployment) -> bool {
+    pod_spec(deployment).is_some_and(|pod| pod.volumes.iter().flatten().any(|volume| volume.name == pod::BROKER_CA))
+}
+
 /// The client ports of a gateway pod that matches the spec.
 fn client_ports(cluster: &ValidatedCluster, gateway: &GatewaySettings) -> Vec<ClientPort> {
     let is_open = |number| if number == AMQPS_PORT { cluster.clients.tls.is_some() } else { gateway.plaintext };

@@ -21,7 +21,7 @@ use crate::reconcile::dereference::Platform;
 use crate::reconcile::gateways::broker_ca;
 
 const PROGRAM: &str = "/usr/local/bin/understudy-gateway";
-const BROKER_CA: &str = "broker-ca";
+pub(super) const BROKER_CA: &str = "broker-ca";
 const BROKER_CA_DIR: &str = "/etc/understudy/broker-ca";
 /// Time after the drain in which a gateway closes the remaining connections and ends their sessions.
 const EXIT_SECONDS: i64 = 10;
@@ -87,10 +87,10 @@ fn arguments(cluster: &ValidatedCluster, gateway: &GatewaySettings) -> Vec<Strin
     // replace them all, so the other Service, whose address never changes, is the fallback.
     let any = cluster.any_service_ports;
     let any_port = if cluster.clients.tls.is_some() { any.amqps } else { any.amqp };
-    let brokers = [(names.nodes_service(), broker_port(cluster)), (names.any_service(), any_port.into())];
-    let brokers = brokers.map(|(service, port)| format!("{service}.{namespace}.svc:{port}"));
+    let port = broker_port(cluster);
+    let brokers = |set: &str| format!("{set}-nodes.{namespace}.svc:{port},{set}-any.{namespace}.svc:{any_port}");
     let mut arguments = vec![
-        format!("--brokers={}", brokers.join(",")),
+        format!("--brokers={}", brokers(cluster.first_set.as_ref().unwrap_or(&cluster.name).as_str())),
         if gateway.plaintext { format!("--listen=0.0.0.0:{AMQP_PORT}") } else { "--no-plain".into() },
         format!("--http-listen=0.0.0.0:{HTTP_PORT}"),
         format!("--session-timeout-ms={}", gateway.session_timeout.as_millis()),
@@ -98,6 +98,8 @@ fn arguments(cluster: &ValidatedCluster, gateway: &GatewaySettings) -> Vec<Strin
         format!("--drain-timeout-ms={}", gateway.drain_timeout.as_millis()),
         format!("--max-buffer-bytes={}", gateway.max_buffer_bytes),
     ];
+    // A template, so that adding a set restarts no gateway.
+    arguments.extend(cluster.first_set.as_ref().map(|_| format!("--set-address={}", brokers("{set}"))));
     arguments.extend(gateway.max_connections.map(|count| format!("--max-connections={count}")));
     arguments.extend(proxy_protocol_argument(&gateway.proxy_protocol_from));
     if gateway.log_format == LogFormat::Json {

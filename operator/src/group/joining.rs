@@ -1,0 +1,71 @@
+//! Whether an existing cluster can be a set of a group. Pure.
+//!
+//! A gateway connects to every set in the same way and with the client's own credentials, so the sets must agree on
+//! these settings. The operator changes none of them, because that could lock out the cluster's existing clients.
+
+use kube::ResourceExt;
+use understudy_crds::group::ValidatedGroup;
+use understudy_crds::{BrokerCluster, ClusterName, SaslMechanism, ValidatedCluster};
+
+use crate::model::assignment::Problem;
+use crate::model::names::{Names, client_tls_secret};
+
+pub(super) fn missing(name: &ClusterName) -> Problem {
+    let message = format!("BrokerCluster {name} does not exist in this namespace: create it, or correct spec.join");
+    Problem { reason: "ClusterNotFound", message }
+}
+
+/// Checks everything but the initial user.
+pub(super) fn check(group: &ValidatedGroup, cluster: &BrokerCluster) -> Result<(), Problem> {
+    let why = match ValidatedCluster::parse(cluster) {
+        Ok(cluster) => conflict(&group.shared, &cluster),
+        Err(error) => Some(format!("its spec is invalid: {error}")),
+    };
+    let Some(why) = why else { return Ok(()) };
+    let message = format!("BrokerCluster {} does not fit the group: {why}", cluster.name_any());
+    Err(Problem { reason: "JoinRefused", message })
+}
+
+/// `is_same` is `None` while a user Secret is missing.
+pub(super) fn check_user(name: &ClusterName, catalog: &ClusterName, is_same: Option<bool>) -> Result<(), Problem> {
+    let secret = Names::of(catalog).user_secret();
+    let (reason, message) = match is_same {
+        _ if name == catalog => return Ok(()),
+        Some(true) => return Ok(()),
+        Some(false) => (
+            "UserMismatch",
+            format!(
+                "BrokerCluster {name} has another initial user than the first set: set its spec.users.secretName to \
+                 {secret}, and give its clients those credentials"
+            ),
+        ),
+        None => ("SetsPending", format!("waiting for the user Secrets of {name} and {catalog}")),
+    };
+    Err(Problem { reason, message })
+}
+
+fn conflict(shared: &ValidatedCluster, cluster: &ValidatedCluster) -> Option<String> {
+    if let Some(other) = cluster.group.as_ref().filter(|other| other.name != shared.name) {
+        return Some(format!("it is a set of the group {}; remove it from that group first", other.name));
+    }
+    if cluster.replica_of.is_some() {
+        return Some("it is a standby; promote it first".into());
+    }
+    let clients = &cluster.clients;
+    if !clients.sasl_mechanisms.is_empty() && !clients.sasl_mechanisms.contains(&SaslMechanism::Plain) {
+        return Some("gateways log in with PLAIN; add it to the cluster's spec.clients.saslMechanisms".into());
+    }
+    if cluster.tokens != shared.tokens {
+        let remedy = "give spec.template.clients.tokens and the cluster the same issuers and explicit audiences";
+        return Some(format!("it accepts other tokens than the group's sets; {remedy}"));
+    }
+    let needs_tls = !clients.plaintext || clients.sasl_tls_only.contains(&SaslMechanism::Plain);
+    match client_tls_secret(shared) {
+        None if needs_tls => Some("it accepts passwords only over TLS; set spec.template.clients.tls".into()),
+        Some(secret) if client_tls_secret(cluster).as_ref() != Some(&secret) => Some(format!(
+            "gateways expect the certificate in the Secret {secret} at every set; name the same Secret in the \
+             cluster's spec.clients.tls.secretName and in spec.template.clients.tls.secretName"
+        )),
+        _ => None,
+    }
+}

@@ -1,0 +1,8 @@
+//! The group controller against the fake API server. `world` plays the sets and their supervisors.
+
+mod joining;
+mod objects;
+mod removal;
+mod spreading;
+mod status;
+mod world;

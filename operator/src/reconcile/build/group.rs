@@ -1,0 +1,102 @@
+//! The objects of a BrokerGroup: its BrokerClusters, and the certificates, gateways and Services that they share.
+//!
+//! `shared` is the group as a cluster (`ValidatedGroup::shared`), so that the builders of a cluster's objects serve both.
+
+use k8s_openapi::api::core::v1::{Secret, Service, ServiceSpec};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use time::OffsetDateTime;
+use understudy_crds::group::ValidatedGroup;
+use understudy_crds::{BrokerCluster, ClusterName, ValidatedCluster};
+
+use super::credentials::{self, Login};
+use super::{BuildError, Mode, Prepared, absent, certificates, common_metadata, foreign, gateway, management};
+use super::{prepare, service};
+use crate::model::names::{
+    FORMING_ANNOTATION, Names, USER_VERSION_ANNOTATION, client_tls_secret, metadata, selector_labels,
+};
+use crate::reconcile::dereference::Observed;
+use crate::reconcile::validate::Target;
+
+/// The certificates of the group port and, if the operator issues it, the one that clients see.
+///
+/// `observed` holds the group port's Secrets as `authority_secret` and `tls_secret`. Joined clusters mount these Secrets
+/// and outlive the group, so they become further owners, as `joined`.
+pub(crate) fn certificates(
+    shared: &ValidatedCluster,
+    observed: &Observed,
+    joined: &[OwnerReference],
+    now: OffsetDateTime,
+) -> Result<Vec<Prepared>, BuildError> {
+    let issues_for_clients = shared.clients.tls.iter().any(|tls| tls.secret_name.is_none() && tls.issuer.is_none());
+    let for_clients = issues_for_clients.then(|| certificates::for_clients(shared, observed, now)).transpose()?;
+    // The Certificate is deleted before the operator writes the Secret of its name.
+    let mut objects = vec![foreign::certificate(shared)];
+    for pair in std::iter::once(certificates::for_group(shared, observed, now)?).chain(for_clients) {
+        for mut secret in [pair.authority_secret, pair.tls_secret] {
+            secret.metadata.owner_references.get_or_insert_default().extend_from_slice(joined);
+            objects.push(prepare::<Secret>(&secret, Mode::Apply)?);
+        }
+    }
+    common_metadata::add(&mut objects, &shared.common_metadata);
+    super::require_observed_secrets(&mut objects, observed);
+    Ok(objects)
+}
+
+/// What clients use: the gateways, the management Service, and a Secret with the gateways' address and the initial user.
+pub(crate) fn for_clients(
+    target: &Target,
+    first_set: &ValidatedCluster,
+    login: Option<&Login>,
+    observed: &Observed,
+    failures: &mut Vec<BuildError>,
+) -> Result<Vec<Prepared>, BuildError> {
+    let shared = &target.cluster;
+    let lacks_certificate = shared.clients.tls.is_some() && observed.client_tls_secret.is_none();
+    let mut objects = gateway::build(target, observed, lacks_certificate, failures)?;
+    objects.push(management_service(shared, first_set)?);
+    if let Some((login, settings)) = login.zip(shared.gateway.as_ref()) {
+        let ports = gateway::ports_for_now(shared, settings, observed);
+        objects.push(prepare(&credentials::for_group(shared, login, settings.service_ports, &ports), Mode::Apply)?);
+    }
+    common_metadata::add(&mut objects, &shared.common_metadata);
+    Ok(objects)
+}
+
+/// Selects only the first set, because a set that has not joined yet would answer for itself alone.
+fn management_service(shared: &ValidatedCluster, first_set: &ValidatedCluster) -> Result<Prepared, BuildError> {
+    let (name, served) = (Names::of(&shared.name).management_service(), management::ports(first_set));
+    let ports = management::ports(shared).into_iter().filter(|port| served.contains(port));
+    let ports: Vec<_> = ports.map(|(name, number)| service::port(name, number)).collect();
+    if ports.is_empty() {
+        return Ok(absent::<Service>(name));
+    }
+    let spec = ServiceSpec {
+        selector: Some(selector_labels(&first_set.name)),
+        ports: Some(ports),
+        ..service::ip_families(&shared.service)
+    };
+    prepare(&Service { metadata: metadata(shared, name), spec: Some(spec), status: None }, Mode::Apply)
+}
+
+/// A set that the group creates. `user_version` is the version of the first set's user Secret. `is_forming` marks the
+/// first set and withholds its definitions.
+pub(crate) fn set(
+    group: &ValidatedGroup,
+    name: &ClusterName,
+    catalog: &ClusterName,
+    user_version: Option<&str>,
+    is_forming: bool,
+) -> Result<Prepared, BuildError> {
+    let shared = &group.shared;
+    let mut spec = group.set_spec(name, catalog, Names::of(catalog).user_secret(), client_tls_secret(shared));
+    let mut metadata = metadata(shared, name.to_string());
+    metadata.annotations = user_version.map(|version| [(USER_VERSION_ANNOTATION.into(), version.into())].into());
+    if is_forming {
+        spec.definitions = None;
+        metadata.annotations.get_or_insert_default().insert(FORMING_ANNOTATION.into(), "true".into());
+    }
+    let mut object = [prepare(&BrokerCluster { metadata, spec, status: None }, Mode::Apply)?];
+    common_metadata::add(&mut object, &shared.common_metadata);
+    let [object] = object;
+    Ok(object)
+}
