@@ -227,7 +227,7 @@ e2e-ipv6: need ## Run the main end-to-end tests on a single-stack IPv6 cluster
 failovers: need ## Time twenty failovers of each kind on Kubernetes (about 20 minutes): FAILOVERS="twenty::nodes_freeze"
 	UNDERSTUDY_E2E_LIMIT=5400 e2e/run $(or $(FAILOVERS),twenty::)
 
-scale: need ## Measure the operator's resource use with 200 clusters on simulated nodes: SCALE="--clusters 50 --silent"
+scale: need ## Measure the operator's resource use with 200 clusters on simulated nodes: SCALE="--clusters 50 --silent", or "--sets 50" for a group
 	e2e/scale/run $(SCALE)
 
 bench: release ## Compare this build with the last release, RabbitMQ, NATS and the machine's limit: BENCH="--rows latency --sides understudy,released"

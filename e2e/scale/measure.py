@@ -25,6 +25,8 @@ NODES = 6
 REPLICAS = 3
 # How long each thing may take at most; all of it is bounded by the script's limit, too.
 CREATED_WITHIN, READY_WITHIN, RESTARTED_WITHIN, ENDS_WITHIN = 180, 240, 180, 20
+# One switchover takes about seven seconds, and most of the sets may need one.
+SPREAD_WITHIN = 600
 # Until what a change has set off is over: longer than the slowest retry.
 SETTLE = 15
 LOOK_EVERY = 0.5
@@ -32,6 +34,8 @@ MEMORY_GOAL_MB = 150
 METRICS = "http://127.0.0.1:8080/metrics"
 TICKS = os.sysconf("SC_CLK_TCK")
 CLUSTERS = "/apis/understudy.dev/v1alpha1"
+GROUP = "shop"
+SPEC = {"replicas": REPLICAS, "storage": {"size": "1Gi"}, "resources": {"requests": {"cpu": "50m", "memory": "64Mi"}}}
 
 
 class Api:
@@ -208,9 +212,8 @@ class Measurement:
         self.api.all(calls)
 
     def create(self):
-        spec = {"replicas": REPLICAS, "storage": {"size": "1Gi"}, "resources": {"requests": {"cpu": "50m", "memory": "64Mi"}}}
         path = CLUSTERS + "/namespaces/{}/brokerclusters"
-        kind = {"apiVersion": "understudy.dev/v1alpha1", "kind": "BrokerCluster", "spec": spec}
+        kind = {"apiVersion": "understudy.dev/v1alpha1", "kind": "BrokerCluster", "spec": SPEC}
         self.api.all(("POST", path.format(space), {**kind, "metadata": {"name": name}}) for space, name in self.clusters)
 
     def change(self):
@@ -284,15 +287,25 @@ class Measurement:
             await_("all clusters to be Ready", ready_within, self.unready)
         await_("all clusters to be watched", RESTARTED_WITHIN, lambda: self.unwatched(operator))
 
-    def run(self):
-        arguments = self.arguments
-        if not arguments.silent:
+    def begin(self):
+        """Starts the stand-ins and an operator, and returns the operator once it leads."""
+        if not self.arguments.silent:
             log = open(f"{OUT}/stand-ins.log", "wb")
             environment = {**os.environ, "KUBECONFIG": f"{STATE}/stand-ins.kubeconfig"}
             subprocess.Popen([os.environ["STAND_INS"]], env=environment, stdout=log, stderr=log)
         self.prepare()
         operator = self.start()
         await_("the operator to lead", RESTARTED_WITHIN, lambda: not operator.metrics().get("understudy_operator_leader"))
+        return operator
+
+    def conclude(self, operator):
+        met = self.peak < MEMORY_GOAL_MB
+        say(f"memory at most {self.peak:.0f} MB: {'met' if met else 'MISSED'} (< {MEMORY_GOAL_MB} MB)")
+        operator.end()
+        return 0 if met else 1
+
+    def run(self):
+        arguments, operator = self.arguments, self.begin()
         who = "whose brokers refuse connections" if arguments.silent else f"with {REPLICAS} stand-ins each"
         say(f"{arguments.clusters} clusters in {arguments.namespaces} namespaces, {who}")
         self.phase("without clusters", operator, lambda: time.sleep(5))
@@ -317,10 +330,71 @@ class Measurement:
         operator = self.start()
         self.phase("another operator, all changed", operator, lambda: self.work_done(operator, RESTARTED_WITHIN))
         self.reconciles(operator)
-        met = self.peak < MEMORY_GOAL_MB
-        say(f"memory at most {self.peak:.0f} MB: {'met' if met else 'MISSED'} (< {MEMORY_GOAL_MB} MB)")
+        return self.conclude(operator)
+
+
+class GroupMeasurement(Measurement):
+    """One BrokerGroup. A stand-in plays the first set, so the brokers' own coordination is not measured."""
+
+    def __init__(self, arguments):
+        super().__init__(arguments)
+        self.spaces = self.spaces[:1]
+        self.clusters = [(self.spaces[0], f"{GROUP}-{number}") for number in range(arguments.sets)]
+        self.path = f"{CLUSTERS}/namespaces/{self.spaces[0]}/brokergroups"
+
+    def create(self):
+        kind = {"apiVersion": "understudy.dev/v1alpha1", "kind": "BrokerGroup", "metadata": {"name": GROUP}}
+        self.api.call("POST", self.path, {**kind, "spec": {"sets": len(self.clusters), "template": SPEC}})
+
+    def group(self):
+        return self.api.call("GET", f"{self.path}/{GROUP}")
+
+    def lacks(self, kind):
+        """Why a condition of the newest spec is not true."""
+        group = self.group()
+        status = group.get("status", {})
+        condition = next((it for it in status.get("conditions", []) if it["type"] == kind), None)
+        if condition is None or status["observedGeneration"] != group["metadata"]["generation"]:
+            return "a current status"
+        return None if condition["status"] == "True" else condition["message"]
+
+    def until(self, kind, within):
+        await_(f"the condition {kind}", within, lambda: self.lacks(kind))
+
+    def describe(self):
+        status = self.group()["status"]
+        primaries = collections.Counter(it.get("node") for it in status["sets"])
+        pods = self.api.list(f"/api/v1/namespaces/{self.spaces[0]}/pods")
+        brokers = [pod for pod in pods if "understudy.dev/group" in pod["metadata"]["labels"]]
+        places = {(pod["metadata"]["labels"]["app.kubernetes.io/instance"], pod["spec"].get("nodeName")) for pod in brokers}
+        by_node = collections.Counter(pod["spec"].get("nodeName") for pod in brokers)
+        size = len(json.dumps(status, separators=(",", ":"))) / 1024
+        say(f"    {status['setCount']} sets, {status['vhostCount']} virtual hosts, status {size:.1f} KiB")
+        say(f"    per node: primaries {sorted(primaries.values())}, brokers {sorted(by_node.values())}")
+        say(f"    {len(brokers) - len(places)} brokers share a node with another broker of their set")
+
+    def remove_a_set(self):
+        self.clusters.pop()
+        body = {"spec": {"sets": len(self.clusters)}}
+        self.api.call("PATCH", f"{self.path}/{GROUP}", body, "application/merge-patch+json")
+        self.until("Ready", READY_WITHIN)
+
+    def run(self):
+        operator = self.begin()
+        say(f"one group of {len(self.clusters)} sets on {NODES} nodes, with {REPLICAS} stand-ins each")
+        self.phase("created", operator, self.create)
+        self.phase("ready", operator, lambda: self.until("Ready", CREATED_WITHIN + READY_WITHIN))
+        self.describe()
+        self.phase("primaries spread", operator, lambda: self.until("PrimariesSpread", SPREAD_WITHIN))
+        self.describe()
+        self.settle_and_rest("a steady time", operator)
+
         operator.end()
-        return 0 if met else 1
+        operator = self.start()
+        self.phase("another operator, all watched", operator, lambda: self.work_done(operator, RESTARTED_WITHIN))
+        self.phase("one set removed", operator, self.remove_a_set)
+        self.describe()
+        return self.conclude(operator)
 
 
 def main():
@@ -330,7 +404,11 @@ def main():
     parser.add_argument("--steady", type=float, default=60, metavar="SECONDS")
     parser.add_argument("--silent", action="store_true", help="no stand-ins: every connection to a broker is refused")
     parser.add_argument("--brief", action="store_true", help="the first operator only")
-    sys.exit(Measurement(parser.parse_args()).run())
+    parser.add_argument("--sets", type=int, help="measure one BrokerGroup of this many sets instead of separate clusters")
+    arguments = parser.parse_args()
+    if arguments.sets is not None and (arguments.sets < 2 or arguments.silent):
+        parser.error("--sets needs at least 2 sets, and cannot be combined with --silent")
+    sys.exit((GroupMeasurement if arguments.sets else Measurement)(arguments).run())
 
 
 if __name__ == "__main__":

@@ -157,7 +157,7 @@ fn with_gateways(replicas: u8) -> Value {
 }
 
 /// Ends the load, and requires that no connection was lost and no message was lost or repeated.
-async fn undisturbed(load: Load) -> Result<Aftermath> {
+pub(crate) async fn undisturbed(load: Load) -> Result<Aftermath> {
     let aftermath = load.finish().await?;
     let disconnects = aftermath.reconnects + aftermath.consumer_reconnects;
     ensure!(disconnects == 0 && aftermath.errors.is_empty() && aftermath.account.repeated() == 0, "{aftermath:?}");

@@ -13,6 +13,7 @@ mod clock_skew;
 mod dns;
 mod everything;
 mod gateway;
+mod group;
 mod killed;
 mod kubectl;
 mod lease_contended;

@@ -8,11 +8,12 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use understudy_e2e::{Cluster, eventually, kill_process, with_temp_ns};
+use understudy_loadgen::Target;
 
 use crate::{PATIENCE, small};
 
 /// A connection to a dead primary's address may hang until kube-proxy has the new one.
-const REQUEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
+pub(crate) const REQUEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make e2e"]
@@ -33,10 +34,10 @@ async fn the_api_answers_through_the_services_across_a_failover() {
 async fn await_api(cluster: &Cluster) -> Result<()> {
     let hosts = |host: &str, _: &str| vec![host.to_owned(), host.replacen('.', "-any.", 1)];
     let target = cluster.target_at(hosts).await?;
-    let credentials = STANDARD.encode(format!("{}:{}", target.user, target.password));
     for host in &target.addresses {
         eventually(format!("the API at {host} to name the primary"), PATIENCE, async || {
-            let reported = timeout(REQUEST_TIMEOUT, read_cluster(host, &credentials)).await??;
+            let read = request(host, &target, "GET", "/api/understudy/cluster", &Value::Null);
+            let reported = timeout(REQUEST_TIMEOUT, read).await??;
             let primary = cluster.primary().await?.name.to_string();
             ensure!(reported["primary"] == primary, "the primary is {primary}, but the API reports {reported}");
             Ok(())
@@ -46,15 +47,20 @@ async fn await_api(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-async fn read_cluster(host: &str, credentials: &str) -> Result<Value> {
-    let mut stream = TcpStream::connect((host, 15_672)).await?;
+/// Sends one request as the user of `login`, and requires success. `Null` stands for no body, in both directions.
+pub(crate) async fn request(host: &str, login: &Target, method: &str, path: &str, body: &Value) -> Result<Value> {
+    let credentials = STANDARD.encode(format!("{}:{}", login.user, login.password));
+    let body = if body.is_null() { String::new() } else { body.to_string() };
     let request = format!(
-        "GET /api/understudy/cluster HTTP/1.0\r\nHost: {host}:15672\r\nAuthorization: Basic {credentials}\r\n\r\n"
+        "{method} {path} HTTP/1.0\r\nHost: {host}:15672\r\nAuthorization: Basic {credentials}\r\n\
+         Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
+        body.len()
     );
+    let mut stream = TcpStream::connect((host, 15_672)).await?;
     stream.write_all(request.as_bytes()).await?;
     let mut response = String::new();
     stream.read_to_string(&mut response).await?;
     let (head, body) = response.split_once("\r\n\r\n").context("the response is incomplete")?;
-    ensure!(head.split(' ').nth(1) == Some("200"), "{response}");
-    Ok(serde_json::from_str(body)?)
+    ensure!(head.split(' ').nth(1).is_some_and(|status| status.starts_with('2')), "{response}");
+    Ok(if body.is_empty() { Value::Null } else { serde_json::from_str(body)? })
 }

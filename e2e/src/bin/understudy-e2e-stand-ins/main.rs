@@ -4,6 +4,8 @@
 //! For measuring an operator that looks after many clusters (`e2e/scale/run`), where all pods' addresses are this machine's. It
 //! stores nothing, serves no client, replicates nothing, elects nobody, and asks nobody for a certificate.
 
+mod catalog;
+
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -130,6 +132,7 @@ async fn serve(world: &World, listener: TcpListener) -> Result<()> {
     let control = wire::control_server::ControlServer::new(Control(world.clone()));
     tonic::transport::Server::builder()
         .add_service(control)
+        .add_service(wire::management_server::ManagementServer::new(catalog::Catalog::default()))
         .serve_with_incoming(ReceiverStream::new(connections))
         .await
         .context("gRPC")
@@ -208,6 +211,14 @@ impl World {
                 eprintln!("Lease {}/{}: {error}", key.0, key.1);
             }
         }
+    }
+
+    /// The cluster of the broker at this address, and the identity of its pod `to` as a Lease names it.
+    fn successor(&self, address: IpAddr, to: &str) -> Option<(Key, String)> {
+        let known = self.known();
+        let cluster = &known.brokers.get(&address)?.cluster;
+        let broker = known.brokers.values().find(|broker| broker.cluster == *cluster && broker.pod == to)?;
+        Some((cluster.clone(), format!("{}/{}/{}", broker.pod, broker.store, broker.process)))
     }
 
     /// What the broker at this address says; `None`: there is none.
@@ -334,8 +345,16 @@ impl wire::control_server::Control for Control {
         Ok(Response::new(wire::FollowReply {}))
     }
 
-    async fn hand_over(&self, _: Request<wire::HandOverRequest>) -> Answer<wire::HandOverReply> {
-        Err(Status::unimplemented("a stand-in"))
+    async fn hand_over(&self, request: Request<wire::HandOverRequest>) -> Answer<wire::HandOverReply> {
+        let address = request.local_addr().ok_or_else(|| Status::internal("no address"))?.ip();
+        let wire::HandOverRequest { epoch, to, .. } = request.into_inner();
+        let successor = self.0.successor(address, &to).ok_or_else(|| Status::failed_precondition("no such backup"))?;
+        let ((namespace, name), holder) = successor;
+        let patch = Patch::Merge(json!({ "spec": { "holderIdentity": holder, "leaseTransitions": epoch + 1 } }));
+        let leases: Api<Lease> = Api::namespaced(self.0.client.clone(), &namespace);
+        let written = leases.patch(&name, &PatchParams::default(), &patch).await;
+        written.map_err(|error| Status::unavailable(error.to_string()))?;
+        Ok(Response::new(wire::HandOverReply { epoch: epoch + 1, primary: to }))
     }
 
     async fn administer(&self, _: Request<wire::AdministerRequest>) -> Answer<wire::AdministerReply> {
