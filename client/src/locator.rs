@@ -91,6 +91,11 @@ impl Locator {
         self.0.outputs.primary.subscribe()
     }
 
+    /// Whether another clone exists.
+    pub(crate) fn is_shared(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
+    }
+
     pub(crate) fn has_primary(&self) -> bool {
         self.0.outputs.primary.borrow().is_some()
     }

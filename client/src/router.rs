@@ -122,6 +122,10 @@ impl Router {
         Set { name: None, locator: self.0.first.clone() }
     }
 
+    pub(crate) fn active_sets(&self) -> usize {
+        self.state().membership.as_ref().map_or(1, |membership| membership.active().len())
+    }
+
     /// The next active set that has a primary. If there is none, any member that has one, because it can redirect.
     pub(crate) fn next_for_login(&self, except: Option<&Set>) -> Option<Set> {
         let state = &mut *self.state();
@@ -168,7 +172,11 @@ impl Router {
     /// Returns the set that a redirect names. `from` is the state of the set that sent it.
     pub(crate) fn handle_redirect(&self, virtual_host: &ShortStr, from: SetState, to: &str) -> Result<Set, String> {
         let state = &mut *self.state();
-        let set = self.watch(state, to)?;
+        let set = match self.watch(state, to) {
+            // It may be the first set, which reports its name only when it has a primary.
+            Err(_) if state.first_name.is_none() => self.first_set(),
+            set => set?,
+        };
         match from {
             SetState::Active => state.placements.insert(Instant::now(), virtual_host, to),
             // The virtual host may be spread, and then every active set serves it.
@@ -177,13 +185,15 @@ impl Router {
         Ok(set)
     }
 
-    /// Before the first login, the brokers' announcements are the only source.
+    /// Uses the primaries' announcements for what no login has told yet.
     fn learn_from_watches(&self, state: &mut State) {
-        if state.membership.is_some() || !self.is_routing() {
-            return;
-        }
-        let others = state.others.keys().filter_map(|name| self.watched(state, name));
-        let reported = [self.first_set()].into_iter().chain(others).find_map(|set| {
+        let unknown: Vec<_> = match (&state.first_name, &state.membership) {
+            _ if !self.is_routing() => return,
+            (Some(_), _) => return,
+            (None, Some(_)) => Vec::new(),
+            (None, None) => state.others.keys().filter_map(|name| self.watched(state, name)).collect(),
+        };
+        let reported = [self.first_set()].into_iter().chain(unknown).find_map(|set| {
             let membership = Membership::parse(&set.locator.server_properties()?)?;
             membership.is_from(&set).then_some((set, membership))
         });
@@ -193,14 +203,15 @@ impl Router {
     }
 
     fn learn(&self, state: &mut State, from: &Set, membership: Membership) {
-        if from.name.is_none() && state.first_name.as_deref() != Some(membership.sender()) {
+        let names_first = from.name.is_none() && state.first_name.as_deref() != Some(membership.sender());
+        if names_first {
             state.others.remove(membership.sender());
             state.first_name = Some(membership.sender().to_owned());
         }
-        if state.membership.as_ref().is_none_or(|known| known.sets() != membership.sets()) {
-            tracing::info!("the group's sets are {}", escape(&membership.sets().join(", ")));
-            // Sessions keep the locators that they use.
-            state.others.retain(|name, _| membership.sets().contains(name));
+        // A set with an old catalog omits new sets. Replacing a locator that sessions use would duplicate its watches.
+        state.others.retain(|name, locator| locator.is_shared() || membership.sets().contains(name));
+        if names_first || state.membership.as_ref().is_none_or(|known| known.sets() != membership.sets()) {
+            tracing::debug!("the group's sets are {}", escape(&membership.sets().join(", ")));
             self.watch_all(state, membership.sets());
         }
         state.membership = Some(membership);
@@ -208,7 +219,8 @@ impl Router {
 
     fn watch_all(&self, state: &mut State, names: &[String]) {
         for name in names {
-            if let Err(problem) = self.watch(state, name) {
+            // Until the first set has reported its name, any of these may be it.
+            if let (Err(problem), Some(_)) = (self.watch(state, name), &state.first_name) {
                 tracing::warn!("cannot watch a set of the group: {}", escape(&problem));
             }
         }

@@ -22,7 +22,8 @@ pub struct Arguments {
     #[arg(long, env = "UNDERSTUDY_GATEWAY_BROKERS", value_name = "HOST:PORT", value_delimiter = ',', required = true)]
     pub(crate) brokers: Vec<String>,
     /// AMQP address of a broker in another set of the group. Repeat it, or separate entries with commas, for each broker
-    /// and set. Default: only --set-address locates sets.
+    /// and set. With --set-address, NAME alone is enough; it lets the gateway start while the first set has no primary.
+    /// Default: only --set-address locates sets.
     #[arg(long = "set", env = "UNDERSTUDY_GATEWAY_SETS", value_name = "NAME=HOST:PORT", value_delimiter = ',')]
     pub(crate) sets: Vec<String>,
     /// Comma-separated AMQP addresses of any set that --set does not name, as HOST:PORT with {set} in place of the set's

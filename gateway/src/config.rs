@@ -50,7 +50,9 @@ pub(crate) struct Limits {
 pub enum ConfigError {
     #[error("--brokers contains {0:?}; each entry must be HOST:PORT, such as orders-nodes.shop.svc:5672 or [::1]:5672")]
     Broker(String),
-    #[error("--set contains {0:?}; each entry must be NAME=HOST:PORT, such as shop-1=10.0.0.7:5672")]
+    #[error(
+        "--set contains {0:?}; each entry must be NAME=HOST:PORT, such as shop-1=10.0.0.7:5672, or with --set-address only NAME"
+    )]
     Set(String),
     #[error(
         "--set-address contains {0:?}; each entry must be HOST:PORT with {{set}} in the host, such as {{set}}-nodes.shop.svc:5672"

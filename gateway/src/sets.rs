@@ -18,7 +18,7 @@ pub(crate) struct Sets {
 }
 
 impl Sets {
-    /// `entries` have the form `NAME=HOST:PORT`.
+    /// `entries` have the form `NAME=HOST:PORT`, or `NAME` for a set that a template locates.
     pub(crate) fn parse(
         entries: &[String],
         templates: &[String],
@@ -27,6 +27,10 @@ impl Sets {
         let templates = templates.iter().map(|template| template.trim().to_owned()).collect();
         let mut sets = Self { templates, server_name, ..Self::default() };
         for entry in entries {
+            if !sets.templates.is_empty() && is_host_name(entry.trim()) {
+                sets.named.entry(entry.trim().to_owned()).or_default();
+                continue;
+            }
             let parts = entry.trim().split_once('=').filter(|(name, at)| !name.is_empty() && host_of(at).is_some());
             let (name, address) = parts.ok_or_else(|| ConfigError::Set(entry.clone()))?;
             sets.add(name, address.to_owned());
@@ -84,7 +88,7 @@ impl SetAddresses for Sets {
     }
 
     fn locate(&self, set: &str) -> Result<LocatorConfig, String> {
-        let addresses = match self.named.get(set) {
+        let addresses = match self.named.get(set).filter(|addresses| !addresses.is_empty()) {
             Some(addresses) => addresses.clone(),
             None if !self.templates.is_empty() && is_host_name(set) => {
                 self.templates.iter().map(|template| template.replace(PLACEHOLDER, set)).collect()
@@ -115,7 +119,8 @@ mod tests {
 
     #[test]
     fn a_named_set_overrides_the_template() {
-        let sets = sets(&["a=h1:1", "a=[::1]:2"], Some("{set}-nodes.shop:5672,{set}-any:1"), None).unwrap();
+        let sets = sets(&["a=h1:1", "a=[::1]:2", "shop-1"], Some("{set}-nodes.shop:5672,{set}-any:1"), None).unwrap();
+        assert_eq!(sets.names(), ["a", "shop-1"]);
         assert_eq!(sets.locate("a").unwrap().addresses, ["h1:1", "[::1]:2"]);
         assert_eq!(sets.locate("shop-1").unwrap().addresses, ["shop-1-nodes.shop:5672", "shop-1-any:1"]);
         assert!(sets.locate("a.b:1").unwrap_err().contains("no address for set 'a.b:1'"));

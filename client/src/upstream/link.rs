@@ -106,7 +106,9 @@ impl Upstream {
             Some(_) if self.renewal.is_unsent() => self.retry(end.to_string()),
             // 320 means that this broker is not the primary, or no longer is.
             Some(fault) if fault.code != ReplyCode::ConnectionForced => {
-                self.handle_refusal(FailureKind::AccessRevoked, fault);
+                if !self.route_refusal(&fault) {
+                    self.handle_refusal(FailureKind::AccessRevoked, fault);
+                }
             }
             _ => self.retry(end.to_string()),
         }

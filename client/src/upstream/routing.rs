@@ -21,6 +21,11 @@ pub(super) struct Routing {
     /// `None` until the set has sent its server properties on the current link.
     set_state: Option<SetState>,
     has_used_cache: bool,
+    /// A redirect named the current set, so its refusal is final.
+    is_named: bool,
+    has_asked_first_set: bool,
+    /// Refusals by sets that were at their connection limit.
+    full_sets: usize,
     /// Changes of set, after which further ones back off.
     detours: u32,
     wait: Duration,
@@ -31,7 +36,18 @@ pub(super) struct Routing {
 impl Routing {
     pub(super) fn new(router: Router, set: Set) -> Box<Self> {
         let check_at = Instant::now() + FIRST_WAIT;
-        Box::new(Self { router, set, set_state: None, has_used_cache: false, detours: 0, wait: FIRST_WAIT, check_at })
+        Box::new(Self {
+            router,
+            set,
+            set_state: None,
+            has_used_cache: false,
+            is_named: false,
+            has_asked_first_set: false,
+            full_sets: 0,
+            detours: 0,
+            wait: FIRST_WAIT,
+            check_at,
+        })
     }
 
     pub(super) fn check_at(&self) -> Instant {
@@ -71,10 +87,30 @@ impl Upstream {
         match routing.router.handle_redirect(virtual_host, routing.set_state.unwrap_or(SetState::Outside), &set) {
             Ok(next) => {
                 self.take_detour(next, format!("redirected to set '{set}'"));
+                self.routing.iter_mut().for_each(|routing| routing.is_named = true);
                 self.events.push_back(UpstreamEvent::Redirected { set });
             }
             Err(text) => self.fail(Failure::new(FailureKind::Refused, Fault { text, ..fault })),
         }
+    }
+
+    /// Asks another set if this one may have refused for reasons of its own. Returns false if the refusal is final.
+    pub(super) fn route_refusal(&mut self, fault: &Fault) -> bool {
+        let Some(routing) = self.routing.as_mut().filter(|routing| !routing.is_named) else { return false };
+        let next = if fault.text.contains("node connection limit (") {
+            // A full broker refuses before it looks at the virtual host.
+            routing.full_sets += 1;
+            routing
+                .router
+                .next_for_login(Some(&routing.set))
+                .filter(|_| routing.full_sets <= routing.router.active_sets())
+        } else {
+            // The set may have an old catalog, without a new user, password or virtual host. The first set's is current.
+            let is_first_time = !std::mem::replace(&mut routing.has_asked_first_set, true);
+            Some(routing.router.first_set())
+                .filter(|first| is_first_time && !first.is_same(&routing.set) && first.has_primary())
+        };
+        next.map(|set| self.take_detour(set, fault.text.clone())).is_some()
     }
 
     /// The virtual host may have left a set that has no primary, so another set is asked from time to time.
@@ -107,7 +143,7 @@ impl Upstream {
     fn switch_to(&mut self, set: Set, delay: Duration) {
         let Some(routing) = &mut self.routing else { return };
         self.locator = set.locator().clone();
-        routing.set = set;
+        (routing.set, routing.is_named) = (set, false);
         routing.check_at = Instant::now() + delay + routing.wait;
         self.drop_link();
         self.failures = 0;

@@ -98,7 +98,9 @@ fn clients_reach_their_virtual_hosts_while_other_sets_fail() {
         assert_eq!(take_all(group.addresses(set)[0], vhost), ["routed"; 3]);
     }
     assert!(gateway.metric("redirects_total") >= 2);
-    assert_closed(&connect(gateway.address, "missing").err().unwrap(), 530, "not found");
+    for _ in 0..3 {
+        assert_closed(&connect(gateway.address, "missing").err().unwrap(), 530, "not found");
+    }
     let mut raw = Raw::connect(gateway.address);
     raw.send(&PROTOCOL_HEADER);
     assert!(!raw.start().server_properties.contains("group"));
@@ -122,6 +124,20 @@ fn clients_reach_their_virtual_hosts_while_other_sets_fail() {
         (0..3).for_each(|_| publish(address, "us", "routed").close());
         assert_eq!(take_all(address, "us"), ["routed"; 3]);
     }
+    // This gateway has heard of the first set only by its name.
+    group.brokers("set-0").for_each(|broker| signal(broker, Signal::CONT));
+    publish(late.address, "/", "first").close();
+}
+
+#[test]
+fn a_full_set_refuses_only_its_own_clients() {
+    let (_places, dir) = (Places::take(4), tempfile::tempdir().unwrap());
+    let group = Group::start(dir.path(), &["--sets=2", "--place=^eu$=set-1", "--broker-arg=--max-connections=8"]);
+    group.run("vhost add eu").unwrap();
+    let _clients = Vec::from_iter((0..8).map(|_| connect(group.gateway(), "eu").unwrap()));
+    // Every other login is at the full set.
+    (0..4).for_each(|_| connect(group.gateway(), "/").unwrap().close());
+    assert_closed(&connect(group.gateway(), "eu").err().unwrap(), 530, "node connection limit");
 }
 
 #[test]
@@ -147,6 +163,7 @@ fn a_move_closes_clients_once_and_the_gateway_follows_it() {
     }
     bystander.publish_confirmed("work", "stays").unwrap();
     assert!(group.run("vhost move shop --to set-7").unwrap_err().contains("set-7"));
+    assert!(group.run("vhost move none --to set-0").unwrap_err().contains("no virtual host 'none'"));
     assert!(group.run("vhost spread shop").is_err(), "it has a queue");
 
     assert_eq!(group.run("group drain set-1").unwrap(), "set-1 is drained\n");

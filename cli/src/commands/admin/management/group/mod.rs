@@ -20,6 +20,11 @@ use crate::output;
 
 const PATH: &str = "/api/understudy/group";
 
+enum Subject<'a> {
+    Vhost(&'a str),
+    Set(&'a str),
+}
+
 pub(crate) async fn run(options: GroupOptions) -> anyhow::Result<ExitCode> {
     match options.command {
         GroupCommand::Status { json, target } => {
@@ -30,7 +35,12 @@ pub(crate) async fn run(options: GroupOptions) -> anyhow::Result<ExitCode> {
         GroupCommand::Drain { set, no_wait, cancel, target } => drain(&connect(target)?, &set, no_wait, cancel).await,
         GroupCommand::Leave { target } => {
             let request = Request { method: Method::DELETE, path: PATH.into(), body: None };
-            connect(target)?.send_repeatable(&request, || {}).await?;
+            // A repeated request finds no group.
+            if let Err(error) = connect(target)?.send_repeatable(&request, || {}).await
+                && !Refusal::is_not_found(&error)
+            {
+                return Err(error);
+            }
             done("the cluster is in no group, and serves all its virtual hosts")
         }
     }
@@ -38,13 +48,13 @@ pub(crate) async fn run(options: GroupOptions) -> anyhow::Result<ExitCode> {
 
 pub(crate) async fn move_vhost(options: MoveVhostOptions) -> anyhow::Result<ExitCode> {
     let MoveVhostOptions { name, to, no_wait, target, .. } = options;
-    let (api, path) = (connect(target)?, format!("vhosts/{}/move", encode(&name)));
+    let api = connect(target)?;
     // The arguments have either `--to` or `--cancel`.
     let Some(to) = to else {
-        change(&api, Method::DELETE, &path, None).await?;
+        change(&api, Method::DELETE, Subject::Vhost(&name), "move", None).await?;
         return done(&format!("virtual host '{name}' is not being moved any more"));
     };
-    change(&api, Method::POST, &path, Some(json!({"to": to}))).await?;
+    change(&api, Method::POST, Subject::Vhost(&name), "move", Some(json!({"to": to}))).await?;
     if no_wait {
         return done(&format!("moving virtual host '{name}' to {to}; `understudy group status` shows the progress"));
     }
@@ -56,17 +66,16 @@ pub(crate) async fn move_vhost(options: MoveVhostOptions) -> anyhow::Result<Exit
 }
 
 pub(crate) async fn spread(name: &str, target: TargetOptions) -> anyhow::Result<ExitCode> {
-    change(&connect(target)?, Method::POST, &format!("vhosts/{}/spread", encode(name)), None).await?;
+    change(&connect(target)?, Method::POST, Subject::Vhost(name), "spread", None).await?;
     done(&format!("virtual host '{name}' is spread over all sets"))
 }
 
 async fn drain(api: &Api<Grpc>, set: &str, no_wait: bool, cancel: bool) -> anyhow::Result<ExitCode> {
-    let path = format!("sets/{}/drain", encode(set));
     if cancel {
-        change(api, Method::DELETE, &path, None).await?;
+        change(api, Method::DELETE, Subject::Set(set), "drain", None).await?;
         return done(&format!("withdrew the request to drain {set}; a drain that the group's spec asks for continues"));
     }
-    change(api, Method::POST, &path, None).await?;
+    change(api, Method::POST, Subject::Set(set), "drain", None).await?;
     if no_wait {
         return done(&format!("draining {set}; `understudy group status` shows the progress"));
     }
@@ -82,13 +91,24 @@ fn connect(target: TargetOptions) -> anyhow::Result<Api<Grpc>> {
 }
 
 /// Each of these requests may be repeated.
-async fn change(api: &Api<Grpc>, method: Method, path: &str, body: Option<Value>) -> anyhow::Result<()> {
-    match api.send_repeatable(&Request { method, path: format!("{PATH}/{path}"), body }, || {}).await {
+async fn change(
+    api: &Api<Grpc>,
+    method: Method,
+    subject: Subject<'_>,
+    action: &str,
+    body: Option<Value>,
+) -> anyhow::Result<()> {
+    let (collection, noun, name) = match subject {
+        Subject::Vhost(name) => ("vhosts", "virtual host", name),
+        Subject::Set(name) => ("sets", "set", name),
+    };
+    let path = format!("{PATH}/{collection}/{}/{action}", encode(name));
+    match api.send_repeatable(&Request { method, path, body }, || {}).await {
         Ok(_) => Ok(()),
         // The group itself may be what is missing.
         Err(error) if Refusal::is_not_found(&error) => {
             read(api).await?;
-            Err(anyhow!("{error}; `understudy group status` lists the sets and virtual hosts"))
+            Err(anyhow!("the group has no {noun} '{name}'; see `understudy group status`"))
         }
         Err(error) => Err(error),
     }
