@@ -1,9 +1,11 @@
 //! Connections to the primaries of the other sets.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -22,16 +24,25 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// For a lookup, a connection, its handshake and one call.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Sets that are dialled at a time. Without a limit, a broker that is short of CPU would finish none of its handshakes in time.
+const MAX_DIALS: usize = 8;
+
 /// For a call to a primary that keeps answering checks. Applying a large catalog takes the longest.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 const CA_RULE: &str = "the certificates in every set's --group-tls-dir must have the same CA";
 
-#[derive(Default)]
 pub(super) struct Channels {
     /// By set. A slot is locked while its set is dialled, so that callers share the attempt.
     slots: Mutex<BTreeMap<String, Slot>>,
+    dials: Semaphore,
     lookups: Lookups,
+}
+
+impl Default for Channels {
+    fn default() -> Self {
+        Self { slots: Mutex::default(), dials: Semaphore::new(MAX_DIALS), lookups: Lookups::default() }
+    }
 }
 
 type Slot = Arc<tokio::sync::Mutex<Option<Checked>>>;
@@ -143,14 +154,23 @@ impl Channels {
             let epoch = CatalogClient::new(channel.clone()).identify(to.clone()).await?.into_inner().epoch;
             Ok(Primary { channel, epoch })
         };
-        if let Some(channel) = known
-            && let Ok(Ok(primary)) = timeout(CHECK_TIMEOUT, identify(channel)).await
-        {
-            return Ok(primary);
+        let dial = async || {
+            let _turn = self.dials.acquire().await;
+            let locator = Locator { addresses, tls, lookups: &self.lookups, timeout: DIAL_TIMEOUT, ca_rule: CA_RULE };
+            let found = locator.find(identify).await.map(|(primary, _)| primary);
+            found.map_err(|why| format!("cannot reach the primary of set '{}': {why}", to.set))
+        };
+        let Some(channel) = known else { return dial().await };
+        let mut check = pin!(identify(channel));
+        match timeout(CHECK_TIMEOUT, &mut check).await {
+            Ok(Ok(primary)) => Ok(primary),
+            Ok(Err(_)) => dial().await,
+            // A primary that is only busy answers on the old connection before it finishes a new handshake.
+            Err(_) => tokio::select! {
+                Ok(primary) = check => Ok(primary),
+                found = dial() => found,
+            },
         }
-        let locator = Locator { addresses, tls, lookups: &self.lookups, timeout: DIAL_TIMEOUT, ca_rule: CA_RULE };
-        let found = locator.find(identify).await;
-        found.map(|(primary, _)| primary).map_err(|why| format!("cannot reach the primary of set '{}': {why}", to.set))
     }
 
     fn slots(&self) -> MutexGuard<'_, BTreeMap<String, Slot>> {

@@ -176,6 +176,7 @@ Brokers serve Prometheus metrics at `/metrics` on port 15692, and the operator o
 [Monitoring](monitoring.md) for scraping, alerts and the dashboard.
 
 - A metric with labels appears once it has a value. The `understudy_amqps_` metrics appear only with TLS for clients.
+- A broker has the `understudy_group_` metrics only as a set of a [group](groups.md).
 - A [gateway](gateway.md) serves its metrics on `--http-listen`. Its `amqps_` metrics appear only with `--tls-listen`.
 - The label `follower` is the name of a backup.
 - A histogram is exported as `_bucket`, `_sum` and `_count` series.

@@ -76,6 +76,22 @@ fn every_set_has_the_same_users_and_settings() {
 }
 
 #[test]
+fn a_shovel_runs_at_the_owner_and_its_own_deletion_reaches_the_catalog() {
+    let group = Group::start(&[1, 1]);
+    let value = json!({
+        "src-uri": "amqp:///a", "src-queue": "in", "dest-uri": "amqp:///a", "dest-queue": "out", "src-delete-after": 1,
+    });
+    let [vhost, component, name] = ["a", "shovel", "once"].map(str::to_owned);
+    let shovel =
+        Change::SetParameter(wire::Parameter { vhost, component, name, value: value.to_string(), resume: false });
+    group.sets[0].administer([add_vhost("a"), declare("a", "in"), declare("a", "out"), shovel]);
+    group.sets[1].client("a").publish_and_close("in", "one");
+    await_true("the shovel has deleted itself", || group.sets[0].definitions(false).unwrap().parameters.is_empty());
+    assert!(group.sets[1].client("a").get("out", true).is_some());
+    same_definitions(&group);
+}
+
+#[test]
 fn a_cluster_joins_with_its_data_once_its_conflicts_are_resolved() {
     let group = Group::standalone(&[1, 1]);
     let [first, joining] = &group.sets[..] else { unreachable!() };
