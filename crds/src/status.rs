@@ -118,7 +118,7 @@ pub struct ReplicaStatus {
     pub role: ReplicaRole,
     /// Whether the replica is in the in-sync set.
     pub in_sync: bool,
-    /// Node that the replica's pod is scheduled on.
+    /// Node that the replica's pod is scheduled on. Reported only if the cluster is a set of a group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
     /// Position of the last record in the replica's log, as `epoch:index`.

@@ -5,10 +5,13 @@
 
 use kube::ResourceExt;
 use understudy_crds::group::ValidatedGroup;
-use understudy_crds::{BrokerCluster, ClusterName, SaslMechanism, ValidatedCluster};
+use understudy_crds::{BrokerCluster, ClientCertificates, ClusterName, SaslMechanism, ValidatedCluster};
 
 use crate::model::assignment::Problem;
 use crate::model::names::{Names, client_tls_secret};
+
+/// The lowest cluster version whose brokers all accept the group flags.
+const GROUPS_SINCE: i64 = 4;
 
 pub(super) fn missing(name: &ClusterName) -> Problem {
     let message = format!("BrokerCluster {name} does not exist in this namespace: create it, or correct spec.join");
@@ -17,28 +20,48 @@ pub(super) fn missing(name: &ClusterName) -> Problem {
 
 /// Checks everything but the initial user.
 pub(super) fn check(group: &ValidatedGroup, cluster: &BrokerCluster) -> Result<(), Problem> {
-    let why = match ValidatedCluster::parse(cluster) {
+    let name = cluster.name_any();
+    let conflict = match ValidatedCluster::parse(cluster) {
         Ok(cluster) => conflict(&group.shared, &cluster),
         Err(error) => Some(format!("its spec is invalid: {error}")),
     };
-    let Some(why) = why else { return Ok(()) };
-    let message = format!("BrokerCluster {} does not fit the group: {why}", cluster.name_any());
-    Err(Problem { reason: "JoinRefused", message })
+    let why = match (conflict, cluster.status.as_ref().and_then(|status| status.cluster_version)) {
+        (Some(why), _) => why,
+        _ if cluster.spec.group.is_some() => return Ok(()),
+        (None, Some(GROUPS_SINCE..)) => return Ok(()),
+        (None, Some(version)) => {
+            format!("it is at cluster version {version}, and groups need {GROUPS_SINCE}; upgrade its image first")
+        }
+        (None, None) => {
+            let message = format!("waiting for BrokerCluster {name} to report its cluster version");
+            return Err(Problem { reason: "SetsPending", message });
+        }
+    };
+    Err(Problem { reason: "JoinRefused", message: format!("BrokerCluster {name} does not fit the group: {why}") })
 }
 
 /// `is_same` is `None` while a user Secret is missing.
-pub(super) fn check_user(name: &ClusterName, catalog: &ClusterName, is_same: Option<bool>) -> Result<(), Problem> {
-    let secret = Names::of(catalog).user_secret();
+pub(super) fn check_user(
+    group: &ValidatedGroup,
+    name: &ClusterName,
+    catalog: &ClusterName,
+    is_same: Option<bool>,
+) -> Result<(), Problem> {
     let (reason, message) = match is_same {
         _ if name == catalog => return Ok(()),
         Some(true) => return Ok(()),
-        Some(false) => (
-            "UserMismatch",
-            format!(
-                "BrokerCluster {name} has another initial user than the first set: set its spec.users.secretName to \
-                 {secret}, and give its clients those credentials"
-            ),
-        ),
+        Some(false) => {
+            // The user Secret of a created set is deleted with the group, which a joined cluster outlives.
+            let remedy = if ValidatedGroup::creates(group.shared.name.as_str(), catalog.as_str()) {
+                "put the credentials in a Secret of your own, and name it in both spec.template.users.secretName and \
+                 the cluster's spec.users.secretName"
+                    .to_owned()
+            } else {
+                let secret = Names::of(catalog).user_secret();
+                format!("set its spec.users.secretName to {secret}, and give its clients those credentials")
+            };
+            ("UserMismatch", format!("BrokerCluster {name} has another initial user than the first set: {remedy}"))
+        }
         None => ("SetsPending", format!("waiting for the user Secrets of {name} and {catalog}")),
     };
     Err(Problem { reason, message })
@@ -58,6 +81,16 @@ fn conflict(shared: &ValidatedCluster, cluster: &ValidatedCluster) -> Option<Str
     if cluster.tokens != shared.tokens {
         let remedy = "give spec.template.clients.tokens and the cluster the same issuers and explicit audiences";
         return Some(format!("it accepts other tokens than the group's sets; {remedy}"));
+    }
+    let restricts_clients = |it: &ValidatedCluster| it.network_policy && it.allowed_sources.clients.is_some();
+    if restricts_clients(cluster) && !restricts_clients(shared) {
+        let remedy = "set spec.template.networkPolicies.clientsFrom";
+        return Some(format!("it restricts its clients, but the group's gateways would admit every source; {remedy}"));
+    }
+    let needs_certificate = clients.tls.iter().any(|tls| tls.client_certificates == ClientCertificates::Required);
+    if needs_certificate && shared.clients.tls.is_some() {
+        let remedy = "set the cluster's spec.clients.tls.clientCertificates to Optional";
+        return Some(format!("it requires client certificates, and gateways have none; {remedy}"));
     }
     let needs_tls = !clients.plaintext || clients.sasl_tls_only.contains(&SaslMechanism::Plain);
     match client_tls_secret(shared) {

@@ -131,7 +131,7 @@ impl<'a> Sets<'a> {
         }
         joining::check(self.group, cluster)?;
         if !follows || !member.is_admitted {
-            joining::check_user(name, catalog, shared.has_same_user.get(name.as_str()).copied())?;
+            joining::check_user(self.group, name, catalog, shared.has_same_user.get(name.as_str()).copied())?;
         }
         if member.is_admitted {
             return Ok(());

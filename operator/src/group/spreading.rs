@@ -23,10 +23,9 @@ use crate::model::node::Nodes;
 const SETTLES_AFTER: Duration = Duration::from_secs(30);
 /// The pause after a change of primary in any set, in which its clients resume.
 const BETWEEN_MOVES: Duration = Duration::from_secs(5);
-/// Reasons of `Ready` that allow a switchover: all is well, or a pod is missing. The others, such as a rolling update,
-/// may move the primary themselves.
-const STEADY_REASONS: [&str; 6] =
-    ["AsSpecified", "Fenced", "NotInSync", "PodFailing", "PodPending", "PodStuckTerminating"];
+/// Reasons of `Ready` that allow a switchover. A reason such as `PodPending` can hide a rolling update, and `Ready`
+/// records no time for a backup that returns while it stays false.
+const STEADY_REASONS: [&str; 2] = ["AsSpecified", "Fenced"];
 
 #[derive(Debug)]
 pub(super) enum Spreading<'a> {
@@ -86,6 +85,7 @@ fn candidate<'a>(member: &'a Member<'a>, nodes: &Nodes, now: jiff::Timestamp) ->
     let backups = backups.filter_map(|it| Some((it.node.as_deref().filter(is_usable)?, it.name.as_str())));
     let is_settled = member.condition("Available").is_some_and(|it| it.status == ConditionStatus::True)
         && !member.is_moving
+        && ready.observed_generation == cluster.metadata.generation
         && STEADY_REASONS.contains(&ready.reason.as_str())
         && primary_changes(cluster).chain([&ready.last_transition_time]).all(|at| age(at, now) >= SETTLES_AFTER);
     Some(Candidate { cluster, node, backups: backups.collect(), is_settled })

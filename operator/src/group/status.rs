@@ -192,7 +192,12 @@ pub(super) async fn write(
     let is_due = before.updated_at.as_ref().is_none_or(|at| age(at, now) >= every);
     if status != before && (is_due || without_counters(&status) != without_counters(&before)) {
         status.updated_at = Some(timestamp(now));
-        patch(client, &group.metadata, json!(status)).await?;
+        let mut value = json!(status);
+        if let Some(gateway) = &status.gateway {
+            // A merge patch removes a field only if it is null.
+            value["gateway"]["image"] = json!(gateway.image);
+        }
+        patch(client, &group.metadata, value).await?;
         let stalled = |status: &BrokerGroupStatus| find(status, "Stalled").map(|it| it.message.clone());
         if let Some(error) = stalled(&status).filter(|error| Some(error) != stalled(&before).as_ref()) {
             let ObjectMeta { name, namespace, .. } = &group.metadata;

@@ -369,7 +369,8 @@ fn replica_status(snapshot: &Snapshot<'_>, name: &str) -> ReplicaStatus {
         name: name.to_owned(),
         role,
         in_sync: snapshot.in_set(name, seen),
-        node: seen.and_then(|seen| seen.pod.as_ref()?.node.clone()),
+        // A CRD from before groups rejects a status with this field.
+        node: snapshot.cluster.group.as_ref().and(seen).and_then(|seen| seen.pod.as_ref()?.node.clone()),
         position: status.and_then(|s| s.last.as_ref()).map(|last| format!("{}:{}", last.epoch, last.index)),
         lag,
         catch_up: status.filter(|_| role == ReplicaRole::CatchingUp).and_then(|s| s.catch_up.as_ref()).map(

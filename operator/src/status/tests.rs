@@ -106,6 +106,18 @@ fn a_replica_of_a_build_that_is_too_old_is_named_with_the_cure() {
     assert_eq!(case.assess(None, 0).cluster_version, Some(1));
 }
 
+#[test]
+fn only_a_set_of_a_group_reports_its_nodes() {
+    let mut case = Case::new();
+    case.scene.observed.handle_pod(&name(0), PodFacts { node: Some("a".into()), ..pod("u0", "c0") });
+    assert_eq!(case.assess(None, 0).replica_statuses[0].node, None);
+    let spec = serde_json::json!({"group": {"name": "shop", "catalog": "orders"}});
+    let metadata = serde_json::json!({"name": "orders", "namespace": "prod", "uid": "u-1"});
+    let set = serde_json::from_value(serde_json::json!({"metadata": metadata, "spec": spec})).unwrap();
+    case.cluster.group = ValidatedCluster::parse(&set).unwrap().group;
+    assert_eq!(case.assess(None, 0).replica_statuses[0].node.as_deref(), Some("a"));
+}
+
 /// What is in force counts, not what is asked for.
 #[test]
 fn settings_that_a_broker_has_not_taken_up_are_said() {

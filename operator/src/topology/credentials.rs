@@ -1,7 +1,7 @@
 //! A User's password and its connection Secret.
 //!
 //! The Secret is the only place where a generated password is kept. The addresses come from the cluster's own user
-//! Secret, so they follow its ports, TLS settings and gateway.
+//! Secret, or from its group's, so they follow its ports, TLS settings and gateway.
 
 use std::collections::BTreeMap;
 
@@ -65,7 +65,14 @@ impl Credentials {
             (None, _) => Some(Alphanumeric.sample_string(&mut rand::rng(), PASSWORD_CHARS)),
         };
         let login = password.as_deref().map(|password| (username, password));
-        let data = entries(&initial, login, &spec.vhost).into_iter().map(|(key, text)| (key, ByteString(text.into())));
+        // A set refuses the virtual hosts of other sets. A set that has outlived its group has only its own address.
+        let group = match &cluster.group {
+            Some(group) => find(cx, &cluster.namespace, &Names::of(&group.name).user_secret()).await?,
+            None => None,
+        };
+        let data = entries(&initial, group.as_ref(), login, &spec.vhost)
+            .into_iter()
+            .map(|(key, text)| (key, ByteString(text.into())));
         let wanted = Secret { metadata: metadata(user), data: Some(data.collect()), ..Secret::default() };
         Ok(Self { password, wanted, stored })
     }
@@ -133,9 +140,17 @@ fn value(secret: &Secret, key: &'static str) -> Result<String, Problem> {
     text(secret, key).map_err(|error| Reason::InvalidSpec.with(error.to_string()))
 }
 
-/// The keys of the Secret. Of `initial`, only hosts, ports and URI schemes are copied.
-fn entries(initial: &Secret, login: Option<(&str, &str)>, vhost: &str) -> BTreeMap<String, String> {
-    let read = |key: &str| String::from_utf8(initial.data.as_ref()?.get(key)?.0.clone()).ok();
+/// The keys of the Secret. Only hosts, ports and URI schemes are copied, from `group` or else from `initial`.
+fn entries(
+    initial: &Secret,
+    group: Option<&Secret>,
+    login: Option<(&str, &str)>,
+    vhost: &str,
+) -> BTreeMap<String, String> {
+    let read = |key: &str| {
+        let (source, key) = group.map_or((initial, key), |group| (group, key.trim_start_matches("gateway-")));
+        String::from_utf8(source.data.as_ref()?.get(key)?.0.clone()).ok()
+    };
     let mut entries = BTreeMap::from([("vhost".to_owned(), vhost.to_owned())]);
     let mut account = String::new();
     if let Some((username, password)) = login {

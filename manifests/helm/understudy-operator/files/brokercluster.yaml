@@ -2676,7 +2676,7 @@ spec:
                       description: Name of the replica's pod.
                       type: string
                     node:
-                      description: Node that the replica's pod is scheduled on.
+                      description: Node that the replica's pod is scheduled on. Reported only if the cluster is a set of a group.
                       nullable: true
                       type: string
                     position:

@@ -3,7 +3,7 @@
 use serde_json::json;
 use understudy_group::SetState;
 
-use super::world::{World, cluster_path, secret_path};
+use super::world::{World, cluster_path, cluster_status, secret_path};
 
 #[tokio::test]
 async fn a_joining_cluster_becomes_the_first_set_and_keeps_its_spec() {
@@ -35,6 +35,32 @@ async fn a_misspelled_name_does_not_become_the_first_set() {
 }
 
 #[tokio::test]
+async fn a_cluster_joins_only_at_a_version_that_supports_groups() {
+    let mut world = World::new(json!({"join": ["orders"]}));
+    world.add_cluster("orders", &json!({}), "secret");
+    for (version, reason, has_joined) in
+        [(None, "SetsPending", false), (Some(3), "JoinRefused", false), (Some(4), "SetJoining", true)]
+    {
+        let mut status = cluster_status("orders", 0);
+        status["clusterVersion"] = json!(version);
+        world.state().statuses.insert("orders".into(), status);
+        world.settle().await;
+        assert!(world.ready().starts_with(reason), "{}", world.ready());
+        assert_eq!(world.status().catalog.is_some(), has_joined);
+        assert_eq!(world.cluster("orders").unwrap()["spec"]["group"].is_object(), has_joined);
+    }
+}
+
+#[tokio::test]
+async fn the_user_secret_of_a_joined_first_set_is_recommended() {
+    let mut world = World::new(json!({"join": ["orders", "billing"]}));
+    world.add_cluster("orders", &json!({}), "secret");
+    world.add_cluster("billing", &json!({}), "another");
+    world.settle().await;
+    assert!(world.condition("Stalled").unwrap().contains("spec.users.secretName to orders-user"));
+}
+
+#[tokio::test]
 async fn the_first_set_stays_after_a_later_join_and_the_loss_of_the_status() {
     let mut world = World::running(json!({"sets": 1})).await;
     world.add_cluster("orders", &json!({}), "generated");
@@ -52,10 +78,7 @@ async fn a_cluster_with_another_user_waits_until_it_has_the_first_sets() {
     world.set_spec(json!({"sets": 1, "join": ["billing"], "placement": [{"pattern": "b", "set": "billing"}]}));
     world.settle().await;
     let stalled = world.condition("Stalled").unwrap();
-    assert!(
-        stalled.starts_with("UserMismatch") && stalled.contains("spec.users.secretName to shop-0-user"),
-        "{stalled}"
-    );
+    assert!(stalled.starts_with("UserMismatch") && stalled.contains("a Secret of your own"), "{stalled}");
     assert_eq!((world.cluster("billing").unwrap()["spec"].take(), world.sent()), (json!({}), "shop-0".into()));
 
     world.api.change(&cluster_path("billing"), |it| it["spec"]["users"] = json!({"secretName": "shop-0-user"}));
@@ -69,7 +92,10 @@ async fn a_cluster_with_another_user_waits_until_it_has_the_first_sets() {
 #[tokio::test]
 async fn a_cluster_that_the_gateways_could_not_use_is_refused() {
     let tls = json!({"clients": {"tls": {}}});
+    let mutual = json!({"secretName": "s", "clientCertificates": "Required", "clientAuthority": {"secretName": "ca"}});
     let table = [
+        (json!({"clients": {"tls": {"secretName": "s"}}}), json!({"clients": {"tls": mutual}}), "gateways have none"),
+        (json!({}), json!({"networkPolicies": {"clientsFrom": []}}), "it restricts its clients"),
         (json!({}), json!({"group": {"name": "other", "catalog": "orders"}}), "a set of the group other"),
         (json!({}), json!({"replicaOf": {"addresses": ["a:1"], "tlsSecretName": "s"}}), "it is a standby"),
         (json!({}), json!({"clients": {"plaintext": "Refuse", "tls": {}}}), "only over TLS"),

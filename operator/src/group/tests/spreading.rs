@@ -73,10 +73,13 @@ async fn a_refused_switchover_is_not_repeated_at_once() {
 
 #[tokio::test]
 async fn only_a_steady_set_moves_and_only_to_a_usable_backup() {
-    let changes: [fn(&World, &mut Value); 6] = [
+    let changes: [fn(&World, &mut Value); 9] = [
         |_, status| status["replicaStatuses"][2]["inSync"] = false.into(),
         |_, status| status["replicaStatuses"][2]["role"] = "Unreachable".into(),
         |_, status| status["conditions"][0]["reason"] = "Rolling".into(),
+        |_, status| status["conditions"][0]["reason"] = "PodPending".into(),
+        |_, status| status["conditions"][0]["reason"] = "NotInSync".into(),
+        |_, status| status["conditions"][0]["observedGeneration"] = 0.into(),
         |world, _| {
             let moving = Some(MoveProgress { to: "shop-2".into(), ..MoveProgress::default() });
             world.state().map.vhosts =

@@ -7,7 +7,7 @@ use serde_json::json;
 use understudy_group::{MoveProgress, VhostStatus};
 use understudy_testkit::FakeApi;
 
-use super::world::World;
+use super::world::{GATEWAYS, World};
 
 async fn quiet() -> World {
     let world = World::running(json!({"sets": 3, "spreadPrimaries": false})).await;
@@ -41,6 +41,18 @@ async fn changing_counters_are_written_twice_a_minute() {
     world.pass(1).await;
     assert_eq!(world.ready(), "SetUnreachable: the first set cannot reach shop-1");
     assert_eq!(world.status().sets[1].messages, 60);
+}
+
+#[tokio::test]
+async fn unreadable_gateways_are_reported_once() {
+    let mut world = quiet().await;
+    assert!(world.status().gateway.unwrap().image.is_some());
+    world.api.refuse(&Method::GET, GATEWAYS, 403, "forbidden");
+    world.pass(60).await;
+    assert_eq!(world.status().gateway.unwrap().image, None);
+    world.api.take_requests();
+    world.settle().await;
+    assert_eq!(world.api.take_writes(), [""; 0]);
 }
 
 #[tokio::test]

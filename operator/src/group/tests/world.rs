@@ -192,6 +192,7 @@ pub(super) fn cluster_status(name: &str, primary: usize) -> Value {
     json!({
         "primary": format!("{name}-{primary}"),
         "epoch": 1,
+        "clusterVersion": 4,
         "replicaStatuses": Vec::from_iter(["a", "b", "c"].into_iter().enumerate().map(replica)),
         "conditions": [condition("Ready"), condition("Available")],
     })
@@ -207,7 +208,7 @@ impl ClusterAccess for Brokers {
             let status = self.state.lock().unwrap().statuses.get(name).cloned();
             cluster["status"] = status.unwrap_or_else(|| cluster_status(name, 0));
             for condition in cluster["status"]["conditions"].as_array_mut().unwrap() {
-                condition["observedGeneration"] = generation.clone();
+                condition.as_object_mut().unwrap().entry("observedGeneration").or_insert(generation.clone());
             }
             cluster["metadata"]["generation"] = generation;
             Some(serde_json::from_value(cluster).unwrap())

@@ -38,6 +38,24 @@ async fn the_secret_has_the_login_and_the_broker_follows_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn in_a_group_the_secret_has_the_address_of_the_gateways() {
+    let scene = Scene::new();
+    scene.broker().cluster.as_mut().unwrap()["group"] = json!({"name": "all", "catalog": "orders"});
+    let uri = "amqp://app:initial@all-gateway.shop.svc:5672";
+    scene.put_secret("shop/all-user", &[("host", "all-gateway.shop.svc"), ("port", "5672"), ("uri", uri)]);
+    scene.create(USER, json!({}));
+    settle().await;
+    let secret = scene.secret(SECRET).unwrap();
+    assert_eq!(secret["uri"], format!("amqp://team.web:{}@all-gateway.shop.svc:5672", secret["password"]));
+    assert_eq!([&secret["host"], &secret["gateway-host"]], ["all-gateway.shop.svc"; 2]);
+    assert!(!secret.contains_key("tls-uri"));
+
+    scene.api.remove(&secret_path("shop/all-user"));
+    resync().await;
+    assert_eq!(scene.secret(SECRET).unwrap()["host"], "orders.shop.svc");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_service_account_has_no_password_and_its_secret_only_the_address() {
     let scene = Scene::new();
     scene.create(USER, json!({"serviceAccountName": "worker"}));
