@@ -52,7 +52,7 @@ pub(super) async fn get(call: Call) -> Result<Response> {
         "epoch": status.epoch.0,
         "cluster_version": status.cluster_version.0,
         "min_in_sync": status.settings.as_ref().map(|settings| settings.min_in_sync),
-        "primary_for_ms": since.as_millis() as u64,
+        "primary_for_ms": call.api().host().own_report().uptime_ms.saturating_sub(since.as_millis() as u64),
         "problems": problems(&status, &reports, &replicas, shared.retained_letters()),
         "replicas": replicas,
         "observers": observers(&call),

@@ -18,11 +18,11 @@ pub(super) struct Failovers {
 
 impl Failovers {
     pub(super) fn note(&mut self, status: &NodeStatus, now_ms: u64) {
-        let (primary, at) = match &status.role {
-            RoleStatus::Primary { since, .. } => (&status.me, now_ms.saturating_sub(since.as_millis() as u64)),
+        let primary = match &status.role {
+            RoleStatus::Primary { .. } => &status.me,
             // The log shows that this primary, and not its predecessor, has the epoch.
             RoleStatus::Backup { primary: Some(primary), lost: None, .. } if status.last.epoch == status.epoch => {
-                (primary, now_ms)
+                primary
             }
             _ => return,
         };
@@ -30,7 +30,7 @@ impl Failovers {
         if let Some((known, previous)) = self.current.replace((epoch, primary.clone()))
             && known != epoch
         {
-            self.changes.push_front(Failover { epoch, primary, previous, at });
+            self.changes.push_front(Failover { epoch, primary, previous, at: now_ms });
             self.changes.truncate(KEPT);
         }
     }
