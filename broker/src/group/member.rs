@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use tonic::Status;
 use understudy_core::{AdminCommand, Core};
-use understudy_group::{Catalog, Hints, Join, Report, Stamp, apply};
+use understudy_group::{Catalog, Configuration, GroupState, Held, Hints, Join, Report, Stamp, apply, enter};
 use understudy_proto as wire;
 use understudy_proto::placement_change::Action;
-use understudy_record::ShortStr;
+use understudy_record::{LogId, ShortStr};
 
 use super::service::check_group;
 use super::wire::{configuration, read_configuration};
@@ -16,6 +16,12 @@ use super::{Group, held, state_text};
 /// Problems in one report. The others appear once these are resolved.
 const MAX_PROBLEMS: usize = 8;
 
+const GROUPS_SINCE: u32 = 4;
+
+const OTHER_ORIGIN: &str = "the first set has lost its data since this set joined, so this set ignores its catalog; restore \
+                            the first set from a backup, or start this set without the group flags, run `understudy group \
+                            leave`, and let it join again";
+
 /// What came of the latest catalog.
 #[derive(Default)]
 pub(super) struct Applied {
@@ -23,8 +29,29 @@ pub(super) struct Applied {
     pub(super) epoch: u64,
     /// `None` if it was not applied.
     pub(super) stamp: Option<Stamp>,
+    /// This set only waits to be admitted.
+    pub(super) is_ready: bool,
     pub(super) hints: Hints,
     pub(super) problems: Vec<String>,
+}
+
+/// This set at one moment.
+struct Own {
+    state: Option<GroupState>,
+    vhosts: Vec<Held>,
+    configuration: Configuration,
+    /// The same for the first set.
+    description: wire::SetConfiguration,
+    log: LogId,
+    version: u32,
+}
+
+/// Why a catalog is not applied.
+enum Obstacle {
+    OlderCatalog,
+    Import,
+    NotAdmitted,
+    Problems(Vec<String>),
 }
 
 impl Group {
@@ -32,42 +59,44 @@ impl Group {
     pub(super) async fn receive(&self, catalog: &Catalog) -> Result<Option<wire::SetConfiguration>, Status> {
         let _lock = self.lock_catalog().await;
         self.node.await_earlier_changes().await?;
-        let (epoch, log, set) = (self.node.epoch(), self.node.log_id()?, self.own_set().unwrap_or_default());
-        let read = |core: &Core| (state_text(core), held(core), core.definitions(false));
-        let (text, vhosts, definitions) = self.node.inspect(read).await?;
-        let description = configuration(definitions, log);
-        let own = read_configuration(description.clone()).map_err(Status::internal)?;
-        let not_applied = |problems| self.set_applied(Applied { epoch, problems, ..Applied::default() });
-        match self.parse_state(text)? {
-            Some(state) => {
-                check_group(&state, &catalog.state.spec().id)?;
-                if state.is_first() {
-                    return Err(Status::failed_precondition("this set holds a catalog itself"));
-                }
-                if state.stamp() > catalog.stamp {
-                    return Ok(None);
-                }
-            }
-            None => match Join::check(catalog, set, &own, &vhosts, log) {
-                Join::Ready => tracing::info!(group = catalog.state.spec().name, set, "joining a group"),
-                Join::Import(_) => {
-                    not_applied(Vec::new());
-                    return Ok(Some(description));
-                }
-                Join::Conflicts(conflicts) => {
-                    not_applied(conflicts);
-                    return Ok(None);
-                }
-            },
+        let (epoch, set) = (self.node.epoch(), self.own_set().unwrap_or_default());
+        let (state, mut own) = (catalog.state.for_set(set, catalog.stamp), self.read_own().await?);
+        let mut obstacle = match &own.state {
+            Some(known) => check_member(known, catalog)?,
+            None => own.check_join(catalog, set),
+        };
+        if obstacle.is_none() && !catalog.state.is_admitted(set) {
+            obstacle = Some(Obstacle::NotAdmitted);
         }
-        let changes = apply(catalog, &catalog.state.for_set(set, catalog.stamp), &own, &vhosts, log);
-        let refusals = self.node.run(changes.commands).await?;
-        self.refresh_view().await?;
-        let refusals = refusals.into_iter().map(|why| format!("it cannot apply a part of the catalog: {why}"));
-        let problems = changes.problems.into_iter().chain(refusals).collect();
-        // A cluster whose version is too low refuses the state.
-        let stamp = self.state().await?.map(|state| state.stamp()).filter(|stamp| *stamp == catalog.stamp);
-        self.set_applied(Applied { epoch, stamp, hints: catalog.hints.clone(), problems });
+        if obstacle.is_none() && own.state.is_none() {
+            let refusals = self.node.run(enter(catalog, &state, &own.vhosts)).await?;
+            // Its clients may have created something since the check.
+            own = self.read_own().await?;
+            obstacle =
+                if own.state.is_some() { own.check_join(catalog, set) } else { Some(Obstacle::Problems(refusals)) };
+            match obstacle {
+                Some(_) => _ = self.node.run(vec![AdminCommand::SetGroup { state: String::new() }]).await?,
+                None => tracing::info!(group = state.spec().name, set, "joined a group"),
+            }
+        }
+        let nothing = Applied { epoch, ..Applied::default() };
+        self.set_applied(match obstacle {
+            Some(Obstacle::OlderCatalog) => return Ok(None),
+            Some(Obstacle::Import) => {
+                self.set_applied(nothing);
+                return Ok(Some(own.description));
+            }
+            Some(Obstacle::Problems(problems)) => Applied { problems, ..nothing },
+            Some(Obstacle::NotAdmitted) => Applied { is_ready: true, ..nothing },
+            None => {
+                let changes = apply(catalog, &state, &own.configuration, &own.vhosts, own.log);
+                let refusals = self.node.run(changes.commands).await?;
+                self.refresh_view().await?;
+                let refusals = refusals.into_iter().map(|why| format!("it cannot apply a part of the catalog: {why}"));
+                let problems = changes.problems.into_iter().chain(refusals).collect();
+                Applied { stamp: Some(catalog.stamp), hints: catalog.hints.clone(), problems, ..nothing }
+            }
+        });
         Ok(None)
     }
 
@@ -83,6 +112,7 @@ impl Group {
             primary: self.node.shared().status.borrow().me.name.to_string(),
             epoch,
             applied: applied.stamp.filter(|_| applied.epoch == epoch),
+            is_ready: applied.is_ready,
             vhosts,
             moving: moving.map(Report::progress),
             problems: applied.problems.clone(),
@@ -123,6 +153,14 @@ impl Group {
         Ok(self.node.run(vec![command]).await?.pop())
     }
 
+    async fn read_own(&self) -> Result<Own, Status> {
+        let read = |core: &Core| (state_text(core), held(core), core.definitions(false), core.cluster_version());
+        let ((text, vhosts, definitions, version), log) = (self.node.inspect(read).await?, self.node.log_id()?);
+        let description = configuration(definitions, log);
+        let configuration = read_configuration(description.clone()).map_err(Status::internal)?;
+        Ok(Own { state: self.parse_state(text)?, vhosts, configuration, description, log, version })
+    }
+
     fn set_applied(&self, mut applied: Applied) {
         applied.problems.dedup();
         applied.problems.truncate(MAX_PROBLEMS);
@@ -132,4 +170,29 @@ impl Group {
         }
         self.applied.send_replace(Arc::new(applied));
     }
+}
+
+impl Own {
+    fn check_join(&self, catalog: &Catalog, set: &str) -> Option<Obstacle> {
+        if self.version < GROUPS_SINCE {
+            let problem = format!("a group needs cluster version {GROUPS_SINCE}; upgrade all replicas of this set");
+            return Some(Obstacle::Problems(vec![problem]));
+        }
+        match Join::check(catalog, set, &self.configuration, &self.vhosts, self.log) {
+            Join::Ready => None,
+            Join::Import(_) => Some(Obstacle::Import),
+            Join::Conflicts(conflicts) => Some(Obstacle::Problems(conflicts)),
+        }
+    }
+}
+
+fn check_member(state: &GroupState, catalog: &Catalog) -> Result<Option<Obstacle>, Status> {
+    check_group(state, &catalog.state.spec().id)?;
+    if state.is_first() {
+        return Err(Status::failed_precondition("this set holds a catalog itself"));
+    }
+    if !state.has_origin_of(&catalog.state) {
+        return Ok(Some(Obstacle::Problems(vec![OTHER_ORIGIN.to_owned()])));
+    }
+    Ok((state.stamp() > catalog.stamp).then_some(Obstacle::OlderCatalog))
 }

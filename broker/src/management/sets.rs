@@ -67,4 +67,8 @@ impl Sets for OtherSets {
     async fn settle(&self) {
         self.amqp.group().settle().await;
     }
+
+    async fn request_catalog(&self) {
+        self.amqp.group().request_catalog().await;
+    }
 }

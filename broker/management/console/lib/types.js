@@ -146,8 +146,8 @@
 
 /**
  * @typedef {{name: string, state: "joining" | "active" | "draining" | "drained", reachable: boolean,
- *   primary: string | null, vhosts: number, queues: number, messages: number, bytes: number, connections: number,
- *   problem: string | null}} ResourceSet
+ *   primary: string | null, vhosts?: number, queues?: number, messages?: number, bytes?: number, connections?: number,
+ *   problem: string | null}} ResourceSet Only monitors get its load.
  */
 
 /**

@@ -16,7 +16,14 @@ pub(super) async fn get(call: Call) -> Result<Response> {
         let hidden = "ask an administrator for details";
         status.sets.iter_mut().filter_map(|set| set.problem.as_mut()).for_each(|problem| *problem = hidden.to_owned());
     }
-    Ok(response::json(&serde_json::to_value(status).map_err(ApiError::internal)?))
+    let mut map = serde_json::to_value(status).map_err(ApiError::internal)?;
+    if !call.user().is_monitor() {
+        // A set's load includes other users' virtual hosts.
+        for set in map["sets"].as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut) {
+            set.retain(|field, _| !["vhosts", "queues", "messages", "bytes", "connections"].contains(&field.as_str()));
+        }
+    }
+    Ok(response::json(&map))
 }
 
 /// The spec says to which addresses the catalog is sent, so a password is not enough to set it.

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use understudy_core::{Account, AdminCommand, Core};
 use understudy_proto::admin_change::Change;
 use understudy_proto::{DefaultQueueType, PermissionDefinition, VhostDefinition};
-use understudy_record::{QueueType, ShortStr, VhostSpec};
+use understudy_record::{QueueType, ShortStr, VhostRole, VhostSpec};
 
 use super::definitions::Stored;
 use super::queues;
@@ -50,6 +50,7 @@ pub(super) async fn put(call: Call) -> Result<Response> {
         tags: tags.iter().map(|tag| short("tags", tag)).collect::<Result<_>>()?,
     };
     if known.is_some() {
+        refuse_during_deletion(&call, name.clone()).await?;
         let set_type = queue_type.map(|queue_type| AdminCommand::SetDefaultQueueType { vhost: name, queue_type });
         call.primary().administer([AdminCommand::DescribeVhost(spec)].into_iter().chain(set_type).collect()).await?;
     } else {
@@ -72,6 +73,13 @@ pub(super) async fn visible(call: &Call) -> Result<Vec<ShortStr>> {
     let mut names = call.primary().inspect(Core::vhost_names).await?;
     names.retain(|name| call.user().sees(name.as_bytes()) && call.lists(name.as_bytes()));
     Ok(names)
+}
+
+/// In a group, a deletion lasts until every set has taken part.
+async fn refuse_during_deletion(call: &Call, name: ShortStr) -> Result<()> {
+    let reason = format!("vhost '{name}' is still being deleted; repeat the request once every set is reachable");
+    let is_deleting = move |core: &Core| core.placement(&name).is_some_and(|it| it.role == VhostRole::Deleting);
+    if call.primary().inspect(is_deleting).await? { Err(ApiError::unavailable(reason)) } else { Ok(()) }
 }
 
 /// A group also places it.

@@ -67,11 +67,14 @@ impl Routed<'_> {
         let answers = join_all(self.questions(Asked::Directly, SET_TIMEOUT, skipped)).await;
         let answers: Vec<_> = answers.into_iter().flatten().collect();
         let (mut done, mut problems) = (first.filter(|first| first.status().is_success()), Vec::new());
+        let has_effect =
+            done.is_some() || answers.iter().any(|(_, it)| it.as_ref().is_ok_and(|it| it.status().is_success()));
         for (set, answer) in answers {
             match answer {
                 Ok(response) if response.status().is_success() => done = Some(response),
                 Ok(response) if response.status() == StatusCode::NOT_FOUND => {}
-                Ok(response) if response.status().is_client_error() => return Ok(response),
+                // A refusal says that nothing was done.
+                Ok(response) if response.status().is_client_error() && !has_effect => return Ok(response),
                 Ok(response) => problems.push(failure(set, response).await),
                 Err(problem) => problems.push(problem),
             }
@@ -94,8 +97,10 @@ impl Routed<'_> {
                     response => return Err(ApiError::unavailable(failure(set, response).await)),
                 }
             }
+            let user = self.call.user();
+            let is_visible = |vhost: &str| user.is_monitor() || user.sees(vhost.as_bytes());
             let is_across_vhosts = kind != Kind::Clients && self.call.optional("vhost").is_none();
-            let Some(vhost) = is_across_vhosts.then(|| lists::misplaced(&parts)).flatten() else {
+            let Some(vhost) = is_across_vhosts.then(|| lists::misplaced(&parts, is_visible)).flatten() else {
                 return lists::merge(kind, query, parts).await;
             };
             if !pause_before(deadline).await {
@@ -119,18 +124,21 @@ impl Routed<'_> {
         Ok(list::respond_with_one(&self.call, whole.ok_or_else(ApiError::not_found)?))
     }
 
-    /// Does not wait for the other sets once one has the object.
+    /// Does not wait for the other sets once one has succeeded.
     async fn find(&self) -> Result<Response> {
         let mut answers = FuturesUnordered::from_iter(self.questions(Asked::Directly, SET_TIMEOUT, None));
-        let mut problems = Vec::new();
+        let (mut refusal, mut problems) = (None, Vec::new());
         while let Some(answer) = answers.next().await {
             match answer {
-                Some((_, Ok(response))) if response.status() != StatusCode::NOT_FOUND => return Ok(response),
+                Some((_, Ok(response))) if response.status().is_success() => return Ok(response),
+                Some((_, Ok(response))) if response.status() != StatusCode::NOT_FOUND => refusal = Some(response),
                 Some((_, Err(problem))) => problems.push(problem),
                 _ => {}
             }
         }
-        Err(if problems.is_empty() { ApiError::not_found() } else { self.not_done(&problems.join("; ")) })
+        refusal.ok_or_else(|| {
+            if problems.is_empty() { ApiError::not_found() } else { self.not_done(&problems.join("; ")) }
+        })
     }
 
     async fn check(&self) -> Result<Response> {
@@ -197,7 +205,7 @@ impl Routed<'_> {
         wanted.map(|(set, state)| self.ask_member(set, *state, asked, timeout).boxed()).collect()
     }
 
-    /// `None` for a drained set that does not answer at once. It may be gone already.
+    /// `None` for a drained set that does not answer a read at once. A change must reach it, because it may become active again.
     async fn ask_member<'s>(
         &self,
         set: &'s str,
@@ -205,7 +213,7 @@ impl Routed<'_> {
         asked: Asked,
         timeout: Duration,
     ) -> Option<(&'s str, Answer)> {
-        if state == SetState::Drained && set != self.members.first {
+        if state == SetState::Drained && set != self.members.first && self.is_read() {
             let response = self.attempt(set, asked, Instant::now() + OPTIONAL_SET_TIMEOUT).await.ok()?;
             return Some((set, Ok(response)));
         }

@@ -91,12 +91,14 @@ pub(crate) fn encode_part(
     streamed(stream::iter([head]).chain(lines))
 }
 
-/// A virtual host that the parts list twice or not at all, because a move ended between two sets' readings.
-pub(super) fn misplaced(parts: &[Part]) -> Option<String> {
+/// A visible virtual host that the parts list twice or not at all, because a move ended between two sets' readings.
+pub(super) fn misplaced(parts: &[Part], is_visible: impl Fn(&str) -> bool) -> Option<String> {
     let heads = || parts.iter().map(|part| &part.head);
     let mut listed: BTreeSet<_> = heads().flat_map(|head| &head.spread).collect();
-    let twice = heads().flat_map(|head| &head.whole).find(|vhost| !listed.insert(vhost));
-    twice.or_else(|| heads().flat_map(|head| &head.staged).find(|vhost| !listed.contains(vhost))).cloned()
+    let twice = heads().flat_map(|head| &head.whole).find(|vhost| !listed.insert(vhost) && is_visible(vhost));
+    twice
+        .or_else(|| heads().flat_map(|head| &head.staged).find(|vhost| !listed.contains(vhost) && is_visible(vhost)))
+        .cloned()
 }
 
 /// A page is complete before it is answered. A whole list breaks off if a set fails while it is sent.

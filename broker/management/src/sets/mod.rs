@@ -24,6 +24,7 @@ use understudy_group::SetState;
 
 pub(crate) use self::lists::{Head, encode_part};
 pub(crate) use self::owner::has_left;
+use self::placement::Location;
 pub(crate) use self::placement::{Placements, listed_queues};
 use self::scope::{InSpread, Scope};
 pub(crate) use self::spread::{declare, is_spread};
@@ -61,6 +62,9 @@ pub trait Sets: Send + Sync {
 
     /// On the first set, waits until every reachable set has applied the current catalog.
     async fn settle(&self);
+
+    /// On another set, has the catalog applied again soon.
+    async fn request_catalog(&self);
 }
 
 #[derive(Clone, Debug)]
@@ -157,16 +161,24 @@ impl<'a> Routed<'a> {
         match asked {
             Asked::AsOwner => self.serve_as_owner().await,
             Asked::ForPart => self.serve_part().await,
-            Asked::Directly => {
-                let outcome = self.run(None).await;
-                // Also after an error: an import may have been applied in part, and a removal may be a repeat.
-                let changes_catalog = matches!(self.scope, Scope::First | Scope::Vhost(InSpread::Removal));
-                if changes_catalog && !self.is_read() && self.members.is_first() {
-                    self.sets.settle().await;
-                }
-                outcome
-            }
+            Asked::Directly if self.is_read() => self.run(None).await,
+            Asked::Directly => self.serve_change().await,
         }
+    }
+
+    async fn serve_change(&self) -> Result<Response> {
+        if self.call.optional("vhost").is_some() && self.locate().await? == Location::Deleted {
+            return Err(ApiError::not_found());
+        }
+        let outcome = self.run(None).await;
+        // Also after an error: an import may have been applied in part, and a removal may be a repeat.
+        match self.scope {
+            Scope::First | Scope::Vhost(InSpread::Removal) if self.members.is_first() => self.sets.settle().await,
+            // A client may have declared the object again since the first set removed it.
+            Scope::Vhost(InSpread::Removal) => self.sets.request_catalog().await,
+            _ => {}
+        }
+        outcome
     }
 
     /// Runs the handler. Objects outside the catalog get this set's name.

@@ -81,7 +81,7 @@ impl Routed<'_> {
         self.is_read() || (status.is_client_error() && !may_be_rejected)
     }
 
-    async fn locate(&self) -> Result<Location> {
+    pub(super) async fn locate(&self) -> Result<Location> {
         let vhost = self.vhost()?;
         self.call.primary().inspect(move |core| Location::read(core, &vhost)).await
     }

@@ -1,11 +1,12 @@
 //! The management API of any broker shows the group as one broker.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Instant, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 
 use super::{GROUP, Group};
-use crate::harness::{await_true, loopback};
+use crate::harness::{PATIENCE, await_some, await_true, loopback};
 use crate::management::http::{Api, column};
 
 const NONE: Value = Value::Null;
@@ -96,6 +97,8 @@ fn users_have_the_same_access_and_find_their_connections_in_every_set() {
     assert_eq!(column(&user.get("/api/queues"), "name"), json!(["ours"]));
     assert_eq!(user.get("/api/overview")["object_totals"]["queues"], 1);
     user.expect(401, "GET", "/api/queues/a", NONE);
+    let map = user.get(GROUP);
+    assert_eq!([column(&map["vhosts"], "name"), column(&map["sets"], "queues")], [json!(["/"]), json!([null, null])]);
     user.expect(401, "PUT", "/api/queues/%2F/other", NONE);
     user.expect(401, "PUT", "/api/vhosts/c", NONE);
     second.logged_in(None).expect(401, "GET", "/api/queues", NONE);
@@ -168,6 +171,25 @@ fn a_fragmented_queue_is_one_queue() {
 }
 
 #[test]
+fn a_queue_that_is_declared_during_its_deletion_ends_up_in_every_set() {
+    let (_group, [first, second]) = start([1, 1]);
+    let (queue, durable) = ("/api/queues/jobs/work", r#"{"durable": true}"#);
+    for _ in 0..5 {
+        assert!(first.send("PUT", queue, durable).status < 300);
+        std::thread::scope(|scope| {
+            scope.spawn(|| second.expect(204, "DELETE", queue, NONE));
+            // The first set answers this alone.
+            let (bindings, deadline) = (format!("{queue}/bindings"), Instant::now() + PATIENCE);
+            while first.send("GET", &bindings, "").status == 200 && Instant::now() < deadline {}
+            first.expect(201, "PUT", queue, json!({"durable": true}));
+        });
+        await_true("both sets have it", || {
+            column(&first.get(queue)["fragments"], "set") == json!(["shop-0", "shop-1"])
+        });
+    }
+}
+
+#[test]
 fn an_unreachable_set_is_named_and_a_repeated_deletion_reaches_it() {
     let (mut group, [first, _]) = start([1, 1]);
     declare(&first, "jobs", "work", 0);
@@ -180,6 +202,7 @@ fn an_unreachable_set_is_named_and_a_repeated_deletion_reaches_it() {
             ("GET", "/api/queues", "shop-1"),
             ("GET", "/api/connections/some", "shop-1"),
             ("GET", "/api/health/checks/alarms", "shop-1"),
+            ("DELETE", "/api/vhosts/b", "shop-1"),
             ("DELETE", "/api/queues/a/far", "nothing was changed"),
             ("DELETE", "/api/queues/jobs/work", "repeat the request"),
         ] {
@@ -192,6 +215,8 @@ fn an_unreachable_set_is_named_and_a_repeated_deletion_reaches_it() {
         assert_eq!(overview["queue_totals"]["messages"], 1);
         assert_eq!(first.get("/api/nodes?columns=set,running")[1], json!({"set": "shop-1", "running": false}));
     });
+    assert_reason(&first.expect(503, "PUT", "/api/vhosts/b", NONE), "still being deleted");
+    first.expect(404, "PUT", "/api/policies/b/p", json!({"pattern": "", "definition": {"max-length": 1}}));
     group.sets[1].brokers_mut()[0].restart();
     assert_eq!(column(&first.get("/api/queues/jobs/work")["fragments"], "set"), json!(["shop-1"]));
     first.expect(204, "DELETE", "/api/queues/jobs/work", NONE);
@@ -218,11 +243,17 @@ fn requests_follow_moves_and_failovers() {
         is_moving.store(false, Ordering::Relaxed);
         moved.unwrap();
     });
+    let (before, now_ms) = (Instant::now(), UNIX_EPOCH.elapsed().unwrap().as_millis() as u64);
     let switched = last.expect(200, "POST", "/api/understudy/switchover?set=shop-1", NONE);
     assert_eq!(first.get("/api/understudy/cluster?set=shop-1")["primary"], switched["primary"]);
     await_true("the set is in sync", || {
         column(&first.get("/api/understudy/cluster?set=shop-1")["replicas"], "in_sync") == json!([true, true, true])
     });
+    let set = await_some("the new primary has noted the change", || {
+        Some(first.get("/api/understudy/cluster?set=shop-1")).filter(|set| set["primary_for_ms"].as_u64() > Some(1500))
+    });
+    assert!(set["primary_for_ms"].as_u64() <= Some(before.elapsed().as_millis() as u64), "{set}");
+    assert!(set["failovers"][0]["at"].as_u64() >= Some(now_ms), "{set}");
     let primary = group.sets[1].primary_at();
     group.sets[1].brokers_mut()[primary].freeze();
     assert_eq!(last.get("/api/queues?columns=set,messages"), json!([{"set": "shop-1", "messages": 5}]));

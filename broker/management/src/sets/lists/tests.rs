@@ -98,6 +98,7 @@ async fn a_vhost_must_be_listed_exactly_once() {
         for head in &heads {
             parts.push(Part::open("set", Response::new(format!("{head}\n").into())).await.unwrap());
         }
-        assert_eq!(misplaced(&parts).as_deref(), expected, "{heads:?}");
+        assert_eq!(misplaced(&parts, |_| true).as_deref(), expected, "{heads:?}");
+        assert_eq!(misplaced(&parts, |vhost| vhost != "v"), None);
     }
 }
