@@ -170,6 +170,32 @@ tests:
               summary: a/b-1 cannot load its new TLS certificate for clients
               description: The broker keeps using the previous certificate. Its log says what is wrong with the new one.
               runbook_url: https://understudy.dev/docs/troubleshooting.md#certificate
+  - name: a group with an unreachable set and a move that does not end, through a failover
+    interval: 1m
+    input_series:
+      - { series: 'understudy_group_sets_unreachable{namespace="a", cluster="g-0", pod="g-0-0"}', values: "0x2 1x70" }
+      - { series: 'understudy_group_sets_with_problems{namespace="a", cluster="g-0", pod="g-0-0"}', values: "0x72" }
+      - { series: 'understudy_group_move_in_progress{namespace="a", cluster="g-1", pod="g-1-0"}', values: "1x30 0x41" }
+      - { series: 'understudy_group_move_in_progress{namespace="a", cluster="g-1", pod="g-1-1"}', values: "0x30 1x41" }
+    alert_rule_test:
+      - { eval_time: 4m, alertname: UnderstudyGroupDegraded, exp_alerts: [] }
+      - eval_time: 10m
+        alertname: UnderstudyGroupDegraded
+        exp_alerts:
+          - exp_labels: { namespace: a, cluster: g-0, severity: warning }
+            exp_annotations:
+              summary: A set in the group of a/g-0 is unreachable or reports a problem
+              description: It may still apply earlier passwords and permissions. `kubectl understudy group status` names the set and the cause.
+              runbook_url: https://understudy.dev/docs/troubleshooting.md#groups
+      - { eval_time: 50m, alertname: UnderstudyMoveStuck, exp_alerts: [] }
+      - eval_time: 65m
+        alertname: UnderstudyMoveStuck
+        exp_alerts:
+          - exp_labels: { namespace: a, cluster: g-1, severity: warning }
+            exp_annotations:
+              summary: a/g-1 has been moving virtual hosts for an hour
+              description: "`kubectl understudy group status` shows the progress, and why the last attempt failed."
+              runbook_url: https://understudy.dev/docs/troubleshooting.md#groups
   - name: an issuer of short lives
     interval: 1m
     input_series:

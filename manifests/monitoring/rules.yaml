@@ -126,6 +126,22 @@ spec:
             summary: "{{ $labels.namespace }}/{{ $labels.pod }} runs a broker version that is incompatible with its cluster"
             description: The replica cannot join the cluster until it runs a compatible image. Its log names the version that it needs.
             runbook_url: https://understudy.dev/docs/troubleshooting.md#upgrade-needed
+        - alert: UnderstudyGroupDegraded
+          expr: max by (namespace, cluster) (understudy_group_sets_unreachable + understudy_group_sets_with_problems) > 0
+          for: 5m
+          labels: { severity: warning }
+          annotations:
+            summary: "A set in the group of {{ $labels.namespace }}/{{ $labels.cluster }} is unreachable or reports a problem"
+            description: It may still apply earlier passwords and permissions. `kubectl understudy group status` names the set and the cause.
+            runbook_url: https://understudy.dev/docs/troubleshooting.md#groups
+        - alert: UnderstudyMoveStuck
+          expr: max by (namespace, cluster) (understudy_group_move_in_progress) == 1
+          for: 1h
+          labels: { severity: warning }
+          annotations:
+            summary: "{{ $labels.namespace }}/{{ $labels.cluster }} has been moving virtual hosts for an hour"
+            description: "`kubectl understudy group status` shows the progress, and why the last attempt failed."
+            runbook_url: https://understudy.dev/docs/troubleshooting.md#groups
     - name: understudy-queues
       # Only the primary reports these metrics. Dropping `pod` keeps an alert's identity across a failover.
       rules:

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use understudy_core::ConnectionInfo;
 use understudy_node::ClientEvent;
-use understudy_protocol::{ReplyCode, connection, sasl};
+use understudy_protocol::{ReplyCode, connection, discovery, sasl};
 use understudy_record::ShortStr;
 
 use super::{Connection, Declaring};
@@ -86,7 +86,12 @@ impl Connection {
                 self.protocol.open_connection_with_hosts(self.now(), &known_hosts);
             }
             Ok(Err(error)) => {
-                tracing::warn!(peer = %self.peer, user = %self.user, "connection refused: {error}");
+                // A group's gateways find a virtual host's set by trying.
+                if error.code == ReplyCode::ConnectionForced || discovery::redirected_set(&error.text).is_some() {
+                    tracing::debug!(peer = %self.peer, user = %self.user, "connection refused: {error}");
+                } else {
+                    tracing::warn!(peer = %self.peer, user = %self.user, "connection refused: {error}");
+                }
                 self.protocol.close_connection(
                     self.now(),
                     error.code,

@@ -99,6 +99,7 @@ async fn adding_a_set_changes_no_gateway_and_no_other_set() {
         --brokers=shop-0-nodes.prod.svc:5672,shop-0-any.prod.svc:5672
         --set-address={set}-nodes.prod.svc:5672,{set}-any.prod.svc:5672"#]]
     .assert_eq(&arguments(&gateway_pod(&world), ".svc"));
+    assert_eq!(arguments(&gateway_pod(&world), "--set="), "--set=shop-0,shop-1,shop-2");
     world.api.take_writes();
     world.set_spec(json!({"sets": 3, "spreadPrimaries": false}));
     world.settle().await;

@@ -100,6 +100,8 @@ fn arguments(cluster: &ValidatedCluster, gateway: &GatewaySettings) -> Vec<Strin
     ];
     // A template, so that adding a set restarts no gateway.
     arguments.extend(cluster.first_set.as_ref().map(|_| format!("--set-address={}", brokers("{set}"))));
+    // For a gateway that starts while the first set has no primary. A name that does not resolve is harmless.
+    arguments.extend(cluster.first_set.as_ref().map(|_| format!("--set={0}-0,{0}-1,{0}-2", cluster.name)));
     arguments.extend(gateway.max_connections.map(|count| format!("--max-connections={count}")));
     arguments.extend(proxy_protocol_argument(&gateway.proxy_protocol_from));
     if gateway.log_format == LogFormat::Json {
