@@ -1,0 +1,51 @@
+//! Moves of a virtual host between real clusters.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use serde_json::json;
+
+use super::{GROUP, Group};
+
+/// Several batches, and far more than the memory budget.
+const MESSAGES: usize = 400;
+const MESSAGE_BYTES: usize = 64 << 10;
+
+/// More than one request can carry.
+const LARGE_BYTES: usize = 10 << 20;
+
+fn body(number: usize) -> Bytes {
+    let bytes = if number == MESSAGES / 2 { LARGE_BYTES } else { MESSAGE_BYTES };
+    format!("{number:08}").repeat(bytes / 8).into()
+}
+
+#[test]
+fn a_backlog_moves_in_order_while_both_primaries_are_killed() {
+    let mut group = Group::start_with(&[3, 3], json!([]), |it| it.extra.push("--memory-budget=4194304".to_owned()));
+    let mut publisher = group.client("/");
+    publisher.declare("q").unwrap();
+    publisher.select_confirms();
+    (0..MESSAGES).for_each(|number| publisher.publish("q", body(number)));
+    publisher.await_confirms().unwrap();
+
+    // The frozen primary keeps the copy from finishing before the source's is killed.
+    let frozen = group.sets[1].primary_at();
+    group.sets[1].brokers()[frozen].freeze();
+    group.sets[0].expect(202, "POST", &format!("{GROUP}/vhosts/%2F/move"), &json!({"to": "shop-1"}));
+    group.sets[0].fail_over();
+    group.sets[1].brokers_mut()[frozen].kill();
+    let status = group.await_status("the move has ended", |status| {
+        status.vhost("/").is_some_and(|vhost| vhost.set.as_deref() == Some("shop-1") && vhost.moving.is_none())
+    });
+    assert!(status.sets.iter().all(|set| set.problem.is_none()), "{status:?}");
+
+    group.sets[1].brokers_mut()[frozen].restart();
+    group.move_vhost("/", 0);
+    let mut consumer = group.client("/");
+    consumer.consume_without_ack("q").unwrap();
+    for number in 0..MESSAGES {
+        let delivery = consumer.next_delivery(Instant::now() + Duration::from_secs(60)).unwrap();
+        assert!(delivery.body.to_contiguous() == body(number) && !delivery.redelivered, "message {number}");
+    }
+    group.await_status("no copy is left", |status| status.sets.iter().all(|set| set.messages == 0));
+}
