@@ -1,8 +1,9 @@
 //! Makes a set match a catalog. A catalog never deletes messages by omission: only [`Target::Deleting`] does that.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use understudy_core::{AdminCommand, Assignment};
+use understudy_core::AdminCommand;
 use understudy_record::{LogId, ShortStr};
 
 use crate::configuration::{GUEST, Key, localised};
@@ -16,39 +17,52 @@ pub struct Changes {
     pub problems: Vec<String>,
 }
 
+/// The commands with which a joining set becomes a member, before it applies the catalog. It first places the virtual hosts that
+/// it has, because an unplaced one refuses clients once the state is stored.
+pub fn enter(catalog: &Catalog, state: &GroupState, vhosts: &[Held]) -> Vec<AdminCommand> {
+    let assign = |held: &Held| catalog.hints.get(&held.name)?.assignment(held, state);
+    vhosts.iter().filter_map(assign).chain([state.store()]).collect()
+}
+
 /// `state` is the one that the set is to store, from [`GroupState::for_set`]. The other arguments describe the set.
 pub fn apply(catalog: &Catalog, state: &GroupState, own: &Configuration, vhosts: &[Held], log: LogId) -> Changes {
     let wanted = &catalog.configuration;
     let is_deleted = |vhost: &ShortStr| catalog.hints.target(&vhost.to_text()) == Some(&Target::Deleting);
     let stays = |key: &Key| key.vhost().is_none_or(|vhost| wanted.has_vhost(vhost) && !is_deleted(vhost));
 
-    // Once the state is stored, an unplaced virtual host refuses clients. So a joining set first takes those that it keeps.
-    let (taken, assignments): (Vec<_>, Vec<_>) = assignments(catalog, state, vhosts).partition(
-        |command| matches!(command, AdminCommand::Assign { vhost, generation: 1, to: Assignment::Here } if own.has_vhost(vhost)),
-    );
-    let mut changes = Changes { commands: taken, problems: Vec::new() };
-    changes.commands.push(state.store());
-
+    let mut changes = Changes { commands: vec![state.store()], problems: Vec::new() };
     for held in vhosts {
-        let name = short(&held.name);
-        changes.review(held, is_deleted(&name), wanted.has_vhost(&name));
+        changes.review(held, catalog, state.own_set());
     }
-    let surplus = own.items().keys().rev().filter(|key| stays(key) && !wanted.items().contains_key(key));
-    changes.commands.extend(surplus.cloned().map(Key::removal));
+    let is_policy = |(key, _): &(&Key, _)| matches!(key, Key::Policy { .. });
+    let surplus = own.items().iter().rev().filter(|(key, _)| stays(key) && !wanted.items().contains_key(key));
+    let (mut old_policies, surplus): (Vec<_>, Vec<_>) = surplus.partition(is_policy);
+    changes.commands.extend(surplus.into_iter().map(|(key, _)| key.clone().removal()));
     if own.has_open_guest() && !wanted.has_open_guest() && !wanted.has_stored_guest() {
         changes.commands.push(AdminCommand::DeleteUser { name: ShortStr::from_static(GUEST) });
     }
-    for (key, item) in wanted.items().iter().filter(|(key, _)| stays(key)) {
+    // A policy can shield a queue from one of lower priority that drops messages. So policies are set from the highest priority
+    // down, and only then cleared, from the lowest up.
+    let (mut policies, items): (Vec<_>, Vec<_>) =
+        wanted.items().iter().filter(|(key, _)| stays(key)).partition(is_policy);
+    policies.sort_by_key(|(_, item)| Reverse(priority(item)));
+    old_policies.sort_by_key(|(_, item)| priority(item));
+    for (key, item) in items.into_iter().chain(policies) {
         changes.commands.push(match (own.items().get(key), item) {
             (Some(known), _) if known == item => continue,
             (Some(_), AdminCommand::AddVhost(spec)) => AdminCommand::DescribeVhost(spec.clone()),
             _ => localised(item, log),
         });
     }
+    changes.commands.extend(old_policies.into_iter().map(|(key, _)| key.clone().removal()));
     // A virtual host admits clients only after its permissions and policies are in place.
-    changes.commands.extend(assignments);
-    changes.commands.extend_from_slice(wanted.topology());
+    changes.commands.extend(assignments(catalog, state, vhosts));
+    changes.commands.extend(wanted.topology_within_limits());
     changes
+}
+
+fn priority(item: &AdminCommand) -> Option<i64> {
+    if let AdminCommand::SetPolicy { policy, .. } = item { Some(policy.priority) } else { None }
 }
 
 fn assignments(catalog: &Catalog, state: &GroupState, vhosts: &[Held]) -> impl Iterator<Item = AdminCommand> {
@@ -60,8 +74,13 @@ fn assignments(catalog: &Catalog, state: &GroupState, vhosts: &[Held]) -> impl I
 }
 
 impl Changes {
-    fn review(&mut self, held: &Held, is_deleted: bool, is_listed: bool) {
-        let Held { name, role, messages, .. } = held;
+    fn review(&mut self, held: &Held, catalog: &Catalog, own_set: &str) {
+        let Held { name, role, messages, generation, .. } = held;
+        let (hint, is_listed) = (catalog.hints.get(name), catalog.configuration.has_vhost(&short(name)));
+        // A restored first set may still be deleting a predecessor of the same name.
+        let is_deleted = hint.is_some_and(|hint| hint.target == Target::Deleting && hint.generation >= *generation);
+        let is_disputed =
+            hint.zip(held.claim(own_set)).is_some_and(|(hint, own)| hint.generation == *generation && *hint != own);
         let is_stub = held.is_empty && matches!(role, Role::Unplaced | Role::Elsewhere(_));
         match role {
             _ if is_deleted || (is_stub && !is_listed) => {
@@ -70,6 +89,10 @@ impl Changes {
             _ if !is_listed => self.problems.push(format!(
                 "it keeps vhost '{name}' with {messages} messages, which the group does not have; add the vhost to the \
                  group to use or delete it"
+            )),
+            _ if is_disputed => self.problems.push(format!(
+                "it serves vhost '{name}', which the catalog places elsewhere in the same generation; save its messages with \
+                 a shovel, and delete the vhost"
             )),
             Role::Elsewhere(owner) if *messages > 0 => self.problems.push(format!(
                 "it keeps {messages} messages of vhost '{name}', which set '{owner}' owns; to save them, create a backup \

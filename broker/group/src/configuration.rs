@@ -62,8 +62,23 @@ impl Configuration {
         &self.items
     }
 
-    pub(crate) fn topology(&self) -> &[AdminCommand] {
-        &self.topology
+    /// The declarations. A queue limit that was set below the number of queues is lifted for them, or a set would stay without
+    /// queues that the others have.
+    pub(crate) fn topology_within_limits(&self) -> Vec<AdminCommand> {
+        let mut queues = BTreeMap::<&ShortStr, u64>::new();
+        for command in &self.topology {
+            if let AdminCommand::DeclareQueue { vhost, .. } = command {
+                *queues.entry(vhost).or_default() += 1;
+            }
+        }
+        let exceeded = |(vhost, count): (&ShortStr, u64)| match self.items.get(&Key::VhostQueues(vhost.clone()))? {
+            restore @ AdminCommand::SetLimit { of, limit, value: Some(most) } if count > *most => {
+                Some((AdminCommand::SetLimit { of: of.clone(), limit: *limit, value: None }, restore.clone()))
+            }
+            _ => None,
+        };
+        let (lift, restore): (Vec<_>, Vec<_>) = queues.into_iter().filter_map(exceeded).unzip();
+        lift.into_iter().chain(self.topology.iter().cloned()).chain(restore).collect()
     }
 
     pub(crate) fn has_open_guest(&self) -> bool {

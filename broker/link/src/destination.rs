@@ -30,6 +30,11 @@ impl Publisher {
         self.problem.as_deref()
     }
 
+    /// Whether it waits to publish a refused message again.
+    pub(crate) fn is_paused(&self) -> bool {
+        self.paused_until.is_some()
+    }
+
     pub(crate) fn poll_timeout(&self) -> Option<Duration> {
         self.paused_until
     }

@@ -250,7 +250,13 @@ impl Link {
                     self.failures[end as usize] = None;
                 }
             }
-            (End::Destination, Event::Other(event)) => self.publisher.handle(now, event, &self.spec, &mut self.window),
+            (End::Destination, Event::Other(event)) => {
+                self.publisher.handle(now, event, &self.spec, &mut self.window);
+                // Closing returns the refused messages to their fragment, where other sets can take them.
+                if self.spec.kind == Kind::Fragment && self.publisher.is_paused() {
+                    self.stop(now, false);
+                }
+            }
             (End::Source, Event::Other(ClientEvent::Delivery(_, delivery))) => self.take(delivery, unix_seconds),
             (End::Source, Event::Other(ClientEvent::Method(_, Method::BasicCancel(_)))) => {
                 self.fail(now, end, &Failure::new("the consumer was cancelled; the queue may have been deleted"));

@@ -1,7 +1,7 @@
 //! Runs the links that pull messages into this set's fragments, and tells them how many to take.
 //!
-//! A queue has one link per other set, but only while clients here consume from it or that set is draining. One inspection per
-//! interval reads the demand of those queues. Unused queues cost nothing.
+//! A queue has one link per other set, but only while clients here consume from it or that set is draining. Two inspections per
+//! interval read the demand and the room of those queues. Unused queues cost nothing.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,6 +12,7 @@ use understudy_core::{Core, FragmentDemand};
 use understudy_group::SetState;
 use understudy_link::{Demand, LinkSpec, Reading, Status};
 use understudy_management::{LinkId, LinkKind, LinkReport, LinkState};
+use understudy_node::Flow;
 use understudy_record::{QueueId, ShortStr, VhostRole};
 
 use super::LinkMetrics;
@@ -27,6 +28,9 @@ const MAX_PULLING: usize = 2000;
 /// How long a link stays connected after it was last wanted, and the length of a turn.
 const LINGER: Duration = Duration::from_secs(10);
 
+/// How long a link stays down after its fragment has refused a message. Each attempt adds to the messages' delivery counts.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(3);
+
 pub(super) struct Fragments {
     amqp: Arc<Amqp>,
     metrics: LinkMetrics,
@@ -41,6 +45,7 @@ struct Entry {
     status: watch::Receiver<Status>,
     since: SystemTime,
     wanted_at: Instant,
+    ended_at: Option<Instant>,
     /// What it had moved before the demand was last read.
     forwarded: u64,
 }
@@ -96,7 +101,10 @@ impl Fragments {
         let (mut read_for, mut is_receiving, mut all) = (None, false, Vec::new());
         let started = Instant::now();
         loop {
-            let [active, draining] = [SetState::Active, SetState::Draining].map(|state| self.other_sets(state));
+            // A link would only keep messages from the other sets while it cannot publish them.
+            let is_blocked = matches!(*self.amqp.flow.borrow(), Flow::Blocked(_));
+            let sources = |state| if is_blocked { Vec::new() } else { self.other_sets(state) };
+            let [active, draining] = [SetState::Active, SetState::Draining].map(sources);
             let (current, needs_all) = (*index.borrow_and_update(), !draining.is_empty());
             if read_for.replace((current, needs_all)) != Some((current, needs_all)) && current.is_some() {
                 (is_receiving, all) = self.amqp.inspect(move |core| read_topology(core, needs_all)).await?;
@@ -118,9 +126,20 @@ impl Fragments {
                 all.iter().flat_map(|into| draining.iter().map(move |from| Pull { into, from, messages: u64::MAX })),
             );
             take_turns(&mut pulls, started.elapsed());
+            self.limit_to_room(&mut pulls).await?;
             self.apply(&pulls, |set| is_receiving && (active.contains(set) || draining.contains(set)));
             tokio::time::sleep(INTERVAL).await;
         }
+    }
+
+    async fn limit_to_room(&self, pulls: &mut [Pull<'_>]) -> Option<()> {
+        let queues: Vec<_> = pulls.iter().map(|pull| pull.into.id).collect();
+        if !queues.is_empty() {
+            let read = |core: &Core| queues.into_iter().map(|queue| core.fragment_room(queue)).collect::<Vec<_>>();
+            let rooms = self.amqp.inspect(read).await?;
+            pulls.iter_mut().zip(rooms).for_each(|(pull, room)| pull.messages = pull.messages.min(room));
+        }
+        Some(())
     }
 
     fn other_sets(&self, state: SetState) -> Vec<ShortStr> {
@@ -132,7 +151,7 @@ impl Fragments {
 
     fn apply(&self, pulls: &[Pull<'_>], is_source: impl Fn(&ShortStr) -> bool) {
         let (mut entries, now) = (self.entries(), Instant::now());
-        entries.retain(|_, entry| !entry.control.is_closed());
+        entries.retain(|_, entry| !entry.is_over(now));
         for pull in pulls {
             let key = (pull.into.id, pull.from.clone());
             if pull.messages > 0 || entries.contains_key(&key) {
@@ -158,7 +177,7 @@ impl Fragments {
         let ((control, controlled), (reporter, status)) =
             (watch::channel(Control::default()), watch::channel(Status::default()));
         tokio::spawn(task.run(controlled, reporter, self.metrics.clone()));
-        Entry { id, control, status, since: SystemTime::now(), wanted_at: Instant::now(), forwarded: 0 }
+        Entry { id, control, status, since: SystemTime::now(), wanted_at: Instant::now(), ended_at: None, forwarded: 0 }
     }
 
     fn entries(&self) -> MutexGuard<'_, BTreeMap<(QueueId, ShortStr), Entry>> {
@@ -167,6 +186,12 @@ impl Fragments {
 }
 
 impl Entry {
+    /// A link that has ended without being told to has had a message refused.
+    fn is_over(&mut self, now: Instant) -> bool {
+        let is_stopped = self.control.borrow().stop.is_some();
+        self.control.is_closed() && (is_stopped || now >= *self.ended_at.get_or_insert(now) + REFUSAL_PAUSE)
+    }
+
     fn allow(&self, messages: u64) {
         let total = self.forwarded.saturating_add(messages);
         self.control.send_if_modified(|control| std::mem::replace(&mut control.allowance, total) != total);

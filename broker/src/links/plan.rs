@@ -67,12 +67,14 @@ pub(super) async fn plan(amqp: &Amqp, log: LogId) -> Option<Plan> {
     let mut plan = Plan { unserved: unserved_before, ..Plan::default() };
     for group in parameters.chunk_by(|(one, _), (other, _)| one == other) {
         let (vhost, parameters) = (&group[0].0, group.iter().map(|(_, parameter)| parameter).collect());
-        if plan.unserved.contains(vhost) {
-            continue;
-        }
         let name = vhost.clone();
-        let read = move |core: &Core| (core.is_spread(&name), core.has_federation(&name) || core.has_proxies(&name));
-        let (is_spread, has_federation) = amqp.inspect(read).await?;
+        let read = move |core: &Core| {
+            runs_links(core, &name)
+                .then(|| (core.is_spread(&name), core.has_federation(&name) || core.has_proxies(&name)))
+        };
+        let Some((is_spread, has_federation)) = amqp.inspect(read).await? else {
+            continue;
+        };
         let mut planner = Planner { amqp, log, vhost, parameters, is_spread, plan: &mut plan };
         planner.add_shovels();
         if has_federation {
@@ -80,15 +82,18 @@ pub(super) async fn plan(amqp: &Amqp, log: LogId) -> Option<Plan> {
         }
     }
     // A virtual host that has left meanwhile looks as if its queues and exchanges had been deleted.
-    if !parameters.is_empty() {
-        plan.unserved.extend(amqp.inspect(unserved).await?);
-    }
+    plan.unserved.extend(amqp.inspect(unserved).await?);
     Some(plan)
+}
+
+/// A move's pause does not count: it can end without a record, and then nothing would plan again. The links retry meanwhile.
+fn runs_links(core: &Core, vhost: &ShortStr) -> bool {
+    core.serves(vhost) || core.placement(vhost).is_some_and(|it| matches!(it.role, VhostRole::Sending { .. }))
 }
 
 fn unserved(core: &Core) -> BTreeSet<ShortStr> {
     let is_deleted = |vhost: &ShortStr| core.placement(vhost).is_some_and(|it| it.role == VhostRole::Deleting);
-    core.vhost_names().into_iter().filter(|vhost| !core.serves(vhost) && !is_deleted(vhost)).collect()
+    core.vhost_names().into_iter().filter(|vhost| !runs_links(core, vhost) && !is_deleted(vhost)).collect()
 }
 
 /// The upstream's queue for a bridge exchange. A bridge that is created again gets another one, because the link of its

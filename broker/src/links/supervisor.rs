@@ -27,6 +27,9 @@ const INTERVAL: Duration = Duration::from_millis(50);
 /// After planning, the next plan waits this many times as long as that took, which bounds its share of the core thread.
 const PLANNING_PAUSE: u32 = 10;
 
+/// Between two attempts to delete a finished shovel from a group's catalog.
+const DELETION_RETRY_PAUSE: Duration = Duration::from_secs(2);
+
 /// Links that run at a time. Each has two connections.
 const MAX_LINKS: usize = 2000;
 
@@ -171,9 +174,18 @@ impl Links {
             let [vhost, name] = [&id.vhost, &id.name].map(|it| it.to_text().into_owned());
             let parameter = wire::Parameter { vhost, component: SHOVEL.to_owned(), name, ..Default::default() };
             let change = wire::AdminChange { change: Some(wire::admin_change::Change::SetParameter(parameter)) };
+            let Some(mut control) = self.entries().get(&id).map(|entry| entry.control.subscribe()) else { return };
+            let delete = async move {
+                while let Err(reason) = group.administer(vec![change.clone()]).await {
+                    tracing::warn!("cannot delete {id} yet, and it would run again after a failover: {reason}");
+                    tokio::time::sleep(DELETION_RETRY_PAUSE).await;
+                }
+            };
+            // The attempts end when the shovel is changed or deleted, or this replica is demoted.
             tokio::spawn(async move {
-                if let Err(reason) = group.administer(vec![change]).await {
-                    tracing::warn!("cannot delete {id}: {reason}; delete it with `understudy parameter clear`");
+                tokio::select! {
+                    () = delete => {}
+                    _ = control.wait_for(|control| control.stop.is_some()).map(drop) => {}
                 }
             });
             return;

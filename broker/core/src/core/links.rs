@@ -1,7 +1,7 @@
 //! The parts of the state that shovels, federation, proxies and fragmented queues depend on. These methods change nothing.
 
 use understudy_protocol::ChannelId;
-use understudy_record::{Index, ParameterSpec, ShortStr};
+use understudy_record::{Index, ParameterSpec, QueueId, ShortStr};
 
 use crate::admin_command::AdminCommand;
 use crate::command::{Command, ConnectionId};
@@ -35,6 +35,11 @@ impl Core {
     /// Of the fragments that have a client's consumer or a recent `basic.get`.
     pub fn fragment_demands(&self) -> Vec<FragmentDemand> {
         self.primary().map(Primary::fragment_demands).unwrap_or_default()
+    }
+
+    /// An estimate of how many more messages the queue's length limits allow.
+    pub fn fragment_room(&self, queue: QueueId) -> u64 {
+        self.state().queue(queue).map_or(0, |queue| queue.room())
     }
 
     /// The change that every set needs before a client's command in a spread virtual host can succeed. `None` if there is

@@ -35,6 +35,13 @@ impl Queue {
         self.refuses(messages, bytes) || self.rules.limits.is_some_and(passed)
     }
 
+    /// An estimate of how many more messages its limits allow.
+    pub(crate) fn room(&self) -> u64 {
+        let (messages, bytes) =
+            ((self.ready() + self.retained.len()) as u64, self.ready_bytes() + self.retained.body_bytes());
+        self.rules.limits.map_or(u64::MAX, |limits| limits.room(messages, bytes))
+    }
+
     pub(crate) fn rejects_publishes(&self) -> bool {
         self.rules.limits.is_some_and(|limits| limits.overflow != Overflow::DropHead)
     }

@@ -123,6 +123,16 @@ impl Limits {
         self.overflow == Overflow::RejectPublishAndDeadLetter
     }
 
+    /// How many messages fit beside these, if they have the same average size. An empty queue takes one to learn the size.
+    pub(crate) fn room(self, messages: u64, bytes: u64) -> u64 {
+        let by_size = match (self.bytes, messages) {
+            (u64::MAX, _) => u64::MAX,
+            (_, 0) => 1,
+            (limit, _) => limit.saturating_sub(bytes) / bytes.div_ceil(messages).max(1),
+        };
+        self.messages.saturating_sub(messages).min(by_size)
+    }
+
     pub(crate) fn are_passed(self, messages: u64, bytes: u64) -> bool {
         messages > self.messages || bytes > self.bytes
     }

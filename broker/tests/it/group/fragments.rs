@@ -1,4 +1,4 @@
-//! Fragmented queues: declarations, pulling on demand, draining and failovers. `/` is the spread virtual host.
+//! Fragmented queues: declarations, pulling on demand, draining and failovers. Also shovels in a group.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -20,7 +20,7 @@ const QUIET: Duration = Duration::from_millis(800);
 #[test]
 fn consumers_on_another_set_get_every_message_through_failovers() {
     let mut group = spread_group(&[3, 3]);
-    let load = Load::paced(addresses(&group.sets[0]), QUEUE, 1000);
+    let load = Load::start(addresses(&group.sets[0]), QUEUE);
     let consumer = Consumer::start(addresses(&group.sets[1]), QUEUE);
     await_flow(&group);
     let killed = group.sets[0].primary_at();
@@ -32,11 +32,13 @@ fn consumers_on_another_set_get_every_message_through_failovers() {
     group.sets[0].brokers_mut()[killed].restart();
     group.sets[0].primary().await_metric("in_sync_replicas", 3);
     let frozen = group.sets[0].primary_at();
+    let starts = || group.sets[1].primary().log().matches("(from set 'shop-0') is running").count();
+    let starts_before = starts();
     group.sets[0].brokers()[frozen].freeze();
     let frozen_at = Instant::now();
-    await_true("the link gives up", || group.sets[1].primary().log().contains("missed heartbeats"));
-    await_flow(&group);
+    await_true("the link reaches the successor", || starts() > starts_before);
     let pause = frozen_at.elapsed();
+    await_flow(&group);
     group.sets[0].brokers_mut()[frozen].kill();
 
     load.await_more(100);
@@ -106,11 +108,45 @@ fn a_draining_set_is_emptied_without_consumers() {
     client.consume(QUEUE, 10).unwrap();
     next(&mut client);
 
-    let (status, body) = group.sets[0].request("POST", &format!("{GROUP}/sets/shop-1/drain"), &Value::Null);
-    assert!(status < 300, "{status}: {body}");
-    group.await_status("the set is drained", |status| status.sets[1].state == SetState::Drained);
+    drain(&group, 1);
     await_true("the others have every message once", || group.sets.iter().map(held).sum::<u64>() == 3000);
     assert_eq!(held(&group.sets[1]), 0);
+}
+
+#[test]
+fn a_full_fragment_does_not_stop_a_drain() {
+    let group = spread_group(&[1, 1, 1]);
+    // The first set's fragment is full by count. In `sized` it seems to have room, and refuses the large message.
+    let mut clients = [0, 1].map(|set| group.sets[set].client("/"));
+    for (client, body) in clients.iter_mut().zip([vec![0], vec![0; 50]]) {
+        client.select_confirms();
+        client.declare_with(QUEUE, FieldTable::new().with("x-max-length", 10_i32)).unwrap();
+        client.declare_with("sized", FieldTable::new().with("x-max-length-bytes", 50_i32)).unwrap();
+        (0..10).for_each(|_| client.publish(QUEUE, "m"));
+        client.publish_confirmed("sized", body).unwrap();
+    }
+    drain(&group, 1);
+    await_true("the third set has the messages", || [0, 1, 2].map(|set| held(&group.sets[set])) == [11, 0, 11]);
+}
+
+#[test]
+fn a_set_that_joins_gets_the_queues_despite_later_limits_and_policies() {
+    let mut group = spread_group(&[1]);
+    let mut client = group.sets[0].client("/");
+    ["a", "b"].into_iter().for_each(|queue| _ = client.declare(queue).unwrap());
+    let of = Some(wire::limit_change::Of::Vhost("/".to_owned()));
+    group.sets[0].administer([Change::SetLimit(wire::LimitChange {
+        of,
+        limit: wire::Limit::MaxQueues.into(),
+        value: Some(1),
+    })]);
+    let policy = json!({"pattern": "", "definition": {"understudy-replicate": "none"}});
+    group.sets[0].expect(201, "PUT", "/api/policies/%2F/p", &policy);
+    group.add_set(1, |_| {});
+    group.form();
+    let mut client = group.sets[1].client("/");
+    ["a", "b"].into_iter().for_each(|queue| _ = client.declare(queue).unwrap());
+    assert!(client.declare("c").unwrap_err().text().contains("queue limit"));
 }
 
 #[test]
@@ -118,9 +154,11 @@ fn a_declaration_waits_for_the_first_set_and_no_shovel_runs() {
     let mut group = spread_group(&[1, 1]);
     let mut client = group.sets[1].client("/");
     client.declare(QUEUE).unwrap();
-    let value = json!({"src-uri": "amqp://", "src-queue": QUEUE, "dest-uri": "amqp://", "dest-queue": "b"}).to_string();
-    let [vhost, component, name] = ["/", "shovel", "s"].map(str::to_owned);
-    group.sets[0].administer([Change::SetParameter(wire::Parameter { vhost, component, name, value, resume: false })]);
+    add_shovel(
+        &group,
+        "/",
+        &json!({"src-uri": "amqp://", "src-queue": QUEUE, "dest-uri": "amqp://", "dest-queue": "b"}),
+    );
     group.sets[1].primary().await_log("is not started: its vhost is spread");
 
     group.sets[0].brokers_mut()[0].kill();
@@ -138,10 +176,58 @@ fn a_declaration_waits_for_the_first_set_and_no_shovel_runs() {
         .unwrap();
 }
 
+#[test]
+fn a_shovel_follows_its_vhost_and_keeps_its_queue_at_the_source() {
+    let group = Group::start_with(&[1, 1], json!([{"pattern": "^a$", "set": "shop-1"}]), |_| {});
+    group.add_vhost("a");
+    let source = format!("amqp://guest:guest@{}", group.sets[0].primary().amqp());
+    let shovel = json!({
+        "src-uri": source, "src-exchange": "amq.fanout", "src-delete-after": 2, "dest-uri": "amqp://", "dest-queue": QUEUE,
+    });
+    add_shovel(&group, "a", &shovel);
+    let runs_in = |set: usize| {
+        await_true("the shovel runs", || group.sets[set].primary().metric("links{state=\"running\"}") == Some(1))
+    };
+    let source_queues = || {
+        let queues = group.sets[0].definitions(true).unwrap().queues.into_iter();
+        queues.filter(|queue| queue.vhost == "/").map(|queue| queue.name).collect::<Vec<_>>()
+    };
+    runs_in(1);
+    let before = source_queues();
+    group.move_vhost("a", 0);
+    runs_in(0);
+    assert_eq!(source_queues(), before);
+    group.move_vhost("a", 1);
+    runs_in(1);
+    assert_eq!((before.len(), source_queues()), (1, before));
+    assert_eq!(group.sets[0].primary().metric("links{state=\"running\"}"), Some(0));
+
+    // A shovel that has reached its limit is deleted from the catalog.
+    let mut publisher = group.client("/");
+    ["one", "two"].into_iter().for_each(|body| publisher.publish_to("amq.fanout", "", body));
+    await_true("the shovel is deleted", || {
+        group.sets.iter().all(|set| set.definitions(false).unwrap().parameters.is_empty())
+    });
+    assert_eq!(group.client("a").declare(QUEUE).unwrap().message_count, 2);
+}
+
+fn add_shovel(group: &Group, vhost: &str, value: &Value) {
+    let [vhost, component, name, value] = [vhost, "shovel", "s", &value.to_string()].map(str::to_owned);
+    group.sets[0].administer([Change::SetParameter(wire::Parameter { vhost, component, name, value, resume: false })]);
+}
+
+/// `/` is spread.
 fn spread_group(replicas: &[usize]) -> Group {
     let group = Group::start(replicas);
     group.sets[0].expect(204, "POST", &format!("{GROUP}/vhosts/%2F/spread"), &Value::Null);
     group
+}
+
+#[track_caller]
+fn drain(group: &Group, set: usize) {
+    let (status, body) = group.sets[0].request("POST", &format!("{GROUP}/sets/shop-{set}/drain"), &Value::Null);
+    assert!(status < 300, "{status}: {body}");
+    group.await_status("the set is drained", |status| status.sets[set].state == SetState::Drained);
 }
 
 fn addresses(set: &Set) -> Vec<SocketAddr> {

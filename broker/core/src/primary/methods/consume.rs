@@ -82,6 +82,7 @@ impl Primary {
         out: &mut Outputs,
     ) -> Result<(ConsumerId, Index), Failure> {
         let ConsumeRequest { queue, tag, no_ack, exclusive, arguments, .. } = request;
+        self.check_spread_consumer(vhost, exclusive)?;
         let name = self.sessions.channel(origin).resolve(queue)?;
         let (queue, vhost_name) = (self.unlocked_queue(vhost, &name, Some(origin))?, self.state.vhost(vhost).name());
         let table = arguments::decode(&arguments).ok_or_else(error::malformed_table)?;

@@ -59,6 +59,7 @@ impl Primary {
         let here = self.state.vhost(vhost);
         let object = error::exchange(here.name(), &name);
         let replicate = replication(&self.cx, &table, here.policies.of(Target::Exchange, &name), &object)?;
+        let replicate = self.spread_replication(vhost, replicate, &table)?;
         let deduplicates = deduplicates(&self.cx, Some(routing_kind(kind, &arguments)), &table, &object)?;
         let wanted = ExchangeSpec { name, kind, durable, auto_delete, internal, replicate, deduplicates, arguments };
         self.check_spread_exchange(vhost, &wanted)?;
@@ -162,6 +163,7 @@ impl Primary {
         let replicate = replication(&self.cx, &table, here.policies.of(Target::of_queue(&table), &name), &object)?;
         let in_session = by.and_then(|by| self.sessions.get(by.connection)).is_some_and(|it| it.link.is_some());
         let replicate = if exclusive && !in_session { replication_of_exclusive(&self.cx) } else { replicate };
+        let replicate = self.spread_replication(vhost, replicate, &table)?;
         let deduplicates = deduplicates(&self.cx, None, &table, &object)?;
         let wanted = QueueSpec { name, durable, exclusive, auto_delete, replicate, deduplicates, arguments };
         self.check_spread_queue(vhost, &wanted, &table)?;

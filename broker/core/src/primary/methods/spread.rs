@@ -7,7 +7,7 @@ use understudy_protocol::FieldTable;
 use understudy_record::{Binding, ExchangeKind, ExchangeSpec, QueueSpec, Replicate, ShortStr, VhostId};
 
 use crate::admin_command::AdminCommand;
-use crate::arguments::{self, ALTERNATE_EXCHANGE, EXPIRES, SINGLE_ACTIVE_CONSUMER};
+use crate::arguments::{self, ALTERNATE_EXCHANGE, EXPIRES, REPLICATE, SINGLE_ACTIVE_CONSUMER};
 use crate::command::{Command, is_pseudo_queue, is_reply_queue};
 use crate::definitions::BindingDefinition;
 use crate::error::{self, Failure, precondition_failed};
@@ -23,8 +23,6 @@ use crate::primary::session::origin::{Caller, Origin};
 use crate::routing::delay::routing_kind;
 
 const ELSEWHERE: &str = "use a vhost that is not spread";
-const UNREPLICATED: (&str, &str) =
-    ("the replication mode 'none'", "set x-understudy-replicate to 'all' or 'configuration'");
 const BY_API: &str = "use the management API, which does it in every set";
 
 impl Primary {
@@ -48,7 +46,6 @@ impl Primary {
         }
         let (what, remedy) = match command {
             Command::BasicConsume { queue, .. } if is_pseudo_queue(queue) => ("direct reply-to", ELSEWHERE),
-            Command::BasicConsume { exclusive: true, .. } => ("exclusive consumers", ELSEWHERE),
             _ if caller.origin.connection.is_internal() => return Ok(()),
             Command::QueuePurge { .. } => ("queue.purge", BY_API),
             Command::QueueDelete { .. } => ("queue.delete", BY_API),
@@ -67,6 +64,35 @@ impl Primary {
         Err(self.unsupported(caller.vhost, what, remedy))
     }
 
+    /// Applies to the consumers of a resumed session too.
+    pub(super) fn check_spread_consumer(&self, vhost: VhostId, exclusive: bool) -> Result<(), Failure> {
+        match exclusive && self.state.vhost(vhost).is_spread() {
+            true => Err(self.unsupported(vhost, "exclusive consumers", ELSEWHERE)),
+            false => Ok(()),
+        }
+    }
+
+    /// A failover would delete an unreplicated object from one set only. A policy or a default that asks for that gives
+    /// `configuration` instead, so that a set which joins later accepts what the others have.
+    pub(super) fn spread_replication(
+        &self,
+        vhost: VhostId,
+        wanted: Replicate,
+        table: &FieldTable,
+    ) -> Result<Replicate, Failure> {
+        match wanted {
+            Replicate::Nothing if self.state.vhost(vhost).is_spread() => match table.contains(REPLICATE) {
+                true => Err(self.unsupported(
+                    vhost,
+                    "the replication mode 'none'",
+                    "set x-understudy-replicate to 'all' or 'configuration'",
+                )),
+                false => Ok(Replicate::Configuration),
+            },
+            wanted => Ok(wanted),
+        }
+    }
+
     /// Applies to administrators too.
     pub(super) fn check_spread_queue(
         &self,
@@ -79,7 +105,6 @@ impl Primary {
             QueueSpec { exclusive: true, .. } => ("exclusive queues", ELSEWHERE),
             QueueSpec { auto_delete: true, .. } => ("auto-delete queues", "declare the queue without auto-delete"),
             QueueSpec { deduplicates: true, .. } => ("deduplication", ELSEWHERE),
-            QueueSpec { replicate: Replicate::Nothing, .. } => UNREPLICATED,
             _ if table.contains(EXPIRES) => (EXPIRES, "declare the queue without it"),
             _ if table.get(SINGLE_ACTIVE_CONSUMER).and_then(|it| it.as_bool()) == Some(true) => {
                 (SINGLE_ACTIVE_CONSUMER, ELSEWHERE)
@@ -97,7 +122,6 @@ impl Primary {
                 ("auto-delete exchanges", "declare the exchange without auto-delete")
             }
             ExchangeSpec { deduplicates: true, .. } => ("deduplication", ELSEWHERE),
-            ExchangeSpec { replicate: Replicate::Nothing, .. } => UNREPLICATED,
             _ => return Ok(()),
         };
         Err(self.unsupported(vhost, what, remedy))
@@ -176,6 +200,7 @@ impl Primary {
             (self.state.vhost(vhost), arguments::decode(&arguments).ok_or_else(error::malformed_table)?);
         let object = error::queue(here.name(), &name);
         let replicate = replication(&self.cx, &table, here.policies.of(Target::of_queue(&table), &name), &object)?;
+        let replicate = self.spread_replication(vhost, replicate, &table)?;
         let deduplicates = deduplicates(&self.cx, None, &table, &object)?;
         let spec = QueueSpec { name, durable, exclusive, auto_delete, replicate, deduplicates, arguments };
         self.check_spread_queue(vhost, &spec, &table)?;
@@ -197,6 +222,7 @@ impl Primary {
             (self.state.vhost(vhost), arguments::decode(&arguments).ok_or_else(error::malformed_table)?);
         let object = error::exchange(here.name(), &name);
         let replicate = replication(&self.cx, &table, here.policies.of(Target::Exchange, &name), &object)?;
+        let replicate = self.spread_replication(vhost, replicate, &table)?;
         let deduplicates = deduplicates(&self.cx, Some(routing_kind(kind, &arguments)), &table, &object)?;
         let spec = ExchangeSpec { name, kind, durable, auto_delete, internal, replicate, deduplicates, arguments };
         self.check_spread_exchange(vhost, &spec)?;
