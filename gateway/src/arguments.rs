@@ -23,11 +23,12 @@ pub struct Arguments {
     pub(crate) brokers: Vec<String>,
     /// AMQP address of a broker in another set of the group. Repeat it, or separate entries with commas, for each broker
     /// and set. With --set-address, NAME alone is enough; it lets the gateway start while the first set has no primary.
-    /// Default: only --set-address locates sets.
+    /// Default: none.
     #[arg(long = "set", env = "UNDERSTUDY_GATEWAY_SETS", value_name = "NAME=HOST:PORT", value_delimiter = ',')]
     pub(crate) sets: Vec<String>,
     /// Comma-separated AMQP addresses of any set that --set does not name, as HOST:PORT with {set} in place of the set's
-    /// name. A host may resolve to several brokers. Default: without this flag and --set, clients reach only the first set.
+    /// name. A host may resolve to several brokers. Without this flag and --set, clients reach only the first set.
+    /// Default: none.
     #[arg(
         long = "set-address",
         env = "UNDERSTUDY_GATEWAY_SET_ADDRESS",
