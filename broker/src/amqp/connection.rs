@@ -326,8 +326,7 @@ impl Connection {
     /// What has been read, up to a publish that must wait. What stands behind it, a close included, stays where it is: else
     /// whoever publishes and closes at once would never have to wait.
     async fn drain_events(&mut self) {
-        while !(self.first_publish.is_some() && self.publishers_must_wait())
-            && !self.declaring.is_waiting()
+        while !(self.declaring.is_waiting() || self.first_publish.is_some() && self.publishers_must_wait())
             && let Some(event) = self.protocol.poll_event()
         {
             match event {
