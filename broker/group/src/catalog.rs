@@ -67,11 +67,6 @@ impl Hints {
 }
 
 impl Hint {
-    /// The placement of a new virtual host.
-    pub fn first(target: Target) -> Self {
-        Self { generation: 1, target }
-    }
-
     pub fn is_at(&self, set: &str) -> bool {
         matches!(&self.target, Target::Set(owner) if owner == set)
     }

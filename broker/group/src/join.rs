@@ -15,7 +15,7 @@ const CLUSTER_NAME: &[u8] = b"cluster_name";
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Join {
-    /// The catalog has everything that the set has.
+    /// The catalog has everything that the set has. The set applies it once the first set has admitted it.
     Ready,
     /// Commands for the first set. If they are interrupted, the next check yields the rest.
     Import(Vec<AdminCommand>),
@@ -85,7 +85,11 @@ fn import_vhosts(catalog: &Catalog, set: &str, own: &Configuration, vhosts: &[&H
             if !catalog.configuration.has_vhost(&vhost) {
                 commands.extend(own.items().get(&Key::Vhost(vhost.clone())).cloned());
             }
-            commands.push(AdminCommand::Assign { vhost, generation: 1, to: Assignment::Set(short(set)) });
+            commands.push(AdminCommand::Assign {
+                vhost,
+                generation: catalog.state.first_generation(),
+                to: Assignment::Set(short(set)),
+            });
         }
     }
     commands

@@ -4,7 +4,7 @@
 //!
 //! - Every set stores a [`GroupState`] in its log. The first set derives a [`Catalog`] from its log, and sends it to the others.
 //! - A set makes its log match the catalog with [`apply`], and answers with a [`Report`]. Before its first catalog, [`Join`]
-//!   decides what the group must import from it.
+//!   decides what the group must import from it. The first set then admits it, and it [`enter`]s.
 //! - From the reports, the first set places virtual hosts ([`place`]), completes joins, drains and deletions ([`advance`]),
 //!   chooses the moves of a drain ([`next_move`]), and builds the [`GroupStatus`].
 
@@ -20,7 +20,7 @@ mod spec;
 mod state;
 mod status;
 
-pub use apply::{Changes, apply};
+pub use apply::{Changes, apply, enter};
 pub use catalog::{Catalog, Hint, Hints, Target};
 pub use configuration::{Configuration, RUNNING, STOPPED};
 pub use join::Join;

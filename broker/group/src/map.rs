@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::state::MOVES;
 use crate::{GroupState, GroupStatus, Held, Hints, Peer, Peers, SetState, SetStatus, Target, VhostStatus};
 
 impl GroupStatus {
@@ -43,7 +44,7 @@ impl GroupStatus {
 
 fn placed(name: &str, hints: &Hints) -> VhostStatus {
     let unplaced = VhostStatus { name: name.to_owned(), ..VhostStatus::default() };
-    match hints.get(name).map(|hint| (&hint.target, hint.generation)) {
+    match hints.get(name).map(|hint| (&hint.target, hint.generation & MOVES)) {
         Some((Target::Set(set), generation)) => VhostStatus { set: Some(set.clone()), generation, ..unplaced },
         Some((Target::Spread, generation)) => VhostStatus { spread: true, generation, ..unplaced },
         Some((Target::Deleting, _)) | None => unplaced,

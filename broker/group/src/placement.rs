@@ -22,12 +22,13 @@ pub fn place(state: &GroupState, vhosts: &[Held], peers: &Peers) -> Vec<AdminCom
         }
     }
     let mut chooser = Chooser::new(state, &hints, peers);
+    let first = |target| Hint { generation: state.first_generation(), target };
     let mut assign = |held: &Held| {
         let hint = match (hints.get(&held.name), state.claims().get(&held.name)) {
             (Some(hint), _) => hint.clone(),
-            (None, _) if !held.is_empty => Hint::first(Target::Set(own.to_owned())),
-            (None, Some(set)) => Hint::first(Target::Set(set.clone())),
-            (None, None) => Hint::first(chooser.for_new(&held.name)?),
+            (None, _) if !held.is_empty => first(Target::Set(own.to_owned())),
+            (None, Some(set)) => first(Target::Set(set.clone())),
+            (None, None) => first(chooser.for_new(&held.name)?),
         };
         hint.assignment(held, state)
     };

@@ -10,15 +10,22 @@ pub fn advance(catalog: &Catalog, peers: &Peers) -> Vec<AdminCommand> {
     for (set, state) in catalog.state.sets() {
         let Some(peer) = peers.get(set).filter(|peer| peer.error.is_none()) else { continue };
         match state {
-            SetState::Joining if peer.report.applied.is_some() => next.set_joined(set),
+            SetState::Joining if !catalog.state.is_admitted(set) && peer.report.is_ready => next.admit(set),
+            SetState::Joining if catalog.state.is_admitted(set) && peer.report.applied.is_some() => {
+                next.set_joined(set)
+            }
             SetState::Draining if is_drained(catalog, set, peers) => next.set_drained(set, true),
             SetState::Drained if !peer.report.holds_nothing() => next.set_drained(set, false),
             _ => {}
         }
     }
-    let deleted = catalog.hints.iter().filter(|(_, hint)| hint.target == Target::Deleting).map(|(vhost, _)| vhost);
-    let gone = deleted.filter(|vhost| is_gone(catalog, vhost, peers));
-    let deletions = gone.map(|vhost| AdminCommand::DeleteVhost { name: short(vhost) });
+    let mut deletions = Vec::new();
+    for (vhost, hint) in catalog.hints.iter().filter(|(_, hint)| hint.target == Target::Deleting) {
+        if is_gone(catalog, vhost, peers) {
+            next.retire(hint.generation);
+            deletions.push(AdminCommand::DeleteVhost { name: short(vhost) });
+        }
+    }
     (next != catalog.state).then(|| next.store()).into_iter().chain(deletions).collect()
 }
 
@@ -33,8 +40,8 @@ fn is_drained(catalog: &Catalog, set: &str, peers: &Peers) -> bool {
 
 /// An older report would not do: the set might not have created the virtual host yet.
 fn is_gone(catalog: &Catalog, vhost: &str, peers: &Peers) -> bool {
-    let mut others =
-        catalog.state.sets().filter(|(set, it)| *it != SetState::Joining && *set != catalog.state.own_set());
+    let state = &catalog.state;
+    let mut others = state.sets().filter(|(set, _)| state.is_admitted(set) && *set != state.own_set());
     others.all(|(set, _)| {
         let current = peers.get(set).filter(|peer| peer.has_applied(catalog.stamp));
         current.is_some_and(|peer| peer.report.vhosts.iter().all(|held| held.name != vhost))

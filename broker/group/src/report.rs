@@ -16,6 +16,8 @@ pub struct Report {
     pub epoch: u64,
     /// The catalog that this primary has applied.
     pub applied: Option<Stamp>,
+    /// It is joining, has nothing that the catalog lacks, and waits to be admitted.
+    pub is_ready: bool,
     /// See [`Held::is_reported`].
     pub vhosts: Vec<Held>,
     /// The virtual host that it is sending.

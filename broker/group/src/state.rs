@@ -4,8 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use understudy_core::AdminCommand;
+use understudy_record::LogId;
 
 use crate::{GroupSpec, Hints, SetState};
+
+/// The low bits of a generation count a virtual host's moves. The high bits are its incarnation, so that a virtual host outranks
+/// every copy of a deleted one of the same name.
+pub(crate) const MOVES: u64 = (1 << MOVE_BITS) - 1;
+const MOVE_BITS: u32 = 32;
 
 /// The first set's log position when it read a catalog. A later catalog has a higher stamp.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -19,6 +25,12 @@ pub struct GroupState {
     /// The set whose log this is.
     set: String,
     spec: GroupSpec,
+    /// The ID of the first set's log when the group was formed. A restored first set keeps it; an empty one does not.
+    origin: String,
+    /// Of new virtual hosts. It rises with every deletion.
+    incarnation: u64,
+    /// Joining sets that may apply a catalog, and so may have done that.
+    admitted: BTreeSet<String>,
     /// Sets that have applied a catalog.
     joined: BTreeSet<String>,
     /// Sets that drain because of a request, whatever the spec says.
@@ -33,10 +45,19 @@ pub struct GroupState {
 
 impl GroupState {
     /// The first set's state in a new group.
-    pub fn new(spec: GroupSpec) -> Self {
-        let set = spec.first_set().to_owned();
-        let (joined, drains, drained) = (BTreeSet::from([set.clone()]), BTreeSet::new(), BTreeSet::new());
-        Self { set, spec, joined, drains, drained, claims: BTreeMap::new(), stamp: Stamp::default() }
+    pub fn new(spec: GroupSpec, log: LogId) -> Self {
+        Self {
+            set: spec.first_set().to_owned(),
+            origin: log.to_string(),
+            incarnation: 0,
+            admitted: BTreeSet::new(),
+            joined: BTreeSet::from([spec.first_set().to_owned()]),
+            drains: BTreeSet::new(),
+            drained: BTreeSet::new(),
+            claims: BTreeMap::new(),
+            stamp: Stamp::default(),
+            spec,
+        }
     }
 
     /// # Errors
@@ -68,6 +89,25 @@ impl GroupState {
 
     pub fn stamp(&self) -> Stamp {
         self.stamp
+    }
+
+    /// Whether both states descend from the same first set, so that their stamps and generations are comparable.
+    pub fn has_origin_of(&self, other: &Self) -> bool {
+        self.origin == other.origin
+    }
+
+    /// Whether the set may have applied a catalog.
+    pub fn is_admitted(&self, set: &str) -> bool {
+        self.admitted.contains(set) || self.joined.contains(set)
+    }
+
+    pub(crate) fn first_generation(&self) -> u64 {
+        (self.incarnation << MOVE_BITS) | 1
+    }
+
+    /// The generation with which a virtual host of this `generation` is deleted: above all of its own, and below its successor's.
+    pub fn last_generation(&self, generation: u64) -> u64 {
+        generation.max(self.first_generation()) | MOVES
     }
 
     /// `None` if the set is not in the group.
@@ -113,7 +153,7 @@ impl GroupState {
             return Err(format!("set '{}' holds the catalog, and must stay the first set", self.spec.first_set()));
         }
         for (set, state) in self.sets().filter(|(set, _)| spec.set(set).is_none()) {
-            if matches!(state, SetState::Active | SetState::Draining) || hints.names(set) {
+            if (self.is_admitted(set) && state != SetState::Drained) || hints.names(set) {
                 return Err(format!(
                     "set '{set}' is {} and may hold messages; drain it, and remove it once it is drained",
                     state.name()
@@ -151,7 +191,17 @@ impl GroupState {
         Self { set: set.to_owned(), stamp, claims: BTreeMap::new(), ..self.clone() }
     }
 
+    pub fn admit(&mut self, set: &str) {
+        self.admitted.insert(set.to_owned());
+    }
+
+    /// Makes new virtual hosts outrank a deleted one.
+    pub(crate) fn retire(&mut self, generation: u64) {
+        self.incarnation = self.incarnation.max(generation >> MOVE_BITS) + 1;
+    }
+
     pub fn set_joined(&mut self, set: &str) {
+        self.admitted.remove(set);
         self.joined.insert(set.to_owned());
     }
 

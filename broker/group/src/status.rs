@@ -52,7 +52,7 @@ pub struct VhostStatus {
     /// The owner. `None` if it is spread, not placed yet, or being deleted.
     pub set: Option<String>,
     pub spread: bool,
-    /// Rises with every change of owner. 0 while it is not placed or is being deleted.
+    /// Starts at 1, and rises with every attempt to move it. 0 while it is not placed or is being deleted.
     pub generation: u64,
     pub messages: u64,
     pub bytes: u64,

@@ -77,7 +77,7 @@ impl Exchange {
             false => self.sync(sends.then(|| round.publication.message.clone())).await?,
         };
         let is_applied = report.applied == Some(catalog.stamp);
-        if sends && !is_applied && configuration.is_none() && report.problems.is_empty() {
+        if sends && !is_applied && !report.is_ready && configuration.is_none() && report.problems.is_empty() {
             report.problems.push(IS_AHEAD.to_owned());
         }
         let (report, is_joining) = (Arc::new(report), configuration.is_some());
@@ -97,7 +97,7 @@ impl Exchange {
 
     async fn own_report(&self, Publication { catalog, .. }: &Publication) -> Result<Report, Status> {
         let (stamp, hints) = (catalog.stamp, catalog.hints.clone());
-        self.group.report(&Applied { epoch: stamp.epoch, stamp: Some(stamp), hints, problems: Vec::new() }).await
+        self.group.report(&Applied { epoch: stamp.epoch, stamp: Some(stamp), hints, ..Applied::default() }).await
     }
 
     async fn sync(&self, catalog: Option<wire::GroupCatalog>) -> Result<(Report, Option<Configuration>), Status> {
@@ -132,6 +132,7 @@ fn allows_decisions(known: &Peer, report: &Report) -> bool {
         report.vhosts.iter().map(|held| (held.name.clone(), held.generation, held.role.clone())).collect::<Vec<_>>()
     };
     known.error.is_some()
+        || known.report.is_ready != report.is_ready
         || (known.report.applied, known.report.holds_nothing()) != (report.applied, report.holds_nothing())
         || placements(&known.report) != placements(report)
 }

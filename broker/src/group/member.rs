@@ -100,6 +100,12 @@ impl Group {
         Ok(None)
     }
 
+    /// Makes the first set send its catalog again with the next poll.
+    pub(crate) async fn request_catalog(&self) {
+        let _lock = self.lock_catalog().await;
+        self.applied.send_replace(Arc::default());
+    }
+
     pub(super) fn applied(&self) -> Arc<Applied> {
         Some(self.applied.borrow().clone()).filter(|applied| applied.epoch == self.node.epoch()).unwrap_or_default()
     }

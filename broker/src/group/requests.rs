@@ -56,7 +56,10 @@ impl Group {
             (None, vhosts) => {
                 let names = vhosts.iter().filter_map(|held| ShortStr::try_from(held.name.as_str()).ok());
                 let keep = |vhost| AdminCommand::Assign { vhost, generation: 1, to: Assignment::Here };
-                names.map(keep).chain([GroupState::new(spec).store()]).collect()
+                names
+                    .map(keep)
+                    .chain([GroupState::new(spec, self.node.log_id().map_err(unavailable)?).store()])
+                    .collect()
             }
         };
         self.run(commands).await

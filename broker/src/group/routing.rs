@@ -55,15 +55,20 @@ impl Group {
         changes: &[AdminChange],
     ) -> Result<Vec<AdminOutcome>, Status> {
         let mut outcomes = Vec::with_capacity(changes.len());
-        for run in changes.chunk_by(|one, next| deleted(one).or(deleted(next)).is_none()) {
+        // The other sets must see a deletion by itself. They would take a user who is deleted and created again for a changed
+        // one, and keep the old connections.
+        let deletes_user = |change: &AdminChange| matches!(change.change, Some(Change::DeleteUser(_)));
+        let belong_together =
+            |one: &_, next: &_| deleted(one).or(deleted(next)).is_none() && (!deletes_user(one) || deletes_user(next));
+        for run in changes.chunk_by(belong_together) {
             self.refuse_reuse(run).await?;
-            let answered = self.node.administer_as(caller, run.to_vec(), begin_deletion).await?;
-            if let Some((vhost, outcome)) = run.first().and_then(deleted).zip(answered.first())
-                && matches!(outcome.kind(), Kind::Changed | Kind::Unchanged)
-            {
-                self.await_deletion(vhost).await?;
+            match run.first().and_then(deleted) {
+                Some(vhost) => outcomes.extend(self.delete_vhost(caller, vhost, run).await?),
+                None => outcomes.extend(self.node.administer(caller, run.to_vec()).await?),
             }
-            outcomes.extend(answered);
+            if outcomes.len() < changes.len() && run.last().is_some_and(deletes_user) {
+                self.settle().await;
+            }
         }
         self.settle().await;
         Ok(outcomes)
@@ -123,6 +128,30 @@ impl Group {
         }
     }
 
+    /// Marks the virtual host. The coordinator deletes it here once all other sets have deleted it.
+    async fn delete_vhost(
+        &self,
+        caller: &Caller,
+        vhost: &str,
+        change: &[AdminChange],
+    ) -> Result<Vec<AdminOutcome>, Status> {
+        let (state, vhosts) = self.state_and_vhosts().await?;
+        let state = state.ok_or_else(|| Status::unavailable("this cluster is no longer in a group"))?;
+        let generation =
+            state.last_generation(vhosts.iter().find(|held| held.name == vhost).map_or(0, |it| it.generation));
+        let mark = |command| match command {
+            AdminCommand::DeleteVhost { name } => {
+                AdminCommand::Assign { vhost: name, generation, to: Assignment::Deleting }
+            }
+            command => command,
+        };
+        let outcomes = self.node.administer_as(caller, change.to_vec(), mark).await?;
+        if outcomes.iter().all(|outcome| matches!(outcome.kind(), Kind::Changed | Kind::Unchanged)) {
+            self.await_deletion(vhost).await?;
+        }
+        Ok(outcomes)
+    }
+
     async fn await_deletion(&self, vhost: &str) -> Result<(), Status> {
         let mut changes = self.node.shared().links.subscribe();
         let deletion = async {
@@ -163,16 +192,6 @@ fn destination(vhost: &str, role: Option<Role>, own_set: &str) -> Result<Destina
         Some(Role::Unplaced) => later("is not placed yet, for example because the set in its rule is still joining"),
         // The core says why it refuses a missing or deleted virtual host.
         Some(Role::Owned | Role::Sending(_) | Role::Deleting) | None => Ok(Destination::Owner(own_set.to_owned())),
-    }
-}
-
-/// The coordinator deletes the virtual host here once all other sets have deleted it.
-fn begin_deletion(command: AdminCommand) -> AdminCommand {
-    match command {
-        AdminCommand::DeleteVhost { name } => {
-            AdminCommand::Assign { vhost: name, generation: u64::MAX, to: Assignment::Deleting }
-        }
-        command => command,
     }
 }
 

@@ -62,7 +62,7 @@ impl LocalNode {
         &self,
         caller: &Caller,
         changes: Vec<wire::AdminChange>,
-        substitute: fn(AdminCommand) -> AdminCommand,
+        substitute: impl Fn(AdminCommand) -> AdminCommand,
     ) -> Result<Vec<wire::AdminOutcome>, Status> {
         administration::check_change_count(&changes)?;
         let mut changes: Vec<_> = changes.into_iter().map(administration::command).collect();

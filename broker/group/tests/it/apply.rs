@@ -1,5 +1,5 @@
 use serde_json::json;
-use understudy_group::{Catalog, apply};
+use understudy_group::{Catalog, apply, enter};
 
 use crate::{LOG, STAMP, active, catalog, configuration, state, text, vhosts};
 
@@ -14,8 +14,9 @@ fn in_b(catalog: &Catalog, own: &str, items: &str) -> (String, String) {
 fn settings_are_made_to_match() {
     let cases = [
         ("user u 1, permit u v", "user u 1, permit u v", "state"),
-        ("user u 2, permit u v, policy v p", "user u 1", "state, =user u, +permit u v, +policy v"),
-        ("", "user u 1, permit u v, policy v p, shovel v 1", "state, -shovel v, -policy v, -permit u v, -user u"),
+        ("user u 2, permit u v, policy v p", "user u 1", "state, =user u, +permit u v, +policy p"),
+        ("policy v a, policy v zz", "policy v bb, policy v y", "state, +policy zz, +policy a, -policy y, -policy bb"),
+        ("", "user u 1, permit u v, policy v p, shovel v 1", "state, -shovel v, -permit u v, -user u, -policy p"),
         ("shovel v 1", "", "state, +shovel v owner 77 origin 9"),
         ("shovel v 1", "shovel v 1", "state"),
         ("shovel v 0", "shovel v 1", "state, +shovel v owner 0 origin 9"),
@@ -33,7 +34,7 @@ fn settings_are_made_to_match() {
 fn placements_follow_newer_hints_and_messages_survive_an_omission() {
     let cases = [
         ("v elsewhere:b 1", "", "state, +vhost v, v here 1", ""),
-        ("v owned 1, w elsewhere:b 1", "v, w unplaced 0 5", "w here 1, state, v at a 1", ""),
+        ("v owned 1, w elsewhere:b 1", "v, w unplaced 0 5", "state, v at a 1, w here 1", ""),
         ("v elsewhere:c 4", "v elsewhere:a 1", "state, v at c 4", ""),
         ("v owned 1", "v owned 3 5", "state", ""),
         ("v receiving:c 2", "v elsewhere:c 1", "state, v at c 2", ""),
@@ -42,6 +43,8 @@ fn placements_follow_newer_hints_and_messages_survive_an_omission() {
         ("v", "", "state, +vhost v", ""),
         ("v deleting 9", "v owned 1 5", "state, -vhost v", ""),
         ("v deleting 9", "", "state", ""),
+        ("v deleting 9", "v owned 10 5", "state", ""),
+        ("v owned 1", "v owned 1 5", "state", "it serves vhost 'v'"),
         ("", "v elsewhere:a 1, w", "state, -vhost v, -vhost w", ""),
         ("", "v owned 1", "state", "it keeps vhost 'v'"),
         ("", "v spread 1 5", "state", "it keeps vhost 'v' with 5 messages"),
@@ -68,4 +71,11 @@ fn a_draining_set_redirects_spread_vhosts_to_an_active_one() {
     {
         assert_eq!(in_b(&catalog, &format!("v {own} 1"), "").0, expected);
     }
+}
+
+#[test]
+fn a_joining_set_places_its_own_vhosts_before_it_stores_the_state() {
+    let catalog = catalog(active(), "v owned 1, w elsewhere:b 1, x owned 1", "");
+    let commands = enter(&catalog, &catalog.state.for_set("b", STAMP), &vhosts("v, w unplaced 0 5"));
+    assert_eq!(text(&commands), "v at a 1, w here 1, state");
 }

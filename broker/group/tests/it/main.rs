@@ -28,7 +28,7 @@ fn spec(rules: Value) -> GroupSpec {
 
 /// The state of `a`, with one letter for each set that has joined, and for each that drains.
 fn state(rules: Value, joined: &str, draining: &str) -> GroupState {
-    let mut state = GroupState::new(spec(rules));
+    let mut state = GroupState::new(spec(rules), LOG);
     joined.chars().for_each(|set| state.set_joined(&set.to_string()));
     draining.chars().fold(state, |state, set| state.with_drain(&set.to_string(), true).unwrap())
 }
@@ -69,7 +69,7 @@ fn catalog(state: GroupState, first: &str, items: &str) -> Catalog {
     Catalog { stamp: STAMP, state, hints: Hints::of("a", &first), configuration: configuration(&first, items) }
 }
 
-/// Comma-separated items: `user NAME HASH`, `permit USER VHOST`, `policy VHOST NAME`, `shovel VHOST OWNER` or `no-guest`.
+/// Comma-separated items: `user NAME HASH`, `permit USER VHOST`, `policy VHOST NAME` (the priority is the length of the name), `shovel VHOST OWNER` or `no-guest`.
 fn configuration(vhosts: &[Held], items: &str) -> Configuration {
     let short = |text: &str| ShortStr::try_from(text).unwrap();
     let item = |text: &str| {
@@ -86,8 +86,13 @@ fn configuration(vhosts: &[Held], items: &str) -> Configuration {
             }
             "policy" => {
                 let (pattern, definition) = Default::default();
-                let policy =
-                    PolicySpec { name: short(other), pattern, apply_to: ApplyTo::All, priority: 0, definition };
+                let policy = PolicySpec {
+                    name: short(other),
+                    pattern,
+                    apply_to: ApplyTo::All,
+                    priority: other.len() as i64,
+                    definition,
+                };
                 AdminCommand::SetPolicy { vhost: short(one), operator: false, policy }
             }
             _ => {
@@ -119,8 +124,8 @@ fn text(commands: &[AdminCommand]) -> String {
         AdminCommand::DeleteUser { name } => format!("-user {name}"),
         AdminCommand::SetPermission { user, vhost, .. } => format!("+permit {user} {vhost}"),
         AdminCommand::ClearPermission { user, vhost } => format!("-permit {user} {vhost}"),
-        AdminCommand::SetPolicy { vhost, .. } => format!("+policy {vhost}"),
-        AdminCommand::ClearPolicy { vhost, .. } => format!("-policy {vhost}"),
+        AdminCommand::SetPolicy { policy, .. } => format!("+policy {}", policy.name),
+        AdminCommand::ClearPolicy { name, .. } => format!("-policy {name}"),
         AdminCommand::SetParameter { vhost, parameter } if parameter.value.is_empty() => format!("-shovel {vhost}"),
         AdminCommand::SetParameter { vhost, parameter } => {
             format!("+shovel {vhost} owner {} origin {}", parameter.owner.0, parameter.origin.0)

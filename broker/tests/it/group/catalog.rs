@@ -62,9 +62,10 @@ fn every_set_has_the_same_users_and_settings() {
     assert_eq!((shared.policies.len(), shared.parameters.len(), shared.users[0].max_channels), (1, 1, Some(7)));
     let mut alice = log_in(&group.sets[1], "alice", "a").unwrap();
 
-    // A set that was down gets what it missed.
-    group.sets[0].administer([upstream(""), limit(None), Change::DeleteUser("alice".to_owned())]);
+    group.sets[0].administer([upstream(""), limit(None), Change::DeleteUser("alice".to_owned()), add_user("alice")]);
     assert!(matches!(alice.await_ended(), ClientEnd::ByServer { code: 320, .. }));
+
+    // A set that was down gets what it missed.
     group.sets[1].brokers_mut()[0].kill();
     group.sets[0].administer([Change::DeleteUser("guest".to_owned()), add_user("bob")]);
     let error = group.sets[0].definitions(true).unwrap_err();
@@ -72,7 +73,7 @@ fn every_set_has_the_same_users_and_settings() {
     assert!(!group.status().sets[1].reachable);
     group.sets[1].brokers_mut()[0].restart();
     let shared = same_definitions(&group);
-    assert_eq!((shared.users.len(), shared.parameters.len(), shared.open_guest), (1, 0, false));
+    assert_eq!((shared.users.len(), shared.parameters.len(), shared.open_guest), (2, 0, false));
 }
 
 #[test]
@@ -213,6 +214,24 @@ fn the_catalog_survives_a_killed_first_primary_and_a_frozen_second_one() {
     group.sets[0].administer([add_vhost("c"), declare("a", "other")]);
     assert_eq!(same_definitions(&group).vhosts.len(), 4);
     assert!(group.client("a").get("q", true).is_some());
+}
+
+#[test]
+fn a_first_set_that_has_lost_its_data_takes_nothing_from_the_others() {
+    let mut group = Group::start(&[1, 1]);
+    group.sets[0].administer([add_vhost("a"), add_user("alice")]);
+    let before = group.sets[1].definitions(false).unwrap();
+    let first = &mut group.sets[0].brokers_mut()[0];
+    first.kill();
+    [&first.settings.data, &first.settings.lease].into_iter().for_each(|dir| std::fs::remove_dir_all(dir).unwrap());
+    first.restart();
+    // Its new log gets longer than the old one.
+    group.sets[0].administer((0..100).map(|number| add_user(&format!("user-{number}"))));
+    group.send_spec(&group.spec());
+    let status = group.await_status("the other set objects", |status| status.sets[1].problem.is_some());
+    assert!(status.sets[1].problem.as_ref().unwrap().contains("has lost its data"), "{status:?}");
+    assert_eq!(status.sets[1].state, SetState::Joining);
+    assert_eq!(group.sets[1].definitions(false).unwrap(), before);
 }
 
 #[test]
