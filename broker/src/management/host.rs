@@ -10,7 +10,9 @@ use rustix::process::{Resource, getrlimit};
 use tonic::{Code, Request, Status};
 use understudy_core::Account;
 use understudy_group::GroupStatus;
-use understudy_management::{ApiError, Client, GroupChange, GroupOutcome, Host, LinkId, LinkReport, Listener, NodeReport, Progress};
+use understudy_management::{
+    ApiError, Client, GroupChange, GroupOutcome, Host, LinkId, LinkReport, Listener, NodeReport, Progress,
+};
 use understudy_net::tls::AmqpsMetrics;
 use understudy_node::RoleStatus;
 use understudy_proto as wire;

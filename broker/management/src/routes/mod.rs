@@ -7,6 +7,7 @@ mod cluster;
 mod definitions;
 mod exchanges;
 mod features;
+mod group;
 mod health;
 mod limits;
 mod links;
@@ -34,7 +35,7 @@ use crate::response::Response;
 pub(crate) struct Route {
     method: Method,
     /// Below `/api/`. A placeholder `{vhost}` must name an existing virtual host, and is subject to `need`.
-    path: &'static str,
+    pub(crate) path: &'static str,
     pub(crate) need: Need,
     pub(crate) handler: fn(Call) -> BoxFuture<'static, Result<Response>>,
 }
@@ -56,6 +57,15 @@ fn table() -> Vec<Route> {
         GET "understudy/cluster" Viewer cluster::get;
         POST "understudy/switchover" Administrator cluster::switch_over;
         GET "understudy/sessions" Viewer clients::sessions;
+
+        GET "understudy/group" Viewer group::get;
+        PUT "understudy/group" Administrator group::put;
+        DELETE "understudy/group" Administrator group::leave;
+        POST "understudy/group/sets/{set}/drain" Administrator group::drain::<true>;
+        DELETE "understudy/group/sets/{set}/drain" Administrator group::drain::<false>;
+        POST "understudy/group/vhosts/{vhost}/move" Administrator group::begin_move;
+        DELETE "understudy/group/vhosts/{vhost}/move" Administrator group::cancel_move;
+        POST "understudy/group/vhosts/{vhost}/spread" Administrator group::spread;
 
         GET "health/checks/alarms" Viewer health::alarms;
         GET "health/checks/local-alarms" Viewer health::local_alarms;

@@ -84,6 +84,7 @@ mod tests {
             VHOST     SET       MESSAGES  SIZE     CONNECTIONS  MOVE
             eu\u{1b}  a         7         3.0 MiB  0            to b: copying, 1.0 MiB of 3.0 MiB (33%), attempt 2
             jobs      all sets  0         0.0 MiB  4            -
-        "#]].assert_eq(&status(&serde_json::from_value(map).unwrap()));
+        "#]]
+        .assert_eq(&status(&serde_json::from_value(map).unwrap()));
     }
 }
