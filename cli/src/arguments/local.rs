@@ -57,7 +57,7 @@ pub(crate) struct DevOptions {
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Groups")]
 pub(crate) struct DevGroupOptions {
-    /// Run a group of N sets, from 1 to 16, named set-0, set-1 and so on. With a lower N than before, the surplus sets are
+    /// Run a group of N sets, from 1 to 64, named set-0, set-1 and so on. With a lower N than before, the surplus sets are
     /// drained and then removed (default: the number that --dir last had, or no group)
     #[arg(long, value_name = "N", conflicts_with = "replica_of")]
     pub(crate) sets: Option<u8>,

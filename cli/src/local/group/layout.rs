@@ -17,8 +17,8 @@ use crate::local::set_config::Member;
 
 const FILE: &str = "group.json";
 const SETS_DIR: &str = "sets";
-/// With nine replicas each, their sockets and log files still fit the usual limit of open files.
-const MAX_SETS: u8 = 16;
+/// As many as a `BrokerGroup` can have.
+const MAX_SETS: u8 = 64;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LayoutError {
@@ -179,7 +179,7 @@ mod tests {
     fn bad_numbers_and_rules_are_refused() {
         let dir = tempfile::tempdir().unwrap();
         let error = |sets, place: &[&str]| plan(dir.path(), sets, place).unwrap_err();
-        assert_eq!(error(Some(0), &[]), "--sets is 0; it must be between 1 and 16");
+        assert_eq!(error(Some(0), &[]), "--sets is 0; it must be between 1 and 64");
         assert!(error(None, &["a=set-0"]).contains("add --sets"));
         assert!(error(Some(2), &["a=set-2"]).contains("from set-0 to set-1"));
         assert_eq!(error(Some(2), &["(=set-1"]), "the pattern \"(\" is not a regular expression: unclosed group");
