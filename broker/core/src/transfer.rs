@@ -79,7 +79,7 @@ pub struct TransferRecord {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TransferItem {
-    Record(TransferRecord),
+    Record(Box<TransferRecord>),
     Message {
         queue: QueueId,
         index: Index,
@@ -93,7 +93,7 @@ pub enum TransferItem {
 
 impl From<Record> for TransferItem {
     fn from(record: Record) -> Self {
-        Self::Record(TransferRecord { index: Index(0), expires_ms: 0, record })
+        Self::Record(Box::new(TransferRecord { index: Index(0), expires_ms: 0, record }))
     }
 }
 

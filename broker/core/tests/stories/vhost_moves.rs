@@ -49,7 +49,7 @@ fn size(story: &Story) -> (u64, u64) {
 fn request(source: &Story, outgoing: OutgoingTransfer) -> TransferRequest {
     let store = source.store();
     let read = |item| match item {
-        TransferItem::Record(record) => vec![record],
+        TransferItem::Record(record) => vec![*record],
         TransferItem::Message { queue, index, expires_ms, parts, .. } => {
             let part = |part: &understudy_record::PartRef| TransferRecord {
                 index: part.index,

@@ -112,7 +112,7 @@ fn read_items(items: &[TransferItem], reader: &mut LogReader) -> Result<VecDeque
     for item in items {
         let (queue, index, expires_ms, message, parts) = match item {
             TransferItem::Record(record) => {
-                records.push_back(record.clone());
+                records.push_back(TransferRecord::clone(record));
                 continue;
             }
             TransferItem::Message { queue, index, expires_ms, message, parts } => {

@@ -127,7 +127,7 @@ impl Export {
     }
 
     fn add_declarations(&mut self, vhost: &Vhost, state: &State, items: &mut Vec<TransferItem>) {
-        let creating = |index, record| TransferItem::Record(TransferRecord { index, expires_ms: 0, record });
+        let creating = |index, record| TransferItem::Record(Box::new(TransferRecord { index, expires_ms: 0, record }));
         let exchanges =
             vhost.exchanges.values().filter(|it| !it.is_built_in() && !self.exchanges.contains_key(&it.spec.name));
         for (name, exchange) in exchanges.map(|it| (it.spec.name.clone(), it)).collect::<BTreeMap<_, _>>() {
