@@ -248,11 +248,9 @@ fn a_memory_alarm_is_over_once_the_backlog_is_read() {
     let mut published = 0;
     while !publisher.has_been_blocked() {
         assert!(published * BODY < 1 << 30, "no alarm after a gibibyte");
-        (0..64).for_each(|_| publisher.publish("work", vec![b'x'; BODY]));
-        published += 64;
-        while publisher.unconfirmed().len() > 256 && !publisher.has_been_blocked() {
-            publisher.await_confirm(Instant::now() + Duration::from_millis(100));
-        }
+        // Nothing limits the unconfirmed messages, so the socket is full when the broker stops reading.
+        publisher.publish("work", vec![b'x'; BODY]);
+        published += 1;
     }
     let reason = publisher.await_blocked();
     assert!(
@@ -261,14 +259,16 @@ fn a_memory_alarm_is_over_once_the_backlog_is_read() {
     );
     let mut consumer = Client::guest(broker.amqp());
     consumer.consume("work", 0).unwrap();
-    let mut taken = 0;
-    while taken < published {
-        let delivery = consumer.next_delivery(Instant::now() + PATIENCE).unwrap_or_else(|| panic!("{taken} came"));
-        consumer.ack(delivery.delivery_tag, false);
-        taken += 1;
-    }
-    publisher.await_unblocked();
-    publisher.await_confirms().unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            publisher.await_unblocked();
+            publisher.await_confirms().unwrap();
+        });
+        for taken in 0..published {
+            let delivery = consumer.next_delivery(Instant::now() + PATIENCE).unwrap_or_else(|| panic!("{taken} came"));
+            consumer.ack(delivery.delivery_tag, false);
+        }
+    });
 }
 
 #[test]

@@ -18,8 +18,8 @@ use super::{PATIENCE, Stream};
 /// Bytes asked for in one read.
 const READ_BYTES: usize = 64 << 10;
 
-/// How long a read blocks before the deadline and the heartbeat are looked at again.
-const READ_TIMEOUT: Duration = Duration::from_millis(20);
+/// How long a read or a write blocks before the deadline and the heartbeat are checked again.
+const SOCKET_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// How the broker said no.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,6 +62,8 @@ pub(crate) struct Client {
     started: Instant,
     kept: VecDeque<ClientEvent>,
     ended: Option<ClientEnd>,
+    /// Between `connection.blocked` and `connection.unblocked`.
+    is_blocked: bool,
     published: u64,
     /// Publishes that wait for their confirms, by number, from 1.
     unconfirmed: BTreeSet<u64>,
@@ -88,7 +90,8 @@ impl Client {
 
     fn over_within(stream: impl Stream + 'static, config: ClientConfig, patience: Duration) -> Result<Self, ClientEnd> {
         stream.socket().set_nodelay(true).unwrap();
-        stream.socket().set_read_timeout(Some(READ_TIMEOUT)).unwrap();
+        stream.socket().set_read_timeout(Some(SOCKET_TIMEOUT)).unwrap();
+        stream.socket().set_write_timeout(Some(SOCKET_TIMEOUT)).unwrap();
         let stream = Box::new(stream);
         let mut client = Self {
             stream,
@@ -97,6 +100,7 @@ impl Client {
             started: Instant::now(),
             kept: VecDeque::new(),
             ended: None,
+            is_blocked: false,
             published: 0,
             unconfirmed: BTreeSet::new(),
             patience,
@@ -461,6 +465,11 @@ impl Client {
     /// Writes what waits, reads what is there, keeps the events.
     fn turn(&mut self) {
         self.flush();
+        self.read();
+        self.flush();
+    }
+
+    fn read(&mut self) {
         self.buffer.reserve(self.connection.wanted_bytes(&self.buffer).max(READ_BYTES));
         let mut read = [0; READ_BYTES];
         match self.stream.read(&mut read) {
@@ -469,15 +478,19 @@ impl Client {
                 self.buffer.extend_from_slice(&read[..count]);
                 self.connection.handle_bytes(self.started.elapsed(), &mut self.buffer);
             }
-            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {}
+            Err(error) if would_wait(&error) => {}
             Err(_) => self.connection.handle_eof(),
         }
         let now = self.started.elapsed();
         if self.connection.poll_timeout().is_some_and(|at| at <= now) {
             self.connection.handle_timeout(now);
         }
-        self.flush();
         while let Some(event) = self.connection.poll_event() {
+            match event {
+                ClientEvent::Blocked { .. } => self.is_blocked = true,
+                ClientEvent::Unblocked => self.is_blocked = false,
+                _ => {}
+            }
             match event {
                 ClientEvent::Ended(end) => self.ended = Some(end),
                 event => self.kept.push_back(event),
@@ -485,14 +498,37 @@ impl Client {
         }
     }
 
+    /// Writes all output, and reads while the socket is full. If the broker has blocked the connection, output that does
+    /// not fit stays queued until the next call.
     fn flush(&mut self) {
-        let output = self.connection.output();
-        while output.has_remaining() {
-            match self.stream.write(output.chunk()) {
-                Ok(count) => output.advance(count),
-                // The end is told by the next read.
-                Err(_) => output.advance(output.remaining()),
+        let mut deadline = Instant::now() + PATIENCE;
+        loop {
+            let output = self.connection.output();
+            let written = match output.has_remaining() {
+                true => self.stream.write(output.chunk()),
+                // TLS has a buffer of its own.
+                false => self.stream.flush().map(|()| 0),
+            };
+            match written {
+                Ok(0) if !output.has_remaining() => return,
+                Ok(count @ 1..) => {
+                    output.advance(count);
+                    deadline = Instant::now() + PATIENCE;
+                }
+                Err(error) if would_wait(&error) => {
+                    self.read();
+                    if self.is_blocked || self.ended.is_some() {
+                        return;
+                    }
+                    assert!(Instant::now() < deadline, "the broker read nothing for {} s", PATIENCE.as_secs());
+                }
+                // The next read reports the end of the connection.
+                Ok(0) | Err(_) => return output.advance(output.remaining()),
             }
         }
     }
+}
+
+fn would_wait(error: &std::io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted)
 }

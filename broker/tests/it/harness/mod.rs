@@ -9,13 +9,13 @@ mod control;
 mod dev;
 pub(crate) mod issuer;
 mod ledger;
+mod places;
 mod ports;
 pub(crate) mod raw;
 mod silent_door;
 mod small_disk;
 pub(crate) mod tls;
 
-use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 pub(crate) use broker::{Broker, Settings, Single, loopback};
@@ -25,6 +25,7 @@ pub(crate) use command_line::understudy;
 pub(crate) use control::call;
 pub(crate) use dev::Dev;
 pub(crate) use ledger::{Consumer, Load, drain_numbers, number_of};
+pub(crate) use places::Places;
 pub(crate) use ports::free_ports;
 pub(crate) use silent_door::SilentDoor;
 pub(crate) use small_disk::SmallDisk;
@@ -53,39 +54,4 @@ pub(crate) fn await_some<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> 
 #[track_caller]
 pub(crate) fn await_true(what: &str, mut look: impl FnMut() -> bool) {
     await_some(what, || look().then_some(()));
-}
-
-/// Broker processes that may run at once: more of them on a small machine would only measure the machine.
-const PLACES: usize = 6;
-
-static TAKEN: Mutex<usize> = Mutex::new(0);
-static GIVEN_BACK: Condvar = Condvar::new();
-
-/// The right to run so many brokers; tests wait for it.
-#[derive(Debug)]
-pub(crate) struct Places(usize);
-
-thread_local! {
-    static HELD: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
-}
-
-impl Places {
-    /// A test that holds some already does not wait, because two such tests would wait for each other.
-    pub(crate) fn take(count: usize) -> Self {
-        let is_first = HELD.replace(HELD.get() + count) == 0;
-        let taken = TAKEN.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut taken = GIVEN_BACK
-            .wait_while(taken, |taken| is_first && *taken + count > PLACES)
-            .unwrap_or_else(PoisonError::into_inner);
-        *taken += count;
-        Self(count)
-    }
-}
-
-impl Drop for Places {
-    fn drop(&mut self) {
-        HELD.set(HELD.get().saturating_sub(self.0));
-        *TAKEN.lock().unwrap_or_else(PoisonError::into_inner) -= self.0;
-        GIVEN_BACK.notify_all();
-    }
 }
