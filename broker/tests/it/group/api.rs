@@ -195,7 +195,7 @@ fn an_unreachable_set_is_named_and_a_repeated_deletion_reaches_it() {
     declare(&first, "jobs", "work", 0);
     declare(&first, "%2F", "near", 1);
     declare(&first, "a", "far", 1);
-    group.sets[1].brokers_mut()[0].kill();
+    group.kill_set(1);
     // Each of these waits for the set.
     std::thread::scope(|scope| {
         for (method, path, reason) in [

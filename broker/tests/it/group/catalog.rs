@@ -137,7 +137,7 @@ fn a_deletion_waits_for_every_set() {
         group.sets[1].try_administer(["/", "none"].map(|name| Change::DeleteVhost(name.to_owned()))).unwrap();
     assert!(refusals[0].why.contains("cannot be deleted") && refusals[1].why.contains("there is no"), "{refusals:?}");
 
-    group.sets[1].brokers_mut()[0].kill();
+    group.kill_set(1);
     let error = group.sets[0].try_administer([Change::DeleteVhost("a".to_owned())]).unwrap_err();
     assert!(error.contains("cannot reach the primary of set 'shop-1'"), "{error}");
     assert!(group.sets[0].try_administer([add_vhost("a")]).unwrap_err().contains("deletion finishes"));

@@ -130,6 +130,16 @@ impl Group {
         })
     }
 
+    /// Kills a set of one broker, and waits until the first set has failed to connect to it. A request that is sent earlier may
+    /// be written to the old connection, and its outcome is then unknown.
+    #[track_caller]
+    fn kill_set(&mut self, at: usize) {
+        self.sets[at].brokers_mut()[0].kill();
+        self.await_status("the first set cannot reach it", |status| {
+            status.sets[at].problem.as_ref().is_some_and(|problem| problem.contains("cannot reach the primary"))
+        });
+    }
+
     /// The position of the set that owns the virtual host.
     #[track_caller]
     fn owner(&self, vhost: &str) -> usize {

@@ -34,10 +34,10 @@ fn a_backlog_moves_in_order_while_both_primaries_are_killed() {
     group.sets[0].expect(202, "POST", &format!("{GROUP}/vhosts/%2F/move"), &json!({"to": "shop-1"}));
     group.sets[0].fail_over();
     group.sets[1].brokers_mut()[frozen].kill();
-    let status = group.await_status("the move has ended", |status| {
+    group.await_status("the move has ended", |status| {
         status.vhost("/").is_some_and(|vhost| vhost.set.as_deref() == Some("shop-1") && vhost.moving.is_none())
     });
-    assert!(status.sets.iter().all(|set| set.problem.is_none()), "{status:?}");
+    group.await_status("no set has a problem", |status| status.sets.iter().all(|set| set.problem.is_none()));
 
     group.sets[1].brokers_mut()[frozen].restart();
     group.move_vhost("/", 0);

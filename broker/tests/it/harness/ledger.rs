@@ -67,11 +67,13 @@ impl Load {
         self.confirms.load(Ordering::Relaxed)
     }
 
-    /// So many more confirms have come.
+    /// Waits for `count` more confirms. Only a pause is limited, because the rate depends on the machine.
     #[track_caller]
     pub(crate) fn await_more(&self, count: u64) {
         let goal = self.confirms() + count;
-        super::await_true(&format!("{count} more confirms"), || self.confirms() >= goal);
+        while let Some(seen) = Some(self.confirms()).filter(|seen| *seen < goal) {
+            super::await_true(&format!("another confirm, with {} to go", goal - seen), || self.confirms() > seen);
+        }
     }
 
     pub(crate) fn stop(self) -> Published {
