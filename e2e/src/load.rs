@@ -128,12 +128,18 @@ impl Load {
         bail!("{now} confirms instead of {wanted} after {} s; connected to {at:?}", within.as_secs())
     }
 
+    /// Acknowledgements from shortly before the failure onwards may be lost with the primary, so the ledger allows
+    /// their messages to be redelivered.
+    pub fn note_failure(&self, failure: &Failure) {
+        self.ledger.note_failure(failure.at);
+    }
+
     /// To be called right after a failure: how long until a message sent after it is confirmed.
     ///
     /// # Errors
     /// If none is for long.
     pub async fn recovery(&self, failure: Failure) -> Result<Duration> {
-        self.ledger.note_failure(failure.at);
+        self.note_failure(&failure);
         let recovered = self.publisher.recovery(failure.at, RECOVERS_WITHIN).await;
         let at = self.publisher.address();
         let recovered = recovered.with_context(|| {

@@ -21,7 +21,9 @@ async fn a_primary_without_a_successor_ends_all_the_same() {
         let (primary, epoch) = (cluster.primary().await?.name.to_string(), cluster.epoch().await?);
         let mut hung = Vec::new();
         for backup in cluster.pod_names(3).iter().filter(|pod| **pod != primary) {
-            hung.push(StoppedProcess::begin(&cluster, backup)?.0);
+            let (process, failure) = StoppedProcess::begin(&cluster, backup)?;
+            load.note_failure(&failure);
+            hung.push(process);
         }
         let took = replaced(&cluster, &primary).await?;
         println!("a primary without a successor ended after {} ms", took.as_millis());
