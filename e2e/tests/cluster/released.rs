@@ -87,7 +87,7 @@ async fn await_image(pods: &Api<Pod>, image: &str) -> Result<()> {
 
 async fn kill_primary(cluster: &Cluster, load: &Load) -> Result<()> {
     let epoch = cluster.epoch().await?;
-    load.note_failure(&kill_process(cluster, &[cluster.primary().await?.name.to_string()])?);
+    kill_process(cluster, &[cluster.primary().await?.name.to_string()])?;
     cluster.ready_after(epoch).await?;
     load.confirms(RATE, PATIENCE).await
 }
