@@ -33,10 +33,10 @@ browserTest(
       await ui.link(sets[1]).click();
       await ui.page.getByText(`Set ${sets[1]}: epoch`).waitFor();
 
-      await group.api("PUT", "vhosts/work");
-      await group.api("POST", "understudy/group/vhosts/work/spread");
-      await group.api("PUT", queuePath("jobs", "work"), { durable: true });
-      await group.api("POST", "exchanges/work/amq.default/publish", { routing_key: "jobs", payload: "first job" });
+      await group.api("PUT", "vhosts/pool");
+      await group.api("POST", "understudy/group/vhosts/pool/spread");
+      await group.api("PUT", queuePath("jobs", "pool"), { durable: true });
+      await group.api("POST", "exchanges/pool/amq.default/publish", { routing_key: "jobs", payload: "first job" });
       await ui.open("Queues");
       await ui.expectNames(["jobs", "orders"]);
       await ui.link("jobs").click();
