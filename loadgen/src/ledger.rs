@@ -68,7 +68,7 @@ impl Ledger {
     }
 
     /// Call this immediately after a kill, freeze or partition. Publishers measure their recovery from `at`. Messages
-    /// acknowledged after `at`, or shortly before, may be redelivered if their connection is then lost.
+    /// acknowledged after `at`, or shortly before, may be redelivered if their connection was open at `at` and is then lost.
     pub fn note_failure(&self, at: Instant) {
         let at = at.saturating_duration_since(self.0.origin);
         let mut book = self.book();

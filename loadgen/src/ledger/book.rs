@@ -4,7 +4,7 @@
 //!
 //! - the connection ended before the acknowledgement was sent;
 //! - the connection was lost, and the broker fell silent within the grace period after the acknowledgement;
-//! - or it overlapped a noted failure, because a broker partitioned from its peers still talks to its clients.
+//! - or it was open at a noted failure and then lost, because a broker partitioned from its peers still talks to its clients.
 //!
 //! Any other repeat is a duplicate. Repeats are classified only in [`Book::account`], because a redelivery can arrive
 //! before the connection failure that explains it is detected.
@@ -73,6 +73,7 @@ struct Receipt {
 struct Connection {
     /// The highest acknowledged tag and its time. Sorted, because a consumer acknowledges in order.
     acks: Vec<(u64, Duration)>,
+    opened: Duration,
     last_traffic: Duration,
     end: Option<End>,
 }
@@ -137,7 +138,7 @@ impl Book {
     }
 
     pub(crate) fn open_connection(&mut self, now: Duration) -> ConnectionId {
-        self.connections.push(Connection { last_traffic: now, ..Connection::default() });
+        self.connections.push(Connection { opened: now, last_traffic: now, ..Connection::default() });
         ConnectionId(u32::try_from(self.connections.len()).expect("fewer connections than 2^32")) // from 1
     }
 
@@ -243,7 +244,8 @@ impl Book {
         };
         let Some(End::Lost(lost)) = connection.end else { return false };
         let taken = connection.last_traffic >= acknowledged + self.ack_grace;
-        !taken || self.failures.iter().any(|failure| acknowledged + self.ack_grace >= *failure && lost >= *failure)
+        let affected = connection.opened..=lost.min(acknowledged + self.ack_grace);
+        !taken || self.failures.iter().any(|failure| affected.contains(failure))
     }
 
     fn entry(&mut self, producer: ProducerId, sequence: Sequence) -> Option<&mut Entry> {
@@ -429,6 +431,21 @@ mod tests {
         assert_eq!(cut_at(400), EXCUSED);
         assert_eq!(cut_at(401), DUPLICATED); // acknowledged well before the cut
         assert_eq!(cut_at(950), DUPLICATED); // the connection was gone before the cut
+    }
+
+    #[test]
+    fn a_failure_excuses_nothing_on_a_connection_that_was_opened_later() {
+        let (mut book, ..) = book();
+        book.note_failure(ms(5));
+        let first = book.open_connection(ms(10));
+        book.deliver(first, &[arrival(0, 1, false)]);
+        book.acknowledge(first, ms(20), 1);
+        book.note_traffic(first, ms(800));
+        book.lose(first, ms(900));
+        let second = book.open_connection(ms(1000));
+        book.deliver(second, &[arrival(0, 1, true)]);
+        let account = book.account();
+        assert_eq!((account.duplicated, account.redelivered), DUPLICATED);
     }
 
     #[test]
