@@ -327,6 +327,9 @@ pub(crate) struct RunArgs {
     /// Number of load generator threads
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=64))]
     pub(crate) threads: u16,
+    /// Succeed although messages were delivered again after a lost connection
+    #[arg(long)]
+    pub(crate) allow_repeats: bool,
     /// Print the results as one JSON object
     #[arg(long)]
     pub(crate) json: bool,

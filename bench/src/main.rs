@@ -113,7 +113,12 @@ async fn run(args: RunArgs) -> anyhow::Result<bool> {
     };
     let report = run_load(&target, &args.plan()).await.context("cannot start the load")?;
     print(&report, &report, args.json)?;
-    Ok(report.unconfirmed == 0 && (args.consumers == 0 || report.account.is_clean()))
+    let (account, repeated) = (&report.account, report.account.repeated());
+    let has_refused_repeats = repeated > 0 && !args.allow_repeats;
+    if has_refused_repeats && account.is_clean() {
+        eprintln!("{repeated} messages were delivered again after a lost connection; --allow-repeats accepts that");
+    }
+    Ok(report.unconfirmed == 0 && !has_refused_repeats && (args.consumers == 0 || account.is_clean()))
 }
 
 /// A missed goal is a result. A failed measurement is an error, which is returned after the other results are printed.

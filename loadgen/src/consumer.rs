@@ -109,6 +109,11 @@ impl Consumer {
         wait::until(within, POLL_INTERVAL, || self.shared.ready.load(Ordering::Acquire)).await
     }
 
+    /// Waits until [`Self::delivered`] has reached `count`. Returns `false` on timeout.
+    pub async fn wait_delivered(&self, count: u64, within: Duration) -> bool {
+        wait::until(within, POLL_INTERVAL, || self.delivered() >= count).await
+    }
+
     /// Waits for the delivery of a message created after `failed_at`, and returns the time since then, or `None` on
     /// timeout. Call it immediately after the failure: it polls every millisecond and reads the clock afterwards.
     pub async fn recovery(&self, failed_at: Instant, within: Duration) -> Option<Duration> {

@@ -20,7 +20,7 @@ pub use consumer::{AckPolicy, Consumer, ConsumerPlan, ConsumerReport};
 pub use latency::{Latencies, LatencySummary};
 pub use ledger::{Account, ConnectionId, Ledger, MAX_MESSAGES, ProducerId, Sequence};
 pub use link::{Link, LinkError};
-pub use load::{LoadPlan, LoadReport, create_queue, delete_queue, run_load};
+pub use load::{LoadPlan, LoadReport, create_queue, delete_queue, ready_messages, run_load};
 pub use publisher::{Publisher, PublisherPlan, PublisherReport, Recovery, Silence};
 pub use stamp::MIN_MESSAGE_BYTES;
 pub use target::{QueuePlan, Target};

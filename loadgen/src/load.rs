@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use serde::Serialize;
-use understudy_protocol::queue;
+use understudy_protocol::{Method, MethodId, queue};
 
 use crate::consumer::{AckPolicy, Consumer, ConsumerPlan};
 use crate::latency::{Latencies, LatencySummary};
@@ -143,20 +143,37 @@ pub async fn create_queue(target: &Target, queue: &QueuePlan) -> Result<(), Link
     Err(failure)
 }
 
+/// The number of ready messages in the queue, from the first address that works.
+pub async fn ready_messages(target: &Target, plan: &QueuePlan) -> Result<u64, LinkError> {
+    let declare = queue::Declare { passive: true, ..plan.declare().ok_or(LinkError::QueueName)? };
+    match request_anywhere(target, plan, declare.into(), queue::DeclareOk::ID).await? {
+        Method::QueueDeclareOk(ok) => Ok(ok.message_count.into()),
+        other => Err(LinkError::Ended(format!("unexpected {}", other.name()))),
+    }
+}
+
 /// Deletes the queue at the first address that works.
 pub async fn delete_queue(target: &Target, plan: &QueuePlan) -> Result<(), LinkError> {
+    let delete = queue::Delete { queue: plan.short_name().ok_or(LinkError::QueueName)?, ..queue::Delete::default() };
+    request_anywhere(target, plan, delete.into(), queue::DeleteOk::ID).await.map(drop)
+}
+
+async fn request_anywhere(
+    target: &Target,
+    plan: &QueuePlan,
+    method: Method,
+    answer: MethodId,
+) -> Result<Method, LinkError> {
     let mut failure = LinkError::NoAddress;
     for address in &target.addresses {
-        let deleting = async {
+        let requesting = async {
             let mut link = Link::open(target, address, plan).await?;
-            let queue = plan.short_name().ok_or(LinkError::QueueName)?;
-            let answer = queue::DeleteOk::ID;
-            link.request(queue::Delete { queue, ..queue::Delete::default() }.into(), answer).await?;
+            let reply = link.request(method.clone(), answer).await?;
             link.close().await;
-            Ok(())
+            Ok(reply)
         };
-        match tokio::time::timeout(DRAIN_TIMEOUT, deleting).await {
-            Ok(Ok(())) => return Ok(()),
+        match tokio::time::timeout(DRAIN_TIMEOUT, requesting).await {
+            Ok(Ok(reply)) => return Ok(reply),
             Ok(Err(error)) => failure = error,
             Err(_) => failure = LinkError::TimedOut(DRAIN_TIMEOUT),
         }

@@ -244,6 +244,9 @@ pub(crate) struct PerfOptions {
     /// Maximum number of unconfirmed messages per publisher
     #[arg(long, value_name = "N", default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) window: u32,
+    /// Succeed although messages were delivered again after a lost connection
+    #[arg(long)]
+    pub(crate) allow_repeats: bool,
     /// Container image that contains `understudy-bench` (default: the brokers' image)
     #[arg(long, value_name = "IMAGE")]
     pub(crate) image: Option<String>,

@@ -213,7 +213,7 @@ impl<'a> Plan<'a> {
     }
 
     fn arguments(&self) -> Vec<String> {
-        let PerfOptions { publishers, consumers, size, duration, window, rate, json, .. } = self.options;
+        let PerfOptions { publishers, consumers, size, duration, window, rate, allow_repeats, json, .. } = self.options;
         let mut arguments = vec![
             "run".to_owned(),
             format!("--addresses={}.{}.svc:{}", self.cluster, self.namespace, self.port),
@@ -225,6 +225,7 @@ impl<'a> Plan<'a> {
             format!("--window={window}"),
         ];
         arguments.extend(rate.map(|rate| format!("--rate={rate}")));
+        arguments.extend(allow_repeats.then(|| "--allow-repeats".to_owned()));
         arguments.extend(json.then(|| "--json".to_owned()));
         arguments
     }

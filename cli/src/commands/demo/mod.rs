@@ -1,6 +1,6 @@
 //! `understudy demo`: injects faults into a local cluster while a publisher and a consumer run. The load generator's
-//! ledger then checks that every confirmed message was delivered exactly once. Clients that connect through the gateway
-//! must also keep their connections.
+//! ledger then checks that every confirmed message was delivered exactly once, and the queue must be empty. Clients
+//! that connect through the gateway must also keep their connections, and get the messages in order.
 
 mod chaos;
 mod kills;
@@ -10,11 +10,11 @@ mod report;
 mod stats;
 
 use std::process::ExitCode;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use tokio::signal::unix::{SignalKind, signal};
-use understudy_loadgen::{Consumer, ConsumerPlan, Ledger, Publisher, PublisherPlan, QueuePlan, Target};
+use understudy_loadgen::{Consumer, ConsumerPlan, Ledger, Publisher, PublisherPlan, QueuePlan, Target, ready_messages};
 use understudy_text::escape;
 
 use crate::arguments::{DemoOptions, DevOptions};
@@ -120,7 +120,7 @@ async fn run_scenario(
     let gateway = options.uses_gateway();
     let (target, publisher_plan) = client_settings(options, cluster);
     let publisher = Publisher::start(&ledger, target.clone(), QueuePlan::durable(QUEUE), publisher_plan);
-    let consumer = Consumer::start(&ledger, target, QueuePlan::durable(QUEUE), ConsumerPlan::default());
+    let consumer = Consumer::start(&ledger, target.clone(), QueuePlan::durable(QUEUE), ConsumerPlan::default());
     let running = consumer.wait_ready(LOAD_START_TIMEOUT).await
         && publisher.wait_confirmed(FIRST_CONFIRMS, LOAD_START_TIMEOUT).await;
     ensure!(
@@ -153,7 +153,11 @@ async fn run_scenario(
             .push(format!("{} confirmed messages were not delivered within {DRAIN_TIMEOUT:?}", ledger.undelivered()));
     }
     let consumed = consumer.stop().await;
+    problems.extend(empty_queue(&ledger, &target).await.err().map(|error| format!("{error:#}")));
     if gateway {
+        // A direct client's old connection can still hold earlier messages when its new one gets later ones.
+        let reordered = ledger.reordered();
+        problems.extend((reordered > 0).then(|| format!("{reordered} messages were delivered out of order")));
         for (client, errors) in [("publisher", &published.errors), ("consumer", &consumed.errors)] {
             problems.extend(errors.first().map(|error| format!("the {client} saw an error: {}", escape(error))));
         }
@@ -169,6 +173,21 @@ async fn run_scenario(
         consumer_reconnects: consumed.reconnects,
         problems,
     })
+}
+
+/// Consumes what is left after every confirmed message has arrived, so that the ledger also sees copies that come last.
+async fn empty_queue(ledger: &Ledger, target: &Target) -> anyhow::Result<()> {
+    let (queue, deadline) = (QueuePlan::durable(QUEUE), Instant::now() + DRAIN_TIMEOUT);
+    loop {
+        let left = ready_messages(target, &queue).await.context("cannot check that the queue is empty")?;
+        if left == 0 {
+            return Ok(());
+        }
+        let consumer = Consumer::start(ledger, target.clone(), queue.clone(), ConsumerPlan::default());
+        let has_all = consumer.wait_delivered(left, deadline.saturating_duration_since(Instant::now())).await;
+        consumer.stop().await;
+        ensure!(has_all && Instant::now() < deadline, "{left} messages are still in the queue after {DRAIN_TIMEOUT:?}");
+    }
 }
 
 fn client_settings(options: &DemoOptions, cluster: &LocalCluster) -> (Target, PublisherPlan) {
