@@ -48,10 +48,19 @@ class GatewayMode:
         entry = self._exceptions.get((suite, test))
         return entry["reason"] if entry and entry["failure"] in failure else None
 
-    def stale(self, suite: str, existing: set[str]) -> dict[str, str]:
-        """Returns the listed tests that do not exist, each with a message."""
-        missing = [test for listed, test in self._exceptions if listed == suite and test not in existing]
-        return dict.fromkeys(missing, f"is listed in {EXCEPTIONS.name}, and there is no such test")
+    def stale(self, suite: str, existing: set[str], passed: set[str]) -> dict[str, str]:
+        """Returns the exceptions that no longer apply, each with a message. Prints those that may pass and did."""
+        found = {}
+        for (listed, test), entry in self._exceptions.items():
+            if listed != suite:
+                continue
+            if test not in existing:
+                found[test] = f"is listed in {EXCEPTIONS.name}, and there is no such test"
+            elif test in passed and entry.get("may_pass"):
+                print(f"{suite}: unused exception, which depends on {entry['may_pass']}: {test}", flush=True)
+            elif test in passed:
+                found[test] = f"passed, and is listed in {EXCEPTIONS.name}: remove the entry"
+        return found
 
     def finish(self, broker: brokers.Understudy) -> None:
         """Call this before leaving a broker. Raises BrokerError if the kills failed or an error was logged."""

@@ -131,7 +131,7 @@ def main():
         sys.exit(str(error))
     ours = results.get("ours", {})
     excused = {name: reason for name, wrong in ours.items() if wrong and (reason := mode.excuse("behaviours", name, wrong))}
-    stale = mode.stale("behaviours", {one.name for one in REGISTRY})
+    stale = mode.stale("behaviours", {one.name for one in REGISTRY}, {name for name, wrong in ours.items() if not wrong})
     ours |= dict.fromkeys(excused) | stale
     table(chosen, played, results, excused)
     differing = [behaviour for behaviour in chosen if behaviour.differs]

@@ -180,7 +180,9 @@ def main():
                                 say(f"{suite.name}: exception through the gateway: {test}: {reason}")
                             else:
                                 surprises[(*at, test)] = text
-                        surprises |= {(*at, test): text for test, text in mode.stale(suite.name, set(outcomes[at])).items()}
+                        good = {test for test, (outcome, _) in outcomes[at].items() if outcome == PASSED}
+                        stale = mode.stale(suite.name, set(outcomes[at]), good)
+                        surprises |= {(*at, test): text for test, text in stale.items()}
                     mode.finish(broker)
         except (brokers.BrokerError, sources.SourceError, suites.SuiteError) as error:
             sys.exit(str(error))
