@@ -2,7 +2,6 @@
 
 mod parts;
 
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -165,35 +164,22 @@ fn a_large_message_outlives_its_primary_a_restart_of_all_and_the_disk_of_a_backu
 }
 
 #[test]
-fn confirms_of_small_messages_flow_while_large_ones_come_in() {
+fn large_messages_that_come_in_at_once_take_bounded_memory() {
     const LARGE: usize = 5;
     let cluster = Cluster::start_with(patient);
     let mut client = cluster.client();
     client.declare("large").unwrap();
-    client.declare("small").unwrap();
-    client.select_confirms();
-    client.publish_confirmed("small", "warm").unwrap();
     let memory = Memory::watch(&cluster.brokers);
-    let confirmed = AtomicUsize::new(0);
     let body = |number: usize| large(50, number as u64);
-    let small = std::thread::scope(|scope| {
+    std::thread::scope(|scope| {
         for number in 0..LARGE {
-            let (mut client, confirmed, body) = (cluster.client(), &confirmed, body(number));
+            let (mut client, body) = (cluster.client(), body(number));
             scope.spawn(move || {
                 client.select_confirms();
                 client.publish_confirmed("large", body).unwrap();
-                confirmed.fetch_add(1, Ordering::SeqCst);
             });
         }
-        let mut small = 0;
-        while confirmed.load(Ordering::SeqCst) == 0 {
-            client.publish_confirmed("small", "x").unwrap();
-            small += 1;
-        }
-        small
     });
-    eprintln!("{small} small messages were confirmed, one after the other, before the first large one");
-    assert!(small >= 20, "only {small} small messages were confirmed before the first large one");
     memory.assert_bounded(&cluster.brokers, "five publishes at once");
     let mut left: Vec<Bytes> = (0..LARGE).map(body).collect();
     while !left.is_empty() {

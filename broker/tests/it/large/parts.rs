@@ -96,6 +96,25 @@ fn await_written(cluster: &Cluster, bytes: u64) {
 }
 
 #[test]
+fn small_messages_are_confirmed_between_the_parts_of_large_ones() {
+    const STEP: usize = 2 << 20;
+    let (cluster, body) = (Cluster::start_with(small), large(8, 1));
+    let mut client = cluster.client();
+    client.declare("large").unwrap();
+    client.declare("small").unwrap();
+    client.select_confirms();
+    let mut uploads = [(); 2].map(|()| begin_upload(&cluster, &[], body.len()));
+    for (step, piece) in body.chunks(STEP).enumerate() {
+        // Up to one part of each upload is still being collected.
+        await_written(&cluster, (uploads.len() * (step * STEP).saturating_sub(1 << 20)) as u64);
+        client.publish_confirmed("small", "x").unwrap();
+        assert_eq!(client.declare("large").unwrap().message_count, 0);
+        uploads.iter_mut().for_each(|raw| go_on(raw, piece));
+    }
+    await_true("both large messages are in their queue", || client.declare("large").unwrap().message_count == 2);
+}
+
+#[test]
 fn an_upload_that_is_cut_off_leaves_nothing() {
     let mut cluster = Cluster::start_with(small);
     let body = large(10, 1);
