@@ -121,6 +121,8 @@ struct Session {
     held: usize,
     transaction: Option<OpenTransaction>,
     gets: Gets,
+    /// When each unanswered get, purge, commit or rollback was sent.
+    requests: VecDeque<Duration>,
 }
 
 impl Kind {
@@ -183,6 +185,12 @@ impl World {
     pub(crate) fn publishers_are_served(&self) -> bool {
         let mut channels = self.clients.iter().flat_map(|client| &client.channels);
         channels.all(|channel| channel.is_served || channel.kind != Kind::Publisher)
+    }
+
+    /// Whether every request up to this time has been answered, or has ended with its channel.
+    pub(crate) fn are_requests_answered(&self, up_to: Duration) -> bool {
+        let sessions = self.clients.iter().flat_map(|client| &client.channels).flat_map(|channel| &channel.session);
+        sessions.filter_map(|session| session.requests.front()).all(|sent| *sent > up_to)
     }
 
     pub(crate) fn client_step(&mut self, client: usize, step: ClientStep) -> Result<(), String> {
@@ -326,6 +334,9 @@ impl World {
         }
         // A channel that is closing ignores what still comes.
         let Some(key) = self.key_of(client, effect.channel) else { return Ok(()) };
+        if is_answer(&effect.kind) && self.session(key).and_then(|session| session.requests.pop_front()).is_none() {
+            return Err(format!("a client got an answer that it did not ask for: {:?}", effect.kind));
+        }
         match effect.kind {
             EffectKind::PublisherAck { delivery_tag, multiple } => self.hear_confirm(key, delivery_tag.0, multiple),
             EffectKind::PublisherNack { delivery_tag, .. } => return self.hear_refusal(key, delivery_tag.0),
@@ -387,6 +398,10 @@ impl World {
     }
 
     fn say(&mut self, key: SessionKey, commands: Vec<Command>) {
+        let sent = std::iter::repeat_n(self.schedule.now, commands.iter().filter(|it| is_request(it)).count());
+        if let Some(session) = self.session(key) {
+            session.requests.extend(sent);
+        }
         self.say_on(key.client, key.channel, commands);
     }
 
@@ -425,4 +440,13 @@ impl World {
 /// The channel's position in its client's list.
 fn position_of(number: ChannelId) -> usize {
     usize::from(number.0) - 1
+}
+
+fn is_request(command: &Command) -> bool {
+    matches!(command, Command::BasicGet { .. } | Command::QueuePurge { .. } | Command::TxCommit | Command::TxRollback)
+}
+
+fn is_answer(effect: &EffectKind) -> bool {
+    use EffectKind::{BasicGetEmpty, BasicGetOk, QueuePurgeOk, TxCommitOk, TxRollbackOk};
+    matches!(effect, BasicGetOk { .. } | BasicGetEmpty | QueuePurgeOk { .. } | TxCommitOk | TxRollbackOk)
 }

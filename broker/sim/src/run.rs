@@ -107,6 +107,7 @@ pub(crate) fn finish(world: &mut World) -> Result<(), String> {
     returned?;
     world.note_if_mixed(Situation::PartialUpgrade);
     end_sessions(world)?;
+    await_answers(world)?;
     world.stop_clients();
     end_moves(world)?;
     end_links(world)?;
@@ -120,10 +121,20 @@ pub(crate) fn finish(world: &mut World) -> Result<(), String> {
     world.start_drainers();
     world.drain_session_queues();
     run_until(world, DRAINS_WITHIN, "what is left cannot be drained", is_drained)?;
+    await_answers(world)?;
     world.transactions.check(&world.ledger, &mut world.counts.clients)?;
     world.check_sessions_drained()?;
     world.excuse_losses();
     world.ledger.check_drained(world.plan.is_fair())
+}
+
+/// Without faults, every request that has been sent so far is answered.
+fn await_answers(world: &mut World) -> Result<(), String> {
+    let now = world.schedule.now;
+    if world.are_requests_answered(now) {
+        return Ok(());
+    }
+    run_until(world, SETTLES_WITHIN, "a request is not answered", |world| world.are_requests_answered(now))
 }
 
 /// Every client of the `sessions` scenario gets its remaining answers and closes, and the abandoned sessions expire.
