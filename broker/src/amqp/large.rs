@@ -5,12 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
+use understudy_core::LONG_WAIT;
 use understudy_journal::{LogReader, ReadError};
 use understudy_protocol::ChannelId;
 use understudy_record::{Body, PartRef};
 
 /// Between two looks whether a part is in the log yet, or what happened to a log that was cut.
 const PAUSE: Duration = Duration::from_millis(2);
+
+const REPEAT_WARNING: Duration = Duration::from_secs(60);
 
 pub(super) struct Streaming {
     pub(super) channel: ChannelId,
@@ -22,6 +26,8 @@ pub(super) struct Streaming {
     next: usize,
     reading: Option<JoinHandle<Result<Body, ReadError>>>,
     reader: LogReader,
+    /// When to log that the piece that is asked for has not come.
+    warn_at: Option<Instant>,
 }
 
 /// Why a part cannot be had: the log is damaged, or the disk fails.
@@ -34,7 +40,7 @@ pub(super) struct Unreadable {
 
 impl Streaming {
     pub(super) fn new(channel: ChannelId, parts: Arc<[PartRef]>, last: Body, reader: LogReader) -> Self {
-        Self { channel, parts, last: Some(last), next: 0, reading: None, reader }
+        Self { channel, parts, last: Some(last), next: 0, reading: None, reader, warn_at: None }
     }
 
     /// The last piece has been given.
@@ -44,6 +50,23 @@ impl Streaming {
 
     /// The next piece of the body. Nothing is lost if the future is dropped.
     pub(super) async fn next_piece(&mut self) -> Result<Body, Unreadable> {
+        loop {
+            let warn_at = *self.warn_at.get_or_insert_with(|| Instant::now() + LONG_WAIT);
+            if let Ok(piece) = tokio::time::timeout_at(warn_at, self.read_piece()).await {
+                self.warn_at = None;
+                return piece;
+            }
+            self.warn_at = Some(Instant::now() + REPEAT_WARNING);
+            tracing::warn!(
+                part = self.parts.get(self.next).map(|part| part.index.0),
+                written = self.reader.last().index.0,
+                "slow request: a delivery has waited more than {} s for a part of a large message to be read from the log",
+                LONG_WAIT.as_secs()
+            );
+        }
+    }
+
+    async fn read_piece(&mut self) -> Result<Body, Unreadable> {
         loop {
             let Some(&part) = self.parts.get(self.next) else { return Ok(self.last.take().unwrap_or_default()) };
             self.read(part).await;

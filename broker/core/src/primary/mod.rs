@@ -27,6 +27,7 @@ use crate::primary::features::expiry::Expiries;
 use crate::primary::features::fragments::Fragments;
 use crate::primary::features::length_limits::LengthLimits;
 use crate::primary::features::loads::Loads;
+use crate::primary::features::long_waits::LongWaits;
 use crate::primary::features::moves::Moves;
 use crate::primary::features::retries::Retries;
 use crate::primary::features::router::Router;
@@ -60,6 +61,7 @@ pub(crate) struct Primary {
     marks: Marks,
     settlements: Settlements,
     ack_timeouts: AckTimeouts,
+    long_waits: LongWaits,
     loads: Loads,
     dead_letters: DeadLetters,
     moves: Moves,
@@ -94,6 +96,7 @@ impl Primary {
             marks: Marks::inherit(&mut state, &cx),
             settlements: Settlements::default(),
             ack_timeouts: AckTimeouts::default(),
+            long_waits: LongWaits::default(),
             loads: Loads::default(),
             dead_letters: DeadLetters::default(),
             moves: Moves::default(),

@@ -26,6 +26,7 @@ mod growth;
 mod harness;
 mod large;
 mod limits;
+mod long_waits;
 mod memory;
 mod memory_confirms;
 mod moves;

@@ -9,8 +9,9 @@
 //! A command for a queue that is held for a session is parked, with its sender's later requests, until a hold is lifted.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
 
-use understudy_core::{ChannelId, Command, ConnectionId, Core, Outputs};
+use understudy_core::{ChannelId, Command, ConnectionId, Core, LONG_WAIT, Outputs};
 use understudy_record::Index;
 use understudy_record::variant::{Variant, is_broken};
 
@@ -72,6 +73,24 @@ pub(super) struct Jobs {
     /// The last record and the expensive work of each slice that is not committed.
     uncommitted: VecDeque<(Index, usize)>,
     uncommitted_work: usize,
+    /// What jobs wait for, and when to report that. `None` once it is reported.
+    obstacle: Option<(Obstacle, Option<Duration>)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Obstacle {
+    /// Changes whenever a hold is lifted.
+    Holds(u64),
+    Commit(Index),
+}
+
+impl std::fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Holds(_) => f.write_str("a session that holds their queue to resume or expire"),
+            Self::Commit(index) => write!(f, "the commit of record {index}, which ends earlier expensive work"),
+        }
+    }
 }
 
 /// What running a job borrows from the primary.
@@ -115,6 +134,18 @@ impl Jobs {
 
     pub(super) fn is_runnable(&self, slice_work: usize) -> bool {
         !self.rotation.is_empty() && !self.is_far_ahead(slice_work)
+    }
+
+    /// Returns an obstacle once, when jobs have waited for it for [`LONG_WAIT`].
+    pub(super) fn poll_long_wait(&mut self, now: Duration, slice_work: usize) -> Option<Obstacle> {
+        let is_throttled = !self.rotation.is_empty() && self.is_far_ahead(slice_work);
+        let commit = self.uncommitted.front().filter(|_| is_throttled).map(|(last, _)| Obstacle::Commit(*last));
+        let current = commit.or((!self.parked.is_empty()).then_some(Obstacle::Holds(self.lifted_holds)));
+        if current != self.obstacle.map(|(obstacle, _)| obstacle) {
+            self.obstacle = current.map(|obstacle| (obstacle, Some(now + LONG_WAIT)));
+        }
+        let (obstacle, due) = self.obstacle.as_mut()?;
+        due.take_if(|due| *due <= now).map(|_| *obstacle)
     }
 
     pub(super) fn begin_turn(&mut self) {

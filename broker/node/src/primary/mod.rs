@@ -21,7 +21,7 @@ mod transfers;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use understudy_core::{AdminCommand, Core, KEY_BYTES, Outputs, PartLoad};
+use understudy_core::{AdminCommand, Core, KEY_BYTES, LONG_WAIT, Outputs, PartLoad};
 use understudy_election::{Lease, Version};
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::version::ClusterVersion;
@@ -382,6 +382,9 @@ impl PrimaryRole {
         self.replication.handle_timeout(cx.now, &mut self.outputs);
         self.replication.check_pace(cx.now, &mut self.outputs);
         publish_slow_backups(&self.replication, &cx.shared);
+        if let Some(obstacle) = self.jobs.poll_long_wait(cx.now, cx.slice_work) {
+            tracing::warn!("slow request: requests have waited more than {} s for {obstacle}", LONG_WAIT.as_secs());
+        }
         self.tick_version(cx);
         if is_stalled && !self.is_switching_over() {
             self.switch_over_stalled(cx);

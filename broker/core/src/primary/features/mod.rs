@@ -10,6 +10,7 @@ pub(crate) mod fragments;
 pub(crate) mod length_limits;
 pub(crate) mod letter;
 pub(crate) mod loads;
+pub(crate) mod long_waits;
 pub(crate) mod moves;
 pub(crate) mod part_copy;
 pub(crate) mod retries;

@@ -53,6 +53,9 @@ impl Primary {
         for (origin, timeout) in self.ack_timeouts.overdue(&mut self.sessions, &self.state, &self.cx) {
             self.fail(origin, error::acknowledgement_timed_out(origin.channel, timeout).of(MethodId::NONE), out);
         }
+        if let Some(wait) = self.long_waits.check(&self.sessions, &self.loads, &self.state, &self.cx) {
+            self.warnings.warn("slow request", &wait, &self.cx);
+        }
         self.renew_marks(out);
         self.report_progress(out);
         have_expired
