@@ -15,7 +15,14 @@ from typing import Any
 import yaml
 
 RELEASED = Path(__file__).resolve().with_name("interface.txt")
-PROGRAMS = ["understudy", "understudy-bench", "understudy-broker", "understudy-broker inspect", "understudy-operator"]
+PROGRAMS = [
+    "understudy",
+    "understudy-bench",
+    "understudy-broker",
+    "understudy-broker inspect",
+    "understudy-gateway",
+    "understudy-operator",
+]
 
 
 def command_line(programs: Path, command: str) -> Iterator[str]:
@@ -41,12 +48,13 @@ def possible_values(option: str) -> Iterator[str]:
     yield from re.findall(r"^ +- ([\w.-]+)", option.partition("Possible values:")[2], re.MULTILINE)
 
 
-def custom_resource(path: Path) -> Iterator[str]:
-    spec = yaml.safe_load(path.read_text())["spec"]
-    yield from (f"resource {name}" for name in [spec["names"]["plural"], *spec["names"]["shortNames"]])
+def custom_resource(spec: dict[str, Any]) -> Iterator[str]:
+    names = spec["names"]
+    yield from (f"resource {name}" for name in [names["plural"], *names.get("shortNames", [])])
+    prefix = "" if names["kind"] == "BrokerCluster" else f"{names['kind']}/"
     for version in spec["versions"]:
         if version["served"]:
-            yield from fields(version["name"], version["schema"]["openAPIV3Schema"])
+            yield from fields(prefix + version["name"], version["schema"]["openAPIV3Schema"])
 
 
 def fields(path: str, schema: dict[str, Any]) -> Iterator[str]:
@@ -83,9 +91,16 @@ def rust_source(root: Path, *directories: str) -> str:
 def offered(root: Path, scrape: Path) -> Iterator[str]:
     for program in PROGRAMS:
         yield from command_line(root / "target/release", program)
-    yield from custom_resource(root / "crds/yaml/brokercluster.yaml")
+    for file in (root / "crds/yaml").glob("*.yaml"):
+        for document in yaml.safe_load_all(file.read_text()):
+            if document and document["kind"] == "CustomResourceDefinition":
+                yield from custom_resource(document["spec"])
     yield from metrics(scrape.read_text())
-    yield from grpc((root / "broker/proto/proto/understudy.proto").read_text())
+    for file in (root / "broker/proto/proto").glob("*.proto"):
+        yield from grpc(file.read_text())
+    # A test compares this file with the management API's table of routes.
+    access = (root / "broker/tests/it/management/access.txt").read_text()
+    yield from (f"route management {route}" for route in re.findall(r"^([A-Z]+ /\S*):", access, re.MULTILINE))
     control_plane = rust_source(
         root, "operator/src", "crds/src", "broker/src", "broker/election/src", "broker/lease/src"
     )
@@ -94,6 +109,7 @@ def offered(root: Path, scrape: Path) -> Iterator[str]:
         ("reason", r'"([A-Z][a-z]\w+)"', control_plane),
         ("annotation", r'"(understudy\.dev/[a-z-]+)"', control_plane),
         ("route broker", r'\.route\("([^"]+)"', rust_source(root, "broker/src")),
+        ("route gateway", r'\.route\("([^"]+)"', rust_source(root, "gateway/src")),
         ("route operator", r'\.route\("([^"]+)"', rust_source(root, "operator/src")),
     ]:
         yield from (f"{kind} {name}" for name in re.findall(pattern, text, re.MULTILINE))

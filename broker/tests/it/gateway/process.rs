@@ -2,7 +2,6 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -28,8 +27,7 @@ impl Gateway {
 
     /// Listening on return.
     pub(super) fn spawn(brokers: &[SocketAddr], flags: &[&str]) -> Self {
-        let program = PathBuf::from(env!("CARGO_BIN_EXE_understudy-broker")).with_file_name("understudy-gateway");
-        assert!(program.exists(), "{} is missing: run `cargo build -p understudy-gateway`", program.display());
+        let program = crate::harness::program("understudy-gateway");
         let [address, http] = free_ports().map(loopback);
         let brokers: Vec<_> = brokers.iter().map(ToString::to_string).collect();
         let log = NamedTempFile::new().unwrap();

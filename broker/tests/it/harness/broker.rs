@@ -58,7 +58,7 @@ impl Settings {
         let [amqp, grpc, http] = free_ports();
         let name = "solo-0".to_owned();
         Self {
-            program: env!("CARGO_BIN_EXE_understudy-broker").into(),
+            program: super::program("understudy-broker"),
             peers: vec![(name.clone(), grpc)],
             log: root.join("solo-0.log"),
             data: root.join("data"),

@@ -40,9 +40,15 @@ pub(crate) fn understudy(arguments: &[&str]) -> Result<String, String> {
 }
 
 pub(super) fn command() -> Command {
-    let program = PathBuf::from(env!("CARGO_BIN_EXE_understudy-broker")).with_file_name("understudy");
-    assert!(program.exists(), "{} is not there: `cargo build -p understudy` builds it", program.display());
-    Command::new(program)
+    Command::new(program("understudy"))
+}
+
+/// A program of this build, or of the build in `TEST_BIN_DIR`.
+pub(crate) fn program(name: &str) -> PathBuf {
+    let own = || PathBuf::from(env!("CARGO_BIN_EXE_understudy-broker")).with_file_name(name);
+    let program = std::env::var_os("TEST_BIN_DIR").map_or_else(own, |dir| PathBuf::from(dir).join(name));
+    assert!(program.exists(), "{} does not exist: `cargo build --workspace` builds it", program.display());
+    program
 }
 
 fn run(command: &mut Command, input: &str) -> Result<String, String> {

@@ -1,6 +1,10 @@
 //! The data promise: the three data directories and the Lease that a released build left after `kill -9` open with all their
-//! contents. A committed archive is never regenerated; each release adds its own.
+//! contents, and so does its backup file. A committed archive is never regenerated; each release adds its own.
 
+mod group;
+mod version_4;
+
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
@@ -8,9 +12,13 @@ use serde_json::Value;
 use understudy_protocol::{BasicProperties, ClientConfig, FieldTable, FieldValue, exchange, queue, tx};
 
 use super::{files, patient, resumptions, small};
-use crate::harness::{Client, Cluster, await_true, short};
+use crate::harness::{Client, Cluster, Dev, Places, await_true, short, understudy};
 
-const ARCHIVES: &[&str] = &[concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/data/store-2ebd1e9.tar.gz")];
+/// Each release's archive, and its cluster version.
+const ARCHIVES: [(&str, u32); 2] = [("store-2ebd1e9", 3), ("store-9e7eba4", 4)];
+
+/// In the archives from cluster version 4 on.
+const BACKUP_FILE: &str = "cluster.backup";
 
 /// Two virtual hosts with the same contents. One is recovered from a checkpoint, the other from the log after it.
 const CHECKPOINTED: &str = "checkpointed";
@@ -24,11 +32,11 @@ const REQUEUED: u64 = REJECTED + 1;
 
 #[test]
 fn every_replica_of_a_released_store_has_all_its_contents() {
-    for (archive, replica) in ARCHIVES.iter().flat_map(|archive| (0..3).map(move |replica| (archive, replica))) {
+    for ((name, version), replica) in ARCHIVES.into_iter().flat_map(|it| (0..3).map(move |replica| (it, replica))) {
         let cluster = Cluster::start_with(|settings| {
             patient(settings);
             if !settings.data.exists() {
-                tar(settings.data.parent().unwrap(), &["-xzf", archive]);
+                tar(settings.data.parent().unwrap(), &["-xzf", &archive(name)]);
             }
         });
         let primary = cluster.primary();
@@ -38,18 +46,51 @@ fn every_replica_of_a_released_store_has_all_its_contents() {
         }
         cluster.await_all_in_sync();
 
-        let released = std::fs::read_to_string(cluster.root.path().join("definitions.json")).unwrap();
-        let current = cluster.understudy(&["definitions", "export"]).unwrap();
-        let [released, current] = [released, current].map(|text| text.parse::<Value>().unwrap());
-        for (kind, entries) in released.as_object().unwrap().iter().filter(|(_, entries)| entries.is_array()) {
-            assert!(extends(&current[kind], entries), "{kind}: {entries} became {}", current[kind]);
+        check_definitions(cluster.root.path(), &cluster.understudy(&["definitions", "export"]).unwrap());
+        for vhost in [CHECKPOINTED, LOGGED] {
+            let mut client = connect(&cluster, vhost);
+            check_messages(&mut client);
+            if version >= 4 {
+                version_4::check(&mut client);
+                version_4::check_marks(&mut client);
+            }
         }
-        check_messages(&mut connect(&cluster, CHECKPOINTED));
-        check_messages(&mut connect(&cluster, LOGGED));
 
         // A full resync would hide a store that could not be read.
         let resumed: Vec<String> = cluster.brokers.iter().flat_map(resumptions).collect();
         assert!(resumed.len() >= 2 && resumed.iter().all(|how| how == "After"), "{resumed:?}");
+    }
+}
+
+#[test]
+fn a_released_backup_file_restores_all_its_contents() {
+    for (name, _) in ARCHIVES.into_iter().filter(|(_, version)| *version >= 4) {
+        let (_places, root) = (Places::take(2), tempfile::tempdir().unwrap());
+        tar(root.path(), &["-xzf", &archive(name), BACKUP_FILE, "definitions.json"]);
+        let file = root.path().join(BACKUP_FILE);
+        understudy(&["backup", "verify", file.to_str().unwrap()]).unwrap();
+        let restored = Dev::start(&root.path().join("restored"), &["--restore", file.to_str().unwrap()]);
+        let address = restored.await_ready()[0];
+        check_definitions(root.path(), &understudy(&["definitions", "export", "--dir", restored.dir()]).unwrap());
+        for vhost in [CHECKPOINTED, LOGGED] {
+            let mut client = connect_to(address, vhost);
+            check_messages(&mut client);
+            version_4::check(&mut client);
+            assert_eq!(drain(&mut client, "marked"), ["delivered", "undelivered"]);
+        }
+    }
+}
+
+fn archive(name: &str) -> String {
+    format!("{}/tests/it/data/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"))
+}
+
+/// `root` has the release's export.
+fn check_definitions(root: &Path, current: &str) {
+    let released = std::fs::read_to_string(root.join("definitions.json")).unwrap();
+    let [released, current] = [&released, current].map(|text| text.parse::<Value>().unwrap());
+    for (kind, entries) in released.as_object().unwrap().iter().filter(|(_, entries)| entries.is_array()) {
+        assert!(extends(&current[kind], entries), "{kind}: {entries} became {}", current[kind]);
     }
 }
 
@@ -94,15 +135,15 @@ fn check_messages(client: &mut Client) {
 }
 
 #[test]
-#[ignore = "writes the archive RELEASED_ARCHIVE with the program RELEASED_BROKER; run once per release"]
+#[ignore = "writes the archive RELEASED_ARCHIVE with the programs in TEST_BIN_DIR; run once per release"]
 fn write_archive() {
-    let variable = |name| std::env::var(name).unwrap_or_else(|_| panic!("set {name} to an absolute path"));
+    let (archive, _) = (variable("RELEASED_ARCHIVE"), variable("TEST_BIN_DIR"));
     let mut cluster = Cluster::start_with(|settings| {
         patient(settings);
         small(settings);
-        settings.program = variable("RELEASED_BROKER").into();
     });
     write_vhost(&cluster, CHECKPOINTED);
+    let _holder = version_4::write(&cluster, CHECKPOINTED);
     let mut client = cluster.client();
     client.select_confirms();
     let segments: Vec<_> = cluster.brokers.iter().map(|broker| files(&broker.settings.data, "log-")).collect();
@@ -124,13 +165,19 @@ fn write_archive() {
         cluster.await_all_in_sync();
     }
     write_vhost(&cluster, LOGGED);
+    let _holder = version_4::write(&cluster, LOGGED);
+    cluster.understudy(&["backup", "create", cluster.root.path().join(BACKUP_FILE).to_str().unwrap()]).unwrap();
     let definitions = cluster.understudy(&["definitions", "export"]).unwrap();
     std::fs::write(cluster.root.path().join("definitions.json"), definitions).unwrap();
 
     cluster.brokers.iter().for_each(|broker| broker.freeze());
     cluster.brokers.iter_mut().for_each(|broker| broker.kill());
-    let archive = variable("RELEASED_ARCHIVE");
-    tar(cluster.root.path(), &["-czf", &archive, "test-0", "test-1", "test-2", "lease", "definitions.json"]);
+    let files = ["test-0", "test-1", "test-2", "lease", "definitions.json", BACKUP_FILE];
+    tar(cluster.root.path(), &[&["-czf", &archive][..], &files].concat());
+}
+
+fn variable(name: &str) -> String {
+    std::env::var(name).unwrap_or_else(|_| panic!("set {name} to an absolute path"))
 }
 
 fn write_vhost(cluster: &Cluster, vhost: &str) {
@@ -196,11 +243,15 @@ fn write_messages(client: &mut Client) {
     client.publish_confirmed("purged", "after the purge").unwrap();
 }
 
-/// Logs in as the stored user that is named after the virtual host.
 fn connect(cluster: &Cluster, vhost: &str) -> Client {
+    connect_to(cluster.brokers[cluster.primary()].amqp(), vhost)
+}
+
+/// Logs in as the stored user that is named after the virtual host.
+fn connect_to(address: SocketAddr, vhost: &str) -> Client {
     let (user, password, virtual_host) = (vhost.into(), "secret".into(), vhost.into());
     let config = ClientConfig { user, password, virtual_host, ..Default::default() };
-    Client::connect(cluster.brokers[cluster.primary()].amqp(), config).unwrap()
+    Client::connect(address, config).unwrap()
 }
 
 fn drain(client: &mut Client, queue: &str) -> Vec<String> {

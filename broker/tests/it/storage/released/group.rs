@@ -1,0 +1,96 @@
+//! The stores and Leases of a released group: its catalog, and virtual hosts that were placed, moved and spread.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use serde_json::Value;
+use understudy_protocol::ClientConfig;
+
+use super::{archive, drain, tar, variable};
+use crate::harness::{Client, Dev, Places, await_some, await_true, understudy};
+
+const STORES: [&str; 7] =
+    ["group.json", "lease", "dev-0", "dev-1", "sets/set-1/lease", "sets/set-1/set-1-0", "sets/set-1/set-1-1"];
+
+/// The virtual hosts, and the sets that have a message of each.
+const CONTENTS: [(&str, usize); 5] = [("/", 0), ("eu", 1), ("moved", 1), ("jobs", 0), ("jobs", 1)];
+
+struct Group {
+    dev: Dev,
+    /// A broker of each set.
+    sets: [SocketAddr; 2],
+    _places: Places,
+}
+
+impl Group {
+    fn start(dir: &Path) -> Self {
+        let (places, dev) =
+            (Places::take(4), Dev::start(dir, &["--sets=2", "--place=^eu=set-1", "--place=^moved=set-0"]));
+        let brokers = dev.await_ready();
+        Self { dev, sets: [brokers[0], brokers[2]], _places: places }
+    }
+
+    #[track_caller]
+    fn run(&self, arguments: &[&str]) -> String {
+        understudy(&[arguments, &["--dir", self.dev.dir()]].concat()).unwrap()
+    }
+
+    /// Logs in as the catalog's user.
+    fn connect(&self, vhost: &str, set: usize) -> Client {
+        let (user, password, virtual_host) = ("app".to_owned(), "secret".to_owned(), vhost.to_owned());
+        let config = ClientConfig { user, password, virtual_host, ..Default::default() };
+        await_some(&format!("set {set} serves {vhost}"), || Client::connect(self.sets[set], config.clone()).ok())
+    }
+
+    fn publish(&self, vhost: &str, set: usize) {
+        let mut client = self.connect(vhost, set);
+        client.declare("work").unwrap();
+        client.select_confirms();
+        client.publish_confirmed("work", vhost.to_owned()).unwrap();
+    }
+
+    fn vhost(&self, name: &str) -> Value {
+        let status: Value = self.run(&["group", "status", "--json"]).parse().unwrap();
+        status["vhosts"].as_array().unwrap().iter().find(|vhost| vhost["name"] == name).unwrap().clone()
+    }
+}
+
+#[test]
+fn a_released_group_has_its_catalog_and_its_messages() {
+    let dir = tempfile::tempdir().unwrap();
+    tar(dir.path(), &["-xzf", &archive("group-9e7eba4")]);
+    let group = Group::start(dir.path());
+    let mut messages = Vec::new();
+    for (vhost, set) in CONTENTS {
+        messages.extend(drain(&mut group.connect(vhost, set), "work"));
+    }
+    // The gets at one fragment may have pulled the other fragment's message.
+    await_true("every message has come", || {
+        messages.extend((0..2).flat_map(|set| drain(&mut group.connect("jobs", set), "work")));
+        messages.len() >= CONTENTS.len()
+    });
+    assert_eq!(messages, CONTENTS.map(|(vhost, _)| vhost));
+    assert_eq!((&group.vhost("moved")["set"], &group.vhost("jobs")["spread"]), (&"set-1".into(), &true.into()));
+
+    group.run(&["vhost", "add", "eu-new"]);
+    group.run(&["permission", "set", "app", ".*", ".*", ".*", "--vhost", "eu-new"]);
+    group.publish("eu-new", 1);
+}
+
+#[test]
+#[ignore = "writes the archive RELEASED_ARCHIVE with the programs in TEST_BIN_DIR; run once per release"]
+fn write_group_archive() {
+    let (dir, _) = (tempfile::tempdir().unwrap(), variable("TEST_BIN_DIR"));
+    let group = Group::start(dir.path());
+    group.run(&["user", "add", "app", "secret"]);
+    ["eu", "moved", "jobs"].into_iter().for_each(|vhost| _ = group.run(&["vhost", "add", vhost]));
+    group.run(&["vhost", "spread", "jobs"]);
+    for vhost in ["/", "eu", "moved", "jobs"] {
+        group.run(&["permission", "set", "app", ".*", ".*", ".*", "--vhost", vhost]);
+    }
+    CONTENTS.into_iter().for_each(|(vhost, set)| group.publish(vhost, if vhost == "moved" { 0 } else { set }));
+    group.run(&["vhost", "move", "moved", "--to", "set-1"]);
+    group.connect("moved", 1);
+    drop(group);
+    tar(dir.path(), &[&["-czf", &variable("RELEASED_ARCHIVE")][..], &STORES].concat());
+}
