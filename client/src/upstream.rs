@@ -159,6 +159,15 @@ impl Upstream {
         }
     }
 
+    /// Like [`Self::close`], when the application has not asked for it. The broker does not count the unacknowledged messages
+    /// against a delivery limit.
+    pub fn close_unasked(&mut self) {
+        if self.stage == Stage::Opened {
+            self.session.close_unasked();
+        }
+        self.close();
+    }
+
     /// The next event. This also does the pending work, so call it until `None` before [`Self::progress`].
     pub fn poll_event(&mut self) -> Option<UpstreamEvent> {
         loop {

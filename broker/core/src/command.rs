@@ -12,12 +12,29 @@ pub const DEFAULT_VHOST: &str = "/";
 pub struct ConnectionId(pub u64);
 
 impl ConnectionId {
+    /// IDs from this one on are for sessions that a gateway carries. If such a session expires, the gateway has failed and not
+    /// the consumer.
+    pub const FIRST_GATEWAY: Self = Self(1 << 61);
+
+    /// IDs from this one on are for the connections of shovels and federation links, of this cluster or another. They must not
+    /// carry sessions. Neither the consumer timeout nor delivery limits apply to them.
+    pub const FIRST_LINK: Self = Self(1 << 62);
+
     /// IDs from this one on are for the connections on which the broker carries out administrators' requests. Limits on
     /// connections and channels neither count nor refuse them.
     pub const FIRST_INTERNAL: Self = Self(1 << 63);
 
     /// Internal IDs from this one on are for the links that pull messages between the fragments of a queue.
     pub const FIRST_PULL: Self = Self(3 << 62);
+
+    /// Whether its consumers process messages, as opposed to forwarding or showing them.
+    pub(crate) fn is_application(self) -> bool {
+        self < Self::FIRST_LINK
+    }
+
+    pub(crate) fn is_gateway(self) -> bool {
+        (Self::FIRST_GATEWAY..Self::FIRST_LINK).contains(&self)
+    }
 
     pub(crate) fn is_pull(self) -> bool {
         self >= Self::FIRST_PULL
@@ -178,7 +195,8 @@ pub enum SessionCommand {
     Requeue {
         tags: Vec<DeliveryTag>,
     },
-    /// The caller has dropped one of the connection's commands, so the later ones cannot be numbered. Ends the session.
+    /// Ends the session without counting its unacknowledged messages against a delivery limit: the caller has dropped one of
+    /// the connection's commands, so that the later ones cannot be numbered, or the session's gateway is shutting down.
     Abort,
 }
 

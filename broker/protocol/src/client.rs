@@ -374,12 +374,16 @@ impl ClientConnection {
 
     /// Answered by [`ClientEvent::Ended`] with [`ClientEnd::ByUs`].
     pub fn close(&mut self, now: Duration, text: &str) {
+        self.close_with(now, ReplyCode::ReplySuccess, text);
+    }
+
+    /// Like [`Self::close`], with another reply code than 200.
+    pub fn close_with(&mut self, now: Duration, code: ReplyCode, text: &str) {
         if matches!(self.phase, Phase::Closing { .. } | Phase::Closed) {
             return;
         }
         let reply_text = short_str_cut(text);
-        let close =
-            connection::Close { reply_code: ReplyCode::ReplySuccess.number(), reply_text, ..Default::default() };
+        let close = connection::Close { reply_code: code.number(), reply_text, ..Default::default() };
         self.output.push_method(ChannelId::CONNECTION, &close.into());
         self.phase = Phase::Closing { deadline: now + CLOSE_OK_TIMEOUT };
     }

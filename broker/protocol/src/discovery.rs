@@ -24,6 +24,9 @@ pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 /// The server capability that is true once the cluster version supports client sessions.
 pub const SESSIONS_CAPABILITY: &str = "understudy.sessions";
 
+/// The client property that is true on the sessions that a gateway carries.
+pub const GATEWAY_PROPERTY: &str = "understudy.gateway";
+
 /// The cause with which a set of a group refuses a virtual host that `set` serves. The set comes first, because a reply text is
 /// cut at 255 bytes.
 pub fn redirect(set: &str, vhost: &str) -> String {

@@ -23,6 +23,8 @@ pub struct Session {
     link: Option<Box<ClientConnection>>,
     phase: Phase,
     closing: Closing,
+    /// The reply code of the `connection.close` that ends the session.
+    close_code: ReplyCode,
     /// Known after the first `attach-ok`.
     id: Option<u64>,
     /// The number of links so far.
@@ -90,6 +92,7 @@ impl Session {
             link: None,
             phase: Phase::Detached,
             closing: Closing::No,
+            close_code: ReplyCode::ReplySuccess,
             id: None,
             generation: 0,
             sequence: 0,
@@ -166,6 +169,15 @@ impl Session {
         }
     }
 
+    /// Like [`Self::close`], when the application has not asked for it. The broker does not count the unacknowledged messages
+    /// against a delivery limit.
+    pub fn close_unasked(&mut self) {
+        if self.closing == Closing::No {
+            self.close_code = ReplyCode::ConnectionForced;
+        }
+        self.close();
+    }
+
     /// Also does the session's pending work.
     pub fn poll_event(&mut self, now: Duration) -> Option<SessionEvent> {
         while self.events.is_empty()
@@ -178,7 +190,7 @@ impl Session {
             self.close_if_idle();
         }
         if let (Some(reason), Some(link)) = (self.parting.take(), &mut self.link) {
-            link.close(now, &reason);
+            link.close_with(now, self.close_code, &reason);
         }
         self.events.pop_front()
     }

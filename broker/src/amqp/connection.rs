@@ -529,6 +529,10 @@ impl Connection {
             }
             end => tracing::info!(peer = %self.peer, "connection ended: {end}"),
         }
+        let is_forced = matches!(end, End::ByPeer { code, .. } if *code == ReplyCode::ConnectionForced.number());
+        if is_forced && self.traffic.is_session() {
+            self.push(ChannelId::CONNECTION, Command::Session(SessionCommand::Abort));
+        }
         self.hand_over().await;
         match end {
             End::ByPeer { .. } if self.registered => {

@@ -1,5 +1,6 @@
 //! The gateway process in front of real brokers. The client has no reconnect logic.
 
+mod delivery_limits;
 mod failover;
 mod groups;
 mod handshake;

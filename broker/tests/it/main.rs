@@ -17,6 +17,7 @@ mod clocks;
 mod closing;
 mod consumers;
 mod deduplication;
+mod delivery_limits;
 mod discovery;
 mod durability;
 mod exclusive_queues;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use understudy_client::upstream::{Upstream, UpstreamConfig};
-use understudy_protocol::{ChannelId, End, Event, FieldTable, ReplyCode, connection, sasl, session};
+use understudy_protocol::{ChannelId, End, Event, FieldTable, ReplyCode, connection, discovery, sasl, session};
 use understudy_record::ShortStr;
 use understudy_session::{Fault, Request};
 
@@ -78,7 +78,7 @@ impl Connection {
         let config = UpstreamConfig {
             user,
             password,
-            client_properties,
+            client_properties: client_properties.with(discovery::GATEWAY_PROPERTY, true),
             session_timeout: limits.session_timeout,
             resume_timeout: limits.resume_timeout,
             resume: true,

@@ -134,7 +134,7 @@ impl Connection {
             match (self.step, &mut self.upstream) {
                 (Step::Open, Some(upstream)) => {
                     self.step = Step::Draining;
-                    upstream.close();
+                    upstream.close_unasked();
                 }
                 (Step::Closing, _) => {}
                 _ => self.fail(fault(ReplyCode::ConnectionForced, SHUTTING_DOWN)),

@@ -12,6 +12,7 @@ use crate::primary::Primary;
 use crate::primary::flows::announcement::Membership;
 use crate::primary::session::connection::Connection;
 use crate::primary::session::origin::Origin;
+use crate::primary::session::requeue::RequeueReason;
 
 const NOT_PRIMARY: &str = "this replica is not the primary";
 
@@ -26,7 +27,13 @@ impl Core {
 
     /// Ends the connection's session, requeues its unacknowledged messages and deletes its exclusive queues.
     pub fn connection_closed(&mut self, id: ConnectionId, out: &mut Outputs) {
-        self.on_primary(|primary| primary.connection_closed(id, out));
+        self.on_primary(|primary| primary.connection_closed(id, RequeueReason::ConsumerFailed, out));
+    }
+
+    /// The same for a connection that the broker ends for a cause of its own, such as a seal. The requeues do not count against
+    /// delivery limits.
+    pub fn connection_interrupted(&mut self, id: ConnectionId, out: &mut Outputs) {
+        self.on_primary(|primary| primary.connection_closed(id, RequeueReason::Interrupted, out));
     }
 
     /// The connection's socket is gone. Returns whether its session is kept for a resume; otherwise close the connection.

@@ -256,7 +256,7 @@ fn a_failed_link_does_not_enforce_the_delivery_limit() {
     expect![[r#"
         source/1 > consume-ok link
         source/1 > deliver 1 to link: 'a'
-        1/1 > get-ok 1: 'a' redelivered x1, 0 left
+        1/1 > get-ok 1: 'a' redelivered, 0 left
     "#]]
     .assert_eq(&replies(&mut story));
 }

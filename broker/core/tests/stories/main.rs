@@ -38,6 +38,7 @@ mod ranks;
 mod redelivery;
 mod rejections;
 mod replicas;
+mod requeues;
 mod retained;
 mod scrub;
 mod selective;

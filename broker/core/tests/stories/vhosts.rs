@@ -118,16 +118,14 @@ fn with_its_deletion_go_its_queues_its_connections_and_nothing_else() {
     story.say(2, 1, [declare("late", "")]).enter(3, "+root", "shop");
     story.expect(expect![[r#"
         log 18 discard 17
-        log 19 requeue 14 in #10
-        log 20 requeue 16 in #12
-        log 21 delete queue #12
-        log 22 delete queue #11
-        log 23 delete vhost @1
+        log 19 delete queue #12
+        log 20 delete queue #11
+        log 21 delete vhost @1
         3 refused: 530 NOT_ALLOWED - vhost shop not found (10,40)
     "#]]);
     story.commit().close_connection(2).say(1, 1, [get("q", "")]);
     story.expect(expect![[r#"
-        committed 23, confirmable 23
+        committed 21, confirmable 21
         2/0 > connection.close 320 CONNECTION_FORCED - vhost 'shop' is deleted (0,0)
         1/1 > get-ok 3: '2', 0 left
     "#]]);
@@ -135,8 +133,8 @@ fn with_its_deletion_go_its_queues_its_connections_and_nothing_else() {
     // The name is free for another one.
     story.administer([add_vhost("shop")]).commit().enter(4, "+root", "shop").say(4, 1, [declare("q", "passive")]);
     story.expect(expect![[r#"
-        log 24 create vhost shop
-        committed 24, confirmable 24
+        log 22 create vhost shop
+        committed 22, confirmable 22
         4/1 > channel.close 404 NOT_FOUND - no queue 'q' in vhost 'shop' (50,10)
     "#]]);
 }
@@ -149,8 +147,7 @@ fn a_queue_whose_message_is_being_read_back_may_go_with_its_virtual_host() {
     story.say(1, 1, [get("q", "")]).skip();
     story.administer([delete_vhost("shop")]).answer();
     story.expect(expect![[r#"
-        log 5 requeue 3 in #2
-        log 6 delete vhost @1
+        log 5 delete vhost @1
         1/0 > connection.close 320 CONNECTION_FORCED - vhost 'shop' is deleted (0,0)
     "#]]);
 }

@@ -126,11 +126,11 @@ impl Clients {
         if core.wind_down(id, out) {
             return false;
         }
+        core.connection_closed(id, out);
         if answer {
-            core.connection_closed(id, out);
             self.begin_close(id, ChannelId::CONNECTION, core, out);
         } else {
-            self.remove(id, core, out);
+            self.connections.remove(&id);
         }
         true
     }
@@ -144,7 +144,8 @@ impl Clients {
                     self.send_after_effects(id, Outgoing::ChannelCloseOk(channel), core, out);
                 }
                 CloseOutcome::TimedOut(id) => {
-                    let Some(client) = self.remove(id, core, out) else { continue };
+                    let Some(client) = self.connections.remove(&id) else { continue };
+                    core.connection_interrupted(id, out);
                     client.force(format!(
                         "close not committed within {} s: acknowledged messages may be redelivered and unconfirmed \
                          publishes may be lost; a replica or disk is slow, or rejected messages are still being dead-lettered",
@@ -158,12 +159,6 @@ impl Clients {
     /// Does not tell the core.
     pub(super) fn close_all(&mut self, reason: &str) {
         std::mem::take(&mut self.connections).into_values().for_each(|client| client.force(reason.to_owned()));
-    }
-
-    fn remove(&mut self, id: ConnectionId, core: &mut Core, out: &mut Outputs) -> Option<Client> {
-        let client = self.connections.remove(&id)?;
-        core.connection_closed(id, out);
-        Some(client)
     }
 
     /// The core has freed the channel or, for channel 0, the connection.

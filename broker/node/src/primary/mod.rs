@@ -312,7 +312,7 @@ impl PrimaryRole {
         self.close_clients(reason);
         for id in closed {
             if !cx.core.detach(id) {
-                cx.core.connection_closed(id, &mut self.out);
+                cx.core.connection_interrupted(id, &mut self.out);
             }
         }
         cx.core.keep_excess_messages();

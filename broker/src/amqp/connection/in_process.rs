@@ -37,6 +37,10 @@ impl Connection {
         self.id >= ConnectionId::FIRST_PULL
     }
 
+    pub(super) fn is_own_link(&self) -> bool {
+        self.is_in_process && self.account == Account::Elsewhere && self.user == LINK_USER
+    }
+
     /// Whether this connection has to be served by a proxy. A session numbers its commands in the log, so it cannot be.
     pub(super) async fn needs_proxy(&mut self, vhost: &ShortStr) -> bool {
         let is_exempt =

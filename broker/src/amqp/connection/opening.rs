@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
-use understudy_core::ConnectionInfo;
+use understudy_core::{ConnectionId, ConnectionInfo};
 use understudy_node::ClientEvent;
 use understudy_protocol::{ReplyCode, connection, discovery, sasl};
 use understudy_record::ShortStr;
@@ -67,6 +67,7 @@ impl Connection {
             return self.protocol.close_connection(self.now(), ReplyCode::NotAllowed, &text, cause);
         };
         (self.place, self.declaring) = (place, Declaring::new(virtual_host.detached()));
+        self.id.0 += self.id_range().0;
         let info = ConnectionInfo {
             user: self.user.clone(),
             account: self.account,
@@ -101,6 +102,20 @@ impl Connection {
             }
             // Not the primary, or no longer: its word stands in the outbox.
             Err(_) => {}
+        }
+    }
+
+    /// The core tells links and gateways from applications by their IDs. A client that claims to be one gains only what it could
+    /// have by acknowledging a message and publishing it again.
+    fn id_range(&self) -> ConnectionId {
+        let is_session = self.protocol.client_capability(discovery::SESSIONS_CAPABILITY);
+        let is_gateway = self.protocol.client_properties().get(discovery::GATEWAY_PROPERTY).and_then(|it| it.as_bool());
+        let is_link = self.protocol.client_capability("understudy.link") || self.is_own_link();
+        match (is_session, is_gateway, is_link) {
+            _ if self.is_pull() => ConnectionId(0),
+            (true, Some(true), _) => ConnectionId::FIRST_GATEWAY,
+            (false, _, true) => ConnectionId::FIRST_LINK,
+            _ => ConnectionId(0),
         }
     }
 

@@ -1,5 +1,6 @@
 //! Finds the channels that have held a delivery for longer than the consumer timeout: the cluster's, or the queue's
-//! `x-consumer-timeout`. They are closed with 406, which requeues their deliveries.
+//! `x-consumer-timeout`. They are closed with 406, which requeues their deliveries. Links are exempt: they hold messages
+//! for as long as their destination is unavailable.
 
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ impl AckTimeouts {
             let own = state.queue(id).and_then(|queue| queue.rules.consumer_timeout);
             own.map(Duration::from_millis).or(cx.consumer_timeout)
         };
-        let channels = sessions.channels_mut();
+        let channels = sessions.channels_mut().filter(|(origin, _)| origin.connection.is_application());
         let mut overdue: Vec<_> =
             channels.filter_map(|(origin, it)| Some((origin, it.deliveries.check_timeout(now, timeout_of)?))).collect();
         overdue.sort_unstable();

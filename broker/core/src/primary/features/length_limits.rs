@@ -3,7 +3,7 @@
 //! Only ready messages count, as in RabbitMQ, and the byte limit counts bodies only. Messages are dropped at the end of a step,
 //! once committed and when no consumer would take them, so a message that is consumed at once displaces no other.
 //!
-//! A change of primary makes unacknowledged messages ready, which can put a queue over its limit. That alone drops nothing:
+//! A change of primary, or a requeue that is not a consumer's failure, can put a queue over its limit. That alone drops nothing:
 //! until the queue is within its limit again, it drops only as much as is published to it.
 
 use std::collections::BTreeSet;
@@ -27,7 +27,7 @@ pub(crate) struct LengthLimits {
     excesses: HashMap<QueueId, Excess>,
 }
 
-/// A queue that a change of primary has put over its limit.
+/// A queue that returned messages have put over its limit.
 #[derive(Debug)]
 struct Excess {
     /// A different limit, set by a policy, is enforced in full.
@@ -57,6 +57,13 @@ impl LengthLimits {
                 let excess = Excess { limits, counted_up_to: state.last_index(), added_messages: 0, added_bytes: 0 };
                 self.excesses.insert(queue.id, excess);
             }
+        }
+    }
+
+    /// The same for a queue that has taken back a message. Drops that are due for earlier publishes stay due.
+    pub(crate) fn keep_returned(&mut self, queue: &Queue, state: &State) {
+        if !self.excesses.contains_key(&queue.id) {
+            self.keep_excess(std::iter::once(queue), state);
         }
     }
 

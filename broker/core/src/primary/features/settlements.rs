@@ -28,8 +28,10 @@ impl Fate {
         match settlement {
             Settlement::Dequeue => Self::Dequeued,
             Settlement::Reject => dies(Reason::Rejected),
-            Settlement::Requeue if queue.rules.delivery_limit.is_some_and(is_reached) => dies(Reason::DeliveryLimit),
-            Settlement::Requeue => Self::Requeued,
+            Settlement::Requeue(reason) if reason.counts() && queue.rules.delivery_limit.is_some_and(is_reached) => {
+                dies(Reason::DeliveryLimit)
+            }
+            Settlement::Requeue(_) => Self::Requeued,
         }
     }
 }

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use understudy_protocol::{ChannelId, MethodId};
+use understudy_protocol::{ChannelId, MethodId, ReplyCode};
 use understudy_record::{Index, QueueId};
 
 use crate::command::{ConnectionId, ConnectionInfo};
 use crate::effect::{AmqpError, EffectKind, Outputs};
 use crate::primary::Primary;
-use crate::primary::features::settlements::Fate;
 use crate::primary::session::connection::Channel;
 use crate::primary::session::deliveries::Settlement;
 use crate::primary::session::origin::{ConsumerId, Origin};
 use crate::primary::session::reply::Reply;
+use crate::primary::session::requeue::RequeueReason;
 
 const CONNECTION_OPEN: MethodId = MethodId::new(10, 40);
 
@@ -23,8 +23,8 @@ impl Primary {
         admitted.map_err(|failure| failure.of(CONNECTION_OPEN))
     }
 
-    pub(crate) fn connection_closed(&mut self, id: ConnectionId, out: &mut Outputs) {
-        self.release_connection(id, out);
+    pub(crate) fn connection_closed(&mut self, id: ConnectionId, reason: RequeueReason, out: &mut Outputs) {
+        self.release_connection(id, reason, out);
         self.sessions.remove(id);
     }
 
@@ -33,7 +33,7 @@ impl Primary {
         let Some(connection) = self.sessions.get_mut(id) else { return false };
         connection.writable = false;
         match connection.channels().keys().next().copied() {
-            Some(channel) => self.close_channel(Origin { connection: id, channel }, out),
+            Some(channel) => self.close_channel(Origin { connection: id, channel }, RequeueReason::ConsumerFailed, out),
             None => return self.sessions.pop_exclusive_queue(id).map(|queue| self.delete_queue(queue, out)).is_some(),
         }
         true
@@ -53,23 +53,29 @@ impl Primary {
     /// so it waits for the commit of the topology.
     pub(in crate::primary) fn fail(&mut self, origin: Origin, error: AmqpError, out: &mut Outputs) {
         self.state.take_armed_stamp();
+        let reason = match error.code {
+            ReplyCode::ConnectionForced => RequeueReason::Interrupted,
+            _ => RequeueReason::ConsumerFailed,
+        };
         if error.code.is_hard() || origin.channel == ChannelId::CONNECTION {
             self.end_session_of(origin.connection, out);
             self.sessions.get_mut(origin.connection).into_iter().for_each(|connection| connection.failed = true);
-            self.close_channels(origin.connection, out);
+            self.close_channels(origin.connection, reason, out);
             return origin.emit(EffectKind::CloseConnection { error }, out);
         }
         let failed = self.sessions.fail_channel(origin);
         // First, so that no log has the channel's messages requeued while its session regards it as open.
         let is_logged = self.log_failure(origin, &error, out);
-        self.release_channel(origin, failed, out);
+        self.release_channel(origin, failed, reason, out);
         if !is_logged {
             self.reply_after(self.state.topology_index(), origin, EffectKind::CloseChannel { error }, out);
         }
     }
 
-    pub(in crate::primary) fn close_channel(&mut self, origin: Origin, out: &mut Outputs) {
-        self.sessions.remove_channel(origin).into_iter().for_each(|channel| self.release_channel(origin, channel, out));
+    pub(in crate::primary) fn close_channel(&mut self, origin: Origin, reason: RequeueReason, out: &mut Outputs) {
+        if let Some(channel) = self.sessions.remove_channel(origin) {
+            self.release_channel(origin, channel, reason, out);
+        }
     }
 
     /// Closes the channels of a connection whose session continues on another. Their messages become ready without being
@@ -87,9 +93,14 @@ impl Primary {
     }
 
     /// Ends the connection's session, closes its channels and deletes its exclusive queues.
-    pub(in crate::primary) fn release_connection(&mut self, id: ConnectionId, out: &mut Outputs) {
+    pub(in crate::primary) fn release_connection(
+        &mut self,
+        id: ConnectionId,
+        reason: RequeueReason,
+        out: &mut Outputs,
+    ) {
         self.end_session_of(id, out);
-        self.close_channels(id, out);
+        self.close_channels(id, reason, out);
         while let Some(queue) = self.sessions.pop_exclusive_queue(id) {
             self.delete_queue(queue, out);
         }
@@ -114,38 +125,22 @@ impl Primary {
     }
 
     /// Removes all channels first, so that none is sent anything while the others are released.
-    fn close_channels(&mut self, id: ConnectionId, out: &mut Outputs) {
+    fn close_channels(&mut self, id: ConnectionId, reason: RequeueReason, out: &mut Outputs) {
         let origins = self.origins(id).into_iter();
         let channels: Vec<_> =
             origins.filter_map(|origin| Some((origin, self.sessions.remove_channel(origin)?))).collect();
-        channels.into_iter().for_each(|(origin, channel)| self.release_channel(origin, channel, out));
+        channels.into_iter().for_each(|(origin, channel)| self.release_channel(origin, channel, reason, out));
     }
 
     /// Cancels a closed channel's consumers, requeues its deliveries, and deletes the queues that thereby become abandoned.
-    fn release_channel(&mut self, origin: Origin, channel: Channel, out: &mut Outputs) {
+    fn release_channel(&mut self, origin: Origin, channel: Channel, reason: RequeueReason, out: &mut Outputs) {
         let (left, handed_out) = self.dismantle_channel(origin, channel, out);
-        for (queue, index) in handed_out {
-            if origin.connection.is_pull() && self.state.queue(queue).is_some() {
-                // A failed pull must not drop a message for its delivery limit.
-                self.settlements.add(queue, index, Fate::Requeued);
-            } else if self.is_leaving(queue) {
-                self.take_back_flagged(queue, index);
-            } else {
-                self.note_settled(queue, index, Settlement::Requeue);
-            }
-        }
+        let requeue = Settlement::Requeue(reason.on(origin.connection));
+        handed_out.into_iter().for_each(|(queue, index)| self.note_settled(queue, index, requeue));
         self.dead_letters.assign_rejections(origin);
         self.write_settled(out);
         self.consumers.end_draining(origin);
         left.into_iter().for_each(|id| _ = self.delete_if_abandoned(id, out));
-    }
-
-    /// As after a change of primary, the message is flagged as redelivered, and that does not count towards its delivery limit.
-    fn take_back_flagged(&mut self, id: QueueId, index: Index) {
-        let Some(queue) = self.state.queue_mut(id) else { return };
-        queue.flag_up_to_cursor();
-        queue.take_back(index);
-        self.note_ready(id);
     }
 
     /// Removes the channel from all components. Returns the queues of its consumers, and the messages that it had been given.

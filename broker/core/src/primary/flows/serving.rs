@@ -1,7 +1,7 @@
 //! Decides whether this set serves a virtual host, and closes its clients when that ends.
 
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::{QueueId, VhostId, VhostRole};
+use understudy_record::{VhostId, VhostRole};
 
 use crate::bounds::MAX_MOVE_PAUSE;
 use crate::command::{Account, ConnectionId, ConnectionInfo, LINK_USER};
@@ -9,6 +9,7 @@ use crate::effect::Outputs;
 use crate::error::{self, Failure};
 use crate::primary::Primary;
 use crate::primary::session::connection::Connection;
+use crate::primary::session::requeue::RequeueReason;
 
 impl Primary {
     /// Why the virtual host admits no connection at all, if it does not.
@@ -40,12 +41,6 @@ impl Primary {
             Some(VhostRole::Draining { set }) if is_client(id, info) => Err(error::served_by(set, vhost.name())),
             _ => self.check_served(vhost.id),
         }
-    }
-
-    /// Whether the queue's clients are closed because of its virtual host's placement.
-    pub(super) fn is_leaving(&self, id: QueueId) -> bool {
-        let is_draining = |vhost| matches!(self.state.vhost(vhost).role(), Some(VhostRole::Draining { .. }));
-        self.state.queue(id).is_some_and(|queue| self.check_served(queue.vhost).is_err() || is_draining(queue.vhost))
     }
 
     /// A target that does not answer keeps clients waiting only for a limited time.
@@ -107,7 +102,7 @@ impl Primary {
         ended.sort_unstable();
         for id in &ended {
             self.sessions.get_mut(*id).into_iter().for_each(|connection| connection.failed = true);
-            self.release_connection(*id, out);
+            self.release_connection(*id, RequeueReason::Interrupted, out);
             if self.sessions.get(*id).is_some_and(|connection| connection.is_detached) {
                 self.sessions.remove(*id);
             }

@@ -74,7 +74,22 @@ impl Primary {
     }
 
     pub(in crate::primary) fn note_settled(&mut self, id: QueueId, index: Index, settlement: Settlement) {
-        self.settlements.note(id, index, settlement, &self.state, &mut self.dead_letters);
+        match settlement {
+            Settlement::Requeue(reason) if !reason.counts() => self.take_back(id, index),
+            _ => self.settlements.note(id, index, settlement, &self.state, &mut self.dead_letters),
+        }
+    }
+
+    /// Makes a delivered message ready as a change of primary does. It is flagged as redelivered, its delivery count stays, and
+    /// it displaces no message from a queue with a length limit. This needs no record, because deliveries are not logged.
+    ///
+    /// If a session held the message, the session's end must be in the log already.
+    fn take_back(&mut self, id: QueueId, index: Index) {
+        let Some(queue) = self.state.queue_mut(id) else { return };
+        queue.flag_up_to_cursor();
+        queue.take_back(index);
+        self.state.queue(id).into_iter().for_each(|queue| self.length_limits.keep_returned(queue, &self.state));
+        self.note_requeued(id);
     }
 
     pub(super) fn write_settled(&mut self, out: &mut Outputs) {

@@ -15,6 +15,7 @@ use crate::primary::methods::lookup::{exchange_named, refuse_default_exchange};
 use crate::primary::session::admission::check_channel_limit;
 use crate::primary::session::deliveries::Settlement;
 use crate::primary::session::origin::{Caller, Origin};
+use crate::primary::session::requeue::RequeueReason;
 
 impl Primary {
     pub(in crate::primary) fn execute(&mut self, origin: Origin, command: Command, out: &mut Outputs) {
@@ -27,7 +28,7 @@ impl Primary {
                 }
                 Err(failure) => self.fail(origin, failure.of(MethodId::NONE), out),
             },
-            Command::ChannelClose => self.close_channel(origin, out),
+            Command::ChannelClose => self.close_channel(origin, RequeueReason::ConsumerFailed, out),
             Command::Session(SessionCommand::Taken { up_to }) => self.dequeue_taken(origin, up_to),
             command => {
                 let Some(allowed) = connection.check_command(&self.state, origin.channel, &command) else { return };
@@ -144,10 +145,10 @@ impl Primary {
                 return self.settle(origin, delivery_tag, multiple, Settlement::Dequeue);
             }
             Command::BasicNack { delivery_tag, multiple, requeue } => {
-                return self.settle(origin, delivery_tag, multiple, Settlement::of_nack(requeue));
+                return self.settle(origin, delivery_tag, multiple, Settlement::of_nack(origin, requeue));
             }
             Command::BasicReject { delivery_tag, requeue } => {
-                return self.settle(origin, delivery_tag, false, Settlement::of_nack(requeue));
+                return self.settle(origin, delivery_tag, false, Settlement::of_nack(origin, requeue));
             }
             Command::BasicRecoverAsync { requeue } => return self.recover(origin, requeue),
             Command::BasicRecover { requeue } => {
@@ -159,7 +160,9 @@ impl Primary {
                 (Index(0), no_wait, EffectKind::ConfirmSelectOk)
             }
             Command::Session(SessionCommand::Requeue { tags }) => {
-                return tags.into_iter().try_for_each(|tag| self.settle_now(origin, tag, false, Settlement::Requeue));
+                return tags
+                    .into_iter()
+                    .try_for_each(|tag| self.settle_now(origin, tag, false, Settlement::returned_by(origin)));
             }
             // The others have been handled.
             Command::Session(_) => return Ok(()),

@@ -29,7 +29,7 @@ impl Primary {
         if !requeue {
             return Err(error::not_implemented("requeue=false"));
         }
-        self.settle_now(origin, DeliveryTag(0), true, Settlement::Requeue)
+        self.settle_now(origin, DeliveryTag(0), true, Settlement::returned_by(origin))
     }
 
     /// A session's client has received the channel's no-ack deliveries up to the tag. The channel may have failed since.

@@ -11,6 +11,7 @@ use crate::effect::Outputs;
 use crate::error::{self, Failure};
 use crate::primary::Primary;
 use crate::primary::session::origin::Origin;
+use crate::primary::session::requeue::RequeueReason;
 use crate::queue::Queue;
 
 /// Owns the exclusive queues of sessions that have not resumed on this primary. No caller's connection has this ID.
@@ -72,7 +73,8 @@ impl Primary {
         self.warnings.warn(&format!("session {} has ended", session.0), &failure.text(), &self.cx);
         match self.links.connection_of(session) {
             Some(id) if self.sessions.get(id).is_some_and(|connection| connection.is_detached) => {
-                self.connection_closed(id, out);
+                let reason = if id.is_gateway() { RequeueReason::Interrupted } else { RequeueReason::ConsumerFailed };
+                self.connection_closed(id, reason, out);
             }
             Some(connection) => {
                 self.fail(Origin { connection, channel: ChannelId::CONNECTION }, failure.of(MethodId::NONE), out);

@@ -12,7 +12,8 @@ use understudy_record::{Index, QueueId};
 use crate::bounds::MAX_UNACKED_PER_CHANNEL;
 use crate::collections::slots::Slots;
 use crate::error::{self, Failure};
-use crate::primary::session::origin::ConsumerId;
+use crate::primary::session::origin::{ConsumerId, Origin};
+use crate::primary::session::requeue::RequeueReason;
 
 /// The resolution of delivery times.
 pub(crate) const TIME_RESOLUTION: Duration = Duration::from_secs(1);
@@ -32,14 +33,19 @@ pub(crate) struct Unacked {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Settlement {
     Dequeue,
-    Requeue,
+    Requeue(RequeueReason),
     /// The message leaves the queue without having been consumed.
     Reject,
 }
 
 impl Settlement {
-    pub(crate) fn of_nack(requeue: bool) -> Self {
-        if requeue { Self::Requeue } else { Self::Reject }
+    pub(crate) fn of_nack(origin: Origin, requeue: bool) -> Self {
+        if requeue { Self::returned_by(origin) } else { Self::Reject }
+    }
+
+    /// The client has asked for a requeue.
+    pub(crate) fn returned_by(origin: Origin) -> Self {
+        Self::Requeue(RequeueReason::ConsumerFailed.on(origin.connection))
     }
 }
 

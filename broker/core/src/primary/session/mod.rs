@@ -11,6 +11,7 @@ pub(crate) mod links;
 pub(crate) mod origin;
 pub(crate) mod prefetch;
 pub(crate) mod reply;
+pub(crate) mod requeue;
 pub(crate) mod sessions;
 pub(crate) mod transactions;
 pub(crate) mod uploads;

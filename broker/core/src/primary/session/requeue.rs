@@ -1,0 +1,28 @@
+//! Why an unacknowledged message returns to its queue. Only a consumer's own failure counts against a delivery limit.
+
+use crate::command::ConnectionId;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RequeueReason {
+    /// The consumer returned the message, closed or lost its channel, made an error, or did not acknowledge in time.
+    ConsumerFailed,
+    /// The broker, an administrator or a gateway ended the connection: a seal, a move, a drain or a forced close.
+    Interrupted,
+    /// A link or an administrator's request held the message, and no application has tried to process it.
+    Unprocessed,
+}
+
+impl RequeueReason {
+    /// The reason that applies to the deliveries of this connection.
+    pub(crate) fn on(self, connection: ConnectionId) -> Self {
+        if connection.is_application() { self } else { Self::Unprocessed }
+    }
+
+    /// Whether the requeue raises the delivery count, and can reach the delivery limit.
+    pub(crate) fn counts(self) -> bool {
+        match self {
+            Self::ConsumerFailed => true,
+            Self::Interrupted | Self::Unprocessed => false,
+        }
+    }
+}
