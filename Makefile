@@ -10,7 +10,7 @@ TARGET := $(or $(CARGO_TARGET_DIR),target)
 
 .DEFAULT_GOAL := help
 .PHONY: help demo chaos test unit sim sim-quick sim-broken clients transparent conformance management-suites links bench-links bench-cold-standby behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-recovery bench-latency bench-perftest bench-storage bench-growth bench-gateway bench-group bench-management bench-backup bench-standby need clean made-up
-.PHONY: object-stores check check-all install dist dist-check push push-check cargo-install-check interface-check upgrade-check e2e-main e2e-ipv6 lint-rust lint-scripts doc deny
+.PHONY: object-stores check check-all install dist dist-check push push-check cargo-install-check interface-check upgrade-check e2e-quick e2e-main e2e-ipv6 lint-rust lint-scripts doc deny
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-20s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -44,7 +44,7 @@ push: ## Build and push the images, and write the manifests for them to target/i
 CHECKS = fmt-check demo test lint manifests-check interface-check dist-check
 
 check: need ## Run the checks required for every change
-	@tools/run-steps $(CHECKS) sim-quick 'behaviours BEHAVIOURS="--only ours"'
+	@tools/run-steps $(CHECKS) sim-quick 'behaviours BEHAVIOURS="--only ours"' e2e-quick
 
 check-all: need ## Run every check with a fresh, printed seed; CHECK_SEED=N repeats a run
 	@seed=$(or $(CHECK_SEED),$$((RANDOM * 32768 + RANDOM + 1))); echo "CHECK_SEED=$$seed"; \
@@ -77,9 +77,13 @@ interface-check: monitoring-check ## Check that released flags, CRD fields, reas
 	tools/release understudy-operator
 	python=$$(tools/need-python) && "$$python" e2e/released/interface.py $(SCRAPE) $(INTERFACE)
 
-upgrade-check: need ## Build the last release from git history and upgrade a Kubernetes cluster from it under load
-	@# Its own output directory, so that check-all keeps the logs of a failed `make e2e`.
-	UNDERSTUDY_E2E_OUT=e2e-upgrade e2e/run released::
+RELEASES ?= $(shell cut -c1-7 e2e/released/releases.txt)
+
+upgrade-check: need ## Build each release from git history and upgrade a Kubernetes cluster from it under load: RELEASES=9e7eba4
+	@# Their own output directories, so that check-all keeps the logs of a failed `make e2e`.
+	for release in $(RELEASES); do \
+		UNDERSTUDY_RELEASE=$$release UNDERSTUDY_E2E_OUT=e2e-upgrade-$$release e2e/run released:: || exit; \
+	done
 
 dist-check: dist ## Run the demo from the archive, outside the checkout
 	e2e/installed archive
@@ -207,15 +211,22 @@ down: ## Delete the local Kubernetes cluster
 e2e: need ## Run all end-to-end tests on a temporary Kubernetes cluster
 	e2e/run
 
-MAIN_SCENARIOS = \
+QUICK_SCENARIOS = \
 	apply::an_applied_cluster_becomes_ready \
 	killed::the_primary_is_killed \
+	rolling::a_changed_spec_is_rolled_out
+
+e2e-quick: need ## Run the three end-to-end tests of the gate: creation, a killed primary and a rolling update
+	@# They test no NetworkPolicy, and its controller takes minutes to compile.
+	UNDERSTUDY_E2E_NETWORK_POLICY=off e2e/run --exact $(QUICK_SCENARIOS)
+
+MAIN_SCENARIOS = \
+	$(QUICK_SCENARIOS) \
 	lost_node::a_primary_that_is_cut_off_confirms_nothing \
 	operator_away::the_primary_is_killed_without_an_operator \
 	everything::all_processes_are_killed \
 	volume::a_backup_without_its_volume_catches_up \
-	switchover::a_switchover_by_the_command_line \
-	rolling::a_changed_spec_is_rolled_out
+	switchover::a_switchover_by_the_command_line
 
 e2e-main: need ## Run the eight end-to-end tests that cover creation, failover, catch-up and rolling updates
 	e2e/run --exact $(MAIN_SCENARIOS)

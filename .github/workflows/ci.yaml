@@ -28,7 +28,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0 # the upgrade test builds the last release from history
+          fetch-depth: 0 # the upgrade test builds the releases from history
       - uses: actions/setup-go@v5
         with:
           go-version: stable

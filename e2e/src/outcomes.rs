@@ -1,5 +1,4 @@
-//! What became of each test, by the name of its namespace, one line a test in a file that outlives the test binary: the closing
-//! table of cases is made of it.
+//! Records each test's result and duration, by the name of its namespace, in a file that `e2e/run` prints at the end.
 
 use std::fs::OpenOptions;
 use std::io::Write;

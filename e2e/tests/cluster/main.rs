@@ -7,7 +7,6 @@
 
 mod apply;
 mod backup;
-mod cases;
 mod certificates;
 mod clock_skew;
 mod dns;

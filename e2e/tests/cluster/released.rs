@@ -1,4 +1,4 @@
-//! A rolling upgrade from the last release under load, in the order of `docs/upgrade.md`: CRD and operator, then brokers.
+//! A rolling upgrade from a release under load, in the order of `docs/upgrade.md`: CRD and operator, then brokers.
 //! `e2e/released/build` provides the release's images and manifests.
 
 use std::collections::BTreeSet;
@@ -20,7 +20,7 @@ const CURRENT_BROKER: &str = "understudy/broker:dev";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a cluster: make upgrade-check"]
-async fn the_last_release_is_upgraded_under_load() {
+async fn a_release_is_upgraded_under_load() {
     with_temp_ns("released", |space| async move {
         let released = std::env::var(RELEASED_MANIFEST_VARIABLE).context("run `make upgrade-check`")?;
         // Start from the release alone, without the objects and field ownership of the current installation.
