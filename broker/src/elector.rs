@@ -15,9 +15,9 @@ use understudy_election::{
 };
 use understudy_lease::LeaseStore;
 use understudy_proto::{self as wire, Said};
-use understudy_record::ReplicaName;
+use understudy_record::{Index, ReplicaName};
 
-use crate::config::{Config, Promotion};
+use crate::config::{Config, LeasePlace, Promotion};
 use crate::peers::{Dialer, status_to_wire};
 use understudy_node::{ControlEvent, Event, LeaseEvent, NodeStatus, RoleStatus, Settings, Shared};
 
@@ -44,12 +44,27 @@ struct Known {
     lost: Option<(Duration, Loss)>,
 }
 
+/// The current wait for a primary, so that it is logged once for each kind of reason.
+#[derive(Default)]
+struct Wait {
+    since: Option<Duration>,
+    logged: Option<&'static str>,
+}
+
+impl Wait {
+    /// Whether to log now. An ordinary failover ends within `grace`.
+    fn is_due(&mut self, now: Duration, kind: &'static str, grace: Duration) -> bool {
+        now.saturating_sub(*self.since.get_or_insert(now)) >= grace && self.logged.replace(kind) != Some(kind)
+    }
+}
+
 impl BackupElector {
     /// For as long as the process lives.
     pub(crate) async fn run(self) {
         let mut tracker = LeaseTracker::default();
         let mut changes = self.lease.watch();
         let mut known: BTreeMap<ReplicaName, Known> = BTreeMap::new();
+        let mut wait = Wait::default();
         let mut tick = tokio::time::interval(INTERVAL);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -64,24 +79,45 @@ impl BackupElector {
                     let misses_primary = matches!(&status.role, RoleStatus::Backup { primary: None, .. });
                     if !misses_primary || self.shared.is_hibernating() {
                         known.clear();
+                        wait = Wait::default();
                         self.shared.set_waits(None);
                         continue;
                     }
                     self.ask_all(&tracker, &mut known).await;
-                    self.act(&tracker, &known, &status).await;
+                    self.act(&tracker, &known, &status, &mut wait).await;
                 }
             }
         }
     }
 
-    async fn act(&self, tracker: &LeaseTracker, known: &BTreeMap<ReplicaName, Known>, status: &NodeStatus) {
+    async fn act(
+        &self,
+        tracker: &LeaseTracker,
+        known: &BTreeMap<ReplicaName, Known>,
+        status: &NodeStatus,
+        wait: &mut Wait,
+    ) {
         let now = self.started.elapsed();
         let Some(view) = self.view(now, tracker, known, status) else { return };
         if let Some((epoch, primary)) = whom_to_follow(&view) {
             _ = self.events.send(Event::Control(ControlEvent::Follow(epoch, primary))).await;
         }
-        let (written, what) = match decide(now, &view) {
-            Decision::Wait { reason, .. } => return self.shared.set_waits(Some(reason.to_string())),
+        let decision = decide(now, &view);
+        if matches!(decision, Decision::Wait { .. } | Decision::Blocked { .. })
+            && let Some(advice) = self.foreign_lease(&view, status)
+        {
+            if wait.is_due(now, "ForeignLease", Duration::ZERO) {
+                tracing::error!("{advice}");
+            }
+            return self.shared.set_waits(Some(advice));
+        }
+        let (written, what) = match decision {
+            Decision::Wait { reason, .. } => {
+                if wait.is_due(now, reason.kind(), self.config.lease_duration) {
+                    tracing::warn!("this broker has no primary to follow: {reason}");
+                }
+                return self.shared.set_waits(Some(reason.to_string()));
+            }
             Decision::Blocked { reason } => {
                 tracing::warn!("no primary can be elected: {reason}");
                 return self.shared.set_waits(Some(reason.to_string()));
@@ -103,6 +139,24 @@ impl BackupElector {
             }
             Err(error) => tracing::info!("election not confirmed: {error} (attempted: {what})"),
         }
+    }
+
+    /// The cause and the remedy, if the Lease was written for another log than this store's.
+    fn foreign_lease(&self, view: &View, status: &NodeStatus) -> Option<String> {
+        let Register::Held(observed) = &view.register else { return None };
+        let (own, other) = (self.shared.log_id()?, observed.lease.continuity().log_id?);
+        if own == other || status.last.index == Index(0) {
+            return None;
+        }
+        let lease = match &self.config.lease {
+            LeasePlace::Local(directory) => format!("the directory {}", directory.display()),
+            LeasePlace::Kubernetes { name, .. } => format!("the Lease {name}"),
+        };
+        Some(format!(
+            "this broker cannot be elected: its store has log {own}, but the Lease belongs to log {other}. If the store was \
+             restored or promoted to replace that cluster, stop all brokers, move the other brokers' old data away, delete \
+             {lease}, and start them again. Otherwise check that this broker has the right data directory and Lease"
+        ))
     }
 
     fn view(
