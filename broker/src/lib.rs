@@ -12,7 +12,6 @@ mod checkpoint_thread;
 mod config;
 mod core_thread;
 mod elector;
-mod fence;
 mod group;
 mod http;
 mod inspect;
@@ -27,6 +26,7 @@ mod parent;
 mod peers;
 mod resources;
 mod run;
+mod seal_mark;
 mod shared_store;
 mod tokens;
 

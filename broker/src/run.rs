@@ -8,7 +8,7 @@ use anyhow::{Context, anyhow};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Semaphore, mpsc, watch};
-use understudy_journal::{Journal, LogReader, OpenError};
+use understudy_journal::{Journal, LogReader, Mark, OpenError};
 use understudy_lease::{KubernetesLease, LeaseStore, LocalLease};
 use understudy_net::open_files::allow_many_files;
 use understudy_net::tls::AmqpsMetrics;
@@ -30,7 +30,6 @@ use crate::checkpoint_thread::CheckpointHandle;
 use crate::config::{Config, LeasePlace};
 use crate::core_thread::CoreThread;
 use crate::elector::BackupElector;
-use crate::fence;
 use crate::group::{self, Group, Membership};
 use crate::http::Health;
 use crate::journal_thread::{JournalHandle, Queued};
@@ -102,6 +101,7 @@ async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
         Ok(opened) => opened,
         Err(why) => return broker.stay_inactive(why, grpc, event_inbox).await,
     };
+    crate::seal_mark::apply(&config, &journal, &broker.shared)?;
     let me = Identity { name: config.name.clone(), store: journal.store_id(), process: broker.process };
     // Bound only now, so that an earlier client is refused at once and tries its next address.
     let listeners = ClientListeners::bind(&config)?;
@@ -250,7 +250,7 @@ impl Broker {
     /// Opens the log, replacing a damaged one if that is safe. The inner error is the reason to stay inactive instead.
     async fn open_log(&self) -> anyhow::Result<Result<(Journal, Recovered), Aside>> {
         let Self { config, shared, .. } = self;
-        if fence::is_set(&config.data_dir) {
+        if Mark::Fenced.is_set(&config.data_dir) {
             return Ok(Err(Aside::Fenced));
         }
         let opened = match open_log::open(config, shared).await {

@@ -37,7 +37,7 @@ pub use event::{
 };
 pub use io::{Surroundings, Target};
 pub use node::Node;
-pub use primary::cost as effect_cost;
+pub use primary::{SEAL_SINCE, cost as effect_cost};
 pub use standby::StandbyStatus;
 pub use status::{CheckpointCounts, Door, Flow, NodeStatus, RemoteStatus, RoleStatus, Shared, Usage};
 pub use storage::checkpoint_worker::{Brakes, CheckpointId, CheckpointOrder, CheckpointWorker};

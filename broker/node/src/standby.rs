@@ -51,6 +51,11 @@ impl Standby {
         self.is_promoted
     }
 
+    /// The ID of the source's log, once this standby is promoted and has no role with a log.
+    pub(crate) fn promoted_log_id(&self) -> Option<LogId> {
+        self.complete.as_ref().filter(|_| self.is_promoted)?.log_id()
+    }
+
     pub(crate) fn status(&self, now: Duration) -> StandbyStatus {
         StandbyStatus {
             complete: self.complete.as_ref().map(History::last),

@@ -226,6 +226,9 @@ pub struct Shared {
     pub recovery: Progress,
     pub checkpoints: CheckpointCounts,
     retained_letters: AtomicU64,
+    continuous_since: AtomicU64,
+    paused_link_parameters: AtomicU64,
+    seal_request: watch::Sender<bool>,
     sessions: [AtomicU64; 2],
     workers_may_publish: AtomicBool,
     hibernating: AtomicBool,
@@ -269,6 +272,9 @@ impl Shared {
             recovery: Progress::default(),
             checkpoints: CheckpointCounts::default(),
             retained_letters: AtomicU64::new(0),
+            continuous_since: AtomicU64::new(0),
+            paused_link_parameters: AtomicU64::new(0),
+            seal_request: watch::Sender::new(false),
             sessions: Default::default(),
             workers_may_publish: AtomicBool::new(false),
             hibernating: AtomicBool::new(false),
@@ -308,6 +314,39 @@ impl Shared {
 
     pub(crate) fn set_retained_letters(&self, count: u64) {
         self.retained_letters.store(count, Ordering::Relaxed);
+    }
+
+    /// The primary's [`Continuity::since`](understudy_election::Continuity::since). Meaningless on a backup.
+    pub fn continuous_since(&self) -> Epoch {
+        Epoch(self.continuous_since.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn set_continuous_since(&self, epoch: Epoch) {
+        self.continuous_since.store(epoch.0, Ordering::Relaxed);
+    }
+
+    /// The primary's runtime parameters whose links wait to be resumed. Meaningless on a backup.
+    pub fn paused_link_parameters(&self) -> u64 {
+        self.paused_link_parameters.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_paused_link_parameters(&self, count: usize) {
+        self.paused_link_parameters.store(count as u64, Ordering::Relaxed);
+    }
+
+    /// Makes this replica seal the cluster if it is elected. The returned value becomes `false` when the request ends: the
+    /// replica has seen a primary commit the place in its term where a seal would be.
+    pub fn request_seal(&self) -> watch::Receiver<bool> {
+        self.seal_request.send_replace(true);
+        self.seal_request.subscribe()
+    }
+
+    pub(crate) fn is_seal_requested(&self) -> bool {
+        *self.seal_request.borrow()
+    }
+
+    pub(crate) fn end_seal_request(&self) {
+        self.seal_request.send_replace(false);
     }
 
     /// The client sessions, and those of them that this primary is waiting for. Both are 0 in any other role.

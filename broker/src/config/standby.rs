@@ -33,6 +33,10 @@ pub(crate) struct Standby {
     /// match. It cannot be changed once the standby has data. Default: all virtual hosts.
     #[arg(long, value_name = "PATTERN", value_parser = pattern, requires = "replica_of")]
     replica_vhosts: Option<String>,
+    /// Start the cluster sealed, so that it serves no clients and runs no links until `understudy unseal`. Set it on every
+    /// broker of a stopped cluster whose standby was promoted. It has no effect on a broker that joins a running cluster.
+    #[arg(long, env = "UNDERSTUDY_SEAL", value_parser = clap::builder::BoolishValueParser::new())]
+    pub(crate) seal: bool,
 }
 
 impl Standby {

@@ -10,12 +10,12 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 use understudy_election::{Lease, Stored};
+use understudy_journal::Mark;
 use understudy_lease::LeaseStore;
 use understudy_proto as wire;
 use understudy_record::Epoch;
 
 use super::{AddressBook, Caller, LocalNode, convert};
-use crate::fence;
 use crate::group::Group;
 use understudy_node::{AdminReply, ControlEvent, Event, LeaseEvent, RoleStatus, Shared};
 
@@ -62,6 +62,8 @@ impl wire::control_server::Control for ControlService {
                 status.namespace.clone_from(&namespace);
                 status.relay_streams = super::tls::RELAY_STREAMS;
                 status.slow_backups = shared.slow_backups().iter().map(ToString::to_string).collect();
+                (status.continuous_since, status.paused_link_parameters) =
+                    (shared.continuous_since().0, shared.paused_link_parameters());
                 convert::add_remote(&mut status, shared.remote(), is_partial);
                 if sender.send(Ok(status)).await.is_err() {
                     return;
@@ -138,7 +140,7 @@ impl wire::control_server::Control for ControlService {
         let (shared, events) = (self.shared.clone(), self.events.clone());
         // A task of its own: a caller who waits no longer has ordered it all the same, and half of it is not to be done.
         let carried_out = tokio::spawn(async move {
-            let marked = tokio::task::spawn_blocking(move || fence::set(&directory, fenced)).await;
+            let marked = tokio::task::spawn_blocking(move || Mark::Fenced.set(&directory, fenced)).await;
             let marked = marked.map_err(|error| Status::internal(error.to_string()))?;
             marked.map_err(|error| {
                 Status::internal(format!("cannot update the fencing marker in the data directory: {error}"))

@@ -24,6 +24,11 @@ impl Core {
         self.state().parameter_list()
     }
 
+    /// The number of runtime parameters that belong to another log than `log`, so that their links do not run.
+    pub fn foreign_parameters(&self, log: understudy_record::LogId) -> usize {
+        self.state().parameters().iter().filter(|(_, parameter)| parameter.owner != log).count()
+    }
+
     pub fn parameter(&self, vhost: &ShortStr, component: &ShortStr, name: &ShortStr) -> Option<ParameterSpec> {
         self.state().parameters().get(self.state().vhosts().named(vhost)?.id, component, name).cloned()
     }

@@ -26,10 +26,29 @@ impl Node {
         }
         shared.set_remote(self.remote_status());
         shared.publish(route, status);
+        self.review_seal_request();
+    }
+
+    /// A requested seal is the second record of an epoch. Once the current primary has committed that index, every later primary
+    /// has the seal, or an administrator has removed it.
+    fn review_seal_request(&self) {
+        let has_primary = match &self.role {
+            Role::Primary(_) => true,
+            Role::Backup(backup, _) => backup.primary().is_some(),
+            Role::Restarting(_) | Role::Recovering => false,
+        };
+        if self.cx.shared.is_seal_requested()
+            && has_primary
+            && let Some(log) = self.role.log()
+            && log.history.starts().last().is_some_and(|it| it.epoch == self.role.epoch() && it.index < log.committed)
+        {
+            self.cx.shared.end_seal_request();
+        }
     }
 
     fn remote_status(&self) -> RemoteStatus {
         let (now, log_id) = (self.cx.now, self.role.log().and_then(|log| log.history.log_id()));
+        let log_id = log_id.or_else(|| self.standby.as_ref()?.promoted_log_id());
         let (observers, is_sealed) = match &self.role {
             Role::Primary(role) => (role.replication().observers(now).collect(), self.cx.core.is_sealed()),
             _ => (Vec::new(), false),

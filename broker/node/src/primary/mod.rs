@@ -25,7 +25,7 @@ use understudy_core::{AdminCommand, Core, KEY_BYTES, Outputs, PartLoad};
 use understudy_election::{Lease, Version};
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::version::ClusterVersion;
-use understudy_record::{Epoch, Frame, Index, Member, Position, QueueId, Record, ReplicaName};
+use understudy_record::{Admin, Epoch, Frame, Index, Member, Position, QueueId, Record, ReplicaName};
 use understudy_replication::{LeaseAnswer, OwnLog, Primary, PrimaryConfig, PrimaryOutput, StreamId, SyncId};
 
 use self::administration::{AdminJob, AdminReplies};
@@ -40,6 +40,7 @@ use self::linger::Linger;
 use self::loads::{LoadedMessages, LoadedPart, Loads};
 use self::moves::Moves;
 use self::scrubber::Scrubber;
+pub use self::seal::SEAL_SINCE;
 use self::seal::{SEALED, SealReplies};
 use self::streams::Streams;
 use self::switchover::Switchover;
@@ -112,6 +113,7 @@ impl PrimaryRole {
             cx.io.order(Order::PersistLogId(log_id));
             log.history = log.history.with_log_id(Some(log_id));
         }
+        cx.shared.set_continuous_since(lease.continuity().since);
         let config = PrimaryConfig {
             me: cx.me.clone(),
             min_in_sync: cx.config.settings.min_in_sync,
@@ -172,6 +174,11 @@ impl PrimaryRole {
         cx.core.seed_names(seed);
         cx.core.trust_delivery_marks_from(continuous_from);
         cx.core.append(Record::EpochStart { primary: cx.me.clone(), in_sync }, &mut role.out);
+        // Directly after the start of the epoch, which `Node::review_seal_request` relies on.
+        if cx.shared.is_seal_requested() && cluster_version >= SEAL_SINCE {
+            tracing::warn!("{SEALED}: clients are refused until it is unsealed");
+            cx.core.append(Record::Admin(Admin::Seal { sealed: true }), &mut role.out);
+        }
         role.adopt_version(cluster_version, &mut cx.core);
         cx.core.promote(&mut role.out);
         // Before clients are admitted: a refused login is final for a resuming session.
@@ -485,6 +492,8 @@ impl PrimaryRole {
     fn publish_configuration(&mut self, cx: &Context) {
         let links = cx.core.links_index();
         if self.links_index.replace(links) != Some(links) {
+            let log = self.replication.history().log_id();
+            cx.shared.set_paused_link_parameters(log.map_or(0, |log| cx.core.foreign_parameters(log)));
             cx.shared.links.send_replace(links);
         }
         if let Some((version, login)) = cx.core.login_since(self.login_version) {

@@ -10,7 +10,8 @@ use crate::context::Context;
 
 pub(super) const SEALED: &str = "the cluster is sealed for the promotion of its standby";
 
-const SEAL_SINCE: ClusterVersion = ClusterVersion(4);
+/// The first cluster version that has a seal.
+pub const SEAL_SINCE: ClusterVersion = ClusterVersion(4);
 
 /// Requests that wait until their position is confirmable.
 #[derive(Default)]

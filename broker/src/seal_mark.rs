@@ -1,0 +1,42 @@
+//! Starts a cluster sealed, on the request of `understudy seal` or `--seal`. The node writes the seal; this module passes the
+//! request to it, and removes the mark once the node no longer needs it.
+
+use std::sync::Arc;
+
+use anyhow::ensure;
+use understudy_journal::{Journal, Mark};
+use understudy_node::{SEAL_SINCE, Shared};
+use understudy_record::Index;
+
+use crate::config::Config;
+
+/// Call it before the node starts.
+pub(crate) fn apply(config: &Config, journal: &Journal, shared: &Arc<Shared>) -> anyhow::Result<()> {
+    let directory = config.data_dir.clone();
+    if !config.standby.seal && !Mark::Seal.is_set(&directory) {
+        return Ok(());
+    }
+    let mark = directory.join(Mark::Seal.file_name());
+    ensure!(
+        journal.cluster_version() >= SEAL_SINCE || journal.last().index == Index(0),
+        "this broker was asked to start sealed, but sealing needs cluster version {SEAL_SINCE}, and its store has version {}. \
+         To serve clients and run links instead, delete {} and omit --seal",
+        journal.cluster_version(),
+        mark.display()
+    );
+    tracing::warn!("this broker seals the cluster if it is elected");
+    let mut is_requested = shared.request_seal();
+    tokio::spawn(async move {
+        if is_requested.wait_for(|is_requested| !is_requested).await.is_err() {
+            return;
+        }
+        let removed = tokio::task::spawn_blocking(move || Mark::Seal.set(&directory, false)).await;
+        match removed.unwrap_or_else(|error| Err(error.into())) {
+            Ok(()) => tracing::info!("the cluster has started: its log now decides whether it is sealed"),
+            Err(error) => {
+                tracing::warn!("cannot delete {}: {error}; the next start may seal the cluster again", mark.display());
+            }
+        }
+    });
+    Ok(())
+}
