@@ -207,7 +207,7 @@ spec:
                   destination:
                     description: |-
                       Prefix for the backups: `s3://BUCKET/PATH/`, `gs://BUCKET/PATH/` or `az://CONTAINER/PATH/`. Give each cluster
-                      its own, because retention applies to all backups under a prefix.
+                      its own, because a restore from a shared prefix must name one backup.
                     maxLength: 1024
                     minLength: 6
                     pattern: ^(s3|gs|az)://[-._A-Za-z0-9]+(/[^?#]*)?$
@@ -1723,7 +1723,7 @@ spec:
                   source:
                     description: |-
                       URL of a backup, starting with `s3://`, `gs://` or `az://`. A URL that ends with `/` selects the newest backup
-                      under that prefix.
+                      under that prefix, and fails if the prefix has backups of several logs.
                     maxLength: 1024
                     minLength: 6
                     pattern: ^(s3|gs|az)://[-._A-Za-z0-9]+(/[^?#]*)?$
@@ -2269,8 +2269,8 @@ spec:
                 description: |-
                   Conditions of the cluster. `Available`, `Ready`, `Durable`, `Progressing`, `ControlPlaneReachable` and
                   `ResourcesAvailable` are always present. `Reconciling` and `Stalled` are present only while true.
-                  `VolumesGrown`, `ReplicasSpread`, `DrainTolerated`, `BackupReplaced` and `ScheduledBackupSucceeded` are present
-                  only while false.
+                  `VolumesGrown`, `ReplicasSpread`, `DrainTolerated`, `BackupReplaced`, `LinksResumed` and
+                  `ScheduledBackupSucceeded` are present only while false.
                 items:
                   properties:
                     lastTransitionTime:

@@ -13,7 +13,7 @@ pub struct Backup {
     #[schemars(length(min = 1, max = 128))]
     pub schedule: String,
     /// Prefix for the backups: `s3://BUCKET/PATH/`, `gs://BUCKET/PATH/` or `az://CONTAINER/PATH/`. Give each cluster
-    /// its own, because retention applies to all backups under a prefix.
+    /// its own, because a restore from a shared prefix must name one backup.
     #[schemars(length(min = 6, max = 1024), regex(pattern = r"^(s3|gs|az)://[-._A-Za-z0-9]+(/[^?#]*)?$"))]
     pub destination: String,
     /// Number of backups to keep. Older ones are deleted after each successful backup. Default: all are kept.
@@ -33,7 +33,7 @@ pub struct Backup {
 #[serde(rename_all = "camelCase")]
 pub struct Restore {
     /// URL of a backup, starting with `s3://`, `gs://` or `az://`. A URL that ends with `/` selects the newest backup
-    /// under that prefix.
+    /// under that prefix, and fails if the prefix has backups of several logs.
     #[schemars(length(min = 6, max = 1024), regex(pattern = r"^(s3|gs|az)://[-._A-Za-z0-9]+(/[^?#]*)?$"))]
     pub source: String,
     /// Access to the object store.

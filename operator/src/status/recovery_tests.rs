@@ -75,6 +75,16 @@ fn a_source_shows_its_observers_and_its_seal() {
 }
 
 #[test]
+fn paused_links_are_a_warning() {
+    for (paused_link_parameters, expected) in [(2, Some("LinksPaused")), (0, None)] {
+        let mut case = Case::new();
+        report(&mut case, wire::Status { paused_link_parameters, ..status(0, 1, wire::Role::Primary) });
+        assert_eq!(reason(&case, "LinksResumed").as_deref(), expected);
+        assert_eq!(reason(&case, "Ready").unwrap(), "AsSpecified");
+    }
+}
+
+#[test]
 fn a_failed_backup_is_a_warning_until_one_succeeds() {
     let mut case = Case::new();
     let spec = serde_json::json!({"schedule": "@daily", "destination": "s3://b/"});

@@ -8,6 +8,7 @@ use crate::model::names::Names;
 const SPREAD: &str = "ReplicasSpread";
 const DRAIN: &str = "DrainTolerated";
 const BACKED_UP: &str = "ScheduledBackupSucceeded";
+const LINKS: &str = "LinksResumed";
 const REPLACED: &str = "BackupReplaced";
 
 pub(super) fn all(snapshot: &Snapshot<'_>) -> impl Iterator<Item = Verdict> {
@@ -17,6 +18,7 @@ pub(super) fn all(snapshot: &Snapshot<'_>) -> impl Iterator<Item = Verdict> {
         (DRAIN, drain(snapshot)),
         (REPLACED, replacement),
         (BACKED_UP, failed_backup(snapshot)),
+        (LINKS, paused_links(snapshot)),
     ];
     findings.into_iter().filter_map(|(kind, finding)| {
         finding.map(|(reason, message)| Verdict::new(kind, ConditionStatus::False, reason, message))
@@ -29,7 +31,7 @@ pub(crate) fn new_warnings<'a>(
     after: &'a BrokerClusterStatus,
 ) -> impl Iterator<Item = &'a Condition> {
     let is_warning = |condition: &&Condition| {
-        [SPREAD, DRAIN, REPLACED, BACKED_UP].contains(&condition.kind.as_str())
+        [SPREAD, DRAIN, REPLACED, BACKED_UP, LINKS].contains(&condition.kind.as_str())
             || (condition.kind == "Stalled"
                 && ["EndpointRefused", "PodStuckTerminating", "RestoreFailed", "WaitingForFencing"]
                     .contains(&&*condition.reason))
@@ -84,5 +86,16 @@ fn failed_backup(snapshot: &Snapshot<'_>) -> Option<(&'static str, String)> {
             "BackupFailed",
             format!("the backup that was scheduled for {scheduled} failed: see the logs of CronJob {name}'s last Job"),
         )
+    })
+}
+
+fn paused_links(snapshot: &Snapshot<'_>) -> Option<(&'static str, String)> {
+    let count = snapshot.serving()?.paused_link_parameters;
+    (count > 0).then(|| {
+        let message = format!(
+            "the shovels, federation links and proxies of {count} parameters are stopped, because the cluster was restored \
+             or promoted: once the original cluster runs none of them, run kubectl understudy link resume"
+        );
+        ("LinksPaused", message)
     })
 }

@@ -126,9 +126,13 @@ fn fill_claim(
         let mark = json!({"metadata": {"uid": claim.uid(), "annotations": {COMPLETE_ANNOTATION: restore.source}}});
         running(vec![patch::<PersistentVolumeClaim>(claim.name_any(), mark)])
     } else if has_condition(live, "Failed") {
+        let choice = match restore.source.ends_with('/') {
+            true => "If the prefix has backups of several logs, the Job lists them: set spec.restore.source to one. ",
+            false => "",
+        };
         let message = format!(
             "cannot restore {}: see kubectl logs job/{name}, then correct spec.restore or delete the Job to try again. \
-             If another source was restored already, delete the volume claim {}",
+             {choice}If another source was restored already, delete the volume claim {}",
             restore.source,
             claim.name_any()
         );
