@@ -1,13 +1,25 @@
 //! What a primary has, in RabbitMQ's format.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
 use understudy_proto::{Definitions, HashAlgorithm, VhostDefinition};
 
 use crate::json::from_arguments;
 use crate::{OWN_ALGORITHM, SHA256, SHA512};
 
-/// In RabbitMQ's format.
-pub fn export(definitions: Definitions) -> Value {
+/// A definitions file. Argon2id hashes are in Base64, because RabbitMQ aborts an import at a hash that is not.
+pub fn export(mut definitions: Definitions) -> Value {
+    for user in &mut definitions.users {
+        if matches!(user.algorithm(), HashAlgorithm::Argon2id | HashAlgorithm::Unspecified) {
+            user.password_hash = STANDARD.encode(&user.password_hash);
+        }
+    }
+    describe(definitions)
+}
+
+/// The same structure as [`export`], with each password hash as it is stored.
+pub fn describe(definitions: Definitions) -> Value {
     let text = |octets: &bytes::Bytes| String::from_utf8_lossy(octets).into_owned();
     let limits = |limits: &[(&str, Option<u64>)]| {
         limits.iter().filter_map(|(name, value)| Some(((*name).to_owned(), json!((*value)?)))).collect::<Map<_, _>>()

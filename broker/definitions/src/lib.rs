@@ -9,6 +9,7 @@ mod json;
 pub mod links;
 mod passwords;
 mod plan;
+mod rabbitmq;
 mod report;
 mod sections;
 
@@ -16,10 +17,11 @@ use argon2::Argon2;
 use argon2::password_hash::{PasswordHasher, SaltString};
 
 pub use entry::Entry;
-pub use export::export;
+pub use export::{describe, export};
 pub use json::{from_arguments, from_table, to_arguments, to_table};
 pub use passwords::PlainPasswords;
 pub use plan::{Plan, plan, plan_sections};
+pub use rabbitmq::export_for_rabbitmq;
 pub use report::Report;
 
 /// Of an argon2id hash, which RabbitMQ does not know.

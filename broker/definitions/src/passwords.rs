@@ -6,6 +6,8 @@ use std::fmt;
 
 use argon2::password_hash::PasswordHash;
 use argon2::{Argon2, Params, PasswordVerifier};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use understudy_proto::admin_change::Change;
 use understudy_proto::{AdminChange, UserDefinition};
 
@@ -42,6 +44,11 @@ impl fmt::Debug for PlainPasswords {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "PlainPasswords({} redacted)", self.0.len())
     }
+}
+
+/// Decodes the Argon2id hash of an export. A PHC string is not Base64, and is returned unchanged, as is any invalid text.
+pub(crate) fn stored_form(hash: String) -> String {
+    STANDARD.decode(&hash).ok().and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or(hash)
 }
 
 /// Only a hash with the costs of [`crate::hash`] is checked: an imported one could demand any amount of memory and time.

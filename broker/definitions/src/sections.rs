@@ -15,7 +15,7 @@ use understudy_proto::{
 
 use crate::entry::{Entry, integer};
 use crate::json::to_arguments;
-use crate::{OWN_ALGORITHM, Plan, SHA256, SHA512, hash, links};
+use crate::{OWN_ALGORITHM, Plan, SHA256, SHA512, hash, links, passwords};
 
 /// Top-level keys that describe the file or the broker that exported it.
 const FILE_METADATA: [&str; 9] = [
@@ -181,7 +181,7 @@ impl Reader<'_> {
                 match algorithm.as_str() {
                     SHA256 => Ok((HashAlgorithm::RabbitSha256, hash)),
                     SHA512 => Ok((HashAlgorithm::RabbitSha512, hash)),
-                    OWN_ALGORITHM => Ok((HashAlgorithm::Argon2id, hash)),
+                    OWN_ALGORITHM => Ok((HashAlgorithm::Argon2id, passwords::stored_form(hash))),
                     other => Err(format!("unsupported password hashing algorithm {other}")),
                 }
             }

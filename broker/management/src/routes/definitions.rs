@@ -130,7 +130,7 @@ impl Stored {
     pub(super) async fn read(call: &Call) -> Result<Self> {
         let definitions = call.api().host().definitions(false).await?;
         let has_open_guest = definitions.open_guest && call.api().settings().admits_guest;
-        let mut file = tokio::task::spawn_blocking(|| understudy_definitions::export(definitions)).await?;
+        let mut file = tokio::task::spawn_blocking(|| understudy_definitions::describe(definitions)).await?;
         if has_open_guest {
             let all = |vhost: &Value| json!({"user": GUEST, "vhost": vhost["name"], "configure": ".*", "write": ".*", "read": ".*"});
             let permissions: Vec<_> = file["vhosts"].as_array().into_iter().flatten().map(all).collect();
