@@ -11,7 +11,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use understudy_backup_file::{Error, Summary};
 
-use crate::object_storage::{Location, Url};
+use crate::object_storage::{Location, Purpose, Url};
 use crate::output::mebibytes;
 
 const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
@@ -32,9 +32,9 @@ pub(crate) enum Source {
 
 impl Source {
     /// Takes `-`, a file name or a URL. A prefix stands for its newest backup.
-    pub(crate) async fn find(argument: &Path) -> anyhow::Result<Self> {
+    pub(crate) async fn find(argument: &Path, purpose: Purpose) -> anyhow::Result<Self> {
         Ok(match Url::parse(argument)? {
-            Some(url) => Self::Object(Location::new(url)?.for_reading().await?),
+            Some(url) => Self::Object(Location::new(url)?.for_reading(purpose).await?),
             None if is_standard_stream(argument) => Self::StandardInput,
             None => Self::File(argument.to_owned()),
         })

@@ -60,6 +60,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Definitions(options) => runtime.block_on(admin::definitions(options)),
         Command::Backup(options) => runtime.block_on(admin::backup::run(options)),
         Command::Promote(options) => runtime.block_on(admin::promotion::promote(options)),
+        Command::Seal(options) => runtime.block_on(admin::promotion::seal(options)),
         Command::Unseal(options) => runtime.block_on(admin::promotion::unseal(options)),
         Command::Demo(options) => runtime.block_on(demo::run(options)),
         Command::Fence(options) => runtime.block_on(overrides::fence(options)),

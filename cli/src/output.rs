@@ -13,6 +13,10 @@ pub(crate) fn print_line(line: impl Display) -> io::Result<()> {
     print(&format!("{line}\n"))
 }
 
+/// Printed after a restore and a promotion.
+pub(crate) const LINKS_PAUSED: &str = "any shovels, federation links and proxies are stopped in the new cluster; once the original \
+                                       cluster runs none of them, start them with `understudy link resume`";
+
 pub(crate) fn mebibytes(bytes: u64) -> String {
     format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
 }

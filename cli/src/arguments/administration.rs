@@ -10,12 +10,19 @@ use super::kubernetes::KubeOptions;
 /// Selects the cluster to administer.
 #[derive(Debug, Args)]
 pub(crate) struct TargetOptions {
-    /// Name of the BrokerCluster or BrokerGroup; required unless --dir is set
-    #[arg(long, short, value_name = "NAME", required_unless_present = "dir", conflicts_with = "dir")]
+    /// Name of the BrokerCluster or BrokerGroup; required unless --dir or --brokers is set
+    #[arg(long, short, value_name = "NAME", required_unless_present_any = ["dir", "brokers"], conflicts_with = "dir")]
     pub(crate) cluster: Option<String>,
     /// Use the local cluster in this `understudy dev` directory instead of Kubernetes
     #[arg(long, value_name = "DIR", conflicts_with = "KubeOptions")]
     pub(crate) dir: Option<PathBuf>,
+    /// Connect directly to the brokers at these gRPC addresses, given as comma-separated HOST:PORT entries
+    #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', requires = "tls_dir")]
+    #[arg(conflicts_with_all = ["cluster", "dir", "KubeOptions"])]
+    pub(crate) brokers: Vec<String>,
+    /// Directory with the cluster's ca.crt, tls.crt and tls.key, for --brokers
+    #[arg(long, value_name = "DIR", requires = "brokers", conflicts_with_all = ["cluster", "dir"])]
+    pub(crate) tls_dir: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) kube_options: KubeOptions,
 }
@@ -358,6 +365,9 @@ pub(crate) enum DefinitionsCommand {
     Export {
         /// File to write (default: standard output)
         file: Option<PathBuf>,
+        /// Write a file for an import into RabbitMQ: leave out the links, and list what must be set again there
+        #[arg(long)]
+        for_rabbitmq: bool,
         #[command(flatten)]
         target: TargetOptions,
     },

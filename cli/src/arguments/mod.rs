@@ -89,7 +89,9 @@ pub(crate) enum Command {
     Backup(BackupOptions),
     /// Turn a remote standby into an independent cluster
     Promote(PromoteOptions),
-    /// Let a cluster that was sealed for a planned promotion serve clients again
+    /// Keep a running or stopped cluster from serving clients and running links, after its standby was promoted
+    Seal(SealOptions),
+    /// Let a sealed cluster serve clients again
     Unseal(UnsealOptions),
     /// Freeze and kill the primary of a local cluster under load, and count reconnects, lost messages and duplicates
     Demo(DemoOptions),

@@ -28,7 +28,7 @@ pub(crate) enum BackupCommand {
     /// Fill the data directory of a new cluster's first broker from a backup
     Restore {
         /// A file, an s3://, gs:// or az:// URL, or - for standard input. A URL that ends with / selects the newest backup
-        /// under it
+        /// under it, unless it has backups of several logs
         file: PathBuf,
         /// The broker's --data-dir, which must be empty
         #[arg(long, value_name = "DIR")]
@@ -40,24 +40,16 @@ pub(crate) enum BackupCommand {
 }
 
 #[derive(Debug, Args)]
-#[command(mut_arg("cluster", |cluster| cluster.required_unless_present("brokers")))]
 pub(crate) struct CreateBackupOptions {
     /// A new file, an s3://, gs:// or az:// URL, or - for standard output. A URL that ends with / is a prefix, under which
     /// the backup gets a generated name
     pub(crate) file: PathBuf,
-    /// After a successful backup, delete all but the newest N backups with generated names under the prefix
+    /// After a successful backup, delete all but the newest N backups of this cluster's log under the prefix
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) keep: Option<u32>,
     /// Print the summary as JSON
     #[arg(long)]
     pub(crate) json: bool,
-    /// Connect directly to the primary among these gRPC addresses, given as comma-separated HOST:PORT entries
-    #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', requires = "tls_dir")]
-    #[arg(conflicts_with_all = ["cluster", "dir", "KubeOptions"])]
-    pub(crate) brokers: Vec<String>,
-    /// Directory with the cluster's ca.crt, tls.crt and tls.key, for --brokers
-    #[arg(long, value_name = "DIR", requires = "brokers", conflicts_with_all = ["cluster", "dir"])]
-    pub(crate) tls_dir: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) target: TargetOptions,
 }
@@ -73,14 +65,20 @@ pub(crate) struct PromoteOptions {
     /// Planned promotion: seal this BrokerCluster first, so that no replicated message is lost
     #[arg(long, value_name = "NAME", group = "kind")]
     pub(crate) source_cluster: Option<String>,
+    /// Planned promotion: first seal the source at these gRPC addresses, given as comma-separated HOST:PORT entries
+    #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', group = "kind", requires = "source_brokers_tls_dir")]
+    pub(crate) source_brokers: Vec<String>,
+    /// Directory with the certificates for --source-brokers: the source's --tls-dir, not that of its standby port
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["source_dir", "source_cluster", "emergency"])]
+    pub(crate) source_brokers_tls_dir: Option<PathBuf>,
     /// Namespace of --source-cluster (default: --namespace, or else that of the source's context)
-    #[arg(long, value_name = "NS", conflicts_with_all = ["source_dir", "emergency"])]
+    #[arg(long, value_name = "NS", conflicts_with_all = ["source_dir", "source_brokers", "emergency"])]
     pub(crate) source_namespace: Option<String>,
     /// Kubeconfig context of --source-cluster (default: --context, or the current context of --source-kubeconfig)
-    #[arg(long, value_name = "NAME", conflicts_with_all = ["source_dir", "emergency"])]
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["source_dir", "source_brokers", "emergency"])]
     pub(crate) source_context: Option<String>,
     /// Kubeconfig file of --source-cluster (default: the standby's)
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["source_dir", "emergency"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["source_dir", "source_brokers", "emergency"])]
     pub(crate) source_kubeconfig: Option<PathBuf>,
     /// Promote without the source; confirmed messages that the standby lacks are lost
     #[arg(long, group = "kind")]
@@ -91,6 +89,19 @@ pub(crate) struct PromoteOptions {
     /// Seconds that the standby may take to reach the seal; after that the source is unsealed again
     #[arg(long, value_name = "SECONDS", default_value_t = 30, conflicts_with = "emergency")]
     pub(crate) timeout: u32,
+}
+
+#[derive(Debug, Args)]
+#[command(mut_arg("cluster", |cluster| cluster.required_unless_present("data_dir")))]
+pub(crate) struct SealOptions {
+    /// The --data-dir of a stopped broker. Name that of every broker before you start any; can be repeated
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["cluster", "dir", "brokers", "KubeOptions"])]
+    pub(crate) data_dir: Vec<PathBuf>,
+    /// Do not ask for confirmation before sealing a running cluster
+    #[arg(long, short)]
+    pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) target: TargetOptions,
 }
 
 #[derive(Debug, Args)]

@@ -18,6 +18,7 @@ pub(crate) async fn run(options: DevOptions) -> anyhow::Result<ExitCode> {
     let config = Config::try_from(&options)?;
     if let Some(file) = &options.recovery.restore {
         eprintln!("restored {}", backup_file::describe(&local::restore(&config.first, file).await?));
+        eprintln!("{}", crate::output::LINKS_PAUSED);
     }
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;

@@ -25,6 +25,14 @@ impl Directory {
         Ok(Self { path, _lock: lock, temporary: None })
     }
 
+    /// `None` while `understudy dev` runs in the directory. The result keeps it from starting.
+    pub(crate) fn if_unused(path: &Path) -> anyhow::Result<Option<Self>> {
+        match Self::given(path) {
+            Err(ConfigError::InUse(_)) => Ok(None),
+            locked => Ok(Some(locked?)),
+        }
+    }
+
     pub(super) fn temporary() -> Result<Self, ConfigError> {
         let temporary = tempfile::Builder::new()
             .prefix("understudy-dev-")

@@ -12,6 +12,7 @@ use understudy_record::StoreId;
 
 use super::SetConfig;
 use crate::backup_file::Source;
+use crate::object_storage::Purpose;
 
 /// Creates the first broker's store. It appears under its name only when it is complete.
 pub(crate) async fn restore(config: &SetConfig, file: &Path) -> anyhow::Result<Summary> {
@@ -22,7 +23,7 @@ pub(crate) async fn restore(config: &SetConfig, file: &Path) -> anyhow::Result<S
          that cluster",
         dir.display()
     );
-    let source = Source::find(file).await?;
+    let source = Source::find(file, Purpose::Restore).await?;
     let unfinished = dir.join(".understudy-restore");
     let cannot_write = || format!("cannot write {}", unfinished.display());
     match fs::remove_dir_all(&unfinished) {

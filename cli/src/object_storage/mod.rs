@@ -5,18 +5,28 @@ mod names;
 mod upload;
 mod url;
 
+use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::sync::Arc;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow, bail, ensure};
 use futures::TryStreamExt;
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt};
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
 use time::OffsetDateTime;
 use tokio_util::io::{StreamReader, SyncIoBridge};
+use understudy_text::escape;
 
+use names::Newest;
+pub(crate) use names::Series;
 pub(crate) use upload::Upload;
 pub(crate) use url::Url;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Verify,
+    Restore,
+}
 
 /// An object or a prefix, and the client for its bucket.
 #[derive(Clone)]
@@ -32,24 +42,46 @@ impl Location {
         Ok(Self { store, url })
     }
 
-    /// The object to write: this one, or a new name under this prefix.
-    pub(crate) fn for_new_backup(&self) -> Self {
-        match self.url.is_prefix {
-            true => self.child(&names::generate(OffsetDateTime::now_utc(), rand::random())),
-            false => self.clone(),
-        }
+    /// A new name under this prefix. Also writes the marker of `series` if it is missing.
+    pub(crate) async fn new_backup(&self, series: Series) -> anyhow::Result<Self> {
+        let marker = self.child(&series.marker()).url;
+        // Replacing an object can need a permission that creating one does not.
+        let marked = match self.store.head(&marker.path).await {
+            Err(object_store::Error::NotFound { .. }) => {
+                self.store.put(&marker.path, PutPayload::new()).await.map(drop)
+            }
+            found => found.map(drop),
+        };
+        marked.map_err(|error| anyhow!("cannot create {marker}: {error}"))?;
+        Ok(self.child(&names::generate(OffsetDateTime::now_utc(), series)))
     }
 
-    /// The object to read: this one, or the newest backup under this prefix.
-    pub(crate) async fn for_reading(&self) -> anyhow::Result<Self> {
+    /// The object to read: this one, or the newest backup under this prefix. If the prefix has several series, they are listed on
+    /// standard error, and a restore is refused: the newest backup may be that of a cluster that has lost its data.
+    pub(crate) async fn for_reading(&self, purpose: Purpose) -> anyhow::Result<Self> {
         if !self.url.is_prefix {
             return Ok(self.clone());
         }
-        let newest = self.backups().await?.into_iter().max();
-        let newest = newest.with_context(|| {
-            format!("{} holds no backup with a generated name; check the prefix, or name an object", self.url)
+        let (prefix, objects) = (&self.url, self.list().await?);
+        let all = names::newest_of_each_series(objects.keys().map(String::as_str));
+        let newest = all.first().with_context(|| {
+            format!("{prefix} holds no backup with a generated name; check the prefix, or name an object")
         })?;
-        Ok(self.child(&newest))
+        if all.len() > 1 {
+            eprintln!("{} has backups of several logs. The newest of each:", escape(&prefix.to_string()));
+            for Newest { name, series, count } in &all {
+                let origin = series.map_or("from an earlier release".into(), |series| format!("in series {series}"));
+                let (url, bytes) = (self.child(name).url.to_string(), objects.get(*name).copied().unwrap_or_default());
+                eprintln!("  {}  {bytes} bytes, newest of {count} {origin}", escape(&url));
+            }
+            ensure!(
+                purpose == Purpose::Verify,
+                "nothing was restored, because {prefix} has backups of several logs, and the newest may be from a cluster \
+                 that had lost its data. Name one backup instead of the prefix; on Kubernetes, in spec.restore.source. \
+                 `understudy backup verify URL` shows what a backup contains"
+            );
+        }
+        Ok(self.child(newest.name))
     }
 
     /// Returns the object's bytes and their number. The reader blocks, so it must not be used in an async task.
@@ -64,10 +96,19 @@ impl Location {
         Ok((SyncIoBridge::new(StreamReader::new(object.into_stream().map_err(io::Error::other))), size))
     }
 
-    /// Deletes the oldest backups under this prefix until `keep` remain, and reports each. `written` always remains.
-    pub(crate) async fn prune(&self, keep: u32, written: &Self, mut deleted: impl FnMut(&Url)) -> anyhow::Result<()> {
+    /// Deletes the oldest backups of the series of `written` until `keep` remain, and reports each. `written` always remains.
+    /// Returns the number of backups under this prefix that belong to no or another series.
+    pub(crate) async fn prune(
+        &self,
+        keep: u32,
+        written: &Self,
+        mut deleted: impl FnMut(&Url),
+    ) -> anyhow::Result<usize> {
         let written = written.url.path.filename().unwrap_or_default();
-        for name in names::expired(self.backups().await?, written, keep) {
+        let backups = self.list().await?.into_keys().filter(|name| Series::of_backup(name).is_some());
+        let (own, others): (Vec<_>, Vec<_>) =
+            backups.partition(|name| Series::of_backup(name) == Series::of_backup(written));
+        for name in names::expired(own, written, keep) {
             let url = self.child(&name).url;
             match self.store.delete(&url.path).await {
                 Ok(()) => deleted(&url),
@@ -75,15 +116,15 @@ impl Location {
                 Err(error) => bail!("cannot delete {url}: {error}"),
             }
         }
-        Ok(())
+        Ok(others.len())
     }
 
-    /// The generated names directly under this prefix.
-    async fn backups(&self) -> anyhow::Result<Vec<String>> {
+    /// The names and sizes of the objects directly under this prefix.
+    async fn list(&self) -> anyhow::Result<BTreeMap<String, u64>> {
         let listed = self.store.list_with_delimiter(Some(&self.url.path)).await;
         let listed = listed.map_err(|error| anyhow!("cannot list {}: {error}", self.url))?;
-        let all = listed.objects.iter().filter_map(|object| object.location.filename());
-        Ok(all.filter(|name| names::is_generated(name)).map(str::to_owned).collect())
+        let named = |object: &ObjectMeta| Some((object.location.filename()?.to_owned(), object.size));
+        Ok(listed.objects.iter().filter_map(named).collect())
     }
 
     fn child(&self, name: &str) -> Self {

@@ -182,7 +182,7 @@ mod tests {
             dev  primary dev-0, epoch 5, 0 of 1 in sync
             └── dev-0  primary  not in sync  at 5:120  127.0.0.1:5672
 
-            Sealed for a planned promotion: clients are refused until `understudy unseal`
+            Sealed for a promotion: clients are refused until `understudy unseal`
             Observer far-0 (store 00000000): disconnected, lag 1.5 s, 3.0 MiB
             dev  standby of another cluster
             └── dev-0  standby  at 5:20

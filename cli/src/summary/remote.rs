@@ -11,6 +11,9 @@ use crate::output::mebibytes;
 pub(crate) struct Remote {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     sealed: bool,
+    /// The runtime parameters whose links wait for `understudy link resume`. A BrokerCluster has a condition instead.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    paused_link_parameters: Option<u64>,
     /// This cluster's standbys, and the backup files that are being written.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     observers: Vec<Observer>,
@@ -80,7 +83,7 @@ impl From<RemoteStatus> for Remote {
             promoted,
             problem: message,
         });
-        Self { sealed, observers: observers.collect(), standby }
+        Self { sealed, paused_link_parameters: None, observers: observers.collect(), standby }
     }
 }
 
@@ -104,7 +107,8 @@ impl Remote {
             promoted: standby.promoted,
             problem: (!standby.problem.is_empty()).then(|| standby.problem.clone()),
         });
-        Self { sealed: status.sealed, observers: observers.collect(), standby }
+        let paused_link_parameters = Some(status.paused_link_parameters).filter(|count| *count > 0);
+        Self { sealed: status.sealed, paused_link_parameters, observers: observers.collect(), standby }
     }
 
     pub(super) fn is_standby(&self) -> bool {
@@ -115,7 +119,12 @@ impl Remote {
     pub(super) fn to_lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         if self.sealed {
-            lines.push("Sealed for a planned promotion: clients are refused until `understudy unseal`".into());
+            lines.push("Sealed for a promotion: clients are refused until `understudy unseal`".into());
+        }
+        if let Some(count) = self.paused_link_parameters {
+            lines.push(format!(
+                "Links: those of {count} parameters are stopped after a restore or promotion, until `understudy link resume`"
+            ));
         }
         for Observer { name, store, connected, catching_up, lag } in &self.observers {
             let state = match (connected, catching_up) {

@@ -43,6 +43,7 @@ impl Seaweed {
     async fn keys(&self) -> Vec<String> {
         let mut keys: Vec<_> =
             self.client().list(None).map_ok(|it| it.location.to_string()).try_collect().await.unwrap();
+        keys.retain(|key| !key.ends_with(".series"));
         keys.sort();
         keys
     }

@@ -15,7 +15,7 @@ use understudy_proto::{self as proto, AdminChange, AdminOutcome};
 
 use super::direct;
 use super::port_forward::{self, PortForward};
-use super::retry::{ConnectError, RequestError, with_primary};
+use super::retry::{ConnectError, RequestError, read_from_primary, with_primary};
 use crate::arguments::{KubeOptions, TargetOptions};
 pub(super) use crate::control::administrator;
 use crate::control::{self, ControlError, Tls};
@@ -58,14 +58,26 @@ pub(super) struct Primary {
     _forward: Option<PortForward>,
 }
 
+impl Primary {
+    /// Fails with `FAILED_PRECONDITION` if the broker is no longer the primary.
+    pub(super) async fn status(&self) -> Result<proto::Status, tonic::Status> {
+        // Only the first report is read, so the interval does not matter.
+        let request = proto::WatchRequest { interval_ms: 1000 };
+        let first = ControlClient::new(self.channel.clone()).watch(request).await?.into_inner().message().await?;
+        let status = first.filter(|status| status.role() == proto::Role::Primary);
+        status.ok_or_else(|| tonic::Status::failed_precondition("the broker is no longer the primary"))
+    }
+}
+
 impl TryFrom<TargetOptions> for Target {
     type Error = anyhow::Error;
 
     fn try_from(options: TargetOptions) -> anyhow::Result<Self> {
-        match (options.dir, options.cluster) {
-            (Some(dir), None) => Ok(Self::Local(dir)),
-            (None, Some(name)) => Ok(Self::Kubernetes { kube_options: options.kube_options, name }),
-            _ => Err(anyhow!("select a cluster with either --cluster or --dir")),
+        match (options.dir, options.cluster, options.tls_dir) {
+            (Some(dir), None, None) => Ok(Self::Local(dir)),
+            (None, Some(name), None) => Ok(Self::Kubernetes { kube_options: options.kube_options, name }),
+            (None, None, Some(tls_dir)) => Ok(Self::Direct { brokers: options.brokers, tls_dir }),
+            _ => Err(anyhow!("select a cluster with one of --cluster, --dir and --brokers")),
         }
     }
 }
@@ -83,15 +95,20 @@ impl Target {
     /// With `topology`, also reads exchanges, queues and bindings.
     pub(super) async fn definitions(&self, topology: bool) -> anyhow::Result<proto::Definitions> {
         let request = proto::ReadDefinitionsRequest { topology };
-        let read = self.send(async |client| {
-            let mut parts = client.read_definitions(request).await?.into_inner();
+        let read = async |primary: Primary| {
+            let mut parts = ControlClient::new(primary.channel.clone()).read_definitions(request).await?.into_inner();
             let mut whole = proto::Definitions::default();
             while let Some(part) = parts.message().await? {
                 whole.append(part);
             }
             Ok(whole)
-        });
-        read.await.map_err(|failure| failure.error)
+        };
+        read_from_primary(|| self.primary(), read).await
+    }
+
+    /// The primary's status.
+    pub(super) async fn status(&self) -> anyhow::Result<proto::Status> {
+        read_from_primary(|| self.primary(), async |primary: Primary| primary.status().await).await
     }
 
     async fn send<T>(

@@ -19,6 +19,14 @@ const INTERVAL_MS: u32 = 1000;
 
 /// Asks all brokers at once. If two claim the role, the one with the higher epoch has it.
 pub(super) async fn primary(brokers: &[String], tls: &Tls) -> anyhow::Result<Channel> {
+    let (replies, problems) = statuses(brokers, tls).await;
+    let primaries = replies.into_iter().filter(|(_, status)| status.role() == Role::Primary);
+    let primary = primaries.max_by_key(|(_, status)| status.epoch);
+    primary.map(|(channel, _)| channel).with_context(|| format!("no reachable broker is the primary{problems}"))
+}
+
+/// Returns the brokers that respond, and a text with the problem of each other one after a semicolon.
+pub(super) async fn statuses(brokers: &[String], tls: &Tls) -> (Vec<(Channel, proto::Status)>, String) {
     let (mut addresses, mut problems) = (Vec::new(), Vec::new());
     for host in brokers {
         match tokio::net::lookup_host(host).await {
@@ -28,9 +36,8 @@ pub(super) async fn primary(brokers: &[String], tls: &Tls) -> anyhow::Result<Cha
     }
     let replies = join_all(addresses.into_iter().map(|address| status(address, tls))).await;
     let replies = replies.into_iter().filter_map(|reply| reply.map_err(|error| problems.push(error.to_string())).ok());
-    let primary = replies.filter(|(_, status)| status.role() == Role::Primary).max_by_key(|(_, status)| status.epoch);
-    let problems: String = problems.iter().map(|problem| format!("; {problem}")).collect();
-    primary.map(|(channel, _)| channel).with_context(|| format!("no reachable broker is the primary{problems}"))
+    let replies = replies.collect();
+    (replies, problems.iter().map(|problem| format!("; {problem}")).collect())
 }
 
 /// Connects to one broker and reads its status.

@@ -148,9 +148,14 @@ pub(crate) async fn policy(options: PolicyOptions) -> anyhow::Result<ExitCode> {
 
 pub(crate) async fn definitions(options: DefinitionsOptions) -> anyhow::Result<ExitCode> {
     match options.command {
-        DefinitionsCommand::Export { file, target } => {
+        DefinitionsCommand::Export { file, for_rabbitmq, target } => {
             let definitions = Target::try_from(target)?.definitions(true).await?;
-            let text = serde_json::to_string_pretty(&understudy_definitions::export(definitions))?;
+            let (exported, notes) = match for_rabbitmq {
+                true => understudy_definitions::export_for_rabbitmq(definitions),
+                false => (understudy_definitions::export(definitions), Vec::new()),
+            };
+            notes.iter().for_each(|note| eprintln!("warning: {}", escape(note)));
+            let text = serde_json::to_string_pretty(&exported)?;
             match file {
                 Some(file) => {
                     let written = private_file::write(&file, &(text + "\n"));

@@ -1,4 +1,4 @@
-//! Retries a request across a change of primary, but only while it is certain that no primary has applied it.
+//! Retries a request across a change of primary, but a change only while it is certain that no primary has applied it.
 
 use std::time::Duration;
 
@@ -63,6 +63,26 @@ where
     }
     let tried = format!("cannot reach the primary within {} s", PRIMARY_TIMEOUT.as_secs());
     Err(RequestError::not_sent(last_error.context(tried)))
+}
+
+/// Like [`with_primary`], for a call that changes nothing. It is also repeated if its connection fails.
+pub(super) async fn read_from_primary<P, T, L>(
+    connect: impl Fn() -> L,
+    call: impl AsyncFn(P) -> Result<T, tonic::Status>,
+) -> anyhow::Result<T>
+where
+    L: Future<Output = Result<P, ConnectError>>,
+{
+    let repeatable = async |primary| {
+        call(primary).await.map_err(|status| match status.code() {
+            // tonic reports a broken connection with any of these.
+            Code::Unknown | Code::Unavailable | Code::Cancelled | Code::Internal => {
+                tonic::Status::failed_precondition(status.message())
+            }
+            _ => status,
+        })
+    };
+    with_primary(connect, repeatable).await.map_err(|failure| failure.error)
 }
 
 impl RequestError {
@@ -145,6 +165,19 @@ mod tests {
         let attempts = Attempts::new([Ok("primary"), Ok("never")]);
         let refused = attempt(&attempts, |_| Err(tonic::Status::invalid_argument("no such kind"))).await.unwrap_err();
         assert_eq!((described(&refused).as_str(), refused.may_be_applied, attempts.count()), ("no such kind", true, 1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_broken_connection_repeats_a_read_but_not_a_change() {
+        let answer = |primary: &str| match primary {
+            "killed" => Err(tonic::Status::unknown("transport error")),
+            _ => Ok(7),
+        };
+        let attempts = Attempts::new([Ok("killed"), Ok("new")]);
+        let read = read_from_primary(|| attempts.next(), async |primary: &'static str| answer(primary));
+        assert_eq!(read.await.unwrap(), 7);
+        let attempts = Attempts::new([Ok("killed"), Ok("new")]);
+        assert!(attempt(&attempts, answer).await.unwrap_err().may_be_applied);
     }
 
     #[tokio::test(start_paused = true)]

@@ -3,7 +3,7 @@
 use std::io::{self, Read, Write};
 use std::time::Duration;
 
-use anyhow::anyhow;
+use anyhow::{Context, anyhow};
 use bytes::{Buf, Bytes};
 use tokio::sync::mpsc;
 use understudy_backup_file::{Error, Summary, verify};
@@ -13,7 +13,8 @@ use understudy_text::escape;
 
 use crate::backup_file::{self, Progress};
 use crate::commands::admin::client::{Primary, Target, administrator};
-use crate::commands::admin::retry::with_primary;
+use crate::commands::admin::retry::read_from_primary;
+use crate::object_storage::Series;
 
 /// A snapshot belongs to one primary, so a failover restarts the transfer.
 const ATTEMPTS: u32 = 3;
@@ -23,6 +24,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Parts of about 1 MiB that wait for the destination.
 const WAITING_PARTS: usize = 4;
+
+const OUTDATED: &str = "the primary's release cannot create backups; upgrade the cluster";
 
 pub(super) enum Failure {
     /// The transfer broke off, for example in a failover.
@@ -49,20 +52,35 @@ impl Failure {
     }
 }
 
-/// Copies one backup to `destination`, and verifies it on the way.
-pub(super) async fn download(target: &Target, destination: impl Write + Send + 'static) -> Result<Summary, Failure> {
+/// The series that a backup would belong to now.
+pub(super) async fn current_series(target: &Target) -> anyhow::Result<Series> {
+    series_of(&target.status().await?).context(OUTDATED)
+}
+
+fn series_of(status: &proto::Status) -> Option<Series> {
+    Some(Series::new(status.log_id.parse().ok()?, status.continuous_since))
+}
+
+/// Copies one backup to `destination`, and verifies it on the way. With `series`, the backup must belong to it.
+pub(super) async fn download(
+    target: &Target,
+    series: Option<Series>,
+    destination: impl Write + Send + 'static,
+) -> Result<Summary, Failure> {
     let start = async |primary: Primary| {
+        if series.is_some() && series != series_of(&primary.status().await?) {
+            return Ok(None);
+        }
         let request = proto::with_caller(proto::CreateBackupRequest {}, &administrator());
         match DisasterRecoveryClient::new(primary.channel.clone()).create_backup(request).await {
-            Ok(parts) => Ok((primary, parts.into_inner())),
-            Err(status) if status.code() == tonic::Code::Unimplemented => {
-                Err(tonic::Status::unimplemented("the primary's release cannot create backups; upgrade the cluster"))
-            }
+            Ok(parts) => Ok(Some((primary, parts.into_inner()))),
+            Err(status) if status.code() == tonic::Code::Unimplemented => Err(tonic::Status::unimplemented(OUTDATED)),
             Err(status) => Err(status),
         }
     };
-    let started = with_primary(|| target.primary(), start).await;
-    let (_connection, parts) = started.map_err(|failure| Failure::Permanent(failure.error))?;
+    let started = read_from_primary(|| target.primary(), start).await.map_err(Failure::Permanent)?;
+    let (_connection, parts) =
+        started.ok_or_else(|| Failure::Interrupted(anyhow!("the cluster's log was replaced as the backup began")))?;
     let (sender, receiver) = mpsc::channel(WAITING_PARTS);
     let verified = tokio::task::spawn_blocking(move || {
         let mut tee = Tee { parts: receiver, current: Bytes::new(), destination };
@@ -73,7 +91,9 @@ pub(super) async fn download(target: &Target, destination: impl Write + Send + '
     match (verified.await.map_err(|error| Failure::Permanent(error.into()))?, received) {
         (Ok(summary), _) => Ok(summary),
         (Err(Error::Read(error)), _) => Err(Failure::Permanent(anyhow!("cannot write the backup: {error}"))),
-        (Err(Error::Truncated { .. } | Error::NotABackup), Err(error)) => Err(Failure::Interrupted(error)),
+        (Err(Error::Truncated { .. } | Error::NotABackup), received) => {
+            Err(Failure::Interrupted(received.err().unwrap_or_else(|| anyhow!("the backup ended early"))))
+        }
         (Err(error), _) => Err(Failure::Permanent(anyhow!("the broker sent an unusable backup: {error}"))),
     }
 }

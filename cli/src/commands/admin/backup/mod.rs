@@ -17,14 +17,14 @@ use self::download::{Failure, download};
 use super::client::Target;
 use crate::arguments::{BackupCommand, BackupOptions, CreateBackupOptions};
 use crate::backup_file::{self, Source, is_standard_stream};
-use crate::object_storage::{Location, Url};
+use crate::object_storage::{Location, Purpose, Url};
 use crate::output;
 
 pub(crate) async fn run(options: BackupOptions) -> anyhow::Result<ExitCode> {
     match options.command {
         BackupCommand::Create(options) => create(options).await?,
         BackupCommand::Verify { file, json } => {
-            let source = Source::find(&file).await?;
+            let source = Source::find(&file, Purpose::Verify).await?;
             let summary = source.read(|input, progress| verify(input, progress))?;
             output::print_line(report(&format!("{source} is valid"), &summary, source.url(), json))?;
         }
@@ -32,6 +32,7 @@ pub(crate) async fn run(options: BackupOptions) -> anyhow::Result<ExitCode> {
             match restore::restore(&file, &data_dir, skip_existing).await? {
                 Some((source, summary)) => {
                     output::print_line(report(&format!("restored {source}"), &summary, None, false))?;
+                    eprintln!("{}", output::LINKS_PAUSED);
                 }
                 None => output::print_line("the directory already holds a store; nothing was changed")?,
             }
@@ -41,11 +42,8 @@ pub(crate) async fn run(options: BackupOptions) -> anyhow::Result<ExitCode> {
 }
 
 async fn create(options: CreateBackupOptions) -> anyhow::Result<()> {
-    let CreateBackupOptions { file, keep, json, brokers, tls_dir, target } = options;
-    let target = match tls_dir {
-        Some(tls_dir) => Target::Direct { brokers, tls_dir },
-        None => target.try_into()?,
-    };
+    let CreateBackupOptions { file, keep, json, target } = options;
+    let target = target.try_into()?;
     let url = Url::parse(&file)?;
     ensure!(
         keep.is_none() || url.as_ref().is_some_and(|url| url.is_prefix),
@@ -56,7 +54,7 @@ async fn create(options: CreateBackupOptions) -> anyhow::Result<()> {
     }
     if is_standard_stream(&file) {
         ensure!(!io::stdout().is_terminal(), "a backup file is binary; redirect standard output, or name a file");
-        let summary = download(&target, io::stdout()).await.map_err(Failure::into_error)?;
+        let summary = download(&target, None, io::stdout()).await.map_err(Failure::into_error)?;
         eprintln!("{}", report("wrote the backup", &summary, None, json));
         return Ok(());
     }
@@ -70,10 +68,9 @@ async fn create(options: CreateBackupOptions) -> anyhow::Result<()> {
 }
 
 async fn create_object(target: &Target, location: &Location, keep: Option<u32>, json: bool) -> anyhow::Result<()> {
-    let object = location.for_new_backup();
+    let created = to_object::create(target, location, cancellation()?).await;
+    let (object, summary) = created.with_context(|| format!("cannot write {}", location.url))?;
     let url = &object.url;
-    let summary = to_object::create(target, &object, cancellation()?).await;
-    let summary = summary.with_context(|| format!("cannot write {url}"))?;
     output::print_line(report(&format!("wrote {url}"), &summary, Some(url), json))?;
     let Some(keep) = keep else { return Ok(()) };
     let cancelled = cancellation()?;
@@ -81,7 +78,15 @@ async fn create_object(target: &Target, location: &Location, keep: Option<u32>, 
         pruned = location.prune(keep, &object, |url| eprintln!("deleted {}", escape(&url.to_string()))) => pruned,
         () = cancelled => Err(anyhow::anyhow!("cancelled")),
     };
-    pruned.context("the backup was written, but older ones remain")
+    let others = pruned.context("the backup was written, but older ones remain")?;
+    if others > 0 {
+        eprintln!(
+            "warning: kept {others} backups of another log or from an earlier release under {}. While they exist, a restore \
+             must name one backup; delete them when you no longer need them",
+            escape(&location.url.to_string())
+        );
+    }
+    Ok(())
 }
 
 /// Completes at the next SIGTERM or SIGINT.

@@ -10,10 +10,11 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
 use understudy_backup_file::Summary;
-use understudy_journal::{DirStorage, StandbyState};
+use understudy_journal::{DirStorage, Mark, StandbyState};
 use understudy_record::StoreId;
 
 use crate::backup_file::Source;
+use crate::object_storage::Purpose;
 
 /// A store ignores hidden files.
 const MARKER: &str = ".restore-unfinished";
@@ -45,7 +46,9 @@ pub(super) async fn restore(file: &Path, dir: &Path, skip_existing: bool) -> any
         contents(dir).with_context(|| format!("cannot read {shown}"))?.is_empty(),
         "{shown} is not empty, and a restore never overwrites data; use an empty directory"
     );
-    let source = Source::find(file).await?;
+    let source = Source::find(file, Purpose::Restore).await?;
+    // The mark is a hidden file, so it may be left from the store that this one replaces.
+    Mark::Seal.set(dir, false).with_context(cannot_write)?;
     record_source(dir, file).with_context(cannot_write)?;
     File::create(&marker).and_then(|_| File::open(dir)?.sync_all()).with_context(cannot_write)?;
     let restored = source.read(|input, progress| {

@@ -22,7 +22,7 @@ pub(super) async fn create(target: &Target, path: &Path) -> anyhow::Result<Summa
     loop {
         let temporary = tempfile::Builder::new().prefix(".understudy-backup-").tempfile_in(directory);
         let temporary = temporary.with_context(cannot_write)?;
-        match download(target, temporary.as_file().try_clone()?).await {
+        match download(target, None, temporary.as_file().try_clone()?).await {
             Ok(summary) => {
                 temporary.as_file().sync_all().with_context(cannot_write)?;
                 temporary.persist_noclobber(path).map_err(|failed| failed.error).with_context(cannot_write)?;

@@ -5,31 +5,31 @@ use std::pin::pin;
 use anyhow::{anyhow, bail};
 use understudy_backup_file::Summary;
 
-use super::download::{Failure, download};
+use super::download::{Failure, current_series, download};
 use crate::commands::admin::client::Target;
-use crate::object_storage::{Location, Upload};
+use crate::object_storage::{Location, Series, Upload};
 
-/// The object appears only when it is complete and verified. A failed or cancelled upload is discarded.
+/// Returns the object, which appears only when it is complete and verified. A failed or cancelled upload is discarded.
 pub(super) async fn create(
     target: &Target,
-    object: &Location,
+    location: &Location,
     cancelled: impl Future<Output = ()>,
-) -> anyhow::Result<Summary> {
+) -> anyhow::Result<(Location, Summary)> {
     let mut cancelled = pin!(cancelled);
     let mut attempt = 1;
     loop {
-        let mut upload = tokio::select! {
-            upload = Upload::begin(object) => upload?,
+        let (object, series, mut upload) = tokio::select! {
+            begun = begin(target, location) => begun?,
             () = &mut cancelled => bail!("cancelled"),
         };
         let copied = tokio::select! {
-            copied = copy(target, &mut upload) => copied,
+            copied = copy(target, series, &mut upload) => copied,
             () = &mut cancelled => Err(Failure::Permanent(anyhow!("cancelled"))),
         };
         // The last request is not cancelled, because its outcome would be unknown.
         let failure = match copied {
             Ok(summary) => match upload.complete().await {
-                Ok(()) => return Ok(summary),
+                Ok(()) => return Ok((object, summary)),
                 Err(error) => Failure::Permanent(error),
             },
             Err(failure) => failure,
@@ -40,8 +40,21 @@ pub(super) async fn create(
     }
 }
 
-async fn copy(target: &Target, upload: &mut Upload) -> Result<Summary, Failure> {
+/// Only a generated name states a series.
+async fn begin(target: &Target, location: &Location) -> anyhow::Result<(Location, Option<Series>, Upload)> {
+    let (object, series) = match location.url.is_prefix {
+        true => {
+            let series = current_series(target).await?;
+            (location.new_backup(series).await?, Some(series))
+        }
+        false => (location.clone(), None),
+    };
+    let upload = Upload::begin(&object).await?;
+    Ok((object, series, upload))
+}
+
+async fn copy(target: &Target, series: Option<Series>, upload: &mut Upload) -> Result<Summary, Failure> {
     let (writer, sending) = upload.pipe();
-    let (downloaded, sent) = tokio::join!(download(target, writer), sending);
+    let (downloaded, sent) = tokio::join!(download(target, series, writer), sending);
     sent.map_err(Failure::Permanent).and(downloaded)
 }

@@ -1,9 +1,10 @@
-//! `understudy promote` and `understudy unseal`.
+//! `understudy promote`, `seal` and `unseal`.
 
+mod direct;
 mod kubernetes;
 mod local;
+mod seal;
 
-use std::fs::File;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -12,15 +13,14 @@ use tokio::time::Instant;
 use tonic::Code;
 use tonic::transport::Channel;
 use understudy_proto as proto;
-use understudy_proto::control_client::ControlClient;
 use understudy_proto::disaster_recovery_client::DisasterRecoveryClient;
 
 use self::kubernetes::StandbyCluster;
-use super::client::{Primary, Target, administrator};
-use super::retry::{RequestError, with_primary};
-use crate::arguments::{KubeOptions, PromoteOptions, UnsealOptions};
-use crate::local::cluster_file::ClusterFile;
-use crate::output::{mebibytes, print_line};
+use self::seal::{lock, set_sealed};
+pub(crate) use self::seal::{seal, unseal};
+use super::client::{Target, administrator};
+use crate::arguments::{KubeOptions, PromoteOptions};
+use crate::output::{LINKS_PAUSED, mebibytes, print_line};
 use crate::prompt;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -29,22 +29,16 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long to wait for the promoted cluster. It confirms once its backups have copied the data.
 const SERVING_TIMEOUT: Duration = Duration::from_secs(30);
 
+const SEAL_THE_SOURCE: &str = "if the source runs again, its shovels and federation links take messages that this cluster then never \
+                               receives; run `understudy seal` on the source before it starts";
+
 pub(crate) async fn promote(options: PromoteOptions) -> anyhow::Result<ExitCode> {
     let (source, timeout) = (source_of(&options), Duration::from_secs(options.timeout.into()));
     let outcome = match Target::try_from(options.standby)? {
         Target::Kubernetes { kube_options, name } => {
             let cluster = StandbyCluster::find(kube_options, name).await?;
             let (mut standby, _forward) = cluster.connect().await?;
-            let began = match standby.status.promoted {
-                // An earlier attempt was interrupted before it changed the spec.
-                true => {
-                    if let Some(source) = &source {
-                        check_still_sealed(source_status(source).await, &standby.log_id)?;
-                    }
-                    Instant::now()
-                }
-                false => standby.switch(source, timeout, options.yes).await?,
-            };
+            let began = standby.switch_or_resume(source, timeout, options.yes).await?;
             cluster.remove_replica_of().await?;
             cluster.await_confirms(began).await
         }
@@ -52,14 +46,24 @@ pub(crate) async fn promote(options: PromoteOptions) -> anyhow::Result<ExitCode>
             let began = local::connect(&dir).await?.switch(source, timeout, options.yes).await?;
             local::await_confirms(&dir, began).await
         }
-        Target::Direct { .. } => bail!("select the standby with either --cluster or --dir"),
+        Target::Direct { brokers, tls_dir } => {
+            direct::connect(&brokers, &tls_dir).await?.switch_or_resume(source, timeout, options.yes).await?;
+            direct::NEXT_STEP.into()
+        }
     };
     print_line(outcome)?;
+    print_line(LINKS_PAUSED)?;
+    if options.emergency {
+        print_line(SEAL_THE_SOURCE)?;
+    }
     Ok(ExitCode::SUCCESS)
 }
 
 /// `None` for an emergency promotion.
 fn source_of(options: &PromoteOptions) -> Option<Target> {
+    if let Some(tls_dir) = options.source_brokers_tls_dir.clone() {
+        return Some(Target::Direct { brokers: options.source_brokers.clone(), tls_dir });
+    }
     let Some(name) = options.source_cluster.clone() else { return options.source_dir.clone().map(Target::Local) };
     let standby = options.standby.kube_options.clone();
     let kube_options = KubeOptions {
@@ -69,30 +73,6 @@ fn source_of(options: &PromoteOptions) -> Option<Target> {
         kubeconfig: options.source_kubeconfig.clone().or(standby.kubeconfig),
     };
     Some(Target::Kubernetes { kube_options, name })
-}
-
-pub(crate) async fn unseal(options: UnsealOptions) -> anyhow::Result<ExitCode> {
-    let target = options.target.try_into()?;
-    if !options.yes {
-        prompt::confirm(
-            "If the standby was promoted, both clusters will deliver the same messages. Unseal?",
-            "nothing was changed: pass --yes to unseal; if the standby was promoted, both clusters will then deliver the same messages",
-        )?;
-    }
-    let _lock = lock(&target)?;
-    seal(&target, false, "").await.map_err(|failure| failure.error)?;
-    print_line("the cluster is unsealed and serves clients")?;
-    Ok(ExitCode::SUCCESS)
-}
-
-/// Keeps other commands from sealing or unsealing a local cluster, which could undo the seal that a promotion relies on.
-fn lock(cluster: &Target) -> anyhow::Result<Option<File>> {
-    let Target::Local(dir) = cluster else { return Ok(None) };
-    ClusterFile::read(dir)?;
-    let path = dir.join("seal.lock");
-    let file = File::create(&path).with_context(|| format!("cannot write {}", path.display()))?;
-    file.try_lock().context("another `understudy promote` or `unseal` is using this cluster; wait for it to end")?;
-    Ok(Some(file))
 }
 
 struct Standby {
@@ -111,6 +91,22 @@ impl Standby {
             "the standby has no complete copy of its source yet; watch it with `understudy status`"
         );
         Ok(Self { client: DisasterRecoveryClient::new(channel), log_id: reply.log_id, status })
+    }
+
+    /// Like [`Self::switch`], but accepts a standby that an interrupted attempt has promoted.
+    async fn switch_or_resume(
+        &mut self,
+        source: Option<Target>,
+        timeout: Duration,
+        yes: bool,
+    ) -> anyhow::Result<Instant> {
+        if !self.status.promoted {
+            return self.switch(source, timeout, yes).await;
+        }
+        if let Some(source) = &source {
+            check_still_sealed(source.status().await, &self.log_id)?;
+        }
+        Ok(Instant::now())
     }
 
     /// Performs a planned promotion or, without a source, an emergency promotion. Returns when it began.
@@ -147,7 +143,7 @@ impl Standby {
  earlier attempt has sealed the source, it is still sealed"
         );
         ensure!(!self.log_id.is_empty(), "nothing was changed, because the standby is restarting; try again");
-        let reply = seal(source, true, &self.log_id).await.map_err(|failure| match failure.may_be_applied {
+        let reply = set_sealed(source, true, &self.log_id).await.map_err(|failure| match failure.may_be_applied {
             true => failure
                 .error
                 .context("the source may be sealed; run this command again, or `understudy unseal` on the source"),
@@ -178,7 +174,7 @@ impl Standby {
         };
         let refusal = refusal.message();
         ensure!(!reply.was_sealed, "{refusal}; the source stays sealed, as it was before");
-        match seal(source, false, &self.log_id).await {
+        match set_sealed(source, false, &self.log_id).await {
             Ok(_) => bail!("the promotion was cancelled and the source serves again, because {refusal}"),
             Err(failure) => Err(failure
                 .error
@@ -195,30 +191,6 @@ impl Standby {
         let reply = reply.await.map_err(|_| tonic::Status::deadline_exceeded("no response from the standby"))??;
         Ok(reply.into_inner().last.unwrap_or_default())
     }
-}
-
-async fn seal(source: &Target, sealed: bool, log_id: &str) -> Result<proto::SealReply, RequestError> {
-    let call = async |primary: Primary| {
-        let request = proto::with_caller(proto::SealRequest { sealed, log_id: log_id.into() }, &administrator());
-        match DisasterRecoveryClient::new(primary.channel.clone()).seal(request).await {
-            Ok(reply) => Ok(Ok(reply.into_inner())),
-            Err(status) if status.code() == Code::InvalidArgument => {
-                Ok(Err(RequestError::not_sent(anyhow!("{}", status.message()))))
-            }
-            Err(status) => Err(status),
-        }
-    };
-    with_primary(|| source.primary(), call).await?
-}
-
-async fn source_status(source: &Target) -> anyhow::Result<proto::Status> {
-    // Only the first report is read, so the interval does not matter.
-    let call = async |primary: Primary| {
-        let request = proto::WatchRequest { interval_ms: 1000 };
-        ControlClient::new(primary.channel.clone()).watch(request).await?.into_inner().message().await
-    };
-    let status = with_primary(|| source.primary(), call).await.map_err(|failure| failure.error)?;
-    status.context("its primary sent no status")
 }
 
 /// A planned promotion may be resumed only while the standby's own source serves no clients.
@@ -249,7 +221,7 @@ fn possible_loss(standby: &proto::Standby) -> String {
         None => "It has had no report of its lag since it started, so the number of later records is unknown. Their messages are lost.".into(),
     };
     format!(
-        "The standby has the source's log up to position {epoch}:{index}. {loss} The source is not stopped: keep clients away from it."
+        "The standby has the source's log up to position {epoch}:{index}. {loss} The source is not stopped: seal it with `understudy seal`."
     )
 }
 
