@@ -172,6 +172,22 @@ def migration(pair: Pair) -> str:
     return figures
 
 
+def export(pair: Pair) -> str:
+    """RabbitMQ imports an export that has a password which was set here, an operator policy and a proxy."""
+    pair.declare("exported", pair.here)
+    pair.ours.administer("user", "add", "exported", "secret")
+    pair.ours.administer("permission", "set", "exported", ".*", ".*", ".*")
+    pair.ours.administer("policy", "set", "exported", "^exported$", '{"max-length": 5}', "--operator")
+    pair.set("federation-upstream", "exported", {"uri": pair.there})
+    pair.ours.administer("policy", "set", "exported", "^exported-proxy$", '{"proxy-upstream": "exported"}')
+    file = os.path.join(pair.ours.directory.name, "exported.json")
+    pair.ours.administer("definitions", "export", file, "--for-rabbitmq")
+    pair.rabbit.administer("import_definitions", file)
+    pair.rabbit.set_password("exported", "again")
+    assert ready(pair.there.replace("guest:guest", "exported:again"), "exported") == 0
+    return "RabbitMQ has the user and the queue"
+
+
 def rate(pair: Pair) -> str:
     """Both brokers' shovels move the same backlog of persistent 1 KiB messages, with their default settings."""
 
@@ -221,7 +237,7 @@ def rate(pair: Pair) -> str:
 def main() -> None:
     # Unwinding stops the brokers.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped by SIGTERM"))
-    scenarios = {it.__name__: it for it in (migration, shovels, federation, proxies, rate)}
+    scenarios = {it.__name__: it for it in (migration, shovels, federation, proxies, export, rate)}
     names = sys.argv[1:] or [name for name in scenarios if name != "rate"]
     if not set(names) <= set(scenarios):
         sys.exit(f"the scenarios are: {', '.join(scenarios)}")

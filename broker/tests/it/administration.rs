@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 use understudy_protocol::{ClientConfig, ClientEnd, basic, queue};
 
@@ -256,6 +257,43 @@ fn what_rabbitmq_has_exported_is_brought_in_and_exported_again() {
     let report = empty.understudy(&["definitions", "import", file]).unwrap();
     assert!(report.contains("27 changed, 3 unchanged, 0 differ, 0 refused, 0 not taken"), "{report}");
     assert_eq!(everything(&empty), ours);
+}
+
+#[test]
+fn an_export_has_only_base64_hashes_and_keeps_the_passwords() {
+    let cluster = Cluster::start();
+    shop(&cluster);
+    let exported = everything(&cluster);
+    let hash = base64::Engine::decode(&STANDARD, exported["users"][0]["password_hash"].as_str().unwrap()).unwrap();
+    // Earlier releases export the hash itself.
+    let mut earlier = exported.clone();
+    earlier["users"][0]["password_hash"] = String::from_utf8(hash).unwrap().into();
+    let file = cluster.root.path().join("definitions.json");
+    for definitions in [&exported, &earlier] {
+        cluster.understudy(&["user", "delete", "anna"]).unwrap();
+        std::fs::write(&file, definitions.to_string()).unwrap();
+        cluster.understudy(&["definitions", "import", file.to_str().unwrap()]).unwrap();
+        enter(cluster.addresses()[cluster.primary()], "anna", "secret", "shop").unwrap();
+        assert_eq!(everything(&cluster), exported);
+    }
+}
+
+#[test]
+fn an_export_for_rabbitmq_has_no_links_and_operator_policies_as_objects() {
+    let cluster = Cluster::start();
+    for command in [
+        r#"parameter set federation-upstream up {"uri":"amqp://"}"#,
+        r#"policy set proxied ^a {"proxy-upstream":"up"}"#,
+        r#"policy set federated ^b {"federation-upstream":"up","max-length":3}"#,
+        r#"policy set bounded ^c {"max-length":2} --operator"#,
+    ] {
+        cluster.understudy(&Vec::from_iter(command.split(' '))).unwrap();
+    }
+    let text = cluster.understudy(&["definitions", "export", "--for-rabbitmq"]).unwrap();
+    let exported: Value = serde_json::from_str(&text).unwrap();
+    assert!(!text.contains("upstream") && !text.contains("proxied"), "{text}");
+    assert_eq!(exported["policies"][0]["definition"], serde_json::json!({"max-length": 3}));
+    assert_eq!(exported["parameters"][0]["value"]["definition"], serde_json::json!({"max-length": 2}));
 }
 
 #[test]

@@ -45,7 +45,7 @@ pub(super) fn command() -> Command {
     Command::new(program)
 }
 
-fn run(command: &mut Command, input: &str) -> Result<String, String> {
+pub(super) fn run(command: &mut Command, input: &str) -> Result<String, String> {
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     // One that needs nothing may have ended by then.
     _ = child.stdin.take().unwrap().write_all(input.as_bytes());

@@ -2,6 +2,7 @@
 //! waiting for conditions. Everything that is started ends with the test, however it ends.
 
 mod broker;
+mod bucket;
 mod client;
 mod cluster;
 mod command_line;
@@ -19,6 +20,7 @@ pub(crate) mod tls;
 use std::time::{Duration, Instant};
 
 pub(crate) use broker::{Broker, Settings, Single, loopback};
+pub(crate) use bucket::Bucket;
 pub(crate) use client::{CHANNEL, Client, Refused, short};
 pub(crate) use cluster::Cluster;
 pub(crate) use command_line::understudy;
