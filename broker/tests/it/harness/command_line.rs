@@ -51,7 +51,7 @@ pub(crate) fn program(name: &str) -> PathBuf {
     program
 }
 
-fn run(command: &mut Command, input: &str) -> Result<String, String> {
+pub(super) fn run(command: &mut Command, input: &str) -> Result<String, String> {
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     // One that needs nothing may have ended by then.
     _ = child.stdin.take().unwrap().write_all(input.as_bytes());
