@@ -53,9 +53,10 @@ impl Channel {
         self.call.as_ref().is_some_and(|call| matches!(call.kind, CallKind::Close))
     }
 
-    /// Whether `session.taken` may be sent. The tag of an unanswered get may be lower than those that have arrived.
+    /// Whether `session.taken` may be sent. With an older broker, deliveries can overtake the answer to a get.
     pub(crate) fn may_report_taken(&self) -> bool {
-        !self.is_closing() && !matches!(self.called(), Some(Method::BasicGet(_)))
+        let may_cover_get = self.deliveries.has_skipped_tag && matches!(self.called(), Some(Method::BasicGet(_)));
+        !self.is_closing() && !may_cover_get
     }
 
     /// As in the broker: without `global` it also lifts the shared limit.
@@ -115,6 +116,8 @@ impl Consumers {
 #[derive(Debug, Default)]
 pub(crate) struct Deliveries {
     last_tag: DeliveryTag,
+    /// A tag has been left out since the last `basic.get-ok`.
+    has_skipped_tag: bool,
     unacked: BTreeMap<DeliveryTag, Held>,
     /// No-ack deliveries that the broker keeps until it is told that they have arrived.
     unreported: Vec<(DeliveryTag, Held)>,
@@ -138,6 +141,7 @@ impl Deliveries {
     /// `consumer` is 0 for a get. Returns `None` if the delivery was not announced.
     pub(crate) fn add(&mut self, tag: DeliveryTag, consumer: u32, no_ack: bool) -> Option<()> {
         let id = self.announced[usize::from(consumer == 0)].take()?;
+        self.has_skipped_tag = consumer != 0 && (self.has_skipped_tag || tag.0.saturating_sub(self.last_tag.0) > 1);
         self.last_tag = self.last_tag.max(tag);
         self.put_back(tag, Held { id, consumer, no_ack });
         Some(())

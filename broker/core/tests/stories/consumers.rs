@@ -381,3 +381,15 @@ fn many_consumers_end_in_a_time_that_grows_with_their_number_alone() {
         assert!(many < few * 64, "{few:?} for 2000, {many:?} for 32000");
     }
 }
+
+#[test]
+fn no_delivery_overtakes_the_answer_to_a_get() {
+    for flags in ["", "no-ack"] {
+        let mut story = story();
+        story.say(1, 1, [declare("a", ""), declare("b", ""), publish("a", "delivered")]).auto_commit(false);
+        story.say(1, 1, [consume("a", "c", flags), publish("b", "got"), get("b", "")]);
+        assert!(!story.take_text().contains(" to c: "));
+        let text = story.commit().take_text();
+        assert!(text.find("get-ok 1: 'got'").unwrap() < text.find("2 to c: 'delivered'").unwrap(), "{text}");
+    }
+}

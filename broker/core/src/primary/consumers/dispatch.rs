@@ -303,6 +303,7 @@ impl Consumers {
             let first = turns.first()?;
             let consumer = self.by_id.get_mut(&first)?;
             let has_room = |channel: &Channel| match consumer.spec.no_ack {
+                _ if channel.has_waiting_get() => false,
                 true => !channel.deliveries.has_too_many_unreported(),
                 false => consumer.room() > 0 && !channel.is_at_limit(),
             };
@@ -378,6 +379,14 @@ impl Consumers {
         }
     }
 
+    /// A `basic.get` has been answered. After the channel's last one, the consumers that waited for it continue.
+    pub(crate) fn resume_after_gets(&mut self, origin: Origin, sessions: &mut Sessions) {
+        let channel = sessions.find_channel(origin).filter(|channel| !channel.has_waiting_get());
+        if channel.is_some_and(|channel| channel.prefetch.take_behind_get()) {
+            self.resume_channel(origin, true, sessions);
+        }
+    }
+
     /// At the end of a step: wakes more consumers of the channels whose last batch left room.
     pub(crate) fn resume_channels(&mut self, sessions: &mut Sessions) {
         for origin in std::mem::take(&mut self.resuming) {
@@ -422,6 +431,9 @@ impl Consumers {
         let consumer = self.by_id.get(&id).filter(|consumer| consumer.room() > 0);
         if let Some(channel) = consumer.and_then(|consumer| sessions.find_channel(consumer.spec.origin)) {
             channel.prefetch.park(id, channel.consumers.len(), |id| self.by_id.contains_key(id));
+            if channel.has_waiting_get() {
+                channel.prefetch.note_behind_get();
+            }
         }
     }
 

@@ -65,8 +65,12 @@ impl Primary {
         while let Some((effect, start)) =
             self.sessions.pop_reply(origin, &self.cx, || self.dead_letters.gate_of(origin, &self.state))
         {
+            let answers_get = matches!(effect, EffectKind::BasicGetOk { .. } | EffectKind::BasicGetEmpty);
             origin.emit(effect, out);
             start.into_iter().for_each(|consumer| self.consumers.start(consumer));
+            if answers_get {
+                self.consumers.resume_after_gets(origin, &mut self.sessions);
+            }
         }
     }
 }

@@ -172,7 +172,8 @@ impl Primary {
         } else if no_ack {
             self.note_settled(id, index, Settlement::Dequeue);
         }
-        self.push_reply(origin, Reply::after(gate.unwrap_or(earliest), answer.unwrap_or(Answer::Loading(get))), out);
+        let reply = Reply::after(gate.unwrap_or(earliest), answer.unwrap_or(Answer::Loading(get)));
+        self.push_reply(origin, Reply { tag: Some(delivery_tag), ..reply }, out);
         self.load(id, out);
         Ok(())
     }

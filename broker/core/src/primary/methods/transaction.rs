@@ -96,7 +96,7 @@ impl Primary {
             Some(_) => Answer::Known(EffectKind::TxCommitOk),
             None => Answer::CommitAfterDeadLetters,
         };
-        self.push_reply(origin, Reply { gate, confirmable: true, answer, start: None }, out);
+        self.push_reply(origin, Reply { confirmable: true, ..Reply::after(gate, answer) }, out);
         Ok(())
     }
 

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use understudy_protocol::ChannelId;
+use understudy_protocol::{ChannelId, DeliveryTag};
 use understudy_record::{Index, QueueId, ShortStr, VhostId};
 
 use crate::bounds::MAX_UNACKED_PER_CHANNEL;
 use crate::command::{Command, ConnectionId, ConnectionInfo};
+use crate::effect::EffectKind;
 use crate::error::{self, Failure, precondition_failed};
 use crate::inspection::{ChannelDescription, ConnectionDescription};
 use crate::primary::session::access::{Access, Kind, Need};
@@ -15,7 +16,7 @@ use crate::primary::session::deliveries::{Deliveries, Settlement, Unacked};
 use crate::primary::session::links::Link;
 use crate::primary::session::origin::ConsumerId;
 use crate::primary::session::prefetch::Prefetch;
-use crate::primary::session::reply::{Get, Reply};
+use crate::primary::session::reply::{Answer, Get, Reply};
 use crate::routing::batch::RoutedMessage;
 use crate::state::State;
 
@@ -53,6 +54,8 @@ pub(crate) struct Channel {
     pub(super) transaction: Option<Box<Transaction>>,
     /// In order; the first waits for its commit.
     pub(super) replies: VecDeque<Reply>,
+    /// How many of them have a delivery tag.
+    pub(super) waiting_gets: usize,
     /// Its close waits behind earlier replies, and its further commands are ignored.
     pub(super) closing: bool,
 }
@@ -150,6 +153,24 @@ impl Channel {
 
     pub(crate) fn replies(&self) -> &VecDeque<Reply> {
         &self.replies
+    }
+
+    /// Whether all its consumers must wait, because a lower tag has not been sent yet.
+    pub(crate) fn has_waiting_get(&self) -> bool {
+        self.waiting_gets > 0
+    }
+
+    /// The tag up to which every delivery has been sent.
+    pub(crate) fn sent_up_to(&self) -> DeliveryTag {
+        DeliveryTag(self.replies.iter().find_map(|reply| reply.tag).map_or(u64::MAX, |waiting| waiting.0 - 1))
+    }
+
+    /// The error of a channel that has failed, if its client has not been told yet.
+    pub(crate) fn unsent_error(&self) -> Option<&EffectKind> {
+        match &self.replies.back()?.answer {
+            Answer::Known(error @ EffectKind::CloseChannel { .. }) => Some(error),
+            _ => None,
+        }
     }
 
     /// Whether its consumers that acknowledge must wait.

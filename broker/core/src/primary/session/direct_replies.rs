@@ -109,7 +109,7 @@ impl ReplyConsumer {
         let writable = sessions.writable_channel(origin).is_some();
         let Some(channel) = sessions.find_channel(origin) else { return false };
         self.started |= channel.replies.is_empty();
-        if !writable || !self.started {
+        if !writable || !self.started || channel.has_waiting_get() {
             return true;
         }
         while let Some((_, message)) = self.waiting.pop_front_if(|(gate, _)| *gate <= cx.confirmable) {

@@ -23,6 +23,8 @@ pub(crate) struct Prefetch {
     last_served: ConsumerId,
     /// May name consumers that have since been cancelled or woken.
     parked: BTreeSet<ConsumerId>,
+    /// A consumer was parked because the answer to a `basic.get` had to be sent first.
+    is_behind_get: bool,
 }
 
 impl Prefetch {
@@ -58,6 +60,14 @@ impl Prefetch {
         if self.parked.len() > 2 * consumers {
             self.parked.retain(exists);
         }
+    }
+
+    pub(crate) fn note_behind_get(&mut self) {
+        self.is_behind_get = true;
+    }
+
+    pub(crate) fn take_behind_get(&mut self) -> bool {
+        std::mem::take(&mut self.is_behind_get)
     }
 
     pub(crate) fn has_parked(&self) -> bool {

@@ -1,4 +1,5 @@
 //! Replies that wait. Those of one channel keep the order of their commands; deliveries and confirms are separate streams.
+//! Deliveries wait only for a `get-ok`, so that tags rise on the wire and `multiple` covers no message that is still to come.
 //!
 //! | Reply | Waits for the commit of |
 //! | --- | --- |
@@ -31,6 +32,8 @@ pub(crate) struct Reply {
     pub(crate) answer: Answer,
     /// Deliveries to this consumer begin after this reply.
     pub(crate) start: Option<ConsumerId>,
+    /// The tag that a `basic.get` has taken.
+    pub(crate) tag: Option<DeliveryTag>,
 }
 
 #[derive(Debug)]
@@ -61,7 +64,7 @@ pub(super) struct Gates(BTreeSet<(Index, Origin)>);
 
 impl Reply {
     pub(crate) fn after(gate: Index, answer: Answer) -> Self {
-        Self { gate, confirmable: false, answer, start: None }
+        Self { gate, confirmable: false, answer, start: None, tag: None }
     }
 
     pub(crate) fn loading_get(&self) -> Option<Get> {

@@ -107,7 +107,8 @@ impl Sessions {
     pub(crate) fn fail_channel(&mut self, origin: Origin) -> Channel {
         let channel = self.channel(origin);
         let (replies, deliveries) = (std::mem::take(&mut channel.replies), channel.deliveries.take_unreported());
-        let closing = Channel { replies, deliveries, closing: true, ..Channel::default() };
+        let closing =
+            Channel { replies, waiting_gets: channel.waiting_gets, deliveries, closing: true, ..Channel::default() };
         let failed = std::mem::replace(channel, closing);
         self.unconfirmed -= failed.confirms.as_ref().map_or(0, Confirms::waiting);
         failed
@@ -152,9 +153,10 @@ impl Sessions {
             connection.waiting_bytes += reply.bytes();
             reply.gate = connection.link.as_ref().map_or(reply.gate, |link| reply.gate.max(link.gate));
         }
-        let replies = &mut self.channel(origin).replies;
-        replies.push_back(reply);
-        replies.len() == 1
+        let channel = self.channel(origin);
+        channel.waiting_gets += usize::from(reply.tag.is_some());
+        channel.replies.push_back(reply);
+        channel.replies.len() == 1
     }
 
     /// Removes the channel's first reply if it is due, with the consumer that it starts. `commit_gate` gives the gate of an
@@ -166,7 +168,7 @@ impl Sessions {
         commit_gate: impl FnOnce() -> Option<Index>,
     ) -> Option<(EffectKind, Option<ConsumerId>)> {
         let connection = self.connections.get_mut(&origin.connection)?;
-        let replies = &mut connection.channels.get_mut(&origin.channel)?.replies;
+        let Channel { replies, waiting_gets, .. } = &mut **connection.channels.get_mut(&origin.channel)?;
         let reply = replies.front_mut()?;
         if matches!(reply.answer, Answer::CommitAfterDeadLetters) {
             (reply.gate, reply.answer) = (commit_gate()?, Answer::Known(EffectKind::TxCommitOk));
@@ -181,6 +183,7 @@ impl Sessions {
         }
         let reply = replies.pop_front_if(|reply| matches!(reply.answer, Answer::Known(_)))?;
         connection.waiting_bytes -= reply.bytes();
+        *waiting_gets -= usize::from(reply.tag.is_some());
         let Reply { answer: Answer::Known(effect), start, .. } = reply else { return None };
         if matches!(effect, EffectKind::CloseChannel { .. }) {
             connection.channels.remove(&origin.channel);
@@ -262,6 +265,10 @@ impl Sessions {
         for (id, connection) in &self.connections {
             let replies = connection.channels.values().flat_map(|channel| &channel.replies);
             assert_eq!(connection.waiting_bytes, replies.map(Reply::bytes).sum(), "waiting replies of {id:?}");
+            for channel in connection.channels.values() {
+                let gets = channel.replies.iter().filter(|reply| reply.tag.is_some());
+                assert_eq!(channel.waiting_gets, gets.count(), "waiting gets of {id:?}");
+            }
         }
         assert!(self.owners.keys().all(|id| state.queue(*id).is_some()), "the owner of a deleted queue is kept");
     }
