@@ -84,7 +84,8 @@ pub enum EffectKind {
         delivery_tag: DeliveryTag,
         multiple: bool,
     },
-    /// A soft error. The core has removed the channel, and ignores its commands until the next `ChannelOpen`.
+    /// A soft error. The core has removed the channel, and ignores its commands until the next `ChannelOpen`. If the
+    /// client is closing the channel, send the error together with `close-ok`.
     CloseChannel {
         error: AmqpError,
     },

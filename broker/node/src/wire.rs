@@ -235,10 +235,8 @@ pub fn send(
             to.send_nack(channel, DeliveryTag(delivery_tag.0), multiple);
             return Ok(None);
         }
-        // The error crossed the client's own close, which is answered after its commit.
-        EffectKind::CloseChannel { .. } if to.is_channel_closing(channel) => return Ok(None),
         EffectKind::CloseChannel { error } => {
-            to.close_channel(
+            to.fail_channel(
                 channel,
                 error.code,
                 error.code.without_name(&error.text),

@@ -498,7 +498,8 @@ impl ClientConnection {
                 let code = ReplyCode::ReplySuccess.number();
                 self.events.push_back(ClientEvent::ChannelClosed { channel, code, text: ShortStr::EMPTY });
             }
-            (Channel::Closing, _) | (Channel::Free, Method::ChannelCloseOk(_)) => {}
+            // After closes that crossed, the number may be in use again before the server's answer arrives.
+            (Channel::Closing, _) | (Channel::Free | Channel::Opening, Method::ChannelCloseOk(_)) => {}
             (Channel::Opening, Method::ChannelOpenOk(_)) => {
                 self.set_channel(channel, Channel::Open(Assembly::Idle));
                 self.events.push_back(ClientEvent::ChannelOpened(channel));

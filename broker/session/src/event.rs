@@ -51,7 +51,8 @@ pub enum SessionEvent {
     ChannelOpened(ChannelId),
     /// Exactly one for each [`Request::CloseChannel`].
     ChannelClosed(ChannelId),
-    /// The channel's further requests are ignored. Its number may be opened again at once.
+    /// The channel's further requests are ignored. Its number may be opened again at once. A [`Request::CloseChannel`] that
+    /// has been submitted is still answered.
     ChannelFailed(ChannelId, Fault),
     /// A reply, a publisher confirm or `basic.cancel`. The last is reported whether or not the client asked for it.
     Method(ChannelId, Method),

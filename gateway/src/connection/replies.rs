@@ -160,10 +160,8 @@ impl Connection {
                 Some(place) => _ = self.failed_channels.swap_remove(place),
                 None => client.channel_closed(channel),
             },
-            // The error crossed the client's own close, which `ChannelClosed` answers.
-            SessionEvent::ChannelFailed(channel, _) if client.is_channel_closing(channel) => {}
             SessionEvent::ChannelFailed(channel, fault) => {
-                client.close_channel(channel, fault.code, &fault.text, fault.cause);
+                client.fail_channel(channel, fault.code, &fault.text, fault.cause);
             }
             SessionEvent::Blocked { reason } => {
                 self.is_blocked = true;

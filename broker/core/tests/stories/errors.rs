@@ -243,3 +243,10 @@ fn a_failed_connection_gives_back_its_deliveries_and_keeps_its_queues_until_it_i
             log 5 delete queue #1
         "#]]);
 }
+
+#[test]
+fn a_close_does_not_discard_an_error_that_waits_for_a_commit() {
+    let mut story = uncommitted_story();
+    let text = story.say(1, 1, [declare("a", ""), publish_to("none", "", "m"), Command::ChannelClose]).take_text();
+    assert!(text.contains("channel.close 404"), "{text}");
+}

@@ -35,8 +35,10 @@ pub(super) enum State {
     #[default]
     Free,
     Open(Assembly<basic::Publish>),
-    /// The peer sent `channel.close`: waits for the caller to have freed its state.
-    PeerClosing,
+    /// The peer sent `channel.close`: waits for the caller to have freed its state. `error` precedes the answer.
+    PeerClosing {
+        error: Option<Box<channel::Close>>,
+    },
     /// We sent `channel.close`: everything is dropped until the peer's close-ok. `peer_closed`: its own close crossed ours.
     Closing {
         peer_closed: bool,
@@ -91,7 +93,7 @@ impl ServerConnection {
             Some(State::Closing { .. }) => self.handle_frame_of_closing(bytes, frame),
             // Other threads of the client may use the channel until `close-ok`, which can take a commit, so their frames are
             // discarded. Discarding a `channel.open` would leave the client waiting.
-            Some(State::PeerClosing) => {
+            Some(State::PeerClosing { .. }) => {
                 let id = method::read_id(&mut Reader::part(bytes, frame.start, frame.end));
                 if frame.kind == FrameKind::Method && id.is_ok_and(|id| id == channel::Open::ID) {
                     let text = format!("frame on channel {} after channel.close", frame.channel);
@@ -117,7 +119,7 @@ impl ServerConnection {
         match method {
             Method::ChannelOpen(_) => Err(Fault::new(ReplyCode::ChannelError, id, "second 'channel.open' seen")),
             Method::ChannelClose(_) => {
-                self.set_state(frame.channel, State::PeerClosing);
+                self.set_state(frame.channel, State::PeerClosing { error: None });
                 self.events.push_back(Event::ChannelClose(frame.channel));
                 Ok(())
             }
@@ -249,13 +251,7 @@ impl ServerConnection {
     }
 
     pub(super) fn close_channel_unasked(&mut self, channel: ChannelId, code: ReplyCode, text: &str, cause: MethodId) {
-        let close = channel::Close {
-            reply_code: code.number(),
-            reply_text: code.text(text),
-            class_id: cause.class,
-            method_id: cause.method,
-        };
-        self.say(channel, &close.into());
+        self.say(channel, &close_for(code, text, cause).into());
         self.set_state(channel, State::Closing { peer_closed: false });
     }
 
@@ -277,6 +273,15 @@ impl ServerConnection {
         if let Some(channel) = self.channels.get_mut(usize::from(channel.0)) {
             channel.state = state;
         }
+    }
+}
+
+pub(super) fn close_for(code: ReplyCode, text: &str, cause: MethodId) -> channel::Close {
+    channel::Close {
+        reply_code: code.number(),
+        reply_text: code.text(text),
+        class_id: cause.class,
+        method_id: cause.method,
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::channels::{Sending, State};
+use super::channels::{Sending, State, close_for};
 use super::{Phase, ServerConnection};
 use crate::content::{ContentHead, DeliverRef, GetOkRef, ReturnRef};
 use crate::ids::{ChannelId, DeliveryTag, MethodId};
@@ -26,10 +26,11 @@ impl ServerConnection {
     /// Answers [`super::Event::ChannelClose`]: nothing more will be sent on this channel.
     pub fn channel_closed(&mut self, channel: ChannelId) {
         let Some(slot) = self.channels.get_mut(usize::from(channel.0)) else { return };
-        if matches!(slot.state, State::PeerClosing) {
-            slot.state = State::Free;
-            self.say(channel, &channel::CloseOk {}.into());
-        }
+        let State::PeerClosing { error } = &mut slot.state else { return };
+        let error = error.take();
+        slot.state = if error.is_some() { State::Closing { peer_closed: true } } else { State::Free };
+        error.into_iter().for_each(|close| self.say(channel, &(*close).into()));
+        self.say(channel, &channel::CloseOk {}.into());
     }
 
     /// Any method without content. On channel 0 only `connection.update-secret-ok`.
@@ -139,6 +140,17 @@ impl ServerConnection {
         }
     }
 
+    /// Like [`Self::close_channel`], but a peer that is closing the channel learns of the error too: [`Self::channel_closed`]
+    /// sends it directly before `close-ok`, as if the two closes had crossed.
+    pub fn fail_channel(&mut self, channel: ChannelId, code: ReplyCode, text: &str, cause: MethodId) {
+        let slot = self.channels.get_mut(usize::from(channel.0)).filter(|slot| slot.unanswered == 0);
+        match slot.map(|slot| &mut slot.state) {
+            Some(State::Open(_)) => self.close_channel_unasked(channel, code, text, cause),
+            Some(State::PeerClosing { error: error @ None }) => *error = Some(Box::new(close_for(code, text, cause))),
+            _ => {}
+        }
+    }
+
     /// Closes the connection; `text` without the code's name.
     pub fn close_connection(&mut self, now: Duration, code: ReplyCode, text: &str, cause: MethodId) {
         self.fail(now, super::Fault::new(code, cause, text), false);
@@ -165,7 +177,7 @@ impl ServerConnection {
 
     /// Whether the peer has sent `channel.close` and waits for [`Self::channel_closed`].
     pub fn is_channel_closing(&self, channel: ChannelId) -> bool {
-        self.channels.get(usize::from(channel.0)).is_some_and(|slot| matches!(slot.state, State::PeerClosing))
+        self.channels.get(usize::from(channel.0)).is_some_and(|slot| matches!(slot.state, State::PeerClosing { .. }))
     }
 
     /// Tells the client that its publishes will not be read for now, if it wants to be told.

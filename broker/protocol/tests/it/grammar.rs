@@ -357,6 +357,22 @@ fn channel_closes_that_cross_are_both_answered() {
 }
 
 #[test]
+fn the_error_of_a_channel_that_its_client_is_closing_precedes_the_answer() {
+    let mut raw = Raw::with_channels(1);
+    raw.answers = false;
+    raw.send_method(1, channel::Close::default());
+    raw.server.fail_channel(ONE, ReplyCode::NotFound, "x", MethodId::NONE);
+    assert_eq!(raw.answered(), []);
+    raw.server.channel_closed(ONE);
+    let close = channel::Close { reply_code: 404, reply_text: ReplyCode::NotFound.text("x"), ..Default::default() };
+    assert_eq!(raw.answered(), [(1, close.into()), (1, channel::CloseOk {}.into())]);
+    raw.answers = true;
+    raw.send_method(1, channel::CloseOk {});
+    raw.send_method(1, channel::Open {});
+    assert_eq!(raw.answered(), [(1, channel::OpenOk {}.into())]);
+}
+
+#[test]
 fn frames_between_a_client_s_close_and_close_ok_are_discarded() {
     let mut raw = Raw::with_channels(1);
     raw.answers = false;

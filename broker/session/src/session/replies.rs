@@ -225,7 +225,9 @@ impl Session {
         channel.consumers.clear();
         channel.deliveries.undo(ignored);
         if channel.is_closing() {
-            return;
+            // The client must not take its close for a success. If the session began the close, it has reported an error.
+            let is_awaited = channel.call.as_ref().is_some_and(|call| call.is_awaited);
+            return self.events.extend(is_awaited.then_some(SessionEvent::ChannelFailed(id, fault)));
         }
         if fault.cause == basic::Get::ID {
             // It has taken no message, so the no-ack deliveries that waited for its answer can be reported.

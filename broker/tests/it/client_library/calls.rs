@@ -52,6 +52,17 @@ fn topology_is_declared_bound_purged_and_deleted() {
 }
 
 #[test]
+fn a_close_returns_the_error_of_an_earlier_publish() {
+    let broker = Single::start();
+    run(async {
+        let connection = Connection::connect(&format!("amqp://{}", broker.amqp())).await.unwrap();
+        let channel = connection.channel().await.unwrap();
+        channel.publish("missing", "", "lost").await.unwrap();
+        assert_eq!(channel.close().await.unwrap_err().reply_code(), Some(ReplyCode::NotFound));
+    });
+}
+
+#[test]
 fn each_confirm_reports_its_own_outcome() {
     let broker = Single::start();
     run(async {

@@ -27,7 +27,12 @@ impl Primary {
                 }
                 Err(failure) => self.fail(origin, failure.of(MethodId::NONE), out),
             },
-            Command::ChannelClose => self.close_channel(origin, out),
+            Command::ChannelClose => {
+                // The caller keeps the error until the close is committed.
+                let error = connection.channels().get(&origin.channel).and_then(|channel| channel.unsent_error());
+                error.into_iter().for_each(|error| origin.emit(error.clone(), out));
+                self.close_channel(origin, out);
+            }
             Command::Session(SessionCommand::Taken { up_to }) => self.dequeue_taken(origin, up_to),
             command => {
                 let Some(allowed) = connection.check_command(&self.state, origin.channel, &command) else { return };
