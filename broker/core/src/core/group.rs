@@ -32,7 +32,7 @@ impl Core {
             name: vhost.name().clone(),
             placement: vhost.placement.clone(),
             is_empty: vhost.is_empty(),
-            queues: vhost.names.len() as u64,
+            queues: vhost.visible_queues() as u64,
             messages: 0,
             bytes: 0,
             connections: 0,

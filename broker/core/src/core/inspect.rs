@@ -6,7 +6,7 @@
 use understudy_protocol::MethodId;
 use understudy_record::{Binding, Destination, QueueId, SessionId, ShortStr};
 
-use crate::command::{Account, Command, ConnectionId, ConnectionInfo, is_reply_queue};
+use crate::command::{Account, Command, ConnectionId, ConnectionInfo};
 use crate::core::Core;
 use crate::effect::AmqpError;
 use crate::error;
@@ -183,7 +183,7 @@ impl Core {
     }
 
     fn visible_queue(&self, id: QueueId) -> Option<&Queue> {
-        self.state().queue(id).filter(|queue| !is_reply_queue(&queue.spec.name))
+        self.state().queue(id).filter(|queue| !queue.is_for_replies())
     }
 
     fn is_visible(&self, exchange: &Exchange) -> bool {

@@ -50,7 +50,7 @@ impl Core {
         let (state, primary) = (self.state(), self.primary());
         let (depth, sessions) = (state.queues().depth(), primary.map(Primary::sessions));
         Stats {
-            queues: state.queues().len() - state.counts().internal,
+            queues: state.vhosts().iter().map(|vhost| vhost.visible_queues()).sum(),
             exchanges: state.vhosts().iter().map(|vhost| vhost.exchanges.len()).sum(),
             messages_ready: depth.ready,
             messages_unacked: depth.unacked,

@@ -11,6 +11,7 @@ use understudy_protocol::{FieldTable, FieldValue};
 use understudy_record::{QueueSpec, Replicate, ShortStr};
 
 use crate::arguments;
+use crate::command::is_reply_queue;
 use crate::queue::Queue;
 
 /// The argument that names the queue's exchange. Snapshots store it.
@@ -39,6 +40,16 @@ impl Queue {
     /// Whether the queue must be left out of everything that users see.
     pub(crate) fn is_internal(&self) -> bool {
         self.delaying_exchange.is_some()
+    }
+
+    /// Whether it stores a session's direct replies.
+    pub(crate) fn is_for_replies(&self) -> bool {
+        is_reply_queue(&self.spec.name)
+    }
+
+    /// Direct replies never expire, whatever their deadlines say.
+    pub(crate) fn expires_messages(&self) -> bool {
+        !self.is_for_replies()
     }
 
     pub(crate) fn delaying_exchange(&self) -> Option<&ShortStr> {

@@ -2,15 +2,16 @@
 
 use bytes::Bytes;
 use understudy_protocol::{FieldTable, FieldValue};
-use understudy_record::{Replicate, ShortStr};
+use understudy_record::{QueueSpec, Replicate, ShortStr};
 
 use crate::arguments::{
     self, AT_LEAST_ONCE, CONSUMER_TIMEOUT, DEAD_LETTER_EXCHANGE, DEAD_LETTER_ROUTING_KEY, DEAD_LETTER_STRATEGY,
     DELIVERY_LIMIT, EXPIRES, MAX_LENGTH, MAX_LENGTH_BYTES, MAX_PRIORITY, MESSAGE_TTL, OVERFLOW, Overflow, REPLICATE,
     SINGLE_ACTIVE_CONSUMER,
 };
+use crate::command::is_reply_queue;
 use crate::policy::keys;
-use crate::policy::selection::{Settings, Target};
+use crate::policy::selection::{Policies, Settings, Target};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct QueueRules {
@@ -47,6 +48,18 @@ pub(crate) struct DeadLetterTo {
 }
 
 impl QueueRules {
+    /// No policy affects a session's reply queue. Its `message_ttl` follows the policies all the same, because replicas of every
+    /// release must compute the same deadlines. The primary ignores those: see [`Queue::expires_messages`].
+    ///
+    /// [`Queue::expires_messages`]: crate::queue::Queue::expires_messages
+    pub(crate) fn of_queue(spec: &QueueSpec, policies: &Policies) -> Self {
+        let rules = Self::of(&spec.arguments, policies.of_queue(spec));
+        match is_reply_queue(&spec.name) {
+            true => Self { message_ttl: rules.message_ttl, ..Self::of(&spec.arguments, Settings::default()) },
+            false => rules,
+        }
+    }
+
     /// `arguments` must have been validated. `docs/compatibility.md` gives the precedence of arguments and policies.
     pub(crate) fn of(arguments: &Bytes, settings: Settings<'_>) -> Self {
         if arguments.is_empty() && settings.is_empty() {

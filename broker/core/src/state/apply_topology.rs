@@ -52,7 +52,7 @@ impl State {
     /// The queue's virtual host must exist.
     pub(crate) fn add_queue(&mut self, mut queue: Queue) {
         if let Some(vhost) = self.vhosts.get(queue.vhost).filter(|vhost| !vhost.policies.is_empty()) {
-            queue.rules = QueueRules::of(&queue.spec.arguments, vhost.policies.of_queue(&queue.spec));
+            queue.rules = QueueRules::of_queue(&queue.spec, &vhost.policies);
         }
         self.counts.add(&queue);
         if let Some(vhost) = self.vhosts.get_mut(queue.vhost) {
@@ -61,6 +61,7 @@ impl State {
             } else {
                 vhost.names.insert(queue.spec.name.clone(), queue.id);
                 vhost.sorted_names.insert(queue.spec.name.clone(), queue.id);
+                vhost.reply_queues += usize::from(queue.is_for_replies());
             }
         }
         self.queues.insert(queue);
@@ -76,6 +77,7 @@ impl State {
         if let Some(vhost) = self.vhosts.get_mut(queue.vhost) {
             vhost.names.remove(&queue.spec.name);
             vhost.sorted_names.remove(&queue.spec.name);
+            vhost.reply_queues -= usize::from(queue.is_for_replies());
             vhost.unbind_destination(Destination::Queue(id));
         }
         self.note_unbinding(queue.vhost);
@@ -205,7 +207,7 @@ impl State {
         for (_, id) in candidates.filter(|(name, _)| affected.has(name)) {
             let Some(queue) = self.queues.get_mut(id) else { continue };
             self.counts.remove(queue);
-            let rules = QueueRules::of(&queue.spec.arguments, vhost.policies.of_queue(&queue.spec));
+            let rules = QueueRules::of_queue(&queue.spec, &vhost.policies);
             self.work.add(TOPOLOGY_WORK);
             if rules != queue.rules {
                 self.changed_rules.push((*id, rules.expires != queue.rules.expires));

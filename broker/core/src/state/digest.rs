@@ -43,8 +43,8 @@ impl State {
                 None => vhost.names.get(&queue.spec.name).copied(),
             });
             assert_eq!(named, Some(queue.id), "its virtual host knows it by its name");
-            let settings = self.vhost(queue.vhost).policies.of_queue(&queue.spec);
-            assert_eq!(queue.rules, QueueRules::of(&queue.spec.arguments, settings), "the rules of queue {}", queue.id);
+            let rules = QueueRules::of_queue(&queue.spec, &self.vhost(queue.vhost).policies);
+            assert_eq!(queue.rules, rules, "the rules of queue {}", queue.id);
         }
         let mut counts = QueueCounts::default();
         self.queues.values().for_each(|queue| counts.add(queue));

@@ -45,6 +45,8 @@ pub(crate) struct Vhost {
     pub(crate) names: HashMap<ShortStr, QueueId>,
     /// The same in sorted order, for matching policies.
     pub(crate) sorted_names: SortedNames,
+    /// How many of them store the direct replies of sessions.
+    pub(super) reply_queues: usize,
     bindings: BindingIndex,
 }
 
@@ -63,6 +65,7 @@ impl Vhost {
             exchanges,
             names: HashMap::new(),
             sorted_names: SortedNames::default(),
+            reply_queues: 0,
             bindings: BindingIndex::default(),
         }
     }
@@ -160,6 +163,11 @@ impl Vhost {
     /// Whether it has no queues, and only the built-in exchanges.
     pub(crate) fn is_empty(&self) -> bool {
         self.names.is_empty() && self.exchanges.values().all(Exchange::is_built_in)
+    }
+
+    /// The number of queues that users can see.
+    pub(crate) fn visible_queues(&self) -> usize {
+        self.names.len() - self.reply_queues
     }
 
     /// Includes the internal queues. Unordered.

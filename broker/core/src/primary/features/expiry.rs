@@ -58,7 +58,10 @@ impl Expiries {
     ) -> bool {
         // A message that is pending dead-letter stays expired when the clock steps back.
         let is_due = |expires: NonZeroU64| expires.get() <= cx.time.wall_ms || dead_letters.is_pending(queue.id, index);
-        !self.0.is_empty() && queue.expires(index).is_some_and(is_due) && !consumers.is_fresh(queue.id, index)
+        !self.0.is_empty()
+            && queue.expires(index).is_some_and(is_due)
+            && queue.expires_messages()
+            && !consumers.is_fresh(queue.id, index)
     }
 
     /// Does one step's share of expiry.
@@ -103,14 +106,16 @@ impl Expiries {
     }
 
     pub(crate) fn assert_consistent(&self, state: &State) {
-        for queue in state.queues().values().filter(|queue| queue.first_deadline().is_some()) {
+        for queue in
+            state.queues().values().filter(|queue| queue.first_deadline().is_some() && queue.expires_messages())
+        {
             assert!(self.is_watching(queue.id), "no check is scheduled for the deadlines of queue {}", queue.id);
         }
     }
 
     fn watch_from(&mut self, queue: &Queue, not_before: u64) {
         let Some(at) = queue.first_deadline().map(|first| first.get().max(not_before)) else { return };
-        if self.0.get(queue.id).is_none_or(|scheduled| at < scheduled) {
+        if self.0.get(queue.id).is_none_or(|scheduled| at < scheduled) && queue.expires_messages() {
             self.0.set(queue.id, Some(at));
         }
     }

@@ -241,7 +241,7 @@ impl Primary {
         object: &str,
     ) -> Result<(), Failure> {
         let here = self.state.vhost(vhost);
-        if let Some(limit) = here.limits.max_queues.filter(|limit| here.names.len() as u64 >= *limit) {
+        if let Some(limit) = here.limits.max_queues.filter(|limit| here.visible_queues() as u64 >= *limit) {
             return Err(error::too_many_queues(here.name(), name, limit));
         }
         refuse_proxy(by, here.policies.proxy_upstream(Target::Classic, name), object)?;
