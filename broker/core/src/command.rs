@@ -214,7 +214,8 @@ pub enum Restore {
         paused: bool,
         arguments: Bytes,
     },
-    /// `consumer_tag` is empty for gets, and for consumers that have been cancelled.
+    /// `consumer_tag` is empty for gets. For a consumer that has been cancelled it is any tag that is not in use, or empty
+    /// from older clients.
     Claims {
         consumer_tag: ShortStr,
         no_ack: bool,

@@ -105,7 +105,8 @@ pub enum SessionEffect {
     Outcome { number: u64, outcome: Box<Outcome> },
     /// The commands up to `committed` need not be repeated, and those up to `confirmed` may be confirmed.
     Done { committed: u64, confirmed: u64 },
-    /// Identifies the channel's next `basic.deliver` or, with `is_get`, its next `basic.get-ok`.
+    /// Identifies the channel's next `basic.deliver` or, with `is_get`, its next `basic.get-ok`. With `is_get` before a
+    /// `basic.consume-ok`, the index is the consumer's encoded [`ConsumerTicket`](understudy_protocol::ConsumerTicket).
     Delivery { id: DeliveryId, is_get: bool },
 }
 

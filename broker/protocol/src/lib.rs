@@ -21,6 +21,7 @@ mod reply;
 pub mod sasl;
 mod server;
 mod table;
+mod ticket;
 mod wire;
 
 pub use claim::{Claim, DeliveryId};
@@ -34,4 +35,5 @@ pub use properties::{BasicProperties, Properties};
 pub use reply::ReplyCode;
 pub use server::{End, Event, ServerConfig, ServerConnection};
 pub use table::{FieldTable, FieldValue, MAX_TABLE_DEPTH};
+pub use ticket::{ConsumerTicket, TICKET_ARGUMENT};
 pub use wire::DecodeError;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use understudy_protocol::{DeliveryId, DeliveryTag, Method, basic, session};
+use understudy_protocol::{DeliveryId, DeliveryTag, FieldValue, Method, TICKET_ARGUMENT, basic, session};
 use understudy_record::{OutcomeKind, ShortStr};
 
 use crate::event::Request;
@@ -68,6 +68,13 @@ impl Channel {
     /// Remembers a consumer that the broker has accepted.
     pub(crate) fn add_consumer(&mut self, consume: basic::Consume) {
         let queue = if consume.queue.is_empty() { self.last_queue.clone() } else { consume.queue };
+        let mut arguments = consume.arguments;
+        match self.deliveries.take_ticket() {
+            Some(ticket) => {
+                arguments.insert(ShortStr::from_static(TICKET_ARGUMENT), FieldValue::I64(ticket.cast_signed()))
+            }
+            None => _ = arguments.remove(TICKET_ARGUMENT),
+        }
         self.consumers.add(session::RestoreConsumer {
             queue,
             consumer_tag: consume.consumer_tag,
@@ -75,7 +82,7 @@ impl Channel {
             no_ack: consume.no_ack,
             exclusive: consume.exclusive,
             paused: false,
-            arguments: consume.arguments,
+            arguments,
         });
     }
 }
@@ -121,7 +128,7 @@ pub(crate) struct Deliveries {
     unacked: BTreeMap<DeliveryTag, Held>,
     /// No-ack deliveries that the broker keeps until it is told that they have arrived.
     unreported: Vec<(DeliveryTag, Held)>,
-    /// Announced for the next `basic.deliver` and the next `basic.get-ok`.
+    /// Announced for the next `basic.deliver` and for the answer to the channel's call.
     announced: [Option<DeliveryId>; 2],
 }
 
@@ -136,6 +143,16 @@ impl Deliveries {
 
     pub(crate) fn announce(&mut self, id: DeliveryId, is_get: bool) {
         self.announced[usize::from(is_get)] = Some(id);
+    }
+
+    /// A call that is sent again, or has no use for its announcement, must not leave it to the next one.
+    pub(crate) fn forget_call(&mut self) {
+        self.announced[1] = None;
+    }
+
+    /// The encoded ticket that was announced for `basic.consume-ok`.
+    fn take_ticket(&mut self) -> Option<u64> {
+        self.announced[1].take().map(|announced| announced.index.0)
     }
 
     /// `consumer` is 0 for a get. Returns `None` if the delivery was not announced.

@@ -70,10 +70,9 @@ impl Session {
 
     /// Sends the channel's call, for the first time or again.
     pub(super) fn send_call(&mut self, id: ChannelId) {
-        let (Some(call), Some(link)) = (self.channels.get_mut(&id).and_then(|it| it.call.as_mut()), &mut self.link)
-        else {
-            return;
-        };
+        let (Some(channel), Some(link)) = (self.channels.get_mut(&id), &mut self.link) else { return };
+        let Some(call) = &mut channel.call else { return };
+        channel.deliveries.forget_call();
         self.sequence += 1;
         call.sequence = self.sequence;
         match &call.kind {

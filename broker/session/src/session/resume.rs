@@ -7,12 +7,15 @@
 use understudy_protocol::{
     ChannelId, Claim, DeliveryTag, Method, MethodId, ReplyCode, basic, exchange, queue, session,
 };
-use understudy_record::OutcomeKind;
+use understudy_record::{OutcomeKind, ShortStr};
 
 use super::{Phase, Session, Unconfirmed};
 use crate::channel::{Call, CallKind};
 use crate::event::{Fault, SessionEvent};
 use crate::in_flight::{Command, Held};
+
+/// Stands for every cancelled consumer in claims. Its own tag may belong to a new consumer by now.
+const CANCELLED_TAG: &str = "amq.ctag-cancelled";
 
 impl Session {
     pub(super) fn begin_restoring(&mut self, ok: &session::AttachOk) {
@@ -71,7 +74,11 @@ impl Session {
         let runs = held.chunk_by(|(_, one), (_, next)| (one.consumer, one.no_ack) == (next.consumer, next.no_ack));
         for run in runs.flat_map(|run| run.chunks(Claim::PER_METHOD)) {
             let Held { consumer, no_ack, .. } = run[0].1;
-            let consumer_tag = consumers.get(&consumer).map(|it| it.consumer_tag.clone()).unwrap_or_default();
+            let consumer_tag = match consumers.get(&consumer) {
+                Some(live) => live.consumer_tag.clone(),
+                None if consumer == 0 => ShortStr::EMPTY,
+                None => ShortStr::from_static(CANCELLED_TAG),
+            };
             let claims = Claim::encode_all(run.iter().map(|(tag, held)| Claim { tag: *tag, delivery: held.id }));
             link.send_method(id, &session::Claim { consumer_tag, no_ack, claims }.into());
         }

@@ -1,15 +1,16 @@
-//! All consumers, and the schedule of the queues that have something to deliver to them.
-//!
-//! On a queue with `x-single-active-consumer`, the next consumer becomes active only when the previous one's deliveries are
-//! settled or requeued, so requeued messages keep their order. On a quorum queue a consumer with a higher priority replaces the
-//! active one in the same way, as in RabbitMQ 4.
+//! All consumers, and the schedule of the queues that have something to deliver to them. `single_active` chooses among the
+//! consumers of a queue with `x-single-active-consumer`.
+
+mod single_active;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use hashbrown::HashMap;
+use understudy_protocol::ConsumerTicket;
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Index, QueueId, ShortStr};
 
+use self::single_active::SingleActive;
 use crate::bounds::MAX_LOOK_AHEAD;
 use crate::command::{REPLY_TO, is_reply_queue};
 use crate::inspection::ConsumerDescription;
@@ -18,6 +19,7 @@ use crate::primary::session::connection::Channel;
 use crate::primary::session::deliveries::Unacked;
 use crate::primary::session::origin::{ConsumerId, Origin};
 use crate::primary::session::sessions::Sessions;
+use crate::queue::Queue;
 use crate::queue::rules::QueueRules;
 use crate::state::State;
 
@@ -61,6 +63,8 @@ struct Consumer {
     spec: Subscription,
     unacked: u32,
     turn: Turn,
+    /// The default unless its queue has a single active consumer.
+    ticket: ConsumerTicket,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,18 +88,15 @@ struct QueueConsumers {
     pulls: usize,
     /// Set on queues with `x-single-active-consumer`.
     single_active: Option<SingleActive>,
+    last_ticket: u32,
+    /// Its entries in [`Consumers::draining`].
+    draining: usize,
+    /// It was active already, and waits only because a failover has undone its predecessor's last settlements.
+    successor: Option<ConsumerId>,
     is_runnable: bool,
     is_waiting: bool,
     /// Messages above this index were committed while consumers waited for them. They are offered before they can expire.
     fresh_above: Option<Index>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum SingleActive {
-    Vacant,
-    Active(ConsumerId),
-    /// The previous consumer still has unsettled deliveries.
-    Draining,
 }
 
 impl Consumers {
@@ -195,32 +196,28 @@ impl Consumers {
 
     // ---- adding and removing
 
-    /// The consumer gets messages after [`Self::start`]. The flag is set if it displaced the single active consumer.
-    pub(crate) fn add(&mut self, spec: Subscription, rules: &QueueRules) -> (ConsumerId, bool) {
+    /// The consumer gets messages after [`Self::start`]. The flag is set if it displaced the single active consumer. `restored`
+    /// is the ticket that a resuming session reports.
+    pub(crate) fn add(
+        &mut self,
+        spec: Subscription,
+        restored: Option<ConsumerTicket>,
+        rules: &QueueRules,
+    ) -> (ConsumerId, bool) {
         self.last_id.0 += 1;
-        let (id, priority) = (self.last_id, spec.priority);
-        let queue = self.queues.entry(spec.queue).or_default();
-        queue.all.insert(id, priority);
+        let (id, queue_id) = (self.last_id, spec.queue);
+        let queue = self.queues.entry(queue_id).or_default();
+        let ticket = if rules.single_active_consumer { queue.take_ticket(restored) } else { ConsumerTicket::default() };
+        queue.all.insert(id, spec.priority, ticket.number());
         queue.exclusive = spec.exclusive;
         queue.ordinary += usize::from(!spec.in_session);
         queue.pulls += usize::from(spec.origin.connection.is_pull());
-        self.by_id.insert(id, Consumer { spec, unacked: 0, turn: Turn::NotStarted });
-        match queue.single_active {
-            None | Some(SingleActive::Vacant) if rules.single_active_consumer => {
-                queue.single_active = Some(SingleActive::Active(id));
-            }
-            Some(SingleActive::Active(current)) if rules.is_quorum => {
-                if let Some(consumer) = self.by_id.get_mut(&current).filter(|it| it.spec.priority < priority) {
-                    consumer.leave_turn(queue);
-                    queue.fresh_above = None;
-                    let (origin, queue, unacked) = (consumer.spec.origin, consumer.spec.queue, consumer.unacked);
-                    self.drain(origin, current, queue, unacked);
-                    return (id, true);
-                }
-            }
-            _ => {}
+        self.by_id.insert(id, Consumer { spec, unacked: 0, turn: Turn::NotStarted, ticket });
+        let has_displaced = rules.single_active_consumer && self.join_line(id, queue_id, rules);
+        if rules.single_active_consumer && restored.is_none() {
+            self.complete_ticket(id, queue_id);
         }
-        (id, false)
+        (id, has_displaced)
     }
 
     /// Returns the consumer's queue, and whether it was the last or the single active consumer there. Its unacknowledged
@@ -228,7 +225,7 @@ impl Consumers {
     pub(crate) fn remove(&mut self, id: ConsumerId) -> Option<(QueueId, bool)> {
         let mut consumer = self.by_id.remove(&id)?;
         let queue = self.queues.get_mut(&consumer.spec.queue)?;
-        queue.all.remove(id, consumer.spec.priority);
+        queue.all.remove(id, consumer.spec.priority, consumer.ticket.number());
         queue.ordinary -= usize::from(!consumer.spec.in_session);
         queue.pulls -= usize::from(consumer.spec.origin.connection.is_pull());
         consumer.leave_turn(queue);
@@ -237,7 +234,8 @@ impl Consumers {
         if was_last || was_active {
             queue.fresh_above = None;
         }
-        if was_active {
+        // While sessions resume, a consumer can have deliveries before it is the active one again.
+        if was_active || queue.single_active.is_some() && consumer.unacked > 0 {
             self.drain(consumer.spec.origin, id, consumer.spec.queue, consumer.unacked);
         }
         Some((consumer.spec.queue, was_last || was_active))
@@ -326,20 +324,20 @@ impl Consumers {
         Some(&consumer.spec)
     }
 
-    /// Counts a delivery that a resuming session has claimed. Returns `false` if the consumer cannot have received it. A
-    /// single active consumer that has deliveries stays the active one.
+    /// Counts a delivery that a resuming session has claimed. Returns `false` if the consumer cannot have received it.
     pub(crate) fn note_claimed(&mut self, id: ConsumerId, queue: QueueId) -> bool {
         let consumer = self.by_id.get_mut(&id).filter(|it| it.spec.queue == queue && !it.spec.no_ack);
-        let Some((consumer, queue)) = consumer.zip(self.queues.get_mut(&queue)) else { return false };
-        consumer.unacked += 1;
-        if let Some(SingleActive::Active(active)) = queue.single_active
-            && let Some(active) = self.by_id.get_mut(&active).filter(|active| active.unacked == 0)
-        {
-            active.leave_turn(queue);
-            queue.single_active = Some(SingleActive::Active(id));
-            self.enter_turn(id, Turn::Parked);
+        consumer.map(|consumer| consumer.unacked += 1).is_some()
+    }
+
+    /// Counts a claimed delivery whose consumer has been cancelled. Returns an ID that stands in for that consumer.
+    pub(crate) fn note_claimed_after_cancel(&mut self, origin: Origin, queue: Option<&Queue>) -> ConsumerId {
+        self.last_id.0 += 1;
+        if let Some(queue) = queue.filter(|queue| queue.rules.single_active_consumer) {
+            self.queues.entry(queue.id).or_default();
+            self.drain(origin, self.last_id, queue.id, 1);
         }
-        true
+        self.last_id
     }
 
     /// A delivery no longer counts against any limit. Unless the channel was at its limit, the consumer resumes at once.
@@ -360,7 +358,7 @@ impl Consumers {
                 self.wait_for_channel(id, sessions);
             }
         }
-        if let Some((queue, unacked)) = self.draining.remove(&(origin, id)) {
+        if let Some(&(queue, unacked)) = self.draining.get(&(origin, id)) {
             self.drain(origin, id, queue, unacked - 1);
         }
     }
@@ -396,15 +394,6 @@ impl Consumers {
         }
     }
 
-    /// The channel has closed and its deliveries are requeued, so the successors of its single active consumers take over.
-    pub(crate) fn end_draining(&mut self, origin: Origin) {
-        let of_channel = (origin, ConsumerId(0))..=(origin, ConsumerId(u64::MAX));
-        while let Some((&key, &(queue, _))) = self.draining.range(of_channel.clone()).next() {
-            self.draining.remove(&key);
-            self.activate_next(queue);
-        }
-    }
-
     pub(crate) fn assert_consistent(&self, state: &State) {
         assert_eq!(
             self.by_id.len(),
@@ -412,6 +401,11 @@ impl Consumers {
             "consumers of all queues"
         );
         assert!(self.queues.keys().all(|id| state.queue(*id).is_some()), "the consumers of a deleted queue are kept");
+        for (id, queue) in self.queues.iter().filter(|(_, queue)| queue.single_active.is_some()) {
+            let draining = self.draining.values().filter(|(of, _)| of == id).count();
+            assert_eq!(queue.draining, draining, "the former active consumers of queue {id}");
+            assert_eq!(queue.single_active == Some(SingleActive::Draining), draining > 0, "queue {id} drains");
+        }
     }
 
     fn enter_turn(&mut self, id: ConsumerId, from: Turn) {
@@ -435,22 +429,6 @@ impl Consumers {
                 channel.prefetch.note_behind_get();
             }
         }
-    }
-
-    fn drain(&mut self, origin: Origin, id: ConsumerId, queue: QueueId, unacked: u32) {
-        if unacked == 0 {
-            return self.activate_next(queue);
-        }
-        self.draining.insert((origin, id), (queue, unacked));
-        self.queues.get_mut(&queue).into_iter().for_each(|queue| queue.single_active = Some(SingleActive::Draining));
-    }
-
-    fn activate_next(&mut self, id: QueueId) {
-        let Some(queue) = self.queues.get_mut(&id) else { return };
-        let next = queue.all.highest_priority();
-        queue.single_active = Some(next.map_or(SingleActive::Vacant, SingleActive::Active));
-        // A consumer whose `consume-ok` has not been sent yet starts when it is.
-        next.into_iter().for_each(|next| self.enter_turn(next, Turn::Parked));
     }
 }
 

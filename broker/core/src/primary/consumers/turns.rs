@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::primary::session::origin::ConsumerId;
 
-/// All consumers of a queue.
+/// All consumers of a queue. Within a priority they are ordered by their tickets' numbers, which survive a resume.
 #[derive(Debug, Default)]
-pub(crate) struct ByPriority(BTreeSet<(Reverse<i64>, ConsumerId)>);
+pub(crate) struct ByPriority(BTreeSet<(Reverse<i64>, u32, ConsumerId)>);
 
 impl ByPriority {
     pub(crate) fn is_empty(&self) -> bool {
@@ -23,24 +23,24 @@ impl ByPriority {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = ConsumerId> {
-        self.0.iter().map(|(_, id)| *id)
+        self.0.iter().map(|(.., id)| *id)
     }
 
-    pub(crate) fn insert(&mut self, id: ConsumerId, priority: i64) {
-        self.0.insert((Reverse(priority), id));
+    pub(crate) fn insert(&mut self, id: ConsumerId, priority: i64, ticket: u32) {
+        self.0.insert((Reverse(priority), ticket, id));
     }
 
-    pub(crate) fn remove(&mut self, id: ConsumerId, priority: i64) {
-        self.0.remove(&(Reverse(priority), id));
+    pub(crate) fn remove(&mut self, id: ConsumerId, priority: i64, ticket: u32) {
+        self.0.remove(&(Reverse(priority), ticket, id));
     }
 
     /// The oldest consumer of the highest priority.
     pub(crate) fn highest_priority(&self) -> Option<ConsumerId> {
-        self.0.first().map(|(_, id)| *id)
+        self.0.first().map(|(.., id)| *id)
     }
 
     pub(crate) fn into_oldest_first(self) -> Vec<ConsumerId> {
-        let mut ids: Vec<_> = self.0.into_iter().map(|(_, id)| id).collect();
+        let mut ids: Vec<_> = self.0.into_iter().map(|(.., id)| id).collect();
         ids.sort_unstable();
         ids
     }
@@ -142,10 +142,10 @@ mod tests {
     fn the_most_urgent_is_the_oldest_of_the_highest_priority() {
         let mut consumers = ByPriority::default();
         for (id, priority) in [(1, 0), (2, 3), (3, 3), (4, -2)] {
-            consumers.insert(ConsumerId(id), priority);
+            consumers.insert(ConsumerId(id), priority, 0);
         }
         assert_eq!((consumers.highest_priority(), consumers.len()), (Some(ConsumerId(2)), 4));
-        consumers.remove(ConsumerId(2), 3);
+        consumers.remove(ConsumerId(2), 3, 0);
         assert_eq!(consumers.highest_priority(), Some(ConsumerId(3)));
         assert_eq!(consumers.into_oldest_first(), [1, 3, 4].map(ConsumerId));
     }

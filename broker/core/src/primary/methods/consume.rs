@@ -1,7 +1,7 @@
 //! `basic.consume`, `basic.cancel` and `basic.get`.
 
 use bytes::Bytes;
-use understudy_protocol::DeliveryId;
+use understudy_protocol::{ConsumerTicket, DeliveryId};
 use understudy_record::{Index, QueueId, ShortStr};
 
 use crate::arguments;
@@ -46,7 +46,11 @@ impl Primary {
             request = self.store_direct_replies(caller, session, request, out)?;
         }
         let prefetch = self.sessions.channel(origin).prefetch.per_consumer();
-        let (consumer, declared) = self.subscribe(caller, request, prefetch, out)?;
+        let (consumer, declared) = self.subscribe(caller, request, prefetch, None, out)?;
+        if let Some((queue, ticket)) = self.consumers.ticket(consumer).filter(|_| session.is_some()) {
+            let id = DeliveryId { queue, index: Index(ticket.encode()), requeues: 0 };
+            origin.emit(EffectKind::Session(SessionEffect::Delivery { id, is_get: true }), out);
+        }
         if no_wait && session.is_none() {
             self.consumers.start(consumer);
         } else if let Some(consumer_tag) = self.consumers.tag(consumer).cloned() {
@@ -79,6 +83,7 @@ impl Primary {
         Caller { origin, vhost }: Caller,
         request: ConsumeRequest,
         prefetch: u16,
+        ticket: Option<ConsumerTicket>,
         out: &mut Outputs,
     ) -> Result<(ConsumerId, Index), Failure> {
         let ConsumeRequest { queue, tag, no_ack, exclusive, arguments, .. } = request;
@@ -100,7 +105,7 @@ impl Primary {
         let queue = self.state.queue(id).expect("the queue has just been found");
         let spec =
             Subscription { origin, tag: tag.clone(), queue: id, no_ack, exclusive, prefetch, priority, in_session };
-        let (consumer, has_displaced) = self.consumers.add(spec, &queue.rules);
+        let (consumer, has_displaced) = self.consumers.add(spec, ticket, &queue.rules);
         self.sessions.channel(origin).consumers.insert(tag, consumer);
         if self.state.vhost(vhost).is_spread() {
             self.fragments.note_consumer(id);

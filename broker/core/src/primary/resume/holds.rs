@@ -75,6 +75,7 @@ impl Primary {
         self.state.work().add(queues.len());
         for id in queues {
             if self.state.queue_mut(id).is_some_and(Queue::lift_hold) {
+                self.state.queue(id).into_iter().for_each(|queue| self.consumers.restore_active(queue));
                 self.track(id, out);
                 self.note_ready(id);
                 self.note_use(id);

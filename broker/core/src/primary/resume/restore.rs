@@ -1,9 +1,10 @@
 //! Restores the channels, consumers and deliveries that a resuming client reports. None of it is trusted. The session's queues
 //! are held meanwhile.
 
-use understudy_protocol::{Claim, DeliveryId};
+use understudy_protocol::{Claim, ConsumerTicket, DeliveryId, TICKET_ARGUMENT};
 use understudy_record::{Index, QueueId, SessionId, ShortStr};
 
+use crate::arguments;
 use crate::bounds::MAX_CLAIMS;
 use crate::command::{Restore, is_pseudo_queue, is_reply_queue};
 use crate::effect::{EffectKind, Outputs};
@@ -71,8 +72,11 @@ impl Primary {
         };
         self.check_read(origin, id)?;
         let name = request.queue.clone();
-        let subscribed =
-            self.check_new_consumer(origin, &request).and_then(|()| self.subscribe(caller, request, prefetch, out));
+        let ticket = arguments::decode(&request.arguments).and_then(|table| table.get(TICKET_ARGUMENT)?.as_int());
+        let ticket = ticket.map(|bits| ConsumerTicket::decode(bits.cast_unsigned())).filter(|it| it.number() > 0);
+        let subscribed = self
+            .check_new_consumer(origin, &request)
+            .and_then(|()| self.subscribe(caller, request, prefetch, ticket, out));
         let (consumer, _) = subscribed.map_err(|failure| cannot_resume(&failure.text()))?;
         if takes_replies {
             self.direct_replies.add_stored(origin, tag, name);
@@ -105,8 +109,11 @@ impl Primary {
             }
         }
         let channel = self.sessions.channel(origin);
-        let consumer = channel.consumers.get(consumer_tag).copied();
-        unacked.consumer = consumer.filter(|id| !no_ack && self.consumers.note_claimed(*id, unacked.queue));
+        unacked.consumer = match channel.consumers.get(consumer_tag).copied() {
+            _ if no_ack || consumer_tag.is_empty() => None,
+            Some(id) => self.consumers.note_claimed(id, unacked.queue).then_some(id),
+            None => Some(self.consumers.note_claimed_after_cancel(origin, self.state.queue(unacked.queue))),
+        };
         unacked.consumer.into_iter().for_each(|id| channel.prefetch.note_delivered(id));
         channel.deliveries.claim(tag, unacked, no_ack, self.cx.time.steady);
         Ok(())
