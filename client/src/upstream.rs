@@ -54,6 +54,7 @@ pub struct Upstream {
     renewal: Renewal,
     virtual_host: Option<ShortStr>,
     session: Session,
+    session_secret: [u8; 32],
     stage: Stage,
     state: State,
     /// Completes when the locator reports a higher epoch than that of the current link or attempt.
@@ -106,6 +107,7 @@ impl Upstream {
         let now = Instant::now();
         Ok(Self {
             session: Session::new(SessionConfig { secret, timeout, max_buffered_bytes }),
+            session_secret: secret,
             uses_token: sasl::is_token(config.password.as_bytes()),
             renewal: Renewal::default(),
             virtual_host: None,

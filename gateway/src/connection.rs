@@ -23,6 +23,7 @@ use understudy_net::read_buffer::ReadBuffer;
 use understudy_net::socket::{Written, part, write_some};
 use understudy_net::timer::Timer;
 use understudy_protocol::discovery::SESSIONS_CAPABILITY;
+use understudy_protocol::sasl::SESSION_LOGIN_CAPABILITY;
 use understudy_protocol::{ChannelId, FieldTable, FieldValue, MethodId, ReplyCode, ServerConfig, ServerConnection};
 use understudy_session::Fault;
 
@@ -37,6 +38,7 @@ use timeouts::Deadlines;
 const LINGER: Duration = Duration::from_secs(5);
 
 /// The same while the broker blocks this connection's publishes, which it would not have accepted from a direct client either.
+/// They are then dropped, and the session is ended on a new link.
 const BLOCKED_LINGER: Duration = Duration::from_millis(500);
 
 /// Server properties that describe one broker at one moment, would lead a client around the gateway, or are meant for it.
@@ -135,6 +137,7 @@ async fn server_properties(shared: &Shared) -> Result<FieldTable, String> {
     HIDDEN_PROPERTIES.iter().for_each(|name| _ = properties.remove(name));
     let mut capabilities = properties.get("capabilities").and_then(FieldValue::as_table).cloned().unwrap_or_default();
     capabilities.remove(SESSIONS_CAPABILITY);
+    capabilities.remove(SESSION_LOGIN_CAPABILITY);
     Ok(properties.with("capabilities", FieldValue::Table(capabilities)))
 }
 
@@ -284,23 +287,30 @@ impl Connection {
         self.paused = None;
         self.admission.abandon();
         let Some(mut upstream) = self.upstream.take() else { return };
-        let linger = if self.is_blocked { BLOCKED_LINGER } else { LINGER };
-        let share = self.to_broker.detach();
+        let (is_blocked, share) = (self.is_blocked, self.to_broker.detach());
         self.shared.tasks.spawn(async move {
             upstream.close();
-            let closed = async {
-                loop {
-                    while upstream.poll_event().is_some() {}
-                    if upstream.has_ended() {
-                        return;
-                    }
-                    upstream.progress(true).await;
-                }
-            };
-            if tokio::time::timeout(linger, closed).await.is_ok() {
+            if is_blocked && !ends_within(&mut upstream, BLOCKED_LINGER).await {
+                upstream.abort();
+            }
+            if ends_within(&mut upstream, LINGER).await {
                 upstream.finish().await;
             }
             drop(share);
         });
     }
+}
+
+/// Drives a closing session, and discards its events.
+async fn ends_within(upstream: &mut Upstream, time: Duration) -> bool {
+    let ended = async {
+        loop {
+            while upstream.poll_event().is_some() {}
+            if upstream.has_ended() {
+                return;
+            }
+            upstream.progress(true).await;
+        }
+    };
+    tokio::time::timeout(time, ended).await.is_ok()
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use understudy_protocol::{FieldTable, FieldValue};
 
-/// A password hash takes tens of milliseconds, so this many delay a resume by well under the two seconds that queues are held.
+/// A password hash takes tens of milliseconds, so this many delay a resume that needs one by well under two seconds.
 const CONCURRENT_LOGINS: usize = 16;
 
 /// The broker still checks the password of a client that has hung up, so its permit is kept this long.

@@ -230,7 +230,7 @@ pub const MAX_SESSIONS: usize = 1 << 16;
 /// The longest timeout that a session may ask for. Its messages and exclusive queues are unavailable for that long.
 pub const MAX_SESSION_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(300);
 
-/// An absent session that holds a queue which others could use ends when no session has made progress in resuming for this long.
+/// An absent session that holds a queue which others wait for ends when no session has made progress in resuming for this long.
 pub const RESUME_GRACE: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// Existing queues that one session owns or has taken messages from. A resume visits them all in one step.

@@ -12,6 +12,10 @@ pub const DEFAULT_VHOST: &str = "/";
 pub struct ConnectionId(pub u64);
 
 impl ConnectionId {
+    /// IDs from this one up to [`Self::FIRST_INTERNAL`] are for clients that have shown the secret of a session at their login
+    /// ([`crate::Core::has_session`]). Limits on connections do not refuse them, and they can only resume a session.
+    pub const FIRST_RESUMING: Self = Self(1 << 62);
+
     /// IDs from this one on are for the connections on which the broker carries out administrators' requests. Limits on
     /// connections and channels neither count nor refuse them.
     pub const FIRST_INTERNAL: Self = Self(1 << 63);
@@ -21,6 +25,10 @@ impl ConnectionId {
 
     pub(crate) fn is_pull(self) -> bool {
         self >= Self::FIRST_PULL
+    }
+
+    pub(crate) fn is_resuming(self) -> bool {
+        (Self::FIRST_RESUMING..Self::FIRST_INTERNAL).contains(&self)
     }
 
     pub(crate) fn is_internal(self) -> bool {

@@ -151,6 +151,7 @@ pub struct ClientConnection {
     frame_max: u32,
     server_properties: FieldTable,
     defers_open: bool,
+    session_login: Option<Box<sasl::SessionLogin>>,
     offer: Option<connection::Tune>,
     close_cause: MethodId,
 }
@@ -175,6 +176,7 @@ impl ClientConnection {
             frame_max: 0,
             server_properties: FieldTable::new(),
             defers_open: false,
+            session_login: None,
             offer: None,
             close_cause: MethodId::NONE,
         }
@@ -183,6 +185,11 @@ impl ClientConnection {
     /// Makes the handshake pause after the login, until [`Self::open_virtual_host`].
     pub fn defer_open(&mut self) {
         self.defers_open = true;
+    }
+
+    /// Names a session in the login, if the server supports that. The connection can then only resume that session.
+    pub fn set_session_login(&mut self, login: sasl::SessionLogin) {
+        self.session_login = Some(Box::new(login));
     }
 
     /// Whether the handshake has paused after a successful login.
@@ -450,9 +457,13 @@ impl ClientConnection {
 
     fn answer_start(&mut self, start: connection::Start) {
         self.server_properties = start.server_properties.detached();
-        let (mechanism, response) = match self.config.external {
-            true => (sasl::EXTERNAL, Bytes::new()),
-            false => ("PLAIN", sasl::plain(&self.config.user, &self.config.password)),
+        let capabilities = self.server_properties.get("capabilities").and_then(|value| value.as_table());
+        let is_supported = capabilities.is_some_and(|table| table.contains(sasl::SESSION_LOGIN_CAPABILITY));
+        let plain = sasl::plain(&self.config.user, &self.config.password);
+        let (mechanism, response) = match self.session_login.take().filter(|_| is_supported) {
+            _ if self.config.external => (sasl::EXTERNAL, Bytes::new()),
+            Some(login) => ("PLAIN", login.before(&plain)),
+            None => ("PLAIN", plain),
         };
         let start_ok = connection::StartOk {
             client_properties: self.config.client_properties.clone(),

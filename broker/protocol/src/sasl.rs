@@ -2,6 +2,7 @@
 //! here. With EXTERNAL a client says nothing that counts: who it is was found out by what carries the connection.
 
 use bytes::Bytes;
+use understudy_record::ShortStr;
 
 use crate::table::FieldTable;
 use crate::wire::{Field, Reader};
@@ -19,6 +20,59 @@ const MIN_HEADER_BYTES: usize = 19;
 pub struct Credentials {
     pub user: Bytes,
     pub password: Bytes,
+}
+
+/// The server capability that says that a response may begin with a [`SessionLogin`].
+pub const SESSION_LOGIN_CAPABILITY: &str = "understudy.session-login";
+
+/// Starts a [`SessionLogin`]. No valid PLAIN response does.
+const SESSION_LOGIN_PREFIX: &[u8] = b"understudy-session";
+
+/// Names the session that a client is about to resume. It precedes the client's PLAIN response. `Debug` does not show the secret.
+#[derive(Clone, PartialEq, Eq)]
+pub struct SessionLogin {
+    secret: [u8; 32],
+    virtual_host: ShortStr,
+}
+
+impl SessionLogin {
+    pub fn new(secret: [u8; 32], virtual_host: ShortStr) -> Self {
+        Self { secret, virtual_host }
+    }
+
+    /// Splits a PLAIN response into the session that it names, if any, and the rest.
+    pub fn split(response: Bytes) -> (Option<Self>, Bytes) {
+        let read = || {
+            let (secret, rest) = response.strip_prefix(SESSION_LOGIN_PREFIX)?.split_first_chunk::<32>()?;
+            let (length, rest) = rest.split_first()?;
+            let (virtual_host, rest) = rest.split_at_checked(usize::from(*length))?;
+            Some((
+                Some(Self::new(*secret, ShortStr::new(Bytes::copy_from_slice(virtual_host))?)),
+                response.slice_ref(rest),
+            ))
+        };
+        read().unwrap_or((None, response))
+    }
+
+    pub fn secret(&self) -> &[u8] {
+        &self.secret
+    }
+
+    pub fn virtual_host(&self) -> &ShortStr {
+        &self.virtual_host
+    }
+
+    pub(crate) fn before(&self, response: &[u8]) -> Bytes {
+        let name = self.virtual_host.as_bytes();
+        let length = [u8::try_from(name.len()).unwrap_or(u8::MAX)];
+        [SESSION_LOGIN_PREFIX, &self.secret[..], &length[..], name, response].concat().into()
+    }
+}
+
+impl std::fmt::Debug for SessionLogin {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SessionLogin").field("virtual_host", &self.virtual_host).finish_non_exhaustive()
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -94,6 +148,18 @@ mod tests {
         let table = FieldTable::new().with("LOGIN", "guest").with("PASSWORD", "säkret");
         assert_eq!(parse(b"AMQPLAIN", &table.to_bytes().slice(4..)), Ok(expected.clone()));
         assert!(!format!("{expected:?}").contains("kret"));
+    }
+
+    #[test]
+    fn a_session_login_is_split_from_the_response_unless_it_is_cut_short() {
+        let (login, response) = (SessionLogin::new([7; 32], ShortStr::from_static("shop")), plain("anna", "old"));
+        let whole = login.before(&response);
+        assert_eq!(SessionLogin::split(whole.clone()), (Some(login.clone()), response.clone()));
+        assert_eq!(SessionLogin::split(response.clone()), (None, response.clone()));
+        for length in 0..whole.len() - response.len() {
+            assert_eq!(SessionLogin::split(whole.slice(..length)), (None, whole.slice(..length)));
+        }
+        assert!(!format!("{login:?}").contains('7'));
     }
 
     #[test]

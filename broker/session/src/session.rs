@@ -23,6 +23,8 @@ pub struct Session {
     link: Option<Box<ClientConnection>>,
     phase: Phase,
     closing: Closing,
+    /// The next link only reports the deliveries, and closes the session.
+    is_aborted: bool,
     /// Known after the first `attach-ok`.
     id: Option<u64>,
     /// The number of links so far.
@@ -39,6 +41,10 @@ pub struct Session {
     unconfirmed: VecDeque<Unconfirmed>,
     /// The last command that this link has reported as committed.
     committed: u64,
+    /// The last publish that every later primary must have stamped.
+    stamped: u64,
+    /// This link has sent a marker, so its broker stamps every publish. Older ones leave out those that no queue takes.
+    stamps_all: bool,
     transaction_bytes: usize,
     outcomes_received: u64,
     outcomes_reported: u64,
@@ -71,7 +77,7 @@ enum Phase {
 enum Closing {
     No,
     Requested,
-    /// Every command is committed, and `connection.close` has been sent at least once.
+    /// Every command is committed or dropped, and `connection.close` has been sent at least once.
     Sent,
 }
 
@@ -90,6 +96,7 @@ impl Session {
             link: None,
             phase: Phase::Detached,
             closing: Closing::No,
+            is_aborted: false,
             id: None,
             generation: 0,
             sequence: 0,
@@ -99,6 +106,8 @@ impl Session {
             in_flight: InFlight::default(),
             unconfirmed: VecDeque::new(),
             committed: 0,
+            stamped: 0,
+            stamps_all: false,
             transaction_bytes: 0,
             outcomes_received: 0,
             outcomes_reported: 0,
@@ -120,7 +129,7 @@ impl Session {
         }
         let limit = link.server_properties().get("max_message_size").and_then(|value| value.as_int());
         self.max_message_bytes = limit.and_then(|limit| u64::try_from(limit).ok()).unwrap_or(u64::MAX);
-        (self.generation, self.committed) = (self.generation + 1, 0);
+        (self.generation, self.committed, self.stamps_all) = (self.generation + 1, 0, false);
         self.outcomes_reported = self.outcomes_received;
         let attach = session::Attach {
             secret: self.config.secret.to_vec().into(),
@@ -164,6 +173,13 @@ impl Session {
         if self.closing == Closing::No {
             self.closing = Closing::Requested;
         }
+    }
+
+    /// Like [`Self::close`], but drops the requests that have not taken effect. This needs a new link, because the broker does
+    /// not read past a blocked publish, so the caller replaces the current one.
+    pub fn abort(&mut self) {
+        self.close();
+        self.is_aborted = true;
     }
 
     /// Also does the session's pending work.
@@ -223,8 +239,12 @@ impl Session {
             && self.unconfirmed.back().is_none_or(|last| last.sequence <= self.committed)
             && self.channels.values().all(|channel| channel.call.is_none())
         {
-            (self.closing, self.parting) = (Closing::Sent, Some("closed by the client".to_owned()));
+            self.send_close();
         }
+    }
+
+    fn send_close(&mut self) {
+        (self.closing, self.parting) = (Closing::Sent, Some("closed by the client".to_owned()));
     }
 
     /// Sends a method that has no sequence number.
@@ -244,6 +264,10 @@ impl Session {
 
     /// Also closes the link, which ends the session on the broker.
     fn fail(&mut self, fault: Fault) {
+        if self.phase == Phase::Attached {
+            // The broker requeues the no-ack deliveries that a closing session has not reported.
+            self.report();
+        }
         self.parting = Some(fault.text.clone());
         self.end(SessionEvent::Failed(fault));
     }

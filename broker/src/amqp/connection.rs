@@ -12,6 +12,7 @@ mod declaring;
 mod in_process;
 mod opening;
 mod renewal;
+mod resuming;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -88,6 +89,8 @@ pub(super) struct Connection {
     account: Account,
     proof: Proof,
     mechanism: Mechanism,
+    /// Set if the login named a session.
+    attach_by: Option<Instant>,
     /// It comes from a link or a proxy, and needs no login.
     is_in_process: bool,
     /// The virtual host that the client wants to open, if a proxy has to serve it.
@@ -134,6 +137,7 @@ impl Connection {
             account: Account::default(),
             proof: Proof::Lasting,
             mechanism: Mechanism::Plain,
+            attach_by: None,
             is_in_process: false,
             proxied: None,
             listing: None,
@@ -164,7 +168,7 @@ impl Connection {
             let begun = self.has_begun_to_publish();
             self.show_flow();
             let wake = self.protocol.poll_timeout().map(|at| self.amqp.started + at);
-            let expires = self.expires();
+            let expires = self.expires().into_iter().chain(self.attach_deadline()).min();
             let sendable = self.sendable();
             let has_commands = !self.commands.is_empty();
             let uploads = upload.is_full();
@@ -239,6 +243,7 @@ impl Connection {
                     }
                     self.protocol.handle_timeout(now);
                     self.close_if_expired();
+                    self.close_if_unattached();
                     self.drain_events().await;
                 }
                 () = sleep_until(next_probe), if is_held => {

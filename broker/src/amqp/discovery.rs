@@ -10,6 +10,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::timeout;
 use understudy_node::{Door, RoleStatus, Shared};
 use understudy_protocol::discovery::{Announcement, KEEP_ALIVE, KEEP_ALIVE_INTERVAL, SESSIONS_CAPABILITY};
+use understudy_protocol::sasl::SESSION_LOGIN_CAPABILITY;
 use understudy_protocol::{FieldTable, FieldValue};
 use understudy_record::version::ClusterVersion;
 use understudy_record::{LogId, ReplicaName};
@@ -169,7 +170,10 @@ impl Discovery {
         let Config { name, cluster, known_hosts, .. } = &*self.config;
         let hosts = self.hosts(snapshot, tls);
         let capabilities = self.properties.get("capabilities").and_then(FieldValue::as_table).cloned();
-        let capabilities = capabilities.unwrap_or_default().with(SESSIONS_CAPABILITY, snapshot.sessions);
+        let capabilities = capabilities
+            .unwrap_or_default()
+            .with(SESSIONS_CAPABILITY, snapshot.sessions)
+            .with(SESSION_LOGIN_CAPABILITY, true);
         let mut server_properties = (self.properties.clone())
             .with("capabilities", FieldValue::Table(capabilities))
             .with("role", if snapshot.primary.as_ref() == Some(name) { "primary" } else { "backup" })

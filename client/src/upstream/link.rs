@@ -4,6 +4,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use understudy_protocol::discovery::{SESSIONS_CAPABILITY, redirected_set};
+use understudy_protocol::sasl::SessionLogin;
 use understudy_protocol::{
     ClientConfig, ClientConnection, ClientEnd, ClientEvent, FieldTable, Method, MethodId, ReplyCode,
 };
@@ -26,6 +27,18 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
 const STABLE_AFTER: Duration = Duration::from_secs(1);
 
 impl Upstream {
+    /// Like [`Self::close`], but drops the requests that have not taken effect, so it also ends a session that is blocked.
+    pub fn abort(&mut self) {
+        self.close();
+        self.session.abort();
+        if self.is_attached() {
+            self.drop_link();
+            if self.interrupt("the session is ended on a new link".to_owned(), None) {
+                self.dial();
+            }
+        }
+    }
+
     pub(super) fn handle_dialed(&mut self, dialed: io::Result<(Stream, u64)>) {
         let (stream, epoch) = match dialed {
             Ok(dialed) => dialed,
@@ -47,6 +60,9 @@ impl Upstream {
         };
         let mut link = Box::new(ClientConnection::new(self.origin.elapsed(), config));
         link.defer_open();
+        if let (Stage::Opened, Some(virtual_host)) = (self.stage, &self.virtual_host) {
+            link.set_session_login(SessionLogin::new(self.session_secret, virtual_host.clone()));
+        }
         self.renewal = Renewal::default();
         self.routing.iter_mut().for_each(|routing| routing.handle_new_link());
         self.attempted = Instant::now();
@@ -99,8 +115,8 @@ impl Upstream {
     fn handle_login_ended(&mut self, end: &ClientEnd, close: Option<Fault>) {
         match close {
             Some(fault) if let Some(set) = redirect_of(end) => self.handle_redirect(set, fault),
-            // The session's previous link may still count towards the limit. The reply code does not tell limits from
-            // revoked access.
+            // A full broker may have room later, and older ones apply every limit to a resume. The reply code does not tell
+            // limits from revoked access.
             Some(fault) if self.stage == Stage::Opened && is_connection_limit(&fault) => self.retry(end.to_string()),
             // The token may have expired, and a newer one has arrived during this login.
             Some(_) if self.renewal.is_unsent() => self.retry(end.to_string()),

@@ -1,5 +1,7 @@
 //! The methods by which a primary serves clients and administrators. On a replica they do nothing.
 
+use std::time::Duration;
+
 use understudy_protocol::{ChannelId, MethodId};
 use understudy_record::{Body, Index, Message, QueueId};
 
@@ -29,6 +31,12 @@ impl Core {
         self.on_primary(|primary| primary.connection_closed(id, out));
     }
 
+    /// The client has sent `connection.close`, and its earlier commands have been handled. Call it before
+    /// [`Self::wind_down`]: a session's no-ack deliveries that it has not reported are then requeued instead of dropped.
+    pub fn note_closed_by_client(&mut self, id: ConnectionId) {
+        self.on_primary(|primary| primary.note_closed_by_client(id));
+    }
+
     /// The connection's socket is gone. Returns whether its session is kept for a resume; otherwise close the connection.
     pub fn detach(&mut self, id: ConnectionId) -> bool {
         self.on_primary(|primary| primary.detach(id))
@@ -38,6 +46,16 @@ impl Core {
     /// until [`Self::lifted_holds`] has changed, and be checked again.
     pub fn must_wait(&self, id: ConnectionId, channel: ChannelId, command: &Command) -> bool {
         self.primary().is_some_and(|primary| primary.must_wait(Origin { connection: id, channel }, command))
+    }
+
+    /// Whether this secret belongs to a session of this user in this virtual host.
+    pub fn has_session(&self, info: &ConnectionInfo, secret: &[u8]) -> bool {
+        self.primary().is_some_and(|primary| primary.has_session(info, secret))
+    }
+
+    /// The caller could not serve clients for this long, which therefore does not count against absent sessions.
+    pub fn note_stall(&mut self, stall: Duration) {
+        self.on_primary(|primary| primary.note_stall(stall));
     }
 
     /// Grows whenever a session gives up its holds.

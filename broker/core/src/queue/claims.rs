@@ -1,5 +1,7 @@
 //! What the primary keeps in a queue for resumable sessions: holds, claims, and the commits that deliveries wait for.
 
+use std::cell::Cell;
+
 use understudy_record::Index;
 
 use crate::queue::Queue;
@@ -8,6 +10,8 @@ use crate::queue::Queue;
 pub(super) struct Restraints {
     /// The absent sessions that may still claim messages.
     holds: usize,
+    /// A request has had to wait for them.
+    is_awaited: Cell<bool>,
     /// Nothing is delivered before this record is committed.
     gate: Index,
     /// The last record that ended the queue's tracking.
@@ -23,7 +27,20 @@ impl Queue {
         self.holds() > 0
     }
 
+    /// Like [`Self::is_held`], for a request that then waits. That limits the hold to the grace period.
+    pub(crate) fn delays_request(&self) -> bool {
+        self.restraints.is_awaited.set(self.is_held());
+        self.is_held()
+    }
+
+    /// Whether its hold delays a request, or the enforcement of its length limit or TTL.
+    pub(crate) fn is_hold_harmful(&self) -> bool {
+        let has_limits = self.rules.limits.is_some() || self.rules.message_ttl.is_some();
+        self.restraints.is_awaited.get() || has_limits && !self.spec.exclusive
+    }
+
     pub(crate) fn hold(&mut self) {
+        *self.restraints.is_awaited.get_mut() &= self.restraints.holds > 0;
         self.restraints.holds += 1;
     }
 

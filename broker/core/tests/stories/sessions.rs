@@ -1,7 +1,10 @@
 //! What a session's client may not do. `broker/session/tests` has the conversations of well-behaved ones.
 
 use expect_test::expect;
-use understudy_core::{Attach, ChannelId, Command, ConnectionId, DeliveryTag, Outputs, Restore, SessionCommand};
+use understudy_core::{
+    Account, AdminCommand, Attach, ChannelId, Command, ConnectionId, ConnectionInfo, DeliveryTag, Limit, LimitOf,
+    Outputs, Restore, SessionCommand,
+};
 use understudy_protocol::{Claim, DeliveryId};
 use understudy_record::{Index, QueueId, Record};
 
@@ -72,11 +75,11 @@ fn another_user_or_an_earlier_attempt_is_refused_and_the_session_continues() {
     attach(&mut story, 3, "ben", 2);
     attach(&mut story, 4, "anna", 1);
     story.expect(expect![[r#"
-        log 15 Barrier
-        committed 15, confirmable 15
+        log 16 Barrier
+        committed 16, confirmable 16
         3/0 > connection.close 530 NOT_ALLOWED - the session has ended: it was closed, it was not resumed in time, or messages that it depends on were lost (0,0)
         4/0 > connection.close 530 NOT_ALLOWED - the session has been attached by a later attempt (0,0)
-        committed 15, confirmable 15
+        committed 16, confirmable 16
     "#]]);
     assert_eq!((story.core.sessions(), depths(&story)), ((1, 0), vec![(1, 1), (1, 0)]));
 }
@@ -87,7 +90,7 @@ fn a_claim_from_another_queue_ends_the_session() {
     attach(&mut story, 3, "anna", 2);
     let claim = claim(&story, "secret", 0);
     story.skip().say(3, 1, claim).expect(expect![[r#"
-        log 16 End { session: SessionId(Index(11)) }
+        log 17 End { session: SessionId(Index(11)) }
         3/1 > connection.close 530 NOT_ALLOWED - a claim names a queue that the session has not taken from (0,0)
     "#]]);
     assert_eq!((story.core.sessions(), depths(&story)), ((0, 0), vec![(2, 0), (1, 0)]));
@@ -100,7 +103,7 @@ fn a_claim_needs_the_read_permission_of_the_moment() {
     attach(&mut story, 3, "anna", 2);
     let claim = claim(&story, "a", 0);
     story.skip().say(3, 1, claim).expect(expect![[r#"
-        log 17 End { session: SessionId(Index(11)) }
+        log 18 End { session: SessionId(Index(11)) }
         3/1 > connection.close 320 CONNECTION_FORCED - the session cannot be resumed: ACCESS_REFUSED - access to queue 'a' in vhost '/' refused for user 'anna' (0,0)
     "#]]);
     story.say(1, 1, [get("a", "")]).expect(expect![[r#"
@@ -122,6 +125,7 @@ fn a_claim_beyond_the_delivery_mark_is_void() {
 #[test]
 fn attaching_again_and_again_does_not_prolong_a_hold() {
     let mut story = of_anna();
+    story.say(1, 1, [qos(1, false), consume("a", "waits", "")]);
     for generation in 2..5 {
         attach(&mut story, generation + 1, "anna", generation);
         story.wait(1500);
@@ -139,4 +143,71 @@ fn a_checkpoint_has_the_sessions() {
     assert!(text.contains("Failed { code: 403") && text.contains("Tracked"), "{text}");
     assert_eq!(from_checkpoint(&story.core).replicated_text(), text);
     assert_eq!(story.replica().replicated_text(), text);
+}
+
+const RESUMING: u64 = ConnectionId::FIRST_RESUMING.0;
+
+fn limit(of: LimitOf, limit: Limit, value: u64) -> AdminCommand {
+    AdminCommand::SetLimit { of, limit, value: Some(value) }
+}
+
+fn has_session(story: &Story, user: &str, secret: u8) -> bool {
+    let info = ConnectionInfo { user: user.to_owned(), account: Account::Recorded, ..ConnectionInfo::default() };
+    story.core.has_session(&info, &[secret; 32])
+}
+
+#[test]
+fn a_session_resumes_although_a_newcomer_has_reached_a_connection_limit() {
+    for of in [LimitOf::Vhost(short("/")), LimitOf::User(short("anna"))] {
+        let mut story = of_anna();
+        story.administer([limit(of, Limit::MaxConnections, 1)]);
+        let mut next = story.taken_over_by(story.replica());
+        assert!(next.enter(3, "anna", "/").enter(4, "anna", "/").take_text().contains("4 refused: 530"));
+        attach(&mut next, RESUMING, "anna", 2);
+        assert_eq!(next.say(RESUMING, 1, [start(1)]).core.sessions(), (1, 0));
+    }
+}
+
+#[test]
+fn a_session_keeps_its_channels_under_a_lowered_limit_and_gains_none() {
+    let mut story = of_anna();
+    story.open_channel(2, 2).administer([limit(LimitOf::User(short("anna")), Limit::MaxChannels, 1)]);
+    let mut story = story.taken_over_by(story.replica());
+    for generation in [2, 3] {
+        attach(&mut story, generation + 1, "anna", generation);
+        story.open_channel(generation + 1, 1).open_channel(generation + 1, 2).say(generation + 1, 1, [start(2)]);
+        assert_eq!(story.core.sessions(), (1, 0));
+    }
+    attach(&mut story, 5, "anna", 4);
+    assert!(!story.open_channel(5, 1).open_channel(5, 2).take_text().contains("connection.close 530"));
+    assert!(story.open_channel(5, 3).take_text().contains("connection.close 530"));
+}
+
+#[test]
+fn a_login_by_a_sessions_secret_is_good_for_nothing_else() {
+    let mut story = of_anna();
+    assert_eq!(
+        [("anna", 7), ("anna", 8), ("ben", 7)].map(|(user, secret)| has_session(&story, user, secret)),
+        [true, false, false]
+    );
+    let text = story.enter(RESUMING, "anna", "/").open_channel(RESUMING, 1).take_text();
+    assert!(text.contains("connection.close 530 NOT_ALLOWED - the connection has no session"), "{text}");
+    attach(&mut story, RESUMING + 1, "ben", 1);
+    assert!(story.take_text().contains("connection.close 530"));
+    assert_eq!(story.core.sessions(), (1, 0));
+}
+
+#[test]
+fn a_user_that_is_deleted_and_added_again_does_not_get_its_absent_sessions() {
+    let story = of_anna();
+    let mut next = story.taken_over_by(story.replica());
+    assert!(has_session(&next, "anna", 7));
+    next.administer([
+        AdminCommand::DeleteUser { name: short("anna") },
+        add_user("anna"),
+        permit("anna", "/", [".*"; 3]),
+    ]);
+    assert!(!has_session(&next, "anna", 7));
+    attach(&mut next, 3, "anna", 2);
+    assert!(next.take_text().contains("connection.close 530 NOT_ALLOWED - the session has ended"));
 }

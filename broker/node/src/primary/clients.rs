@@ -119,7 +119,9 @@ impl Clients {
         if !self.contains(id) {
             return true;
         }
-        if !answer && core.detach(id) {
+        if answer {
+            core.note_closed_by_client(id);
+        } else if core.detach(id) {
             self.connections.remove(&id);
             return true;
         }

@@ -55,6 +55,9 @@ const UNCOMMITTED_BYTES: usize = 64 << 20;
 /// Memory per resident message beside its body and properties: names, bookkeeping and its share of the read buffer.
 const MESSAGE_OVERHEAD_BYTES: u64 = 512;
 
+/// Turns are 20 ms apart at most. In a longer gap the process did not run, so sessions could not resume.
+const MAX_TURN_GAP: Duration = Duration::from_millis(250);
+
 pub(crate) struct PrimaryRole {
     replication: Primary,
     /// Outputs of the replication that have not been carried out yet.
@@ -77,6 +80,7 @@ pub(crate) struct PrimaryRole {
     allowance: Allowance,
     switchover: Option<Switchover>,
     since: Duration,
+    last_turn: Duration,
     /// Clients are refused, because another primary may exist (rule 6).
     is_isolated: bool,
     has_committed: bool,
@@ -157,6 +161,7 @@ impl PrimaryRole {
             allowance: Allowance::default(),
             switchover: None,
             since: cx.now,
+            last_turn: cx.now,
             is_isolated: false,
             has_committed: false,
             login_version: None,
@@ -393,6 +398,9 @@ impl PrimaryRole {
     }
 
     pub(crate) fn begin_settle(&mut self, cx: &mut Context) {
+        if let Some(stall) = cx.now.checked_sub(std::mem::replace(&mut self.last_turn, cx.now) + MAX_TURN_GAP) {
+            cx.core.note_stall(stall);
+        }
         cx.core.set_switchover(self.is_giving_up_role(cx));
         cx.core.set_serving(self.has_committed && !self.is_isolated && !cx.core.is_sealed());
         self.jobs.wake_parked(&cx.core);

@@ -149,6 +149,9 @@ impl Session {
     fn handle_done(&mut self, done: &session::Done) {
         self.committed = self.committed.max(done.committed);
         while let Some(entry) = self.in_flight.pop_up_to(done.committed) {
+            if self.stamps_all && matches!(entry.command, Command::Publish { .. }) {
+                self.stamped = entry.sequence;
+            }
             self.note_committed(entry);
         }
         let mut acks: Vec<(ChannelId, basic::Ack)> = Vec::new();
@@ -174,6 +177,7 @@ impl Session {
         }
         self.outcomes_received += 1;
         let id = ChannelId(channel);
+        self.stamps_all |= id == ChannelId::CONNECTION && self.phase == Phase::Attached;
         let Some(channel) = self.channels.get_mut(&id) else { return };
         let (is_open, call) = (!channel.is_closing(), channel.call.as_mut().filter(|call| call.sequence == sequence));
         match (kind, call) {

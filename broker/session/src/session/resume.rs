@@ -23,6 +23,10 @@ impl Session {
             // The session has ended, and a delayed copy of its first attach has opened an empty one with the same secret.
             return self.fail(Fault::new(ReplyCode::ConnectionForced, MethodId::NONE, "the session has ended"));
         }
+        if ok.sequence < self.stamped {
+            let text = "the session has ended: the brokers have lost committed messages, as after a restore from an older copy";
+            return self.fail(Fault::new(ReplyCode::ConnectionForced, MethodId::NONE, text));
+        }
         let resumed = self.id.replace(ok.session).is_some();
         self.phase = Phase::Restoring { opening: self.channels.len(), stamped: ok.sequence, resumed };
         if let Some(link) = &mut self.link {
@@ -60,7 +64,8 @@ impl Session {
         for consumer in consumers.values() {
             link.send_method(
                 id,
-                &session::RestoreConsumer { paused: channel.is_closing(), ..(*consumer).clone() }.into(),
+                &session::RestoreConsumer { paused: channel.is_closing() || self.is_aborted, ..(*consumer).clone() }
+                    .into(),
             );
         }
 
@@ -90,6 +95,9 @@ impl Session {
         self.phase = Phase::Attached;
         self.send_uncounted(ChannelId::CONNECTION, session::Start { sequence: self.sequence });
         self.events.push_back(SessionEvent::Attached { id: self.id.unwrap_or_default(), resumed });
+        if self.is_aborted {
+            return self.send_close();
+        }
         self.unblock();
         let started_at = self.sequence;
         for entry in self.in_flight.take_all() {

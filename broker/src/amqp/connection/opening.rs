@@ -23,12 +23,17 @@ impl Connection {
             self.amqp.logins.refuse(&self.peer, "", &error).await;
             return self.protocol.refuse_authentication(self.now(), &error);
         };
+        let (session, response) = sasl::SessionLogin::split(response);
         let outcome = match &self.peer.certificate_name {
             Some(name) if mechanism.as_bytes() == sasl::EXTERNAL.as_bytes() => self.amqp.verify_certificate(name),
             _ => match sasl::parse(mechanism.as_bytes(), &response) {
                 Ok(credentials) => {
+                    let outcome = match session {
+                        Some(session) => Box::pin(self.verify_resume(credentials, session)).await,
+                        None => Box::pin(self.amqp.verify(&self.peer, credentials)).await,
+                    };
                     // Without an answer the handshake runs out of time.
-                    let Some(outcome) = Box::pin(self.amqp.verify(&self.peer, credentials)).await else { return };
+                    let Some(outcome) = outcome else { return };
                     outcome
                 }
                 Err(error) => {
@@ -56,7 +61,7 @@ impl Connection {
     }
 
     pub(super) async fn open(&mut self, virtual_host: &ShortStr) {
-        if self.needs_proxy(virtual_host).await {
+        if !self.is_resuming() && self.needs_proxy(virtual_host).await {
             self.proxied = Some(virtual_host.detached());
             return;
         }

@@ -107,6 +107,7 @@ impl Primary {
         let is_of_user =
             |_, it: &Connection| it.info.account != Account::Elsewhere && it.info.user.as_bytes() == name.as_bytes();
         let closed = self.end_connections(is_of_user, out);
+        self.links.note_user_deleted(name);
         let gate = self.state.write(Record::Admin(Admin::UserDelete { name: name.clone() }), out);
         self.closes.force_after(gate, closed, error::deleted("user", name));
     }

@@ -82,7 +82,7 @@ impl Primary {
         self.authorize_move(&running.request)?;
         let source = self.move_source(running)?;
         // The ready messages of a held queue include those that sessions are about to claim.
-        if source.is_held() {
+        if source.delays_request() {
             return Ok(MoveProgress::Waiting);
         }
         let Move { request: MoveRequest { target, selection, .. }, epoch, scan, batch, .. } = running;
@@ -268,7 +268,7 @@ impl Primary {
         let (messages, bytes) = routing.incoming(destination.id);
         if destination.overflows(messages + 1, bytes + message.body_bytes()) {
             // Consumers can take this batch's messages only once it is committed.
-            return Err(match messages > 0 || destination.is_held() {
+            return Err(match messages > 0 || destination.delays_request() {
                 true => Stay::Postponed,
                 false => SkipReason::Full(destination.spec.name.clone()).into(),
             });

@@ -12,7 +12,7 @@ use understudy_record::{Index, QueueId, ShortStr};
 
 use self::single_active::SingleActive;
 use crate::bounds::MAX_LOOK_AHEAD;
-use crate::command::{REPLY_TO, is_reply_queue};
+use crate::command::{ConnectionId, REPLY_TO, is_reply_queue};
 use crate::inspection::ConsumerDescription;
 use crate::primary::consumers::turns::{ByPriority, Place, Turns};
 use crate::primary::session::connection::Channel;
@@ -144,6 +144,11 @@ impl Consumers {
 
     pub(crate) fn has_any(&self, queue: QueueId) -> bool {
         self.queues.get(&queue).is_some_and(|queue| !queue.all.is_empty())
+    }
+
+    /// Whether the queue has a consumer on another connection than `own`.
+    pub(crate) fn has_other(&self, queue: QueueId, own: Option<ConnectionId>) -> bool {
+        self.of_queue(queue).filter_map(|id| self.by_id.get(&id)).any(|it| Some(it.spec.origin.connection) != own)
     }
 
     /// Whether a consumer may be able to take the queue's next message.

@@ -1,5 +1,8 @@
 //! Logs what a session's commands have done, so that none is repeated after a resume. These do nothing for other connections.
 
+use std::time::Duration;
+
+use understudy_protocol::ChannelId;
 use understudy_record::{Outcome, OutcomeKind, ShortStr, Stamp};
 
 use crate::command::ConnectionId;
@@ -9,6 +12,9 @@ use crate::primary::session::origin::Origin;
 
 /// Received outcomes that an idle session keeps. All sessions together then stay within the limit for the cluster.
 const MAX_RECEIVED_OUTCOMES: u64 = 4;
+
+/// Between a busy session's markers. Each costs a record and two frames.
+const MARKER_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Primary {
     /// Stamps the current command before its next record. Returns whether it belongs to a session.
@@ -50,6 +56,25 @@ impl Primary {
         if stored.is_some_and(|stored| link.received >= stored.received + MAX_RECEIVED_OUTCOMES) {
             self.arm_stamp_at(origin, 0, Vec::new);
             self.state.write_armed_stamp(out);
+        }
+    }
+
+    /// Lets the client recognise a log that has been rolled back, as by a restore from a copy of the volumes. Call it before
+    /// reporting progress.
+    ///
+    /// Every publish is stamped by then, so the client refuses an `attach-ok` below its last committed one. Other commands are
+    /// covered by *markers*: outcomes on channel 0, which the client counts and a resume must find in the log.
+    pub(in crate::primary) fn mark_progress(&mut self, id: ConnectionId, out: &mut Outputs) {
+        let Some(link) = self.sessions.link_mut(id) else { return };
+        let needs_marker = std::mem::take(&mut link.has_commands) && link.marker_due <= self.cx.time.steady;
+        if needs_marker {
+            link.marker_due = self.cx.time.steady + MARKER_INTERVAL;
+        }
+        if std::mem::take(&mut link.has_unstamped_publish) || needs_marker {
+            let marker = || Vec::from_iter(needs_marker.then_some(OutcomeKind::Applied { count: 0 }));
+            self.arm_stamp_at(Origin { connection: id, channel: ChannelId::CONNECTION }, 0, marker);
+            self.state.write_armed_stamp(out);
+            self.announce_outcomes(id);
         }
     }
 

@@ -101,6 +101,10 @@ impl Primary {
             let in_session = (is_returned || self.direct_replies.recipient(&message).is_some())
                 && self
                     .arm_stamp(origin, || Vec::from_iter(is_returned.then_some(OutcomeKind::Returned { position: 0 })));
+            self.sessions
+                .link_mut(origin.connection)
+                .into_iter()
+                .for_each(|it| it.has_unstamped_publish |= !in_session);
             self.drop_unrouted(message, is_returned && !in_session, out)
                 .into_iter()
                 .for_each(|it| origin.emit(it, out));

@@ -33,7 +33,7 @@ impl Primary {
     }
 
     /// A session's client has received the channel's no-ack deliveries up to the tag. The channel may have failed since.
-    pub(super) fn dequeue_taken(&mut self, origin: Origin, up_to: DeliveryTag) {
+    pub(in crate::primary) fn dequeue_taken(&mut self, origin: Origin, up_to: DeliveryTag) {
         let Some(was_full) = self.sessions.find_channel(origin).map(|channel| channel.is_full()) else { return };
         while let Some(taken) = self.sessions.channel(origin).deliveries.pop_reported(up_to) {
             self.note_settled(taken.queue, taken.index, Settlement::Dequeue);

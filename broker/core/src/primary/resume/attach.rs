@@ -1,19 +1,23 @@
 //! `session.attach`: opens a session, or moves one to a new connection.
 
+use std::time::Duration;
+
 use sha2::{Digest, Sha256};
 use understudy_protocol::{ChannelId, MethodId};
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::{Record, SessionChange, SessionId, SessionKey};
+use understudy_record::{Record, SessionChange, SessionId, SessionKey, VhostId};
 
 use crate::bounds::{MAX_SESSION_TIMEOUT, MAX_SESSIONS, SESSIONS_SINCE};
-use crate::command::{Account, Attach, ConnectionId};
+use crate::command::{Account, Attach, ConnectionId, ConnectionInfo};
 use crate::effect::{EffectKind, Outputs, SessionEffect};
 use crate::error::{self, Failure, not_allowed};
 use crate::primary::Primary;
+use crate::primary::resume::commands::UNKNOWN_CHANNELS;
 use crate::primary::session::admission::check_connection_limits;
 use crate::primary::session::connection::Connection;
 use crate::primary::session::links::Link;
 use crate::primary::session::origin::Origin;
+use crate::state::sessions::StoredSession;
 
 const SECRET_BYTES: usize = 32;
 
@@ -21,16 +25,20 @@ impl Primary {
     pub(super) fn attach(&mut self, id: ConnectionId, attach: &Attach, out: &mut Outputs) -> Result<(), Failure> {
         let Some(connection) = self.sessions.get(id) else { return Ok(()) };
         self.check_attach(connection, attach)?;
-        let key = key_of(connection, &attach.secret);
+        let key = key_of(&connection.info, connection.vhost, &attach.secret);
         let Attach { generation, timeout_ms, received, .. } = *attach;
-        let (session, change) = match self.state.session_table().find(&key) {
+        let (session, change) = match self.find_session(&connection.info, &key) {
             Some((_, stored)) if generation <= stored.generation && !is_broken(Variant::NoGeneration) => {
                 return Err(not_allowed("the session has been attached by a later attempt"));
             }
             Some((session, stored)) if (stored.received..=stored.outcome_count()).contains(&received) => {
                 (session, SessionChange::Attach { session, generation })
             }
-            None if !attach.resume && received == 0 => {
+            None if !attach.resume
+                && received == 0
+                && !id.is_resuming()
+                && self.state.session_table().find(&key).is_none() =>
+            {
                 let others = || self.sessions.iter().filter(|(other, _)| *other != id).map(|(_, other)| other);
                 check_connection_limits(&connection.info, connection.vhost, others, &self.state)?;
                 if self.state.session_table().len() >= MAX_SESSIONS {
@@ -43,9 +51,14 @@ impl Primary {
                 return Ok(());
             }
         };
+        let earlier = self.links.connection_of(session);
+        let channel_allowance = match (&change, earlier.and_then(|earlier| self.sessions.link_mut(earlier))) {
+            (SessionChange::Open { .. }, _) => 0,
+            (_, earlier) => earlier.map_or(UNKNOWN_CHANNELS, |link| link.channel_allowance),
+        };
         let attached_at = self.state.write(Record::Session(change), out);
         self.hold_queues(session);
-        if let Some(earlier) = self.links.connection_of(session) {
+        if let Some(earlier) = earlier {
             self.supersede(earlier, id, out);
         }
         self.links.note_attached(session, id, attached_at, &self.cx);
@@ -64,10 +77,27 @@ impl Primary {
             claims: 0,
             has_outcomes: false,
             is_active: false,
+            marker_due: Duration::ZERO,
+            has_commands: false,
+            has_unstamped_publish: false,
+            channel_allowance,
+            is_closed_by_client: false,
         }));
         self.announce_outcomes(id);
         self.links.notify_after(self.state.last_index(), id, SessionEffect::Attached { session, sequence });
         Ok(())
+    }
+
+    pub(crate) fn has_session(&self, info: &ConnectionInfo, secret: &[u8]) -> bool {
+        let vhost = self.state.vhosts().named(&info.vhost);
+        vhost.is_some_and(|vhost| self.find_session(info, &key_of(info, vhost.id, secret)).is_some())
+    }
+
+    /// A user that was deleted and added again does not get the sessions that were absent at the deletion.
+    fn find_session(&self, info: &ConnectionInfo, key: &SessionKey) -> Option<(SessionId, &StoredSession)> {
+        let is_orphan =
+            |id| info.account != Account::Elsewhere && self.links.has_outlived_user(id, info.user.as_bytes());
+        self.state.session_table().find(key).filter(|(id, _)| !is_orphan(*id))
     }
 
     fn check_attach(&self, connection: &Connection, attach: &Attach) -> Result<(), Failure> {
@@ -109,11 +139,11 @@ impl Primary {
 }
 
 /// Another user or virtual host gets another key from the same secret, and so finds no session.
-fn key_of(connection: &Connection, secret: &[u8]) -> SessionKey {
+fn key_of(info: &ConnectionInfo, vhost: VhostId, secret: &[u8]) -> SessionKey {
     let hash = Sha256::new()
         .chain_update(secret)
-        .chain_update(connection.vhost.0.0.to_be_bytes())
-        .chain_update([u8::from(connection.info.account == Account::Elsewhere)])
-        .chain_update(&connection.info.user);
+        .chain_update(vhost.0.0.to_be_bytes())
+        .chain_update([u8::from(info.account == Account::Elsewhere)])
+        .chain_update(&info.user);
     SessionKey(hash.finalize().into())
 }

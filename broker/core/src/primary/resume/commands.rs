@@ -13,10 +13,13 @@ use crate::primary::session::origin::{Caller, Origin};
 /// Far more than a session can reach, and far from overflowing.
 pub(super) const MAX_NUMBER: u64 = 1 << 62;
 
+/// The channel allowance of a session from an earlier primary, until it has resumed.
+pub(super) const UNKNOWN_CHANNELS: usize = usize::MAX;
+
 impl Primary {
     pub(crate) fn handle(&mut self, origin: Origin, command: Command, out: &mut Outputs) {
         let Some(connection) = self.sessions.get(origin.connection).filter(|it| !it.failed) else { return };
-        if connection.link.is_none() && !matches!(command, Command::Session(_)) {
+        if connection.link.is_none() && !matches!(command, Command::Session(_)) && !origin.connection.is_resuming() {
             return self.execute(origin, command, out);
         }
         let (caller, method) = (Caller { origin, vhost: connection.vhost }, method_id(&command));
@@ -30,6 +33,7 @@ impl Primary {
     /// written. A session whose rejections are not dead-lettered yet is told later.
     pub(crate) fn report_progress(&mut self, out: &mut Outputs) {
         for id in self.links.take_active() {
+            self.mark_progress(id, out);
             let Some(link) = self.sessions.link_mut(id) else { continue };
             let origin = Origin { connection: id, channel: ChannelId::CONNECTION };
             match self.dead_letters.gate_of(origin, &self.state).zip(link.sequence) {
@@ -94,6 +98,11 @@ impl Primary {
         if !(stamped..MAX_NUMBER).contains(&sequence) {
             return Err(not_allowed(format!("the session has reached command {stamped}, not {sequence}")));
         }
+        let channels = self.sessions.get(origin.connection).map_or(0, |connection| connection.channels().len());
+        let link = self.sessions.link_mut(origin.connection).filter(|link| link.channel_allowance == UNKNOWN_CHANNELS);
+        link.into_iter().for_each(|link| link.channel_allowance = channels);
+        // Claimed no-ack deliveries have arrived, and their `session.taken` may come behind a blocked publish.
+        self.dequeue_sent(origin.connection);
         let held = self.links.note_present(session, &self.cx);
         let is_left_over = |id: &QueueId| {
             !self.consumers.has_any(*id) && self.state.queue(*id).is_some_and(|queue| is_reply_queue(&queue.spec.name))
@@ -132,7 +141,7 @@ impl Primary {
 
     fn note_handled(&mut self, id: ConnectionId, sequence: u64, out: &mut Outputs) -> Result<(), Failure> {
         let Some(link) = self.sessions.link_mut(id) else { return Ok(()) };
-        link.sequence = Some(sequence);
+        link.has_commands = link.sequence.replace(sequence).is_some();
         if !std::mem::replace(&mut link.is_active, true) {
             self.links.note_active(id);
         }

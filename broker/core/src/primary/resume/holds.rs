@@ -25,10 +25,12 @@ impl Primary {
         let is_held = |name: &ShortStr| {
             let queue =
                 self.state.queue_named(connection.vhost, if name.is_empty() { &channel.last_queue } else { name });
-            queue.is_some_and(|queue| queue.is_held() && !self.sessions.is_locked(queue.id, Some(origin)))
+            queue.is_some_and(|queue| !self.sessions.is_locked(queue.id, Some(origin)) && queue.delays_request())
         };
         let may_refuse = |id: &QueueId, messages: usize, bytes: u64| {
-            self.state.queue(*id).is_some_and(|queue| queue.is_held() && queue.refuses(messages as u64, bytes))
+            self.state
+                .queue(*id)
+                .is_some_and(|queue| queue.is_held() && queue.refuses(messages as u64, bytes) && queue.delays_request())
         };
         match command {
             _ if connection.link.as_ref().is_some_and(|link| link.sequence.is_none()) => false,

@@ -52,19 +52,42 @@ impl Primary {
 
     /// Ends the connection's session, if it has one. This precedes the release of what the connection holds, so that no log
     /// has the session without it.
+    ///
+    /// Unless the client has said which no-ack deliveries have arrived, all that were sent count, as on any other connection.
+    /// Its reports may be stuck behind a blocked publish, so a requeue could repeat any number of messages.
     pub(crate) fn end_session_of(&mut self, id: ConnectionId, out: &mut Outputs) {
         if let Some(link) = self.sessions.get_mut(id).and_then(|connection| connection.link.take()) {
             self.end_session(link.session, out);
+            if !link.is_closed_by_client {
+                self.dequeue_sent(id);
+            }
         }
+    }
+
+    pub(crate) fn note_closed_by_client(&mut self, id: ConnectionId) {
+        self.sessions.link_mut(id).into_iter().for_each(|link| link.is_closed_by_client = true);
+    }
+
+    /// Dequeues the no-ack deliveries that the connection has been sent or has claimed.
+    pub(super) fn dequeue_sent(&mut self, connection: ConnectionId) {
+        let channels = self.sessions.get(connection).into_iter().flat_map(|it| it.channels());
+        let sent: Vec<_> = channels.map(|(number, channel)| (*number, channel.sent_up_to())).collect();
+        sent.into_iter().for_each(|(channel, up_to)| self.dequeue_taken(Origin { connection, channel }, up_to));
     }
 
     /// Does one step's share. Returns whether it ended any session.
     pub(crate) fn expire_sessions(&mut self, out: &mut Outputs) -> bool {
         for expired in 0..MAX_EXPIRIES_PER_STEP {
-            let Some(session) = self.links.pop_expired(&self.cx) else { return expired > 0 };
+            let is_wanted =
+                |id, own| self.state.queue(id).is_some_and(Queue::is_hold_harmful) || self.consumers.has_other(id, own);
+            let Some(session) = self.links.pop_expired(is_wanted, &self.cx) else { return expired > 0 };
             self.evict_session(session, error::connection_forced("the session was not resumed in time"), out);
         }
         true
+    }
+
+    pub(crate) fn note_stall(&mut self, stall: Duration) {
+        self.links.note_stall(stall, &self.cx);
     }
 
     /// Ends a session, whether or not it has a connection.

@@ -37,9 +37,9 @@ impl Admission {
     ) -> Result<(), Failure> {
         let vhost = state.vhosts().named(&info.vhost).filter(|vhost| vhost.id.0 <= self.promoted_at.max(cx.committed));
         let vhost = vhost.ok_or_else(|| error::no_vhost(&info.vhost))?;
-        // A connection whose socket is gone does not count here, because this one may be about to resume its session.
+        // A connection whose socket is gone does not count here, because an older client does not say that it will resume.
         let others = || sessions.of_clients().map(|(_, it)| it).filter(|it| !it.is_detached);
-        if !id.is_internal() {
+        if !id.is_internal() && !id.is_resuming() {
             check_connection_limits(&info, vhost.id, others, state)?;
         }
         let is_permitted = |user: ShortStr| state.accounts().permission(&user, vhost.id).is_some();
@@ -130,12 +130,15 @@ pub(crate) fn check_connection_limits<'a, I: Iterator<Item = &'a Connection>>(
     Ok(())
 }
 
-/// Fails if the connection's user has reached the limit of channels.
+/// Fails if the connection's user has reached the limit of channels. A resuming session keeps the channels that it had.
 pub(crate) fn check_channel_limit(id: ConnectionId, sessions: &Sessions, state: &State) -> Result<(), Failure> {
-    let Some(Connection { info, .. }) = sessions.get(id).filter(|_| state.accounts().has_users() && !id.is_internal())
-    else {
+    let Some(connection) = sessions.get(id).filter(|_| state.accounts().has_users() && !id.is_internal()) else {
         return Ok(());
     };
+    let Connection { info, link, channels, .. } = connection;
+    if link.as_ref().is_some_and(|link| link.sequence.is_none() && channels.len() < link.channel_allowance) {
+        return Ok(());
+    }
     let Some(limit) = stored_user(state, info).and_then(|user| user.limits.max_channels) else { return Ok(()) };
     let of_user = sessions.of_clients().filter(|(_, other)| other.info.is_same_user(info));
     let open: usize = of_user.map(|(_, other)| other.channels.len()).sum();

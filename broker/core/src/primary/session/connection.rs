@@ -111,6 +111,7 @@ impl Connection {
 
     pub(crate) fn open_channel(&mut self, channel: ChannelId) {
         self.channels.entry(channel).or_default();
+        self.link.iter_mut().for_each(|link| link.channel_allowance = link.channel_allowance.max(self.channels.len()));
     }
 
     /// Checks a command's permissions. `None` if its channel is closed or closing, so that the command is to be ignored.

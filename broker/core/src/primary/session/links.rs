@@ -1,12 +1,12 @@
 //! The primary's side of resumable sessions: which connection each one has, how long it may be without one, and the notices
 //! that wait for a commit.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use hashbrown::HashMap;
 use understudy_protocol::ChannelId;
-use understudy_record::{Index, QueueId, SessionId};
+use understudy_record::{Index, QueueId, SessionId, ShortStr};
 
 use crate::bounds::RESUME_GRACE;
 use crate::collections::timers::Timers;
@@ -31,6 +31,16 @@ pub(crate) struct Link {
     pub(crate) has_outcomes: bool,
     /// Its progress has to be reported.
     pub(crate) is_active: bool,
+    /// When a command next causes a marker.
+    pub(crate) marker_due: Duration,
+    /// A command has been handled since the last report of progress.
+    pub(crate) has_commands: bool,
+    /// One of those is a publish that has no stamp.
+    pub(crate) has_unstamped_publish: bool,
+    /// The channels that it may restore whatever the user's limit is: the most that it has had.
+    pub(crate) channel_allowance: usize,
+    /// The client has sent `connection.close`, and before that has reported all no-ack deliveries that it has received.
+    pub(crate) is_closed_by_client: bool,
 }
 
 #[derive(Debug, Default)]
@@ -42,6 +52,8 @@ pub(crate) struct Links {
     deadlines: Timers<SessionId, Duration>,
     /// When an inherited session last made progress. Thousands of them take longer than the grace period together.
     last_progress: Duration,
+    /// Users deleted while sessions were absent. The log does not say whose an inherited session is.
+    deleted_users: BTreeSet<Vec<u8>>,
     /// The number of absent sessions that hold queues.
     holders: usize,
     lifts: u64,
@@ -70,7 +82,11 @@ struct Absence {
 /// A session's further attaches gain it no time, so a client that never restores cannot hold a queue for ever.
 const TIMED_ATTACHES: u32 = 3;
 
+/// How often a session past its grace period is checked for clients that wait for its queues.
+const RECHECK: Duration = Duration::from_millis(100);
+
 impl Absence {
+    /// The session ends then if another client waits for it, and otherwise at its timeout.
     fn deadline(&self, last_progress: Duration) -> Duration {
         let full = self.since + self.timeout;
         let waited_from = if self.is_inherited { self.since.max(last_progress) } else { self.since };
@@ -124,6 +140,19 @@ impl Links {
         self.absent.get_mut(&session).into_iter().for_each(|absence| absence.is_inherited = true);
     }
 
+    pub(crate) fn note_user_deleted(&mut self, name: &ShortStr) {
+        if self.absent.keys().any(|session| !self.connections.contains_key(session)) {
+            self.deleted_users.insert(name.as_bytes().to_vec());
+        } else {
+            self.deleted_users.clear();
+        }
+    }
+
+    /// Whether the user was deleted before the session had attached to this primary. That has ended all other sessions.
+    pub(crate) fn has_outlived_user(&self, session: SessionId, user: &[u8]) -> bool {
+        !self.connections.contains_key(&session) && self.deleted_users.contains(user)
+    }
+
     /// Makes an absent session hold these queues. Returns `false` if it holds its queues already, or has none.
     pub(crate) fn hold(&mut self, session: SessionId, queues: &[QueueId], holds_shared: bool) -> bool {
         let absence = self.absent.get_mut(&session).filter(|absence| absence.held.is_empty() && !queues.is_empty());
@@ -164,8 +193,18 @@ impl Links {
         self.absent.values_mut().for_each(|absence| absence.since = cx.time.steady);
     }
 
+    pub(crate) fn note_stall(&mut self, stall: Duration, cx: &Context) {
+        let since = self.absent.values_mut().map(|absence| &mut absence.since);
+        since.chain([&mut self.last_progress]).for_each(|since| *since = cx.time.steady.min(*since + stall));
+    }
+
     /// The next session that has been absent for too long. The time that it waits for this primary does not count.
-    pub(crate) fn pop_expired(&mut self, cx: &Context) -> Option<SessionId> {
+    /// `is_wanted` says whether anybody but the given connection waits for a queue.
+    pub(crate) fn pop_expired(
+        &mut self,
+        is_wanted: impl Fn(QueueId, Option<ConnectionId>) -> bool,
+        cx: &Context,
+    ) -> Option<SessionId> {
         let now = cx.time.steady;
         while cx.is_serving
             && let Some(session) = self.deadlines.pop_due(now)
@@ -174,8 +213,12 @@ impl Links {
             if absence.attached_at > cx.committed {
                 absence.note_progress(now, &mut self.last_progress);
             }
+            let (timeout, own) = (absence.since + absence.timeout, self.connections.get(&session).copied());
             match absence.deadline(self.last_progress) {
                 deadline if deadline > now => self.deadlines.set(session, Some(deadline)),
+                _ if timeout > now && !absence.held.iter().any(|queue| is_wanted(*queue, own)) => {
+                    self.deadlines.set(session, Some(timeout.min(now + RECHECK)));
+                }
                 _ => return Some(session),
             }
         }
