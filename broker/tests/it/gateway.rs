@@ -6,6 +6,7 @@ mod handshake;
 mod lifecycle;
 mod limits;
 mod process;
+mod resuming;
 mod tokens;
 
 use std::time::Instant;

@@ -8,7 +8,7 @@ use understudy_session::Request::{self, CloseChannel, OpenChannel};
 use crate::pair::{Fault, Pair};
 use crate::requests::*;
 
-fn check(clients: u8, conversation: impl Fn(&mut Pair) -> Vec<String>, expected: &Expect) {
+pub(crate) fn check(clients: u8, conversation: impl Fn(&mut Pair) -> Vec<String>, expected: &Expect) {
     let run = |faults: &[(usize, Fault)]| {
         let mut pair = Pair::new(clients);
         pair.faults = faults.iter().copied().collect();
@@ -304,4 +304,38 @@ fn a_failed_get_requeues_no_message_that_has_arrived() {
     pair.may_commit = true;
     assert_eq!(pair.say(0, 1, []), "1 is b; channel error 404");
     assert_eq!(pair.queues(), "q 0/0");
+}
+
+#[test]
+fn a_close_reports_the_error_of_an_earlier_publish() {
+    let conversation = |pair: &mut Pair| {
+        vec![
+            pair.say(0, 1, [declare("q")]),
+            pair.say(0, 1, [publish_to_missing_exchange(), publish("q", "a"), CloseChannel]),
+            pair.say(0, 1, [OpenChannel, count("q")]),
+        ]
+    };
+    check(1, conversation, &expect!["q has 0\nchannel closed; channel error 404\nq has 0\nqueues: q 0/0\n"]);
+}
+
+#[test]
+fn the_deliveries_of_a_cancelled_consumer_count_towards_the_channels_prefetch() {
+    let conversation = |pair: &mut Pair| {
+        let shared = call(basic::Qos { prefetch_count: 1, global: true, ..Default::default() });
+        vec![
+            pair.say(0, 1, [declare("q"), shared, publish("q", "a"), publish("q", "b"), consume("q", false)]),
+            pair.say(0, 1, [cancel(), consume("q", false)]),
+            pair.say(0, 1, [ack(1, false)]),
+        ]
+    };
+    check(
+        1,
+        conversation,
+        &expect![[r#"
+        1 is a; basic.consume-ok; basic.qos-ok; q has 0
+        basic.cancel-ok; basic.consume-ok
+        2 is b
+        queues: q 0/1
+    "#]],
+    );
 }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use understudy_core::RESUME_GRACE;
+use understudy_core::{AdminCommand, Limit, LimitOf, RESUME_GRACE};
 use understudy_protocol::{BasicProperties, ChannelId, FieldTable, Publish, confirm, tx};
-use understudy_record::{Index, Record, SessionChange};
+use understudy_record::{ApplyTo, Index, PolicySpec, Record, SessionChange};
 use understudy_session::Request::{self, OpenChannel};
 use understudy_session::{MAX_BUFFERED_REQUESTS, Session, SessionConfig};
 
@@ -197,4 +197,100 @@ fn a_session_resumes_without_the_unreplicated_messages_of_a_shared_queue() {
     pair.fail_over(Index(0));
     assert_eq!(pair.say(0, 1, [ack(1, false), get("q", true), get("own", true)]), "got c; got d");
     assert_eq!(pair.queues(), "own 0/0; q 0/0");
+}
+
+#[test]
+fn a_session_that_nobody_waits_for_has_its_whole_timeout_after_a_failover() {
+    for (absence, expected) in [(TIMEOUT - MOMENT, "q has 0"), (TIMEOUT, "failed 320")] {
+        let mut pair = holding();
+        pair.clients[0].is_away = true;
+        pair.fail_over(Index(0));
+        pair.wait(RESUME_GRACE);
+        pair.wait(absence - RESUME_GRACE);
+        pair.clients[0].is_away = false;
+        assert_eq!(pair.say(0, 1, [count("q")]), expected);
+    }
+}
+
+#[test]
+fn a_client_that_begins_to_wait_after_the_grace_period_is_served_promptly() {
+    let mut pair = holding();
+    pair.clients[0].is_away = true;
+    pair.fail_over(Index(0));
+    pair.wait(MOMENT);
+    pair.wait(RESUME_GRACE);
+    assert_eq!(pair.say(1, 1, [get("q", false)]), "");
+    pair.wait(RESUME_GRACE / 10);
+    assert_eq!(pair.say(1, 1, []), "got a again");
+}
+
+#[test]
+fn the_time_in_which_the_primary_does_not_run_is_no_part_of_the_grace_period() {
+    let mut pair = holding();
+    pair.clients[0].is_away = true;
+    pair.fail_over(Index(0));
+    assert_eq!(pair.say(1, 1, [get("q", false)]), "");
+    pair.wait(RESUME_GRACE - MOMENT);
+    pair.core.note_stall(RESUME_GRACE / 2);
+    pair.wait(RESUME_GRACE / 2);
+    assert_eq!(pair.say(1, 1, []), "");
+    pair.wait(MOMENT);
+    assert_eq!(pair.say(1, 1, []), "got a again");
+}
+
+#[test]
+fn no_session_resumes_on_a_copy_that_lacks_its_committed_work() {
+    let unroutable = || Request::Publish(Publish { mandatory: false, ..message("none", "x") });
+    let cases = [
+        (Duration::ZERO, vec![], "q has 0"),
+        (Duration::ZERO, vec![publish("q", "b")], "failed 320"),
+        (Duration::ZERO, vec![unroutable()], "failed 320"),
+        (Duration::from_secs(1), vec![ack(1, false)], "failed 320"),
+    ];
+    for (pause, lost, expected) in cases {
+        let mut pair = holding();
+        let copied = pair.log.len();
+        pair.wait(pause);
+        pair.say(0, 1, lost);
+        pair.log.truncate(copied);
+        pair.fail_over(Index(0));
+        assert_eq!(pair.say(0, 1, [count("q")]), expected);
+    }
+}
+
+#[test]
+fn a_publish_that_no_queue_took_is_not_mistaken_for_a_loss() {
+    let mut pair = holding();
+    pair.say(0, 1, [Request::Publish(Publish { mandatory: false, ..message("none", "x") })]);
+    pair.fail_over(Index(0));
+    assert_eq!(pair.say(0, 1, [count("q")]), "q has 0");
+}
+
+#[test]
+fn policies_and_limits_on_queues_do_not_apply_to_direct_replies() {
+    let policies = [
+        FieldTable::new().with("message-ttl", 1),
+        FieldTable::new().with("max-length-bytes", 1).with("overflow", "reject-publish"),
+        FieldTable::new().with("max-length", 0).with("dead-letter-exchange", "amq.fanout"),
+    ];
+    for definition in policies {
+        let mut pair = Pair::new(2);
+        let (name, pattern, definition) = (short("all"), "^amq".to_owned(), definition.to_bytes().slice(4..));
+        let policy = PolicySpec { name, pattern, apply_to: ApplyTo::Queues, priority: 0, definition };
+        pair.administer(AdminCommand::SetPolicy { vhost: short("/"), operator: false, policy });
+        let (of, limit) = (LimitOf::Vhost(short("/")), Limit::MaxQueues);
+        pair.administer(AdminCommand::SetLimit { of, limit, value: Some(1) });
+        pair.say(0, 1, [OpenChannel, consume("amq.rabbitmq.reply-to", true)]);
+        assert_eq!(pair.say(1, 1, [OpenChannel, declare("rpc"), consume("rpc", true)]), "basic.consume-ok; rpc has 0");
+        assert_eq!(pair.core.stats().queues, 1);
+        let properties = BasicProperties { reply_to: Some(short("amq.rabbitmq.reply-to")), ..Default::default() };
+        pair.say(0, 1, [Request::Publish(Publish { properties: properties.encode(), ..message("rpc", "ping") })]);
+        pair.clients[0].is_away = true;
+        pair.cut_link(0);
+        let reply_to = pair.clients[1].reply_to.to_text().into_owned();
+        pair.say(1, 1, [publish(&reply_to, "pong")]);
+        pair.wait(TIMEOUT / 2);
+        pair.clients[0].is_away = false;
+        assert_eq!(pair.say(0, 1, []), "1 is pong");
+    }
 }

@@ -4,5 +4,7 @@
 
 mod conversations;
 mod lifetime;
+mod no_ack;
 mod pair;
 mod requests;
+mod single_active;

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use understudy_core::{CloseOutcome, Command, ConnectionId, ConnectionInfo, Core, Outputs, SESSIONS_SINCE, Time};
+use understudy_core::{
+    AdminCommand, CloseOutcome, Command, ConnectionId, ConnectionInfo, Core, Outputs, SESSIONS_SINCE, Time,
+};
 use understudy_node::wire;
 use understudy_protocol::{
     ChannelId, ClientConfig, ClientConnection, End, Event, Method, MethodId, Output, ServerConfig, ServerConnection,
@@ -43,6 +45,10 @@ pub(crate) struct Pair {
     pub(crate) has_cloned_stores: bool,
     pub(crate) may_commit: bool,
     pub(crate) may_confirm: bool,
+    /// The primary reads nothing from a client's first publish on.
+    pub(crate) blocks_publishers: bool,
+    /// A client reads everything that has been sent at once, instead of frame by frame.
+    pub(crate) joins_frames: bool,
     replica: Core,
     out: Outputs,
     now: Duration,
@@ -59,6 +65,8 @@ impl Pair {
             has_cloned_stores: false,
             may_commit: true,
             may_confirm: true,
+            blocks_publishers: false,
+            joins_frames: false,
             replica: Core::new(0),
             out: Outputs::default(),
             now: Duration::ZERO,
@@ -105,7 +113,7 @@ impl Pair {
             [&mut self.core, &mut self.replica].into_iter().for_each(|core| core.apply(index, &record).unwrap());
         }
         self.core.set_cluster_version(SESSIONS_SINCE);
-        self.core.set_time(Time { wall_ms: 1, steady: self.now });
+        self.core.set_time(self.time());
         self.core.trust_delivery_marks_from(trusted_from);
         let store = StoreId(if self.has_cloned_stores { 0 } else { self.log.len() as u128 });
         let primary = Identity { name: ReplicaName::new("b"), store, process: ProcessId(1) };
@@ -120,6 +128,15 @@ impl Pair {
         self.core.deliver(&mut self.out);
     }
 
+    pub(crate) fn administer(&mut self, command: AdminCommand) {
+        self.core.administer(command, &mut self.out).unwrap();
+        self.run();
+    }
+
+    pub(crate) fn connection_of(&self, client: usize) -> ConnectionId {
+        self.clients[client].link.as_ref().unwrap().0
+    }
+
     pub(crate) fn cut_link(&mut self, client: usize) {
         self.clients[client].link.iter().for_each(|(id, _)| _ = self.core.detach(*id));
         self.clients[client].drop_link();
@@ -131,11 +148,15 @@ impl Pair {
         queues.map(|it| format!("{} {}/{}", name(&it.name), it.ready, it.unacked)).collect::<Vec<_>>().join("; ")
     }
 
+    fn time(&self) -> Time {
+        Time { wall_ms: 1 + self.now.as_millis() as u64, steady: self.now }
+    }
+
     fn run(&mut self) {
         let mut idle_rounds = 0;
         for round in 0.. {
             assert!(round < 1000, "the conversation does not end");
-            self.core.set_time(Time { wall_ms: 1, steady: self.now });
+            self.core.set_time(self.time());
             let mut moved = (0..self.clients.len()).map(|at| self.send(at)).sum::<usize>();
             moved += self.step();
             moved += (0..self.clients.len()).map(|at| self.receive(at)).sum::<usize>();
@@ -240,6 +261,9 @@ impl Pair {
                 Event::Publish(channel, publish) => commands.push_back((channel, wire::publish(publish))),
                 Event::Method(channel, method) => commands.push_back((channel, wire::command(method).unwrap())),
                 Event::Ended(end) => {
+                    if matches!(end, End::ByPeer { .. }) {
+                        self.core.note_closed_by_client(id);
+                    }
                     self.core.connection_closed(id, &mut self.out);
                     if matches!(end, End::ByPeer { .. }) {
                         self.core.await_close(id, ChannelId::CONNECTION);
@@ -248,9 +272,10 @@ impl Pair {
                 other => panic!("{other:?}"),
             }
         }
-        while let Some((channel, command)) =
-            self.clients[at].commands.pop_front_if(|(channel, command)| !self.core.must_wait(id, *channel, command))
-        {
+        while let Some((channel, command)) = self.clients[at].commands.pop_front_if(|(channel, command)| {
+            let is_blocked = self.blocks_publishers && matches!(command, Command::BasicPublish(_));
+            !is_blocked && !self.core.must_wait(id, *channel, command)
+        }) {
             let (opens, closes) = (command == Command::ChannelOpen, command == Command::ChannelClose);
             self.core.handle(id, channel, command, &mut self.out);
             self.dispatch();
@@ -264,7 +289,10 @@ impl Pair {
 
     /// From the primary to the client, frame by frame.
     fn receive(&mut self, at: usize) -> usize {
-        let frames = self.clients[at].link.as_mut().map(|(_, server)| frames(server.output())).unwrap_or_default();
+        let mut frames = self.clients[at].link.as_mut().map(|(_, server)| frames(server.output())).unwrap_or_default();
+        if self.joins_frames && frames.len() > 1 {
+            frames = vec![frames.into_iter().flatten().collect()];
+        }
         let moved = frames.len();
         for mut frame in frames {
             if self.offer_fault(None) {

@@ -64,3 +64,11 @@ pub(crate) fn ack(tag: u64, multiple: bool) -> Request {
 pub(crate) fn reject(tag: u64, requeue: bool) -> Request {
     call(basic::Reject { delivery_tag: DeliveryTag(tag), requeue })
 }
+
+pub(crate) fn cancel() -> Request {
+    call(basic::Cancel { consumer_tag: short("c"), no_wait: false })
+}
+
+pub(crate) fn publish_to_missing_exchange() -> Request {
+    Request::Publish(Publish { exchange: short("none"), ..message("q", "x") })
+}

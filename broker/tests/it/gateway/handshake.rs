@@ -10,7 +10,7 @@ use crate::harness::tls::{Amqps, Authority, connect_tls, connect_tls_by};
 use crate::harness::{CHANNEL, Client, Cluster, Single, await_true, free_ports, loopback};
 use crate::proxy_protocol::balancer;
 
-fn login(user: &str, password: &str, virtual_host: &str) -> ClientConfig {
+pub(super) fn login(user: &str, password: &str, virtual_host: &str) -> ClientConfig {
     let [user, password, virtual_host] = [user, password, virtual_host].map(str::to_owned);
     ClientConfig { user, password, virtual_host, heartbeat_seconds: 0, ..Default::default() }
 }

@@ -106,3 +106,17 @@ fn a_blocked_publisher_is_told_and_its_hanging_up_is_noticed() {
     gateway.await_metric("connections", 0);
     gateway.await_metric("buffered_bytes", 0);
 }
+
+#[test]
+fn the_session_of_a_blocked_client_that_hangs_up_ends_without_waiting_for_its_timeout() {
+    let alarm = format!("--disk-free-watermark={}", 1u64 << 60);
+    let broker = Single::start_with(|settings| settings.extra.push(alarm));
+    broker.await_metric("disk_alarm", 1);
+    let gateway = Gateway::start(&[broker.amqp()], &["--session-timeout-ms=300000"]);
+    let mut client = gateway.client();
+    client.publish("work", "blocked");
+    client.await_blocked();
+    broker.await_metric("sessions", 1);
+    drop(client);
+    broker.await_metric("sessions", 0);
+}

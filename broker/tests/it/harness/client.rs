@@ -223,6 +223,14 @@ impl Client {
         self.flush();
     }
 
+    /// The publish and the close are one write. Returns the code that the channel ends with.
+    pub(crate) fn publish_and_close_channel(&mut self, exchange: &str) -> u16 {
+        self.put_publish(exchange, "", "last");
+        self.connection.close_channel(CHANNEL);
+        self.flush();
+        self.await_channel_closed().code()
+    }
+
     /// In one write, and nothing is waited for.
     pub(crate) fn publish_and_close(&mut self, queue: &str, body: impl Into<Bytes>) {
         self.put_publish("", queue, body);
