@@ -70,6 +70,10 @@ enum Phase {
     Closing,
     /// It has made a request that must fail with 404.
     Failing,
+    /// It has also closed the channel, which must not hide that error.
+    FailingAndClosing,
+    /// It has had that error, and its session owes it the answer to the close.
+    Failed,
 }
 
 #[derive(Debug)]
@@ -133,7 +137,7 @@ impl Channel {
                 cx.requests.push((self.id, Request::CloseChannel));
             }
             Phase::Open => self.work(cx),
-            Phase::Opening | Phase::Closing | Phase::Failing => {}
+            Phase::Opening | Phase::Closing | Phase::Failing | Phase::FailingAndClosing | Phase::Failed => {}
         }
     }
 
@@ -168,10 +172,16 @@ impl Channel {
                 self.note(Situation::SessionChannelClosed, cx);
                 self.finish_close(cx)?;
             }
-            (Phase::Failing, SessionEvent::ChannelFailed(_, fault)) if fault.code == ReplyCode::NotFound => {
+            (phase @ (Phase::Failing | Phase::FailingAndClosing), SessionEvent::ChannelFailed(_, fault))
+                if fault.code == ReplyCode::NotFound =>
+            {
                 self.note(Situation::SessionChannelFailed, cx);
                 *self = Self::new(self.id, self.role);
+                if phase == Phase::FailingAndClosing && cx.is_session {
+                    self.phase = Phase::Failed;
+                }
             }
+            (Phase::Failed, SessionEvent::ChannelClosed(_)) => self.phase = Phase::Closed,
             (Phase::Closed | Phase::Opening, event) => return Err(format!("{event:?} on a channel that is not open")),
             (_, SessionEvent::Method(_, Method::BasicAck(ack))) => {
                 self.handle_confirm(ack.delivery_tag, ack.multiple, Fate::Stored, cx)?;
@@ -189,10 +199,10 @@ impl Channel {
                 self.note(Situation::SessionReturn, cx);
             }
             (_, SessionEvent::Delivery(_, it)) => {
-                if self.consumer.as_ref() != Some(&it.consumer_tag) || it.delivery_tag <= self.last_delivery {
+                if self.consumer.as_ref() != Some(&it.consumer_tag) {
                     return Err(format!("delivery {} for consumer {} is unexpected", it.delivery_tag, it.consumer_tag));
                 }
-                self.last_delivery = it.delivery_tag;
+                self.check_tag_rises(it.delivery_tag)?;
                 if let Some(receipt) = self.receive(&it.body, it.redelivered, self.is_no_ack(), cx)? {
                     self.handle_delivery(it.delivery_tag, receipt, &it.properties, cx)?;
                 }
@@ -201,6 +211,7 @@ impl Channel {
                 let Some(Answer::Got { no_ack }) = self.expected.pop_front() else {
                     return Err("a message came that basic.get had not asked for".into());
                 };
+                self.check_tag_rises(it.delivery_tag)?;
                 if let Some(receipt) = self.receive(&it.body, it.redelivered, no_ack, cx)? {
                     self.keep(it.delivery_tag, receipt, (no_ack, false), cx)?;
                 }
@@ -208,6 +219,19 @@ impl Channel {
             (phase, event) => return Err(format!("{event:?} while {phase:?} and awaiting {:?}", self.expected)),
         }
         Ok(())
+    }
+
+    /// Otherwise an acknowledgement with `multiple` would cover a message that is still to come.
+    fn check_tag_rises(&mut self, tag: DeliveryTag) -> Result<(), String> {
+        match std::mem::replace(&mut self.last_delivery, tag) {
+            last if last >= tag => Err(format!("delivery tag {tag} came after {last}")),
+            _ => Ok(()),
+        }
+    }
+
+    fn close_after_failure(&mut self, cx: &mut Context<'_>) {
+        self.phase = Phase::FailingAndClosing;
+        cx.requests.push((self.id, Request::CloseChannel));
     }
 
     fn handle_answer(&mut self, method: Method, cx: &mut Context<'_>) -> Result<(), String> {

@@ -20,6 +20,8 @@ pub(super) enum Queue {
     SessionsOnly,
     /// Refuses publishes when it is full.
     Bounded,
+    /// Has a single active consumer, so only one channel at a time holds its messages.
+    Single,
     /// Requests that ask for a direct reply.
     Requests,
     /// Read only at the end, by one consumer, which checks the order.
@@ -33,14 +35,15 @@ pub(super) enum Queue {
 }
 
 impl Queue {
-    pub(super) const SHARED: [Self; 6] =
-        [Self::Dead, Self::Mixed, Self::SessionsOnly, Self::Bounded, Self::Requests, Self::Ordered];
+    pub(super) const SHARED: [Self; 7] =
+        [Self::Dead, Self::Mixed, Self::SessionsOnly, Self::Bounded, Self::Single, Self::Requests, Self::Ordered];
 
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Mixed => "s-mixed",
             Self::SessionsOnly => "s-sessions-only",
             Self::Bounded => "s-bounded",
+            Self::Single => "s-single",
             Self::Requests => "s-requests",
             Self::Ordered => "s-ordered",
             Self::Dead => "s-dead",
@@ -93,6 +96,8 @@ struct Entry {
     is_settled: bool,
     /// Two clients that were both cut off received it, so the order of its deliveries is unknown.
     is_ambiguous: bool,
+    /// It was sent without acknowledgement to a session that then ended.
+    may_be_lost: bool,
 }
 
 #[derive(Debug, Default)]
@@ -107,6 +112,8 @@ pub(super) struct Ledger {
     last_ordered: BTreeMap<Stream, MessageId>,
     /// Confirmed direct replies that have not arrived.
     owed_replies: BTreeSet<(Stream, MessageId)>,
+    /// Who holds the unsettled messages of [`Queue::Single`].
+    single_holders: BTreeMap<MessageId, (ClientId, Stream)>,
     /// The broker may have requeued messages of [`Queue::SessionsOnly`] that never arrived.
     is_inexact: bool,
     /// The publishes and settlements of each transaction whose commit was sent.
@@ -238,7 +245,29 @@ impl Ledger {
         Ok(Receipt { id, queue, turn: Some(entry.turns) })
     }
 
+    /// The channel has received a message of [`Queue::Single`].
+    pub(super) fn hold_alone(&mut self, id: MessageId, client: ClientId, stream: Stream) -> Result<(), String> {
+        if self.cut_off.contains_key(&client) {
+            return Ok(());
+        }
+        self.single_holders.retain(|_, (holder, _)| !self.cut_off.contains_key(holder));
+        if let Some((held, (holder, _))) = self.single_holders.iter().find(|(_, (_, other))| *other != stream) {
+            return Err(format!("message {id} went to a second active consumer, while client {holder} holds {held}"));
+        }
+        self.single_holders.insert(id, (client, stream));
+        Ok(())
+    }
+
+    /// The message was dequeued at the end of the client's session. That is right unless the client had to acknowledge it.
+    pub(super) fn allow_loss(&mut self, id: MessageId, queue: Queue, client: ClientId) {
+        if self.ids().contains(&id) && self.origin(id).1 == queue {
+            let entry = self.entry(id, queue);
+            entry.may_be_lost |= entry.owner != Some(client);
+        }
+    }
+
     pub(super) fn requeue(&mut self, Receipt { id, queue, turn }: Receipt) {
+        self.single_holders.remove(&id);
         let entry = self.entry(id, queue);
         if turn == Some(entry.turns) {
             entry.owner = None;
@@ -246,6 +275,7 @@ impl Ledger {
     }
 
     pub(super) fn ack(&mut self, receipt: Receipt) {
+        self.single_holders.remove(&receipt.id);
         self.entry(receipt.id, receipt.queue).was_acked = true;
     }
 
@@ -272,14 +302,15 @@ impl Ledger {
     pub(super) fn check_drained(&self) -> Result<(), String> {
         for (id, Message { queue, fate, entry, letter, .. }) in self.ids().zip(&self.messages) {
             let existed = Queue::SHARED.contains(queue) && (*fate == Fate::Stored || entry.is_seen);
-            if existed && !entry.was_acked && !letter.was_acked {
+            if existed && !entry.was_acked && !letter.was_acked && !entry.may_be_lost {
                 return Err(format!("message {id} of {queue:?} is lost: {fate:?}, {entry:?}"));
             }
         }
         for (published, settled) in &self.transactions {
             let entry = |id: MessageId| &self.messages[place(id)].entry;
             // A settlement has taken effect if its delivery was the last one.
-            let settlements = settled.iter().filter(|receipt| !entry(receipt.id).is_ambiguous);
+            let is_known = |entry: &Entry| !entry.is_ambiguous && !entry.may_be_lost;
+            let settlements = settled.iter().filter(|receipt| is_known(entry(receipt.id)));
             let settlements = settlements.map(|receipt| (receipt.id, receipt.turn == Some(entry(receipt.id).turns)));
             let parts: Vec<_> = published.iter().map(|id| (*id, entry(*id).is_seen)).chain(settlements).collect();
             if parts.windows(2).any(|pair| pair[0].1 != pair[1].1) {
@@ -332,6 +363,24 @@ mod tests {
         ledger.deliver(2 * SECOND, 1, message, true).unwrap();
         assert!(ledger.note_attached(0, 3 * SECOND).unwrap_err().contains("resumed"));
         assert!(ledger.settle(receipt).unwrap_err().contains("came again"));
+    }
+
+    #[test]
+    fn the_end_of_a_session_excuses_no_message_that_it_had_to_acknowledge() {
+        let (mut ledger, (id, queue), _) = held();
+        ledger.allow_loss(id, queue, 0);
+        assert!(ledger.check_drained().unwrap_err().contains("is lost"));
+        ledger.allow_loss(id, queue, 1);
+        assert_eq!(ledger.check_drained(), Ok(()));
+    }
+
+    #[test]
+    fn a_second_consumer_gets_nothing_while_the_single_active_one_holds_a_message() {
+        let (mut ledger, (id, _), receipt) = held();
+        ledger.hold_alone(id, 0, Stream(1)).unwrap();
+        assert!(ledger.hold_alone(id + 1, 1, Stream(2)).unwrap_err().contains("second active consumer"));
+        ledger.ack(receipt);
+        assert_eq!(ledger.hold_alone(id + 1, 1, Stream(2)), Ok(()));
     }
 
     #[test]

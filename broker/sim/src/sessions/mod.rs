@@ -6,6 +6,7 @@
 
 mod channel;
 mod client;
+mod endings;
 mod endpoint;
 mod faults;
 mod ledger;
@@ -26,6 +27,7 @@ use understudy_session::{Request, SessionEvent};
 
 use self::channel::Role;
 use self::client::{Client, State};
+use self::endings::Endings;
 use self::ledger::{Ledger, Queue};
 use self::lifetimes::Lifetimes;
 use self::link::Link;
@@ -48,6 +50,7 @@ pub(crate) struct Sessions {
     /// The ends of links that a broker still has open.
     servers: BTreeMap<LinkId, Server>,
     ledger: Ledger,
+    endings: Endings,
     lifetimes: Lifetimes,
     /// The applications start nothing new.
     is_finishing: bool,
@@ -95,6 +98,7 @@ impl World {
             return;
         }
         self.plan_torn_batch(place, frames);
+        self.sessions.endings.begin_batch();
         if self.sessions.lifetimes.note_epoch(self.schedule.now, epoch) {
             let older = self.sessions.servers.keys().copied().filter(|link| self.sessions.links[*link].epoch < epoch);
             older.collect::<Vec<_>>().into_iter().for_each(|link| self.note_server_ended(link));
@@ -104,12 +108,14 @@ impl World {
     pub(crate) fn check_session_record(&mut self, frame: &Frame, record: &Record) -> Result<(), String> {
         if self.plan.sessions.is_some() {
             self.tell(|_| format!("record {}: {}", frame.position, brief_record(record)));
+            self.sessions.endings.note_record(frame.position.index, record, &mut self.sessions.ledger);
         }
         let Record::Session(change) = record else { return Ok(()) };
         let (now, epoch) = (self.schedule.now, frame.position.epoch);
         let Some(id) = self.sessions.lifetimes.note_change(epoch, change)? else { return Ok(()) };
         self.sessions.ledger.cut_off(id, now);
         let ClientPlan { timeout, roles } = &self.sessions.clients[id].plan;
+        self.sessions.endings.note_ended(id, roles.iter().filter_map(|role| role.no_ack_queue()));
         if roles.iter().any(|role| role.queue() == Some(Queue::SessionsOnly)) {
             self.sessions.ledger.allow_inexact_flags();
         }

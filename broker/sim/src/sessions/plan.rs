@@ -12,7 +12,7 @@ use super::ledger::Queue;
 /// The broker stores longer bodies in parts. The real limit would make runs slow.
 pub(super) const WHOLE_BODY_BYTES: u16 = 600;
 
-const SESSION_ROLES: [Role; 14] = [
+const SESSION_ROLES: [Role; 17] = [
     Role::Publisher,
     Role::Publisher,
     Role::Consumer(Queue::Mixed),
@@ -20,6 +20,9 @@ const SESSION_ROLES: [Role; 14] = [
     Role::Consumer(Queue::SessionsOnly),
     Role::Consumer(Queue::SessionsOnly),
     Role::Consumer(Queue::Bounded),
+    Role::Consumer(Queue::Single),
+    Role::Consumer(Queue::Single),
+    Role::Consumer(Queue::Single),
     Role::NoAckConsumer(Queue::Mixed),
     Role::NoAckConsumer(Queue::SessionsOnly),
     Role::Transactor(Queue::Mixed),
@@ -29,11 +32,12 @@ const SESSION_ROLES: [Role; 14] = [
     Role::Owner,
 ];
 
-const ORDINARY_ROLES: [Role; 5] = [
+const ORDINARY_ROLES: [Role; 6] = [
     Role::Publisher,
     Role::Consumer(Queue::Mixed),
     Role::Consumer(Queue::Mixed),
     Role::Consumer(Queue::Bounded),
+    Role::Consumer(Queue::Single),
     Role::Transactor(Queue::Mixed),
 ];
 

@@ -56,6 +56,15 @@ impl Role {
             Self::Publisher | Self::Caller | Self::Owner | Self::Unreplicated => None,
         }
     }
+
+    /// The shared queue that it may take messages from without acknowledging them.
+    pub(in crate::sessions) fn no_ack_queue(self) -> Option<Queue> {
+        match self {
+            Self::NoAckConsumer(queue) => Some(queue),
+            Self::Consumer(queue) => allows_gets(queue).then_some(queue),
+            _ => None,
+        }
+    }
 }
 
 impl Channel {
@@ -94,7 +103,12 @@ impl Channel {
     pub(super) fn work(&mut self, cx: &mut Context<'_>) {
         match self.role {
             _ if self.unconfirmed.len() >= WINDOW => {}
-            Role::Publisher => (0..cx.rng.random_range(1..=4)).for_each(|_| self.publish_something(cx)),
+            Role::Publisher => {
+                (0..cx.rng.random_range(1..=4)).for_each(|_| self.publish_something(cx));
+                if self.phase == Phase::Failing && cx.rng.random_bool(0.5) {
+                    self.close_after_failure(cx);
+                }
+            }
             Role::Consumer(_) | Role::NoAckConsumer(_) => self.work_as_consumer(cx),
             Role::Transactor(_) if self.expected.is_empty() => self.work_in_transaction(cx),
             Role::Caller if cx.rng.random_bool(0.3) => self.publish_to(Queue::Requests, Fate::Unknown, cx),
@@ -122,6 +136,7 @@ impl Channel {
                 self.publish(reply, ("", reply_to), cx);
             }
             (Role::Consumer(Queue::Requests), None) => return Err(format!("request {} has no reply-to", receipt.id)),
+            (Role::Consumer(Queue::Single), _) => cx.ledger.hold_alone(receipt.id, cx.client, self.stream)?,
             (Role::Caller, _) => self.note(Situation::SessionReply, cx),
             _ => {}
         }
@@ -148,7 +163,7 @@ impl Channel {
     }
 
     fn publish_something(&mut self, cx: &mut Context<'_>) {
-        const TARGETS: [Queue; 4] = [Queue::Mixed, Queue::SessionsOnly, Queue::Bounded, Queue::Ordered];
+        const TARGETS: [Queue; 5] = [Queue::Mixed, Queue::SessionsOnly, Queue::Bounded, Queue::Single, Queue::Ordered];
         // The broker must ignore what follows a channel error.
         let fate = if self.phase == Phase::Failing { Fate::Absent } else { Fate::Unknown };
         match cx.rng.random_range(0..200) {
@@ -172,7 +187,7 @@ impl Channel {
                 self.release_all(cx);
                 self.call(basic::Recover { requeue: true }, Answer::Recovered, cx);
             }
-            24..34 if is_idle && queue != Queue::Requests => {
+            24..34 if is_idle && allows_gets(queue) => {
                 // An ordinary client loses such a message if its connection breaks.
                 let no_ack = cx.is_session && cx.rng.random_bool(0.3);
                 self.call(basic::Get { queue: name(queue), no_ack }, Answer::Got { no_ack }, cx);
@@ -183,8 +198,7 @@ impl Channel {
 
     fn settle_something(&mut self, cx: &mut Context<'_>) {
         let Some(delivery_tag) = self.held.keys().copied().choose(cx.rng) else { return };
-        // The answer to a get may have a lower tag than deliveries that have overtaken it.
-        let multiple = self.expected.is_empty() && cx.rng.random_bool(0.3);
+        let multiple = cx.rng.random_bool(0.3);
         match cx.rng.random_range(0..10) {
             0 | 1 => {
                 self.take_held(delivery_tag, multiple).into_iter().for_each(|receipt| cx.ledger.requeue(receipt));
@@ -251,6 +265,10 @@ fn name(queue: Queue) -> ShortStr {
     ShortStr::from_static(queue.name())
 }
 
+fn allows_gets(queue: Queue) -> bool {
+    !matches!(queue, Queue::Requests | Queue::Single)
+}
+
 fn has_dead_letters(queue: Queue) -> bool {
     matches!(queue, Queue::Mixed | Queue::SessionsOnly)
 }
@@ -259,6 +277,7 @@ fn arguments(queue: Queue) -> FieldTable {
     let table = FieldTable::new();
     match queue {
         Queue::Bounded => table.with("x-max-length", FieldValue::I32(MAX_LENGTH)).with("x-overflow", "reject-publish"),
+        Queue::Single => table.with("x-single-active-consumer", true),
         _ if has_dead_letters(queue) => {
             table.with("x-dead-letter-exchange", "").with("x-dead-letter-routing-key", Queue::Dead.name())
         }
