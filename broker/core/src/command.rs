@@ -12,9 +12,13 @@ pub const DEFAULT_VHOST: &str = "/";
 pub struct ConnectionId(pub u64);
 
 impl ConnectionId {
-    /// IDs from this one on are for sessions that a gateway carries. If such a session expires, the gateway has failed and not
-    /// the consumer.
-    pub const FIRST_GATEWAY: Self = Self(1 << 61);
+    /// Added to the ID of a session that a gateway carries. If such a session expires, the gateway has failed and not the
+    /// consumer.
+    pub const FIRST_GATEWAY: Self = Self(1 << 60);
+
+    /// IDs from this one up to [`Self::FIRST_LINK`] are for clients that have shown the secret of a session at their login
+    /// ([`crate::Core::has_session`]). Limits on connections do not refuse them, and they can only resume a session.
+    pub const FIRST_RESUMING: Self = Self(1 << 61);
 
     /// IDs from this one on are for the connections of shovels and federation links, of this cluster or another. They must not
     /// carry sessions. Neither the consumer timeout nor delivery limits apply to them.
@@ -33,11 +37,15 @@ impl ConnectionId {
     }
 
     pub(crate) fn is_gateway(self) -> bool {
-        (Self::FIRST_GATEWAY..Self::FIRST_LINK).contains(&self)
+        self.is_application() && self.0 & Self::FIRST_GATEWAY.0 != 0
     }
 
     pub(crate) fn is_pull(self) -> bool {
         self >= Self::FIRST_PULL
+    }
+
+    pub(crate) fn is_resuming(self) -> bool {
+        (Self::FIRST_RESUMING..Self::FIRST_LINK).contains(&self)
     }
 
     pub(crate) fn is_internal(self) -> bool {
@@ -232,7 +240,8 @@ pub enum Restore {
         paused: bool,
         arguments: Bytes,
     },
-    /// `consumer_tag` is empty for gets, and for consumers that have been cancelled.
+    /// `consumer_tag` is empty for gets. For a consumer that has been cancelled it is any tag that is not in use, or empty
+    /// from older clients.
     Claims {
         consumer_tag: ShortStr,
         no_ack: bool,

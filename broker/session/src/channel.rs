@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use understudy_protocol::{DeliveryId, DeliveryTag, Method, basic, session};
+use understudy_protocol::{DeliveryId, DeliveryTag, FieldValue, Method, TICKET_ARGUMENT, basic, session};
 use understudy_record::{OutcomeKind, ShortStr};
 
 use crate::event::Request;
@@ -53,9 +53,10 @@ impl Channel {
         self.call.as_ref().is_some_and(|call| matches!(call.kind, CallKind::Close))
     }
 
-    /// Whether `session.taken` may be sent. The tag of an unanswered get may be lower than those that have arrived.
+    /// Whether `session.taken` may be sent. With an older broker, deliveries can overtake the answer to a get.
     pub(crate) fn may_report_taken(&self) -> bool {
-        !self.is_closing() && !matches!(self.called(), Some(Method::BasicGet(_)))
+        let may_cover_get = self.deliveries.has_skipped_tag && matches!(self.called(), Some(Method::BasicGet(_)));
+        !self.is_closing() && !may_cover_get
     }
 
     /// As in the broker: without `global` it also lifts the shared limit.
@@ -67,6 +68,13 @@ impl Channel {
     /// Remembers a consumer that the broker has accepted.
     pub(crate) fn add_consumer(&mut self, consume: basic::Consume) {
         let queue = if consume.queue.is_empty() { self.last_queue.clone() } else { consume.queue };
+        let mut arguments = consume.arguments;
+        match self.deliveries.take_ticket() {
+            Some(ticket) => {
+                arguments.insert(ShortStr::from_static(TICKET_ARGUMENT), FieldValue::I64(ticket.cast_signed()))
+            }
+            None => _ = arguments.remove(TICKET_ARGUMENT),
+        }
         self.consumers.add(session::RestoreConsumer {
             queue,
             consumer_tag: consume.consumer_tag,
@@ -74,7 +82,7 @@ impl Channel {
             no_ack: consume.no_ack,
             exclusive: consume.exclusive,
             paused: false,
-            arguments: consume.arguments,
+            arguments,
         });
     }
 }
@@ -115,10 +123,12 @@ impl Consumers {
 #[derive(Debug, Default)]
 pub(crate) struct Deliveries {
     last_tag: DeliveryTag,
+    /// A tag has been left out since the last `basic.get-ok`.
+    has_skipped_tag: bool,
     unacked: BTreeMap<DeliveryTag, Held>,
     /// No-ack deliveries that the broker keeps until it is told that they have arrived.
     unreported: Vec<(DeliveryTag, Held)>,
-    /// Announced for the next `basic.deliver` and the next `basic.get-ok`.
+    /// Announced for the next `basic.deliver` and for the answer to the channel's call.
     announced: [Option<DeliveryId>; 2],
 }
 
@@ -135,9 +145,20 @@ impl Deliveries {
         self.announced[usize::from(is_get)] = Some(id);
     }
 
+    /// A call that is sent again, or has no use for its announcement, must not leave it to the next one.
+    pub(crate) fn forget_call(&mut self) {
+        self.announced[1] = None;
+    }
+
+    /// The encoded ticket that was announced for `basic.consume-ok`.
+    fn take_ticket(&mut self) -> Option<u64> {
+        self.announced[1].take().map(|announced| announced.index.0)
+    }
+
     /// `consumer` is 0 for a get. Returns `None` if the delivery was not announced.
     pub(crate) fn add(&mut self, tag: DeliveryTag, consumer: u32, no_ack: bool) -> Option<()> {
         let id = self.announced[usize::from(consumer == 0)].take()?;
+        self.has_skipped_tag = consumer != 0 && (self.has_skipped_tag || tag.0.saturating_sub(self.last_tag.0) > 1);
         self.last_tag = self.last_tag.max(tag);
         self.put_back(tag, Held { id, consumer, no_ack });
         Some(())

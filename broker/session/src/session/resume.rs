@@ -7,18 +7,25 @@
 use understudy_protocol::{
     ChannelId, Claim, DeliveryTag, Method, MethodId, ReplyCode, basic, exchange, queue, session,
 };
-use understudy_record::OutcomeKind;
+use understudy_record::{OutcomeKind, ShortStr};
 
 use super::{Phase, Session, Unconfirmed};
 use crate::channel::{Call, CallKind};
 use crate::event::{Fault, SessionEvent};
 use crate::in_flight::{Command, Held};
 
+/// Stands for every cancelled consumer in claims. Its own tag may belong to a new consumer by now.
+const CANCELLED_TAG: &str = "amq.ctag-cancelled";
+
 impl Session {
     pub(super) fn begin_restoring(&mut self, ok: &session::AttachOk) {
         if self.id.is_some_and(|id| id != ok.session) {
             // The session has ended, and a delayed copy of its first attach has opened an empty one with the same secret.
             return self.fail(Fault::new(ReplyCode::ConnectionForced, MethodId::NONE, "the session has ended"));
+        }
+        if ok.sequence < self.stamped {
+            let text = "the session has ended: the brokers have lost committed messages, as after a restore from an older copy";
+            return self.fail(Fault::new(ReplyCode::ConnectionForced, MethodId::NONE, text));
         }
         let resumed = self.id.replace(ok.session).is_some();
         self.phase = Phase::Restoring { opening: self.channels.len(), stamped: ok.sequence, resumed };
@@ -57,7 +64,8 @@ impl Session {
         for consumer in consumers.values() {
             link.send_method(
                 id,
-                &session::RestoreConsumer { paused: channel.is_closing(), ..(*consumer).clone() }.into(),
+                &session::RestoreConsumer { paused: channel.is_closing() || self.is_aborted, ..(*consumer).clone() }
+                    .into(),
             );
         }
 
@@ -71,7 +79,11 @@ impl Session {
         let runs = held.chunk_by(|(_, one), (_, next)| (one.consumer, one.no_ack) == (next.consumer, next.no_ack));
         for run in runs.flat_map(|run| run.chunks(Claim::PER_METHOD)) {
             let Held { consumer, no_ack, .. } = run[0].1;
-            let consumer_tag = consumers.get(&consumer).map(|it| it.consumer_tag.clone()).unwrap_or_default();
+            let consumer_tag = match consumers.get(&consumer) {
+                Some(live) => live.consumer_tag.clone(),
+                None if consumer == 0 => ShortStr::EMPTY,
+                None => ShortStr::from_static(CANCELLED_TAG),
+            };
             let claims = Claim::encode_all(run.iter().map(|(tag, held)| Claim { tag: *tag, delivery: held.id }));
             link.send_method(id, &session::Claim { consumer_tag, no_ack, claims }.into());
         }
@@ -83,6 +95,9 @@ impl Session {
         self.phase = Phase::Attached;
         self.send_uncounted(ChannelId::CONNECTION, session::Start { sequence: self.sequence });
         self.events.push_back(SessionEvent::Attached { id: self.id.unwrap_or_default(), resumed });
+        if self.is_aborted {
+            return self.send_close();
+        }
         self.unblock();
         let started_at = self.sequence;
         for entry in self.in_flight.take_all() {
