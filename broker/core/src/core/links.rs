@@ -4,7 +4,7 @@ use understudy_protocol::ChannelId;
 use understudy_record::{Index, ParameterSpec, QueueId, ShortStr};
 
 use crate::admin_command::AdminCommand;
-use crate::command::{Command, ConnectionId};
+use crate::command::{Command, ConnectionId, bridged_name};
 use crate::core::Core;
 use crate::inspection::FragmentDemand;
 use crate::policy::keys::{FEDERATION, PROXY_UPSTREAM};
@@ -13,10 +13,26 @@ use crate::primary::Primary;
 use crate::primary::session::origin::Origin;
 
 impl Core {
-    /// Changes whenever the set of links or proxies may have changed. `None` if there is neither a runtime parameter nor a
-    /// group, and so no link.
+    /// Changes whenever the set of links or proxies may have changed. `None` if there is no runtime parameter, group or
+    /// bridge queue, and so no link.
     pub fn links_index(&self) -> Option<Index> {
-        (self.state().parameters().len() > 0 || self.group().is_some()).then(|| self.state().configuration_index())
+        let state = self.state();
+        (state.parameters().len() > 0 || self.group().is_some() || state.counts().bridges > 0)
+            .then(|| state.configuration_index())
+    }
+
+    /// The virtual host of each queue that is a bridge.
+    pub fn vhosts_of_bridges(&self) -> Vec<ShortStr> {
+        let state = self.state();
+        let queues = (state.counts().bridges > 0).then(|| state.queues().values()).into_iter().flatten();
+        let bridges = queues.filter(|queue| bridged_name(&queue.spec.name).is_some());
+        bridges.map(|queue| state.vhost(queue.vhost).name().clone()).collect()
+    }
+
+    /// How many messages the queue's consumers could take now, up to [`MAX_LOOK_AHEAD`](crate::MAX_LOOK_AHEAD).
+    pub fn consumer_credit(&self, queue: QueueId) -> u64 {
+        let credit = self.primary().and_then(|it| it.consumers().client_credit(queue, it.sessions()));
+        credit.unwrap_or_default() as u64
     }
 
     /// Each with its virtual host. The values include passwords.

@@ -121,6 +121,8 @@ pub(crate) struct QueueCounts {
     pub(crate) expiring: usize,
     pub(crate) deduplicating: usize,
     pub(crate) internal: usize,
+    /// The local queues of bindings to proxy queues.
+    pub(crate) bridges: usize,
 }
 
 impl QueueCounts {
@@ -139,6 +141,7 @@ impl QueueCounts {
             (&mut self.expiring, queue.rules.message_ttl.is_some()),
             (&mut self.deduplicating, queue.keys.is_some()),
             (&mut self.internal, queue.is_internal()),
+            (&mut self.bridges, crate::command::bridged_name(&queue.spec.name).is_some()),
         ];
         counts.into_iter().filter_map(|(count, is_used)| is_used.then_some(count))
     }

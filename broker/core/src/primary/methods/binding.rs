@@ -41,7 +41,7 @@ impl BindRequest {
         Ok(Binding { source, destination, routing_key, arguments: arguments::sorted(&self.arguments)? })
     }
 
-    fn check_source(&self, state: &State, vhost: VhostId) -> Result<(), Failure> {
+    pub(super) fn check_source(&self, state: &State, vhost: VhostId) -> Result<(), Failure> {
         refuse_default_exchange(&self.source)?;
         let exchange = exchange_named(state, vhost, &self.source)?;
         let table = arguments::decode(&self.arguments).ok_or_else(error::malformed_table)?;
@@ -96,6 +96,7 @@ impl Primary {
         out: &mut Outputs,
     ) -> Result<Index, Failure> {
         let queue = request.resolve(self.sessions.channel(caller.origin), queue)?;
+        self.ensure_bridge(caller.vhost, &queue, &request, out)?;
         let binding = self.queue_binding(caller.vhost, Some(caller.origin), &queue, &request)?;
         let subscriber = Self::announced_to(&binding);
         if !self.has_spread_binding(caller.vhost, &binding) {

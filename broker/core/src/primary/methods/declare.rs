@@ -193,7 +193,7 @@ impl Primary {
             if if_empty && (queue.ready() > 0 || self.dead_letters.has_any(queue, &self.cx)) {
                 return Err(error::not_empty(vhost, &name));
             }
-            if if_unused && self.consumers.count(id) > 0 {
+            if if_unused && (self.consumers.count(id) > 0 || self.is_bound_bridge(queue)) {
                 return Err(error::in_use(error::queue(vhost, &name)));
             }
             message_count = amqp_count(queue.ready());
@@ -229,6 +229,7 @@ impl Primary {
             self.sessions.set_owner(id, owner.connection);
             self.track(id, out);
         }
+        self.take_over_bridge(vhost, id, out);
         Ok(id)
     }
 

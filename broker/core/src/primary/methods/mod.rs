@@ -1,12 +1,14 @@
 //! The AMQP methods that clients send.
 
 pub(crate) mod binding;
+pub(crate) mod bridges;
 pub(crate) mod consume;
 pub(crate) mod declare;
 pub(crate) mod deduplication;
 pub(crate) mod dispatch;
 pub(crate) mod equivalence;
 pub(crate) mod exchange_types;
+pub(crate) mod forwarded;
 pub(crate) mod lookup;
 pub(crate) mod publish;
 pub(crate) mod pulled;

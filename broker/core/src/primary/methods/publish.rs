@@ -60,7 +60,7 @@ impl Primary {
                 return Err(failure);
             }
         }
-        let (seen, mut is_duplicate) = batch.passed();
+        let (mut seen, mut is_duplicate) = batch.passed();
         let Publish { exchange, routing_key, mandatory, properties, body, .. } = publish;
         let persistent = Properties::from_raw(properties.clone()).is_persistent();
         let mut message =
@@ -77,8 +77,12 @@ impl Primary {
         is_duplicate |= self.router().remove_duplicates(&mut targets, &message.properties, &batch);
         message.persistent = persistent && targets.iter().any(|id| self.state.is_durable(*id));
         self.direct_replies.offer(&message, Index(0));
+        let waits = self.link_must_wait(origin, message.exchange.is_empty(), &targets, message.body_bytes());
+        if waits {
+            targets.clear();
+        }
         let full = self.router().remove_full(&mut targets, message.body_bytes());
-        if !full.is_empty() {
+        if waits || !full.is_empty() {
             self.arm_stamp(origin, || vec![OutcomeKind::Refused]);
             self.publish_refused(message, targets, &full, out);
             self.state.write_armed_stamp(out);
@@ -96,7 +100,11 @@ impl Primary {
             };
             self.sessions.confirm_after(origin, ConfirmGate { index, from_memory });
         } else {
-            let is_returned = mandatory && is_unrouted;
+            let is_from_link = self.is_from_link(origin);
+            let is_returned = mandatory && is_unrouted && !(is_from_link && is_duplicate);
+            if is_returned && is_from_link {
+                seen.clear();
+            }
             // Dropping a message can be repeated, but a return or a direct reply cannot.
             let in_session = (is_returned || self.direct_replies.recipient(&message).is_some())
                 && self

@@ -273,6 +273,12 @@ impl Check<'_> {
                 let deletable = !name.is_empty() && !is_reserved;
                 (Need::Configure, Kind::Exchange, deletable.then(|| name.clone()))
             }
+            // This closes a bridge, which is part of deleting its proxy.
+            Command::ExchangeBind { destination, source, .. }
+                if destination == source && bridged_name(source).is_some() =>
+            {
+                (Need::Configure, Kind::Exchange, Some(source.clone()))
+            }
             Command::QueueDeclare { passive: false, name, .. } => {
                 // A server-named queue is checked once it has its name.
                 let declarable = !name.is_empty() && !name.as_bytes().starts_with(RESERVED_PREFIX);
