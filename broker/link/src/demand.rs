@@ -1,10 +1,15 @@
-//! How many messages a fragment of a queue pulls from the other fragments.
+//! How many messages a fragment of a queue pulls from the other fragments, and a federated queue from its upstreams.
+
+use std::collections::VecDeque;
 
 /// A fragment that is receiving keeps this many intervals' worth of messages ahead of its consumers. With less than 2, a consumer
 /// with a small prefetch would never speed up.
 const INTERVALS_AHEAD: u64 = 2;
 
-/// A fragment's state at one moment.
+/// A federated queue keeps this many intervals' worth of messages ahead of its consumers, because its upstream may be far away.
+const FEDERATED_INTERVALS_AHEAD: usize = 20;
+
+/// A queue's state at one moment.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Reading {
     pub ready: u64,
@@ -36,9 +41,43 @@ impl Demand {
     }
 }
 
+/// Of one federated queue. It is read at regular intervals.
+#[derive(Debug, Default)]
+pub struct FederatedDemand {
+    /// The latest readings, oldest first.
+    recent: VecDeque<Reading>,
+}
+
+impl FederatedDemand {
+    /// How many messages to pull until the next reading: what the consumers could take now and have taken recently, less what is
+    /// ready. None unless a consumer has been idle recently, so two clusters do not pass messages back and forth.
+    pub fn wanted(&mut self, reading: Reading) -> u64 {
+        if self.recent.len() > FEDERATED_INTERVALS_AHEAD {
+            self.recent.pop_front();
+        }
+        self.recent.push_back(reading);
+        if !self.recent.iter().any(|it| it.credit > it.ready) {
+            return 0;
+        }
+        let taken = self.recent.front().map_or(0, |oldest| reading.taken.saturating_sub(oldest.taken));
+        // A consumer that is busy with its only message may be so for long.
+        (reading.credit + taken.saturating_sub(1)).saturating_sub(reading.ready)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_federated_queue_pulls_only_while_its_consumers_make_room() {
+        let mut demand = FederatedDemand::default();
+        let mut wanted = |ready, credit, taken| demand.wanted(Reading { ready, credit, taken, is_receiving: false });
+        assert_eq!([wanted(0, 0, 0), wanted(0, 1, 0), wanted(0, 0, 1), wanted(10, 0, 101)], [0, 1, 0, 90]);
+        // Another cluster's link takes messages, while the consumers here stay busy.
+        let busy: Vec<_> = (2..30).map(|interval| wanted(0, 0, 100 * interval)).collect();
+        assert_eq!(busy[FEDERATED_INTERVALS_AHEAD..], [0; 8]);
+    }
 
     #[test]
     fn it_pulls_for_idle_consumers_and_ahead_of_fast_ones() {

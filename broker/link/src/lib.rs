@@ -3,18 +3,25 @@
 //!
 //! - A [`Link`] consumes from a source, publishes to a destination, and acknowledges each message after its confirm. Shovels,
 //!   federation and the pulls of a fragmented queue are links with different [`LinkSpec`]s.
+//! - A [`Batch`] sends a few methods, such as those that delete what a link has left.
 //! - A [`proxy::Proxy`] serves one client's connection from several brokers, and stores nothing.
 
+mod arrivals;
+mod batch;
 mod demand;
 mod destination;
 mod link;
 mod peer;
 pub mod proxy;
+mod removal;
 mod rewrite;
 mod source;
 mod spec;
 mod window;
 
-pub use demand::{Demand, Reading};
+pub use batch::Batch;
+pub use demand::{Demand, FederatedDemand, Reading};
 pub use link::{End, Link, Status};
+pub use peer::LINK_CAPABILITY;
+pub use removal::Removal;
 pub use spec::{Binding, Declaration, Destination, Kind, Limit, LinkSpec, Source, Tap};

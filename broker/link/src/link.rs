@@ -1,5 +1,6 @@
 //! A link with its two connections. They fail and reconnect independently: while the destination is away, the source's
-//! deliveries are kept, because requeueing them would count against a delivery limit.
+//! deliveries are kept, because requeueing them would count against a delivery limit. If the source requeues them all the
+//! same, the link publishes its copies before it consumes again, so an outage costs a message one delivery.
 //!
 //! The caller dials an end when [`Link::wants_connection`] says so, moves the bytes of [`Link::connection`], and calls
 //! [`Link::advance`] after anything has happened. It closes an end's socket when that has no connection.
@@ -10,6 +11,7 @@ use understudy_protocol::{ClientConfig, ClientConnection, ClientEvent, Delivery,
 
 use crate::destination::Publisher;
 use crate::peer::{DATA, Event, Failure, Peer};
+use crate::removal::{Removal, Remover};
 use crate::rewrite::{MAX_VISITS, Place, VISITED, Verdict, rewrite};
 use crate::source::{Subscription, upstream_bindings};
 use crate::spec::{Binding, Kind, Limit, LinkSpec};
@@ -20,6 +22,9 @@ const WINDOW_BYTES: usize = 16 << 20;
 
 /// How long a stopping link waits for confirms and replies.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Between the attempts to remove a link that otherwise ends at its first failure.
+const REMOVAL_RETRY: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
@@ -80,13 +85,16 @@ pub struct Link {
     window: Window,
     bindings: Vec<Binding>,
     has_demand: bool,
-    /// How many messages a fragment's link may move in all.
+    /// How many messages the link of a fragment or a federated queue may move in all.
     allowance: u64,
     /// How many messages a shovel moves in all, once that is known.
     limit: Option<u64>,
     holds_cycle: bool,
     /// Lowered if the source has ended a connection that was not read.
     prefetch: u16,
+    /// The source may drop a message that was requeued too often.
+    source_counts_requeues: bool,
+    remover: Option<Remover>,
     stop: Option<Stop>,
 }
 
@@ -95,7 +103,9 @@ impl Link {
         let limit =
             if let Kind::Shovel { limit: Some(Limit::Messages(count)), .. } = spec.kind { Some(count) } else { None };
         Self {
-            has_demand: spec.kind != Kind::Queue,
+            has_demand: true,
+            source_counts_requeues: spec.kind != Kind::Fragment,
+            remover: None,
             allowance: 0,
             prefetch: spec.prefetch,
             spec,
@@ -137,6 +147,17 @@ impl Link {
         self.limit.is_some_and(|limit| self.window.confirmed() >= limit)
     }
 
+    /// Whether [`Self::remove`] has finished.
+    pub fn is_removed(&self) -> bool {
+        self.remover.as_ref().is_some_and(Remover::is_done)
+    }
+
+    /// The source is known not to count this link's requeues against a delivery limit. The link then keeps no copies, so a
+    /// message that the destination refuses never holds up the others.
+    pub fn allow_requeues(&mut self) {
+        self.source_counts_requeues = false;
+    }
+
     /// Returns `true` once for each attempt. Answer with [`Self::handle_connected`] or [`Self::handle_unreachable`].
     pub fn wants_connection(&mut self, now: Duration, end: End) -> bool {
         let side = &mut self.sides[end as usize];
@@ -165,26 +186,41 @@ impl Link {
     }
 
     pub fn may_read(&self, end: End) -> bool {
-        end == End::Destination || self.window.bytes() < WINDOW_BYTES
+        end == End::Destination || self.window.bytes() < WINDOW_BYTES || self.window.has_copies()
     }
 
     /// The bindings of a link that taps an exchange.
     pub fn set_bindings(&mut self, bindings: Vec<Binding>) {
         self.bindings = bindings;
-        if let (Some(subscription), Some(peer)) = (&mut self.subscription, peer_of(&mut self.sides, End::Source)) {
+        if let (Some(subscription), Some(peer)) = (&mut self.subscription, peer_of(&mut self.sides, End::Source))
+            && self.remover.is_none()
+        {
             let wanted = upstream_bindings(&self.spec, &self.bindings, &self.places[End::Destination as usize]);
             subscription.bind(peer, &self.spec.source, &wanted);
         }
     }
 
-    /// Whether a federated queue's consumers want messages.
+    /// Whether the link consumes. With `true`, a federated queue's link takes any number of messages.
     pub fn set_demand(&mut self, has_demand: bool) {
+        if has_demand && self.spec.kind == Kind::Queue {
+            self.allowance = u64::MAX;
+        }
         self.has_demand = has_demand;
     }
 
-    /// A fragment's link takes messages until [`Status::forwarded`] reaches `total`.
+    /// The link of a fragment or a federated queue takes messages until [`Status::forwarded`] reaches `total`.
     pub fn set_allowance(&mut self, total: u64) {
         self.allowance = total;
+    }
+
+    /// Unbinds the link's own queue, deals with it as `removal` says, and closes. It retries until that is done or the link is
+    /// stopped. A link without such a queue stops.
+    pub fn remove(&mut self, now: Duration, removal: Removal) {
+        if self.spec.source.tap.is_none() {
+            return self.stop(now, false);
+        }
+        self.spec.retry.get_or_insert(REMOVAL_RETRY);
+        self.remover.get_or_insert_with(|| Remover::new(removal)).change(removal);
     }
 
     /// Stops consuming, finishes the messages that are in flight, and closes. `cleans_up`: also deletes the link's own queue.
@@ -199,7 +235,8 @@ impl Link {
             Side::Up(peer) => peer.poll_timeout(),
             Side::Dialling | Side::Ended => None,
         });
-        let own = [self.publisher.poll_timeout(), self.stop.map(|stop| stop.deadline)];
+        let of_remover = self.remover.as_ref().and_then(Remover::poll_timeout);
+        let own = [self.publisher.poll_timeout(), self.stop.map(|stop| stop.deadline), of_remover];
         of_sides.chain(own.into_iter().flatten()).min().filter(|_| !self.has_ended())
     }
 
@@ -217,6 +254,9 @@ impl Link {
                 self.handle(now, unix_seconds, end, event);
             }
         }
+        if self.stop.is_some() || self.remover.as_ref().is_some_and(Remover::discards) {
+            self.window.drop_copies();
+        }
         if let Some(peer) = peer_of(&mut self.sides, End::Destination)
             && let Err(failure) = self.publisher.publish(now, peer, &self.spec, &mut self.window)
         {
@@ -226,6 +266,7 @@ impl Link {
             self.stop(now, true);
         }
         self.tend_source();
+        self.tend_removal(now);
         self.wind_down(now);
     }
 
@@ -241,10 +282,13 @@ impl Link {
                 }
             }
             (_, Event::Reply(reply)) => {
-                if let (End::Source, Method::QueueDeclareOk(queue)) = (end, reply)
-                    && matches!(self.spec.kind, Kind::Shovel { limit: Some(Limit::QueueLength), .. })
-                {
-                    self.limit.get_or_insert(queue.message_count.into());
+                if let (End::Source, Method::QueueDeclareOk(queue)) = (end, reply) {
+                    if let Kind::Shovel { limit: Some(Limit::QueueLength), .. } = self.spec.kind {
+                        self.limit.get_or_insert(queue.message_count.into());
+                    }
+                    if let (Some(remover), Some(subscription)) = (&mut self.remover, &self.subscription) {
+                        remover.handle_count(now, &queue, subscription.is_consuming());
+                    }
                 }
                 if peer.is_idle() {
                     self.failures[end as usize] = None;
@@ -266,12 +310,12 @@ impl Link {
     }
 
     fn take(&mut self, delivery: Delivery, unix_seconds: u64) {
-        let tag = delivery.delivery_tag;
-        if self.has_taken_all() {
+        let (tag, is_redelivered) = (delivery.delivery_tag, delivery.redelivered);
+        if self.has_taken_all() || self.window.has_copies() {
             return self.window.hold(tag);
         }
         match rewrite(&self.spec, &self.places, delivery, unix_seconds) {
-            Verdict::Publish(message) => self.window.add(tag, message),
+            Verdict::Publish(message) => self.window.add(tag, message, is_redelivered),
             Verdict::Skip => self.window.skip(tag),
             Verdict::Hold => {
                 self.holds_cycle = true;
@@ -287,26 +331,49 @@ impl Link {
     /// Subscribes once the destination is ready, and sends the acknowledgements that are due.
     fn tend_source(&mut self) {
         let is_destination_ready = peer_of(&mut self.sides, End::Destination).is_some_and(|peer| peer.is_idle());
-        let consumes = self.has_demand && self.stop.is_none() && !self.has_taken_all();
+        let is_wanted = self.has_demand && self.remover.as_ref().is_none_or(Remover::wants_messages);
+        // A consumer stays while the destination is away, because its queue might be deleted without one.
+        let may_consume = self.subscription.as_ref().is_some_and(Subscription::is_consuming)
+            || is_destination_ready && !self.window.has_copies();
+        let consumes = is_wanted && may_consume && self.stop.is_none() && !self.has_taken_all();
         let Some(peer) = peer_of(&mut self.sides, End::Source).filter(|peer| peer.is_open()) else { return };
         let source = &self.spec.source;
-        if self.subscription.is_none() && is_destination_ready && self.stop.is_none() {
-            let bindings = upstream_bindings(&self.spec, &self.bindings, &self.places[End::Destination as usize]);
+        if self.subscription.is_none() && self.stop.is_none() {
             let prefetch = self.limit.map_or(u64::MAX, |limit| limit.max(1)).min(self.prefetch.into()) as u16;
-            self.subscription = Some(Subscription::start(peer, source, &bindings, prefetch));
+            if self.remover.is_some() {
+                self.subscription = Some(Subscription::start_without_bindings(peer, source, prefetch));
+            } else if is_destination_ready {
+                let bindings = upstream_bindings(&self.spec, &self.bindings, &self.places[End::Destination as usize]);
+                self.subscription = Some(Subscription::start(peer, source, &bindings, prefetch));
+            }
         }
-        let is_fragment = self.spec.kind == Kind::Fragment;
-        match self.subscription.as_mut().filter(|_| peer.is_idle()) {
-            Some(subscription) if is_fragment => {
-                let left = if consumes { self.allowance.saturating_sub(self.window.confirmed()) } else { 0 };
+        let left = if consumes { self.allowance.saturating_sub(self.window.confirmed()) } else { 0 };
+        match (self.subscription.as_mut().filter(|_| peer.is_idle()), &self.spec.kind) {
+            (Some(subscription), Kind::Fragment) => {
                 subscription.set_window(peer, source, left.min(self.prefetch.into()) as u16);
             }
-            Some(subscription) => subscription.set_consuming(peer, source, consumes),
+            (Some(subscription), Kind::Queue) => {
+                subscription.set_allowance(peer, source, left, self.prefetch, self.window.unacknowledged() > 0);
+            }
+            (Some(subscription), _) => subscription.set_consuming(peer, source, consumes),
             // The acknowledgements wait until the window can be changed first.
-            None if is_fragment => return,
-            None => {}
+            (None, Kind::Fragment) => return,
+            (None, _) => {}
         }
         self.window.take_acks().into_iter().for_each(|ack| peer.connection().send_ack(DATA, ack.tag, ack.multiple));
+    }
+
+    fn tend_removal(&mut self, now: Duration) {
+        let Some(remover) = &mut self.remover else { return };
+        remover.handle_timeout(now);
+        let peer = peer_of(&mut self.sides, End::Source).filter(|peer| peer.is_idle());
+        if let (Some(peer), Some(subscription), None) = (peer, &mut self.subscription, self.stop) {
+            let known = || upstream_bindings(&self.spec, &self.bindings, &self.places[End::Destination as usize]);
+            remover.advance(peer, subscription, &self.spec.source, known, self.window.unacknowledged() > 0);
+        }
+        if remover.is_done() {
+            self.stop(now, false);
+        }
     }
 
     fn wind_down(&mut self, now: Duration) {
@@ -344,6 +411,10 @@ impl Link {
                     self.prefetch = u16::try_from(self.window.unacknowledged() / 2).unwrap_or(u16::MAX).max(1);
                 }
                 self.window.forget_source();
+                if !self.source_counts_requeues {
+                    self.window.drop_copies();
+                }
+                self.remover.iter_mut().for_each(Remover::forget_source);
             }
             End::Destination => self.publisher.note_failure(failure, &mut self.window),
         }

@@ -11,6 +11,10 @@ use understudy_protocol::{
 
 use crate::spec::Declaration;
 
+/// The client capability that every connection of a link announces. It lets a broker treat the link's requeues as no failed
+/// deliveries.
+pub const LINK_CAPABILITY: &str = "understudy.link";
+
 const CONTROL: ChannelId = ChannelId(1);
 pub(crate) const DATA: ChannelId = ChannelId(2);
 
@@ -81,7 +85,10 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    pub(crate) fn new(now: Duration, config: ClientConfig, uri: String) -> Self {
+    pub(crate) fn new(now: Duration, mut config: ClientConfig, uri: String) -> Self {
+        let capabilities = config.client_properties.get("capabilities").and_then(FieldValue::as_table).cloned();
+        let capabilities = capabilities.unwrap_or_default().with(LINK_CAPABILITY, true);
+        config.client_properties = config.client_properties.with("capabilities", capabilities);
         Self {
             vhost: config.virtual_host.clone(),
             connection: ClientConnection::new(now, config),
@@ -113,6 +120,10 @@ impl Peer {
     /// Identifies the broker's cluster. Understudy clusters have an ID, because several may have one name.
     pub(crate) fn cluster_id(&self) -> &str {
         self.property("cluster_id").unwrap_or_else(|| self.cluster_name())
+    }
+
+    pub(crate) fn is_understudy(&self) -> bool {
+        self.property("cluster_id").is_some()
     }
 
     pub(crate) fn has_capability(&self, name: &str) -> bool {

@@ -33,13 +33,14 @@ pub(crate) struct Place {
     cluster_name: String,
     cluster_id: String,
     vhost: String,
+    is_understudy: bool,
 }
 
 impl Place {
     pub(crate) fn of(peer: &Peer) -> Self {
         let [uri, cluster_name, cluster_id, vhost] =
             [peer.uri(), peer.cluster_name(), peer.cluster_id(), peer.vhost()].map(str::to_owned);
-        Self { uri, cluster_name, cluster_id, vhost }
+        Self { uri, cluster_name, cluster_id, vhost, is_understudy: peer.is_understudy() }
     }
 
     pub(crate) fn uri(&self) -> &str {
@@ -138,9 +139,13 @@ pub(crate) fn rewrite(spec: &LinkSpec, [from, to]: &[Place; 2], delivery: Delive
             headers = headers.with("x-original-routing-key", delivery.routing_key);
         }
     }
-    // A delayed-message exchange returns every message that it accepts, and a binding that a message was copied for may be gone.
-    let is_delayed =
-        !exchange.is_empty() && headers.get("x-delay").and_then(FieldValue::as_int).is_some_and(|it| it > 0);
+    // RabbitMQ accepts any delivery mode, and Understudy only these two.
+    properties.delivery_mode = properties.delivery_mode.map(|mode| mode.clamp(1, 2));
+    // RabbitMQ's delayed-message exchange returns every message that it accepts, and a binding that a message was copied for may
+    // be gone.
+    let is_delayed = !to.is_understudy
+        && !exchange.is_empty()
+        && headers.get("x-delay").and_then(FieldValue::as_int).is_some_and(|it| it > 0);
     let mandatory = !is_delayed && !matches!(spec.kind, Kind::Exchange { .. } | Kind::Bridge);
     properties.headers = Some(headers);
     Verdict::Publish(Message { exchange, routing_key, mandatory, properties: properties.encode(), body: delivery.body })
@@ -167,5 +172,58 @@ fn overridden(own: BasicProperties, given: &BasicProperties) -> BasicProperties 
         user_id: given.user_id.or(own.user_id),
         app_id: given.app_id.or(own.app_id),
         cluster_id: given.cluster_id.or(own.cluster_id),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use understudy_protocol::DeliveryTag;
+    use understudy_record::Body;
+
+    use super::*;
+
+    fn shovelled(properties: &BasicProperties, to: Place) -> Message {
+        let spec = LinkSpec {
+            kind: Kind::Shovel {
+                forward_header: None,
+                timestamp_header: false,
+                properties: Box::default(),
+                limit: None,
+            },
+            destination: Destination::Exchange { exchange: None, routing_key: None },
+            ..LinkSpec::between_fragments(ShortStr::EMPTY, ShortStr::EMPTY)
+        };
+        let delivery = Delivery {
+            consumer_tag: ShortStr::EMPTY,
+            delivery_tag: DeliveryTag(1),
+            redelivered: false,
+            exchange: ShortStr::from_static("x"),
+            routing_key: ShortStr::EMPTY,
+            properties: properties.encode(),
+            body: Body::default(),
+        };
+        let Verdict::Publish(message) = rewrite(&spec, &[Place::default(), to], delivery, 0) else {
+            panic!("it is not published");
+        };
+        message
+    }
+
+    #[test]
+    fn every_delivery_mode_becomes_one_that_any_broker_accepts() {
+        for (delivery_mode, expected) in
+            [(None, None), (Some(0), Some(1)), (Some(1), Some(1)), (Some(2), Some(2)), (Some(3), Some(2))]
+        {
+            let message = shovelled(&BasicProperties { delivery_mode, ..Default::default() }, Place::default());
+            assert_eq!(message.properties.delivery_mode(), expected);
+        }
+    }
+
+    #[test]
+    fn a_delayed_message_needs_a_route_unless_the_destination_would_return_it_anyway() {
+        let headers = Some(FieldTable::new().with("x-delay", 5_i32));
+        for is_understudy in [false, true] {
+            let properties = BasicProperties { headers: headers.clone(), ..Default::default() };
+            assert_eq!(shovelled(&properties, Place { is_understudy, ..Place::default() }).mandatory, is_understudy);
+        }
     }
 }

@@ -27,6 +27,8 @@ pub(crate) struct Subscription {
     is_consuming: bool,
     /// The channel's shared prefetch limit. 0: none is set.
     window: u16,
+    /// The limit of a consumer that [`Self::set_allowance`] has started.
+    prefetch: u16,
     /// The source has answered every step of the start, so the bindings are in effect.
     is_set_up: bool,
 }
@@ -34,7 +36,6 @@ pub(crate) struct Subscription {
 impl Subscription {
     /// Declares the queue and brings its bindings up to date.
     pub(crate) fn start(peer: &mut Peer, source: &Source, bindings: &Bindings, prefetch: u16) -> Self {
-        peer.push(Step::Data(basic::Qos { prefetch_count: prefetch, ..Default::default() }.into()));
         if let Some(Tap { exchange, exchange_type, .. }) = &source.tap {
             let passive = exchange::Declare { exchange: exchange.clone(), passive: true, ..Default::default() };
             peer.push(match exchange_type.clone() {
@@ -45,9 +46,7 @@ impl Subscription {
                 None => Step::Call(passive.into()),
             });
         }
-        peer.push(Step::ensure_queue(&source.queue));
-        let mut subscription =
-            Self { funnel: None, bound: Bindings::new(), is_consuming: false, window: 0, is_set_up: false };
+        let mut subscription = Self::start_without_bindings(peer, source, prefetch);
         match funnels(source).filter(|_| peer.has_capability("exchange_exchange_bindings")) {
             // Bindings from an earlier connection cannot be listed, only deleted with their exchange. The spare one routes
             // meanwhile, and a message that passes both reaches the queue once.
@@ -60,6 +59,27 @@ impl Subscription {
         subscription
     }
 
+    /// Declares the queue, and does not need the tapped exchange.
+    pub(crate) fn start_without_bindings(peer: &mut Peer, source: &Source, prefetch: u16) -> Self {
+        peer.push(Step::Data(basic::Qos { prefetch_count: prefetch, ..Default::default() }.into()));
+        peer.push(Step::ensure_queue(&source.queue));
+        Self { funnel: None, bound: Bindings::new(), is_consuming: false, window: 0, prefetch, is_set_up: false }
+    }
+
+    /// Removes the queue's bindings: those that this connection has made, and the `known` ones.
+    pub(crate) fn unbind(&mut self, peer: &mut Peer, source: &Source, known: Bindings) {
+        match funnels(source).filter(|_| peer.has_capability("exchange_exchange_bindings")) {
+            Some(funnels) => {
+                funnels.into_iter().for_each(|funnel| peer.push(delete_exchange(funnel)));
+                (self.funnel, self.bound) = (None, Bindings::new());
+            }
+            None => {
+                self.bound.extend(known);
+                self.bind(peer, source, &Bindings::new());
+            }
+        }
+    }
+
     /// Adds the missing bindings, and then removes those that are no longer wanted.
     pub(crate) fn bind(&mut self, peer: &mut Peer, source: &Source, wanted: &Bindings) {
         let Some(tap) = &source.tap else { return };
@@ -68,7 +88,7 @@ impl Subscription {
         for (binds, binding) in added.chain(removed) {
             let Binding { routing_key, arguments } = binding.clone();
             let (exchange, queue, no_wait) = (tap.exchange.clone(), source.queue.name.clone(), false);
-            peer.push(Step::Call(match (self.funnel.clone(), binds) {
+            let method = match (self.funnel.clone(), binds) {
                 (Some(destination), true) => {
                     exchange::Bind { destination, source: exchange, routing_key, no_wait, arguments }.into()
                 }
@@ -77,13 +97,18 @@ impl Subscription {
                 }
                 (None, true) => queue::Bind { queue, exchange, routing_key, no_wait, arguments }.into(),
                 (None, false) => queue::Unbind { queue, exchange, routing_key, arguments }.into(),
-            }));
+            };
+            peer.push(if binds { Step::Call(method) } else { Step::IfMissing(method, None) });
         }
         self.bound.clone_from(wanted);
     }
 
     pub(crate) fn is_set_up(&self) -> bool {
         self.is_set_up
+    }
+
+    pub(crate) fn is_consuming(&self) -> bool {
+        self.is_consuming
     }
 
     /// Call it only while the peer is idle.
@@ -107,6 +132,28 @@ impl Subscription {
             peer.push(Step::Data(basic::Qos { prefetch_count: window, global: true, ..Default::default() }.into()));
         }
         self.set_consuming(peer, source, window > 0);
+    }
+
+    /// Lets the source deliver at most `left` more messages than are confirmed. RabbitMQ's quorum queues have no shared prefetch
+    /// limit, and a consumer's own is fixed, so the consumer is replaced. Call it like [`Self::set_window`].
+    pub(crate) fn set_allowance(
+        &mut self,
+        peer: &mut Peer,
+        source: &Source,
+        left: u64,
+        most: u16,
+        has_deliveries: bool,
+    ) {
+        // Half, so that the consumer outlasts a few confirms.
+        let prefetch = u16::try_from(left.div_ceil(2)).unwrap_or(u16::MAX).min(most);
+        let consumes = match self.is_consuming {
+            true => left >= self.prefetch.into() && prefetch / 2 < self.prefetch,
+            false => prefetch > 0 && !has_deliveries,
+        };
+        if consumes && !self.is_consuming && std::mem::replace(&mut self.prefetch, prefetch) != prefetch {
+            peer.push(Step::Data(basic::Qos { prefetch_count: prefetch, ..Default::default() }.into()));
+        }
+        self.set_consuming(peer, source, consumes);
     }
 
     /// Deletes the link's own queue and exchange, with any messages that were collected since the consumer ended.

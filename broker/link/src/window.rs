@@ -1,13 +1,18 @@
 //! The messages that a link has taken and not acknowledged. Only a confirm from the destination lets one be acknowledged, so a
 //! failure at any point leaves it in the source.
+//!
+//! When the source's connection ends, the window can keep its messages as *copies*. It then takes no deliveries until the
+//! destination has confirmed them all.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use understudy_protocol::{DeliveryTag, Properties, Return};
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Body, ShortStr};
 
-#[derive(Clone, Debug)]
+use crate::arrivals::Arrivals;
+
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Message {
     pub(crate) exchange: ShortStr,
     pub(crate) routing_key: ShortStr,
@@ -18,7 +23,7 @@ pub(crate) struct Message {
 
 #[derive(Debug)]
 struct Published {
-    /// `None` if the connection that delivered it has ended. The source then delivers it again.
+    /// `None` if the connection that delivered it has ended, and it is not kept as a copy.
     tag: Option<DeliveryTag>,
     message: Message,
     is_returned: bool,
@@ -47,11 +52,21 @@ pub(crate) struct Window {
     /// Of the waiting and published messages.
     bytes: usize,
     confirmed: u64,
+    /// Returned messages whose confirm has not come yet. Each stands for any one of the published messages that equal it.
+    returned: VecDeque<Message>,
+    /// The waiting and published messages are copies, and their tags only order them.
+    has_copies: bool,
+    arrivals: Arrivals,
 }
 
 impl Message {
     fn bytes(&self) -> usize {
         self.properties.as_bytes().len() + self.body.len()
+    }
+
+    /// A broker removes this header from a message that it returns.
+    fn may_have_bcc(&self) -> bool {
+        self.properties.as_bytes().windows(4).any(|bytes| bytes == b"\x03BCC")
     }
 }
 
@@ -82,7 +97,16 @@ impl Window {
         self.published.len()
     }
 
-    pub(crate) fn add(&mut self, tag: DeliveryTag, message: Message) {
+    pub(crate) fn has_copies(&self) -> bool {
+        self.has_copies
+    }
+
+    /// Call it only without copies.
+    pub(crate) fn add(&mut self, tag: DeliveryTag, message: Message, is_redelivered: bool) {
+        if self.arrivals.take(&message, is_redelivered) {
+            self.confirmed += 1;
+            return self.skip(tag);
+        }
         self.bytes += message.bytes();
         self.unfinished.insert(tag);
         self.waiting.insert(tag, message);
@@ -112,15 +136,30 @@ impl Window {
         Ok(())
     }
 
-    /// A return names no sequence number, and precedes its confirm. It is therefore taken to mean every unconfirmed message
-    /// that it could be, or all of them if the destination has changed it.
+    /// A return names no sequence number, and precedes its confirm, so it is matched by content. Among equal messages it counts
+    /// against the first that is confirmed. If it could be one of several that differ, it is taken to mean them all.
     pub(crate) fn note_return(&mut self, returned: &Return) {
         if is_broken(Variant::AckAfterReturn) {
             return;
         }
-        let is_same = |it: &Message| it.routing_key == returned.routing_key && it.body == returned.body;
-        let has_match = self.published.values().any(|it| is_same(&it.message));
-        self.published.values_mut().for_each(|it| it.is_returned |= !has_match || is_same(&it.message));
+        let is_alike = |it: &Message| {
+            it.routing_key == returned.routing_key && it.exchange == returned.exchange && it.body == returned.body
+        };
+        let is_same = |it: &Message| it.properties == returned.properties && is_alike(it);
+        let messages = || self.published.values().map(|it| &it.message);
+        // The destination may have changed the message.
+        let has_same = messages().any(is_same);
+        let has_alike = has_same || messages().any(is_alike);
+        let may_be = |it: &Message| match has_same {
+            true => is_same(it) || is_alike(it) && it.may_have_bcc(),
+            false => !has_alike || is_alike(it),
+        };
+        let mut candidates = messages().filter(|it| may_be(it));
+        let only = candidates.next().filter(|first| candidates.all(|it| it == *first)).cloned();
+        match only.filter(|_| self.returned.len() < self.published.len()) {
+            Some(message) => self.returned.push_back(message),
+            None => self.published.values_mut().for_each(|it| it.is_returned |= may_be(&it.message)),
+        }
     }
 
     /// Handles a `basic.ack` or `basic.nack` of the destination. Returns whether any message has to be published again.
@@ -135,10 +174,16 @@ impl Window {
         while let Some(sequence) = self.published.range(range.clone()).next().map(|(sequence, _)| *sequence)
             && let Some(published) = self.published.remove(&sequence)
         {
-            if is_ack && !published.is_returned {
+            if is_ack && !published.is_returned && !self.take_return(&published.message) {
                 self.bytes -= published.message.bytes();
-                self.confirmed += u64::from(published.tag.is_some());
-                published.tag.into_iter().for_each(|tag| self.finish(tag));
+                match published.tag {
+                    Some(_) if self.has_copies => self.arrivals.add(&published.message),
+                    Some(tag) => {
+                        self.confirmed += 1;
+                        self.finish(tag);
+                    }
+                    None => {}
+                }
             } else {
                 retains = true;
                 self.retain(published);
@@ -146,6 +191,10 @@ impl Window {
         }
         if retains && is_broken(Variant::RepeatConfirmed) {
             std::mem::take(&mut self.published).into_values().for_each(|published| self.retain(published));
+        }
+        if self.published.is_empty() {
+            self.returned.clear();
+            self.has_copies &= !self.waiting.is_empty();
         }
         retains
     }
@@ -159,19 +208,34 @@ impl Window {
         covering.into_iter().chain(single).collect()
     }
 
-    /// The source has requeued every delivery.
+    /// The source has requeued every delivery. The messages stay as copies.
     pub(crate) fn forget_source(&mut self) {
-        self.bytes -= std::mem::take(&mut self.waiting).values().map(Message::bytes).sum::<usize>();
-        self.published.values_mut().for_each(|published| published.tag = None);
+        if !self.has_copies && (!self.waiting.is_empty() || !self.published.is_empty()) {
+            (self.has_copies, self.arrivals) = (true, Arrivals::default());
+        }
         self.unfinished.clear();
         self.held = 0;
         self.finished.clear();
     }
 
+    /// The source will deliver the originals.
+    pub(crate) fn drop_copies(&mut self) {
+        if std::mem::take(&mut self.has_copies) {
+            self.bytes -= std::mem::take(&mut self.waiting).values().map(Message::bytes).sum::<usize>();
+            self.published.values_mut().for_each(|published| published.tag = None);
+        }
+    }
+
     /// No more confirms will come for what was published.
     pub(crate) fn forget_destination(&mut self) {
         self.last_sequence = 0;
+        self.returned.clear();
         std::mem::take(&mut self.published).into_values().for_each(|published| self.retain(published));
+        self.has_copies &= !self.waiting.is_empty();
+    }
+
+    fn take_return(&mut self, message: &Message) -> bool {
+        self.returned.iter().position(|it| it == message).and_then(|at| self.returned.remove(at)).is_some()
     }
 
     fn finish(&mut self, tag: DeliveryTag) {
@@ -190,6 +254,7 @@ impl Window {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use understudy_protocol::{BasicProperties, FieldTable};
 
     use super::*;
 
@@ -204,10 +269,23 @@ mod tests {
         }
     }
 
+    fn with_header(name: &'static str) -> Message {
+        let headers = Some(FieldTable::new().with(name, 1_i32));
+        Message { properties: BasicProperties { headers, ..Default::default() }.encode(), ..message("a") }
+    }
+
+    fn give_back(window: &mut Window, Message { exchange, routing_key, properties, body, .. }: Message) {
+        window.note_return(&Return { code: 312, text: ShortStr::EMPTY, exchange, routing_key, properties, body });
+    }
+
     fn published(bodies: &[&'static str]) -> Window {
+        published_all(bodies.iter().copied().map(message))
+    }
+
+    fn published_all(messages: impl IntoIterator<Item = Message>) -> Window {
         let mut window = Window::default();
-        for (tag, body) in (1..).zip(bodies) {
-            window.add(DeliveryTag(tag), message(body));
+        for (tag, message) in (1..).zip(messages) {
+            window.add(DeliveryTag(tag), message, false);
             window.publish_next(|_| Ok::<(), ()>(())).unwrap();
         }
         window
@@ -230,19 +308,54 @@ mod tests {
     }
 
     #[test]
-    fn a_return_retains_every_message_that_it_could_be() {
-        let mut window = published(&["a", "b", "a"]);
-        let Message { exchange, routing_key, properties, body, .. } = message("a");
-        window.note_return(&Return { code: 312, text: ShortStr::EMPTY, exchange, routing_key, properties, body });
-        assert!(window.note_confirm(3, true, true));
+    fn a_return_retains_only_its_own_message() {
+        let elsewhere = Message { exchange: ShortStr::from_static("x"), ..with_header("two") };
+        let mut window = published_all([with_header("one"), elsewhere, with_header("two"), message("b")]);
+        give_back(&mut window, with_header("two"));
+        assert!(window.note_confirm(4, true, true));
+        assert_eq!((acks(&mut window), window.waiting()), (vec![(2, true), (4, false)], 1));
+    }
+
+    #[test]
+    fn a_return_retains_one_of_equal_messages_and_not_one_that_is_refused() {
+        let mut window = published(&["a", "a", "a"]);
+        give_back(&mut window, message("a"));
+        assert!(window.note_confirm(1, false, false) && window.note_confirm(3, false, true));
+        assert!(!window.note_confirm(2, false, true));
         assert_eq!((acks(&mut window), window.waiting()), (vec![(2, false)], 2));
+    }
+
+    #[test]
+    fn a_changed_return_retains_every_message_that_it_could_be() {
+        for (second, returned) in
+            [(with_header("two"), with_header("changed")), (with_header("BCC"), with_header("one"))]
+        {
+            let mut window = published_all([with_header("one"), second, message("b")]);
+            give_back(&mut window, returned);
+            window.note_confirm(3, true, true);
+            assert_eq!((acks(&mut window), window.waiting()), (vec![(3, false)], 2));
+        }
+    }
+
+    #[test]
+    fn a_confirmed_copy_stands_for_one_redelivery() {
+        let mut window = published_all([with_header("x-acquired-count")]);
+        window.note_confirm(1, false, false);
+        window.forget_source();
+        assert!(window.has_copies());
+        window.publish_next(|_| Ok::<(), ()>(())).unwrap();
+        window.note_confirm(2, false, true);
+        assert_eq!((window.has_copies(), acks(&mut window), window.bytes()), (false, vec![], 0));
+        (1..=2).for_each(|tag| window.add(DeliveryTag(tag), with_header("x-delivery-count"), true));
+        assert_eq!((acks(&mut window), window.waiting(), window.confirmed()), (vec![(1, true)], 1, 1));
     }
 
     #[test]
     fn a_confirm_does_not_acknowledge_a_tag_of_the_next_connection() {
         let mut window = published(&["old"]);
         window.forget_source();
-        window.add(DeliveryTag(1), message("new"));
+        window.drop_copies();
+        window.add(DeliveryTag(1), message("new"), false);
         assert_eq!(window.in_flight(), 1);
         window.note_confirm(1, false, true);
         assert_eq!((acks(&mut window), window.waiting()), (vec![], 1));

@@ -28,6 +28,8 @@ pub(super) struct Application {
     sequence: u64,
     unacknowledged: VecDeque<DeliveryTag>,
     is_gate_closed: bool,
+    /// It publishes no more messages to [`EAST`].
+    has_ended_copies: bool,
     next_id: u32,
     confirmed: BTreeSet<u32>,
     received: BTreeMap<u32, u32>,
@@ -42,6 +44,11 @@ impl Application {
         self.is_set_up() && self.unconfirmed.is_empty() && self.unacknowledged.is_empty() && !self.is_gate_closed
     }
 
+    /// Whether every message that will be confirmed for [`EAST`] has been.
+    pub(super) fn is_done_with_copies(&self) -> bool {
+        self.has_ended_copies && self.unconfirmed.is_empty()
+    }
+
     pub(super) fn missing(&self) -> Vec<u32> {
         self.confirmed.iter().copied().filter(|id| !self.received.contains_key(id)).collect()
     }
@@ -52,8 +59,8 @@ impl Application {
     }
 
     pub(super) fn forget_connection(&mut self) {
-        let Self { next_id, confirmed, received, .. } = std::mem::take(self);
-        *self = Self { next_id, confirmed, received, ..Self::default() };
+        let Self { has_ended_copies, next_id, confirmed, received, .. } = std::mem::take(self);
+        *self = Self { has_ended_copies, next_id, confirmed, received, ..Self::default() };
     }
 
     /// `may_publish`: the links have their bindings, and the run is not ending.
@@ -78,7 +85,8 @@ impl Application {
             self.call(client, if self.is_gate_closed { unbind.into() } else { bind(OUT, GATE) });
         }
         if may_publish && self.next_id < MAX_MESSAGES && rng.random_bool(0.05) {
-            let is_copied = rng.random_bool(0.3);
+            let is_copied = rng.random_bool(0.3) && !self.has_ended_copies;
+            self.has_ended_copies |= is_copied && rng.random_bool(0.2);
             (0..rng.random_range(1..12)).try_for_each(|_| self.publish(client, is_copied))?;
         }
         Ok(())

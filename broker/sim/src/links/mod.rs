@@ -2,7 +2,7 @@
 //!
 //! One moves [`IN`] to [`OUT`], which is often full, through [`GATE`], which sometimes has no binding. Two copy between [`EAST`]
 //! and [`WEST`] in a cycle. Every confirmed message must arrive, twice only if a connection has failed, and the cycle must end.
-//! [`fragments`] adds the links of a fragmented queue.
+//! In some runs the shovel from [`EAST`] is removed while its queue has messages. [`fragments`] adds the links of a fragmented queue.
 
 mod application;
 mod fragments;
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use rand::Rng;
 use understudy_core::Core;
-use understudy_link::{Binding, Declaration, Destination, End, Kind, Link, LinkSpec, Source, Tap};
+use understudy_link::{Binding, Declaration, Destination, End, Kind, Link, LinkSpec, Removal, Source, Tap};
 use understudy_protocol::{ClientConfig, ClientConnection, FieldTable};
 use understudy_record::ShortStr;
 
@@ -28,6 +28,10 @@ const OUT: &str = "link-out";
 const EAST: &str = "link-east";
 const WEST: &str = "link-west";
 const COPIES: &str = "link-copies";
+const TO_WEST: &str = "link-to-west";
+
+/// The position of the shovel whose queue is [`TO_WEST`].
+const REMOVED: usize = 1;
 
 pub(crate) struct Links {
     shovels: Vec<Runner>,
@@ -101,7 +105,7 @@ impl Links {
         Self {
             shovels: vec![
                 shovel(IN, None, GATE),
-                shovel("link-to-west", Some(EAST), WEST),
+                shovel(TO_WEST, Some(EAST), WEST),
                 shovel("link-to-east", Some(WEST), EAST),
             ],
             application: Application::default(),
@@ -122,11 +126,14 @@ impl Links {
     fn step(&mut self, world: &mut World) -> Result<(), String> {
         self.fragments.step(world)?;
         self.run_application(world)?;
+        if self.application.is_done_with_copies() {
+            self.shovels[REMOVED].link.remove(world.schedule.now, Removal::Drain);
+        }
         if self.application.is_set_up() || self.is_ready {
             (0..self.shovels.len()).try_for_each(|shovel| self.run_shovel(world, shovel))?;
         }
         let consumers = |queue| figures(world, queue).map(|(_, consumers)| consumers);
-        self.is_ready |= ["link-to-west", "link-to-east"].into_iter().all(|queue| consumers(queue) == Some(1));
+        self.is_ready |= [TO_WEST, "link-to-east"].into_iter().all(|queue| consumers(queue) == Some(1));
         Ok(())
     }
 
@@ -153,7 +160,7 @@ impl Links {
             self.connections += 1;
             self.connections
         })?;
-        self.is_disturbed |= self.is_ready && has_ended;
+        self.is_disturbed |= self.is_ready && has_ended && !self.shovels[at].link.is_removed();
         let after = self.shovels[at].link.status();
         (before.forwarded..after.forwarded).for_each(|_| world.counts.situations.note(Situation::LinkForwarded));
         if let Some(problem) = after.problem.filter(|problem| before.problem.as_ref() != Some(problem)) {
@@ -190,10 +197,17 @@ impl World {
 
     pub(crate) fn are_links_at_rest(&self) -> bool {
         let is_empty = |queue| figures(self, queue) == Some((0, 1));
-        let is_idle =
-            |links: &Links| links.application.is_idle() && links.shovels.iter().all(|it| it.link.status().is_running);
-        self.links.as_deref().is_some_and(|links| is_idle(links) && links.fragments.is_at_rest(self))
-            && [IN, OUT, COPIES, "link-to-west", "link-to-east"].into_iter().all(is_empty)
+        let Some(links) = self.links.as_deref() else { return false };
+        let is_settled = |link: &Link| link.status().is_running || link.has_ended();
+        let is_west_at_rest = match links.application.is_done_with_copies() {
+            true => links.shovels[REMOVED].link.is_removed() && figures(self, TO_WEST).is_none(),
+            false => is_empty(TO_WEST),
+        };
+        links.application.is_idle()
+            && links.shovels.iter().all(|it| is_settled(&it.link))
+            && links.fragments.is_at_rest(self)
+            && is_west_at_rest
+            && [IN, OUT, COPIES, "link-to-east"].into_iter().all(is_empty)
     }
 
     pub(crate) fn check_links(&mut self) -> Result<(), String> {

@@ -1,0 +1,41 @@
+//! A connection that sends a few methods, each when the previous one has succeeded, and closes.
+
+use std::time::Duration;
+
+use understudy_protocol::{ClientConfig, ClientConnection, Method};
+
+use crate::peer::{Event, Peer, Step};
+
+/// The caller moves the bytes of [`Self::connection`], and limits the time.
+#[derive(Debug)]
+pub struct Batch {
+    peer: Peer,
+    /// Those that wait for the connection to open.
+    methods: Vec<Method>,
+}
+
+impl Batch {
+    pub fn new(now: Duration, config: ClientConfig, methods: Vec<Method>) -> Self {
+        Self { peer: Peer::new(now, config, String::new()), methods }
+    }
+
+    pub fn connection(&mut self) -> &mut ClientConnection {
+        self.peer.connection()
+    }
+
+    /// Returns the outcome once there is one.
+    pub fn advance(&mut self, now: Duration) -> Option<Result<(), String>> {
+        while let Some(event) = self.peer.poll_event() {
+            match event {
+                Event::Connected => self.methods.drain(..).for_each(|method| self.peer.push(Step::Call(method))),
+                Event::Closed => return Some(Ok(())),
+                Event::Failed(failure) => return Some(Err(failure.reason)),
+                Event::Reply(_) | Event::Other(_) => {}
+            }
+        }
+        if self.peer.is_idle() {
+            self.peer.connection().close(now, "done");
+        }
+        None
+    }
+}
