@@ -191,8 +191,10 @@ fn load(files: &ClientTls, contents: &Contents) -> Result<Loaded, CertificateErr
     let key = PrivateKeyDer::from_pem_slice(&contents.key)
         .map_err(|error| senseless(&files.key, format!("contains no private key: {error}")))?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let pair = CertifiedKey::from_der(chain, key, &provider)
-        .map_err(|error| senseless(&files.key, format!("does not match {}: {error}", files.certificate.display())))?;
+    let pair = CertifiedKey::from_der(chain, key, &provider).map_err(|error| match old_version(&error) {
+        Some(why) => of_certificate(format!("cannot be used: {why}")),
+        None => senseless(&files.key, format!("does not match {}: {error}", files.certificate.display())),
+    })?;
     let verifier = match (&files.client_authority, &contents.authority) {
         (Some(path), Some(text)) => {
             let mut roots = RootCertStore::empty();
@@ -226,6 +228,19 @@ fn load(files: &ClientTls, contents: &Contents) -> Result<Loaded, CertificateErr
     Ok(Loaded { config: Arc::new(config), not_after })
 }
 
+/// The text of an error from rustls, with the cause and the remedy if a certificate's version is too old.
+pub fn explain(error: &dyn std::error::Error) -> String {
+    old_version(error).map_or_else(|| error.to_string(), str::to_owned)
+}
+
+/// The explanation, if rustls has refused a certificate for its version. It passes that error on only as text.
+pub fn old_version(error: &dyn std::error::Error) -> Option<&'static str> {
+    error.to_string().contains("UnsupportedCertVersion").then_some(
+        "the certificate is X.509 version 1 or 2, and only version 3 is supported; issue it again with an extension, such as \
+         extendedKeyUsage or subjectAltName",
+    )
+}
+
 /// One at least.
 fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
@@ -250,7 +265,7 @@ impl Acceptor {
         let Ok(_turn) = self.turns.acquire().await else { return Err("the process is shutting down".into()) };
         let acceptor = TlsAcceptor::from(self.config.borrow().clone());
         let accepted = tokio::select! {
-            accepted = acceptor.accept(stream) => accepted.map_err(|error| error.to_string())?,
+            accepted = acceptor.accept(stream) => accepted.map_err(|error| explain(&error))?,
             () = self.out_of_time() => return Err("the handshake timed out".into()),
         };
         let (_, session) = accepted.get_ref();

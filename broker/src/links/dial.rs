@@ -12,6 +12,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use understudy_definitions::links::{Remote, Uri};
 use understudy_net::read_buffer::ReadBuffer;
+use understudy_net::tls::explain;
 use understudy_protocol::ClientConfig;
 
 use super::Socket;
@@ -72,7 +73,8 @@ async fn connect(remote: &Remote, directory: Option<&Path>, config: &mut ClientC
     stream.set_nodelay(true)?;
     let Some(tls) = tls else { return Ok(Socket::new(stream, ReadBuffer::default())) };
     let name = ServerName::try_from(remote.server_name.as_ref().unwrap_or(&remote.host).clone())?;
-    Ok(Socket::new(tls.connect(name, stream).await.context("TLS handshake")?, ReadBuffer::default()))
+    let stream = tls.connect(name, stream).await.map_err(|error| anyhow!("TLS handshake: {}", explain(&error)))?;
+    Ok(Socket::new(stream, ReadBuffer::default()))
 }
 
 impl Credentials {
@@ -111,7 +113,9 @@ impl Credentials {
                 // The parser's error may quote a line of the key.
                 let key =
                     PrivateKeyDer::from_pem_slice(key.as_bytes()).ok().context("tls.key has no key in PEM format")?;
-                builder.with_client_auth_cert(certificates(chain).context("tls.crt is not in PEM format")?, key)?
+                let config =
+                    builder.with_client_auth_cert(certificates(chain).context("tls.crt is not in PEM format")?, key);
+                config.map_err(|error| anyhow!("cannot use tls.crt and tls.key: {}", explain(&error)))?
             }
             (None, None) => builder.with_no_client_auth(),
             _ => bail!("a client certificate needs both tls.crt and tls.key"),

@@ -229,7 +229,10 @@ impl Material {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let pair = CertifiedKey::from_der(chain, parsed, &provider)
             .and_then(|pair| pair.keys_match().map(|()| pair))
-            .map_err(|error| senseless("tls.key", format!("does not match tls.crt: {error}")))?;
+            .map_err(|error| match understudy_net::tls::old_version(&error) {
+            Some(why) => senseless("tls.crt", format!("cannot be used: {why}")),
+            None => senseless("tls.key", format!("does not match tls.crt: {error}")),
+        })?;
         let unusable = |error: &dyn std::fmt::Display| senseless("ca.crt", format!("cannot be used: {error}"));
         // Who connects must have a certificate of the cluster's authority.
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build();

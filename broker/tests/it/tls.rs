@@ -9,7 +9,7 @@ use understudy_protocol::{ClientConfig, ClientEnd, connection};
 
 use crate::bad_clients::cheap_hash;
 use crate::harness::raw::{Answer, Raw, method};
-use crate::harness::tls::{Amqps, Authority, Pair, connect_tls, connect_tls_by};
+use crate::harness::tls::{Amqps, Authority, Pair, connect_tls, connect_tls_by, of_version_1};
 use crate::harness::{Client, Cluster, PATIENCE, Settings, Single, Stream, await_true, short};
 
 struct Served {
@@ -122,6 +122,17 @@ fn a_certificate_that_is_not_the_authoritys_or_has_ended_is_no_handshake() {
     }
     served.broker.await_metric("amqps_failed_handshakes_total", 2);
     served.connect(None, false).unwrap();
+}
+
+#[test]
+fn a_version_1_certificate_is_refused_with_the_cause() {
+    let served = serve(|_| {});
+    let old = of_version_1(served.authority.issue("orders", 30));
+    let stream = connect_tls(served.amqps.address, &served.authority, Some(&old));
+    served.broker.await_log("TLS handshake with a client failed: the certificate is X.509 version 1");
+    drop(stream);
+    served.amqps.write(&old.certificate, &old.key);
+    served.broker.await_log("tls.crt cannot be used: the certificate is X.509 version 1");
 }
 
 #[test]

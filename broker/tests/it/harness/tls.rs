@@ -5,8 +5,11 @@ use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 pub(crate) use understudy_testkit::{Authority, Pair};
 
@@ -74,6 +77,15 @@ impl Amqps {
     }
 }
 
+/// Changes the version of the certificate to 1. That is checked before the signature, which no longer matches.
+pub(crate) fn of_version_1(pair: Pair) -> Pair {
+    let mut der = CertificateDer::from_pem_slice(pair.certificate.as_bytes()).unwrap().to_vec();
+    let version = der.windows(5).position(|bytes| bytes == [0xa0, 3, 2, 1, 2]).unwrap();
+    der[version + 4] = 0;
+    let certificate = format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", STANDARD.encode(der));
+    Pair { certificate, ..pair }
+}
+
 /// Trusts `authority`, and shows `pair` if it is given; the handshake is done on return.
 pub(crate) fn connect_tls(to: SocketAddr, authority: &Authority, pair: Option<&Pair>) -> std::io::Result<Encrypted> {
     connect_tls_by(to, authority, pair, rustls::DEFAULT_VERSIONS)
@@ -95,7 +107,10 @@ pub(crate) fn connect_tls_by(
         Some(pair) => {
             let certificate = CertificateDer::from_pem_slice(pair.certificate.as_bytes()).unwrap();
             let key = PrivateKeyDer::from_pem_slice(pair.key.as_bytes()).unwrap();
-            builder.with_client_auth_cert(vec![certificate], key).unwrap()
+            // Unchecked, so that a test can show a certificate that rustls refuses.
+            let key = rustls::crypto::ring::sign::any_supported_type(&key).unwrap();
+            builder
+                .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(CertifiedKey::new(vec![certificate], key))))
         }
     };
     let connection = ClientConnection::new(Arc::new(config), ServerName::try_from("localhost").unwrap()).unwrap();
