@@ -10,10 +10,11 @@ use std::time::{Duration, Instant};
 use tokio::io::DuplexStream;
 use understudy_core::ConnectionInfo;
 use understudy_definitions::links::Upstream;
+use understudy_link::LINK_CAPABILITY;
 use understudy_link::proxy::{BrokerId, Proxy, Request};
 use understudy_net::read_buffer::ReadBuffer;
 use understudy_net::timer::Timer;
-use understudy_protocol::{ChannelId, ClientConfig, FieldValue, MethodId, ReplyCode, ServerConnection};
+use understudy_protocol::{ChannelId, ClientConfig, FieldTable, FieldValue, MethodId, ReplyCode, ServerConnection};
 
 use self::routes::{Refusal, Routes};
 use super::{Amqp, part};
@@ -52,7 +53,7 @@ pub(super) async fn serve(
     info: ConnectionInfo,
 ) {
     let defaults = ClientConfig::default();
-    let capabilities = defaults.client_properties.get("capabilities").cloned().unwrap_or(FieldValue::Void);
+    let capabilities = capabilities_for(&protocol, &defaults);
     let config = ClientConfig {
         virtual_host: info.vhost.to_text().into_owned(),
         client_properties: protocol.client_properties().clone().with("capabilities", capabilities),
@@ -83,6 +84,12 @@ pub(super) async fn serve(
     drop(driver.sockets);
     let (mut reading, mut writing) = tokio::io::split(driver.client.into_stream());
     part(&mut reading, &mut writing).await;
+}
+
+/// The capabilities of a connection that is made for `client`. It is a link's only if the client is one.
+fn capabilities_for(client: &ServerConnection, config: &ClientConfig) -> FieldTable {
+    let own = config.client_properties.get("capabilities").and_then(FieldValue::as_table).cloned().unwrap_or_default();
+    if client.client_capability(LINK_CAPABILITY) { own.with(LINK_CAPABILITY, true) } else { own }
 }
 
 impl Driver {
@@ -117,9 +124,7 @@ impl Driver {
         for uri in &upstream.uris {
             match dial(&self.amqp, uri, &vhost.to_text(), &format!("proxy for user '{user}'")).await {
                 Ok((socket, mut config)) => {
-                    let capabilities =
-                        config.client_properties.get("capabilities").and_then(FieldValue::as_table).cloned();
-                    let capabilities = capabilities.unwrap_or_default().with(PROXY_CAPABILITY, true);
+                    let capabilities = capabilities_for(self.proxy.client(), &config).with(PROXY_CAPABILITY, true);
                     config.client_properties = config.client_properties.with("capabilities", capabilities);
                     let broker = self.proxy.add_upstream(self.now(), name, config);
                     self.sockets.push(socket);

@@ -3,15 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use regex::Regex;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
-use understudy_core::{BRIDGE_ID, Core, ExchangeDescription, QueueDescription, bridged_name, decode_arguments};
+use understudy_core::{Core, ExchangeDescription, QueueDescription, bridged_name, decode_arguments};
 use understudy_definitions::links::{SHOVEL, Shovel, UPSTREAM, UPSTREAM_SET, Upstream, UpstreamSet, Uri};
 use understudy_link::{Binding, LinkSpec, Tap};
 use understudy_management::{LinkId, LinkKind};
 use understudy_protocol::{FieldTable, FieldValue};
 use understudy_record::{Destination, LogId, ParameterSpec, ShortStr, VhostRole};
 
+use super::bridges;
 use super::parameters::value_of;
 use crate::amqp::Amqp;
 
@@ -26,11 +27,15 @@ const PAUSED: &str =
 
 const SPREAD: &str = "its vhost is spread over several sets, where no shovel or federation runs; define it in a vhost that is not spread";
 
+const NO_TARGET: &str = "its proxy queue has no upstream; restore the policy and the upstream, declare a local queue of the proxy's name, or delete the bridge";
+
 #[derive(Default)]
 pub(super) struct Plan {
     pub(super) links: BTreeMap<LinkId, Wanted>,
     /// The virtual hosts that are in another set, or on their way. Their links' queues stay for that set.
     pub(super) unserved: BTreeSet<ShortStr>,
+    /// The bridge queues that are unbound, or have to be, each after its virtual host.
+    pub(super) unused_bridges: Vec<(ShortStr, ShortStr)>,
 }
 
 #[derive(Clone, Debug)]
@@ -38,6 +43,8 @@ pub(super) struct Wanted {
     pub(super) setup: Setup,
     /// These change without a restart.
     pub(super) bindings: Vec<Binding>,
+    /// Its bridge exchange is only left to be drained.
+    pub(super) drains: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -48,6 +55,24 @@ pub(super) struct Setup {
     pub(super) spec: Result<LinkSpec, &'static str>,
     /// Whether its own queue at the source is deleted with it.
     pub(super) cleans_up: bool,
+    /// The ID of the bridge exchange that it fills.
+    pub(super) bridge: Option<i64>,
+}
+
+/// Where the messages of a bridge queue go.
+enum Outlet {
+    Upstream(String),
+    /// A local queue has replaced the proxy.
+    Local,
+    /// The name is no longer that of a proxy.
+    None,
+}
+
+impl Setup {
+    /// The queue that collects messages for the link at its source.
+    pub(super) fn own_queue(&self) -> Option<&ShortStr> {
+        self.spec.as_ref().ok().filter(|it| it.source.tap.is_some()).map(|it| &it.source.queue.name)
+    }
 }
 
 /// Plans one virtual host.
@@ -57,16 +82,19 @@ struct Planner<'a> {
     vhost: &'a ShortStr,
     parameters: Vec<&'a ParameterSpec>,
     is_spread: bool,
+    previous: &'a Plan,
     plan: &'a mut Plan,
 }
 
 /// `None` if this replica is not the primary.
-pub(super) async fn plan(amqp: &Amqp, log: LogId) -> Option<Plan> {
-    let read = |core: &Core| (core.parameters(), unserved(core));
-    let (parameters, unserved_before) = amqp.inspect(read).await?;
+pub(super) async fn plan(amqp: &Amqp, log: LogId, previous: &Plan) -> Option<Plan> {
+    let read = |core: &Core| (core.parameters(), core.vhosts_of_bridges(), unserved(core));
+    let (parameters, of_bridges, unserved_before) = amqp.inspect(read).await?;
     let mut plan = Plan { unserved: unserved_before, ..Plan::default() };
-    for group in parameters.chunk_by(|(one, _), (other, _)| one == other) {
-        let (vhost, parameters) = (&group[0].0, group.iter().map(|(_, parameter)| parameter).collect());
+    let of_bridges = BTreeSet::from_iter(of_bridges);
+    let mut by_vhost: BTreeMap<_, _> = of_bridges.iter().map(|vhost| (vhost, Vec::new())).collect();
+    parameters.iter().for_each(|(vhost, parameter)| by_vhost.entry(vhost).or_default().push(parameter));
+    for (vhost, parameters) in by_vhost {
         let name = vhost.clone();
         let read = move |core: &Core| {
             runs_links(core, &name)
@@ -75,9 +103,9 @@ pub(super) async fn plan(amqp: &Amqp, log: LogId) -> Option<Plan> {
         let Some((is_spread, has_federation)) = amqp.inspect(read).await? else {
             continue;
         };
-        let mut planner = Planner { amqp, log, vhost, parameters, is_spread, plan: &mut plan };
+        let mut planner = Planner { amqp, log, vhost, parameters, is_spread, previous, plan: &mut plan };
         planner.add_shovels();
-        if has_federation {
+        if has_federation || of_bridges.contains(vhost) {
             planner.add_federation().await?;
         }
     }
@@ -87,25 +115,27 @@ pub(super) async fn plan(amqp: &Amqp, log: LogId) -> Option<Plan> {
 }
 
 /// A move's pause does not count: it can end without a record, and then nothing would plan again. The links retry meanwhile.
-fn runs_links(core: &Core, vhost: &ShortStr) -> bool {
+pub(super) fn runs_links(core: &Core, vhost: &ShortStr) -> bool {
     core.serves(vhost) || core.placement(vhost).is_some_and(|it| matches!(it.role, VhostRole::Sending { .. }))
 }
 
 fn unserved(core: &Core) -> BTreeSet<ShortStr> {
-    let is_deleted = |vhost: &ShortStr| core.placement(vhost).is_some_and(|it| it.role == VhostRole::Deleting);
-    core.vhost_names().into_iter().filter(|vhost| !runs_links(core, vhost) && !is_deleted(vhost)).collect()
+    core.vhost_names().into_iter().filter(|vhost| !runs_links(core, vhost) && !is_deleting(core, vhost)).collect()
+}
+
+pub(super) fn is_deleting(core: &Core, vhost: &ShortStr) -> bool {
+    core.placement(vhost).is_some_and(|it| it.role == VhostRole::Deleting)
 }
 
 /// The upstream's queue for a bridge exchange. A bridge that is created again gets another one, because the link of its
 /// predecessor may still be about to delete the old one.
 pub(crate) fn bridge_queue(upstream: &ParameterSpec, bridge: &ExchangeDescription) -> ShortStr {
-    let id = decode_arguments(&bridge.spec.arguments).and_then(|it| it.get(BRIDGE_ID)?.as_int()).unwrap_or_default();
-    let proxy = bridged_name(&bridge.spec.name).unwrap_or_default();
+    let (id, proxy) = (bridges::id_of(bridge), bridged_name(&bridge.spec.name).unwrap_or_default());
     own_queue("proxy", upstream, &bridge.vhost, &format!("{id:016x}:{proxy}"))
 }
 
 /// A hash that is the same in every process and release.
-pub(crate) fn fingerprint(name: &[u8]) -> u64 {
+pub(super) fn fingerprint(name: &[u8]) -> u64 {
     Sha256::digest(name).first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))
 }
 
@@ -126,9 +156,10 @@ impl<'a> Planner<'a> {
             let Ok((shovel, _)) = Shovel::parse(&value_of(parameter), &parameter.name.to_text(), queue) else {
                 continue;
             };
-            let setup = Setup { uris: [shovel.source, shovel.destination], spec: shovel.link, cleans_up: true };
+            let uris = [shovel.source, shovel.destination];
+            let setup = Setup { uris, spec: shovel.link, cleans_up: true, bridge: None };
             let id = self.id(LinkKind::Shovel, &parameter.name, None);
-            self.add(id, parameter, setup, shovel.binding.into_iter().collect());
+            self.add(id, parameter, setup, shovel.binding.into_iter().collect(), false);
         }
     }
 
@@ -143,8 +174,7 @@ impl<'a> Planner<'a> {
             if let Destination::Queue(queue) = binding.destination {
                 bound_queues.insert(queue);
             }
-            let arguments = decode_arguments(&binding.arguments).unwrap_or_default();
-            by_source.entry(binding.source).or_default().push(Binding { routing_key: binding.routing_key, arguments });
+            by_source.entry(binding.source.clone()).or_default().push(binding);
         }
         for slice in exchanges.chunks(OBJECTS_PER_SLICE).map(<[_]>::to_vec) {
             let describe = |core: &Core, (vhost, name): (ShortStr, ShortStr)| {
@@ -159,14 +189,17 @@ impl<'a> Planner<'a> {
         for slice in queues.chunks(OBJECTS_PER_SLICE).map(<[_]>::to_vec) {
             let describe = |core: &Core, id| {
                 let queue = core.describe_queue(id)?;
-                let upstream = |name: &ShortStr| core.queue_proxy(&queue.figures.vhost, name).map(str::to_owned);
-                let proxy = bridged_name(&queue.spec.name).and_then(|it| Some((upstream(&it)?, it)));
+                let proxy = bridged_name(&queue.spec.name).map(|it| (Outlet::of(core, &queue.figures.vhost, &it), it));
                 Some((queue, proxy))
             };
             let read = move |core: &Core| slice.into_iter().filter_map(|id| describe(core, id)).collect::<Vec<_>>();
             for (queue, proxy) in self.amqp.inspect(read).await? {
-                let is_needed = bound_queues.contains(&queue.figures.id) || queue.figures.bytes > 0;
-                self.add_queue(&queue, proxy.filter(|_| is_needed));
+                match proxy {
+                    Some((outlet, proxy)) => {
+                        self.add_bridge_queue(&queue, bound_queues.contains(&queue.figures.id), &outlet, proxy);
+                    }
+                    None => self.add_queue(&queue),
+                }
             }
         }
         Some(())
@@ -177,7 +210,7 @@ impl<'a> Planner<'a> {
         &mut self,
         exchange: &ExchangeDescription,
         proxy: Option<(String, ShortStr)>,
-        bindings: &[Binding],
+        bindings: &[understudy_record::Binding],
     ) {
         let name = &exchange.spec.name;
         if let Some((upstream, remote)) = proxy.filter(|_| !bindings.is_empty())
@@ -186,7 +219,11 @@ impl<'a> Planner<'a> {
             let id = self.id(LinkKind::Bridge, name, Some((parameter, &remote)));
             let tap = Tap { exchange: remote, exchange_type: None, uses_own_exchange: false };
             let spec = upstream.exchange_link(tap, bridge_queue(parameter, exchange), name.clone());
-            self.add(id, parameter, incoming(upstream, spec), bindings.to_vec());
+            let setup = Setup { bridge: Some(bridges::id_of(exchange)), ..incoming(upstream, spec) };
+            let drains = bridges::drains(bindings);
+            // A draining link needs the bindings to remove them.
+            let selected = bindings.iter().filter(|it| !bridges::closes(it) && (drains || !bridges::is_marker(it)));
+            self.add(id, parameter, setup, selected.map(for_link).collect(), drains);
         }
         // Nothing can be published to an internal exchange, and those of other clusters' links are internal.
         if exchange.spec.internal || bridged_name(name).is_some() || name.as_bytes() == b"amq.failover" {
@@ -200,20 +237,47 @@ impl<'a> Planner<'a> {
             let kind = Some(exchange.spec.kind.name()).filter(|kind| !kind.starts_with("x-"));
             let tap = Tap { exchange: remote, exchange_type: kind.map(ShortStr::from_static), uses_own_exchange: true };
             let spec = upstream.exchange_link(tap, queue, name.clone());
-            self.add(id, parameter, incoming(upstream, spec), bindings.to_vec());
+            self.add(id, parameter, incoming(upstream, spec), bindings.iter().map(for_link).collect(), false);
         }
     }
 
-    fn add_queue(&mut self, queue: &QueueDescription, proxy: Option<(String, ShortStr)>) {
+    fn add_bridge_queue(&mut self, queue: &QueueDescription, is_bound: bool, outlet: &Outlet, proxy: ShortStr) {
         let name = &queue.spec.name;
-        if let Some((upstream, remote)) = proxy
-            && let Some((parameter, upstream)) = self.upstream(&upstream, Map::new())
-        {
-            let id = self.id(LinkKind::Bridge, name, Some((parameter, &remote)));
-            let spec = Ok(upstream.outgoing_link(name.clone(), remote));
-            let setup = Setup { uris: [vec![Uri::local()], upstream.uris], spec, cleans_up: false };
-            self.add(id, parameter, setup, Vec::new());
+        if !is_bound || matches!(outlet, Outlet::None) {
+            self.plan.unused_bridges.push((self.vhost.clone(), name.clone()));
         }
+        if !is_bound && queue.figures.bytes == 0 {
+            return;
+        }
+        let own_id = self.id(LinkKind::Bridge, name, None);
+        let found = match outlet {
+            Outlet::Upstream(upstream) => {
+                if let Some((parameter, upstream)) = self.upstream(upstream, Map::new()) {
+                    let id = self.id(LinkKind::Bridge, name, Some((parameter, &proxy)));
+                    return self.add(id, parameter, outgoing(upstream, name.clone(), proxy), Vec::new(), false);
+                }
+                None
+            }
+            Outlet::Local => {
+                let here = Upstream::parse(&json!({"uri": "amqp://", "trust-user-id": true})).ok();
+                here.map(|(here, _)| (own_id.clone(), outgoing(here, name.clone(), proxy)))
+            }
+            // Only the link that was running knows the upstream.
+            Outlet::None => {
+                let next = self.previous.links.range(&own_id..).next();
+                let same = next.filter(|(id, _)| LinkId { upstream: None, ..LinkId::clone(id) } == own_id);
+                same.filter(|(_, it)| it.setup.bridge.is_none() && it.setup.spec.is_ok())
+                    .map(|(id, it)| (id.clone(), it.setup.clone()))
+            }
+        };
+        let uris = [vec![Uri::local()], Vec::new()];
+        let (id, setup) =
+            found.unwrap_or((own_id, Setup { uris, spec: Err(NO_TARGET), cleans_up: false, bridge: None }));
+        self.plan.links.insert(id, Wanted { setup, bindings: Vec::new(), drains: false });
+    }
+
+    fn add_queue(&mut self, queue: &QueueDescription) {
+        let name = &queue.spec.name;
         // Federating the queue of another cluster's link would take that link's name to a third cluster.
         let is_of_link =
             ["amq.", "federation: ", "proxy: ", "shovel: "].iter().any(|it| name.as_bytes().starts_with(it.as_bytes()));
@@ -223,7 +287,7 @@ impl<'a> Planner<'a> {
         for (parameter, upstream) in self.upstreams(&queue.policies.definition) {
             let spec = upstream.queue_link(name.clone(), decode_arguments(&queue.spec.arguments).unwrap_or_default());
             let id = self.id(LinkKind::Queue, name, Some((parameter, &spec.source.queue.name)));
-            self.add(id, parameter, incoming(upstream, spec), Vec::new());
+            self.add(id, parameter, incoming(upstream, spec), Vec::new(), false);
         }
     }
 
@@ -270,16 +334,37 @@ impl<'a> Planner<'a> {
         LinkId { vhost: self.vhost.clone(), kind, name: name.clone(), upstream }
     }
 
-    fn add(&mut self, id: LinkId, parameter: &ParameterSpec, mut setup: Setup, bindings: Vec<Binding>) {
+    fn add(&mut self, id: LinkId, parameter: &ParameterSpec, mut setup: Setup, bindings: Vec<Binding>, drains: bool) {
         if self.is_spread {
             setup.spec = Err(SPREAD);
         } else if parameter.owner != self.log {
             setup.spec = Err(PAUSED);
         }
-        self.plan.links.insert(id, Wanted { setup, bindings });
+        self.plan.links.insert(id, Wanted { setup, bindings, drains });
     }
 }
 
 fn incoming(upstream: Upstream, spec: LinkSpec) -> Setup {
-    Setup { uris: [upstream.uris, vec![Uri::local()]], spec: Ok(spec), cleans_up: upstream.cleans_up }
+    Setup { uris: [upstream.uris, vec![Uri::local()]], spec: Ok(spec), cleans_up: upstream.cleans_up, bridge: None }
+}
+
+fn outgoing(upstream: Upstream, bridge: ShortStr, proxy: ShortStr) -> Setup {
+    let spec = Ok(upstream.outgoing_link(bridge, proxy));
+    Setup { uris: [vec![Uri::local()], upstream.uris], spec, cleans_up: false, bridge: None }
+}
+
+fn for_link(binding: &understudy_record::Binding) -> Binding {
+    let mut arguments = decode_arguments(&binding.arguments).unwrap_or_default();
+    arguments.remove(bridges::MARKER);
+    Binding { routing_key: binding.routing_key.clone(), arguments }
+}
+
+impl Outlet {
+    fn of(core: &Core, vhost: &ShortStr, proxy: &ShortStr) -> Self {
+        match core.queue_proxy(vhost, proxy) {
+            Some(upstream) => Self::Upstream(upstream.to_owned()),
+            None if core.find_queue(vhost, proxy).is_some() => Self::Local,
+            None => Self::None,
+        }
+    }
 }

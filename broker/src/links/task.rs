@@ -9,7 +9,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 use understudy_definitions::links::Uri;
-use understudy_link::{Binding, End, Link, LinkSpec, Status};
+use understudy_link::{Binding, End, Link, LinkSpec, Removal, Status};
 use understudy_management::LinkId;
 use understudy_net::timer::Timer;
 use understudy_protocol::ClientConfig;
@@ -21,9 +21,10 @@ use crate::amqp::Amqp;
 #[derive(Clone, Default, PartialEq)]
 pub(super) struct Control {
     pub(super) bindings: Arc<Vec<Binding>>,
-    pub(super) has_demand: Option<bool>,
-    /// How many messages a fragment's link may move in all.
+    /// How many messages the link of a fragment or a federated queue may move in all.
     pub(super) allowance: u64,
+    /// Set to have the link remove its own queue, and then end.
+    pub(super) removal: Option<Removal>,
     /// Set to stop the link: whether it deletes its own queue.
     pub(super) stop: Option<bool>,
 }
@@ -55,11 +56,15 @@ struct Endpoint {
 
 impl Task {
     pub(super) fn new(amqp: Arc<Amqp>, id: LinkId, spec: LinkSpec, addresses: [Address; 2]) -> Self {
+        let mut link = Link::new(spec);
+        if matches!(&addresses[0], Address::Uris(uris) if uris.iter().all(|uri| uri.remote.is_none())) {
+            link.allow_requeues();
+        }
         let ends = addresses.map(|address| Endpoint { address, dialling: None, socket: None });
-        Self { amqp, id, link: Link::new(spec), ends, started: Instant::now(), timer: Timer::default() }
+        Self { amqp, id, link, ends, started: Instant::now(), timer: Timer::default() }
     }
 
-    /// Returns whether a shovel has reached its limit.
+    /// Returns whether a shovel has reached its limit, or the link has removed its own queue.
     pub(super) async fn run(
         mut self,
         mut control: watch::Receiver<Control>,
@@ -74,10 +79,10 @@ impl Task {
                 changed = control.changed() => {
                     let Ok(()) = changed else { return false };
                     let wanted = control.borrow_and_update().clone();
+                    wanted.removal.into_iter().for_each(|removal| self.link.remove(self.started.elapsed(), removal));
                     if !Arc::ptr_eq(&std::mem::replace(&mut bindings, wanted.bindings.clone()), &wanted.bindings) {
                         self.link.set_bindings(Vec::clone(&wanted.bindings));
                     }
-                    wanted.has_demand.into_iter().for_each(|has_demand| self.link.set_demand(has_demand));
                     self.link.set_allowance(wanted.allowance);
                     wanted.stop.into_iter().for_each(|cleans_up| self.link.stop(self.started.elapsed(), cleans_up));
                 }
@@ -94,7 +99,7 @@ impl Task {
                 _ => {}
             }
         }
-        self.link.is_complete()
+        self.link.is_complete() || self.link.is_removed()
     }
 
     fn poll_progress(&mut self, context: &mut Context<'_>) -> Poll<()> {

@@ -4,10 +4,9 @@
 //! A binding between two brokers goes through a *bridge*: a local queue that a link empties into a proxy queue, or a local
 //! exchange that a link fills from a proxy exchange.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use tokio::sync::{oneshot, watch};
 use understudy_core::{AdminCommand, BRIDGE_ID, ConnectionInfo, Core, bridge_name, bridged_name};
 use understudy_definitions::links::{UPSTREAM, Upstream};
@@ -17,8 +16,9 @@ use understudy_protocol::{FieldTable, Method, Publish, ReplyCode, exchange, queu
 use understudy_record::{ExchangeKind, Index, ParameterSpec, ShortStr};
 
 use crate::amqp::Amqp;
+use crate::links::bridge_queue;
+use crate::links::bridges::{self, Inlet};
 use crate::links::parameters::value_of;
-use crate::links::{bridge_queue, fingerprint};
 
 /// Addresses whose route one connection remembers. A full cache is cleared.
 const MAX_REMEMBERED: usize = 1024;
@@ -180,6 +180,11 @@ impl Routes {
                 let parsed = parameter.and_then(|it| Some((Upstream::parse(&value_of(&it)).ok()?.0, it)));
                 let undefined = || precondition(&format!("a policy names the upstream '{name}', which is not defined"));
                 let (upstream, parameter) = parsed.ok_or_else(undefined)?;
+                if Some(parameter.owner) != self.amqp.shared.log_id() {
+                    return Err(precondition(&format!(
+                        "the upstream '{name}' of this restored or promoted cluster is stopped; run `understudy link resume`"
+                    )));
+                }
                 Ok(Place { name, upstream: upstream.into(), parameter: parameter.into() })
             })
         });
@@ -203,11 +208,6 @@ impl Routes {
                 false => queue::Unbind { queue, exchange, routing_key, arguments }.into(),
             }
         };
-        if [&target, &source].into_iter().flatten().any(|it| Some(it.parameter.owner) != self.amqp.shared.log_id()) {
-            return Err(precondition(
-                "the links of this restored or promoted cluster are stopped; run `understudy link resume`",
-            ));
-        }
         if binds && self.temporary.contains(&bind.queue) {
             return Err(precondition("an exclusive or auto-delete proxy queue can be bound only within its upstream"));
         }
@@ -217,20 +217,16 @@ impl Routes {
         if target.is_some() {
             steps.push((target, queue::Declare { queue: queue.clone(), passive: true, ..Default::default() }.into()));
             queue = bridge_name(&queue, 0).ok_or_else(too_long)?;
-            if binds {
-                let (vhost, name) = (self.client.vhost.clone(), queue.clone());
-                self.declare(AdminCommand::DeclareQueue {
-                    vhost,
-                    name,
-                    durable: true,
-                    auto_delete: false,
-                    arguments: Bytes::new(),
-                })
-                .await?;
-            }
         }
         if let Some(place) = source {
-            let bridge = bridge_name(&exchange, fingerprint(bind.queue.as_bytes())).ok_or_else(too_long)?;
+            let (vhost, asked, local) = (self.client.vhost.clone(), bind.clone(), queue.clone());
+            let inlet = self.inspect(move |core| Inlet::find(core, &vhost, &asked, &local)).await?;
+            let Inlet { name: bridge, needs_marker } = inlet.ok_or_else(too_long)?;
+            if needs_marker && !binds {
+                let arguments = bind.arguments.clone().with(bridges::MARKER, true);
+                let marker = queue::Bind { queue: queue.clone(), exchange: bridge.clone(), arguments, ..bind.clone() };
+                steps.push((None, marker.into()));
+            }
             if let Some(name) = self.upstream_queue(&place, &bridge, binds).await? {
                 let mut own = place.upstream.own_queue(name);
                 own.arguments =
@@ -305,7 +301,7 @@ impl Routes {
             .try_for_each(|outcome| outcome.map(drop).map_err(|refusal| precondition(&refusal.to_string())))
     }
 
-    /// The deletions of the bridges that go with a deleted proxy.
+    /// What becomes of the bridges of a deleted proxy. Messages that an exchange has routed are still delivered.
     async fn bridge_removals(&self, method: &Method) -> Result<Vec<Method>, Refusal> {
         match method {
             Method::QueueDelete(delete) => {
@@ -319,10 +315,13 @@ impl Routes {
             }
             Method::ExchangeDelete(delete) => {
                 let vhost = self.client.vhost.clone();
-                let names = self.inspect(move |core| core.exchange_names(Some(&vhost))).await?;
-                let bridges =
-                    names.into_iter().filter(|(_, name)| bridged_name(name).as_ref() == Some(&delete.exchange));
-                Ok(bridges.map(|(_, exchange)| exchange::Delete { exchange, ..Default::default() }.into()).collect())
+                let mut by_bridge = BTreeMap::<_, Vec<_>>::new();
+                let bindings = self.inspect(move |core| core.bindings(&vhost)).await?;
+                for binding in bindings.filter(|it| bridged_name(&it.source).as_ref() == Some(&delete.exchange)) {
+                    by_bridge.entry(binding.source.clone()).or_default().push(binding);
+                }
+                by_bridge.retain(|_, bindings| !bridges::drains(bindings));
+                Ok(by_bridge.into_keys().map(bridges::close).collect())
             }
             _ => Ok(Vec::new()),
         }

@@ -1,0 +1,121 @@
+//! The state of bridges, which is all in the topology and so survives a failover, and the removal of those that are done.
+//!
+//! A bridge exchange is auto-delete. Before a client's unbind, its queue gets a *marker*: a binding that keeps the bridge alive
+//! and is not passed to the upstream. A bridge *drains* when it has only markers, or is *closed* by a binding to itself because
+//! its proxy was deleted. Its link then empties and deletes the upstream's queue, and the bridge is deleted last. New bindings go
+//! to another bridge meanwhile.
+
+use std::sync::Arc;
+
+use understudy_core::{BRIDGE_ID, Core, ExchangeDescription, bridge_name, bridged_name, decode_arguments};
+use understudy_definitions::links::Uri;
+use understudy_protocol::{Method, exchange, queue};
+use understudy_record::{Binding, Destination, ShortStr};
+
+use super::plan::fingerprint;
+use super::requests::send;
+use crate::amqp::Amqp;
+
+/// The argument that makes a binding a marker.
+pub(crate) const MARKER: &str = "x-bridge-drain";
+
+/// The bridge exchange for the bindings of one queue to one proxy exchange. It may not exist yet.
+pub(crate) struct Inlet {
+    pub(crate) name: ShortStr,
+    /// Its last binding may go, and no marker keeps it.
+    pub(crate) needs_marker: bool,
+}
+
+/// What is due for a bridge queue that was unbound, or whose proxy is gone.
+pub(super) enum Tidying {
+    /// It is empty, and its link has to stop.
+    StopLink,
+    Send(Vec<Method>),
+}
+
+impl Inlet {
+    /// `local` is the queue of the client's `bind`, or its bridge. `None` if the proxy's name is too long.
+    pub(crate) fn find(core: &Core, vhost: &ShortStr, bind: &queue::Bind, local: &ShortStr) -> Option<Self> {
+        let is_closed =
+            |name: &ShortStr| core.bindings_to(vhost, &Destination::Exchange(name.clone())).iter().any(closes);
+        let mut bindings = bindings_of(core, vhost, local);
+        bindings.retain(|it| bridged_name(&it.source).as_ref() == Some(&bind.exchange));
+        // Two clients that bind at the same moment can open two bridges.
+        bindings.sort_by_key(|it| it.routing_key != bind.routing_key);
+        if let Some(open) = bindings.iter().find(|it| !is_marker(it) && !is_closed(&it.source)) {
+            let needs_marker = !bindings.iter().any(|it| it.source == open.source && is_marker(it));
+            return Some(Self { name: open.source.clone(), needs_marker });
+        }
+        let first = fingerprint(bind.queue.as_bytes());
+        let mut names = (0..=u64::MAX).map_while(|later| bridge_name(&bind.exchange, first.wrapping_add(later)));
+        let name = names.find(|name| !is_closed(name) && !bindings.iter().any(|it| it.source == *name))?;
+        Some(Self { name, needs_marker: false })
+    }
+}
+
+/// Distinguishes a bridge exchange from earlier ones of its name.
+pub(super) fn id_of(bridge: &ExchangeDescription) -> i64 {
+    decode_arguments(&bridge.spec.arguments).and_then(|it| it.get(BRIDGE_ID)?.as_int()).unwrap_or_default()
+}
+
+pub(super) fn is_marker(binding: &Binding) -> bool {
+    !binding.arguments.is_empty() && decode_arguments(&binding.arguments).is_some_and(|it| it.contains(MARKER))
+}
+
+pub(super) fn closes(binding: &Binding) -> bool {
+    matches!(&binding.destination, Destination::Exchange(name) if *name == binding.source)
+}
+
+/// `bindings` are those of one bridge exchange.
+pub(crate) fn drains(bindings: &[Binding]) -> bool {
+    bindings.iter().any(closes) || !bindings.is_empty() && bindings.iter().all(is_marker)
+}
+
+pub(crate) fn close(bridge: ShortStr) -> Method {
+    exchange::Bind { destination: bridge.clone(), source: bridge, ..Default::default() }.into()
+}
+
+/// Whether neither a proxy nor a local queue has the name that a bridge queue stands for.
+fn is_abandoned(core: &Core, vhost: &ShortStr, bridge: &ShortStr) -> bool {
+    bridged_name(bridge)
+        .is_some_and(|it| core.queue_proxy(vhost, &it).is_none() && core.find_queue(vhost, &it).is_none())
+}
+
+/// `None` if it is in use, or deleted.
+pub(super) fn tidy_queue(core: &Core, vhost: &ShortStr, bridge: &ShortStr) -> Option<Tidying> {
+    let figures = core.queue_figures(core.find_queue(vhost, bridge)?)?;
+    let bindings = bindings_of(core, vhost, bridge);
+    if bindings.is_empty() && figures.ready + figures.unacknowledged + figures.retained == 0 {
+        let delete = queue::Delete { queue: bridge.clone(), if_unused: true, if_empty: true, no_wait: false };
+        return Some(if figures.consumers > 0 { Tidying::StopLink } else { Tidying::Send(vec![delete.into()]) });
+    }
+    let unbind = |Binding { source: exchange, routing_key, arguments, .. }| {
+        let arguments = decode_arguments(&arguments).unwrap_or_default();
+        Method::from(queue::Unbind { queue: bridge.clone(), exchange, routing_key, arguments })
+    };
+    // Unbinding from a bridge exchange would delete that, and the messages that its upstream has collected.
+    let is_due = |it: &Binding| bridged_name(&it.source).is_none() && is_abandoned(core, vhost, bridge);
+    let methods: Vec<_> = bindings.into_iter().filter(is_due).map(unbind).collect();
+    (!methods.is_empty()).then_some(Tidying::Send(methods))
+}
+
+/// Deletes a bridge exchange whose link has drained it, unless it has been bound or replaced since.
+pub(super) async fn delete_drained(
+    amqp: &Arc<Amqp>,
+    vhost: &ShortStr,
+    bridge: &ShortStr,
+    id: i64,
+) -> Result<(), String> {
+    let (here, name) = (vhost.clone(), bridge.clone());
+    let read = move |core: &Core| (core.describe_exchange(&here, &name), core.bindings(&here));
+    let Some((Some(exchange), bindings)) = amqp.inspect(read).await else { return Ok(()) };
+    if id_of(&exchange) != id || !drains(&Vec::from_iter(bindings.filter(|it| it.source == *bridge))) {
+        return Ok(());
+    }
+    send(amqp, &Uri::local(), vhost, vec![exchange::Delete { exchange: bridge.clone(), ..Default::default() }.into()])
+        .await
+}
+
+fn bindings_of(core: &Core, vhost: &ShortStr, queue: &ShortStr) -> Vec<Binding> {
+    core.find_queue(vhost, queue).map(|id| core.bindings_to(vhost, &Destination::Queue(id))).unwrap_or_default()
+}

@@ -1,0 +1,73 @@
+//! Finds out whether a link's old and new URIs lead to the same virtual host of the same cluster. Neither addresses nor cluster
+//! names tell that, so it declares a queue through the one, and looks for it through the other.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use understudy_definitions::links::Uri;
+use understudy_protocol::{FieldTable, queue};
+use understudy_record::ShortStr;
+
+use super::requests::send;
+use crate::amqp::Amqp;
+
+const ATTEMPTS: usize = 30;
+
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// The queue must be missing this often, because a declaration takes a moment to reach all nodes of a RabbitMQ cluster.
+const MISSES: usize = 3;
+
+/// Removes the queue if its deletion fails. Longer than an attempt can take.
+const EXPIRES_MS: i32 = 300_000;
+
+/// The start of the link's queue name that the other queue shares, so that the same permissions apply.
+const SHARED_BYTES: usize = 200;
+
+/// The error is that of the last attempt.
+pub(super) async fn is_same_source(
+    amqp: &Arc<Amqp>,
+    vhost: &ShortStr,
+    own_queue: &ShortStr,
+    [old, new]: [&[Uri]; 2],
+) -> Result<bool, String> {
+    let address = |uri: &Uri| (uri.remote.as_ref().map(|it| (it.host.clone(), it.port)), uri.vhost.clone());
+    if old.iter().any(|old| new.iter().any(|new| address(old) == address(new))) {
+        return Ok(true);
+    }
+    let own = own_queue.to_text();
+    let name = format!("{} {:016x}", &own[..own.floor_char_boundary(SHARED_BYTES)], rand::random::<u64>());
+    let name = ShortStr::try_from(name.as_str()).unwrap_or_default();
+    let mut outcome = Err(String::new());
+    for attempt in 0..ATTEMPTS {
+        let (Some(old), Some(new)) = (old.iter().cycle().nth(attempt), new.iter().cycle().nth(attempt)) else { break };
+        outcome = compare(amqp, vhost, &name, old, new).await;
+        if outcome.is_ok() {
+            break;
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    outcome
+}
+
+async fn compare(amqp: &Arc<Amqp>, vhost: &ShortStr, name: &ShortStr, old: &Uri, new: &Uri) -> Result<bool, String> {
+    let arguments = FieldTable::new().with("x-expires", EXPIRES_MS);
+    let declare = queue::Declare { queue: name.clone(), durable: true, arguments, ..Default::default() };
+    let look = queue::Declare { passive: true, ..declare.clone() };
+    send(amqp, old, vhost, vec![declare.into()]).await?;
+    let mut outcome = Ok(false);
+    for _ in 0..MISSES {
+        tokio::time::sleep(PAUSE).await;
+        match send(amqp, new, vhost, vec![look.clone().into()]).await {
+            Err(reason) if reason.starts_with("404 ") => {}
+            found => {
+                outcome = found.map(|()| true);
+                break;
+            }
+        }
+    }
+    // Its absence from the new source means something only if the old one still has it.
+    let delete = queue::Delete { queue: name.clone(), ..Default::default() };
+    send(amqp, old, vhost, vec![look.into(), delete.into()]).await?;
+    outcome
+}
