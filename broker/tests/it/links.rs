@@ -1,12 +1,15 @@
 //! Shovels, federation and proxies between a cluster and a single broker. `make links` tests them against RabbitMQ.
 
+mod destinations;
 mod federation;
+mod pages;
 mod proxies;
 mod shovels;
 
+use std::ops::Range;
 use std::time::Instant;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use understudy_protocol::{exchange, queue};
 
 use crate::harness::{Client, Cluster, PATIENCE, Single, await_some, await_true, short};
@@ -50,10 +53,52 @@ fn bind(client: &mut Client, queue: &str, exchange: &str, key: &str) {
 }
 
 fn ready(client: &mut Client, queue: &str) -> u32 {
-    client
-        .declare_as(queue::Declare { queue: short(queue), passive: true, ..Default::default() })
-        .unwrap()
-        .message_count
+    client.declare_as(passive(queue)).unwrap().message_count
+}
+
+fn passive(queue: &str) -> queue::Declare {
+    queue::Declare { queue: short(queue), passive: true, ..Default::default() }
+}
+
+/// Makes the queue refuse every message, until [`make_room`].
+fn fill(cluster: &Cluster, queue: &str) {
+    let limit = json!({"max-length": 0, "overflow": "reject-publish"});
+    cluster.understudy(&["policy", "set", "full", &format!("^{queue}$"), &limit.to_string()]).unwrap();
+}
+
+fn make_room(cluster: &Cluster) {
+    cluster.understudy(&["policy", "clear", "full"]).unwrap();
+}
+
+/// Whether the list of queues, exchanges or bindings has this text.
+fn lists(cluster: &Cluster, kind: &str, text: &str) -> bool {
+    cluster.understudy(&[kind, "list"]).unwrap().contains(text)
+}
+
+fn publish_numbers(client: &mut Client, exchange: &str, key: &str, numbers: Range<u32>) {
+    numbers.for_each(|number| client.publish_to(exchange, key, number.to_string()));
+    client.await_confirms().unwrap();
+}
+
+/// Empties the queue, and sorts what it had.
+fn take_numbers(client: &mut Client, queue: &str) -> Vec<u32> {
+    let bodies = std::iter::from_fn(|| client.get(queue, true)).map(|it| it.body.to_contiguous());
+    let mut numbers: Vec<_> = bodies.map(|body| std::str::from_utf8(&body).unwrap().parse().unwrap()).collect();
+    numbers.sort_unstable();
+    numbers
+}
+
+#[track_caller]
+fn await_problem(cluster: &Cluster, text: &str) {
+    let has_it = |link: &Value| link["problem"].as_str().is_some_and(|it| it.contains(text));
+    await_true(&format!("a link reports: {text}"), || links(cluster).iter().any(has_it));
+}
+
+#[track_caller]
+fn await_forwarded(cluster: &Cluster, count: u32) {
+    await_true(&format!("a link has moved {count} messages"), || {
+        links(cluster).iter().any(|it| it["forwarded"] == count)
+    });
 }
 
 #[track_caller]

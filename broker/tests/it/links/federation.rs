@@ -1,4 +1,4 @@
-use serde_json::json;
+use understudy_protocol::FieldTable;
 
 use super::*;
 
@@ -76,4 +76,108 @@ fn a_federated_queue_takes_messages_only_for_its_consumers() {
     here.close();
     await_true("the link has cancelled its consumer", || there.declare("jobs").unwrap().consumer_count == 0);
     assert_eq!(ready(&mut there, "jobs"), 0);
+}
+
+/// A federated exchange `events` whose local queue `orders` is full, and 20 messages for it at the upstream.
+fn start_with_backlog() -> (Cluster, Single) {
+    let (cluster, remote) = (Cluster::start(), Single::start());
+    let mut here = cluster.client();
+    declare_exchange(&mut here, "events", "fanout");
+    here.declare("orders").unwrap();
+    bind(&mut here, "orders", "events", "");
+    fill(&cluster, "orders");
+    set(&cluster, "federation-upstream", "far", json!({"uri": uri(&remote), "prefetch-count": 2}));
+    set_policy(&cluster, "^events$", json!({"federation-upstream": "far"}));
+    await_link(&cluster, "events", "running");
+    publish_numbers(&mut confirming(remote.client()), "events", "", 0..20);
+    await_problem(&cluster, "may be full");
+    (cluster, remote)
+}
+
+#[test]
+fn a_removed_link_drains_and_deletes_its_queue_when_the_upstream_is_back() {
+    let (cluster, mut remote) = start_with_backlog();
+    remote.kill();
+    cluster.understudy(&["parameter", "clear", "federation-upstream", "far"]).unwrap();
+    cluster.brokers[cluster.primary()].await_log("is removed once its queue at the source is empty");
+    remote.restart();
+    make_room(&cluster);
+    await_true("the link and its queue are gone", || links(&cluster).is_empty() && remote.metric("queues") == Some(0));
+    assert_eq!(take_numbers(&mut cluster.client(), "orders"), Vec::from_iter(0..20));
+}
+
+#[test]
+fn a_link_that_is_set_again_while_it_drains_keeps_its_queue() {
+    let (cluster, remote) = start_with_backlog();
+    cluster.understudy(&["policy", "clear", "links"]).unwrap();
+    cluster.brokers[cluster.primary()].await_log("is removed once its queue at the source is empty");
+    set_policy(&cluster, "^events$", json!({"federation-upstream": "far"}));
+    make_room(&cluster);
+    let mut here = cluster.client();
+    await_ready(&mut here, "orders", 20);
+    await_link(&cluster, "events", "running");
+    publish_numbers(&mut confirming(remote.client()), "events", "", 20..21);
+    await_ready(&mut here, "orders", 21);
+    assert_eq!(take_numbers(&mut here, "orders"), Vec::from_iter(0..21));
+}
+
+#[test]
+fn the_queue_of_a_deleted_exchange_is_deleted_with_its_messages() {
+    let (cluster, remote) = start_with_backlog();
+    cluster.client().call(exchange::Delete { exchange: short("events"), ..Default::default() }).unwrap();
+    await_true("the link and its queue are gone", || links(&cluster).is_empty() && remote.metric("queues") == Some(0));
+}
+
+#[test]
+fn a_federated_queue_with_a_limit_drops_nothing() {
+    let (cluster, remote) = (Cluster::start(), Single::start());
+    let mut there = confirming(remote.client());
+    set(&cluster, "federation-upstream", "far", json!({"uri": uri(&remote)}));
+    set_policy(&cluster, "^x-", json!({"federation-upstream": "far"}));
+    for (limit, value) in [("x-max-length", 5_i32), ("x-max-length-bytes", 12)] {
+        let mut here = cluster.client();
+        there.declare(limit).unwrap();
+        publish_numbers(&mut there, "", limit, 0..120);
+        here.declare_with(limit, FieldTable::new().with(limit, value)).unwrap();
+        here.consume(limit, 3).unwrap();
+        let mut numbers: Vec<u32> = (0..120).map(|_| receive(&mut here).parse().unwrap()).collect();
+        numbers.sort_unstable();
+        assert_eq!(numbers, Vec::from_iter(0..120), "{limit}");
+    }
+}
+
+#[test]
+fn a_federated_queue_takes_nothing_to_expire_behind_a_busy_consumer() {
+    let (cluster, remote) = (Cluster::start(), Single::start());
+    let (mut here, mut there) = (cluster.client(), confirming(remote.client()));
+    there.declare("jobs").unwrap();
+    publish_numbers(&mut there, "", "jobs", 0..200);
+    here.declare_with("jobs", FieldTable::new().with("x-message-ttl", 0_i32)).unwrap();
+    here.consume("jobs", 1).unwrap();
+    set(&cluster, "federation-upstream", "far", json!({"uri": uri(&remote)}));
+    set_policy(&cluster, "^jobs$", json!({"federation-upstream": "far"}));
+    here.next_delivery(Instant::now() + PATIENCE).expect("a delivery");
+    await_true("the link has cancelled its consumer", || there.declare("jobs").unwrap().consumer_count == 0);
+    // The link may take another one before the consumer has the first.
+    assert!(ready(&mut there, "jobs") >= 190);
+}
+
+#[test]
+fn a_changed_uri_removes_the_queue_at_the_old_upstream_only_if_that_is_another_broker() {
+    let (cluster, remote) = start_with_backlog();
+    let (other, mut here) = (Cluster::start(), cluster.client());
+    let set_uri = |at: usize| {
+        set(&cluster, "federation-upstream", "far", json!({"uri": format!("amqp://{}", other.addresses()[at])}));
+    };
+    set_uri(0);
+    await_true("the link has connected to the new upstream", || lists(&other, "queue", "federation: "));
+    make_room(&cluster);
+    await_true("the old queue is gone", || remote.metric("queues") == Some(0));
+    assert_eq!(take_numbers(&mut here, "orders"), Vec::from_iter(0..20));
+
+    set_uri(1);
+    cluster.brokers[cluster.primary()].await_log("has a new address for the same source");
+    await_link(&cluster, "events", "running");
+    publish_numbers(&mut confirming(other.client()), "events", "", 0..1);
+    await_ready(&mut here, "orders", 1);
 }

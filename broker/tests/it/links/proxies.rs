@@ -1,9 +1,9 @@
 use std::time::Duration;
 
-use serde_json::json;
-use understudy_protocol::{ClientConfig, ClientEnd, basic, tx};
+use understudy_protocol::{ClientConfig, ClientEnd, FieldTable, basic, tx};
 
 use super::*;
+use crate::harness::{Dev, understudy};
 
 /// Names that start with `far.` are proxies.
 fn start() -> (Cluster, Single) {
@@ -129,4 +129,130 @@ fn local_permissions_apply_and_unsupported_uses_are_refused() {
     assert_eq!(ready(&mut remote.client(), "far.open"), 0);
     cluster.understudy(&["user", "delete", "app"]).unwrap();
     assert!(matches!(app.await_ended(), ClientEnd::ByServer { code: 320, .. }));
+}
+
+fn unbind(client: &mut Client, queue: &str, exchange: &str, key: &str) {
+    let (queue, exchange, routing_key) = (short(queue), short(exchange), short(key));
+    client.call(queue::Unbind { queue, exchange, routing_key, ..Default::default() }).unwrap();
+}
+
+#[track_caller]
+fn await_no_bridges(cluster: &Cluster) {
+    await_true("the bridges are gone", || {
+        links(cluster).is_empty() && !["queue", "exchange"].iter().any(|kind| lists(cluster, kind, "amq.proxy"))
+    });
+}
+
+/// The full local queue `jobs` is bound to `far.events`, which has routed 20 messages to it.
+fn start_with_incoming() -> (Cluster, Single) {
+    let (cluster, remote) = start();
+    set(&cluster, "federation-upstream", "far", json!({"uri": uri(&remote), "prefetch-count": 2}));
+    let mut client = confirming(cluster.client());
+    declare_exchange(&mut client, "far.events", "direct");
+    client.declare("jobs").unwrap();
+    fill(&cluster, "jobs");
+    bind(&mut client, "jobs", "far.events", "old");
+    publish_numbers(&mut client, "far.events", "old", 0..20);
+    await_problem(&cluster, "may be full");
+    (cluster, remote)
+}
+
+/// The proxy queue `far.jobs` is bound to `amq.fanout`. It has room for one of the three messages that were routed to it.
+fn start_with_outgoing() -> (Cluster, Single) {
+    let (cluster, remote) = start();
+    let mut client = confirming(cluster.client());
+    let limit = FieldTable::new().with("x-max-length", 1_i32).with("x-overflow", "reject-publish");
+    client.declare_with("far.jobs", limit).unwrap();
+    bind(&mut client, "far.jobs", "amq.fanout", "");
+    publish_numbers(&mut client, "amq.fanout", "", 0..3);
+    await_problem(&cluster, "may be full");
+    (cluster, remote)
+}
+
+#[test]
+fn messages_that_were_routed_before_an_unbind_arrive_even_after_a_failover() {
+    let (mut cluster, remote) = start_with_incoming();
+    let mut client = confirming(cluster.client());
+    unbind(&mut client, "jobs", "far.events", "old");
+    bind(&mut client, "jobs", "far.events", "new");
+    publish_numbers(&mut client, "far.events", "old", 100..101);
+    publish_numbers(&mut client, "far.events", "new", 20..25);
+    unbind(&mut client, "jobs", "far.events", "new");
+    let old = cluster.primary();
+    cluster.brokers[old].kill();
+    cluster.await_other_primary(old);
+    make_room(&cluster);
+    await_no_bridges(&cluster);
+    assert_eq!(take_numbers(&mut cluster.client(), "jobs"), Vec::from_iter(0..25));
+    await_true("the upstream's queues are gone", || remote.metric("queues") == Some(0));
+}
+
+#[test]
+fn messages_that_a_deleted_proxy_exchange_has_routed_arrive() {
+    let (cluster, remote) = start_with_incoming();
+    cluster.understudy(&["user", "add", "owner", "secret"]).unwrap();
+    cluster.understudy(&["permission", "set", "owner", "--vhost", "/", r"^far\.", "^$", "^$"]).unwrap();
+    let config = ClientConfig { user: "owner".into(), password: "secret".into(), ..Default::default() };
+    let delete = exchange::Delete { exchange: short("far.events"), ..Default::default() };
+    Client::connect(cluster.addresses()[0], config).unwrap().call(delete).unwrap();
+    make_room(&cluster);
+    await_no_bridges(&cluster);
+    assert_eq!(take_numbers(&mut cluster.client(), "jobs"), Vec::from_iter(0..20));
+    await_true("the upstream's queue is gone", || remote.metric("queues") == Some(0));
+}
+
+#[test]
+fn the_bridge_of_an_unbound_or_former_proxy_queue_is_drained_and_deleted() {
+    for removes_policy in [false, true] {
+        let (cluster, remote) = start_with_outgoing();
+        match removes_policy {
+            true => _ = cluster.understudy(&["policy", "clear", "links"]).unwrap(),
+            false => unbind(&mut cluster.client(), "far.jobs", "amq.fanout", ""),
+        }
+        await_true("the bridge is unbound", || !lists(&cluster, "binding", "amq.fanout"));
+        let mut there = remote.client();
+        there.consume("far.jobs", 0).unwrap();
+        let mut bodies = [(); 3].map(|()| receive(&mut there));
+        bodies.sort();
+        assert_eq!(bodies, ["0", "1", "2"]);
+        await_no_bridges(&cluster);
+    }
+}
+
+#[test]
+fn a_local_queue_that_replaces_a_proxy_gets_its_bindings_and_the_messages_of_its_bridge() {
+    let (cluster, remote) = start_with_outgoing();
+    cluster.understudy(&["parameter", "clear", "federation-upstream", "far"]).unwrap();
+    await_problem(&cluster, "declare a local queue");
+    let file = cluster.root.path().join("definitions.json");
+    std::fs::write(&file, json!({"queues": [{"name": "far.jobs", "vhost": "/", "durable": true}]}).to_string())
+        .unwrap();
+    cluster.understudy(&["definitions", "import", file.to_str().unwrap()]).unwrap();
+    let mut client = confirming(cluster.client());
+    publish_numbers(&mut client, "amq.fanout", "", 3..4);
+    await_no_bridges(&cluster);
+    publish_numbers(&mut client, "amq.fanout", "", 4..5);
+    assert_eq!(take_numbers(&mut remote.client(), "far.jobs"), [0]);
+    assert_eq!(take_numbers(&mut client, "far.jobs"), [1, 2, 3, 4]);
+}
+
+#[test]
+fn the_proxies_of_a_restored_copy_wait_to_be_resumed() {
+    let (cluster, remote) = start();
+    let mut there = confirming(remote.client());
+    there.declare("far.jobs").unwrap();
+    there.publish_confirmed("far.jobs", "kept").unwrap();
+    let file = cluster.root.path().join("proxies.backup");
+    cluster.understudy(&["backup", "create", file.to_str().unwrap()]).unwrap();
+    let restored = Dev::start(&cluster.root.path().join("restored"), &["--restore", file.to_str().unwrap()]);
+    let address = restored.await_ready()[0];
+    let refusal = Client::guest(address).purge("far.jobs").unwrap_err();
+    assert!(refusal.code() == 406 && refusal.text().contains("understudy link resume"), "{refusal:?}");
+    let mut client = Client::guest(address);
+    client.publish("far.jobs", "unwanted");
+    assert_eq!((client.await_channel_closed().code(), ready(&mut there, "far.jobs")), (406, 1));
+
+    understudy(&["link", "resume", "--dir", restored.dir()]).unwrap();
+    client.open_channel(crate::harness::CHANNEL);
+    assert_eq!(client.purge("far.jobs"), Ok(1));
 }

@@ -1,7 +1,7 @@
-use serde_json::json;
 use understudy_protocol::{BasicProperties, FieldTable};
 
 use super::*;
+use crate::harness::tls::{Authority, of_version_1};
 use crate::harness::{Dev, Load, number_of, understudy};
 
 #[test]
@@ -204,4 +204,54 @@ fn passwords_are_in_no_listing_or_log_and_a_restored_copy_waits_to_be_resumed() 
     let resumed = understudy(&["link", "resume", "--dir", restored.dir()]).unwrap();
     assert_eq!(resumed.trim(), "resumed the links of 3 of 3 parameters");
     await_true("it runs with the stored password", || inline()["state"] == "running");
+}
+
+#[test]
+fn a_deleted_shovel_moves_what_it_has_collected_and_collects_no_more() {
+    let cluster = Cluster::start();
+    let mut client = confirming(cluster.client());
+    client.declare("out").unwrap();
+    fill(&cluster, "out");
+    let value = json!({
+        "src-uri": "amqp://", "src-exchange": "amq.fanout", "dest-uri": "amqp://", "dest-queue": "out", "src-prefetch-count": 2,
+    });
+    set(&cluster, "shovel", "s", value);
+    await_link(&cluster, "s", "running");
+    publish_numbers(&mut client, "amq.fanout", "", 0..20);
+    cluster.understudy(&["parameter", "clear", "shovel", "s"]).unwrap();
+    await_true("its queue is unbound", || !lists(&cluster, "exchange", "shovel: "));
+    publish_numbers(&mut client, "amq.fanout", "", 20..21);
+    make_room(&cluster);
+    await_true("it is gone", || links(&cluster).is_empty() && !lists(&cluster, "queue", "shovel: "));
+    assert_eq!(take_numbers(&mut client, "out"), Vec::from_iter(0..20));
+}
+
+#[test]
+fn both_connections_of_a_link_announce_it_and_those_of_a_proxy_do_not() {
+    let cluster = Cluster::start();
+    let uri = format!("amqp://{}", cluster.addresses()[0]);
+    set(&cluster, "federation-upstream", "far", json!({"uri": uri}));
+    set_policy(&cluster, r"^far\.", json!({"proxy-upstream": "far"}));
+    set(&cluster, "shovel", "s", json!({"src-uri": uri, "src-queue": "a", "dest-uri": "amqp://", "dest-queue": "b"}));
+    await_link(&cluster, "s", "running");
+    let mut client = cluster.client();
+    client.declare_as(passive("far.jobs")).unwrap_err();
+    let listed: Vec<Value> =
+        serde_json::from_str(&cluster.understudy(&["connection", "list", "--json"]).unwrap()).unwrap();
+    let is_link = |it: &&Value| it["client_properties"]["capabilities"]["understudy.link"] == true;
+    assert_eq!((listed.iter().filter(is_link).count(), listed.len()), (2, 4), "{listed:#?}");
+}
+
+#[test]
+fn a_version_1_client_certificate_is_named_as_the_problem() {
+    let credentials = tempfile::tempdir().unwrap();
+    let (old, directory) = (of_version_1(Authority::new().issue("mover", 30)), credentials.path().join("old"));
+    std::fs::create_dir(&directory).unwrap();
+    std::fs::write(directory.join("tls.crt"), old.certificate).unwrap();
+    std::fs::write(directory.join("tls.key"), old.key).unwrap();
+    let cluster =
+        Cluster::start_with(|it| it.extra.push(format!("--link-credentials-dir={}", credentials.path().display())));
+    let uri = format!("amqps://{}?credentials=old", cluster.addresses()[0]);
+    set(&cluster, "shovel", "s", json!({"src-uri": uri, "src-queue": "a", "dest-uri": "amqp://", "dest-queue": "b"}));
+    await_problem(&cluster, "cannot use tls.crt and tls.key: the certificate is X.509 version 1");
 }

@@ -1,0 +1,115 @@
+//! Shovels into queues and exchanges that refuse, deduplicate or cannot route their messages.
+
+use understudy_protocol::{BasicProperties, FieldTable};
+
+use super::*;
+
+/// Runs the test on a new cluster for each way in which a link can reach it. The test gets the URI.
+fn for_each_destination(test: impl Fn(&Cluster, &str)) {
+    test(&Cluster::start(), "amqp://");
+}
+
+fn shovel_to_exchange(cluster: &Cluster, uri: &str, exchange: &str) {
+    let value = json!({"src-uri": "amqp://", "src-queue": "in", "dest-uri": uri, "dest-exchange": exchange});
+    set(cluster, "shovel", "s", value);
+}
+
+fn with_header(name: &'static str, value: &str) -> BasicProperties {
+    BasicProperties { headers: Some(FieldTable::new().with(name, value)), ..Default::default() }
+}
+
+#[test]
+fn a_duplicate_is_acknowledged_and_a_message_without_a_route_is_not_taken_for_one() {
+    for_each_destination(|cluster, uri| {
+        let mut client = confirming(cluster.client());
+        ["in", "out"].into_iter().for_each(|queue| _ = client.declare(queue).unwrap());
+        let (kind, arguments) = (short("x-message-deduplication"), FieldTable::new().with("x-cache-size", 100_i32));
+        client.call(exchange::Declare { exchange: short("x"), kind, arguments, ..Default::default() }).unwrap();
+        for key in ["a", "b", "a", "c", "b"] {
+            client.publish_as("in", with_header("x-deduplication-header", key), "");
+        }
+        client.await_confirms().unwrap();
+        shovel_to_exchange(cluster, uri, "x");
+        await_problem(cluster, "has no queue");
+        bind(&mut client, "out", "x", "");
+        await_forwarded(cluster, 5);
+        assert_eq!((ready(&mut client, "in"), ready(&mut client, "out")), (0, 3));
+    });
+}
+
+#[test]
+fn a_full_queue_causes_no_copies_in_other_queues() {
+    for_each_destination(|cluster, uri| {
+        let mut client = confirming(cluster.client());
+        ["in", "full", "other", "dead"].into_iter().for_each(|queue| _ = client.declare(queue).unwrap());
+        ["full", "other"].into_iter().for_each(|queue| bind(&mut client, queue, "amq.fanout", ""));
+        bind(&mut client, "dead", "amq.topic", "#");
+        let limit = json!({"max-length": 1, "overflow": "reject-publish-dlx", "dead-letter-exchange": "amq.topic"});
+        cluster.understudy(&["policy", "set", "full", "^full$", &limit.to_string()]).unwrap();
+        publish_numbers(&mut client, "", "in", 0..3);
+        shovel_to_exchange(cluster, uri, "amq.fanout");
+        await_problem(cluster, "may be full");
+        make_room(cluster);
+        await_forwarded(cluster, 3);
+        assert_eq!(["full", "other", "dead"].map(|queue| ready(&mut client, queue)), [3, 3, 0]);
+    });
+}
+
+#[test]
+fn a_return_repeats_no_other_message_with_the_same_key_and_body() {
+    let cluster = Cluster::start();
+    let mut client = confirming(cluster.client());
+    ["in", "red", "blue"].into_iter().for_each(|queue| _ = client.declare(queue).unwrap());
+    ["red", "blue", "red"].into_iter().for_each(|colour| client.publish_as("in", with_header("colour", colour), ""));
+    client.await_confirms().unwrap();
+    let mut select = |colour: &str| {
+        let (queue, arguments) = (short(colour), FieldTable::new().with("colour", colour));
+        client.call(queue::Bind { queue, exchange: short("amq.headers"), arguments, ..Default::default() }).unwrap();
+    };
+    select("red");
+    shovel_to_exchange(&cluster, "amqp://", "amq.headers");
+    await_problem(&cluster, "has no queue");
+    select("blue");
+    await_forwarded(&cluster, 3);
+    assert_eq!((ready(&mut client, "red"), ready(&mut client, "blue")), (2, 1));
+}
+
+#[test]
+fn a_remote_source_that_times_out_delivers_again_only_when_the_destination_has_room() {
+    let (cluster, remote) = (Cluster::start(), Single::start());
+    let (mut here, mut there) = (cluster.client(), confirming(remote.client()));
+    let arguments = FieldTable::new().with("x-queue-type", "quorum").with("x-delivery-limit", 1_i32);
+    there.declare_with("in", arguments.with("x-consumer-timeout", 2000_i32)).unwrap();
+    publish_numbers(&mut there, "", "in", 0..20);
+    here.declare("out").unwrap();
+    fill(&cluster, "out");
+    let value = json!({"src-uri": uri(&remote), "src-queue": "in", "dest-uri": "amqp://", "dest-queue": "out"});
+    set(&cluster, "shovel", "s", value);
+    await_problem(&cluster, "may be full");
+    await_ready(&mut there, "in", 20);
+    await_true("the link is connected to its source again, and holds no delivery", || {
+        let link = &links(&cluster)[0];
+        link["unacknowledged"] == 0 && link["problem"].as_str().is_some_and(|it| it.contains("may be full"))
+    });
+    assert_eq!(there.declare_as(passive("in")).unwrap().consumer_count, 0);
+
+    make_room(&cluster);
+    await_forwarded(&cluster, 20);
+    assert_eq!((take_numbers(&mut here, "out"), ready(&mut there, "in")), (Vec::from_iter(0..20), 0));
+}
+
+#[test]
+fn an_unknown_delivery_mode_does_not_block_a_shovel() {
+    let cluster = Cluster::start();
+    let mut client = confirming(cluster.client());
+    ["in", "out"].into_iter().for_each(|queue| _ = client.declare(queue).unwrap());
+    // No Understudy queue can hold such a message, so the shovel sets the mode.
+    let value = json!({
+        "src-uri": "amqp://", "src-queue": "in", "dest-uri": "amqp://", "dest-queue": "out",
+        "dest-publish-properties": {"delivery_mode": 3},
+    });
+    set(&cluster, "shovel", "s", value);
+    client.publish_confirmed("in", "").unwrap();
+    await_ready(&mut client, "out", 1);
+    assert_eq!(client.get("out", true).unwrap().properties.delivery_mode(), Some(2));
+}
