@@ -8,6 +8,8 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 use understudy_protocol::{BasicProperties, ClientConfig, FieldTable, FieldValue, exchange, queue, tx};
 
@@ -88,7 +90,13 @@ fn archive(name: &str) -> String {
 /// `root` has the release's export.
 fn check_definitions(root: &Path, current: &str) {
     let released = std::fs::read_to_string(root.join("definitions.json")).unwrap();
-    let [released, current] = [&released, current].map(|text| text.parse::<Value>().unwrap());
+    let [mut released, current] = [&released, current].map(|text| text.parse::<Value>().unwrap());
+    // The releases exported Argon2id hashes as they are stored, which RabbitMQ refuses.
+    for hash in released["users"].as_array_mut().unwrap().iter_mut().map(|user| &mut user["password_hash"]) {
+        if let Some(stored) = hash.as_str().filter(|text| text.starts_with("$argon2id")) {
+            *hash = STANDARD.encode(stored).into();
+        }
+    }
     for (kind, entries) in released.as_object().unwrap().iter().filter(|(_, entries)| entries.is_array()) {
         assert!(extends(&current[kind], entries), "{kind}: {entries} became {}", current[kind]);
     }
