@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use tokio::sync::oneshot;
 use understudy_core::{ConnectionId, ConnectionInfo};
+use understudy_link::LINK_CAPABILITY;
 use understudy_node::ClientEvent;
 use understudy_protocol::{ReplyCode, connection, discovery, sasl};
 use understudy_record::ShortStr;
@@ -115,7 +116,7 @@ impl Connection {
     fn id_range(&self) -> ConnectionId {
         let is_session = self.is_resuming() || self.protocol.client_capability(discovery::SESSIONS_CAPABILITY);
         let is_gateway = self.protocol.client_properties().get(discovery::GATEWAY_PROPERTY).and_then(|it| it.as_bool());
-        let is_link = self.protocol.client_capability("understudy.link") || self.is_own_link();
+        let is_link = self.protocol.client_capability(LINK_CAPABILITY) || self.is_own_link();
         match (is_session, is_gateway, is_link) {
             _ if self.is_pull() => ConnectionId(0),
             (true, Some(true), _) => ConnectionId::FIRST_GATEWAY,
