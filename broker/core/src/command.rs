@@ -36,6 +36,10 @@ impl ConnectionId {
         self < Self::FIRST_LINK
     }
 
+    pub(crate) fn is_link(self) -> bool {
+        (Self::FIRST_LINK..Self::FIRST_INTERNAL).contains(&self)
+    }
+
     pub(crate) fn is_gateway(self) -> bool {
         self.is_application() && self.0 & Self::FIRST_GATEWAY.0 != 0
     }

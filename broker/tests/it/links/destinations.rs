@@ -7,6 +7,8 @@ use super::*;
 /// Runs the test on a new cluster for each way in which a link can reach it. The test gets the URI.
 fn for_each_destination(test: impl Fn(&Cluster, &str)) {
     test(&Cluster::start(), "amqp://");
+    let cluster = Cluster::start();
+    test(&cluster, &format!("amqp://guest:guest@{}", cluster.addresses()[0]));
 }
 
 fn shovel_to_exchange(cluster: &Cluster, uri: &str, exchange: &str) {

@@ -10,18 +10,12 @@
 
 use understudy_record::QueueId;
 
-use crate::command::{Account, LINK_USER};
 use crate::policy::keys::FEDERATION;
 use crate::primary::Primary;
 use crate::primary::session::origin::Origin;
 use crate::queue::Queue;
 
 impl Primary {
-    pub(super) fn is_from_link(&self, origin: Origin) -> bool {
-        let connection = self.sessions.get(origin.connection);
-        connection.is_some_and(|it| it.info.account == Account::Elsewhere && it.info.user == LINK_USER)
-    }
-
     /// Whether the publish is a link's, and has to wait for room in one of its queues.
     pub(super) fn link_must_wait(&self, origin: Origin, is_direct: bool, targets: &[QueueId], bytes: u64) -> bool {
         let is_federated = |queue: &Queue| {
@@ -29,10 +23,8 @@ impl Primary {
             FEDERATION.iter().any(|key| settings.text(key).is_some())
         };
         let is_full = |queue: &Queue| {
-            queue.overflows(1, bytes)
-                && self.is_from_link(origin)
-                && (queue.rejects_publishes() || is_direct && is_federated(queue))
+            queue.overflows(1, bytes) && (queue.rejects_publishes() || is_direct && is_federated(queue))
         };
-        self.state.counts().limited > 0 && targets.iter().filter_map(|id| self.state.queue(*id)).any(is_full)
+        origin.connection.is_link() && targets.iter().filter_map(|id| self.state.queue(*id)).any(is_full)
     }
 }

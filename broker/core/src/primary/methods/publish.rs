@@ -100,7 +100,7 @@ impl Primary {
             };
             self.sessions.confirm_after(origin, ConfirmGate { index, from_memory });
         } else {
-            let is_from_link = self.is_from_link(origin);
+            let is_from_link = origin.connection.is_link();
             let is_returned = mandatory && is_unrouted && !(is_from_link && is_duplicate);
             if is_returned && is_from_link {
                 seen.clear();
