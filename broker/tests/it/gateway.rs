@@ -15,7 +15,7 @@ use std::time::Instant;
 use understudy_protocol::{ClientEnd, Delivery};
 
 use crate::harness::{Client, PATIENCE};
-use process::Gateway;
+pub(crate) use process::Gateway;
 
 #[track_caller]
 fn next_delivery(client: &mut Client) -> Delivery {

@@ -10,8 +10,8 @@ use tempfile::NamedTempFile;
 use crate::harness::{Client, PATIENCE, await_some, await_true, free_ports, loopback};
 
 /// Dropping it kills the process and checks that it did not panic.
-pub(super) struct Gateway {
-    pub(super) address: SocketAddr,
+pub(crate) struct Gateway {
+    pub(crate) address: SocketAddr,
     http: SocketAddr,
     child: Child,
     log: NamedTempFile,
@@ -19,7 +19,7 @@ pub(super) struct Gateway {
 
 impl Gateway {
     /// Ready on return.
-    pub(super) fn start(brokers: &[SocketAddr], flags: &[&str]) -> Self {
+    pub(crate) fn start(brokers: &[SocketAddr], flags: &[&str]) -> Self {
         let gateway = Self::spawn(brokers, flags);
         await_true("the gateway is ready", || gateway.is_ready());
         gateway

@@ -3,6 +3,7 @@
 use understudy_protocol::{BasicProperties, FieldTable};
 
 use super::*;
+use crate::gateway::Gateway;
 
 /// Runs the test on a new cluster for each way in which a link can reach it. The test gets the URI.
 fn for_each_destination(test: impl Fn(&Cluster, &str)) {
@@ -85,7 +86,10 @@ fn a_remote_source_that_times_out_delivers_again_only_when_the_destination_has_r
     publish_numbers(&mut there, "", "in", 0..20);
     here.declare("out").unwrap();
     fill(&cluster, "out");
-    let value = json!({"src-uri": uri(&remote), "src-queue": "in", "dest-uri": "amqp://", "dest-queue": "out"});
+    // Through a gateway the link is an ordinary consumer, as it is at RabbitMQ.
+    let gateway = Gateway::start(&[remote.amqp()], &[]);
+    let source = format!("amqp://guest:guest@{}", gateway.address);
+    let value = json!({"src-uri": source, "src-queue": "in", "dest-uri": "amqp://", "dest-queue": "out"});
     set(&cluster, "shovel", "s", value);
     await_problem(&cluster, "may be full");
     await_ready(&mut there, "in", 20);
