@@ -3,6 +3,7 @@
 Each is a context manager: free ports on loopback, files in a temporary directory, and on leaving nothing of it runs any more.
 """
 
+import fcntl
 import json
 import os
 import queue
@@ -14,6 +15,7 @@ import threading
 import time
 import urllib.request
 from collections.abc import Callable, Sequence
+from pathlib import Path
 from typing import Any
 
 HERE = os.path.dirname(os.path.abspath(__file__))
@@ -42,6 +44,7 @@ class Understudy:
 
     name = "ours"
     title = "Understudy"
+    replicas = REPLICAS
 
     def __init__(
         self,
@@ -61,20 +64,8 @@ class Understudy:
 
     def __enter__(self) -> "Understudy":
         self.directory = tempfile.TemporaryDirectory(prefix="understudy-suite-")
-        self.binary = os.path.join(os.environ["BIN_DIR"], "understudy")
-        self.brokers_directory = os.path.join(self.directory.name, "brokers")
         first = self.first_port or free_ports(range(REPLICAS + 1))
-        self.log = os.path.join(self.directory.name, "supervisor.log")
-        with open(self.log, "wb") as log:
-            self.process = subprocess.Popen(
-                [self.binary, "dev", "--json", "--replicas", str(REPLICAS), "--amqp-port", str(first)]
-                + ["--dir", self.brokers_directory, *self.arguments]
-                + (["--gateway-port", str(first + REPLICAS)] if self.gateway else []),
-                stdout=subprocess.PIPE,
-                stderr=log,
-                text=True,
-                start_new_session=True,
-            )
+        self.launch(self.directory.name, first, first + REPLICAS)
         try:
             self.brokers = self.await_ready()
         except BaseException:
@@ -85,17 +76,35 @@ class Understudy:
             self.killer.start()
         return self
 
-    def await_ready(self):
-        self.inbox = queue.Queue()
+    def launch(self, directory: str, amqp_port: int, gateway_port: int) -> None:
+        """Starts the supervisor without waiting for it. Port 0 lets it choose."""
+        self.binary = os.path.join(os.environ["BIN_DIR"], "understudy")
+        self.brokers_directory = os.path.join(directory, "brokers")
+        self.log = os.path.join(directory, "supervisor.log")
+        with open(self.log, "ab") as log:
+            self.process = subprocess.Popen(
+                [self.binary, "dev", "--json", "--replicas", str(self.replicas), "--amqp-port", str(amqp_port)]
+                + ["--dir", self.brokers_directory, *self.arguments]
+                + (["--gateway-port", str(gateway_port)] if self.gateway else []),
+                stdout=subprocess.PIPE,
+                stderr=log,
+                text=True,
+                start_new_session=True,
+            )
+        self.inbox = inbox = queue.Queue()
+        output = self.process.stdout
 
         def read():
-            for line in self.process.stdout:
-                self.inbox.put(line)
-            self.inbox.put(None)
+            for line in output:
+                inbox.put(line)
+            inbox.put(None)
 
         # It goes on reading to the end, so that the supervisor never waits for a reader.
         threading.Thread(target=read, daemon=True).start()
-        self.pids, self.primary, self.epoch = {}, None, 0
+        self.pids: dict[str, int] = {}
+        self.primary, self.epoch = "", 0
+
+    def await_ready(self) -> list[dict[str, Any]]:
         deadline = time.monotonic() + START_SECONDS
         while True:
             try:
@@ -111,7 +120,7 @@ class Understudy:
                 self.gateway_address = event["gateway"] if self.gateway else None
                 return event["brokers"]
 
-    def hear(self, event):
+    def hear(self, event: dict[str, Any]) -> None:
         match event["event"]:
             case "started":
                 self.pids[event["name"]] = event["pid"]
@@ -135,7 +144,7 @@ class Understudy:
         while True:
             status = json.loads(self.administer("status", "--json"))
             roles = sorted(replica["role"] for replica in status["replicas"] if replica["inSync"])
-            if (status["epoch"] or 0) >= self.epoch and roles == ["backup"] * (REPLICAS - 1) + ["primary"]:
+            if (status["epoch"] or 0) >= self.epoch and roles == ["backup"] * (self.replicas - 1) + ["primary"]:
                 self.await_epoch_after(status["epoch"] - 1)
                 return
             if time.monotonic() > deadline:
@@ -181,6 +190,18 @@ class Understudy:
             self.hear(json.loads(line))
         os.kill(self.pids[self.primary], signal.SIGKILL)
         return self.primary
+
+    def freeze(self, name: str) -> None:
+        """Sends SIGSTOP while holding the lock of the Lease file: a broker that froze with it would block every election."""
+        pid = self.pids[name]
+        with Path(self.brokers_directory, "lease", "lease.lock").open("rb") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            os.kill(pid, signal.SIGSTOP)
+            deadline = time.monotonic() + ADMINISTRATION_SECONDS
+            while not is_stopped(pid):
+                if time.monotonic() > deadline:
+                    raise BrokerError(f"process {pid} did not stop in {ADMINISTRATION_SECONDS} s")
+                time.sleep(0.001)
 
     def switch_over(self) -> None:
         """Moves the primary to a backup, and waits until the supervisor has reported the new one."""
@@ -249,7 +270,7 @@ class Understudy:
     def set_topic_permission(self, user, exchange, write, read):
         self.administer("permission", "set", user, write, read, "--topic", exchange)
 
-    def administer(self, *words):
+    def administer(self, *words: str) -> str:
         command = [self.binary, *words, "--dir", self.brokers_directory]
         with self.steady:
             done = subprocess.run(command, capture_output=True, text=True, timeout=ADMINISTRATION_SECONDS)
@@ -259,6 +280,10 @@ class Understudy:
 
     def __exit__(self, *_: object) -> None:
         self.leaving.set()
+        self.terminate()
+        self.directory.cleanup()
+
+    def terminate(self) -> None:
         # The supervisor, asked to stop, stops its brokers in good order; they end with it in any case.
         self.process.send_signal(signal.SIGTERM)
         try:
@@ -266,7 +291,6 @@ class Understudy:
         except subprocess.TimeoutExpired:
             pass
         end_group(self.process)
-        self.directory.cleanup()
 
 
 class RabbitMq:
@@ -391,6 +415,14 @@ def free_ports(offsets):
             for probe in probes:
                 probe.close()
     raise BrokerError(f"no free ports between {lowest} and {highest}")
+
+
+def is_stopped(pid: int) -> bool:
+    try:
+        return all("State:\tT" in path.read_text() for path in Path(f"/proc/{pid}/task").glob("*/status"))
+    except (FileNotFoundError, ProcessLookupError):
+        # A thread has just exited.
+        return False
 
 
 def end_group(process):

@@ -5,7 +5,6 @@ Faults do not overlap: the next one starts after all brokers are in sync and eve
 
 import argparse
 import contextlib
-import fcntl
 import os
 import random
 import shutil
@@ -99,7 +98,7 @@ class Run:
     def _freeze(self, epoch: int) -> None:
         pid = self._cluster.pids[self._cluster.primary]
         try:
-            self._suspend(pid)
+            self._cluster.freeze(self._cluster.primary)
             self._cluster.await_epoch_after(epoch)
             # Usually the clients must recover while the old primary is frozen. Otherwise it wakes during their resume.
             if self._random.random() < 0.75:
@@ -107,17 +106,6 @@ class Run:
                 time.sleep(self._random.uniform(0, MAX_DELAY_SECONDS))
         finally:
             os.kill(pid, signal.SIGCONT)
-
-    def _suspend(self, pid: int) -> None:
-        """Holds the lock of the local Lease file meanwhile: a broker that froze with it would block every election."""
-        with Path(self._cluster.brokers_directory, "lease", "lease.lock").open("rb") as lock:
-            fcntl.flock(lock, fcntl.LOCK_EX)
-            os.kill(pid, signal.SIGSTOP)
-            deadline = time.monotonic() + TIMEOUT_SECONDS
-            while not is_stopped(pid):
-                if time.monotonic() > deadline:
-                    raise RunError(f"process {pid} did not stop in {TIMEOUT_SECONDS} s")
-                time.sleep(0.001)
 
     def _await_progress(self) -> None:
         """Waits until every workload has completed a message beyond those that it has started so far."""
@@ -148,14 +136,6 @@ class Run:
             with client.lock:
                 pauses += [ledger.take_longest_pause() for ledger in client.ledgers.values()]
         return max(pauses)
-
-
-def is_stopped(pid: int) -> bool:
-    try:
-        return all("State:\tT" in path.read_text() for path in Path(f"/proc/{pid}/task").glob("*/status"))
-    except (FileNotFoundError, ProcessLookupError):
-        # A thread has just exited.
-        return False
 
 
 def print_ledgers(clients: list[Client]) -> list[str]:
