@@ -1,0 +1,237 @@
+"""The processes of one run: the cluster that the applications use, and the others that features and events need."""
+
+import base64
+import contextlib
+import http.client
+import json
+import os
+import signal
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import brokers
+from failure import Failure, wait_for
+from relay import Relay
+
+from client import wire
+
+AUTHORIZATION = {"Authorization": "Basic " + base64.b64encode(b"guest:guest").decode()}
+# A standby logs this if it reconnects in the middle of its source's failover, and then tries again.
+EXPECTED_ERROR = "the source refuses this standby: the primary has not confirmed anything yet"
+
+
+def port_of(address: str) -> int:
+    return int(address.rsplit(":", 1)[1])
+
+
+class Cluster(brokers.Understudy):
+    """An `understudy dev` on ports of its own choice, whose directory outlives it."""
+
+    def __init__(self, home: Path, replicas: int, gateway: bool, arguments: list[str], timeout: float) -> None:
+        super().__init__(lambda _, all_brokers: all_brokers[0], ["--management-port", "0", *arguments], gateway)
+        self.home, self.replicas, self.timeout = home, replicas, timeout
+        self.brokers = []
+        # The latest event of each kind that the supervisor has printed.
+        self.reports: dict[str, dict[str, Any]] = {}
+        self._reader: http.client.HTTPConnection | None = None
+        home.mkdir(exist_ok=True)
+        self.launch(str(home), 0, 0)
+
+    def hear(self, event: dict[str, Any]) -> None:
+        super().hear(event)
+        self.reports[event["event"]] = event
+
+    def await_report(self, what: str, has_come: Callable[[], bool]) -> None:
+        def obstacle() -> str | None:
+            while not has_come() and not self.inbox.empty():
+                if (line := self.inbox.get()) is None:
+                    raise Failure(f"the supervisor of {self.home.name} has exited")
+                self.hear(json.loads(line))
+            return None if has_come() else f"{self.home.name} has not reported {what}"
+
+        wait_for(obstacle, self.timeout)
+
+    def await_serving(self) -> "Cluster":
+        self.brokers = self.await_ready()
+        return self
+
+    def await_in_sync(self) -> None:
+        """Asks the primary, which also knows whether each member of the in-sync set is connected."""
+
+        def obstacle() -> str | None:
+            status = self.read("understudy/cluster")
+            ready = [it for it in status["replicas"] if it["in_sync"] and it["role"] in ("primary", "backup")]
+            if status["epoch"] < self.epoch or len(ready) < self.replicas:
+                return f"the brokers are not in sync: {status['replicas']}"
+            self.await_epoch_after(status["epoch"] - 1)
+            return None
+
+        wait_for(obstacle, self.timeout, 0.02)
+
+    def stores_in_sync(self) -> set[str]:
+        """The Lease's in-sync set. Unlike a status, it tells a replica's new disk from its old one."""
+        return set(json.loads(Path(self.brokers_directory, "lease", "lease.json").read_text())["in_sync"])
+
+    def backups(self) -> list[str]:
+        return [broker["name"] for broker in self.brokers if broker["name"] != self.primary]
+
+    def direct_port(self) -> int:
+        return next(port_of(broker["amqp"]) for broker in self.brokers if broker["name"] == self.primary)
+
+    def client_port(self) -> int:
+        return port_of(self.reports["ready"]["gateway"]) if self.gateway else self.direct_port()
+
+    def restart(self, how: signal.Signals, *names: str) -> None:
+        """Signals these brokers, and waits until the supervisor has started them again."""
+        old = {name: self.pids[name] for name in names}
+        for pid in old.values():
+            os.kill(pid, how)
+        self.await_report(f"the start of {names}", lambda: all(self.pids[name] != old[name] for name in names))
+
+    def crash(self) -> None:
+        """Kills the brokers, the gateway and the supervisor, which is stopped first so that it restarts nothing."""
+        if self.process.poll() is not None:
+            return
+        self.process.send_signal(signal.SIGSTOP)
+        while not self.inbox.empty() and (line := self.inbox.get()):
+            self.hear(json.loads(line))
+        for pid in self.pids.values():
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
+        self.process.kill()
+        self.process.wait()
+
+    def await_following(self, epoch: int) -> None:
+        """Waits until this standby follows its source's primary of that epoch."""
+
+        def obstacle() -> str | None:
+            standby = json.loads(self.administer("status", "--json"))["standby"]
+            follows = not standby["problem"] and int(standby["position"].split(":")[0]) >= epoch
+            return None if follows else f"the standby does not follow epoch {epoch}: {standby}"
+
+        self.await_report("a complete copy", lambda: "standby" in self.reports)
+        wait_for(obstacle, self.timeout)
+
+    @contextlib.contextmanager
+    def frozen(self, *names: str) -> Iterator[None]:
+        pids = {name: self.pids[name] for name in names}
+        try:
+            for name in names:
+                self.freeze(name)
+            yield
+        finally:
+            for name, pid in pids.items():
+                if self.pids[name] == pid:
+                    with contextlib.suppress(ProcessLookupError):
+                        os.kill(pid, signal.SIGCONT)
+
+    @contextlib.contextmanager
+    def channel(self) -> Iterator[Any]:
+        """A channel with confirms, on a short-lived direct connection."""
+        connection = wire.Connection(self.direct_port(), time.monotonic() + self.timeout)
+        with contextlib.closing(connection.socket):
+            channel = connection.channel()
+            channel.call("confirm.select")
+            yield channel
+            connection.close()
+
+    def read(self, path: str) -> Any:
+        """A GET of the management API. It is repeated if the broker that held the connection has gone."""
+        answers = []
+
+        def obstacle() -> str | None:
+            self._reader = self._reader or self._connect()
+            try:
+                answers.append(self._request(self._reader, "GET", path, None))
+            except (ConnectionError, http.client.HTTPException) as error:
+                self._reader.close()
+                return f"GET {path} fails with {error!r}"
+            return None
+
+        wait_for(obstacle, self.timeout)
+        return json.loads(answers[0])
+
+    def write(self, method: str, path: str, body: object = None) -> None:
+        with contextlib.closing(self._connect()) as connection:
+            self._request(connection, method, path, None if body is None else json.dumps(body))
+
+    def put_policy(self, name: str, pattern: str, priority: int, definition: dict[str, object]) -> None:
+        self.write("PUT", f"policies/%2F/{name}", {"pattern": pattern, "priority": priority, "definition": definition})
+
+    def queues(self) -> dict[str, dict[str, int]]:
+        columns = "name,messages_ready,messages_unacknowledged,consumers"
+        return {row["name"]: row for row in self.read(f"queues/%2F?columns={columns}")}
+
+    def _connect(self) -> http.client.HTTPConnection:
+        port = port_of(self.reports["ready"]["management"])
+        return http.client.HTTPConnection("127.0.0.1", port, timeout=self.timeout)
+
+    def _request(self, connection: http.client.HTTPConnection, method: str, path: str, body: str | None) -> bytes:
+        connection.request(method, f"/api/{path}", body, AUTHORIZATION)
+        response = connection.getresponse()
+        answer = response.read()
+        if response.status >= 300:
+            error = http.client.HTTPException if response.status == 503 else Failure
+            raise error(f"{method} {path} was answered with {response.status}: {answer.decode()}")
+        return answer
+
+
+class Deployment:
+    """The run without events has one broker and direct connections. The other has three brokers and the gateway."""
+
+    def __init__(
+        self, home: Path, stack: contextlib.ExitStack, replicated: bool, program: Path, timeout: float
+    ) -> None:
+        self.home, self.timeout, self._stack, self._replicated = home, timeout, stack, replicated
+        self._clusters: list[Cluster] = []
+        self._upstream: tuple[Cluster, Relay] | None = None
+        home.mkdir()
+        self._program = home / "understudy-broker"
+        self.install(program)
+        self.cluster = self.start_main("home").await_serving()
+
+    def install(self, program: Path) -> None:
+        """Brokers of the applications' cluster run this executable from their next start."""
+        replacement = self._program.with_suffix(".new")
+        replacement.symlink_to(program.resolve())
+        replacement.replace(self._program)
+
+    def start(self, name: str, replicas: int = 1, gateway: bool = False, *arguments: str) -> Cluster:
+        cluster = Cluster(self.home / name, replicas, gateway, list(arguments), self.timeout)
+        self._stack.callback(cluster.crash)
+        self._clusters.append(cluster)
+        return cluster
+
+    def start_main(self, name: str, *arguments: str) -> Cluster:
+        """Starts a cluster that can serve the applications."""
+        replicas = brokers.REPLICAS if self._replicated else 1
+        # With the default lag, a replica without data would replay these short logs instead of copying a snapshot.
+        options = ["--standby-port", "0", "--broker-arg=--resume-records=20"] if self._replicated else []
+        return self.start(name, replicas, self._replicated, "--broker-bin", str(self._program), *options, *arguments)
+
+    def relay(self, port: int) -> Relay:
+        return self._stack.enter_context(contextlib.closing(Relay(port)))
+
+    def upstream(self) -> Cluster:
+        """The far end of links and proxies, which is started on first use."""
+        if not self._upstream:
+            cluster = self.start("upstream").await_serving()
+            self._upstream = cluster, self.relay(cluster.direct_port())
+        return self._upstream[0]
+
+    def upstream_uri(self) -> str:
+        self.upstream()
+        return f"amqp://guest:guest@{self.upstream_relays()[0].address}"
+
+    def upstream_relays(self) -> list[Relay]:
+        return [self._upstream[1]] if self._upstream else []
+
+    def heal_network(self) -> None:
+        for relay in self.upstream_relays():
+            relay.heal()
+
+    def complaints(self) -> list[str]:
+        lines = [f"{it.home.name}/{line}" for it in self._clusters for line in it.complaints()]
+        return [line for line in lines if EXPECTED_ERROR not in line]

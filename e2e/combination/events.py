@@ -1,0 +1,295 @@
+"""The registries of lifecycle events.
+
+An *event* happens around one step, and the applications must not notice it. It ends as soon as a primary is elected, so
+later steps overlap the recovery. An *interruption* ends all connections, and must leave every message in its queue.
+"""
+
+import os
+import signal
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from random import Random
+
+import brokers
+from deployment import Cluster, Deployment, port_of
+from failure import Failure, wait_for
+from relay import Relay
+from workload import Workload
+
+# The longest random delay between a step's commands and a signal, which is about the time of a commit.
+MAX_DELAY_SECONDS = 0.004
+
+
+@dataclass
+class Scene:
+    workload: Workload
+    random: Random
+    # Sends the step's commands. An event calls it exactly once.
+    send: Callable[[], None]
+
+    @property
+    def deployment(self) -> Deployment:
+        return self.workload.deployment
+
+    @property
+    def cluster(self) -> Cluster:
+        return self.deployment.cluster
+
+    def send_and_dawdle(self) -> None:
+        """Varies how far the commands get. Every outcome must look the same to the applications."""
+        self.send()
+        time.sleep(self.random.uniform(0, MAX_DELAY_SECONDS))
+
+    def replace_primary(self, how: signal.Signals, *others: str) -> None:
+        epoch = self.cluster.epoch
+        self.cluster.restart(how, self.cluster.primary, *others)
+        self.cluster.await_epoch_after(epoch)
+
+    def switch_over(self, successor: str) -> None:
+        epoch = self.cluster.epoch
+        self.cluster.administer("switchover", "--to", successor)
+        self.cluster.await_epoch_after(epoch)
+
+
+Event = Callable[[Scene], None]
+# Called at the start of an act. The result is called at its end.
+Interruption = Callable[[Workload], Callable[[], None]]
+EVENTS: dict[str, tuple[Event, int]] = {}
+INTERRUPTIONS: dict[str, Interruption] = {}
+# These events end direct connections, so they serve as interruptions in an act without the gateway.
+ENDING_DIRECT_CONNECTIONS = ("kill", "switchover", "restart", "cancelled-promotion")
+
+
+def event(name: str, weight: int) -> Callable[[Event], None]:
+    """Events that take seconds have a low weight."""
+    return lambda function: EVENTS.update({name: (function, weight)})
+
+
+def interruption(name: str) -> Callable[[Interruption], None]:
+    return lambda function: INTERRUPTIONS.update({name: function})
+
+
+@event("kill", 6)
+def kill(scene: Scene) -> None:
+    scene.send_and_dawdle()
+    scene.replace_primary(signal.SIGKILL)
+
+
+@event("kill-before-commit", 4)
+def kill_before_commit(scene: Scene) -> None:
+    """The backups are frozen, so the primary dies with commands that it has executed but not committed."""
+    cluster, epoch = scene.cluster, scene.cluster.epoch
+    with cluster.frozen(*cluster.backups()):
+        scene.send_and_dawdle()
+        cluster.restart(signal.SIGKILL, cluster.primary)
+    cluster.await_epoch_after(epoch)
+
+
+@event("kill-twice", 3)
+def kill_twice(scene: Scene) -> None:
+    """The successor dies while sessions resume."""
+    scene.send_and_dawdle()
+    scene.replace_primary(signal.SIGKILL)
+    time.sleep(scene.random.uniform(0, 10 * MAX_DELAY_SECONDS))
+    scene.replace_primary(signal.SIGKILL)
+
+
+@event("kill-all", 2)
+def kill_all(scene: Scene) -> None:
+    scene.send_and_dawdle()
+    scene.replace_primary(signal.SIGKILL, *scene.cluster.backups())
+
+
+@event("freeze", 1)
+def freeze(scene: Scene) -> None:
+    cluster, epoch = scene.cluster, scene.cluster.epoch
+    with cluster.frozen(cluster.primary):
+        scene.send()
+        cluster.await_epoch_after(epoch)
+        # Otherwise the old primary wakes while the sessions resume.
+        if scene.random.random() < 0.5:
+            scene.workload.await_answers()
+
+
+@event("lose-backups", 2)
+def lose_backups(scene: Scene) -> None:
+    """The cluster falls below its minimum of in-sync replicas until a backup has restarted."""
+    scene.cluster.restart(signal.SIGKILL, *scene.cluster.backups())
+    scene.send()
+
+
+@event("freeze-backups", 1)
+def freeze_backups(scene: Scene) -> None:
+    """The commands arrive while the primary holds its confirms and blocks publishers."""
+    cluster = scene.cluster
+
+    def obstacle() -> str | None:
+        return None if cluster.primary_metrics()["understudy_confirms_held"] else "confirms are not held"
+
+    with cluster.frozen(*cluster.backups()):
+        wait_for(obstacle, cluster.timeout, 0.05)
+        scene.send_and_dawdle()
+
+
+@event("switchover", 4)
+def switchover(scene: Scene) -> None:
+    scene.send()
+    scene.switch_over(scene.random.choice(scene.cluster.backups()))
+
+
+@event("restart", 3)
+def restart(scene: Scene) -> None:
+    scene.send_and_dawdle()
+    scene.replace_primary(signal.SIGTERM)
+
+
+@event("resync", 2)
+def resync(scene: Scene) -> None:
+    """A backup loses its disk, copies the data again, and becomes the primary."""
+    cluster = scene.cluster
+    name, stores = scene.random.choice(cluster.backups()), cluster.stores_in_sync()
+    with cluster.frozen(name):
+        Path(cluster.brokers_directory, name).rename(cluster.home / f"lost-{cluster.pids[name]}")
+        cluster.restart(signal.SIGKILL, name)
+    scene.send()
+    wait_for(lambda: None if cluster.stores_in_sync() - stores else f"{name} has not resynced", cluster.timeout)
+    cluster.await_in_sync()
+    scene.switch_over(name)
+
+
+@event("link-outage", 3)
+def link_outage(scene: Scene) -> None:
+    """Lasts through later steps and events, until one of them needs the upstream."""
+    for relay in scene.deployment.upstream_relays():
+        relay.cut()
+    scene.send()
+
+
+@event("upstream-kill", 1)
+def kill_upstream(scene: Scene) -> None:
+    scene.send()
+    if scene.deployment.upstream_relays():
+        upstream = scene.deployment.upstream()
+        epoch = upstream.epoch
+        upstream.restart(signal.SIGKILL, upstream.primary)
+        upstream.await_epoch_after(epoch)
+        upstream.await_in_sync()
+
+
+@event("restore-drill", 1)
+def restore_drill(scene: Scene) -> None:
+    """A backup is restored beside the cluster. It must be complete, and using it must not affect the original."""
+    deployment, name = scene.deployment, f"drill-{scene.workload.notebook.step}"
+    copy = deployment.start(name, 1, False, "--restore", back_up(deployment, name)).await_serving()
+    queues = [queue.name for queue in scene.workload.queues if not queue.is_temporary()]
+    original, restored = (
+        {name: rows[name]["messages_ready"] + rows[name]["messages_unacknowledged"] for name in queues}
+        for rows in (scene.cluster.queues(), copy.queues())
+    )
+    if original != restored:
+        raise Failure(f"the cluster has the messages {original}, but its restored backup has {restored}")
+    for route in scene.workload.routes:
+        route.rehearse(copy.direct_port())
+    copy.crash()
+    scene.send()
+
+
+@event("cancelled-promotion", 1)
+def cancelled_promotion(scene: Scene) -> None:
+    """Sessions wait while the cluster is sealed, and then resume."""
+    deployment = scene.deployment
+    standby, relays = start_standby(deployment, f"standby-{scene.workload.notebook.step}")
+    standby.await_following(scene.cluster.epoch)
+    for relay in relays:
+        relay.stall()
+    scene.send()
+    try:
+        standby.administer("promote", "--source-dir", scene.cluster.brokers_directory, "--timeout", "1")
+    except brokers.BrokerError as error:
+        if "was cancelled" not in str(error):
+            raise
+    else:
+        raise Failure("a standby was promoted although it could not receive the seal")
+    for relay in relays:
+        relay.cut()
+    standby.crash()
+
+
+def upgrade(scene: Scene) -> None:
+    """A rolling update to the build under test. The plan places it, because only basic operations may precede it."""
+    cluster = scene.cluster
+    scene.deployment.install(Path(os.environ["BIN_DIR"], "understudy-broker"))
+    for name in cluster.backups():
+        cluster.restart(signal.SIGTERM, name)
+        cluster.await_in_sync()
+    scene.send_and_dawdle()
+    scene.replace_primary(signal.SIGTERM)
+
+
+def prepare_interruption(name: str, workload: Workload, generator: Random) -> Callable[[], None]:
+    if name in INTERRUPTIONS:
+        return INTERRUPTIONS[name](workload)
+    return lambda: EVENTS[name][0](Scene(workload, generator, lambda: None))
+
+
+def back_up(deployment: Deployment, name: str) -> str:
+    file = str(deployment.home / f"{name}.backup")
+    deployment.cluster.administer("backup", "create", file)
+    return file
+
+
+def start_standby(deployment: Deployment, name: str) -> tuple[Cluster, list[Relay]]:
+    source = deployment.cluster
+    source.await_report("its standby ports", lambda: "source" in source.reports)
+    ports = source.reports["source"]
+    relays = [deployment.relay(port_of(address)) for address in ports["addresses"].split(",")]
+    addresses = ",".join(relay.address for relay in relays)
+    return deployment.start_main(name, "--replica-of", addresses, "--source-tls-dir", ports["tls_dir"]), relays
+
+
+def move_to(deployment: Deployment, successor: Cluster) -> None:
+    deployment.cluster = successor.await_serving()
+    deployment.heal_network()
+    successor.administer("link", "resume")
+
+
+@interruption("promotion")
+def promotion(workload: Workload) -> Callable[[], None]:
+    deployment = workload.deployment
+    standby, _ = start_standby(deployment, f"promoted-{workload.notebook.step}")
+
+    def promote() -> None:
+        standby.await_following(deployment.cluster.epoch)
+        standby.administer("promote", "--source-dir", deployment.cluster.brokers_directory)
+        deployment.cluster.crash()
+        move_to(deployment, standby)
+
+    return promote
+
+
+@interruption("restore")
+def restore(workload: Workload) -> Callable[[], None]:
+    deployment, name = workload.deployment, f"restored-{workload.notebook.step}"
+
+    def replace() -> None:
+        # Messages that a link took from the upstream after the backup would be lost with the old cluster.
+        for relay in deployment.upstream_relays():
+            relay.cut()
+        file = back_up(deployment, name)
+        deployment.cluster.crash()
+        move_to(deployment, deployment.start_main(name, "--restore", file))
+
+    return replace
+
+
+@interruption("power-failure")
+def power_failure(workload: Workload) -> Callable[[], None]:
+    deployment = workload.deployment
+
+    def crash_and_start() -> None:
+        deployment.cluster.crash()
+        deployment.cluster = deployment.start_main(deployment.cluster.home.name).await_serving()
+
+    return crash_and_start

@@ -1,0 +1,135 @@
+"""One run of a plan. The run without events records what it sees, and the run with events compares as it goes."""
+
+import contextlib
+import copy
+import json
+import os
+import time
+from collections import Counter
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TextIO
+
+from comparison import Cause, Difference, Streams, as_redelivered, compare
+from deployment import Deployment
+from events import EVENTS, Scene, prepare_interruption, upgrade
+from failure import Failure
+from plan import UPGRADE, WARM_UP_STEPS, Act, Plan
+from workload import Workload
+
+Transcript = list[Streams]
+
+
+@dataclass(frozen=True)
+class Settings:
+    timeout: float
+    # The directory of the release that an upgrade starts from.
+    released: Path
+    ignores_flags: bool
+
+
+class Run:
+    def __init__(self, plan: Plan, settings: Settings, reference: Transcript | None) -> None:
+        self.name = "without-events" if reference is None else "with-events"
+        self.position = "the set-up"
+        self.transcript: Transcript = []
+        # The events that have happened and the allowances that were needed.
+        self.events: Counter[str] = Counter()
+        self.allowances: Counter[str] = Counter()
+        self._plan, self._settings, self._reference = plan, settings, reference
+        self._causes: set[Cause] = set()
+        self._began = time.monotonic()
+        self._journal: TextIO
+        self._workload: Workload
+
+    def play(self, directory: Path) -> None:
+        has_events = self._reference is not None
+        upgrades = has_events and UPGRADE in self._plan.events.values()
+        program = (self._settings.released if upgrades else Path(os.environ["BIN_DIR"])) / "understudy-broker"
+        with contextlib.ExitStack() as stack:
+            self._journal = stack.enter_context((directory / f"{self.name}.txt").open("w"))
+            deployment = Deployment(directory / self.name, stack, has_events, program, self._settings.timeout)
+            self._workload = Workload(deployment, self._plan.features, self._plan.seed)
+            stack.callback(self._workload.disconnect)
+            for queue in self._workload.queues:
+                self._note(f"queue {queue.name} {queue.arguments}")
+            self._check(self._workload.observations())
+            for act in self._plan.acts:
+                self._play_act(act)
+            self._begin("the end, when links deliver their remaining messages")
+            for route in self._workload.routes:
+                self._check(route.finish())
+            if complaints := deployment.complaints():
+                raise Failure("errors in the logs:\n" + "\n".join(complaints))
+
+    def _play_act(self, act: Act) -> None:
+        workload = self._workload
+        name = act.interruption if self._reference is not None else None
+        interrupt = prepare_interruption(name, workload, self._plan.generator(name)) if name else None
+        workload.is_direct = act.is_direct
+        for number in act.steps:
+            self._play_step(number)
+        self._begin(f"the contents after step {act.steps[-1]}" + (f" and a {name}" if name else ""))
+        workload.begin_step()
+        if name:
+            self._prepare_event(name)
+            self._causes.add(Cause.INTERRUPTION)
+        self._check(workload.take_contents(interrupt))
+        self._causes.discard(Cause.INTERRUPTION)
+        workload.notebook.accounts.check_nothing_is_lost()
+
+    def _play_step(self, number: int) -> None:
+        plan, workload = self._plan, self._workload
+        name = plan.events.get(number) if self._reference is not None else None
+        generator = plan.generator(number)
+        self.position = f"step {number}" + (f" with the event {name}" if name else "")
+        workload.begin_step()
+        workload.replenish(generator)
+
+        def send() -> None:
+            description = workload.send_step(generator, number <= WARM_UP_STEPS, number in plan.events)
+            self._begin(f"{self.position}, {description}")
+
+        if name:
+            self._prepare_event(name)
+            happen = upgrade if name == UPGRADE else EVENTS[name][0]
+            happen(Scene(workload, plan.generator(f"event {number}"), send))
+        else:
+            send()
+        workload.await_rest()
+        # The barrier cannot see direct replies, or dead letters that are being read from disk.
+        deadline = time.monotonic() + self._settings.timeout
+        while self._may_be_late(workload.observations()) and time.monotonic() < deadline:
+            workload.await_rest()
+        self._check(workload.observations())
+
+    def _prepare_event(self, name: str) -> None:
+        self._note(f"event {name}")
+        self._workload.deployment.cluster.await_in_sync()
+        self._causes.add(Cause.LINK_FAILURE)
+        self.events[name] += 1
+
+    def _may_be_late(self, seen: Streams) -> bool:
+        difference = self._compare(seen, Counter())
+        return difference is not None and difference.may_be_late()
+
+    def _check(self, seen: Streams) -> None:
+        self._journal.writelines(f"    {name}: {json.dumps(seen[name])}\n" for name in sorted(seen))
+        if difference := self._compare(seen, self.allowances):
+            raise Failure(str(difference))
+        self.transcript.append(copy.deepcopy(seen))
+
+    def _compare(self, seen: Streams, used: Counter[str]) -> Difference | None:
+        if self._reference is None:
+            return None
+        runs = [self._reference[len(self.transcript)], seen]
+        if self._settings.ignores_flags:
+            runs = [{name: as_redelivered(stream) for name, stream in streams.items()} for streams in runs]
+        return compare(runs[0], runs[1], self._causes, used)
+
+    def _begin(self, position: str) -> None:
+        self.position = position
+        self._note(position)
+
+    def _note(self, text: str) -> None:
+        print(f"{time.monotonic() - self._began:7.3f} {text}", file=self._journal, flush=True)

@@ -1,0 +1,73 @@
+"""Checks that the comparison reports each kind of difference, and allows only the listed ones."""
+
+import unittest
+from collections import Counter
+
+from comparison import Cause, Observation, Streams, compare
+
+PLAIN_LINK, DEDUPLICATING_LINK = "link without deduplication to a", "link with deduplication to a"
+
+
+def messages(names: str, **details: object) -> list[Observation]:
+    return [{"message": name, "redelivered": False, "count": 0, "quorum": False} | details for name in names]
+
+
+def differs_at(stream: str, expected: list[Observation], actual: list[Observation], *causes: Cause) -> int | None:
+    difference = compare({stream: expected}, {stream: actual}, causes, Counter())
+    return difference.position if difference else None
+
+
+class ComparisonTest(unittest.TestCase):
+    def test_no_cause_excuses_a_consumer(self) -> None:
+        for actual, position in [
+            (messages("abc"), None),
+            (messages("ac"), 1),
+            (messages("ab"), 2),
+            (messages("abcc"), 3),
+            (messages("bac"), 0),
+            (messages("abc", redelivered=True), 0),
+            (messages("abc", count=1), 0),
+        ]:
+            with self.subTest(actual):
+                self.assertEqual(differs_at("consumer k1", messages("abc"), actual, *Cause), position)
+
+    def test_a_stream_may_not_exist_in_one_run_only(self) -> None:
+        streams: Streams = {"consumer k1": messages("a")}
+        self.assertIsNotNone(compare(streams, {}, [], Counter()))
+        self.assertIsNotNone(compare({}, streams, [], Counter()))
+
+    def test_links_may_repeat_and_reorder_only_after_a_failure(self) -> None:
+        for stream, actual, causes, position in [
+            (PLAIN_LINK, "abab", [], 2),
+            (PLAIN_LINK, "ba", [Cause.INTERRUPTION], 0),
+            (PLAIN_LINK, "bab", [Cause.LINK_FAILURE], None),
+            (PLAIN_LINK, "aa", [Cause.LINK_FAILURE], 1),
+            (DEDUPLICATING_LINK, "ba", [Cause.LINK_FAILURE], None),
+            (DEDUPLICATING_LINK, "abb", [Cause.LINK_FAILURE], 2),
+        ]:
+            with self.subTest((stream, actual, causes)):
+                self.assertEqual(differs_at(stream, messages("ab"), messages(actual), *causes), position)
+
+    def test_an_interruption_may_flag_messages_but_not_count_or_lose_them(self) -> None:
+        for expected, actual, position in [
+            (messages("ab"), messages("ab", redelivered=True), None),
+            (messages("ab", quorum=True), messages("ab", quorum=True, count=1), None),
+            (messages("ab", quorum=True, count=1), messages("ab", quorum=True, count=2), 0),
+            (messages("ab"), messages("ab", count=1), 0),
+            (messages("ab"), messages("ba"), 0),
+            (messages("ab"), messages("a"), 1),
+        ]:
+            with self.subTest(actual):
+                self.assertEqual(differs_at("contents of q0", expected, actual, Cause.INTERRUPTION), position)
+
+    def test_only_needed_allowances_are_counted(self) -> None:
+        used: Counter[str] = Counter()
+        for actual, total in [("ab", 0), ("abb", 1)]:
+            compare({PLAIN_LINK: messages("ab")}, {PLAIN_LINK: messages(actual)}, [Cause.LINK_FAILURE], used)
+            self.assertEqual(used.total(), total)
+
+    def test_a_wrong_entry_is_reported_before_one_that_may_be_late(self) -> None:
+        expected: Streams = {"consumer k1": messages("a"), "consumer k2": messages("b")}
+        for actual, stream, may_be_late in [("b", "consumer k1", True), ("c", "consumer k2", False)]:
+            difference = compare(expected, {"consumer k2": messages(actual)}, [], Counter())
+            self.assertEqual(difference and (difference.stream, difference.may_be_late()), (stream, may_be_late))
