@@ -121,7 +121,7 @@ impl Proxy {
         if code.is_hard() {
             self.client.close_connection(now, code, text, cause);
         } else {
-            self.client.close_channel(id, code, text, cause);
+            self.client.fail_channel(id, code, text, cause);
             self.close_channel(id);
         }
     }

@@ -144,7 +144,7 @@ impl Proxy {
     fn handle_closed(&mut self, now: Duration, broker: BrokerId, id: ChannelId, code: u16, text: &ShortStr) {
         let Some(channel) = self.channels.get_mut(&id) else { return };
         channel.note_closed(broker);
-        if channel.is_closing() {
+        if channel.is_closing() && code == ReplyCode::ReplySuccess.number() {
             return self.close_channel(id);
         }
         let code = ReplyCode::from_number(code).filter(|code| !code.is_hard()).unwrap_or(ReplyCode::PreconditionFailed);

@@ -3,7 +3,7 @@ use std::time::Duration;
 use understudy_protocol::{ClientConfig, ClientEnd, FieldTable, basic, tx};
 
 use super::*;
-use crate::harness::{Dev, understudy};
+use crate::harness::{CHANNEL, Dev, understudy};
 
 /// Names that start with `far.` are proxies.
 fn start() -> (Cluster, Single) {
@@ -255,4 +255,15 @@ fn the_proxies_of_a_restored_copy_wait_to_be_resumed() {
     understudy(&["link", "resume", "--dir", restored.dir()]).unwrap();
     client.open_channel(crate::harness::CHANNEL);
     assert_eq!(client.purge("far.jobs"), Ok(1));
+}
+
+#[test]
+fn a_close_reports_the_channels_error_in_a_virtual_host_with_proxies() {
+    let (cluster, _remote) = start();
+    let mut client = cluster.client();
+    for (exchange, code) in [("missing", 404), ("amq.fanout", 200), ("far.missing", 404)] {
+        assert_eq!(client.publish_and_close_channel(exchange), code, "{exchange}");
+        client.open_channel(CHANNEL);
+    }
+    client.declare("near").unwrap();
 }
