@@ -5,7 +5,7 @@ use understudy_core::{
     Account, AdminCommand, Attach, ChannelId, Command, ConnectionId, ConnectionInfo, DeliveryTag, Limit, LimitOf,
     Outputs, Restore, SessionCommand,
 };
-use understudy_protocol::{Claim, DeliveryId};
+use understudy_protocol::{Claim, ConsumerTicket, DeliveryId, TICKET_ARGUMENT};
 use understudy_record::{Index, QueueId, Record};
 
 use crate::harness::*;
@@ -217,4 +217,27 @@ fn a_gateway_that_shuts_down_leaves_the_no_ack_deliveries_that_it_has_not_report
     let mut story = of_anna();
     story.say(2, 1, [get("a", "no-ack"), Command::Session(SessionCommand::Abort)]);
     assert_eq!((story.core.sessions(), depths(&story)), ((0, 0), vec![(2, 0), (1, 0)]));
+}
+
+#[test]
+fn a_single_active_consumer_without_a_ticket_precedes_those_that_have_one() {
+    let mut story = marked_story();
+    story.administer(["anna", "ben"].into_iter().flat_map(|user| [add_user(user), permit(user, "/", [".*"; 3])]));
+    let single = arguments(&[("x-single-active-consumer", true.into())]);
+    story.enter(1, "+root", "/").say(1, 1, [declare_with("q", "durable", single)]);
+    for (connection, user) in [(2, "anna"), (3, "ben")] {
+        attach(&mut story, connection, user, 1);
+        story.say(connection, 1, [start(0), consume("q", user, "")]);
+    }
+    let mut next = story.taken_over_by(story.replica());
+    let ticket = [(TICKET_ARGUMENT, ConsumerTicket::new(1, 0).encode().cast_signed().into())];
+    for (connection, user, ticket) in [(5, "ben", &ticket[..]), (4, "anna", &[])] {
+        attach(&mut next, connection, user, 2);
+        let (queue, tag, arguments) = (short("q"), short(user), arguments(ticket));
+        let consumer =
+            Restore::Consumer { queue, tag, prefetch: 0, no_ack: false, exclusive: false, paused: false, arguments };
+        next.say(connection, 1, [Command::Session(SessionCommand::Restore(consumer)), start(1)]);
+    }
+    let text = next.enter(6, "+root", "/").say(6, 1, [publish("q", "one")]).take_text();
+    assert!(text.contains("deliver 1 to anna: 'one'"), "{text}");
 }

@@ -73,7 +73,8 @@ impl Primary {
         self.check_read(origin, id)?;
         let name = request.queue.clone();
         let ticket = arguments::decode(&request.arguments).and_then(|table| table.get(TICKET_ARGUMENT)?.as_int());
-        let ticket = ticket.map(|bits| ConsumerTicket::decode(bits.cast_unsigned())).filter(|it| it.number() > 0);
+        // A consumer without a ticket subscribed before brokers issued any, so it precedes those that have one.
+        let ticket = Some(ticket.map(|bits| ConsumerTicket::decode(bits.cast_unsigned())).unwrap_or_default());
         let subscribed = self
             .check_new_consumer(origin, &request)
             .and_then(|()| self.subscribe(caller, request, prefetch, ticket, out));
