@@ -3,6 +3,7 @@
 
 use expect_test::{Expect, expect};
 use understudy_protocol::{BasicProperties, ChannelId, FieldTable, Publish, basic, confirm, queue, tx};
+use understudy_record::Index;
 use understudy_session::Request::{self, CloseChannel, OpenChannel};
 
 use crate::pair::{Fault, Pair};
@@ -338,4 +339,18 @@ fn the_deliveries_of_a_cancelled_consumer_count_towards_the_channels_prefetch() 
         queues: q 0/1
     "#]],
     );
+}
+
+#[test]
+fn the_close_of_one_session_flags_only_its_own_messages() {
+    let mut pair = Pair::new(2);
+    pair.say(0, 1, [declare("q"), prefetch(1)]);
+    pair.say(0, 1, ["a", "b", "c"].map(|body| publish("q", body)));
+    pair.say(0, 1, [consume("q", false)]);
+    pair.say(1, 1, [get("q", false)]);
+    pair.fail_over(Index(0));
+    pair.say(1, 1, []);
+    pair.clients[1].session.close();
+    pair.say(1, 1, []);
+    assert_eq!([1, 2].map(|tag| pair.say(0, 1, [ack(tag, false)])), ["2 is b again", "3 is c"]);
 }

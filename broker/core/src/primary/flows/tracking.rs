@@ -4,14 +4,19 @@
 //! unclaimed messages have never been seen, and need no `redelivered` flag although a delivery mark covers them. Such a queue is
 //! *tracked*. The tracking ends before an ordinary client receives a message, and with the end of any of the sessions.
 
+use std::collections::BTreeMap;
+
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::{QueueId, Record, SessionChange};
+use understudy_record::{Index, QueueId, Record, SessionChange, SessionId};
 
 use crate::bounds::MAX_SESSION_QUEUES;
+use crate::command::ConnectionId;
 use crate::effect::Outputs;
 use crate::error::{self, Failure};
 use crate::primary::Primary;
+use crate::primary::session::deliveries::Unacked;
 use crate::primary::session::origin::Origin;
+use crate::queue::Queue;
 
 impl Primary {
     /// Call it before the channel takes from the queue. Returns whether the channel belongs to a session.
@@ -46,15 +51,39 @@ impl Primary {
 
     /// Begins to track a queue that only sessions consume from, above everything that may have been delivered so far.
     pub(in crate::primary) fn track(&mut self, id: QueueId, out: &mut Outputs) {
-        let table = self.state.session_table();
-        if table.is_used(id)
-            && table.tracked_above(id).is_none()
-            && !self.consumers.has_ordinary(id)
-            && let Some(queue) = self.state.queue(id)
-        {
-            let above = Some(queue.delivered_up_to());
-            self.state.write(Record::Session(SessionChange::Track { queue: id, above }), out);
+        if let Some(above) = self.state.queue(id).map(Queue::delivered_up_to) {
+            self.track_above(id, above, out);
         }
+    }
+
+    /// The same, if every later message that a client has received is claimed by a session, or settled in the log.
+    pub(in crate::primary) fn track_above(&mut self, id: QueueId, above: Index, out: &mut Outputs) {
+        let table = self.state.session_table();
+        if table.is_used(id) && table.tracked_above(id).is_none() && !self.consumers.has_ordinary(id) {
+            self.state.write(Record::Session(SessionChange::Track { queue: id, above: Some(above) }), out);
+        }
+    }
+
+    /// Where the tracking of the session's queues can continue after its end: above the messages that its connection holds. Only
+    /// valid if the session has claimed all its deliveries. Writes the pending settlements, which must precede that.
+    pub(in crate::primary) fn tracking_after(
+        &mut self,
+        session: SessionId,
+        connection: ConnectionId,
+        out: &mut Outputs,
+    ) -> BTreeMap<QueueId, Index> {
+        self.write_settled(out);
+        let table = self.state.session_table();
+        let queues = table.get(session).into_iter().flat_map(|stored| &stored.queues);
+        let settled = queues.filter(|id| self.dead_letters.of(**id).is_none());
+        let mut above: BTreeMap<_, _> = settled.filter_map(|id| Some((*id, table.tracked_above(*id)?))).collect();
+        for channel in self.sessions.get(connection).into_iter().flat_map(|it| it.channels().values()) {
+            let uncommitted = channel.transaction().into_iter().flat_map(|it| &it.settled).map(|(_, held, _)| *held);
+            for Unacked { queue, index, .. } in channel.deliveries.iter().chain(uncommitted) {
+                above.entry(queue).and_modify(|above| *above = index.max(*above));
+            }
+        }
+        above
     }
 
     fn untrack(&mut self, id: QueueId, out: &mut Outputs) {

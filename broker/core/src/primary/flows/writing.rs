@@ -92,7 +92,7 @@ impl Primary {
         self.note_requeued(id);
     }
 
-    pub(super) fn write_settled(&mut self, out: &mut Outputs) {
+    pub(in crate::primary) fn write_settled(&mut self, out: &mut Outputs) {
         while let Some(settled) = self.settlements.pop_first() {
             self.write_settlement(settled, out);
         }

@@ -125,7 +125,10 @@ impl Primary {
     }
 
     fn end_session(&mut self, session: SessionId, out: &mut Outputs) {
+        let connection = self.links.connection_of(session);
         let held = self.links.forget(session);
+        let has_claimed_all = connection.filter(|_| held.is_empty());
+        let tracking = has_claimed_all.map(|id| self.tracking_after(session, id, out)).unwrap_or_default();
         let Some(queues) = self.state.session_table().get(session).map(|stored| stored.queues.clone()) else { return };
         let end = self.state.write(Record::Session(SessionChange::End { session }), out);
         // It may have received messages that it has not claimed.
@@ -138,7 +141,10 @@ impl Primary {
                 queue.note_untracked(end);
                 queue.deliver_after(if must_wait { end } else { Index(0) });
             }
-            self.track(id, out);
+            match tracking.get(&id) {
+                Some(above) => self.track_above(id, *above, out),
+                None => self.track(id, out),
+            }
         }
         self.lift_holds(held, out);
     }
