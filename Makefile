@@ -9,7 +9,7 @@ unexport MAKEFLAGS
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 
 .DEFAULT_GOAL := help
-.PHONY: help demo chaos test unit sim sim-quick sim-broken clients transparent conformance management-suites links bench-links bench-cold-standby behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-recovery bench-latency bench-perftest bench-storage bench-growth bench-gateway bench-group bench-management bench-backup bench-standby need clean made-up
+.PHONY: help demo chaos test unit sim sim-quick sim-broken clients transparent combination conformance management-suites links bench-links bench-cold-standby behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-recovery bench-latency bench-perftest bench-storage bench-growth bench-gateway bench-group bench-management bench-backup bench-standby need clean made-up
 .PHONY: object-stores check check-all install dist dist-check push push-check cargo-install-check interface-check upgrade-check e2e-quick e2e-main e2e-ipv6 lint-rust lint-scripts doc deny
 
 help: ## List the targets
@@ -44,7 +44,7 @@ push: ## Build and push the images, and write the manifests for them to target/i
 CHECKS = fmt-check demo test lint manifests-check interface-check dist-check
 
 check: need ## Run the checks required for every change
-	@tools/run-steps $(CHECKS) sim-quick 'behaviours BEHAVIOURS="--only ours"' e2e-quick
+	@tools/run-steps $(CHECKS) sim-quick 'behaviours BEHAVIOURS="--only ours"' combination e2e-quick
 
 check-all: need ## Run every check with a fresh, printed seed; CHECK_SEED=N repeats a run
 	@seed=$(or $(CHECK_SEED),$$((RANDOM * 32768 + RANDOM + 1))); echo "CHECK_SEED=$$seed"; \
@@ -55,6 +55,7 @@ check-all: need ## Run every check with a fresh, printed seed; CHECK_SEED=N repe
 		"conformance CONFORMANCE='--only ours --seed $$seed'" \
 		"management-suites MANAGEMENT_SUITES='--only ours'" \
 		"transparent TRANSPARENT='--faults 100 --seed $$seed'" \
+		"combination COMBINATION='--seed $$seed --seeds 200 --keep-going --released \`e2e/released/build executables\`'" \
 		"behaviours BEHAVIOURS=--gateway" "behaviours BEHAVIOURS='--gateway --kill-every 3'" \
 		"conformance CONFORMANCE=--gateway" "conformance CONFORMANCE='--gateway --kill-every 3'" \
 		"programs PROGRAMS='--seed $$seed'" \
@@ -113,6 +114,11 @@ clients: release ## Test pika, aio-pika, kombu, amqplib and amqp091-go before an
 
 transparent: release ## Run four clients without reconnect logic through the gateway while primaries fail: TRANSPARENT="--faults 100 --seed 7"
 	e2e/transparent/run $(TRANSPARENT)
+
+COMBINATION ?= --seed 1 --seeds 6
+
+combination: release ## Compare random mixes of features with and without lifecycle events: COMBINATION="--seeds 200 --keep-going"
+	e2e/combination/run $(COMBINATION)
 
 conformance: release ## Run third-party test suites against Understudy and RabbitMQ: CONFORMANCE="--suite kombu --only ours --seed 7"
 	e2e/conformance/run $(CONFORMANCE)
