@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use crate::context::Context;
+use crate::primary::session::connection::Channel;
 use crate::primary::session::deliveries::TIME_RESOLUTION;
 use crate::primary::session::origin::Origin;
 use crate::primary::session::sessions::Sessions;
@@ -27,9 +28,12 @@ impl AckTimeouts {
             let own = state.queue(id).and_then(|queue| queue.rules.consumer_timeout);
             own.map(Duration::from_millis).or(cx.consumer_timeout)
         };
-        let channels = sessions.channels_mut().filter(|(origin, _)| origin.connection.is_application());
-        let mut overdue: Vec<_> =
-            channels.filter_map(|(origin, it)| Some((origin, it.deliveries.check_timeout(now, timeout_of)?))).collect();
+        let check = |(origin, channel): (Origin, &mut Channel)| {
+            // Also for a link, because the check drops the delivery times that are no longer needed.
+            let applies = origin.connection.is_application();
+            Some((origin, channel.deliveries.check_timeout(now, |id| timeout_of(id).filter(|_| applies))?))
+        };
+        let mut overdue: Vec<_> = sessions.channels_mut().filter_map(check).collect();
         overdue.sort_unstable();
         overdue
     }
