@@ -147,6 +147,19 @@ fn a_federated_queue_with_a_limit_drops_nothing() {
 }
 
 #[test]
+fn a_message_above_a_federated_queues_byte_limit_reaches_its_idle_consumer() {
+    let (cluster, remote) = (Cluster::start(), Single::start());
+    let (mut here, mut there, large) = (cluster.client(), confirming(remote.client()), "x".repeat(2000));
+    there.declare("jobs").unwrap();
+    there.publish_confirmed("jobs", large.clone()).unwrap();
+    here.declare_with("jobs", FieldTable::new().with("x-max-length-bytes", 1000_i32)).unwrap();
+    here.consume("jobs", 1).unwrap();
+    set(&cluster, "federation-upstream", "far", json!({"uri": uri(&remote)}));
+    set_policy(&cluster, "^jobs$", json!({"federation-upstream": "far"}));
+    assert_eq!(receive(&mut here), large);
+}
+
+#[test]
 fn a_federated_queue_takes_nothing_to_expire_behind_a_busy_consumer() {
     let (cluster, remote) = (Cluster::start(), Single::start());
     let (mut here, mut there) = (cluster.client(), confirming(remote.client()));

@@ -22,9 +22,9 @@ impl Primary {
             let settings = self.state.vhost(queue.vhost).policies.of_queue(&queue.spec);
             FEDERATION.iter().any(|key| settings.text(key).is_some())
         };
-        let is_full = |queue: &Queue| {
-            queue.overflows(1, bytes) && (queue.rejects_publishes() || is_direct && is_federated(queue))
-        };
+        // A message that does not fit into the empty queue would wait for ever.
+        let would_displace = |queue: &Queue| is_direct && queue.ready() > 0 && is_federated(queue);
+        let is_full = |queue: &Queue| queue.overflows(1, bytes) && (queue.rejects_publishes() || would_displace(queue));
         origin.connection.is_link() && targets.iter().filter_map(|id| self.state.queue(*id)).any(is_full)
     }
 }
