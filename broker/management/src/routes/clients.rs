@@ -42,17 +42,22 @@ pub(super) async fn connection(call: Call) -> Result<Response> {
 
 /// Closes one connection, or all of one user.
 pub(super) async fn close(call: Call) -> Result<Response> {
-    let (connections, user) = (selected(&call).await?, call.user());
-    if !user.is_administrator() && connections.iter().any(|connection| connection.state.user != user.name()) {
+    let mut connections: Vec<_> =
+        selected(&call).await?.iter().map(|it| (it.state.id, it.state.user.clone())).collect();
+    if let Some(name) = call.optional_text("user")? {
+        // They are not listed, and would resume even after a password change.
+        let detached = describe_sessions(&call).await?.into_iter().filter(|it| it.is_detached);
+        let of_user = detached.filter_map(|it| it.connection).filter(|it| it.user == name);
+        connections.extend(of_user.map(|it| (it.id, it.user)));
+    }
+    let user = call.user();
+    if !user.is_administrator() && connections.iter().any(|(_, owner)| owner != user.name()) {
         return Err(not_the_owner());
     }
     let reason: String =
         call.header("x-reason").unwrap_or("Closed via management plugin").chars().take(MAX_REASON).collect();
-    let close = |connection: &Arc<Connection>| AdminCommand::CloseConnection {
-        id: connection.state.id,
-        reason: reason.clone(),
-    };
-    call.primary().administer(connections.iter().map(close).collect()).await?;
+    let close = |(id, _)| AdminCommand::CloseConnection { id, reason: reason.clone() };
+    call.primary().administer(connections.into_iter().map(close).collect()).await?;
     Ok(response::no_content())
 }
 
@@ -86,8 +91,7 @@ pub(super) async fn consumers(call: Call) -> Result<Response> {
 }
 
 pub(super) async fn sessions(call: Call) -> Result<Response> {
-    let ids = call.primary().inspect(Core::session_ids).await?;
-    let sessions = call.primary().describe(&ids, Core::describe_session).await?;
+    let sessions = describe_sessions(&call).await?;
     let is_visible = |session: &&SessionDescription| {
         session.connection.as_ref().map_or(call.user().is_monitor(), |it| call.user().sees_clients_of(&it.user))
     };
@@ -141,6 +145,11 @@ async fn selected(call: &Call) -> Result<Vec<Arc<Connection>>> {
             && vhost.as_ref().is_none_or(|vhost| *vhost == connection.state.vhost)
     });
     Ok(all)
+}
+
+async fn describe_sessions(call: &Call) -> Result<Vec<SessionDescription>> {
+    let ids = call.primary().inspect(Core::session_ids).await?;
+    call.primary().describe(&ids, Core::describe_session).await
 }
 
 async fn named(call: &Call, name: &str) -> Result<Arc<Connection>> {

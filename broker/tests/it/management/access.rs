@@ -145,3 +145,17 @@ fn another_site_cannot_use_a_browsers_login() {
     assert!(console.status == 200 && console.head.contains("frame-ancestors 'none'"), "{console:?}");
     assert_eq!(anonymous.send("GET", "/../Cargo.toml", "").status, 404);
 }
+
+#[test]
+fn closing_a_users_connections_also_ends_its_detached_sessions() {
+    let (broker, api) = super::single();
+    let gateway = crate::gateway::Gateway::start(&[broker.amqp()], &["--session-timeout-ms=300000"]);
+    let mut client = crate::harness::Client::guest(gateway.address);
+    client.declare("work").unwrap();
+    drop(gateway);
+    crate::harness::await_true("the session is detached", || {
+        api.get("/api/understudy/sessions")[0]["state"] == "detached"
+    });
+    api.expect(204, "DELETE", "/api/connections/username/guest", Value::Null);
+    assert_eq!(api.get("/api/understudy/sessions"), json!([]));
+}
