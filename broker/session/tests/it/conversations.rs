@@ -344,10 +344,10 @@ fn the_deliveries_of_a_cancelled_consumer_count_towards_the_channels_prefetch() 
 #[test]
 fn the_close_of_one_session_flags_only_its_own_messages() {
     let mut pair = Pair::new(2);
-    pair.say(0, 1, [declare("q"), prefetch(1)]);
+    pair.say(0, 1, [OpenChannel, declare("q"), prefetch(1)]);
     pair.say(0, 1, ["a", "b", "c"].map(|body| publish("q", body)));
     pair.say(0, 1, [consume("q", false)]);
-    pair.say(1, 1, [get("q", false)]);
+    assert_eq!(pair.say(1, 1, [OpenChannel, get("q", false)]), "got b");
     pair.fail_over(Index(0));
     pair.say(1, 1, []);
     pair.clients[1].session.close();
