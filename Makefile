@@ -41,10 +41,10 @@ push: ## Build and push the images, and write the manifests for them to target/i
 	@tools/push-images
 
 # Steps of both tiers. They have no seed, or choose and print a fresh one.
-CHECKS = fmt-check demo test lint manifests-check interface-check dist-check
+CHECKS = fmt-check demo lint manifests-check interface-check dist-check test
 
 check: need ## Run the checks required for every change
-	@tools/run-steps $(CHECKS) sim-quick 'behaviours BEHAVIOURS="--only ours"' combination e2e-quick
+	@tools/run-steps fmt-check demo combination 'behaviours BEHAVIOURS="--only ours"' sim-quick e2e-quick $(filter-out fmt-check demo,$(CHECKS))
 
 check-all: need ## Run every check with a fresh, printed seed; CHECK_SEED=N repeats a run
 	@seed=$(or $(CHECK_SEED),$$((RANDOM * 32768 + RANDOM + 1))); echo "CHECK_SEED=$$seed"; \
