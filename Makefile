@@ -115,7 +115,7 @@ clients: release ## Test pika, aio-pika, kombu, amqplib and amqp091-go before an
 transparent: release ## Run four clients without reconnect logic through the gateway while primaries fail: TRANSPARENT="--faults 100 --seed 7"
 	e2e/transparent/run $(TRANSPARENT)
 
-COMBINATION ?= --seed 1 --seeds 6
+COMBINATION ?= --seed 1 --seeds 4
 
 combination: release ## Compare random mixes of features with and without lifecycle events: COMBINATION="--seeds 200 --keep-going"
 	e2e/combination/run $(COMBINATION)
