@@ -174,16 +174,15 @@ impl Client {
         let answer = self.take(|event| match event {
             ClientEvent::Method(_, Method::BasicAck(_) | Method::BasicNack(_) | Method::BasicCancel(_)) => None,
             ClientEvent::Method(on, method) if *on == channel => Some(Ok(method.clone())),
-            ClientEvent::ChannelClosed { channel: on, code, text } if *on == channel => {
-                Some(Err(Refused::Channel { code: *code, text: text.to_string() }))
-            }
-            _ => None,
+            event => channel_error(event, channel).map(Err),
         });
         answer.unwrap_or_else(|| Err(self.refusal()))
     }
 
+    /// Why a wait has ended without its event. A channel error that nothing has taken is an answer.
     fn refusal(&self) -> Refused {
-        self.ended.clone().map_or(Refused::NoAnswer, Refused::Connection)
+        let of_channel = || self.kept.iter().find_map(|event| channel_error(event, CHANNEL));
+        self.ended.clone().map(Refused::Connection).or_else(of_channel).unwrap_or(Refused::NoAnswer)
     }
 
     /// A durable queue.
@@ -337,17 +336,17 @@ impl Client {
     }
 
     pub(crate) fn get(&mut self, queue: &str, no_ack: bool) -> Option<GotMessage> {
-        self.try_get(queue, no_ack).unwrap_or_else(|_| panic!("no answer to basic.get: {:?}", self.ended))
+        self.try_get(queue, no_ack).unwrap_or_else(|refused| panic!("basic.get of '{queue}' failed: {refused:?}"))
     }
 
     pub(crate) fn try_get(&mut self, queue: &str, no_ack: bool) -> Result<Option<GotMessage>, Refused> {
         self.connection.send_method(CHANNEL, &basic::Get { queue: short(queue), no_ack }.into());
         let got = self.take(|event| match event {
-            ClientEvent::GotMessage(_, message) => Some(Some(message.clone())),
-            ClientEvent::Method(_, Method::BasicGetEmpty(_)) => Some(None),
-            _ => None,
+            ClientEvent::GotMessage(_, message) => Some(Ok(Some(message.clone()))),
+            ClientEvent::Method(_, Method::BasicGetEmpty(_)) => Some(Ok(None)),
+            event => channel_error(event, CHANNEL).map(Err),
         });
-        got.ok_or_else(|| self.refusal())
+        got.unwrap_or_else(|| Err(self.refusal()))
     }
 
     pub(crate) fn consume(&mut self, queue: &str, prefetch: u16) -> Result<(), Refused> {
@@ -534,6 +533,15 @@ impl Client {
                 Ok(0) | Err(_) => return output.advance(output.remaining()),
             }
         }
+    }
+}
+
+fn channel_error(event: &ClientEvent, channel: ChannelId) -> Option<Refused> {
+    match event {
+        ClientEvent::ChannelClosed { channel: on, code, text } if *on == channel => {
+            Some(Refused::Channel { code: *code, text: text.to_string() })
+        }
+        _ => None,
     }
 }
 

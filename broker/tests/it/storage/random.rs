@@ -14,7 +14,7 @@ use rand::{Rng, SeedableRng};
 use understudy_protocol::{ClientConfig, DeliveryTag, confirm, exchange, queue};
 
 use super::numbered::{SOME_LARGE, body, number_of};
-use crate::harness::{Client, Cluster, LOOK_AGAIN, Refused, await_true, short};
+use crate::harness::{CHANNEL, Client, Cluster, LOOK_AGAIN, Refused, await_true, short};
 
 const SECONDS: u64 = 20;
 
@@ -54,6 +54,8 @@ struct Ledger {
     /// Handed out at some time.
     seen: BTreeSet<u64>,
     redelivered: u64,
+    /// The last deletion has not been followed by an answered declaration.
+    may_be_missing: bool,
 }
 
 impl Ledger {
@@ -166,9 +168,10 @@ impl Worker {
         Ok(client)
     }
 
-    fn declare(&self, client: &mut Client, at: usize) -> Result<(), Refused> {
-        let name = &self.ledgers[at].name;
+    fn declare(&mut self, client: &mut Client, at: usize) -> Result<(), Refused> {
+        let Ledger { name, may_be_missing, .. } = &mut self.ledgers[at];
         client.declare(name)?;
+        *may_be_missing = false;
         let bind = queue::Bind { queue: short(name), exchange: short(&self.fan), ..Default::default() };
         client.call(bind).map(|_| ())
     }
@@ -259,6 +262,7 @@ impl Worker {
 
     fn delete(&mut self, client: &mut Client, at: usize) -> Result<(), Refused> {
         let ledger = &mut self.ledgers[at];
+        ledger.may_be_missing = true;
         match client.delete(&ledger.name) {
             Ok(_) => ledger.deleted(),
             Err(refused) => {
@@ -314,6 +318,16 @@ fn fail(cluster: &mut Cluster, failure: Failure, random: &mut StdRng) {
 
 #[track_caller]
 fn expect_what_is_known(client: &mut Client, ledger: &mut Ledger) {
+    // The last failure can stop a worker between its deletion and its declaration.
+    if ledger.may_be_missing {
+        let found =
+            client.declare_as(queue::Declare { queue: short(&ledger.name), passive: true, ..Default::default() });
+        if let Err(refused) = found {
+            assert_eq!(refused.code(), 404, "{refused:?}");
+            eprintln!("{} was deleted and not declared again", ledger.name);
+            return client.open_channel(CHANNEL);
+        }
+    }
     // What a broker has not noticed to be in no hands any more comes a little later.
     await_true(&format!("{} is empty", ledger.name), || {
         while let Some(got) = client.get(&ledger.name, false) {
