@@ -18,8 +18,6 @@ from relay import Relay
 from client import wire
 
 AUTHORIZATION = {"Authorization": "Basic " + base64.b64encode(b"guest:guest").decode()}
-# A standby logs this if it reconnects in the middle of its source's failover, and then tries again.
-EXPECTED_ERROR = "the source refuses this standby: the primary has not confirmed anything yet"
 
 
 def port_of(address: str) -> int:
@@ -233,5 +231,4 @@ class Deployment:
             relay.heal()
 
     def complaints(self) -> list[str]:
-        lines = [f"{it.home.name}/{line}" for it in self._clusters for line in it.complaints()]
-        return [line for line in lines if EXPECTED_ERROR not in line]
+        return [f"{it.home.name}/{line}" for it in self._clusters for line in it.complaints()]

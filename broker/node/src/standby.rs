@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use understudy_record::{LogId, Position};
-use understudy_replication::{Backup, History, Lag};
+use understudy_replication::{Backup, History, Lag, is_temporary_refusal};
 
 /// With the default timeouts, the source reports the lag every 400 ms.
 const REPORT_OVERDUE: Duration = Duration::from_secs(1);
@@ -88,8 +88,10 @@ impl Standby {
 
     pub(crate) fn note_refusal(&mut self, reason: &str) {
         let problem = format!("the source refuses this standby: {reason}");
-        if self.problem.as_ref() != Some(&problem) {
-            tracing::error!("{problem}");
+        match self.problem.as_ref() == Some(&problem) {
+            true => {}
+            false if is_temporary_refusal(reason) => tracing::warn!("{problem}"),
+            false => tracing::error!("{problem}"),
         }
         (self.problem, self.is_refused) = (Some(problem), true);
     }

@@ -27,5 +27,5 @@ pub use message::{
 };
 pub use primary::{
     FollowerCatchUp, FollowerStatus, Hold, LogReadError, OBSERVER_TIMEOUTS, ObserverStatus, Primary, PrimaryConfig,
-    PrimaryOutput, StreamId,
+    PrimaryOutput, StreamId, is_temporary_refusal,
 };

@@ -29,7 +29,7 @@ use crate::message::{Acknowledge, Hello, PrimaryMessage, Resume, SyncId};
 use crate::recent::Recent;
 
 pub use hold::Hold;
-pub use observers::{OBSERVER_TIMEOUTS, ObserverStatus};
+pub use observers::{OBSERVER_TIMEOUTS, ObserverStatus, is_temporary_refusal};
 pub use streams::LogReadError;
 pub use syncs::FollowerCatchUp;
 pub(crate) use syncs::KEPT_TIMEOUTS;

@@ -28,6 +28,14 @@ const REMEMBERED_FOR: Duration = Duration::from_secs(3600);
 /// Rule 6. An observer that stayed would report no lag while that primary confirms messages.
 const ISOLATED: &str = "the primary is isolated, and another one may have been elected";
 
+const STARTING: &str =
+    "the primary has not confirmed anything yet: it is starting, or fewer than minInSync replicas are in sync";
+
+/// Whether an observer can be refused for this reason during an ordinary change of primary.
+pub fn is_temporary_refusal(reason: &str) -> bool {
+    [ISOLATED, STARTING].contains(&reason)
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObserverStatus {
     pub identity: Identity,
@@ -304,7 +312,7 @@ impl Primary {
         }
         // Until then an earlier epoch may continue, and an observer that had stored this one would refuse it.
         if self.confirmable < self.commit.epoch_start() {
-            return Some("the primary has not confirmed anything yet: it is starting, or fewer than minInSync replicas are in sync".into());
+            return Some(STARTING.into());
         }
         if common < theirs.index || hello.epoch > self.epoch {
             return Some(format!(
