@@ -156,6 +156,9 @@ pub const MAX_GLOBAL_PARAMETER_BYTES: usize = 1 << 14;
 /// Runtime parameters over all virtual hosts. Each has the size limit of a global parameter, and may cost two connections.
 pub const MAX_PARAMETERS: usize = 1000;
 
+/// Internal parameters of one component. Each may be twice as large as a runtime parameter, whose value it may contain.
+pub const MAX_INTERNAL_PARAMETERS: usize = 4096;
+
 /// The length of a password hash, description or pattern, in bytes: far more than normal use needs.
 pub const MAX_TEXT_BYTES: usize = 4096;
 

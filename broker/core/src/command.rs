@@ -12,6 +12,9 @@ pub const DEFAULT_VHOST: &str = "/";
 pub struct ConnectionId(pub u64);
 
 impl ConnectionId {
+    /// Added to the ID of a session that a gateway carries for a link. It is treated like those from [`Self::FIRST_LINK`] on.
+    pub const FIRST_LINK_SESSION: Self = Self(1 << 59);
+
     /// Added to the ID of a session that a gateway carries. If such a session expires, the gateway has failed and not the
     /// consumer.
     pub const FIRST_GATEWAY: Self = Self(1 << 60);
@@ -33,11 +36,11 @@ impl ConnectionId {
 
     /// Whether its consumers process messages, as opposed to forwarding or showing them.
     pub(crate) fn is_application(self) -> bool {
-        self < Self::FIRST_LINK
+        !self.is_link() && !self.is_internal()
     }
 
     pub(crate) fn is_link(self) -> bool {
-        (Self::FIRST_LINK..Self::FIRST_INTERNAL).contains(&self)
+        !self.is_internal() && self.0 & (Self::FIRST_LINK.0 | Self::FIRST_LINK_SESSION.0) != 0
     }
 
     pub(crate) fn is_gateway(self) -> bool {

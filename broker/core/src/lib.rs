@@ -135,6 +135,7 @@ pub use state::accounts::GUEST;
 pub use state::backlog::{BacklogChunk, BacklogItem, BacklogMessage, HeldChunk};
 pub use state::divergence::Difference;
 pub use state::error::ApplyError;
+pub use state::parameters::is_internal_component;
 pub use state::scrub::ScrubPass;
 pub use state::topology::TopologyReader;
 pub use transfer::{

@@ -22,6 +22,6 @@ mod window;
 pub use batch::Batch;
 pub use demand::{Demand, FederatedDemand, Reading};
 pub use link::{End, Link, Status};
-pub use peer::LINK_CAPABILITY;
 pub use removal::Removal;
 pub use spec::{Binding, Declaration, Destination, Kind, Limit, LinkSpec, Source, Tap};
+pub use understudy_protocol::discovery::LINK_CAPABILITY;

@@ -5,15 +5,12 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use understudy_protocol::discovery::LINK_CAPABILITY;
 use understudy_protocol::{
     ChannelId, ClientConfig, ClientConnection, ClientEnd, ClientEvent, FieldValue, Method, ReplyCode, queue,
 };
 
 use crate::spec::Declaration;
-
-/// The client capability that every connection of a link announces. It lets a broker treat the link's requeues as no failed
-/// deliveries.
-pub const LINK_CAPABILITY: &str = "understudy.link";
 
 const CONTROL: ChannelId = ChannelId(1);
 pub(crate) const DATA: ChannelId = ChannelId(2);

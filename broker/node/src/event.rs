@@ -76,12 +76,17 @@ pub struct Outbox {
 /// connection may have one more part, so that none starves. This bounds how long uploads delay other connections' confirms.
 const UPLOAD_BYTES: usize = 2 << 20;
 
-/// One connection's unfinished input: uncommitted parts of large messages, and deferred commands.
+/// Commands of one connection in the core's inbox, above which the connection is not read. Replies that wait are counted only once
+/// their commands have run, so this bounds how far they can exceed their own limit. It also keeps one client from filling the inbox.
+const QUEUED_COMMANDS: usize = 16_384;
+
+/// One connection's unfinished input: uncommitted parts of large messages, and commands that are queued or deferred.
 #[derive(Debug)]
 pub struct Upload {
     bytes: AtomicUsize,
     /// The sum over all connections.
     total: Arc<AtomicUsize>,
+    queued: AtomicUsize,
     deferred: AtomicBool,
     shrunk: Notify,
 }
@@ -91,6 +96,7 @@ impl Upload {
         Self {
             bytes: AtomicUsize::new(0),
             total: total.clone(),
+            queued: AtomicUsize::new(0),
             deferred: AtomicBool::new(false),
             shrunk: Notify::new(),
         }
@@ -99,7 +105,21 @@ impl Upload {
     /// The connection must not be read until some input is finished.
     pub fn is_full(&self) -> bool {
         self.deferred.load(Ordering::Acquire)
+            || self.queued.load(Ordering::Acquire) >= QUEUED_COMMANDS
             || self.bytes.load(Ordering::Acquire) > 0 && self.total.load(Ordering::Acquire) >= UPLOAD_BYTES
+    }
+
+    /// Call it before sending the commands to the core.
+    pub fn add_queued(&self, commands: usize) {
+        self.queued.fetch_add(commands, Ordering::AcqRel);
+    }
+
+    /// Not every sender counts its commands.
+    pub(crate) fn remove_queued(&self, commands: usize) {
+        let before = self.queued.update(Ordering::AcqRel, Ordering::Acquire, |it| it.saturating_sub(commands));
+        if before >= QUEUED_COMMANDS {
+            self.shrunk.notify_one();
+        }
     }
 
     pub(crate) fn set_deferred(&self, deferred: bool) {

@@ -21,6 +21,10 @@ pub const KEEP_ALIVE: [u8; 4] = [0; 4];
 /// A broker sends something at least this often.
 pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
+/// The client capability that every connection of a shovel or a federation link announces. It lets a broker treat the link's
+/// requeues as no failed deliveries.
+pub const LINK_CAPABILITY: &str = "understudy.link";
+
 /// The server capability that is true once the cluster version supports client sessions.
 pub const SESSIONS_CAPABILITY: &str = "understudy.sessions";
 

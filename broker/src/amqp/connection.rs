@@ -11,6 +11,7 @@
 mod declaring;
 mod in_process;
 mod opening;
+mod outgoing;
 mod renewal;
 mod resuming;
 
@@ -19,35 +20,33 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use bytes::{Buf, BytesMut};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use bytes::Buf;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
-use understudy_core::{Account, Command, ConnectionId, EffectKind, SessionCommand};
+use understudy_core::{Account, Command, ConnectionId, SessionCommand};
 use understudy_management::Registration;
-use understudy_protocol::{ChannelId, End, Event, MethodId, ReplyCode, ServerConfig, ServerConnection};
-use understudy_record::{Body, ShortStr};
+use understudy_protocol::{ChannelId, End, Event, MethodId, ReplyCode, ServerConnection};
+use understudy_record::ShortStr;
 
 use self::declaring::Declaring;
+use self::outgoing::next_piece;
 use super::credentials::Proof;
 use super::gets::Gets;
-use super::large::{self, Streaming};
+use super::large::Streaming;
 use super::read_buffer::ReadBuffer;
-use super::socket::{Untaken, Written, part, sleep_until, write_all_of, write_some};
+use super::socket::{Untaken, Written, part, sleep_until, write_some};
 use super::traffic::Traffic;
 use super::worker_credit::WorkerCredit;
 use super::{Amqp, Peer};
 use crate::config::Mechanism;
 use crate::links::Socket;
-use understudy_node::{ClientEvent, Flow, Outbox, Outgoing, Upload, effect_cost, wire};
+use understudy_node::{ClientEvent, Flow, Outbox, Outgoing, Upload, wire};
 
 /// Encoded bytes waiting for the socket above which no more effects are taken from the outbox.
 const OUTPUT_BYTES: usize = 256 << 10;
 
 /// Outbox entries taken in one go.
 const OUTBOX_BATCH: usize = 64;
-
-/// Below this many bytes in the outbox a congested connection gets deliveries again.
-const UNCONGESTED_BYTES: usize = 512 << 10;
 
 /// Above this many bytes on their way to the client, in the outbox and behind it, it is not read either. Deliveries stop long
 /// before: these are answers to what it asks for and does not read.
@@ -171,7 +170,7 @@ impl Connection {
             let expires = self.expires().into_iter().chain(self.attach_deadline()).min();
             let sendable = self.sendable();
             let has_commands = !self.commands.is_empty();
-            let uploads = upload.is_full();
+            let uploads = self.registered && upload.is_full();
             let overfull = self.untaken_bytes() > OVERFULL_BYTES;
             let is_over = self.closing || self.protocol.is_closed();
             let declares = self.declaring.is_waiting();
@@ -400,6 +399,7 @@ impl Connection {
             self.credit.spend(&taken);
         }
         self.gets.note_sent(&taken);
+        self.outbox.upload.add_queued(taken.len());
         self.traffic.add_up();
         taken
     }
@@ -419,108 +419,6 @@ impl Connection {
         if !self.commands.is_empty() {
             let commands = self.take_commands(usize::MAX);
             _ = self.amqp.clients.send(ClientEvent::Commands { id: self.id, commands }).await;
-        }
-    }
-
-    /// What the core says, in order: up to a large message, which goes out first.
-    async fn take_all(&mut self, outgoing: &mut Vec<Outgoing>) {
-        let now = self.now();
-        for message in outgoing.drain(..) {
-            match message {
-                Outgoing::Force(_) => {
-                    self.streaming = None;
-                    self.held.clear();
-                    self.take(now, message);
-                }
-                message if self.streaming.is_some() => self.held.push_back(message),
-                message => self.take(now, message),
-            }
-        }
-        self.report_writable().await;
-        self.drain_events().await;
-    }
-
-    /// The next piece of the large message, and after its last whatever waited for it.
-    async fn take_piece(&mut self, piece: Result<Body, large::Unreadable>) {
-        let now = self.now();
-        let Some(streaming) = &self.streaming else { return };
-        match piece {
-            Ok(body) => self.protocol.send_body(streaming.channel, &body),
-            Err(error) => {
-                let reason = error.to_string();
-                tracing::error!(peer = %self.peer, "{reason}");
-                self.streaming = None;
-                self.held.clear();
-                self.protocol.close_connection(now, ReplyCode::InternalError, &reason, MethodId::NONE);
-                _ = self.amqp.clients.send(ClientEvent::Unreadable { id: self.id, reason }).await;
-            }
-        }
-        if self.streaming.as_ref().is_some_and(Streaming::is_over) || !self.protocol.is_open() {
-            self.streaming = None;
-            while self.streaming.is_none()
-                && let Some(message) = self.held.pop_front()
-            {
-                self.take(now, message);
-            }
-            self.report_writable().await;
-        }
-        self.drain_events().await;
-    }
-
-    fn take(&mut self, now: Duration, message: Outgoing) {
-        match message {
-            Outgoing::Effects(effects) => {
-                self.protocol.output().reserve(effects.iter().filter_map(|effect| match &effect.kind {
-                    EffectKind::BasicDeliver { message, .. } => Some(message.body.len()),
-                    _ => None,
-                }));
-                let mut bytes = 0;
-                let mut effects = effects.into_iter();
-                for effect in effects.by_ref() {
-                    bytes += effect_cost(&effect);
-                    self.gets.note_answered(effect.channel, &effect.kind);
-                    self.traffic.note_sent(effect.channel, &effect.kind);
-                    self.credit.note_sent(&effect.kind);
-                    let channel = ChannelId(effect.channel.0);
-                    match wire::send(&mut self.protocol, now, channel, effect.kind) {
-                        Ok(None) => {}
-                        Ok(Some((parts, last))) => {
-                            self.streaming = Some(Streaming::new(channel, parts, last, self.amqp.reader.clone()));
-                            break;
-                        }
-                        Err(error) => {
-                            let text = format!("{error}: reconnect with a larger frame_max");
-                            self.protocol.close_connection(now, ReplyCode::FrameError, &text, MethodId::NONE);
-                        }
-                    }
-                }
-                self.traffic.add_up();
-                let rest: Vec<_> = effects.collect();
-                if !rest.is_empty() {
-                    self.held.push_front(Outgoing::Effects(rest));
-                }
-                self.outbox.pending_bytes.fetch_sub(bytes, Ordering::AcqRel);
-            }
-            Outgoing::ChannelOpenOk(channel) => self.protocol.open_channel(ChannelId(channel.0)),
-            Outgoing::ChannelCloseOk(ChannelId::CONNECTION) => self.protocol.connection_closed(),
-            Outgoing::ChannelCloseOk(channel) => self.protocol.channel_closed(ChannelId(channel.0)),
-            Outgoing::Force(reason) => {
-                self.registered = false; // the core has forgotten it
-                self.commands.clear();
-                self.gets = Gets::default();
-                self.declaring = Declaring::default();
-                self.first_publish = None;
-                self.protocol.close_connection(now, ReplyCode::ConnectionForced, &reason, MethodId::NONE);
-                self.protocol.refuse_close(ReplyCode::ConnectionForced, &reason);
-            }
-        }
-    }
-
-    /// A client that has read most of what waited for it gets deliveries again.
-    async fn report_writable(&mut self) {
-        let low = self.outbox.pending_bytes.load(Ordering::Acquire) < UNCONGESTED_BYTES;
-        if low && self.outbox.congested.swap(false, Ordering::AcqRel) {
-            _ = self.amqp.clients.send(ClientEvent::Writable { id: self.id }).await;
         }
     }
 
@@ -571,14 +469,6 @@ impl Connection {
     }
 }
 
-/// Of the large message that goes out, if one does.
-async fn next_piece(streaming: &mut Option<Streaming>) -> Result<Body, large::Unreadable> {
-    match streaming {
-        Some(streaming) => streaming.next_piece().await,
-        None => std::future::pending().await,
-    }
-}
-
 /// Whatever change there is to one that waits for it; to other publishers only that publishes are held for long: whoever has
 /// published just before wonders where the confirm is.
 async fn flow_turns(flow: &mut watch::Receiver<Flow>, waits: bool) -> Result<(), watch::error::RecvError> {
@@ -586,40 +476,4 @@ async fn flow_turns(flow: &mut watch::Receiver<Flow>, waits: bool) -> Result<(),
         return flow.changed().await;
     }
     flow.wait_for(|flow| matches!(flow, Flow::Blocked(_))).await.map(|_| ())
-}
-
-/// `clients.backupConnections: Refuse`: the handshake, then a close that names the primary.
-pub(super) async fn refuse<S>(stream: S, config: ServerConfig, started: Instant, text: &str)
-where
-    S: AsyncRead + AsyncWrite + Send + Unpin,
-{
-    let mut protocol = ServerConnection::new(started.elapsed(), config);
-    let (mut reading, mut writing) = tokio::io::split(stream);
-    let mut buffer = BytesMut::new();
-    while !(protocol.is_closed() && protocol.output().is_empty()) {
-        let wake = protocol.poll_timeout().map(|at| started + at);
-        let closed = protocol.is_closed();
-        let output = protocol.output();
-        let has_output = !output.is_empty();
-        tokio::select! {
-            written = write_all_of(&mut writing, output), if has_output => if written.is_err() { return },
-            read = reading.read_buf(&mut buffer), if !closed => match read {
-                Ok(0) | Err(_) => protocol.handle_eof(),
-                Ok(_) => protocol.handle_bytes(started.elapsed(), &mut buffer),
-            },
-            () = sleep_until(wake) => protocol.handle_timeout(started.elapsed()),
-        }
-        while let Some(event) = protocol.poll_event() {
-            match event {
-                // Whoever it is: nothing is served here, so nothing is asked.
-                Event::Authenticate { .. } => protocol.accept_authentication(started.elapsed()),
-                Event::Open { .. } => {
-                    protocol.close_connection(started.elapsed(), ReplyCode::ConnectionForced, text, MethodId::NONE);
-                }
-                Event::Ended(End::ByPeer { .. }) => protocol.connection_closed(),
-                _ => {}
-            }
-        }
-    }
-    part(&mut reading, &mut writing).await;
 }

@@ -10,6 +10,7 @@ mod large;
 mod login;
 mod peer;
 mod proxy;
+mod refusal;
 mod traffic;
 mod users_file;
 mod worker_credit;
@@ -31,7 +32,7 @@ pub(crate) use login::{Failures, Logins};
 pub(crate) use peer::Peer;
 pub(crate) use socket::part;
 pub(crate) use tls::ClientCertificate;
-use understudy_core::Core;
+use understudy_core::{AdminCommand, Core};
 use understudy_journal::LogReader;
 use understudy_management::Connections;
 use understudy_net::listen::canonical;
@@ -45,7 +46,7 @@ use crate::group::Group;
 use crate::metrics::Metrics;
 use crate::peers::{RelayPool, Way, relay};
 use crate::tokens::Tokens;
-use understudy_node::{ClientEvent, ControlEvent, Door, Event, Flow, Inspection, Shared};
+use understudy_node::{AdminOutcomes, ClientEvent, ControlEvent, Door, Event, Flow, Inspection, Shared};
 
 /// How long a client that arrives while no primary is known is kept waiting: an election takes less, and a client that
 /// waits here reconnects once instead of in a loop.
@@ -116,6 +117,13 @@ impl Amqp {
         let (inspection, answer) = Inspection::new(read);
         self.events.send(Event::Control(ControlEvent::Inspect(inspection))).await.ok()?;
         answer.await.ok()
+    }
+
+    /// Carries out the broker's own commands, and waits for their commit. `None` unless this replica stays the primary.
+    pub(crate) async fn administer(&self, commands: Vec<AdminCommand>) -> Option<AdminOutcomes> {
+        let (reply, answer) = tokio::sync::oneshot::channel();
+        self.events.send(Event::Control(ControlEvent::Administer(commands, reply))).await.ok()?;
+        answer.await.ok()?.ok()
     }
 
     /// Serves one client to its end, over whatever carries its bytes.
@@ -234,7 +242,7 @@ impl Doorway {
                 (Door::At { name, .. }, BackupConnections::Refuse) | (Door::Elsewhere(name), _) => {
                     let text = format!("{} is a backup; the primary is {name}", self.name);
                     let server = self.amqp.server_for(&peer);
-                    return Box::pin(connection::refuse(stream, server, self.amqp.started, &text)).await;
+                    return Box::pin(refusal::refuse(stream, server, self.amqp.started, &text)).await;
                 }
                 (Door::At { name, address }, BackupConnections::Relay) => {
                     let opened = || self.amqp.metrics.relayed_connections.inc();

@@ -1,7 +1,7 @@
 //! Prepares changes of runtime parameters for the core, which does not interpret their values, and redacts stored ones.
 
 use serde_json::Value;
-use understudy_core::AdminCommand;
+use understudy_core::{AdminCommand, is_internal_component};
 use understudy_definitions::links;
 use understudy_proto as wire;
 use understudy_record::{LogId, ParameterSpec, ShortStr};
@@ -16,6 +16,9 @@ pub(crate) fn complete(
     log: LogId,
 ) -> Result<(), String> {
     let AdminCommand::SetParameter { vhost, parameter } = command else { return Ok(()) };
+    if is_internal_component(&parameter.component) {
+        return Err(format!("component '{}' is reserved for the broker", parameter.component));
+    }
     if parameter.value.is_empty() {
         return Ok(());
     }

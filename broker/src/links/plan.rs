@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use regex::Regex;
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
-use understudy_core::{Core, ExchangeDescription, QueueDescription, bridged_name, decode_arguments};
+use understudy_core::{AdminCommand, Core, ExchangeDescription, QueueDescription, bridged_name, decode_arguments};
 use understudy_definitions::links::{SHOVEL, Shovel, UPSTREAM, UPSTREAM_SET, Upstream, UpstreamSet, Uri};
 use understudy_link::{Binding, LinkSpec, Tap};
 use understudy_management::{LinkId, LinkKind};
@@ -13,6 +13,7 @@ use understudy_protocol::{FieldTable, FieldValue};
 use understudy_record::{Destination, LogId, ParameterSpec, ShortStr, VhostRole};
 
 use super::bridges;
+use super::own_queue::{self, OwnQueue};
 use super::parameters::value_of;
 use crate::amqp::Amqp;
 
@@ -36,6 +37,12 @@ pub(super) struct Plan {
     pub(super) unserved: BTreeSet<ShortStr>,
     /// The bridge queues that are unbound, or have to be, each after its virtual host.
     pub(super) unused_bridges: Vec<(ShortStr, ShortStr)>,
+    /// The bridge exchanges whose first binding is still to be made, by their IDs, each after its virtual host.
+    pub(super) unbound_bridges: BTreeMap<i64, (ShortStr, ShortStr)>,
+    /// The former links whose queues are recorded and no longer wanted, by the keys of the records.
+    pub(super) leftovers: BTreeMap<ShortStr, (LinkId, Wanted)>,
+    /// These must be committed before the links start.
+    pub(super) record_changes: Vec<AdminCommand>,
 }
 
 #[derive(Clone, Debug)]
@@ -45,6 +52,7 @@ pub(super) struct Wanted {
     pub(super) bindings: Vec<Binding>,
     /// Its bridge exchange is only left to be drained.
     pub(super) drains: bool,
+    pub(super) record: Option<OwnQueue>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -68,6 +76,44 @@ enum Outlet {
     None,
 }
 
+impl Plan {
+    pub(super) fn has_work(&self) -> bool {
+        !(self.links.is_empty()
+            && self.unused_bridges.is_empty()
+            && self.unbound_bridges.is_empty()
+            && self.leftovers.is_empty())
+    }
+
+    /// Compares the `stored` records of queues with those of the planned links.
+    fn add_records(&mut self, stored: Vec<ParameterSpec>, log: LogId) {
+        let records = self.links.values().filter_map(|link| link.record.as_ref());
+        let mut missing: BTreeMap<_, _> = records.map(|record| (record.key(), record)).collect();
+        for parameter in stored {
+            let record = OwnQueue::read(&parameter);
+            if let Some(wanted) = missing.get(&parameter.name) {
+                if parameter.owner == log && record.as_ref() == Some(wanted) {
+                    missing.remove(&parameter.name);
+                }
+                continue;
+            }
+            let Some((record, (setup, bindings))) = record.and_then(|it| Some((it.clone(), it.link()?))) else {
+                tracing::warn!("the record {} of a link's queue cannot be read, and is ignored", parameter.name);
+                continue;
+            };
+            let (id, is_unbound) =
+                (record.id().clone(), setup.bridge.is_some_and(|it| self.unbound_bridges.contains_key(&it)));
+            if parameter.owner != log {
+                // The queue is the original's until the link is resumed, which records it again.
+                self.record_changes.push(own_queue::delete(parameter.name));
+            } else if !is_unbound && !self.unserved.contains(&id.vhost) {
+                let link = Wanted { setup, bindings, drains: false, record: Some(record) };
+                self.leftovers.insert(parameter.name, (id, link));
+            }
+        }
+        self.record_changes.extend(missing.into_values().map(|record| record.store(log)));
+    }
+}
+
 impl Setup {
     /// The queue that collects messages for the link at its source.
     pub(super) fn own_queue(&self) -> Option<&ShortStr> {
@@ -88,6 +134,8 @@ struct Planner<'a> {
 
 /// `None` if this replica is not the primary.
 pub(super) async fn plan(amqp: &Amqp, log: LogId, previous: &Plan) -> Option<Plan> {
+    // The records first: a bridge's is written after its exchange, which is then seen too.
+    let records = amqp.inspect(|core| core.internal_parameters(&ShortStr::from_static(own_queue::COMPONENT))).await?;
     let read = |core: &Core| (core.parameters(), core.vhosts_of_bridges(), unserved(core));
     let (parameters, of_bridges, unserved_before) = amqp.inspect(read).await?;
     let mut plan = Plan { unserved: unserved_before, ..Plan::default() };
@@ -111,6 +159,14 @@ pub(super) async fn plan(amqp: &Amqp, log: LogId, previous: &Plan) -> Option<Pla
     }
     // A virtual host that has left meanwhile looks as if its queues and exchanges had been deleted.
     plan.unserved.extend(amqp.inspect(unserved).await?);
+    plan.add_records(records, log);
+    // The upstream's queue of a bridge has the bridge's bindings, which the link must know to remove them.
+    for (id, link) in plan.leftovers.values_mut().filter(|(id, _)| id.kind == LinkKind::Bridge) {
+        let (vhost, name) = (id.vhost.clone(), id.name.clone());
+        let bindings = amqp.inspect(move |core| core.bindings(&vhost)).await?;
+        link.bindings =
+            bindings.filter(|it| it.source == name && !bridges::closes(it)).map(|it| for_link(&it)).collect();
+    }
     Some(plan)
 }
 
@@ -131,7 +187,28 @@ pub(super) fn is_deleting(core: &Core, vhost: &ShortStr) -> bool {
 /// predecessor may still be about to delete the old one.
 pub(crate) fn bridge_queue(upstream: &ParameterSpec, bridge: &ExchangeDescription) -> ShortStr {
     let (id, proxy) = (bridges::id_of(bridge), bridged_name(&bridge.spec.name).unwrap_or_default());
-    own_queue("proxy", upstream, &bridge.vhost, &format!("{id:016x}:{proxy}"))
+    own_queue_name("proxy", upstream, &bridge.vhost, &format!("{id:016x}:{proxy}"))
+}
+
+/// The command that records [`bridge_queue`]. `None` if the upstream keeps its queues.
+pub(crate) fn record_bridge_queue(upstream: &ParameterSpec, bridge: &ExchangeDescription) -> Option<AdminCommand> {
+    let (id, setup) = bridge_link(upstream, bridge)?;
+    Some(OwnQueue::of(&id, &setup, value_of(upstream))?.store(upstream.owner))
+}
+
+/// The link that fills a bridge exchange.
+fn bridge_link(parameter: &ParameterSpec, bridge: &ExchangeDescription) -> Option<(LinkId, Setup)> {
+    let (name, remote) = (bridge.spec.name.clone(), bridged_name(&bridge.spec.name)?);
+    let (upstream, _) = Upstream::parse(&value_of(parameter)).ok()?;
+    let tap = Tap { exchange: remote.clone(), exchange_type: None, uses_own_exchange: false };
+    let spec = upstream.exchange_link(tap, bridge_queue(parameter, bridge), name.clone());
+    let id = LinkId {
+        vhost: bridge.vhost.clone(),
+        kind: LinkKind::Bridge,
+        name,
+        upstream: Some((parameter.name.clone(), remote)),
+    };
+    Some((id, Setup { bridge: Some(bridges::id_of(bridge)), ..incoming(upstream, spec) }))
 }
 
 /// A hash that is the same in every process and release.
@@ -140,7 +217,7 @@ pub(super) fn fingerprint(name: &[u8]) -> u64 {
 }
 
 /// The name of a link's queue at its source. It is the same after a failover, and differs between clusters of one name.
-fn own_queue(kind: &str, parameter: &ParameterSpec, vhost: &ShortStr, object: &str) -> ShortStr {
+fn own_queue_name(kind: &str, parameter: &ParameterSpec, vhost: &ShortStr, object: &str) -> ShortStr {
     let mut name = format!("{kind}: {:012x}:{vhost}:{}:{object}", parameter.origin.0 >> 80, parameter.name);
     if name.len() > MAX_QUEUE_NAME_BYTES {
         let hash = fingerprint(name.as_bytes());
@@ -152,7 +229,7 @@ fn own_queue(kind: &str, parameter: &ParameterSpec, vhost: &ShortStr, object: &s
 impl<'a> Planner<'a> {
     fn add_shovels(&mut self) {
         for parameter in self.of(SHOVEL) {
-            let queue = own_queue("shovel", parameter, self.vhost, "");
+            let queue = own_queue_name("shovel", parameter, self.vhost, "");
             let Ok((shovel, _)) = Shovel::parse(&value_of(parameter), &parameter.name.to_text(), queue) else {
                 continue;
             };
@@ -178,7 +255,7 @@ impl<'a> Planner<'a> {
         }
         for slice in exchanges.chunks(OBJECTS_PER_SLICE).map(<[_]>::to_vec) {
             let describe = |core: &Core, (vhost, name): (ShortStr, ShortStr)| {
-                let proxy = bridged_name(&name).and_then(|it| Some((core.exchange_proxy(&vhost, &it)?.to_owned(), it)));
+                let proxy = bridged_name(&name).and_then(|it| Some(core.exchange_proxy(&vhost, &it)?.to_owned()));
                 Some((core.describe_exchange(&vhost, &name)?, proxy))
             };
             let read = move |core: &Core| slice.into_iter().filter_map(|it| describe(core, it)).collect::<Vec<_>>();
@@ -205,21 +282,19 @@ impl<'a> Planner<'a> {
         Some(())
     }
 
-    /// `proxy`: the upstream and the name of the proxy that it is a bridge for.
+    /// `proxy`: the upstream of the proxy that it is a bridge for.
     fn add_exchange(
         &mut self,
         exchange: &ExchangeDescription,
-        proxy: Option<(String, ShortStr)>,
+        proxy: Option<String>,
         bindings: &[understudy_record::Binding],
     ) {
         let name = &exchange.spec.name;
-        if let Some((upstream, remote)) = proxy.filter(|_| !bindings.is_empty())
-            && let Some((parameter, upstream)) = self.upstream(&upstream, Map::new())
+        if proxy.is_some() && bindings.is_empty() {
+            self.plan.unbound_bridges.insert(bridges::id_of(exchange), (self.vhost.clone(), name.clone()));
+        } else if let Some(parameter) = proxy.and_then(|upstream| self.named(UPSTREAM, &upstream))
+            && let Some((id, setup)) = bridge_link(parameter, exchange)
         {
-            let id = self.id(LinkKind::Bridge, name, Some((parameter, &remote)));
-            let tap = Tap { exchange: remote, exchange_type: None, uses_own_exchange: false };
-            let spec = upstream.exchange_link(tap, bridge_queue(parameter, exchange), name.clone());
-            let setup = Setup { bridge: Some(bridges::id_of(exchange)), ..incoming(upstream, spec) };
             let drains = bridges::drains(bindings);
             // A draining link needs the bindings to remove them.
             let selected = bindings.iter().filter(|it| !bridges::closes(it) && (drains || !bridges::is_marker(it)));
@@ -230,9 +305,10 @@ impl<'a> Planner<'a> {
             return;
         }
         for (parameter, upstream) in self.upstreams(&exchange.policies.definition) {
+            let parameter = &parameter;
             let remote = upstream.exchange_for(name).clone();
             let id = self.id(LinkKind::Exchange, name, Some((parameter, &remote)));
-            let queue = own_queue("federation", parameter, self.vhost, &format!("{remote} -> {name}"));
+            let queue = own_queue_name("federation", parameter, self.vhost, &format!("{remote} -> {name}"));
             // Other types need arguments, or a plugin.
             let kind = Some(exchange.spec.kind.name()).filter(|kind| !kind.starts_with("x-"));
             let tap = Tap { exchange: remote, exchange_type: kind.map(ShortStr::from_static), uses_own_exchange: true };
@@ -253,8 +329,8 @@ impl<'a> Planner<'a> {
         let found = match outlet {
             Outlet::Upstream(upstream) => {
                 if let Some((parameter, upstream)) = self.upstream(upstream, Map::new()) {
-                    let id = self.id(LinkKind::Bridge, name, Some((parameter, &proxy)));
-                    return self.add(id, parameter, outgoing(upstream, name.clone(), proxy), Vec::new(), false);
+                    let id = self.id(LinkKind::Bridge, name, Some((&parameter, &proxy)));
+                    return self.add(id, &parameter, outgoing(upstream, name.clone(), proxy), Vec::new(), false);
                 }
                 None
             }
@@ -273,7 +349,7 @@ impl<'a> Planner<'a> {
         let uris = [vec![Uri::local()], Vec::new()];
         let (id, setup) =
             found.unwrap_or((own_id, Setup { uris, spec: Err(NO_TARGET), cleans_up: false, bridge: None }));
-        self.plan.links.insert(id, Wanted { setup, bindings: Vec::new(), drains: false });
+        self.plan.links.insert(id, Wanted { setup, bindings: Vec::new(), drains: false, record: None });
     }
 
     fn add_queue(&mut self, queue: &QueueDescription) {
@@ -286,13 +362,13 @@ impl<'a> Planner<'a> {
         }
         for (parameter, upstream) in self.upstreams(&queue.policies.definition) {
             let spec = upstream.queue_link(name.clone(), decode_arguments(&queue.spec.arguments).unwrap_or_default());
-            let id = self.id(LinkKind::Queue, name, Some((parameter, &spec.source.queue.name)));
-            self.add(id, parameter, incoming(upstream, spec), Vec::new(), false);
+            let id = self.id(LinkKind::Queue, name, Some((&parameter, &spec.source.queue.name)));
+            self.add(id, &parameter, incoming(upstream, spec), Vec::new(), false);
         }
     }
 
     /// The upstreams that a policy selects.
-    fn upstreams(&self, policy: &FieldTable) -> Vec<(&'a ParameterSpec, Upstream)> {
+    fn upstreams(&self, policy: &FieldTable) -> Vec<(ParameterSpec, Upstream)> {
         let key = |key| policy.get(key).and_then(FieldValue::as_str);
         let matching = |is_match: &dyn Fn(&str) -> bool| {
             let names = self.of(UPSTREAM).into_iter().map(|it| it.name.to_text().into_owned());
@@ -314,11 +390,12 @@ impl<'a> Planner<'a> {
         members.into_iter().filter_map(|(name, fields)| self.upstream(&name, fields)).collect()
     }
 
-    fn upstream(&self, name: &str, replaced: Map<String, Value>) -> Option<(&'a ParameterSpec, Upstream)> {
+    /// The parameter has the `replaced` fields too.
+    fn upstream(&self, name: &str, replaced: Map<String, Value>) -> Option<(ParameterSpec, Upstream)> {
         let parameter = self.named(UPSTREAM, name)?;
         let mut value = value_of(parameter);
         value.as_object_mut()?.extend(replaced);
-        Some((parameter, Upstream::parse(&value).ok()?.0))
+        Some((ParameterSpec { value: value.to_string(), ..parameter.clone() }, Upstream::parse(&value).ok()?.0))
     }
 
     fn of(&self, component: &str) -> Vec<&'a ParameterSpec> {
@@ -340,11 +417,12 @@ impl<'a> Planner<'a> {
         } else if parameter.owner != self.log {
             setup.spec = Err(PAUSED);
         }
-        self.plan.links.insert(id, Wanted { setup, bindings, drains });
+        let record = OwnQueue::of(&id, &setup, value_of(parameter));
+        self.plan.links.insert(id, Wanted { setup, bindings, drains, record });
     }
 }
 
-fn incoming(upstream: Upstream, spec: LinkSpec) -> Setup {
+pub(super) fn incoming(upstream: Upstream, spec: LinkSpec) -> Setup {
     Setup { uris: [upstream.uris, vec![Uri::local()]], spec: Ok(spec), cleans_up: upstream.cleans_up, bridge: None }
 }
 

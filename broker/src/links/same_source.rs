@@ -8,6 +8,7 @@ use understudy_definitions::links::Uri;
 use understudy_protocol::{FieldTable, queue};
 use understudy_record::ShortStr;
 
+use super::plan::fingerprint;
 use super::requests::send;
 use crate::amqp::Amqp;
 
@@ -36,7 +37,9 @@ pub(super) async fn is_same_source(
         return Ok(true);
     }
     let own = own_queue.to_text();
-    let name = format!("{} {:016x}", &own[..own.floor_char_boundary(SHARED_BYTES)], rand::random::<u64>());
+    // The same in every attempt, so that the next one deletes the queue of one that was interrupted.
+    let hash = fingerprint(format!("{own} {old:?}").as_bytes());
+    let name = format!("{} {hash:016x}", &own[..own.floor_char_boundary(SHARED_BYTES)]);
     let name = ShortStr::try_from(name.as_str()).unwrap_or_default();
     let mut outcome = Err(String::new());
     for attempt in 0..ATTEMPTS {

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use understudy_protocol::discovery::{SESSIONS_CAPABILITY, redirected_set};
+use understudy_protocol::discovery::{LINK_CAPABILITY, SESSIONS_CAPABILITY, redirected_set};
 use understudy_protocol::sasl::SessionLogin;
 use understudy_protocol::{
     ClientConfig, ClientConnection, ClientEnd, ClientEvent, FieldTable, Method, MethodId, ReplyCode,
@@ -48,7 +48,12 @@ impl Upstream {
         let defaults = ClientConfig::default();
         let mut client_properties = self.config.client_properties.clone();
         if let Some(capabilities) = defaults.client_properties.get("capabilities").and_then(|it| it.as_table()) {
-            let capabilities = capabilities.clone().with(SESSIONS_CAPABILITY, true);
+            let mut capabilities = capabilities.clone().with(SESSIONS_CAPABILITY, true);
+            if client_properties.get("capabilities").and_then(|it| it.as_table()?.get(LINK_CAPABILITY)?.as_bool())
+                == Some(true)
+            {
+                capabilities = capabilities.with(LINK_CAPABILITY, true);
+            }
             client_properties.insert(ShortStr::from_static("capabilities"), capabilities);
         }
         let config = ClientConfig {

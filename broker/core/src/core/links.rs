@@ -17,7 +17,7 @@ impl Core {
     /// bridge queue, and so no link.
     pub fn links_index(&self) -> Option<Index> {
         let state = self.state();
-        (state.parameters().len() > 0 || self.group().is_some() || state.counts().bridges > 0)
+        (!state.parameters().is_empty() || self.group().is_some() || state.counts().bridges > 0)
             .then(|| state.configuration_index())
     }
 
@@ -40,9 +40,14 @@ impl Core {
         self.state().parameter_list()
     }
 
+    /// The parameters of a component for which [`is_internal_component`](crate::is_internal_component) holds.
+    pub fn internal_parameters(&self, component: &ShortStr) -> Vec<ParameterSpec> {
+        self.state().parameters().internal(component.clone()).cloned().collect()
+    }
+
     /// The number of runtime parameters that belong to another log than `log`, so that their links do not run.
     pub fn foreign_parameters(&self, log: understudy_record::LogId) -> usize {
-        self.state().parameters().iter().filter(|(_, parameter)| parameter.owner != log).count()
+        self.state().parameters().configured().filter(|(_, parameter)| parameter.owner != log).count()
     }
 
     pub fn parameter(&self, vhost: &ShortStr, component: &ShortStr, name: &ShortStr) -> Option<ParameterSpec> {

@@ -48,7 +48,7 @@ impl State {
 
     /// Each with the name of its virtual host.
     pub(crate) fn parameter_list(&self) -> Vec<(ShortStr, ParameterSpec)> {
-        self.parameters.iter().map(|(vhost, it)| (self.vhost(vhost).name().clone(), it.clone())).collect()
+        self.parameters.configured().map(|(vhost, it)| (self.vhost(vhost).name().clone(), it.clone())).collect()
     }
 
     fn define_topology(&self, definitions: &mut Definitions) {

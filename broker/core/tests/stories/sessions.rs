@@ -6,13 +6,17 @@ use understudy_core::{
     Outputs, Restore, SessionCommand,
 };
 use understudy_protocol::{Claim, ConsumerTicket, DeliveryId, TICKET_ARGUMENT};
-use understudy_record::{Index, QueueId, Record};
+use understudy_record::{Index, PasswordHash, QueueId, Record};
 
 use crate::harness::*;
 
 fn attach(story: &mut Story, connection: u64, user: &str, generation: u64) {
+    attach_with(story, connection, user, 7, generation);
+}
+
+fn attach_with(story: &mut Story, connection: u64, user: &str, secret: u8, generation: u64) {
     let attach =
-        Attach { secret: vec![7; 32].into(), generation, timeout_ms: 10_000, received: 0, resume: generation > 1 };
+        Attach { secret: vec![secret; 32].into(), generation, timeout_ms: 10_000, received: 0, resume: generation > 1 };
     let mut out = Outputs::default();
     story.enter(connection, user, "/");
     story.core.handle(
@@ -207,9 +211,65 @@ fn a_user_that_is_deleted_and_added_again_does_not_get_its_absent_sessions() {
         add_user("anna"),
         permit("anna", "/", [".*"; 3]),
     ]);
-    assert!(!has_session(&next, "anna", 7));
-    attach(&mut next, 3, "anna", 2);
-    assert!(next.take_text().contains("connection.close 530 NOT_ALLOWED - the session has ended"));
+    assert_is_revoked(next);
+}
+
+/// Anna's session resumes neither on this primary nor on its successor, and her next one does.
+#[track_caller]
+fn assert_is_revoked(story: Story) {
+    let successors = [story.taken_over_by(story.replica()), story.taken_over_by(from_checkpoint(&story.core))];
+    for mut story in successors.into_iter().chain([story]) {
+        assert!(!has_session(&story, "anna", 7));
+        assert_eq!(story.core.parameters(), []);
+        attach(&mut story, 3, "anna", 2);
+        assert!(story.take_text().contains("connection.close 530 NOT_ALLOWED - the session has ended"));
+        attach_with(&mut story, 4, "anna", 8, 1);
+        assert!(has_session(&story.taken_over_by(story.replica()), "anna", 8));
+    }
+}
+
+#[test]
+fn disconnecting_a_user_revokes_its_absent_sessions_and_no_others() {
+    let mut story = of_anna();
+    attach_with(&mut story, 5, "ben", 7, 1);
+    let mut next = story.taken_over_by(story.replica());
+    next.administer([AdminCommand::disconnect_user(short("anna"), "leaked".into())]);
+    assert!(has_session(&next, "ben", 7));
+    assert_is_revoked(next);
+}
+
+#[test]
+fn disconnecting_a_user_stops_a_resume_between_its_login_and_its_start() {
+    let story = of_anna();
+    let mut next = story.taken_over_by(story.replica());
+    attach(&mut next, RESUMING, "anna", 2);
+    next.enter(RESUMING + 1, "anna", "/").take_text();
+    let text = next.administer([AdminCommand::disconnect_user(short("anna"), "leaked".into())]).take_text();
+    assert_eq!(text.matches("connection.close 320 CONNECTION_FORCED - leaked").count(), 2, "{text}");
+    assert_eq!(next.core.sessions(), (0, 0));
+}
+
+#[test]
+fn the_secret_of_a_session_does_not_replace_the_token_of_a_user_that_gets_a_password() {
+    let set_password = |text: &str| AdminCommand::SetPassword {
+        user: short("anna"),
+        password: PasswordHash { text: text.into(), ..PasswordHash::default() },
+    };
+    let mut story = of_anna();
+    assert!(has_session(story.administer([set_password("changed"), set_password("")]), "anna", 7));
+    story.administer([set_password("first")]);
+    assert_is_revoked(story);
+}
+
+#[test]
+fn a_revocation_is_removed_when_its_sessions_have_ended() {
+    let story = of_anna();
+    let mut next = story.taken_over_by(story.replica());
+    next.administer([AdminCommand::DeleteUser { name: short("anna") }]);
+    let count = |story: &Story| story.core.internal_parameters(&short("understudy.revoked-sessions")).len();
+    assert_eq!(count(&next.taken_over_by(next.replica())), 1);
+    next.wait(11_000).commit();
+    assert_eq!((next.core.sessions(), count(&next.taken_over_by(next.replica()))), ((0, 0), 0));
 }
 
 #[test]

@@ -42,22 +42,19 @@ pub(super) async fn connection(call: Call) -> Result<Response> {
 
 /// Closes one connection, or all of one user.
 pub(super) async fn close(call: Call) -> Result<Response> {
-    let mut connections: Vec<_> =
-        selected(&call).await?.iter().map(|it| (it.state.id, it.state.user.clone())).collect();
-    if let Some(name) = call.optional_text("user")? {
-        // They are not listed, and would resume even after a password change.
-        let detached = describe_sessions(&call).await?.into_iter().filter(|it| it.is_detached);
-        let of_user = detached.filter_map(|it| it.connection).filter(|it| it.user == name);
-        connections.extend(of_user.map(|it| (it.id, it.user)));
-    }
-    let user = call.user();
-    if !user.is_administrator() && connections.iter().any(|(_, owner)| owner != user.name()) {
+    let (connections, user) = (selected(&call).await?, call.user());
+    let may_close = |owner: &str| user.is_administrator() || owner == user.name();
+    if !connections.iter().all(|connection| may_close(&connection.state.user)) {
         return Err(not_the_owner());
     }
     let reason: String =
         call.header("x-reason").unwrap_or("Closed via management plugin").chars().take(MAX_REASON).collect();
-    let close = |(id, _)| AdminCommand::CloseConnection { id, reason: reason.clone() };
-    call.primary().administer(connections.into_iter().map(close).collect()).await?;
+    let close = |id| AdminCommand::CloseConnection { id, reason: reason.clone() };
+    let mut commands: Vec<_> = connections.iter().map(|connection| close(connection.state.id)).collect();
+    // Sessions without a connection are not listed, and would resume even after a password change.
+    let name = call.optional("user").filter(|name| may_close(&name.to_text()));
+    commands.extend(name.map(|name| AdminCommand::disconnect_user(name, reason)));
+    call.primary().administer(commands).await?;
     Ok(response::no_content())
 }
 
@@ -91,7 +88,8 @@ pub(super) async fn consumers(call: Call) -> Result<Response> {
 }
 
 pub(super) async fn sessions(call: Call) -> Result<Response> {
-    let sessions = describe_sessions(&call).await?;
+    let ids = call.primary().inspect(Core::session_ids).await?;
+    let sessions = call.primary().describe(&ids, Core::describe_session).await?;
     let is_visible = |session: &&SessionDescription| {
         session.connection.as_ref().map_or(call.user().is_monitor(), |it| call.user().sees_clients_of(&it.user))
     };
@@ -145,11 +143,6 @@ async fn selected(call: &Call) -> Result<Vec<Arc<Connection>>> {
             && vhost.as_ref().is_none_or(|vhost| *vhost == connection.state.vhost)
     });
     Ok(all)
-}
-
-async fn describe_sessions(call: &Call) -> Result<Vec<SessionDescription>> {
-    let ids = call.primary().inspect(Core::session_ids).await?;
-    call.primary().describe(&ids, Core::describe_session).await
 }
 
 async fn named(call: &Call, name: &str) -> Result<Arc<Connection>> {

@@ -41,6 +41,7 @@ impl Clients {
     /// Returns `false` if the broker has closed the connection, in which case the commands are dropped.
     pub(super) fn accept_commands(&mut self, id: ConnectionId, commands: &[(ChannelId, Command)]) -> bool {
         let Some(client) = self.connections.get_mut(&id) else { return false };
+        client.outbox.upload.remove_queued(commands.len());
         let is_work = |(_, command): &(_, Command)| !matches!(command, Command::ChannelOpen | Command::ChannelClose);
         client.has_worked = client.has_worked || commands.iter().any(is_work);
         true

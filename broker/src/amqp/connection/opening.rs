@@ -119,6 +119,7 @@ impl Connection {
         let is_link = self.protocol.client_capability(LINK_CAPABILITY) || self.is_own_link();
         match (is_session, is_gateway, is_link) {
             _ if self.is_pull() => ConnectionId(0),
+            (true, _, true) => ConnectionId::FIRST_LINK_SESSION,
             (true, Some(true), _) => ConnectionId::FIRST_GATEWAY,
             (false, _, true) => ConnectionId::FIRST_LINK,
             _ => ConnectionId(0),

@@ -7,18 +7,18 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 use understudy_core::{AdminCommand, BRIDGE_ID, ConnectionInfo, Core, bridge_name, bridged_name};
 use understudy_definitions::links::{UPSTREAM, Upstream};
 use understudy_link::proxy::Request;
-use understudy_node::{ControlEvent, Event, wire};
+use understudy_node::wire;
 use understudy_protocol::{FieldTable, Method, Publish, ReplyCode, exchange, queue};
 use understudy_record::{ExchangeKind, Index, ParameterSpec, ShortStr};
 
 use crate::amqp::Amqp;
-use crate::links::bridge_queue;
 use crate::links::bridges::{self, Inlet};
 use crate::links::parameters::value_of;
+use crate::links::{bridge_queue, record_bridge_queue};
 
 /// Addresses whose route one connection remembers. A full cache is cleared.
 const MAX_REMEMBERED: usize = 1024;
@@ -255,7 +255,7 @@ impl Routes {
         if creates {
             let (vhost, name, kind) = (vhost.clone(), name.clone(), ExchangeKind::Fanout);
             let arguments = FieldTable::new().with(BRIDGE_ID, rand::random::<i64>()).to_bytes().slice(4..);
-            self.declare(AdminCommand::DeclareExchange {
+            self.administer(AdminCommand::DeclareExchange {
                 vhost,
                 name,
                 kind,
@@ -267,7 +267,12 @@ impl Routes {
             .await?;
         }
         let found = self.inspect(move |core| core.describe_exchange(&vhost, &name)).await?;
-        Ok(found.map(|bridge| bridge_queue(&place.parameter, &bridge)))
+        let Some(bridge) = found else { return Ok(None) };
+        // The client may delete its queue, and thereby the bridge, before the bridge's link has been planned.
+        if let Some(record) = record_bridge_queue(&place.parameter, &bridge).filter(|_| creates) {
+            self.administer(record).await?;
+        }
+        Ok(Some(bridge_queue(&place.parameter, &bridge)))
     }
 
     /// Fails if the local side of a binding is missing. Returns whether it is a temporary queue.
@@ -288,14 +293,8 @@ impl Routes {
         self.inspect(read).await?
     }
 
-    async fn declare(&self, bridge: AdminCommand) -> Result<(), Refusal> {
-        let (reply, answer) = oneshot::channel();
-        self.amqp
-            .events
-            .send(Event::Control(ControlEvent::Administer(vec![bridge], reply)))
-            .await
-            .map_err(|_| primary_changed())?;
-        let outcomes = answer.await.map_err(|_| primary_changed())?.map_err(|_| primary_changed())?;
+    async fn administer(&self, command: AdminCommand) -> Result<(), Refusal> {
+        let outcomes = self.amqp.administer(vec![command]).await.ok_or_else(primary_changed)?;
         outcomes
             .into_iter()
             .try_for_each(|outcome| outcome.map(drop).map_err(|refusal| precondition(&refusal.to_string())))

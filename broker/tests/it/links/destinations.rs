@@ -1,5 +1,9 @@
 //! Shovels into queues and exchanges that refuse, deduplicate or cannot route their messages.
 
+use std::io::{Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+
+use understudy_protocol::discovery::LINK_CAPABILITY;
 use understudy_protocol::{BasicProperties, FieldTable};
 
 use super::*;
@@ -10,6 +14,39 @@ fn for_each_destination(test: impl Fn(&Cluster, &str)) {
     test(&Cluster::start(), "amqp://");
     let cluster = Cluster::start();
     test(&cluster, &format!("amqp://guest:guest@{}", cluster.addresses()[0]));
+    let cluster = Cluster::start();
+    let gateway = Gateway::start(&cluster.addresses(), &[]);
+    test(&cluster, &format!("amqp://guest:guest@{}", gateway.address));
+}
+
+/// A relay that renames the capability of a link, which the broker then treats as RabbitMQ does: as an ordinary client.
+fn hide_link_capability(broker: SocketAddr) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    let pass = |mut from: TcpStream, mut to: TcpStream| {
+        let mut buffer = [0; 1 << 16];
+        while let Ok(count @ 1..) = from.read(&mut buffer) {
+            let is_capability = |it: &[u8]| it == LINK_CAPABILITY.as_bytes();
+            buffer[..count]
+                .windows(LINK_CAPABILITY.len())
+                .position(is_capability)
+                .into_iter()
+                .for_each(|at| buffer[at] = b'_');
+            if to.write_all(&buffer[..count]).is_err() {
+                break;
+            }
+        }
+        _ = to.shutdown(Shutdown::Both);
+    };
+    std::thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let Ok(server) = TcpStream::connect(broker) else { break };
+            for (from, to) in [(client.try_clone().unwrap(), server.try_clone().unwrap()), (server, client)] {
+                std::thread::spawn(move || pass(from, to));
+            }
+        }
+    });
+    address
 }
 
 fn shovel_to_exchange(cluster: &Cluster, uri: &str, exchange: &str) {
@@ -86,9 +123,7 @@ fn a_remote_source_that_times_out_delivers_again_only_when_the_destination_has_r
     publish_numbers(&mut there, "", "in", 0..20);
     here.declare("out").unwrap();
     fill(&cluster, "out");
-    // Through a gateway the link is an ordinary consumer, as it is at RabbitMQ.
-    let gateway = Gateway::start(&[remote.amqp()], &[]);
-    let source = format!("amqp://guest:guest@{}", gateway.address);
+    let source = format!("amqp://guest:guest@{}", hide_link_capability(remote.amqp()));
     let value = json!({"src-uri": source, "src-queue": "in", "dest-uri": "amqp://", "dest-queue": "out"});
     set(&cluster, "shovel", "s", value);
     await_problem(&cluster, "may be full");
@@ -102,6 +137,30 @@ fn a_remote_source_that_times_out_delivers_again_only_when_the_destination_has_r
     make_room(&cluster);
     await_forwarded(&cluster, 20);
     assert_eq!((take_numbers(&mut here, "out"), ready(&mut there, "in")), (Vec::from_iter(0..20), 0));
+}
+
+#[test]
+fn the_requeues_of_a_link_through_a_gateway_do_not_count() {
+    let (mut cluster, remote) = (Cluster::start(), Single::start());
+    let mut there = confirming(remote.client());
+    there.declare_with("in", FieldTable::new().with("x-queue-type", "quorum").with("x-delivery-limit", 0_i32)).unwrap();
+    publish_numbers(&mut there, "", "in", 0..20);
+    cluster.client().declare("out").unwrap();
+    fill(&cluster, "out");
+    let gateway = Gateway::start(&[remote.amqp()], &[]);
+    let source = format!("amqp://guest:guest@{}", gateway.address);
+    set(
+        &cluster,
+        "shovel",
+        "s",
+        json!({"src-uri": source, "src-queue": "in", "dest-uri": "amqp://", "dest-queue": "out"}),
+    );
+    await_problem(&cluster, "may be full");
+    await_ready(&mut there, "in", 0);
+    kill_primary(&mut cluster);
+    make_room(&cluster);
+    await_forwarded(&cluster, 20);
+    assert_eq!(take_numbers(&mut cluster.client(), "out"), Vec::from_iter(0..20));
 }
 
 #[test]

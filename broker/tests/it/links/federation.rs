@@ -107,6 +107,41 @@ fn a_removed_link_drains_and_deletes_its_queue_when_the_upstream_is_back() {
 }
 
 #[test]
+fn the_next_primary_finishes_the_removal_of_a_link() {
+    let (mut cluster, mut remote) = start_with_backlog();
+    remote.kill();
+    cluster.understudy(&["parameter", "clear", "federation-upstream", "far"]).unwrap();
+    kill_primary(&mut cluster);
+    remote.restart();
+    await_problem(&cluster, "may be full");
+    assert!(!lists(&cluster, "parameter", "amqp://"), "the record of the queue is listed");
+    make_room(&cluster);
+    await_true("the link and its queue are gone", || links(&cluster).is_empty() && remote.metric("queues") == Some(0));
+    assert_eq!(take_numbers(&mut cluster.client(), "orders"), Vec::from_iter(0..20));
+}
+
+#[test]
+fn the_next_primary_drains_the_queues_at_all_former_upstreams() {
+    let (mut cluster, remote) = start_with_backlog();
+    let others = [Single::start(), Single::start()];
+    for other in &others {
+        set(&cluster, "federation-upstream", "far", json!({"uri": uri(other)}));
+        await_true("the link has bound a queue at the new upstream", || {
+            links(&cluster).iter().any(|it| {
+                it["state"] == "running" && it["source"][0].as_str().unwrap().contains(&other.amqp().to_string())
+            })
+        });
+    }
+    publish_numbers(&mut confirming(others[1].client()), "events", "", 20..25);
+    kill_primary(&mut cluster);
+    make_room(&cluster);
+    await_true("the old queues are gone", || [&remote, &others[0]].iter().all(|it| it.metric("queues") == Some(0)));
+    await_ready(&mut cluster.client(), "orders", 25);
+    assert_eq!(take_numbers(&mut cluster.client(), "orders"), Vec::from_iter(0..25));
+    assert_eq!(others[1].metric("queues"), Some(1));
+}
+
+#[test]
 fn a_link_that_is_set_again_while_it_drains_keeps_its_queue() {
     let (cluster, remote) = start_with_backlog();
     cluster.understudy(&["policy", "clear", "links"]).unwrap();

@@ -10,7 +10,7 @@ use super::*;
 /// The hosts in the pages' URIs.
 const HOSTS: [&str; 2] = ["rabbit.example", "eu.example"];
 
-/// The other broker is an Understudy cluster too, so this stands in for RabbitMQ's tool.
+/// The other broker is an Understudy cluster too, so this replaces RabbitMQ's tool.
 const RABBITMQCTL: &str = r#"rabbitmqctl() {
     case $1 in
         export_definitions) understudy definitions export "$2" --dir "$THERE" ;;

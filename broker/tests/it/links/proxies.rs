@@ -178,13 +178,38 @@ fn messages_that_were_routed_before_an_unbind_arrive_even_after_a_failover() {
     publish_numbers(&mut client, "far.events", "old", 100..101);
     publish_numbers(&mut client, "far.events", "new", 20..25);
     unbind(&mut client, "jobs", "far.events", "new");
-    let old = cluster.primary();
-    cluster.brokers[old].kill();
-    cluster.await_other_primary(old);
+    kill_primary(&mut cluster);
     make_room(&cluster);
     await_no_bridges(&cluster);
     assert_eq!(take_numbers(&mut cluster.client(), "jobs"), Vec::from_iter(0..25));
     await_true("the upstream's queues are gone", || remote.metric("queues") == Some(0));
+}
+
+#[test]
+fn queues_that_are_deleted_right_after_their_bind_leave_nothing_at_the_upstream() {
+    let (cluster, remote) = start();
+    let mut client = cluster.client();
+    declare_exchange(&mut client, "far.events", "fanout");
+    for name in (0..20).map(|number| format!("brief-{number}")) {
+        client.declare(&name).unwrap();
+        bind(&mut client, &name, "far.events", "");
+        client.call(queue::Delete { queue: short(&name), ..Default::default() }).unwrap();
+    }
+    await_true("the upstream's queues are gone", || remote.metric("queues") == Some(0));
+    await_no_bridges(&cluster);
+}
+
+#[test]
+fn the_bridge_of_a_bind_that_failed_is_deleted() {
+    let (cluster, remote) = start();
+    let mut client = cluster.client();
+    client.declare("jobs").unwrap();
+    let bind = queue::Bind { queue: short("jobs"), exchange: short("far.missing"), ..Default::default() };
+    client.call(bind).unwrap_err();
+    assert!(lists(&cluster, "exchange", "amq.proxy"));
+    cluster.brokers[cluster.primary()].await_log("is removed once its queue at the source is empty");
+    await_no_bridges(&cluster);
+    assert_eq!(remote.metric("queues"), Some(0));
 }
 
 #[test]

@@ -227,6 +227,21 @@ fn a_deleted_shovel_moves_what_it_has_collected_and_collects_no_more() {
 }
 
 #[test]
+fn the_queue_of_a_shovel_in_a_deleted_virtual_host_is_deleted_after_a_failover() {
+    let (mut cluster, mut remote) = (Cluster::start(), Single::start());
+    cluster.understudy(&["vhost", "add", "shop"]).unwrap();
+    let value =
+        json!({"src-uri": uri(&remote), "src-exchange": "amq.fanout", "dest-uri": "amqp://", "dest-queue": "out"});
+    cluster.understudy(&["parameter", "set", "shovel", "s", &value.to_string(), "--vhost", "shop"]).unwrap();
+    await_true("it has declared its queue", || remote.metric("queues") == Some(1));
+    remote.kill();
+    cluster.understudy(&["vhost", "delete", "shop"]).unwrap();
+    kill_primary(&mut cluster);
+    remote.restart();
+    await_true("the link and its queue are gone", || links(&cluster).is_empty() && remote.metric("queues") == Some(0));
+}
+
+#[test]
 fn both_connections_of_a_link_announce_it_and_those_of_a_proxy_do_not() {
     let cluster = Cluster::start();
     let uri = format!("amqp://{}", cluster.addresses()[0]);

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use understudy_record::{Admin, QueueId, Record, ShortStr, UserSpec, VhostId};
 
-use crate::admin_command::{AdminCommand, Refusal, refused};
+use crate::admin_command::{AdminCommand, DISCONNECT_USER, Refusal, refused};
 use crate::arguments;
 use crate::command::Account;
 use crate::definitions::BindingDefinition;
@@ -57,6 +57,11 @@ impl Primary {
             AdminCommand::CloseConnection { id, reason } => {
                 self.close_connections(|other, _| other == id, error::connection_forced(reason), out);
             }
+            AdminCommand::SetParameter { parameter, .. }
+                if parameter.component.as_bytes() == DISCONNECT_USER.as_bytes() =>
+            {
+                self.disconnect_user(&parameter.name, parameter.value, out);
+            }
             AdminCommand::SetGroup { state } => self.set_group(state, out)?,
             AdminCommand::Assign { vhost, generation, to } => self.assign(&vhost, generation, to, out)?,
             AdminCommand::MoveVhost { vhost, to } => self.move_vhost(&vhost, to, out)?,
@@ -80,6 +85,9 @@ impl Primary {
                 Admin::VhostDelete { vhost } => self.delete_vhost(*vhost, out),
                 Admin::UserDelete { name } => self.delete_user(name, out),
                 _ => {
+                    if let Admin::UserPut(spec) = &change {
+                        self.revoke_at_first_password(spec, out);
+                    }
                     self.warn_of_policy(&change);
                     self.state.write(Record::Admin(change), out);
                     self.follow_changed_rules();
@@ -106,8 +114,8 @@ impl Primary {
     fn delete_user(&mut self, name: &ShortStr, out: &mut Outputs) {
         let is_of_user =
             |_, it: &Connection| it.info.account != Account::Elsewhere && it.info.user.as_bytes() == name.as_bytes();
+        self.revoke_unattached(name, Account::Recorded, out);
         let closed = self.end_connections(is_of_user, out);
-        self.links.note_user_deleted(name);
         let gate = self.state.write(Record::Admin(Admin::UserDelete { name: name.clone() }), out);
         self.closes.force_after(gate, closed, error::deleted("user", name));
     }

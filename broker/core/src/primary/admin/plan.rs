@@ -9,14 +9,15 @@ use understudy_record::{
 use crate::admin_command::{AdminCommand, Limit, LimitOf, Refusal, refused};
 use crate::arguments;
 use crate::bounds::{
-    ADMINISTRATION_SINCE, MAX_GLOBAL_PARAMETER_BYTES, MAX_GLOBAL_PARAMETERS, MAX_PARAMETERS, MAX_PERMISSIONS,
-    MAX_POLICIES, MAX_POLICY_BYTES, MAX_TAGS, MAX_TEXT_BYTES, MAX_USERS, MAX_VHOSTS, SETTINGS_SINCE,
+    ADMINISTRATION_SINCE, MAX_GLOBAL_PARAMETER_BYTES, MAX_GLOBAL_PARAMETERS, MAX_INTERNAL_PARAMETERS, MAX_PARAMETERS,
+    MAX_PERMISSIONS, MAX_POLICIES, MAX_POLICY_BYTES, MAX_TAGS, MAX_TEXT_BYTES, MAX_USERS, MAX_VHOSTS, SETTINGS_SINCE,
 };
 use crate::policy::keys::check_definition;
 use crate::policy::selection::check_policy_pattern;
 use crate::primary::session::access::{check_pattern, check_topic_pattern};
 use crate::state::State;
 use crate::state::accounts::{GUEST, User};
+use crate::state::parameters::is_internal_component;
 use crate::state::vhost::Vhost;
 
 type Changes = Result<Vec<Admin>, Refusal>;
@@ -257,8 +258,10 @@ impl Planner<'_> {
         if name.is_empty() {
             return refused("a parameter needs a name");
         }
-        if value.len() > MAX_GLOBAL_PARAMETER_BYTES {
-            return refused(format!("the value is longer than {MAX_GLOBAL_PARAMETER_BYTES} bytes"));
+        let is_internal = is_internal_component(component);
+        let max_bytes = MAX_GLOBAL_PARAMETER_BYTES * if is_internal { 2 } else { 1 };
+        if value.len() > max_bytes {
+            return refused(format!("the value is longer than {max_bytes} bytes"));
         }
         match parameters.get(vhost, component, name) {
             Some(stored) if stored.value == *value && stored.owner == parameter.owner => return Ok(Vec::new()),
@@ -266,7 +269,16 @@ impl Planner<'_> {
             None if value.is_empty() => {
                 return refused(format!("there is no {component} '{name}' in virtual host '{vhost_name}'"));
             }
-            None => check_room(parameters.len(), MAX_PARAMETERS, "shovels, upstreams and upstream sets")?,
+            None if is_internal => {
+                check_room(
+                    parameters.internal(component.clone()).count(),
+                    MAX_INTERNAL_PARAMETERS,
+                    &component.to_text(),
+                )?;
+            }
+            None => {
+                check_room(parameters.configured().count(), MAX_PARAMETERS, "shovels, upstreams and upstream sets")?
+            }
         }
         self.setting("a shovel or an upstream", Admin::Parameter { vhost, parameter })
     }

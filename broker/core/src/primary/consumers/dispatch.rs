@@ -335,7 +335,7 @@ impl Consumers {
         consumer.map(|consumer| consumer.unacked += 1).is_some()
     }
 
-    /// Counts a claimed delivery whose consumer has been cancelled. Returns an ID that stands in for that consumer.
+    /// Counts a claimed delivery whose consumer has been cancelled. Returns an ID that represents that consumer.
     pub(crate) fn note_claimed_after_cancel(&mut self, origin: Origin, queue: Option<&Queue>) -> ConsumerId {
         self.last_id.0 += 1;
         if let Some(queue) = queue.filter(|queue| queue.rules.single_active_consumer) {

@@ -1,4 +1,4 @@
-//! The local queue that stands in for a proxy queue in bindings to local exchanges. It is created with a binding, and deleted only
+//! The local queue that represents a proxy queue in bindings to local exchanges. It is created with a binding, and deleted only
 //! without one, so the broker's removal of unused bridges cannot come between the steps of a client's `queue.bind`.
 
 use bytes::Bytes;

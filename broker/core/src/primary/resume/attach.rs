@@ -93,11 +93,8 @@ impl Primary {
         vhost.is_some_and(|vhost| self.find_session(info, &key_of(info, vhost.id, secret)).is_some())
     }
 
-    /// A user that was deleted and added again does not get the sessions that were absent at the deletion.
     fn find_session(&self, info: &ConnectionInfo, key: &SessionKey) -> Option<(SessionId, &StoredSession)> {
-        let is_orphan =
-            |id| info.account != Account::Elsewhere && self.links.has_outlived_user(id, info.user.as_bytes());
-        self.state.session_table().find(key).filter(|(id, _)| !is_orphan(*id))
+        self.state.session_table().find(key).filter(|(_, session)| !self.is_revoked(info, session))
     }
 
     fn check_attach(&self, connection: &Connection, attach: &Attach) -> Result<(), Failure> {

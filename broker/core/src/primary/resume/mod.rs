@@ -6,3 +6,4 @@ pub(crate) mod commands;
 pub(crate) mod holds;
 pub(crate) mod lifetime;
 pub(crate) mod restore;
+pub(crate) mod revocation;

@@ -1,12 +1,12 @@
 //! The primary's side of resumable sessions: which connection each one has, how long it may be without one, and the notices
 //! that wait for a commit.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use hashbrown::HashMap;
 use understudy_protocol::ChannelId;
-use understudy_record::{Index, QueueId, SessionId, ShortStr};
+use understudy_record::{Index, QueueId, SessionId};
 
 use crate::bounds::RESUME_GRACE;
 use crate::collections::timers::Timers;
@@ -52,8 +52,6 @@ pub(crate) struct Links {
     deadlines: Timers<SessionId, Duration>,
     /// When an inherited session last made progress. Thousands of them take longer than the grace period together.
     last_progress: Duration,
-    /// Users deleted while sessions were absent. The log does not say whose an inherited session is.
-    deleted_users: BTreeSet<Vec<u8>>,
     /// The number of absent sessions that hold queues.
     holders: usize,
     lifts: u64,
@@ -138,19 +136,6 @@ impl Links {
 
     pub(crate) fn note_inherited(&mut self, session: SessionId) {
         self.absent.get_mut(&session).into_iter().for_each(|absence| absence.is_inherited = true);
-    }
-
-    pub(crate) fn note_user_deleted(&mut self, name: &ShortStr) {
-        if self.absent.keys().any(|session| !self.connections.contains_key(session)) {
-            self.deleted_users.insert(name.as_bytes().to_vec());
-        } else {
-            self.deleted_users.clear();
-        }
-    }
-
-    /// Whether the user was deleted before the session had attached to this primary. That has ended all other sessions.
-    pub(crate) fn has_outlived_user(&self, session: SessionId, user: &[u8]) -> bool {
-        !self.connections.contains_key(&session) && self.deleted_users.contains(user)
     }
 
     /// Makes an absent session hold these queues. Returns `false` if it holds its queues already, or has none.

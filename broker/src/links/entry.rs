@@ -1,0 +1,169 @@
+//! The supervisor's handle on one link and its task.
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use futures::FutureExt;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use understudy_link::{Binding, Removal, Status};
+use understudy_management::{LinkId, LinkReport, LinkState};
+use understudy_record::ShortStr;
+
+use super::plan::{Setup, Wanted};
+use super::task::Control;
+
+pub(super) struct Entry {
+    setup: Setup,
+    /// The key of the record of its own queue.
+    record: Option<ShortStr>,
+    control: watch::Sender<Control>,
+    status: watch::Receiver<Status>,
+    /// `None` if it does not run, or no longer.
+    task: Option<JoinHandle<bool>>,
+    /// It has reached its limit, or removed its own queue.
+    is_complete: bool,
+    since: SystemTime,
+}
+
+impl Entry {
+    /// The link does not run until [`Self::spawn`].
+    pub(super) fn new(wanted: &Wanted) -> Self {
+        let (bindings, removal) = (Arc::new(wanted.bindings.clone()), wanted.drains.then(|| removal_of(&wanted.setup)));
+        Self {
+            setup: wanted.setup.clone(),
+            record: wanted.record.as_ref().map(|record| record.key().clone()),
+            control: watch::Sender::new(Control { bindings, removal, ..Control::default() }),
+            status: watch::channel(Status::default()).1,
+            task: None,
+            is_complete: false,
+            since: SystemTime::now(),
+        }
+    }
+
+    /// The same link, not running, and told to remove its own queue.
+    pub(super) fn for_removal(&self) -> Self {
+        let wanted = Wanted { setup: self.setup.clone(), bindings: self.bindings(), drains: true, record: None };
+        Self { record: self.record.clone(), ..Self::new(&wanted) }
+    }
+
+    /// The task returns whether it is complete.
+    pub(super) fn spawn<F>(&mut self, task: impl FnOnce(watch::Receiver<Control>, watch::Sender<Status>) -> F)
+    where
+        F: Future<Output = bool> + Send + 'static,
+    {
+        let reporter;
+        (reporter, self.status) = watch::channel(Status::default());
+        self.task = Some(tokio::spawn(task(self.control.subscribe(), reporter)));
+    }
+
+    /// Says why the link does not run.
+    pub(super) fn set_problem(&mut self, problem: String) {
+        self.status = watch::channel(Status { problem: Some(problem), ..Status::default() }).1;
+    }
+
+    /// Returns `true` once, when the task has ended.
+    pub(super) fn poll_end(&mut self) -> bool {
+        let outcome = self.task.take_if(|task| task.is_finished()).and_then(FutureExt::now_or_never);
+        outcome.map(|outcome| self.is_complete = matches!(outcome, Ok(true))).is_some()
+    }
+
+    pub(super) fn setup(&self) -> &Setup {
+        &self.setup
+    }
+
+    pub(super) fn record(&self) -> Option<&ShortStr> {
+        self.record.as_ref()
+    }
+
+    pub(super) fn has_task(&self) -> bool {
+        self.task.is_some()
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.is_complete
+    }
+
+    pub(super) fn is_stopped(&self) -> bool {
+        self.control.borrow().stop.is_some()
+    }
+
+    /// Whether it has been told to remove its own queue.
+    pub(super) fn is_leaving(&self) -> bool {
+        self.control.borrow().removal.is_some()
+    }
+
+    /// Whether it is moving the last messages of its own queue.
+    pub(super) fn is_draining(&self) -> bool {
+        self.has_task() && !self.is_stopped() && self.control.borrow().removal.is_some_and(|it| it != Removal::Discard)
+    }
+
+    /// Whether it was stopped before it had removed its own queue.
+    pub(super) fn has_given_up(&self) -> bool {
+        self.is_leaving() && self.control.borrow().stop == Some(false) && !self.is_complete
+    }
+
+    pub(super) fn forwarded(&self) -> u64 {
+        self.status.borrow().forwarded
+    }
+
+    pub(super) fn subscribe(&self) -> watch::Receiver<Control> {
+        self.control.subscribe()
+    }
+
+    pub(super) fn stop(&self, cleans_up: bool) {
+        self.control.send_modify(|control| _ = control.stop.get_or_insert(cleans_up));
+    }
+
+    pub(super) fn set_allowance(&self, total: u64) {
+        self.control.send_if_modified(|control| std::mem::replace(&mut control.allowance, total) != total);
+    }
+
+    pub(super) fn update(&self, wanted: &Wanted) {
+        if *self.control.borrow().bindings != wanted.bindings || wanted.drains && !self.is_leaving() {
+            self.control.send_modify(|control| {
+                control.bindings = Arc::new(wanted.bindings.clone());
+                control.removal = control.removal.or(wanted.drains.then(|| removal_of(&self.setup)));
+            });
+        }
+    }
+
+    pub(super) fn drain(&self) {
+        self.control.send_modify(|control| _ = control.removal.get_or_insert(removal_of(&self.setup)));
+    }
+
+    pub(super) fn discard(&self) {
+        // A local source may have gone with the virtual host, so the link must not wait for it.
+        if self.setup.cleans_up && self.setup.uris[0].iter().all(|uri| uri.remote.is_some()) {
+            self.control.send_modify(|control| control.removal = Some(Removal::Discard));
+        } else {
+            self.stop(self.setup.cleans_up);
+        }
+    }
+
+    pub(super) fn state(&self) -> LinkState {
+        let status = self.status.borrow();
+        match (&self.task, &status.problem) {
+            (None, _) => LinkState::Stopped,
+            (_, Some(_)) => LinkState::Failing,
+            _ if status.is_running => LinkState::Running,
+            _ => LinkState::Starting,
+        }
+    }
+
+    pub(super) fn report(&self, id: &LinkId) -> LinkReport {
+        let Status { problem, forwarded, unacknowledged, .. } = self.status.borrow().clone();
+        let [source, destination] =
+            self.setup.uris.each_ref().map(|uris| uris.iter().map(ToString::to_string).collect());
+        let (id, state, since, spec) = (id.clone(), self.state(), self.since, self.setup.spec.clone().ok());
+        LinkReport { id, state, problem, forwarded, unacknowledged, source, destination, since, spec }
+    }
+
+    fn bindings(&self) -> Vec<Binding> {
+        Vec::clone(&self.control.borrow().bindings)
+    }
+}
+
+fn removal_of(setup: &Setup) -> Removal {
+    if setup.cleans_up { Removal::Drain } else { Removal::DrainAndKeep }
+}

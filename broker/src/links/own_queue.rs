@@ -1,0 +1,151 @@
+//! The stored record of a queue that a link has declared at its source.
+//!
+//! It is committed before the queue is declared, and deleted after the queue is. It holds the link's definition, so that any primary
+//! can drain and delete the queue after the shovel, upstream or policy is gone.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use understudy_core::{AdminCommand, DEFAULT_VHOST};
+use understudy_definitions::links::{Shovel, Upstream};
+use understudy_link::{Binding, Tap};
+use understudy_management::{LinkId, LinkKind};
+use understudy_record::{LogId, ParameterSpec, ShortStr};
+
+use super::parameters::value_of;
+use super::plan::{Setup, fingerprint, incoming};
+
+/// Of the internal parameters that hold the records.
+pub(super) const COMPONENT: &str = "understudy.link-queue";
+
+/// The record is the link's definition with this field added. A release that lists it as a parameter thus redacts its URIs.
+const FIELD: &str = "link";
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct OwnQueue {
+    id: LinkId,
+    /// The parameter's name, which identifies the queue and the addresses of its source.
+    key: ShortStr,
+    value: String,
+}
+
+/// What the definition of the shovel or upstream does not say. Names are bytes, because they need not be UTF-8.
+#[derive(Deserialize, Serialize)]
+struct Details {
+    vhost: Vec<u8>,
+    name: Vec<u8>,
+    upstream: Option<(Vec<u8>, Vec<u8>)>,
+    queue: Vec<u8>,
+    bridge: Option<i64>,
+}
+
+impl OwnQueue {
+    /// `None` if the link has no queue to delete. `definition` is the value of its shovel or upstream.
+    pub(super) fn of(id: &LinkId, setup: &Setup, mut definition: Value) -> Option<Self> {
+        let queue = setup.own_queue().filter(|_| setup.cleans_up)?;
+        let bytes = |name: &ShortStr| name.as_bytes().to_vec();
+        let details = Details {
+            vhost: bytes(&id.vhost),
+            name: bytes(&id.name),
+            upstream: id.upstream.as_ref().map(|(upstream, remote)| (bytes(upstream), bytes(remote))),
+            queue: bytes(queue),
+            bridge: setup.bridge,
+        };
+        definition.as_object_mut()?.insert(FIELD.to_owned(), serde_json::to_value(details).ok()?);
+        let sources = setup.uris[0].iter().map(|uri| format!(" {uri}")).collect::<String>();
+        let key = format!("{:016x}", fingerprint(&[queue.as_bytes(), sources.as_bytes()].concat()));
+        Some(Self { id: id.clone(), key: key.as_str().try_into().ok()?, value: definition.to_string() })
+    }
+
+    /// `None` if the parameter is malformed.
+    pub(super) fn read(parameter: &ParameterSpec) -> Option<Self> {
+        let details = Details::deserialize(value_of(parameter).get(FIELD)?).ok()?;
+        Some(Self { id: details.id()?, key: parameter.name.clone(), value: parameter.value.clone() })
+    }
+
+    pub(super) fn id(&self) -> &LinkId {
+        &self.id
+    }
+
+    pub(super) fn key(&self) -> &ShortStr {
+        &self.key
+    }
+
+    /// The link as it was, with its bindings if it is a shovel. `None` if the definition is invalid.
+    pub(super) fn link(&self) -> Option<(Setup, Vec<Binding>)> {
+        let mut definition: Value = serde_json::from_str(&self.value).ok()?;
+        let details = Details::deserialize(definition.as_object_mut()?.remove(FIELD)?).ok()?;
+        let (queue, bridge) = (name_of(&details.queue)?, details.bridge);
+        let Some((_, remote)) = &self.id.upstream else {
+            let (shovel, _) = Shovel::parse(&definition, &self.id.name.to_text(), queue).ok()?;
+            let setup = Setup { uris: [shovel.source, shovel.destination], spec: shovel.link, cleans_up: true, bridge };
+            return Some((setup, shovel.binding.into_iter().collect()));
+        };
+        let (upstream, _) = Upstream::parse(&definition).ok()?;
+        // A link that is removed does not declare the exchange, and so needs no type.
+        let tap = Tap { exchange: remote.clone(), exchange_type: None, uses_own_exchange: bridge.is_none() };
+        let spec = upstream.exchange_link(tap, queue, self.id.name.clone());
+        Some((Setup { bridge, ..incoming(upstream, spec) }, Vec::new()))
+    }
+
+    /// `log` is this cluster's. A restored or promoted copy leaves the queue alone.
+    pub(super) fn store(&self, log: LogId) -> AdminCommand {
+        set(self.key.clone(), self.value.clone(), log)
+    }
+}
+
+pub(super) fn delete(key: ShortStr) -> AdminCommand {
+    set(key, String::new(), LogId(0))
+}
+
+fn set(name: ShortStr, value: String, owner: LogId) -> AdminCommand {
+    let parameter = ParameterSpec { component: ShortStr::from_static(COMPONENT), name, value, owner, origin: owner };
+    AdminCommand::SetParameter { vhost: ShortStr::from_static(DEFAULT_VHOST), parameter }
+}
+
+impl Details {
+    fn id(&self) -> Option<LinkId> {
+        let (kind, upstream) = match &self.upstream {
+            None => (LinkKind::Shovel, None),
+            Some((upstream, remote)) => {
+                let kind = if self.bridge.is_some() { LinkKind::Bridge } else { LinkKind::Exchange };
+                (kind, Some((name_of(upstream)?, name_of(remote)?)))
+            }
+        };
+        Some(LinkId { vhost: name_of(&self.vhost)?, kind, name: name_of(&self.name)?, upstream })
+    }
+}
+
+fn name_of(bytes: &[u8]) -> Option<ShortStr> {
+    ShortStr::new(bytes.to_vec().into())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Later releases must read this text.
+    #[test]
+    fn a_stored_record_names_its_link_and_is_written_again_unchanged() {
+        let value = r#"{"link":{"bridge":null,"name":[120],"queue":[113],"upstream":[[117],[114]],"vhost":[47]},"uri":"amqp://u:p@h"}"#;
+        let name = ShortStr::from_static("k");
+        let parameter = ParameterSpec {
+            component: ShortStr::from_static(COMPONENT),
+            name,
+            value: value.into(),
+            owner: LogId(7),
+            origin: LogId(7),
+        };
+        let record = OwnQueue::read(&parameter).unwrap();
+        let [vhost, name, upstream, remote, queue] = ["/", "x", "u", "r", "q"].map(ShortStr::from_static);
+        assert_eq!(record.id, LinkId { vhost, kind: LinkKind::Exchange, name, upstream: Some((upstream, remote)) });
+        let (setup, _) = record.link().unwrap();
+        assert_eq!(setup.own_queue(), Some(&queue));
+        let again = OwnQueue::of(&record.id, &setup, json!({"uri": "amqp://u:p@h"})).unwrap();
+        assert_eq!(value_of(&ParameterSpec { value: again.value, ..parameter.clone() }), value_of(&parameter));
+        for malformed in ["", "[]", r#"{"link":7}"#, r#"{"link":{"name":"x"}}"#] {
+            assert_eq!(OwnQueue::read(&ParameterSpec { value: malformed.into(), ..parameter.clone() }), None);
+        }
+    }
+}

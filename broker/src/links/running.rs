@@ -1,0 +1,242 @@
+//! The links that run, and how they follow a plan.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use futures::FutureExt;
+use understudy_definitions::links::Uri;
+use understudy_management::{LinkId, LinkKind, LinkReport, LinkState};
+use understudy_record::ShortStr;
+
+use super::LinkMetrics;
+use super::entry::Entry;
+use super::plan::{Plan, Wanted};
+use super::same_source::is_same_source;
+use super::task::{Address, Task};
+use crate::amqp::Amqp;
+
+/// Links that run at a time. Each has two connections.
+const MAX_LINKS: usize = 2000;
+
+pub(super) struct Running {
+    amqp: Arc<Amqp>,
+    metrics: LinkMetrics,
+    entries: BTreeMap<LinkId, Entry>,
+    /// The links that remove their queue from a source that another has replaced.
+    predecessors: BTreeMap<LinkId, Predecessor>,
+}
+
+struct Predecessor {
+    entry: Entry,
+    /// The source of the link that has replaced it.
+    successor: Vec<Uri>,
+}
+
+/// What the caller of [`Running::reconcile`] has to delete.
+#[derive(Default)]
+pub(super) struct Finished {
+    /// The shovels that have reached their limit.
+    pub(super) shovels: Vec<LinkId>,
+    /// The keys of the records whose queues are deleted, or given up.
+    pub(super) records: Vec<ShortStr>,
+}
+
+impl Running {
+    pub(super) fn new(amqp: Arc<Amqp>, metrics: LinkMetrics) -> Self {
+        Self { amqp, metrics, entries: BTreeMap::new(), predecessors: BTreeMap::new() }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty() && self.predecessors.is_empty()
+    }
+
+    /// Without the predecessors.
+    pub(super) fn entries(&self) -> &BTreeMap<LinkId, Entry> {
+        &self.entries
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = (&LinkId, &Entry)> {
+        self.entries.iter().chain(self.predecessors.iter().map(|(id, it)| (id, &it.entry)))
+    }
+
+    /// The link and its predecessor.
+    pub(super) fn of(&self, id: &LinkId) -> impl Iterator<Item = &Entry> {
+        self.entries.get(id).into_iter().chain(self.predecessors.get(id).map(|it| &it.entry))
+    }
+
+    pub(super) fn reports(&self) -> Vec<LinkReport> {
+        let predecessors = self.predecessors.iter().map(|(id, it)| (id, &it.entry));
+        let all = self.entries.iter().chain(predecessors.filter(|(_, entry)| entry.state() != LinkState::Starting));
+        all.map(|(id, entry)| entry.report(id)).collect()
+    }
+
+    /// The sources requeue what the links had taken. Their queues stay, for the next primary.
+    pub(super) fn clear(&mut self) {
+        self.entries.clear();
+        self.predecessors.clear();
+        self.metrics.set_states(&[]);
+    }
+
+    /// A changed link starts when its earlier task has ended.
+    pub(super) fn reconcile(&mut self, plan: &Plan, is_new: bool) -> Finished {
+        let mut finished = Finished::default();
+        for (id, mut entry) in std::mem::take(&mut self.entries) {
+            if is_new {
+                self.adjust(&id, &mut entry, plan);
+            }
+            if tend(&id, &mut entry, plan, &mut finished) {
+                self.entries.insert(id, entry);
+            }
+        }
+        self.predecessors.retain(|id, Predecessor { entry, successor }| {
+            if entry.poll_end() {
+                warn_if_given_up(id, entry);
+                finished.records.extend(entry.record().cloned());
+            }
+            // A link with yet another source may be using the queue again.
+            let is_valid = plan.links.get(id).is_none_or(|it| it.setup.uris[0] == *successor);
+            is_valid && !plan.unserved.contains(&id.vhost) && entry.has_task()
+        });
+        self.adopt(plan, &mut finished);
+        let mut running = self.entries.values().filter(|entry| entry.has_task()).count();
+        for (id, wanted) in &plan.links {
+            if !self.entries.contains_key(id) {
+                let entry = self.start(id, Entry::new(wanted), running < MAX_LINKS);
+                running += usize::from(entry.has_task());
+                self.entries.insert(id.clone(), entry);
+            }
+        }
+        self.metrics.set_states(&self.entries.values().map(Entry::state).collect::<Vec<_>>());
+        finished.records.retain(|key| plan.leftovers.contains_key(key));
+        finished
+    }
+
+    /// Treats each recorded queue that no link takes care of as if its link had been running until now.
+    fn adopt(&mut self, plan: &Plan, finished: &mut Finished) {
+        if plan.leftovers.is_empty() {
+            return;
+        }
+        let held = self.all().filter_map(|(_, entry)| entry.record());
+        let held: BTreeSet<_> = held.chain(&finished.records).cloned().collect();
+        for (key, (id, link)) in plan.leftovers.iter().filter(|(key, _)| !held.contains(*key)) {
+            let is_replaced = plan.links.get(id).is_some_and(|next| next.setup.own_queue() == link.setup.own_queue());
+            let is_busy = if is_replaced { self.predecessors.contains_key(id) } else { self.entries.contains_key(id) };
+            if is_busy {
+                continue;
+            }
+            let mut entry = Entry::new(link);
+            self.adjust(id, &mut entry, plan);
+            if entry.has_task() {
+                self.entries.insert(id.clone(), entry);
+            } else if !self.of(id).any(|it| it.record() == Some(key)) {
+                finished.records.push(key.clone());
+            }
+        }
+    }
+
+    fn adjust(&mut self, id: &LinkId, entry: &mut Entry, plan: &Plan) {
+        let (next, setup) = (plan.links.get(id), entry.setup());
+        let keeps_queue = |next: &Wanted| next.setup.spec.is_err() || next.setup.own_queue() == setup.own_queue();
+        let is_unwanted =
+            setup.own_queue().is_some() && !plan.unserved.contains(&id.vhost) && !next.is_some_and(keeps_queue);
+        match next {
+            Some(next) if next.setup == *setup && (next.drains || !entry.is_leaving()) => entry.update(next),
+            _ if is_unwanted && (setup.cleans_up || entry.is_leaving()) => self.remove(id, entry),
+            _ => {
+                let is_own = setup.own_queue().is_some() && setup.cleans_up && !entry.is_stopped();
+                let source = next.filter(|it| is_own && it.setup.spec.is_ok()).map(|it| &it.setup.uris[0]);
+                if let Some(source) = source.filter(|it| **it != setup.uris[0]) {
+                    self.leave_source(id, entry, source.clone());
+                }
+                entry.stop(false);
+            }
+        }
+    }
+
+    /// Has the link drain and delete its own queue. One that does not run is started for that.
+    fn remove(&self, id: &LinkId, entry: &mut Entry) {
+        // One that is stopping has its record adopted afterwards.
+        if entry.is_complete() || entry.is_leaving() || entry.is_stopped() && entry.has_task() {
+            return;
+        }
+        tracing::info!("{id} is removed once its queue at the source is empty");
+        match entry.has_task() {
+            true => entry.drain(),
+            false => *entry = self.start(id, entry.for_removal(), true),
+        }
+    }
+
+    /// Drains and deletes the link's own queue at its old source, if `successor` turns out to be another.
+    fn leave_source(&mut self, id: &LinkId, old: &Entry, successor: Vec<Uri>) {
+        let Ok(spec) = old.setup().spec.clone() else { return };
+        let (amqp, metrics, link, uris, new) =
+            (self.amqp.clone(), self.metrics.clone(), id.clone(), old.setup().uris.clone(), successor.clone());
+        let mut entry = old.for_removal();
+        entry.spawn(|mut controlled, reporter| async move {
+            let queue = spec.source.queue.name.clone();
+            let is_same = tokio::select! {
+                is_same = is_same_source(&amqp, &link.vhost, &queue, [&uris[0], &new]) => is_same,
+                _ = controlled.wait_for(|control| control.stop.is_some()).map(drop) => return false,
+            };
+            match is_same {
+                Ok(true) => {
+                    tracing::info!("{link} has a new address for the same source");
+                    true
+                }
+                Ok(false) => {
+                    Task::new(amqp, link, spec, uris.map(Address::Uris)).run(controlled, reporter, metrics).await
+                }
+                Err(reason) => {
+                    tracing::warn!(
+                        "cannot compare the old source of {link} with the new one: {reason}; if {:?} is another broker, delete \
+                         the queue '{queue}' there",
+                        uris[0]
+                    );
+                    false
+                }
+            }
+        });
+        self.predecessors.insert(id.clone(), Predecessor { entry, successor });
+    }
+
+    fn start(&self, id: &LinkId, mut entry: Entry, has_room: bool) -> Entry {
+        let full = format!("{MAX_LINKS} links are running; remove one, and restart this one");
+        match entry.setup().spec.clone().and_then(|spec| if has_room { Ok(spec) } else { Err(full.as_str()) }) {
+            Ok(spec) => {
+                let task =
+                    Task::new(self.amqp.clone(), id.clone(), spec, entry.setup().uris.clone().map(Address::Uris));
+                entry.spawn(|controlled, reporter| task.run(controlled, reporter, self.metrics.clone()));
+            }
+            Err(why) => {
+                tracing::warn!("{id} is not started: {why}");
+                entry.set_problem(why.to_owned());
+            }
+        }
+        entry
+    }
+}
+
+/// Notes the end of the link's task. Returns whether the entry is still needed.
+fn tend(id: &LinkId, entry: &mut Entry, plan: &Plan, finished: &mut Finished) -> bool {
+    let is_current = !entry.is_stopped() && plan.links.get(id).is_some_and(|it| it.setup == *entry.setup());
+    if entry.poll_end() && entry.is_complete() && is_current && id.kind == LinkKind::Shovel {
+        finished.shovels.push(id.clone());
+    }
+    let is_needed = entry.has_task() || is_current;
+    let is_removal = entry.is_leaving() && !plan.links.contains_key(id);
+    if !is_needed && is_removal {
+        warn_if_given_up(id, entry);
+    }
+    // The link that replaces one that was stopped for it may have another source.
+    let is_replaced = plan.links.get(id).is_some_and(|it| it.setup.own_queue() == entry.setup().own_queue());
+    if !is_needed && (entry.is_complete() || entry.is_leaving() && !is_replaced) {
+        finished.records.extend(entry.record().cloned());
+    }
+    is_needed
+}
+
+fn warn_if_given_up(id: &LinkId, entry: &Entry) {
+    if let Some(queue) = entry.setup().own_queue().filter(|_| entry.has_given_up()) {
+        tracing::warn!("{id} has left the queue '{queue}' at {:?}; delete it there", entry.setup().uris[0]);
+    }
+}
