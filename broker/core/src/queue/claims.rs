@@ -70,12 +70,17 @@ impl Queue {
 
     /// No message above this index has been delivered, by this primary or an earlier one.
     pub(crate) fn delivered_up_to(&self) -> Index {
-        self.lanes().map(|lane| Index(lane.cursor).max(lane.mark.inherited())).max().unwrap_or_default()
+        self.lanes().map(|lane| Index(lane.cursor).max(lane.mark.flagged())).max().unwrap_or_default()
     }
 
     /// Flags every message that this primary has handed out as redelivered, like those of an earlier primary.
     pub(crate) fn flag_up_to_cursor(&mut self) {
         self.lanes_mut().for_each(|lane| lane.mark.inherit_up_to(Index(lane.cursor)));
+    }
+
+    /// No client has received a ready message above this index, unless it has been requeued.
+    pub(crate) fn unflag_above(&mut self, index: Index) {
+        self.lanes_mut().for_each(|lane| lane.mark.unflag_above(index));
     }
 
     /// Hands out any ready message. Returns the number of messages that it overtakes.

@@ -94,7 +94,7 @@ impl Marks {
             return (true, returns);
         }
         let is_unseen = || state.session_table().tracked_above(queue.id).is_some_and(|above| index > above);
-        let inherited = index <= self.flag_up_to || index <= queue.mark_of(index).inherited() && !is_unseen();
+        let inherited = index <= self.flag_up_to || index <= queue.mark_of(index).flagged() && !is_unseen();
         // Clients of quorum queues expect a count with every redelivery. It does not count towards the delivery limit.
         (inherited, u32::from(inherited && queue.rules.is_quorum))
     }

@@ -64,6 +64,14 @@ impl Primary {
         }
     }
 
+    /// Call it when all sessions of the queue have claimed their deliveries. The other messages then stay unflagged on this
+    /// primary, even after the tracking has ended.
+    pub(in crate::primary) fn keep_unseen(&mut self, id: QueueId) {
+        if let Some(above) = self.state.session_table().tracked_above(id) {
+            self.state.queue_mut(id).into_iter().for_each(|queue| queue.unflag_above(above));
+        }
+    }
+
     /// Where the tracking of the session's queues can continue after its end: above the messages that its connection holds. Only
     /// valid if the session has claimed all its deliveries. Writes the pending settlements, which must precede that.
     pub(in crate::primary) fn tracking_after(

@@ -78,6 +78,7 @@ impl Primary {
         for id in queues {
             if self.state.queue_mut(id).is_some_and(Queue::lift_hold) {
                 self.state.queue(id).into_iter().for_each(|queue| self.consumers.restore_active(queue));
+                self.keep_unseen(id);
                 self.track(id, out);
                 self.note_ready(id);
                 self.note_use(id);
