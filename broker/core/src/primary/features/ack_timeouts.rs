@@ -1,6 +1,6 @@
 //! Finds the channels that have held a delivery for longer than the consumer timeout: the cluster's, or the queue's
 //! `x-consumer-timeout`. They are closed with 406, which requeues their deliveries. Links are exempt: they hold messages
-//! for as long as their destination is unavailable.
+//! for as long as their destination is unavailable. So are detached sessions, whose acknowledgements cannot arrive.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ impl AckTimeouts {
             let applies = origin.connection.is_application();
             Some((origin, channel.deliveries.check_timeout(now, |id| timeout_of(id).filter(|_| applies))?))
         };
-        let mut overdue: Vec<_> = sessions.channels_mut().filter_map(check).collect();
+        let mut overdue: Vec<_> = sessions.attached_channels_mut().filter_map(check).collect();
         overdue.sort_unstable();
         overdue
     }

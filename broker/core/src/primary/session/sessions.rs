@@ -58,8 +58,9 @@ impl Sessions {
         self.connections.values().flat_map(|connection| connection.channels.values().map(Box::as_ref))
     }
 
-    pub(crate) fn channels_mut(&mut self) -> impl Iterator<Item = (Origin, &mut Channel)> {
-        self.connections.iter_mut().flat_map(|(id, connection)| {
+    /// Without those of detached sessions.
+    pub(crate) fn attached_channels_mut(&mut self) -> impl Iterator<Item = (Origin, &mut Channel)> {
+        self.connections.iter_mut().filter(|(_, connection)| !connection.is_detached).flat_map(|(id, connection)| {
             connection
                 .channels
                 .iter_mut()
