@@ -42,8 +42,13 @@ impl Primary {
         out: &mut Outputs,
     ) -> Result<ConsumeRequest, Failure> {
         let tag = consumer_tag(&request.tag, &mut self.cx);
-        let name = self.reply_queue_name(session, origin, &tag);
-        if self.state.queue_named(vhost, &name).is_none() {
+        let found = self.find_reply_queue(session, origin, &tag);
+        // The index keeps a late reply from reaching a later consumer with the same channel number and tag.
+        let name = found.clone().unwrap_or_else(|| {
+            let name = format!("{}.{}", self.reply_queue_stem(session, origin, &tag), self.state.last_index());
+            ShortStr::try_from(name.as_str()).expect("a prefix, 22 characters and a number are below 255 bytes")
+        });
+        if found.is_none() {
             self.check_session_queues(origin)?;
             let spec = QueueSpec {
                 name: name.clone(),
@@ -63,12 +68,26 @@ impl Primary {
         Ok(ConsumeRequest { queue: name, tag, exclusive: false, arguments: Bytes::new(), ..request })
     }
 
-    /// The same on every primary, and not to be guessed by other clients.
-    pub(in crate::primary) fn reply_queue_name(&self, session: SessionId, origin: Origin, tag: &ShortStr) -> ShortStr {
+    /// The name of the queue for this consumer's replies, if it exists.
+    pub(in crate::primary) fn find_reply_queue(
+        &self,
+        session: SessionId,
+        origin: Origin,
+        tag: &ShortStr,
+    ) -> Option<ShortStr> {
+        let (stem, queues) =
+            (self.reply_queue_stem(session, origin, tag), &self.state.session_table().get(session)?.queues);
+        self.state.work().add(queues.len());
+        let mut names = queues.iter().rev().filter_map(|id| Some(&self.state.queue(*id)?.spec.name));
+        names.find(|name| name.as_bytes().starts_with(stem.as_bytes())).cloned()
+    }
+
+    /// The start of a reply queue's name, and in release 9e7eba4 all of it. It is the same on every primary, and other clients
+    /// cannot guess it.
+    fn reply_queue_stem(&self, session: SessionId, origin: Origin, tag: &ShortStr) -> String {
         let key = self.state.session_table().get(session).map(|stored| stored.key.0).unwrap_or_default();
         let hash =
             Sha256::new().chain_update(key).chain_update(origin.channel.0.to_be_bytes()).chain_update(tag.as_bytes());
-        let name = format!("{REPLY_PREFIX}{}", URL_SAFE_NO_PAD.encode(&hash.finalize()[..16]));
-        ShortStr::try_from(name.as_str()).expect("a prefix and 22 characters are below 255 bytes")
+        format!("{REPLY_PREFIX}{}", URL_SAFE_NO_PAD.encode(&hash.finalize()[..16]))
     }
 }

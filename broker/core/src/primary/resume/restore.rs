@@ -63,7 +63,7 @@ impl Primary {
         let (Caller { origin, vhost }, tag) = (caller, request.tag.clone());
         let takes_replies = is_pseudo_queue(&request.queue);
         if takes_replies {
-            request.queue = self.reply_queue_name(session, origin, &tag);
+            request.queue = self.find_reply_queue(session, origin, &tag).unwrap_or_default();
         }
         let queue = self.state.queue_named(vhost, &request.queue).map(|queue| queue.id);
         let Some(id) = queue.filter(|id| self.is_used_by(session, *id)) else {
