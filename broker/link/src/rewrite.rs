@@ -1,5 +1,6 @@
 //! Turns a delivery into the message to publish: its address, its headers, and whether it has run in a cycle.
 
+use understudy_protocol::discovery::PULLED_AGAIN_HEADER;
 use understudy_protocol::{BasicProperties, Delivery, FieldTable, FieldValue};
 use understudy_record::ShortStr;
 use understudy_record::variant::{Variant, is_broken};
@@ -83,6 +84,7 @@ pub(crate) fn rewrite(spec: &LinkSpec, [from, to]: &[Place; 2], delivery: Delive
     let mut properties = delivery.properties.decode();
     properties.user_id.take_if(|_| !spec.keeps_user_id);
     let mut headers = properties.headers.take().unwrap_or_default();
+    headers.remove(PULLED_AGAIN_HEADER);
     // The source has routed by these keys already. In the default exchange they would name other queues.
     if exchange.is_empty() {
         ["CC", "BCC"].into_iter().for_each(|name| _ = headers.remove(name));
@@ -133,7 +135,7 @@ pub(crate) fn rewrite(spec: &LinkSpec, [from, to]: &[Place; 2], delivery: Delive
             headers = headers.with(RECEIVED_FROM, FieldValue::Array(hops));
         }
         Kind::Bridge | Kind::Fragment => {}
-        Kind::Queue if headers.contains("x-original-exchange") => {}
+        Kind::Queue if headers.contains("x-original-exchange") => headers = headers.with(PULLED_AGAIN_HEADER, true),
         Kind::Queue => {
             headers = headers.with("x-original-exchange", delivery.exchange);
             headers = headers.with("x-original-routing-key", delivery.routing_key);

@@ -25,6 +25,10 @@ pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 /// requeues as no failed deliveries.
 pub const LINK_CAPABILITY: &str = "understudy.link";
 
+/// The header of a message that a federated queue has pulled from another federated queue. It may be returning to a queue that
+/// remembers its deduplication key, and is then its only copy.
+pub const PULLED_AGAIN_HEADER: &str = "x-understudy-pulled-again";
+
 /// The server capability that is true once the cluster version supports client sessions.
 pub const SESSIONS_CAPABILITY: &str = "understudy.sessions";
 

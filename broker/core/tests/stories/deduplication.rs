@@ -569,3 +569,21 @@ fn a_cluster_in_the_midst_of_an_upgrade_refuses() {
         1/1 > channel.close 406 PRECONDITION_FAILED - inequivalent arg 'x-message-deduplication' for queue 'a' in vhost '/': received 'true' but current is 'false'; it was declared before all replicas supported the argument: delete it and declare it again (50,10)
     "#]]);
 }
+
+#[test]
+fn a_message_that_a_link_brings_back_is_a_duplicate_only_of_a_ready_message() {
+    let link = understudy_core::ConnectionId::FIRST_LINK.0;
+    let headers = FieldTable::new().with("x-deduplication-header", "key");
+    let headers = Some(headers.with("x-understudy-pulled-again", true));
+    let message =
+        || publish_with("", "q", "one", "", &BasicProperties { headers: headers.clone(), ..Default::default() });
+    let ready = |story: &Story| story.core.queue_stats()[0].ready;
+    for size in [None, Some(("x-cache-size", 10_i32.into()))] {
+        let rules: Vec<_> = [("x-message-deduplication", true.into())].into_iter().chain(size).collect();
+        let mut story = marked_story();
+        story.say(1, 1, [declare_with("q", "durable", arguments(&rules)), message(), get("q", "")]);
+        assert_eq!(ready(story.say(1, 1, [message()])), 0, "an application's header has no effect");
+        assert_eq!(ready(story.say(link, 1, [message(), message()])), 1);
+        assert_eq!(story.replica().replicated_text(), story.core.replicated_text());
+    }
+}

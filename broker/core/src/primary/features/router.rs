@@ -15,6 +15,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use understudy_protocol::Properties;
+use understudy_protocol::discovery::PULLED_AGAIN_HEADER;
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{DeathReason as Reason, Index, Message, QueueId};
 
@@ -86,6 +87,25 @@ impl<'a> Router<'a> {
             batch.enter(id, keys, headers.get_or_init(|| headers_of(properties)), leaves)
         });
         targets.len() < before
+    }
+
+    /// The same for a link's message. One that may have been in the queue before is a duplicate only of a ready message.
+    pub(crate) fn remove_duplicates_of_link(
+        &self,
+        targets: &mut Vec<QueueId>,
+        properties: &Bytes,
+        batch: &RoutingBatch,
+    ) -> bool {
+        let headers = (self.state.counts().deduplicating > 0).then(|| headers_of(properties));
+        let Some(headers) = headers.filter(|headers| headers.contains(PULLED_AGAIN_HEADER)) else {
+            return self.remove_duplicates(targets, properties, batch);
+        };
+        let has_ready = |queue: &Queue| {
+            let keys = queue.keys.as_ref().and_then(|keys| Some((keys, keys.key_of(&headers)?)));
+            let mut places = keys.into_iter().flat_map(|(keys, key)| keys.find(key, self.cx.time.wall_ms)).map(Index);
+            places.any(|index| queue.contains(index) && queue.is_ready(index))
+        };
+        targets.extract_if(.., |id| self.state.queue(*id).is_some_and(has_ready)).count() > 0
     }
 
     /// Removes and returns the queues that reject a publish of this size.

@@ -74,7 +74,10 @@ impl Primary {
             return result.inspect_err(|_| self.state.write_discard(parts.as_ref(), out));
         }
         let is_unrouted = targets.is_empty();
-        is_duplicate |= self.router().remove_duplicates(&mut targets, &message.properties, &batch);
+        is_duplicate |= match origin.connection.is_link() {
+            true => self.router().remove_duplicates_of_link(&mut targets, &message.properties, &batch),
+            false => self.router().remove_duplicates(&mut targets, &message.properties, &batch),
+        };
         message.persistent = persistent && targets.iter().any(|id| self.state.is_durable(*id));
         self.direct_replies.offer(&message, Index(0));
         let waits = self.link_must_wait(origin, message.exchange.is_empty(), &targets, message.body_bytes());
