@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use understudy_protocol::{DeliveryTag, Properties, Return};
+use understudy_protocol::{BasicProperties, DeliveryTag, Properties, Return};
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Body, ShortStr};
 
@@ -68,6 +68,13 @@ impl Message {
     fn may_have_bcc(&self) -> bool {
         self.properties.as_bytes().windows(4).any(|bytes| bytes == b"\x03BCC")
     }
+}
+
+/// `None` if the message is not a dead letter.
+fn without_deaths(properties: &Properties) -> Option<BasicProperties> {
+    let mut properties = properties.decode();
+    properties.headers.as_mut()?.remove("x-death")?;
+    Some(properties)
 }
 
 impl Window {
@@ -145,7 +152,13 @@ impl Window {
         let is_alike = |it: &Message| {
             it.routing_key == returned.routing_key && it.exchange == returned.exchange && it.body == returned.body
         };
-        let is_same = |it: &Message| it.properties == returned.properties && is_alike(it);
+        // Understudy reorders the fields of the entries in `x-death` that a publisher sends.
+        let of_dead_letter = without_deaths(&returned.properties);
+        let has_properties = |it: &Message| match &of_dead_letter {
+            Some(properties) => without_deaths(&it.properties).as_ref() == Some(properties),
+            None => it.properties == returned.properties,
+        };
+        let is_same = |it: &Message| is_alike(it) && has_properties(it);
         let messages = || self.published.values().map(|it| &it.message);
         // The destination may have changed the message.
         let has_same = messages().any(is_same);
@@ -254,7 +267,7 @@ impl Window {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use understudy_protocol::{BasicProperties, FieldTable};
+    use understudy_protocol::FieldTable;
 
     use super::*;
 
