@@ -15,8 +15,8 @@ impl ConnectionId {
     /// Added to the ID of a session that a gateway carries for a link. It is treated like those from [`Self::FIRST_LINK`] on.
     pub const FIRST_LINK_SESSION: Self = Self(1 << 59);
 
-    /// Added to the ID of a session that a gateway carries. If such a session expires, the gateway has failed and not the
-    /// consumer.
+    /// Added to the ID of a connection that a gateway or a proxy makes for a client. If it is lost, or its session expires, the
+    /// consumer has not failed.
     pub const FIRST_GATEWAY: Self = Self(1 << 60);
 
     /// IDs from this one up to [`Self::FIRST_LINK`] are for clients that have shown the secret of a session at their login

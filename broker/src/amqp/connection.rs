@@ -438,6 +438,11 @@ impl Connection {
         }
         self.hand_over().await;
         match end {
+            // The proxy's client has not failed, and waits for no commit.
+            End::ByPeer { .. } if is_forced && self.is_of_proxy() => {
+                self.deregister().await;
+                self.protocol.connection_closed();
+            }
             End::ByPeer { .. } if self.registered => {
                 self.closing = true;
                 _ = self.amqp.clients.send(ClientEvent::Closing { id: self.id }).await;

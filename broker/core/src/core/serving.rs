@@ -29,7 +29,7 @@ impl Core {
 
     /// Ends the connection's session, requeues its unacknowledged messages and deletes its exclusive queues.
     pub fn connection_closed(&mut self, id: ConnectionId, out: &mut Outputs) {
-        self.on_primary(|primary| primary.connection_closed(id, RequeueReason::ConsumerFailed, out));
+        self.on_primary(|primary| primary.connection_closed(id, primary.reason_at_end(id), out));
     }
 
     /// The same for a connection that the broker ends for a cause of its own, such as a seal. The requeues do not count against

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hashbrown::{HashMap, HashSet};
 use understudy_record::{
-    BasePiece, Binding, Destination, ExchangeSpec, Index, KeyedBy, QueueId, QueueSpec, QueueType, ShortStr, VhostId,
-    VhostLimits, VhostPlacement, VhostRole, VhostSpec,
+    BasePiece, Binding, Destination, ExchangeSpec, Index, KeyedBy, QueueId, QueueSpec, QueueType, Replicate, ShortStr,
+    VhostId, VhostLimits, VhostPlacement, VhostRole, VhostSpec,
 };
 
 use crate::bounds::BINDINGS_PER_SLICE;
@@ -204,6 +204,27 @@ impl Vhost {
             Destination::Exchange(_) => None,
         });
         queues.collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    /// The exchanges that a change of primary deletes.
+    pub(crate) fn unreplicated_exchanges(&self) -> BTreeSet<ShortStr> {
+        let specs = self.exchanges.values().map(|exchange| &exchange.spec);
+        specs.filter(|spec| spec.replicate == Replicate::Nothing).map(|spec| spec.name.clone()).collect()
+    }
+
+    /// The queues that are bound to one of `sources`, directly or through other exchanges.
+    pub(crate) fn queues_behind(&self, mut sources: BTreeSet<ShortStr>) -> BTreeSet<QueueId> {
+        let (mut queues, mut unvisited) = (BTreeSet::new(), Vec::from_iter(sources.iter().cloned()));
+        while let Some(source) = unvisited.pop() {
+            let bindings = self.exchanges.get(&source).into_iter().flat_map(Exchange::bindings);
+            for bound in bindings.filter(|bound| self.bindings.is_live(bound)) {
+                match &bound.destination {
+                    Destination::Queue(queue) => _ = queues.insert(*queue),
+                    Destination::Exchange(name) => unvisited.extend(sources.insert(name.clone()).then(|| name.clone())),
+                }
+            }
+        }
+        queues
     }
 
     /// If the source is a headers exchange: some of its bindings, including all whose arguments have the same values.

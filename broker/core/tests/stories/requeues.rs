@@ -103,3 +103,12 @@ fn a_requeue_that_does_not_count_displaces_no_message() {
     story.say(1, 1, [persistent("q", "three")]);
     assert_eq!(depth(&story), (2, 0), "a publish still drops one message");
 }
+
+#[test]
+fn the_connection_of_a_proxy_counts_only_if_it_is_closed_properly() {
+    let proxy = ConnectionId::FIRST_GATEWAY.0 + 2;
+    assert_not_counted(held(proxy, &limited(0)).close_connection(proxy), "lost");
+    let mut story = held(proxy, &limited(0));
+    story.core.note_closed_by_client(ConnectionId(proxy));
+    assert_eq!(depth(story.close_connection(proxy)), (0, 0));
+}

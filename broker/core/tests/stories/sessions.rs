@@ -5,7 +5,7 @@ use understudy_core::{
     Account, AdminCommand, Attach, ChannelId, Command, ConnectionId, ConnectionInfo, DeliveryTag, Limit, LimitOf,
     Outputs, Restore, SessionCommand,
 };
-use understudy_protocol::{Claim, ConsumerTicket, DeliveryId, TICKET_ARGUMENT};
+use understudy_protocol::{BasicProperties, Claim, ConsumerTicket, DeliveryId, Properties, TICKET_ARGUMENT};
 use understudy_record::{Index, PasswordHash, QueueId, Record};
 
 use crate::harness::*;
@@ -300,4 +300,71 @@ fn a_single_active_consumer_without_a_ticket_precedes_those_that_have_one() {
     }
     let text = next.enter(6, "+root", "/").say(6, 1, [publish("q", "one")]).take_text();
     assert!(text.contains("deliver 1 to anna: 'one'"), "{text}");
+}
+
+/// Ben has a session on connection 2, which has sent these commands after the administrator's.
+fn of_ben(set_up: impl IntoIterator<Item = Command>, commands: impl IntoIterator<Item = Command>) -> Story {
+    let mut story = marked_story();
+    story.administer([add_user("ben"), permit("ben", "/", [".*"; 3])]).enter(1, "+root", "/").say(1, 1, set_up);
+    attach(&mut story, 2, "ben", 1);
+    story.say(2, 1, [start(0)]).say(2, 1, commands).skip();
+    story
+}
+
+#[test]
+fn a_message_that_no_session_has_claimed_stays_unflagged_after_the_sessions_have_ended() {
+    // The marks run ahead of a consumer, and so cover the second message.
+    let mut story = of_ben([declare("q", "durable")], [qos(1, false), consume("q", "c", "")]);
+    story.say(1, 1, [persistent("q", "one"), persistent("q", "two")]);
+    let (mut resumed, mut expired) = (story.taken_over_by(story.replica()), story.taken_over_by(story.replica()));
+    attach(&mut resumed, 3, "ben", 2);
+    resumed.say(3, 1, claim(&story, "q", 0)).say(3, 1, [start(2)]).close_connection(3);
+    expired.wait(11_000);
+    for (mut next, second) in [(resumed, "'two', 0 left"), (expired, "'two' redelivered, 0 left")] {
+        let text = next.enter(4, "+root", "/").skip().say(4, 1, [get("q", ""), get("q", "")]).take_text();
+        assert!(text.contains("'one' redelivered") && text.contains(second), "{text}");
+    }
+}
+
+#[test]
+fn the_consumer_timeout_does_not_apply_while_a_session_has_no_connection() {
+    let rules = arguments(&[("x-delivery-limit", 0_i32.into()), ("x-consumer-timeout", 1000_i32.into())]);
+    let mut story = of_ben([declare_with("q", "durable", rules), persistent("q", "one")], [get("q", "")]);
+    assert!(story.core.detach(ConnectionId(2)));
+    assert_eq!(depths(story.wait(1000).wait(2000).wait(2000)), [(0, 1)]);
+    attach(&mut story, 3, "ben", 2);
+    let claim = claim(&story, "q", 0);
+    story.say(3, 1, claim).say(3, 1, [start(1)]);
+    assert_eq!(depths(story.wait(500)), [(0, 1)]);
+    assert_eq!(depths(story.wait(1000).wait(2000)), [(0, 0)], "it applies again after the resume");
+}
+
+#[test]
+fn a_late_direct_reply_does_not_reach_a_later_consumer_with_the_same_tag() {
+    let pseudo_queue = "amq.rabbitmq.reply-to";
+    let properties = BasicProperties { reply_to: Some(short(pseudo_queue)), ..BasicProperties::default() };
+    let call = || [consume(pseudo_queue, "rpc", "no-ack"), publish_with("", "q", "ask", "", &properties)];
+    let mut story = of_ben([declare("q", "durable")], call());
+    story.say(2, 1, [cancel("rpc")]).say(2, 1, call());
+    let address = |(_, record): &(Index, Record)| match record {
+        Record::Publish { message, .. } => Properties::from_raw(message.properties.clone()).reply_to(),
+        _ => None,
+    };
+    let addresses: Vec<_> = story.log.iter().filter_map(address).map(|it| it.to_string()).collect();
+    let text = story.skip().say(1, 1, [publish(&addresses[0], "late"), publish(&addresses[1], "due")]).take_text();
+    assert!(text.contains("deliver 1 to rpc: 'due'") && !text.contains("to rpc: 'late'"), "{text}");
+}
+
+#[test]
+fn a_session_ends_if_a_failover_deletes_an_exchange_that_feeds_its_queue() {
+    for (source, sessions) in [("brief", 0), ("behind", 0), ("amq.fanout", 1)] {
+        let unreplicated = arguments(&[("x-understudy-replicate", text_value("none"))]);
+        let exchanges =
+            [exchange_with("brief", "fanout", "durable", unreplicated), exchange("behind", "fanout", "durable")];
+        let set_up =
+            exchanges.into_iter().chain([bind_exchange("behind", "brief", ""), bind_exchange("brief", "behind", "")]);
+        let story = of_ben(set_up, [declare("mine", "exclusive"), bind("mine", source, "")]);
+        assert_eq!(story.taken_over_by(story.replica()).core.sessions().0, sessions, "{source}");
+        assert_eq!(story.restarted().core.sessions().0, 1, "a restart keeps the exchange");
+    }
 }

@@ -51,14 +51,22 @@ pub struct Proxy {
     waiting: Option<Event>,
     /// The client's connection has ended, and those to the brokers are closing.
     is_closing: bool,
+    /// The proxy has closed the client's connection with 320, which is not the client's fault.
+    is_forced: bool,
 }
 
 impl Proxy {
     /// `client` has sent `connection.open`, which the home answers.
     pub fn new(now: Duration, mut client: ServerConnection, home: ClientConfig) -> Self {
         client.config_mut().whole_body_bytes = u64::MAX;
-        let mut proxy =
-            Self { client, brokers: Vec::new(), channels: BTreeMap::new(), waiting: None, is_closing: false };
+        let mut proxy = Self {
+            client,
+            brokers: Vec::new(),
+            channels: BTreeMap::new(),
+            waiting: None,
+            is_closing: false,
+            is_forced: false,
+        };
         proxy.add_broker(now, String::new(), home);
         proxy
     }
@@ -119,11 +127,16 @@ impl Proxy {
     pub fn refuse(&mut self, now: Duration, id: ChannelId, code: ReplyCode, text: &str) {
         let cause = self.channels.get(&id).map_or(MethodId::NONE, Channel::cause);
         if code.is_hard() {
-            self.client.close_connection(now, code, text, cause);
+            self.close_client(now, code, text, cause);
         } else {
             self.client.fail_channel(id, code, text, cause);
             self.close_channel(id);
         }
+    }
+
+    fn close_client(&mut self, now: Duration, code: ReplyCode, text: &str, cause: MethodId) {
+        self.is_forced |= code == ReplyCode::ConnectionForced;
+        self.client.close_connection(now, code, text, cause);
     }
 
     fn add_broker(&mut self, now: Duration, label: String, config: ClientConfig) -> BrokerId {

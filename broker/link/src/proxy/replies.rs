@@ -163,7 +163,7 @@ impl Proxy {
             }
             end => (ReplyCode::ConnectionForced, format!("{label}{end}")),
         };
-        self.client.close_connection(now, code, &text, self.brokers[broker.0].connection.close_cause());
+        self.close_client(now, code, &text, self.brokers[broker.0].connection.close_cause());
         self.client.refuse_close(code, &text);
     }
 }

@@ -41,7 +41,9 @@ impl Proxy {
                 }
                 Event::Ended(_) => {
                     self.is_closing = true;
-                    self.brokers().for_each(|connection| connection.close(now, "the client has gone"));
+                    // Understudy does not count the requeues of a forced close against delivery limits.
+                    let code = if self.is_forced { ReplyCode::ConnectionForced } else { ReplyCode::ReplySuccess };
+                    self.brokers().for_each(|connection| connection.close_with(now, code, "the client has gone"));
                     self.finish_close();
                 }
                 _ => {}

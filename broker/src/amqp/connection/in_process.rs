@@ -41,6 +41,11 @@ impl Connection {
         self.is_in_process && self.account == Account::Elsewhere && self.user == LINK_USER
     }
 
+    /// Whether a proxy, in this broker or another, has made it for a client.
+    pub(super) fn is_of_proxy(&self) -> bool {
+        self.is_in_process && !self.is_own_link() || self.protocol.client_capability(PROXY_CAPABILITY)
+    }
+
     /// Whether this connection has to be served by a proxy. A session numbers its commands in the log, so it cannot be.
     pub(super) async fn needs_proxy(&mut self, vhost: &ShortStr) -> bool {
         let is_exempt =

@@ -111,7 +111,7 @@ impl Connection {
         }
     }
 
-    /// The core tells links and gateways from applications by their IDs. A client that claims to be one gains only what it could
+    /// The core tells links, gateways and proxies from applications by their IDs. A client that claims to be one gains only what it could
     /// have by acknowledging a message and publishing it again.
     fn id_range(&self) -> ConnectionId {
         let is_session = self.is_resuming() || self.protocol.client_capability(discovery::SESSIONS_CAPABILITY);
@@ -122,6 +122,7 @@ impl Connection {
             (true, _, true) => ConnectionId::FIRST_LINK_SESSION,
             (true, Some(true), _) => ConnectionId::FIRST_GATEWAY,
             (false, _, true) => ConnectionId::FIRST_LINK,
+            _ if self.is_of_proxy() => ConnectionId::FIRST_GATEWAY,
             _ => ConnectionId(0),
         }
     }

@@ -28,12 +28,20 @@ impl Primary {
         self.sessions.remove(id);
     }
 
+    /// For a connection that the broker has not ended. A gateway or a proxy closes it properly if its own client is gone.
+    pub(crate) fn reason_at_end(&self, id: ConnectionId) -> RequeueReason {
+        match id.is_gateway() && self.sessions.get(id).is_some_and(|connection| !connection.is_closed_by_client) {
+            true => RequeueReason::Interrupted,
+            false => RequeueReason::ConsumerFailed,
+        }
+    }
+
     pub(crate) fn wind_down(&mut self, id: ConnectionId, out: &mut Outputs) -> bool {
         self.end_session_of(id, out);
         let Some(connection) = self.sessions.get_mut(id) else { return false };
         connection.writable = false;
         match connection.channels().keys().next().copied() {
-            Some(channel) => self.close_channel(Origin { connection: id, channel }, RequeueReason::ConsumerFailed, out),
+            Some(channel) => self.close_channel(Origin { connection: id, channel }, self.reason_at_end(id), out),
             None => return self.sessions.pop_exclusive_queue(id).map(|queue| self.delete_queue(queue, out)).is_some(),
         }
         true

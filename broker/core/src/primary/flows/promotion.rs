@@ -60,9 +60,7 @@ impl Primary {
             }
         }
         for vhost in self.state.vhosts().iter().map(|vhost| vhost.id).collect::<Vec<_>>() {
-            let specs = self.state.vhost(vhost).exchanges.values().map(|exchange| &exchange.spec);
-            let specs = specs.filter(|spec| spec.replicate == Replicate::Nothing);
-            for name in specs.map(|spec| spec.name.clone()).collect::<BTreeSet<_>>() {
+            for name in self.state.vhost(vhost).unreplicated_exchanges() {
                 // An auto-delete exchange may have been deleted with an earlier one.
                 if self.state.vhost(vhost).exchanges.contains_key(&name) {
                     self.write_exchange_delete(vhost, name, out);

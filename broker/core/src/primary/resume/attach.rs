@@ -81,7 +81,6 @@ impl Primary {
             has_commands: false,
             has_unstamped_publish: false,
             channel_allowance,
-            is_closed_by_client: false,
         }));
         self.announce_outcomes(id);
         self.links.notify_after(self.state.last_index(), id, SessionEffect::Attached { session, sequence });

@@ -1,5 +1,6 @@
 //! Keeps sessions without a connection until their timeout, and ends them.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use understudy_protocol::{ChannelId, MethodId};
@@ -11,7 +12,6 @@ use crate::effect::Outputs;
 use crate::error::{self, Failure};
 use crate::primary::Primary;
 use crate::primary::session::origin::Origin;
-use crate::primary::session::requeue::RequeueReason;
 use crate::queue::Queue;
 
 /// Owns the exclusive queues of sessions that have not resumed on this primary. No caller's connection has this ID.
@@ -23,16 +23,20 @@ const MAX_EXPIRIES_PER_STEP: usize = 256;
 impl Primary {
     /// At promotion: holds the queues of the sessions that can be resumed truthfully, and ends the others.
     pub(crate) fn inherit_sessions(&mut self, out: &mut Outputs) {
+        // Nothing but the end of its connection tells a client to bind its queue again.
+        let vhosts = self.state.vhosts().iter().filter(|_| self.state.has_new_writer());
+        let unbound: BTreeSet<_> = vhosts.flat_map(|it| it.queues_behind(it.unreplicated_exchanges())).collect();
         for session in self.state.session_table().ids() {
             let Some(stored) = self.state.session_table().get(session) else { continue };
             // Even with the previous primary's store ID: a cloned volume has that too, without the messages.
-            let has_lost_queue = stored.queues.iter().any(|id| self.state.is_unreplicated(*id));
+            let has_lost_queue = stored.queues.iter().any(|id| self.state.is_unreplicated(*id) || unbound.contains(id));
             let has_lost = has_lost_queue || stored.attached_at < self.cx.marks_trusted_from;
             let ends = stored.timeout_ms == 0 || has_lost && !is_broken(Variant::ResumeAfterLoss);
             self.hold_queues(session);
             self.links.note_inherited(session);
             if has_lost {
-                let cause = "the log may have lost committed records, or it uses an unreplicated queue";
+                let cause =
+                    "the log may have lost committed records, or it depends on an unreplicated queue or exchange";
                 self.warnings.warn(&format!("session {} cannot be resumed", session.0), cause, &self.cx);
             }
             if ends { self.end_session(session, out) } else { self.own_exclusive_queues(session, NOBODY) }
@@ -58,16 +62,17 @@ impl Primary {
     /// Unless the client has said which no-ack deliveries have arrived, all that were sent count, as on any other connection.
     /// Its reports may be stuck behind a blocked publish, so a requeue could repeat any number of messages.
     pub(crate) fn end_session_of(&mut self, id: ConnectionId, out: &mut Outputs) {
-        if let Some(link) = self.sessions.get_mut(id).and_then(|connection| connection.link.take()) {
+        let Some(connection) = self.sessions.get_mut(id) else { return };
+        if let (Some(link), is_closed_by_client) = (connection.link.take(), connection.is_closed_by_client) {
             self.end_session(link.session, out);
-            if !link.is_closed_by_client {
+            if !is_closed_by_client {
                 self.dequeue_sent(id);
             }
         }
     }
 
     pub(crate) fn note_closed_by_client(&mut self, id: ConnectionId) {
-        self.sessions.link_mut(id).into_iter().for_each(|link| link.is_closed_by_client = true);
+        self.sessions.get_mut(id).into_iter().for_each(|connection| connection.is_closed_by_client = true);
     }
 
     /// Dequeues the no-ack deliveries that the connection has been sent or has claimed.
@@ -97,8 +102,7 @@ impl Primary {
         self.warnings.warn(&format!("session {} has ended", session.0), &failure.text(), &self.cx);
         match self.links.connection_of(session) {
             Some(id) if self.sessions.get(id).is_some_and(|connection| connection.is_detached) => {
-                let reason = if id.is_gateway() { RequeueReason::Interrupted } else { RequeueReason::ConsumerFailed };
-                self.connection_closed(id, reason, out);
+                self.connection_closed(id, self.reason_at_end(id), out);
             }
             Some(connection) => {
                 self.fail(Origin { connection, channel: ChannelId::CONNECTION }, failure.of(MethodId::NONE), out);

@@ -32,6 +32,8 @@ pub(crate) struct Connection {
     pub(crate) link: Option<Box<Link>>,
     /// Its socket is gone, and it only keeps its session's state.
     pub(crate) is_detached: bool,
+    /// The client has sent `connection.close`. A session has reported all no-ack deliveries that it has received before that.
+    pub(crate) is_closed_by_client: bool,
     pub(super) access: Access,
     /// Boxed, because a map allocates room for eleven values and most connections have one channel.
     pub(super) channels: BTreeMap<ChannelId, Box<Channel>>,
@@ -85,9 +87,19 @@ pub(crate) struct HeldPublish {
 
 impl Connection {
     pub(super) fn new(info: ConnectionInfo, vhost: VhostId, access: Access) -> Self {
-        let (channels, exclusive_queues) = (BTreeMap::new(), BTreeSet::new());
-        let (writable, failed, link, is_detached) = (true, false, None, false);
-        Self { info, vhost, access, writable, failed, link, is_detached, channels, waiting_bytes: 0, exclusive_queues }
+        Self {
+            info,
+            vhost,
+            access,
+            writable: true,
+            failed: false,
+            link: None,
+            is_detached: false,
+            is_closed_by_client: false,
+            channels: BTreeMap::new(),
+            waiting_bytes: 0,
+            exclusive_queues: BTreeSet::new(),
+        }
     }
 
     pub(crate) fn channels(&self) -> &BTreeMap<ChannelId, Box<Channel>> {

@@ -39,8 +39,6 @@ pub(crate) struct Link {
     pub(crate) has_unstamped_publish: bool,
     /// The channels that it may restore whatever the user's limit is: the most that it has had.
     pub(crate) channel_allowance: usize,
-    /// The client has sent `connection.close`, and before that has reported all no-ack deliveries that it has received.
-    pub(crate) is_closed_by_client: bool,
 }
 
 #[derive(Debug, Default)]

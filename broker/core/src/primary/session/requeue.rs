@@ -6,7 +6,7 @@ use crate::command::ConnectionId;
 pub(crate) enum RequeueReason {
     /// The consumer returned the message, closed or lost its channel, made an error, or did not acknowledge in time.
     ConsumerFailed,
-    /// The broker, an administrator or a gateway ended the connection: a seal, a move, a drain or a forced close.
+    /// The broker, an administrator, a gateway or a proxy ended the connection: a seal, a move, a drain or a forced close.
     Interrupted,
     /// A link or an administrator's request held the message, and no application has tried to process it.
     Unprocessed,
