@@ -35,7 +35,7 @@ use crate::http::Health;
 use crate::journal_thread::{JournalHandle, Queued};
 use crate::kubernetes::Announcer;
 use crate::lease_requests::{self, LeaseRequests};
-use crate::links::Links;
+use crate::links::{Links, Unbinds};
 use crate::management::{Management, QueueMetrics};
 use crate::metrics::Metrics;
 use crate::open_log;
@@ -136,12 +136,13 @@ async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
     let amqp = broker.amqp(clients, reader);
     let control = broker.control(lease.clone());
     let links = Links::start(amqp.clone(), broker.metrics.links()?);
-    let management = broker.management(&amqp, links, &control, amqps.as_ref());
+    let management = broker.management(&amqp, links.clone(), &control, amqps.as_ref());
     broker.group.start(&amqp);
     if let Some(listener) = group_port {
         group::serve_port(&amqp, management.clone(), listener);
     }
-    broker.serve_peers(control, grpc, standby_port, &amqp, management.clone(), catch_ups);
+    let recovery = broker.recovery(control, links);
+    broker.serve_peers(recovery, grpc, standby_port, &amqp, management.clone(), catch_ups);
     if is_standby {
         // A client is refused at once, and tries its next address.
         drop(listeners);
@@ -367,6 +368,7 @@ impl Broker {
             events: self.events.clone(),
             group: self.group.clone(),
             link_credentials: self.config.links.credentials_dir.clone(),
+            unbinds: Unbinds::default(),
         })
     }
 
@@ -385,15 +387,21 @@ impl Broker {
         management
     }
 
+    fn recovery(&self, control: ControlService, links: Arc<Links>) -> DisasterRecoveryService {
+        let (config, dialer, received) = (self.config.clone(), self.dialer.clone(), self.metrics.received_bytes());
+        DisasterRecoveryService { config, control, links, dialer, received }
+    }
+
     fn serve_peers(
         &self,
-        control: ControlService,
+        recovery: DisasterRecoveryService,
         listener: TcpListener,
         standby_port: Option<TcpListener>,
         amqp: &Arc<Amqp>,
         management: Arc<Management>,
         catch_ups: Arc<Bandwidth>,
     ) {
+        let control = recovery.control.clone();
         let ControlService { cluster, events, shared, addresses, .. } = &control;
         let door = shared.door.subscribe();
         let replica =
@@ -402,12 +410,7 @@ impl Broker {
             serve_standbys(&replica, tls, listener);
         }
         let observation = ObservationServer::new(replica.clone());
-        let recovery = DisasterRecoveryServer::new(DisasterRecoveryService {
-            config: self.config.clone(),
-            control: control.clone(),
-            dialer: self.dialer.clone(),
-            received: self.metrics.received_bytes(),
-        });
+        let recovery = DisasterRecoveryServer::new(recovery);
         let (backlogs, relays) = (BacklogsServer::new(replica.clone()), RelaysServer::new(replica.clone()));
         let replica = ReplicaServer::new(replica)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)

@@ -26,6 +26,10 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Between the attempts to remove a link that otherwise ends at its first failure.
 const REMOVAL_RETRY: Duration = Duration::from_secs(1);
 
+/// The bindings at the source are made again after this time, plus [`REBIND_TIME`] for each of them.
+const REBIND_INTERVAL: Duration = Duration::from_secs(10);
+const REBIND_TIME: Duration = Duration::from_millis(100);
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
     Source,
@@ -84,6 +88,8 @@ pub struct Link {
     publisher: Publisher,
     window: Window,
     bindings: Vec<Binding>,
+    /// `None` unless the link taps an exchange.
+    rebind_at: Option<Duration>,
     has_demand: bool,
     /// How many messages the link of a fragment or a federated queue may move in all.
     allowance: u64,
@@ -108,6 +114,7 @@ impl Link {
             remover: None,
             allowance: 0,
             prefetch: spec.prefetch,
+            rebind_at: spec.source.tap.is_some().then_some(REBIND_INTERVAL),
             spec,
             sides: [Side::Down(Duration::ZERO), Side::Down(Duration::ZERO)],
             places: Default::default(),
@@ -186,7 +193,7 @@ impl Link {
     }
 
     pub fn may_read(&self, end: End) -> bool {
-        end == End::Destination || self.window.bytes() < WINDOW_BYTES || self.window.has_copies()
+        end == End::Destination || self.window.bytes() < WINDOW_BYTES || self.window.has_copies() || self.discards()
     }
 
     /// The bindings of a link that taps an exchange.
@@ -198,6 +205,11 @@ impl Link {
             let wanted = upstream_bindings(&self.spec, &self.bindings, &self.places[End::Destination as usize]);
             subscription.bind(peer, &self.spec.source, &wanted);
         }
+    }
+
+    /// Whether the source may not have carried out every change of the bindings yet.
+    pub fn is_binding(&self) -> bool {
+        self.subscription.is_some() && matches!(&self.sides[End::Source as usize], Side::Up(peer) if !peer.is_idle())
     }
 
     /// Whether the link consumes. With `true`, a federated queue's link takes any number of messages.
@@ -236,7 +248,7 @@ impl Link {
             Side::Dialling | Side::Ended => None,
         });
         let of_remover = self.remover.as_ref().and_then(Remover::poll_timeout);
-        let own = [self.publisher.poll_timeout(), self.stop.map(|stop| stop.deadline), of_remover];
+        let own = [self.publisher.poll_timeout(), self.stop.map(|stop| stop.deadline), of_remover, self.rebind_at];
         of_sides.chain(own.into_iter().flatten()).min().filter(|_| !self.has_ended())
     }
 
@@ -254,7 +266,7 @@ impl Link {
                 self.handle(now, unix_seconds, end, event);
             }
         }
-        if self.stop.is_some() || self.remover.as_ref().is_some_and(Remover::discards) {
+        if self.stop.is_some() || self.discards() {
             self.window.drop_copies();
         }
         if let Some(peer) = peer_of(&mut self.sides, End::Destination)
@@ -266,6 +278,7 @@ impl Link {
             self.stop(now, true);
         }
         self.tend_source();
+        self.rebind(now);
         self.tend_removal(now);
         self.wind_down(now);
     }
@@ -311,7 +324,7 @@ impl Link {
 
     fn take(&mut self, delivery: Delivery, unix_seconds: u64) {
         let (tag, is_redelivered) = (delivery.delivery_tag, delivery.redelivered);
-        if self.has_taken_all() || self.window.has_copies() {
+        if self.has_taken_all() || self.window.has_copies() || self.discards() {
             return self.window.hold(tag);
         }
         match rewrite(&self.spec, &self.places, delivery, unix_seconds) {
@@ -322,6 +335,10 @@ impl Link {
                 self.window.hold(tag);
             }
         }
+    }
+
+    fn discards(&self) -> bool {
+        self.remover.as_ref().is_some_and(Remover::discards)
     }
 
     fn has_taken_all(&self) -> bool {
@@ -361,6 +378,16 @@ impl Link {
             (None, _) => {}
         }
         self.window.take_acks().into_iter().for_each(|ack| peer.connection().send_ack(DATA, ack.tag, ack.multiple));
+    }
+
+    fn rebind(&mut self, now: Duration) {
+        if self.rebind_at.is_none_or(|at| now < at) {
+            return;
+        }
+        let is_wanted = self.remover.is_none() && self.stop.is_none();
+        let peer = peer_of(&mut self.sides, End::Source).filter(|peer| is_wanted && peer.is_idle());
+        let count = peer.zip(self.subscription.as_ref()).map_or(0, |(peer, it)| it.rebind(peer, &self.spec.source));
+        self.rebind_at = Some(now + REBIND_INTERVAL + REBIND_TIME * u32::try_from(count).unwrap_or(u32::MAX));
     }
 
     fn tend_removal(&mut self, now: Duration) {

@@ -86,21 +86,17 @@ impl Subscription {
         let added = wanted.iter().filter(|(key, _)| !self.bound.contains_key(key)).map(|(_, it)| (true, it));
         let removed = self.bound.iter().filter(|(key, _)| !wanted.contains_key(key)).map(|(_, it)| (false, it));
         for (binds, binding) in added.chain(removed) {
-            let Binding { routing_key, arguments } = binding.clone();
-            let (exchange, queue, no_wait) = (tap.exchange.clone(), source.queue.name.clone(), false);
-            let method = match (self.funnel.clone(), binds) {
-                (Some(destination), true) => {
-                    exchange::Bind { destination, source: exchange, routing_key, no_wait, arguments }.into()
-                }
-                (Some(destination), false) => {
-                    exchange::Unbind { destination, source: exchange, routing_key, no_wait, arguments }.into()
-                }
-                (None, true) => queue::Bind { queue, exchange, routing_key, no_wait, arguments }.into(),
-                (None, false) => queue::Unbind { queue, exchange, routing_key, arguments }.into(),
-            };
+            let method = self.change(source, tap, binding, binds);
             peer.push(if binds { Step::Call(method) } else { Step::IfMissing(method, None) });
         }
         self.bound.clone_from(wanted);
+    }
+
+    /// Makes the bindings again, because they are lost without notice if their exchange is deleted. Returns their number.
+    pub(crate) fn rebind(&self, peer: &mut Peer, source: &Source) -> usize {
+        let Some(tap) = &source.tap else { return 0 };
+        self.bound.values().for_each(|it| peer.push(Step::IfMissing(self.change(source, tap, it, true), None)));
+        self.bound.len()
     }
 
     pub(crate) fn is_set_up(&self) -> bool {
@@ -162,6 +158,21 @@ impl Subscription {
             self.funnel.iter().for_each(|funnel| peer.push(delete_exchange(funnel.clone())));
             let delete = queue::Delete { queue: source.queue.name.clone(), ..Default::default() };
             peer.push(Step::IfMissing(delete.into(), None));
+        }
+    }
+
+    fn change(&self, source: &Source, tap: &Tap, binding: &Binding, binds: bool) -> Method {
+        let Binding { routing_key, arguments } = binding.clone();
+        let (exchange, queue, no_wait) = (tap.exchange.clone(), source.queue.name.clone(), false);
+        match (self.funnel.clone(), binds) {
+            (Some(destination), true) => {
+                exchange::Bind { destination, source: exchange, routing_key, no_wait, arguments }.into()
+            }
+            (Some(destination), false) => {
+                exchange::Unbind { destination, source: exchange, routing_key, no_wait, arguments }.into()
+            }
+            (None, true) => queue::Bind { queue, exchange, routing_key, no_wait, arguments }.into(),
+            (None, false) => queue::Unbind { queue, exchange, routing_key, arguments }.into(),
         }
     }
 

@@ -43,6 +43,7 @@ use understudy_protocol::ServerConfig;
 
 use crate::config::{BackupConnections, Clients, Mechanism};
 use crate::group::Group;
+use crate::links::Unbinds;
 use crate::metrics::Metrics;
 use crate::peers::{RelayPool, Way, relay};
 use crate::tokens::Tokens;
@@ -87,6 +88,7 @@ pub(crate) struct Amqp {
     pub(crate) events: mpsc::Sender<Event>,
     pub(crate) group: Arc<Group>,
     pub(crate) link_credentials: Option<PathBuf>,
+    pub(crate) unbinds: Unbinds,
 }
 
 /// Where a client that connects here belongs.

@@ -24,6 +24,8 @@ pub(crate) struct Inlet {
     pub(crate) name: ShortStr,
     /// Its last binding may go, and no marker keeps it.
     pub(crate) needs_marker: bool,
+    /// The bridge's ID, if a client has removed one of its bindings.
+    pub(crate) unbound: Option<i64>,
 }
 
 /// What is due for a bridge queue that was unbound, or whose proxy is gone.
@@ -44,12 +46,13 @@ impl Inlet {
         bindings.sort_by_key(|it| it.routing_key != bind.routing_key);
         if let Some(open) = bindings.iter().find(|it| !is_marker(it) && !is_closed(&it.source)) {
             let needs_marker = !bindings.iter().any(|it| it.source == open.source && is_marker(it));
-            return Some(Self { name: open.source.clone(), needs_marker });
+            let unbound = core.describe_exchange(vhost, &open.source).filter(|_| !needs_marker).map(|it| id_of(&it));
+            return Some(Self { name: open.source.clone(), needs_marker, unbound });
         }
         let first = fingerprint(bind.queue.as_bytes());
         let mut names = (0..=u64::MAX).map_while(|later| bridge_name(&bind.exchange, first.wrapping_add(later)));
         let name = names.find(|name| !is_closed(name) && !bindings.iter().any(|it| it.source == *name))?;
-        Some(Self { name, needs_marker: false })
+        Some(Self { name, needs_marker: false, unbound: None })
     }
 }
 

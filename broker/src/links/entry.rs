@@ -1,6 +1,7 @@
 //! The supervisor's handle on one link and its task.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
 use std::time::SystemTime;
 
 use futures::FutureExt;
@@ -12,6 +13,7 @@ use understudy_record::ShortStr;
 
 use super::plan::{Setup, Wanted};
 use super::task::Control;
+use super::unbinds::Unbind;
 
 pub(super) struct Entry {
     setup: Setup,
@@ -24,6 +26,8 @@ pub(super) struct Entry {
     /// It has reached its limit, or removed its own queue.
     is_complete: bool,
     since: SystemTime,
+    /// A bridge's earlier lists of bindings, each with the keys that its successor has removed.
+    superseded: Vec<(Weak<Vec<Binding>>, Vec<ShortStr>)>,
 }
 
 impl Entry {
@@ -38,6 +42,7 @@ impl Entry {
             task: None,
             is_complete: false,
             since: SystemTime::now(),
+            superseded: Vec::new(),
         }
     }
 
@@ -80,6 +85,10 @@ impl Entry {
         self.task.is_some()
     }
 
+    pub(super) fn is_running(&self) -> bool {
+        self.task.as_ref().is_some_and(|task| !task.is_finished())
+    }
+
     pub(super) fn is_complete(&self) -> bool {
         self.is_complete
     }
@@ -119,13 +128,26 @@ impl Entry {
         self.control.send_if_modified(|control| std::mem::replace(&mut control.allowance, total) != total);
     }
 
-    pub(super) fn update(&self, wanted: &Wanted) {
-        if *self.control.borrow().bindings != wanted.bindings || wanted.drains && !self.is_leaving() {
+    pub(super) fn update(&mut self, wanted: &Wanted) {
+        let before = self.control.borrow().bindings.clone();
+        if *before != wanted.bindings || wanted.drains && !self.is_leaving() {
+            if self.setup.bridge.is_some() {
+                let finished = self.superseded.iter().take_while(|(list, _)| list.strong_count() == 0).count();
+                self.superseded.drain(..finished);
+                self.superseded.push((Arc::downgrade(&before), removed_keys(&before, &wanted.bindings)));
+            }
             self.control.send_modify(|control| {
                 control.bindings = Arc::new(wanted.bindings.clone());
                 control.removal = control.removal.or(wanted.drains.then(|| removal_of(&self.setup)));
             });
         }
+    }
+
+    /// The bindings of a bridge that its link may still remove at the upstream.
+    pub(super) fn unbinds(&self) -> impl Iterator<Item = Unbind> {
+        // A task that skips a list still has an earlier one.
+        let unfinished = self.superseded.iter().skip_while(|(list, _)| list.strong_count() == 0);
+        unfinished.flat_map(|(_, keys)| keys).filter_map(|key| Some((self.setup.bridge?, key.clone())))
     }
 
     pub(super) fn drain(&self) {
@@ -162,6 +184,12 @@ impl Entry {
     fn bindings(&self) -> Vec<Binding> {
         Vec::clone(&self.control.borrow().bindings)
     }
+}
+
+fn removed_keys(before: &[Binding], after: &[Binding]) -> Vec<ShortStr> {
+    let identify = |binding: &Binding| (binding.routing_key.clone(), binding.arguments.to_bytes());
+    let kept: BTreeSet<_> = after.iter().map(identify).collect();
+    before.iter().map(identify).filter(|binding| !kept.contains(binding)).map(|(key, _)| key).collect()
 }
 
 fn removal_of(setup: &Setup) -> Removal {

@@ -18,6 +18,7 @@ mod same_source;
 mod socket;
 mod supervisor;
 mod task;
+mod unbinds;
 
 pub(crate) use self::dial::dial;
 pub(crate) use self::group_port::FragmentService;
@@ -25,3 +26,4 @@ pub(crate) use self::metrics::LinkMetrics;
 pub(crate) use self::plan::{bridge_queue, record_bridge_queue};
 pub(crate) use self::socket::Socket;
 pub(crate) use self::supervisor::Links;
+pub(crate) use self::unbinds::Unbinds;

@@ -104,7 +104,15 @@ impl Plan {
                 (record.id().clone(), setup.bridge.is_some_and(|it| self.unbound_bridges.contains_key(&it)));
             if parameter.owner != log {
                 // The queue is the original's until the link is resumed, which records it again.
-                self.record_changes.push(own_queue::delete(parameter.name));
+                if self.links.get(&id).is_none_or(|link| link.setup.spec != Err(PAUSED)) {
+                    tracing::warn!(
+                        "{id} of the cluster that this one was restored or promoted from has the queue '{}' at {:?}; delete it \
+                         there if that cluster is gone",
+                        setup.own_queue().cloned().unwrap_or_default(),
+                        setup.uris[0]
+                    );
+                    self.record_changes.push(own_queue::delete(parameter.name));
+                }
             } else if !is_unbound && !self.unserved.contains(&id.vhost) {
                 let link = Wanted { setup, bindings, drains: false, record: Some(record) };
                 self.leftovers.insert(parameter.name, (id, link));

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
 use understudy_core::{AdminCommand, Core};
 use understudy_definitions::links::{SHOVEL, Uri};
 use understudy_management::{LinkId, LinkKind, LinkReport};
@@ -39,17 +39,24 @@ const DELETION_RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// A bridge exchange that has had no binding for this long is left over from a `queue.bind` that failed.
 const BIND_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// How long a pause waits for the links to finish the messages in flight, and how often it checks.
+const PAUSE_TIMEOUT: Duration = Duration::from_secs(2);
+const PAUSE_CHECK: Duration = Duration::from_millis(5);
+
 pub(crate) struct Links {
     amqp: Arc<Amqp>,
     running: Mutex<Running>,
     fragments: Fragments,
+    /// Held while links run, and by a pause.
+    turn: tokio::sync::Mutex<()>,
+    pause_requested: Notify,
 }
 
 impl Links {
     pub(crate) fn start(amqp: Arc<Amqp>, metrics: LinkMetrics) -> Arc<Self> {
         let fragments = Fragments::new(amqp.clone(), metrics.clone());
         let running = Mutex::new(Running::new(amqp.clone(), metrics));
-        let links = Arc::new(Self { amqp, running, fragments });
+        let links = Arc::new(Self { amqp, running, fragments, turn: ().into(), pause_requested: Notify::new() });
         tokio::spawn(links.clone().run());
         links
     }
@@ -65,10 +72,30 @@ impl Links {
         stopped > 0 || self.fragments.restart(id)
     }
 
+    /// Lets the links finish the messages in flight, so that none is moved twice. They start again when the guard is dropped.
+    pub(crate) async fn pause(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        // The request follows the place in line, so that the supervisor cannot take the next turn.
+        futures::future::join(self.turn.lock(), async { self.pause_requested.notify_waiters() }).await.0
+    }
+
+    async fn stop_all(&self) {
+        self.running().all().for_each(|(_, entry)| entry.stop(false));
+        let deadline = Instant::now() + PAUSE_TIMEOUT;
+        while self.running().all().any(|(_, entry)| entry.is_running()) {
+            if Instant::now() >= deadline {
+                return tracing::warn!("some links have not finished their messages, which may be moved twice");
+            }
+            tokio::time::sleep(PAUSE_CHECK).await;
+        }
+    }
+
     async fn run(self: Arc<Self>) {
         let (mut door, mut index) = (self.amqp.shared.door.subscribe(), self.amqp.shared.links.subscribe());
         while door.wait_for(|door| *door == Door::Here).await.is_ok() {
+            let pause_requested = self.pause_requested.notified();
+            let _turn = self.turn.lock().await;
             tokio::select! {
+                () = pause_requested => self.stop_all().await,
                 _ = door.wait_for(|door| *door != Door::Here).map(drop) => {}
                 // The primary has gone, or is sealed. The pause keeps the loop from spinning until the route shows that.
                 _ = async { self.supervise(&mut index).await; tokio::time::sleep(INTERVAL).await } => {}
@@ -83,7 +110,7 @@ impl Links {
     async fn supervise(&self, index: &mut watch::Receiver<Option<understudy_record::Index>>) -> Option<()> {
         let (mut wanted, mut planned_for, mut plan_after) = (Plan::default(), None, Instant::now());
         let (mut federated, mut tidy_after) = (FederatedQueues::default(), Instant::now());
-        let mut unbound_since = BTreeMap::new();
+        let (mut unbound_since, mut next_interval) = (BTreeMap::new(), Instant::now());
         loop {
             if !wanted.has_work() && self.running().is_empty() {
                 index.wait_for(|index| *index != planned_for).await.ok()?;
@@ -98,6 +125,8 @@ impl Links {
                 self.change_records(std::mem::take(&mut wanted.record_changes)).await?;
             }
             let finished = self.running().reconcile(&wanted, is_new);
+            let unbinds = self.running().entries().values().flat_map(Entry::unbinds).collect();
+            self.amqp.unbinds.report(planned_for, unbinds);
             for id in finished.shovels {
                 self.delete_shovel(id).await;
             }
@@ -115,8 +144,11 @@ impl Links {
                     }
                 }
             }
-            self.pass_demand(&mut federated).await?;
-            tokio::time::sleep(INTERVAL).await;
+            if Instant::now() >= next_interval {
+                self.pass_demand(&mut federated).await?;
+                next_interval = Instant::now() + INTERVAL;
+            }
+            _ = tokio::time::timeout_at(next_interval.into(), self.amqp.unbinds.awaited()).await;
         }
     }
 

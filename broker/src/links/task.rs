@@ -20,6 +20,7 @@ use crate::amqp::Amqp;
 /// What the supervisor wants of a running link. The task ends at once if the sender is dropped.
 #[derive(Clone, Default, PartialEq)]
 pub(super) struct Control {
+    /// The task keeps each list alive until the source has carried out the change to a later one.
     pub(super) bindings: Arc<Vec<Binding>>,
     /// How many messages the link of a fragment or a federated queue may move in all.
     pub(super) allowance: u64,
@@ -71,7 +72,7 @@ impl Task {
         status: watch::Sender<Status>,
         metrics: LinkMetrics,
     ) -> bool {
-        let mut bindings = Arc::default();
+        let (mut bindings, mut superseded) = (Arc::default(), Vec::new());
         control.mark_changed();
         while !self.link.has_ended() {
             tokio::select! {
@@ -80,7 +81,8 @@ impl Task {
                     let Ok(()) = changed else { return false };
                     let wanted = control.borrow_and_update().clone();
                     wanted.removal.into_iter().for_each(|removal| self.link.remove(self.started.elapsed(), removal));
-                    if !Arc::ptr_eq(&std::mem::replace(&mut bindings, wanted.bindings.clone()), &wanted.bindings) {
+                    if !Arc::ptr_eq(&bindings, &wanted.bindings) {
+                        superseded.push(std::mem::replace(&mut bindings, wanted.bindings.clone()));
                         self.link.set_bindings(Vec::clone(&wanted.bindings));
                     }
                     self.link.set_allowance(wanted.allowance);
@@ -90,6 +92,9 @@ impl Task {
             }
             let unix_seconds = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs());
             self.link.advance(self.started.elapsed(), unix_seconds);
+            if !self.link.is_binding() {
+                superseded.clear();
+            }
             let now = self.link.status();
             let before = status.send_replace(now.clone());
             metrics.add_forwarded(now.forwarded - before.forwarded);

@@ -12,6 +12,7 @@ use understudy_proto::disaster_recovery_server::DisasterRecovery;
 use super::backup_file::Download;
 use super::{ControlService, Dialer, convert};
 use crate::config::Config;
+use crate::links::Links;
 use crate::metrics::ReplicationBytes;
 
 /// Blocks of a backup file that may wait for the caller. Each has about 1 MiB at most.
@@ -20,6 +21,7 @@ const WAITING_PARTS: usize = 4;
 pub(crate) struct DisasterRecoveryService {
     pub(crate) config: Arc<Config>,
     pub(crate) control: ControlService,
+    pub(crate) links: Arc<Links>,
     pub(crate) dialer: Dialer,
     pub(crate) received: ReplicationBytes,
 }
@@ -57,6 +59,7 @@ impl DisasterRecovery for DisasterRecoveryService {
         }
         log_request(&request, if *sealed { "sealing" } else { "unsealing" });
         let was_sealed = self.control.shared.remote().is_sealed;
+        let _pause = if *sealed { Some(self.links.pause().await) } else { None };
         let position = self.control.ask(|reply| ControlEvent::Seal(*sealed, reply)).await?;
         Ok(Response::new(wire::SealReply { position: Some(convert::position_to_wire(position)), was_sealed }))
     }

@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::time::Instant;
 
 use serde_json::{Value, json};
-use understudy_protocol::{exchange, queue};
+use understudy_protocol::{BasicProperties, FieldTable, exchange, queue};
 
 use crate::harness::{Client, Cluster, PATIENCE, Single, await_some, await_true, short};
 
@@ -56,6 +56,10 @@ fn declare_exchange(client: &mut Client, name: &str, kind: &str) {
 fn bind(client: &mut Client, queue: &str, exchange: &str, key: &str) {
     let (queue, exchange, routing_key) = (short(queue), short(exchange), short(key));
     client.call(queue::Bind { queue, exchange, routing_key, ..Default::default() }).unwrap();
+}
+
+fn with_header(name: &'static str, value: &str) -> BasicProperties {
+    BasicProperties { headers: Some(FieldTable::new().with(name, value)), ..Default::default() }
 }
 
 fn ready(client: &mut Client, queue: &str) -> u32 {

@@ -220,8 +220,16 @@ impl Routes {
         }
         if let Some(place) = source {
             let (vhost, asked, local) = (self.client.vhost.clone(), bind.clone(), queue.clone());
-            let inlet = self.inspect(move |core| Inlet::find(core, &vhost, &asked, &local)).await?;
-            let Inlet { name: bridge, needs_marker } = inlet.ok_or_else(too_long)?;
+            let read = move |core: &Core| (Inlet::find(core, &vhost, &asked, &local), core.links_index());
+            let (inlet, index) = self.inspect(read).await?;
+            let Inlet { name: bridge, needs_marker, unbound } = inlet.ok_or_else(too_long)?;
+            if let Some(id) = unbound.filter(|_| binds)
+                && !self.amqp.unbinds.await_finished(index, id, bind.routing_key.clone()).await
+            {
+                return Err(precondition(
+                    "the upstream has not confirmed an earlier unbind of this key; see `understudy link list`, and bind again",
+                ));
+            }
             if needs_marker && !binds {
                 let arguments = bind.arguments.clone().with(bridges::MARKER, true);
                 let marker = queue::Bind { queue: queue.clone(), exchange: bridge.clone(), arguments, ..bind.clone() };

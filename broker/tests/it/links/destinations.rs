@@ -4,7 +4,6 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 
 use understudy_protocol::discovery::LINK_CAPABILITY;
-use understudy_protocol::{BasicProperties, FieldTable};
 
 use super::*;
 use crate::gateway::Gateway;
@@ -49,13 +48,14 @@ fn hide_link_capability(broker: SocketAddr) -> SocketAddr {
     address
 }
 
+fn bind_colour(client: &mut Client, colour: &str) {
+    let (queue, arguments) = (short(colour), FieldTable::new().with("colour", colour));
+    client.call(queue::Bind { queue, exchange: short("amq.headers"), arguments, ..Default::default() }).unwrap();
+}
+
 fn shovel_to_exchange(cluster: &Cluster, uri: &str, exchange: &str) {
     let value = json!({"src-uri": "amqp://", "src-queue": "in", "dest-uri": uri, "dest-exchange": exchange});
     set(cluster, "shovel", "s", value);
-}
-
-fn with_header(name: &'static str, value: &str) -> BasicProperties {
-    BasicProperties { headers: Some(FieldTable::new().with(name, value)), ..Default::default() }
 }
 
 #[test]
@@ -102,14 +102,10 @@ fn a_return_repeats_no_other_message_with_the_same_key_and_body() {
     ["in", "red", "blue"].into_iter().for_each(|queue| _ = client.declare(queue).unwrap());
     ["red", "blue", "red"].into_iter().for_each(|colour| client.publish_as("in", with_header("colour", colour), ""));
     client.await_confirms().unwrap();
-    let mut select = |colour: &str| {
-        let (queue, arguments) = (short(colour), FieldTable::new().with("colour", colour));
-        client.call(queue::Bind { queue, exchange: short("amq.headers"), arguments, ..Default::default() }).unwrap();
-    };
-    select("red");
+    bind_colour(&mut client, "red");
     shovel_to_exchange(&cluster, "amqp://", "amq.headers");
     await_problem(&cluster, "has no queue");
-    select("blue");
+    bind_colour(&mut client, "blue");
     await_forwarded(&cluster, 3);
     assert_eq!((ready(&mut client, "red"), ready(&mut client, "blue")), (2, 1));
 }
@@ -177,4 +173,21 @@ fn an_unknown_delivery_mode_does_not_block_a_shovel() {
     client.publish_confirmed("in", "").unwrap();
     await_ready(&mut client, "out", 1);
     assert_eq!(client.get("out", true).unwrap().properties.delivery_mode(), Some(2));
+}
+
+#[test]
+fn the_return_of_a_dead_letter_repeats_no_other_with_the_same_key_and_body() {
+    let cluster = Cluster::start();
+    let mut client = confirming(cluster.client());
+    ["in", "red", "blue"].into_iter().for_each(|queue| _ = client.declare(queue).unwrap());
+    let to_in = FieldTable::new().with("x-dead-letter-exchange", "").with("x-dead-letter-routing-key", "in");
+    client.declare_with("work", to_in.with("x-message-ttl", 0_i32)).unwrap();
+    ["red", "blue"].into_iter().for_each(|colour| client.publish_as("work", with_header("colour", colour), ""));
+    await_ready(&mut client, "in", 2);
+    bind_colour(&mut client, "red");
+    shovel_to_exchange(&cluster, "amqp://", "amq.headers");
+    await_problem(&cluster, "has no queue");
+    bind_colour(&mut client, "blue");
+    await_forwarded(&cluster, 2);
+    assert_eq!((ready(&mut client, "red"), ready(&mut client, "blue")), (1, 1));
 }

@@ -1,5 +1,3 @@
-use understudy_protocol::FieldTable;
-
 use super::*;
 
 #[test]
@@ -228,4 +226,50 @@ fn a_changed_uri_removes_the_queue_at_the_old_upstream_only_if_that_is_another_b
     await_link(&cluster, "events", "running");
     publish_numbers(&mut confirming(other.client()), "events", "", 0..1);
     await_ready(&mut here, "orders", 1);
+}
+
+#[test]
+fn a_message_that_returns_to_a_deduplicating_federated_queue_is_kept() {
+    let clusters = [Cluster::start(), Cluster::start()];
+    for (at, cluster) in clusters.iter().enumerate() {
+        let arguments = FieldTable::new().with("x-message-deduplication", true).with("x-cache-size", 100_i32);
+        cluster.client().declare_with("jobs", arguments).unwrap();
+        set(
+            cluster,
+            "federation-upstream",
+            "other",
+            json!({"uri": format!("amqp://{}", clusters[1 - at].addresses()[0])}),
+        );
+        set_policy(cluster, "^jobs$", json!({"federation-upstream": "other"}));
+    }
+    let mut publisher = confirming(clusters[0].client());
+    publisher.publish_as("jobs", with_header("x-deduplication-header", "key"), "only copy");
+    publisher.await_confirms().unwrap();
+    for at in [1, 0, 1] {
+        let mut worker = clusters[at].client();
+        worker.consume("jobs", 1).unwrap();
+        assert!(worker.next_delivery(Instant::now() + PATIENCE).is_some(), "it has not reached cluster {at}");
+        worker.close();
+    }
+}
+
+#[test]
+fn links_bind_again_to_an_exchange_that_was_deleted_and_declared() {
+    let (cluster, remote) = (Cluster::start(), Single::start());
+    let (mut here, mut there) = (cluster.client(), confirming(remote.client()));
+    [&mut here, &mut there].into_iter().for_each(|client| declare_exchange(client, "events", "fanout"));
+    here.declare("federated").unwrap();
+    bind(&mut here, "federated", "events", "");
+    set(&cluster, "federation-upstream", "far", json!({"uri": uri(&remote)}));
+    set_policy(&cluster, "^events$", json!({"federation-upstream": "far"}));
+    let shovel =
+        json!({"src-uri": uri(&remote), "src-exchange": "events", "dest-uri": "amqp://", "dest-queue": "shovelled"});
+    set(&cluster, "shovel", "s", shovel);
+    ["events", "s"].into_iter().for_each(|name| _ = await_link(&cluster, name, "running"));
+    there.call(exchange::Delete { exchange: short("events"), ..Default::default() }).unwrap();
+    declare_exchange(&mut there, "events", "fanout");
+    await_true("messages arrive again", || {
+        publish_numbers(&mut there, "events", "", 0..1);
+        ["federated", "shovelled"].iter().all(|queue| ready(&mut here, queue) > 0)
+    });
 }

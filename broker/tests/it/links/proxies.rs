@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use understudy_protocol::{ClientConfig, ClientEnd, FieldTable, basic, tx};
+use understudy_protocol::{ClientConfig, ClientEnd, basic, tx};
 
 use super::*;
 use crate::harness::{CHANNEL, Dev, understudy};
@@ -291,4 +291,44 @@ fn a_close_reports_the_channels_error_in_a_virtual_host_with_proxies() {
         client.open_channel(CHANNEL);
     }
     client.declare("near").unwrap();
+}
+
+#[test]
+fn only_the_consumers_own_failure_counts_against_the_upstreams_delivery_limit() {
+    let (mut cluster, remote) = start();
+    let mut there = confirming(remote.client());
+    there.declare_with("far.jobs", FieldTable::new().with("x-delivery-limit", 0_i32)).unwrap();
+    publish_numbers(&mut there, "", "far.jobs", 0..2);
+    let events: [fn(&mut Cluster); 2] = [|cluster| _ = cluster.understudy(&["switchover"]).unwrap(), kill_primary];
+    for event in events {
+        let mut consumer = cluster.client();
+        consumer.get("far.jobs", false).unwrap();
+        event(&mut cluster);
+        consumer.await_ended();
+        await_ready(&mut there, "far.jobs", 2);
+    }
+    cluster.client().get("far.jobs", false).unwrap();
+    await_true("the upstream has dropped the message", || remote.metric("messages_unacknowledged") == Some(0));
+    assert_eq!(take_numbers(&mut there, "far.jobs"), [1]);
+}
+
+#[test]
+fn a_bind_right_after_an_unbind_stays_in_effect() {
+    let (cluster, remote) = start();
+    let (mut client, mut there) = (cluster.client(), confirming(remote.client()));
+    declare_exchange(&mut client, "far.events", "direct");
+    client.declare("jobs").unwrap();
+    ["other", "key"].into_iter().for_each(|key| bind(&mut client, "jobs", "far.events", key));
+    let mut sent = 0;
+    for _ in 0..40 {
+        unbind(&mut client, "jobs", "far.events", "key");
+        bind(&mut client, "jobs", "far.events", "key");
+        // Long enough for the link to follow both changes.
+        let end = Instant::now() + Duration::from_millis(130);
+        while Instant::now() < end {
+            publish_numbers(&mut there, "far.events", "key", sent..sent + 1);
+            sent += 1;
+        }
+    }
+    await_ready(&mut client, "jobs", sent);
 }

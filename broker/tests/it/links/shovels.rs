@@ -1,4 +1,5 @@
-use understudy_protocol::{BasicProperties, FieldTable};
+use understudy_proto::SealRequest;
+use understudy_proto::disaster_recovery_client::DisasterRecoveryClient;
 
 use super::*;
 use crate::harness::tls::{Authority, of_version_1};
@@ -269,4 +270,46 @@ fn a_version_1_client_certificate_is_named_as_the_problem() {
     let uri = format!("amqps://{}?credentials=old", cluster.addresses()[0]);
     set(&cluster, "shovel", "s", json!({"src-uri": uri, "src-queue": "a", "dest-uri": "amqp://", "dest-queue": "b"}));
     await_problem(&cluster, "cannot use tls.crt and tls.key: the certificate is X.509 version 1");
+}
+
+#[test]
+fn a_seal_makes_a_shovel_repeat_no_message() {
+    let cluster = Cluster::start();
+    let mut client = confirming(cluster.client());
+    ["a", "b"].into_iter().for_each(|queue| _ = client.declare(queue).unwrap());
+    publish_numbers(&mut client, "", "a", 0..3000);
+    let value = json!({"src-uri": "amqp://", "src-queue": "a", "dest-uri": "amqp://", "dest-queue": "b", "src-prefetch-count": 5});
+    set(&cluster, "shovel", "s", value);
+    for _ in 0..5 {
+        await_link(&cluster, "s", "running");
+        let request = SealRequest { sealed: true, log_id: String::new() };
+        let seal = async |channel| DisasterRecoveryClient::new(channel).seal(request).await;
+        cluster.brokers[cluster.primary()].over_grpc(seal).unwrap();
+        cluster.understudy(&["unseal", "--yes"]).unwrap();
+    }
+    let mut client = cluster.client();
+    await_true("it has moved all messages", || {
+        await_link(&cluster, "s", "running")["unacknowledged"] == 0 && ready(&mut client, "a") == 0
+    });
+    await_ready(&mut client, "b", 3000);
+}
+
+#[test]
+fn a_copy_names_the_queue_of_a_link_that_is_removed_before_it_is_resumed() {
+    let (cluster, remote) = (Cluster::start(), Single::start());
+    let value =
+        json!({"src-uri": uri(&remote), "src-exchange": "amq.fanout", "dest-uri": "amqp://", "dest-queue": "out"});
+    set(&cluster, "shovel", "s", value);
+    await_link(&cluster, "s", "running");
+    let file = cluster.root.path().join("links.backup");
+    cluster.understudy(&["backup", "create", file.to_str().unwrap()]).unwrap();
+    let directory = cluster.root.path().join("restored");
+    let restored = Dev::start(&directory, &["--restore", file.to_str().unwrap()]);
+    restored.await_ready();
+    let log = || ["dev-0.log", "dev-1.log"].map(|name| std::fs::read_to_string(directory.join(name)).unwrap()).concat();
+    await_true("the link is stopped", || log().contains("is not started"));
+    assert!(!log().contains("has the queue"));
+    understudy(&["parameter", "clear", "shovel", "s", "--dir", restored.dir()]).unwrap();
+    await_true("the queue is named", || log().contains("has the queue 'shovel: "));
+    assert_eq!(remote.metric("queues"), Some(1));
 }
