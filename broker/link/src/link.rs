@@ -384,7 +384,7 @@ impl Link {
         if self.rebind_at.is_none_or(|at| now < at) {
             return;
         }
-        let is_wanted = self.remover.is_none() && self.stop.is_none();
+        let is_wanted = self.remover.is_none() && self.stop.is_none() && self.may_read(End::Source);
         let peer = peer_of(&mut self.sides, End::Source).filter(|peer| is_wanted && peer.is_idle());
         let count = peer.zip(self.subscription.as_ref()).map_or(0, |(peer, it)| it.rebind(peer, &self.spec.source));
         self.rebind_at = Some(now + REBIND_INTERVAL + REBIND_TIME * u32::try_from(count).unwrap_or(u32::MAX));

@@ -1,4 +1,4 @@
-//! A link's connection to one broker. It runs a list of steps, one at a time, and passes on everything else.
+//! A link's connection to one broker. It runs a list of steps in order, and passes on everything else.
 //!
 //! Declarations have their own channel, because a passive one closes it if the object is missing.
 
@@ -18,6 +18,9 @@ pub(crate) const DATA: ChannelId = ChannelId(2);
 /// How long the handshake may take. A broker may hold any later reply for as long as it sends heartbeats.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// Changes of bindings that are sent ahead of their replies, which a link does not read while its window is full.
+const MAX_PIPELINED: usize = 1024;
+
 #[derive(Debug)]
 pub(crate) enum Step {
     /// Must succeed.
@@ -36,6 +39,18 @@ impl Step {
             Some(declare) => Self::IfMissing(passive, Some(declare)),
             None => Self::Call(passive),
         }
+    }
+
+    fn method(&self) -> &Method {
+        let (Self::Call(method) | Self::IfMissing(method, _) | Self::Data(method)) = self;
+        method
+    }
+
+    fn changes_binding(&self) -> bool {
+        matches!(
+            self.method(),
+            Method::QueueBind(_) | Method::QueueUnbind(_) | Method::ExchangeBind(_) | Method::ExchangeUnbind(_)
+        )
     }
 
     fn channel(&self) -> ChannelId {
@@ -74,8 +89,10 @@ pub(crate) struct Peer {
     uri: String,
     vhost: String,
     steps: VecDeque<Step>,
-    /// The first step has been sent.
-    awaits_reply: bool,
+    /// How many of the steps have been sent.
+    sent: usize,
+    /// The last step has closed its channel, and the next may too. That discards whatever was sent after it.
+    has_missed: bool,
     opening_channels: u8,
     handshake_deadline: Option<Duration>,
     is_late: bool,
@@ -91,7 +108,8 @@ impl Peer {
             connection: ClientConnection::new(now, config),
             uri,
             steps: VecDeque::new(),
-            awaits_reply: false,
+            sent: 0,
+            has_missed: false,
             opening_channels: 0,
             handshake_deadline: Some(now + HANDSHAKE_TIMEOUT),
             is_late: false,
@@ -169,6 +187,7 @@ impl Peer {
                 }
                 ClientEvent::Method(channel, method) if self.is_reply(channel, &method) => {
                     self.finish_step();
+                    self.has_missed = false;
                     self.send_step();
                     return Some(Event::Reply(method));
                 }
@@ -177,6 +196,7 @@ impl Peer {
                     let Some(Step::IfMissing(_, remedy)) = self.finish_step().filter(|_| is_missing) else {
                         return Some(Event::Failed(Failure { reason: format!("{code} {text}"), is_refusal: true }));
                     };
+                    (self.sent, self.has_missed) = (0, true);
                     remedy.into_iter().for_each(|method| self.steps.push_front(Step::Call(method)));
                     self.open(CONTROL);
                 }
@@ -193,18 +213,21 @@ impl Peer {
 
     fn is_reply(&self, channel: ChannelId, method: &Method) -> bool {
         let is_unasked = matches!(method, Method::BasicAck(_) | Method::BasicNack(_) | Method::BasicCancel(_));
-        self.awaits_reply && !is_unasked && self.steps.front().is_some_and(|step| step.channel() == channel)
+        self.sent > 0 && !is_unasked && self.steps.front().is_some_and(|step| step.channel() == channel)
     }
 
     fn finish_step(&mut self) -> Option<Step> {
-        std::mem::take(&mut self.awaits_reply).then(|| self.steps.pop_front()).flatten()
+        self.sent = self.sent.checked_sub(1)?;
+        self.steps.pop_front()
     }
 
     fn send_step(&mut self) {
-        if let Some(step) = self.steps.front().filter(|_| !self.awaits_reply && self.opening_channels == 0) {
-            let (Step::Call(method) | Step::IfMissing(method, _) | Step::Data(method)) = step;
-            self.connection.send_method(step.channel(), method);
-            self.awaits_reply = true;
+        let most = if self.has_missed { 1 } else { MAX_PIPELINED };
+        while let Some(step) = self.steps.get(self.sent).filter(|_| self.sent < most && self.opening_channels == 0)
+            && (self.sent == 0 || step.changes_binding() && self.steps.front().is_some_and(Step::changes_binding))
+        {
+            self.connection.send_method(step.channel(), step.method());
+            self.sent += 1;
         }
     }
 

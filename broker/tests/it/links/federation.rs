@@ -273,3 +273,28 @@ fn links_bind_again_to_an_exchange_that_was_deleted_and_declared() {
         ["federated", "shovelled"].iter().all(|queue| ready(&mut here, queue) > 0)
     });
 }
+
+#[test]
+fn a_link_whose_window_is_full_still_makes_new_bindings() {
+    let (cluster, remote) = (Cluster::start(), Cluster::start());
+    let (mut here, mut there) = (cluster.client(), confirming(remote.client()));
+    declare_exchange(&mut here, "events", "direct");
+    ["full", "open"].into_iter().for_each(|queue| _ = here.declare(queue).unwrap());
+    bind(&mut here, "full", "events", "large");
+    fill(&cluster, "full");
+    set(
+        &cluster,
+        "federation-upstream",
+        "far",
+        json!({"uri": format!("amqp://{}", remote.addresses()[0]), "reconnect-delay": 60}),
+    );
+    set_policy(&cluster, "^events$", json!({"federation-upstream": "far"}));
+    await_link(&cluster, "events", "running");
+    (0..20).for_each(|_| there.publish_to("events", "large", vec![0; 1 << 20]));
+    there.await_confirms().unwrap();
+    await_true("the link holds 16 MiB", || links(&cluster)[0]["unacknowledged"].as_u64() >= Some(16));
+    for key in ["key-1", "key-2", "key-3"] {
+        bind(&mut here, "open", "events", key);
+        await_true("the upstream has the binding", || lists(&remote, "binding", key));
+    }
+}
