@@ -22,6 +22,8 @@ pub(crate) const MARKER: &str = "x-bridge-drain";
 /// The bridge exchange for the bindings of one queue to one proxy exchange. It may not exist yet.
 pub(crate) struct Inlet {
     pub(crate) name: ShortStr,
+    /// It has a binding, and so a link and a queue at the upstream.
+    pub(crate) is_open: bool,
     /// Its last binding may go, and no marker keeps it.
     pub(crate) needs_marker: bool,
     /// The bridge's ID, if a client has removed one of its bindings.
@@ -47,12 +49,14 @@ impl Inlet {
         if let Some(open) = bindings.iter().find(|it| !is_marker(it) && !is_closed(&it.source)) {
             let needs_marker = !bindings.iter().any(|it| it.source == open.source && is_marker(it));
             let unbound = core.describe_exchange(vhost, &open.source).filter(|_| !needs_marker).map(|it| id_of(&it));
-            return Some(Self { name: open.source.clone(), needs_marker, unbound });
+            return Some(Self { name: open.source.clone(), is_open: true, needs_marker, unbound });
         }
-        let first = fingerprint(bind.queue.as_bytes());
+        // The link of a deleted queue of the same name may still be publishing to that queue's bridge.
+        let id = core.find_queue(vhost, local).map_or(0, |id| id.0.0);
+        let first = fingerprint(&[bind.queue.as_bytes(), &id.to_be_bytes()].concat());
         let mut names = (0..=u64::MAX).map_while(|later| bridge_name(&bind.exchange, first.wrapping_add(later)));
         let name = names.find(|name| !is_closed(name) && !bindings.iter().any(|it| it.source == *name))?;
-        Some(Self { name, needs_marker: false, unbound: None })
+        Some(Self { name, is_open: false, needs_marker: false, unbound: None })
     }
 }
 

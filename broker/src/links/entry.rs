@@ -102,9 +102,9 @@ impl Entry {
         self.control.borrow().removal.is_some()
     }
 
-    /// Whether it is moving the last messages of its own queue.
-    pub(super) fn is_draining(&self) -> bool {
-        self.has_task() && !self.is_stopped() && self.control.borrow().removal.is_some_and(|it| it != Removal::Discard)
+    /// Whether it is removing its own queue now.
+    pub(super) fn is_removing(&self) -> bool {
+        self.has_task() && !self.is_stopped() && self.is_leaving()
     }
 
     /// Whether it was stopped before it had removed its own queue.
@@ -155,11 +155,10 @@ impl Entry {
     }
 
     pub(super) fn discard(&self) {
-        // A local source may have gone with the virtual host, so the link must not wait for it.
-        if self.setup.cleans_up && self.setup.uris[0].iter().all(|uri| uri.remote.is_some()) {
-            self.control.send_modify(|control| control.removal = Some(Removal::Discard));
+        if self.setup.cleans_up {
+            self.control.send_if_modified(|it| it.removal.replace(Removal::Discard) != Some(Removal::Discard));
         } else {
-            self.stop(self.setup.cleans_up);
+            self.stop(false);
         }
     }
 

@@ -9,6 +9,7 @@ mod federated_queues;
 mod fragments;
 mod group_port;
 mod metrics;
+mod orphans;
 mod own_queue;
 pub(crate) mod parameters;
 mod plan;

@@ -104,7 +104,11 @@ impl Plan {
                 (record.id().clone(), setup.bridge.is_some_and(|it| self.unbound_bridges.contains_key(&it)));
             if parameter.owner != log {
                 // The queue is the original's until the link is resumed, which records it again.
-                if self.links.get(&id).is_none_or(|link| link.setup.spec != Err(PAUSED)) {
+                let link = self.links.get(&id).map(|link| &link.setup);
+                if link.is_some_and(|link| link.own_queue() == setup.own_queue()) {
+                    // It was resumed with another address, which may lead to the same queue.
+                    self.record_changes.push(record.store(log));
+                } else if link.is_none_or(|link| link.spec != Err(PAUSED)) {
                     tracing::warn!(
                         "{id} of the cluster that this one was restored or promoted from has the queue '{}' at {:?}; delete it \
                          there if that cluster is gone",

@@ -1,6 +1,6 @@
 //! Starts, changes and stops links while this replica is the primary.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,8 @@ use super::bridges::{self, Tidying};
 use super::entry::Entry;
 use super::federated_queues::{FederatedQueues, Puller};
 use super::fragments::Fragments;
-use super::plan::{Plan, is_deleting, plan, runs_links};
+use super::orphans::{self, Removing};
+use super::plan::{Plan, plan};
 use super::requests::send;
 use super::running::Running;
 use super::{LinkMetrics, own_queue};
@@ -170,25 +171,17 @@ impl Links {
         Some(())
     }
 
-    /// A link cannot drain its queue into an exchange or a virtual host that has been deleted.
+    /// Ends the removals whose destination or local source has been deleted.
     async fn discard_orphans(&self) -> Option<()> {
-        let describe = |(id, entry): (&LinkId, &Entry)| entry.is_draining().then(|| (id.clone(), entry.setup().bridge));
-        let mut links: Vec<_> = self.running().all().filter_map(describe).collect();
-        if !links.is_empty() {
-            let read = move |core: &Core| {
-                let vhosts = BTreeSet::from_iter(core.vhost_names());
-                links.retain(|(id, bridge)| !vhosts.contains(&id.vhost) || is_orphan(core, id, *bridge));
-                links
-            };
-            let orphans = self.amqp.inspect(read).await?;
-            if !orphans.is_empty() {
-                self.await_commit().await?;
-                let running = self.running();
-                for (id, bridge) in &orphans {
-                    let is_orphan = |entry: &&Entry| entry.is_leaving() && entry.setup().bridge == *bridge;
-                    running.of(id).filter(is_orphan).for_each(Entry::discard);
-                }
-            }
+        let removals: Vec<_> = self.running().all().filter_map(|(id, entry)| Removing::of(id, entry)).collect();
+        if removals.is_empty() {
+            return Some(());
+        }
+        let orphans = self.amqp.inspect(move |core| orphans::find(core, removals)).await?;
+        if !orphans.is_empty() {
+            self.await_commit().await?;
+            let running = self.running();
+            orphans.iter().for_each(|orphan| orphan.end(&running));
         }
         Some(())
     }
@@ -276,11 +269,4 @@ impl Links {
     fn running(&self) -> MutexGuard<'_, Running> {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// Whether the link's virtual host is being deleted, or its local exchange is gone. `bridge` is the ID of that exchange.
-fn is_orphan(core: &Core, id: &LinkId, bridge: Option<i64>) -> bool {
-    let exchange = core.describe_exchange(&id.vhost, &id.name);
-    let has_exchange = exchange.is_some_and(|it| bridge.is_none_or(|bridge| bridges::id_of(&it) == bridge));
-    is_deleting(core, &id.vhost) || id.kind != LinkKind::Shovel && runs_links(core, &id.vhost) && !has_exchange
 }

@@ -222,7 +222,7 @@ impl Routes {
             let (vhost, asked, local) = (self.client.vhost.clone(), bind.clone(), queue.clone());
             let read = move |core: &Core| (Inlet::find(core, &vhost, &asked, &local), core.links_index());
             let (inlet, index) = self.inspect(read).await?;
-            let Inlet { name: bridge, needs_marker, unbound } = inlet.ok_or_else(too_long)?;
+            let Inlet { name: bridge, is_open, needs_marker, unbound } = inlet.ok_or_else(too_long)?;
             if let Some(id) = unbound.filter(|_| binds)
                 && !self.amqp.unbinds.await_finished(index, id, bind.routing_key.clone()).await
             {
@@ -240,7 +240,9 @@ impl Routes {
                 own.arguments =
                     own.arguments.map(|it| if is_temporary { it.with("x-expires", TEMPORARY_EXPIRES) } else { it });
                 let passive = exchange::Declare { exchange: exchange.clone(), passive: true, ..Default::default() };
-                let preparation = [Some(passive.into()), own.method()].into_iter().flatten().filter(|_| binds);
+                // An existing queue keeps its arguments, whatever the upstream's settings are now.
+                let preparation =
+                    [Some(passive.into()), own.method().filter(|_| !is_open)].into_iter().flatten().filter(|_| binds);
                 steps.extend(
                     preparation.chain([change(own.name, exchange)]).map(|method| (Some(place.clone()), method)),
                 );
@@ -296,7 +298,7 @@ impl Routes {
             }
             let Some(name) = queue else { return Ok(false) };
             let queue = core.find_queue(&vhost, &name).and_then(|id| core.describe_queue(id));
-            queue.map(|it| it.spec.auto_delete || !it.spec.durable).ok_or_else(|| missing("queue", name))
+            queue.map(|it| it.spec.auto_delete || it.spec.exclusive).ok_or_else(|| missing("queue", name))
         };
         self.inspect(read).await?
     }

@@ -188,15 +188,50 @@ fn messages_that_were_routed_before_an_unbind_arrive_even_after_a_failover() {
 #[test]
 fn queues_that_are_deleted_right_after_their_bind_leave_nothing_at_the_upstream() {
     let (cluster, remote) = start();
-    let mut client = cluster.client();
-    declare_exchange(&mut client, "far.events", "fanout");
-    for name in (0..20).map(|number| format!("brief-{number}")) {
-        client.declare(&name).unwrap();
-        bind(&mut client, &name, "far.events", "");
-        client.call(queue::Delete { queue: short(&name), ..Default::default() }).unwrap();
+    cluster.understudy(&["vhost", "add", "other"]).unwrap();
+    for upstream in [uri(&remote), "amqp:///other".to_owned()] {
+        set(&cluster, "federation-upstream", "far", json!({"uri": upstream}));
+        let mut client = cluster.client();
+        declare_exchange(&mut client, "far.events", "fanout");
+        for name in (0..20).map(|number| format!("brief-{number}")) {
+            client.declare(&name).unwrap();
+            bind(&mut client, &name, "far.events", "");
+            client.delete(&name).unwrap();
+        }
+        await_true("the upstream's queues are gone", || {
+            remote.metric("queues") == Some(0) && cluster.brokers[cluster.primary()].metric("queues") == Some(0)
+        });
+        await_no_bridges(&cluster);
     }
-    await_true("the upstream's queues are gone", || remote.metric("queues") == Some(0));
-    await_no_bridges(&cluster);
+}
+
+#[test]
+fn a_queue_that_is_declared_and_bound_again_gets_each_message_once() {
+    let (cluster, remote) = start();
+    let (mut client, mut there) = (cluster.client(), confirming(remote.client()));
+    declare_exchange(&mut client, "far.events", "fanout");
+    for _ in 0..5 {
+        client.declare("jobs").unwrap();
+        bind(&mut client, "jobs", "far.events", "");
+        publish_numbers(&mut there, "far.events", "", 0..10);
+        await_true("the old queue at the upstream is gone, and the messages have arrived", || {
+            remote.metric("queues") == Some(1) && ready(&mut client, "jobs") >= 10
+        });
+        assert_eq!(client.delete("jobs"), Ok(10));
+    }
+}
+
+#[test]
+fn a_bound_queue_can_bind_again_after_the_upstreams_settings_have_changed() {
+    let (cluster, remote) = start();
+    let mut client = confirming(cluster.client());
+    declare_exchange(&mut client, "far.events", "direct");
+    client.declare("jobs").unwrap();
+    bind(&mut client, "jobs", "far.events", "old");
+    set(&cluster, "federation-upstream", "far", json!({"uri": uri(&remote), "expires": 600_000}));
+    bind(&mut client, "jobs", "far.events", "new");
+    publish_numbers(&mut client, "far.events", "new", 0..3);
+    await_ready(&mut client, "jobs", 3);
 }
 
 #[test]
