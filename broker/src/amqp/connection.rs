@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 use bytes::Buf;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
-use understudy_core::{Account, Command, ConnectionId, SessionCommand};
+use understudy_core::{Account, AdminCommand, Command, ConnectionId, SessionCommand};
 use understudy_management::Registration;
 use understudy_protocol::{ChannelId, End, Event, MethodId, ReplyCode, ServerConnection};
 use understudy_record::ShortStr;
@@ -37,7 +37,7 @@ use super::read_buffer::ReadBuffer;
 use super::socket::{Untaken, Written, part, sleep_until, write_some};
 use super::traffic::Traffic;
 use super::worker_credit::WorkerCredit;
-use super::{Amqp, Peer};
+use super::{Amqp, Peer, RELAY_LOST};
 use crate::config::Mechanism;
 use crate::links::Socket;
 use understudy_node::{ClientEvent, Flow, Outbox, Outgoing, Upload, wire};
@@ -209,12 +209,21 @@ impl Connection {
                 () = upload.shrunk(), if uploads => {}
                 written = write_some(&mut writing, output), if has_output => {
                     untaken = Untaken::default();
-                    let Ok(written) = written else { return self.end().await };
-                    unflushed = written == Written::Some;
+                    match written {
+                        Ok(written) => unflushed = written == Written::Some,
+                        Err(error) => {
+                            Box::pin(self.note_io_error(&error)).await;
+                            return self.end().await;
+                        }
+                    }
                 }
                 read = buffer.read(&mut reading, wanted), if may_read => {
                     match read {
-                        Ok(0) | Err(_) => self.protocol.handle_eof(),
+                        Ok(0) => self.protocol.handle_eof(),
+                        Err(error) => {
+                            Box::pin(self.note_io_error(&error)).await;
+                            self.protocol.handle_eof();
+                        }
                         Ok(count) => {
                             self.protocol.handle_bytes(self.now(), buffer.bytes());
                             unlooked += count;
@@ -449,6 +458,14 @@ impl Connection {
             }
             End::ByPeer { .. } => self.protocol.connection_closed(),
             _ => self.deregister().await,
+        }
+    }
+
+    /// If the backup that proxies the client has gone, the requeues must not count against delivery limits. A session resumes.
+    async fn note_io_error(&mut self, error: &std::io::Error) {
+        if error.kind() == RELAY_LOST && self.peer.via.is_some() && self.registered && !self.traffic.is_session() {
+            let reason = "the backup that proxied this connection has gone".to_owned();
+            self.amqp.administer(vec![AdminCommand::CloseConnection { id: self.id, reason }]).await;
         }
     }
 

@@ -62,6 +62,9 @@ const MAX_NEWCOMERS: usize = 4096;
 /// After a failed accept (out of file descriptors, mostly) the next try waits for some to be closed.
 pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
+/// The error of a proxied client's stream whose backup has gone, although the client may not have.
+pub(crate) const RELAY_LOST: std::io::ErrorKind = std::io::ErrorKind::HostUnreachable;
+
 /// What every connection's task needs.
 pub(crate) struct Amqp {
     pub(crate) server: ServerConfig,

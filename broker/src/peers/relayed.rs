@@ -17,7 +17,7 @@ use tonic::{Status, Streaming};
 use understudy_proto as wire;
 
 use super::relay::PIECES_IN_FLIGHT;
-use crate::amqp::{Amqp, Peer};
+use crate::amqp::{Amqp, Peer, RELAY_LOST};
 
 /// The most bytes in one message to the backup.
 const PIECE_BYTES: usize = 256 << 10;
@@ -62,11 +62,24 @@ struct Relayed {
     outgoing: PollSender<Bytes>,
 }
 
+impl Relayed {
+    /// Why nothing can be written any more. Discards what the client has sent.
+    fn write_error(&mut self, context: &mut Context<'_>) -> io::ErrorKind {
+        loop {
+            match self.incoming.poll_next_unpin(context) {
+                Poll::Ready(Some(Ok(_))) => {}
+                Poll::Ready(Some(Err(_))) => return RELAY_LOST,
+                Poll::Ready(None) | Poll::Pending => return io::ErrorKind::BrokenPipe,
+            }
+        }
+    }
+}
+
 impl AsyncRead for Relayed {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         while self.unread.is_empty() {
-            let Some(Ok(piece)) = ready!(self.incoming.poll_next_unpin(context)) else { break };
-            self.unread = piece.data;
+            let Some(piece) = ready!(self.incoming.poll_next_unpin(context)) else { break };
+            self.unread = piece.map_err(|_| RELAY_LOST)?.data;
         }
         let count = self.unread.len().min(into.remaining());
         into.put_slice(&self.unread.split_to(count));
@@ -84,13 +97,13 @@ impl AsyncWrite for Relayed {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        ready!(self.outgoing.poll_reserve(context)).map_err(|_| io::ErrorKind::BrokenPipe)?;
+        ready!(self.outgoing.poll_reserve(context)).map_err(|_| self.write_error(context))?;
         let count = slices.iter().map(|slice| slice.len()).sum::<usize>().min(PIECE_BYTES);
         let mut piece = BytesMut::with_capacity(count);
         for slice in slices {
             piece.extend_from_slice(&slice[..slice.len().min(count - piece.len())]);
         }
-        self.outgoing.send_item(piece.freeze()).map_err(|_| io::ErrorKind::BrokenPipe)?;
+        self.outgoing.send_item(piece.freeze()).map_err(|_| self.write_error(context))?;
         Poll::Ready(Ok(count))
     }
 

@@ -3,7 +3,7 @@
 use serde_json::json;
 use understudy_protocol::FieldTable;
 
-use crate::harness::{Client, Cluster, Dev, await_true, drain_numbers, understudy};
+use crate::harness::{Broker, Client, Cluster, Dev, await_true, drain_numbers, understudy};
 use crate::standby::{accept_standbys, source_arguments};
 
 const MESSAGES: u64 = 20;
@@ -71,4 +71,29 @@ fn a_shovel_with_a_full_destination_keeps_them() {
         u64::from(client.declare_with("work", timed()).unwrap().message_count) == MESSAGES
     });
     assert_all_kept(client);
+}
+
+#[test]
+fn the_end_of_a_backup_that_proxies_their_consumer_keeps_them() {
+    let ends: [fn(&mut Broker); 2] = [|backup| backup.terminate(), Broker::kill];
+    for end in ends {
+        let mut cluster = Cluster::start();
+        let (primary, backup) = (cluster.primary(), (cluster.primary() + 1) % 3);
+        let _holder = hold_last_deliveries(Client::guest(cluster.brokers[backup].amqp()));
+        cluster.brokers[primary].await_metric("messages_unacknowledged", MESSAGES);
+        end(&mut cluster.brokers[backup]);
+        cluster.brokers[primary].await_metric("messages_unacknowledged", 0);
+        assert_all_kept(Client::guest(cluster.brokers[primary].amqp()));
+    }
+}
+
+#[test]
+fn a_consumer_that_fails_behind_a_backup_is_counted() {
+    let cluster = Cluster::start();
+    let primary = &cluster.brokers[cluster.primary()];
+    let holder = hold_last_deliveries(Client::guest(cluster.brokers[(cluster.primary() + 1) % 3].amqp()));
+    primary.await_metric("messages_unacknowledged", MESSAGES);
+    drop(holder);
+    primary.await_metric("messages_unacknowledged", 0);
+    assert_eq!(cluster.client().get("work", true), None);
 }
