@@ -60,7 +60,8 @@ impl Core {
         self.primary().is_some_and(|primary| primary.has_session(info, secret))
     }
 
-    /// The caller could not serve clients for this long, which therefore does not count against absent sessions.
+    /// The caller could not serve clients for this long, which therefore does not count against absent sessions. The consumer
+    /// timeout is not checked for a second.
     pub fn note_stall(&mut self, stall: Duration) {
         self.on_primary(|primary| primary.note_stall(stall));
     }

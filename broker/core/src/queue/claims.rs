@@ -70,7 +70,7 @@ impl Queue {
 
     /// No message above this index has been delivered, by this primary or an earlier one.
     pub(crate) fn delivered_up_to(&self) -> Index {
-        self.lanes().map(|lane| Index(lane.cursor).max(lane.mark.flagged())).max().unwrap_or_default()
+        self.lanes().map(|lane| Index(lane.cursor).max(lane.mark.inherited())).max().unwrap_or_default()
     }
 
     /// Flags every message that this primary has handed out as redelivered, like those of an earlier primary.
@@ -80,7 +80,12 @@ impl Queue {
 
     /// No client has received a ready message above this index, unless it has been requeued.
     pub(crate) fn unflag_above(&mut self, index: Index) {
-        self.lanes_mut().for_each(|lane| lane.mark.unflag_above(index));
+        self.lanes_mut().for_each(|lane| lane.mark.disinherit_above(index));
+    }
+
+    /// Whether a ready message may have been delivered without a requeue in the log.
+    pub(crate) fn has_inherited(&self) -> bool {
+        self.lanes().any(|lane| lane.peek().is_some_and(|(index, _)| index <= lane.mark.inherited()))
     }
 
     /// Hands out any ready message. Returns the number of messages that it overtakes.

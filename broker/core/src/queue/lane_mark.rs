@@ -12,8 +12,6 @@ pub(crate) struct LaneMark {
     logged: Index,
     /// The value at promotion: an earlier primary may have delivered the messages up to here.
     inherited: Index,
-    /// Messages up to here are flagged as redelivered. It is below `inherited` if sessions have shown that they lack the rest.
-    flagged: Index,
     /// Every possible successor has a mark at least this high.
     committed: Index,
     /// Possibly uncommitted raises as (record, value), oldest first. At most one per step, plus one per `basic.get`.
@@ -25,12 +23,8 @@ impl LaneMark {
         self.logged
     }
 
-    pub(super) fn inherited(&self) -> Index {
+    pub(crate) fn inherited(&self) -> Index {
         self.inherited
-    }
-
-    pub(crate) fn flagged(&self) -> Index {
-        self.flagged
     }
 
     /// Applies a record or a snapshot piece.
@@ -40,17 +34,17 @@ impl LaneMark {
 
     /// Called when this replica becomes the primary.
     pub(crate) fn inherit(&mut self) {
-        (self.inherited, self.flagged, self.committed) = (self.logged, self.logged, self.logged);
+        (self.inherited, self.committed) = (self.logged, self.logged);
     }
 
     /// Treats the messages up to `index` like inherited ones, as far as the mark covers them.
     pub(crate) fn inherit_up_to(&mut self, index: Index) {
-        self.flagged = self.flagged.max(index.min(self.logged));
-        self.inherited = self.inherited.max(self.flagged);
+        self.inherited = self.inherited.max(index.min(self.logged));
     }
 
-    pub(crate) fn unflag_above(&mut self, index: Index) {
-        self.flagged = self.flagged.min(index);
+    /// No earlier primary has delivered a message above `index` that is not accounted for.
+    pub(crate) fn disinherit_above(&mut self, index: Index) {
+        self.inherited = self.inherited.min(index);
     }
 
     /// Called when the primary has written the current value in `record`.

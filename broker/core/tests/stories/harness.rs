@@ -279,10 +279,21 @@ impl Story {
 
     /// So many milliseconds later.
     pub(crate) fn wait(&mut self, ms: u64) -> &mut Self {
+        self.advance_time(ms);
+        self.end_step(Outputs::default())
+    }
+
+    /// The same, while the process does not run.
+    pub(crate) fn stall(&mut self, ms: u64) -> &mut Self {
+        self.advance_time(ms);
+        self.core.note_stall(Duration::from_millis(ms));
+        self.end_step(Outputs::default())
+    }
+
+    fn advance_time(&mut self, ms: u64) {
         self.time.wall_ms += ms;
         self.time.steady += Duration::from_millis(ms);
         self.core.set_time(self.time);
-        self.end_step(Outputs::default())
     }
 
     pub(crate) fn close_connection(&mut self, connection: u64) -> &mut Self {

@@ -112,3 +112,10 @@ fn the_connection_of_a_proxy_counts_only_if_it_is_closed_properly() {
     story.core.note_closed_by_client(ConnectionId(proxy));
     assert_eq!(depth(story.close_connection(proxy)), (0, 0));
 }
+
+#[test]
+fn the_consumer_timeout_leaves_time_to_read_acknowledgements_after_a_stall() {
+    let mut story = held(APPLICATION, &limited(0));
+    assert_eq!(depth(story.stall(3000)), (0, 1));
+    assert_eq!(depth(story.wait(1000)), (0, 0));
+}

@@ -320,7 +320,10 @@ fn a_message_that_no_session_has_claimed_stays_unflagged_after_the_sessions_have
     attach(&mut resumed, 3, "ben", 2);
     resumed.say(3, 1, claim(&story, "q", 0)).say(3, 1, [start(2)]).close_connection(3);
     expired.wait(11_000);
-    for (mut next, second) in [(resumed, "'two', 0 left"), (expired, "'two' redelivered, 0 left")] {
+    let successor = resumed.taken_over_by(resumed.replica());
+    for (mut next, second) in
+        [(resumed, "'two', 0 left"), (successor, "'two', 0 left"), (expired, "'two' redelivered, 0 left")]
+    {
         let text = next.enter(4, "+root", "/").skip().say(4, 1, [get("q", ""), get("q", "")]).take_text();
         assert!(text.contains("'one' redelivered") && text.contains(second), "{text}");
     }
@@ -366,5 +369,46 @@ fn a_session_ends_if_a_failover_deletes_an_exchange_that_feeds_its_queue() {
         let story = of_ben(set_up, [declare("mine", "exclusive"), bind("mine", source, "")]);
         assert_eq!(story.taken_over_by(story.replica()).core.sessions().0, sessions, "{source}");
         assert_eq!(story.restarted().core.sessions().0, 1, "a restart keeps the exchange");
+    }
+}
+
+#[test]
+fn a_length_limit_applies_in_full_once_the_sessions_have_claimed_their_messages() {
+    for (resumes, depth) in [(true, (1, 1)), (false, (2, 0))] {
+        let limit = arguments(&[("x-max-length", 1_i32.into())]);
+        let mut story = of_ben([declare_with("q", "durable", limit), persistent("q", "one")], [get("q", "")]);
+        story.say(1, 1, [persistent("q", "two")]);
+        let mut next = story.taken_over_by(story.replica());
+        if resumes {
+            attach(&mut next, 3, "ben", 2);
+            next.say(3, 1, claim(&story, "q", 0));
+        }
+        // The queue is held, and the primary fails before it has dropped anything for this message.
+        next.enter(4, "+root", "/").say(4, 1, [persistent("q", "three")]);
+        if resumes {
+            next = next.taken_over_by(next.replica());
+            attach(&mut next, 5, "ben", 3);
+            next.say(5, 1, claim(&story, "q", 0)).say(5, 1, [start(1)]);
+        }
+        assert_eq!(depths(next.wait(3000).commit()), [depth]);
+    }
+}
+
+#[test]
+fn a_length_limit_drops_nothing_that_a_sessions_consumer_would_have_taken() {
+    for is_on_its_way in [false, true] {
+        let limit = arguments(&[("x-max-length", 1_i32.into())]);
+        let mut story = of_ben([declare_with("q", "durable", limit)], [qos(4, false), consume("q", "c", "")]);
+        assert!(is_on_its_way || story.core.detach(ConnectionId(2)));
+        (0..4).for_each(|_| _ = story.say(1, 1, [persistent("q", "kept")]));
+        if !is_on_its_way {
+            assert_eq!(depths(story.say(1, 1, [persistent("q", "beyond the prefetch")])), [(4, 0)]);
+        }
+        attach(&mut story, 3, "ben", 2);
+        let (queue, tag, arguments) = (short("q"), short("c"), arguments(&[]));
+        let consumer =
+            Restore::Consumer { queue, tag, prefetch: 2, no_ack: false, exclusive: false, paused: false, arguments };
+        story.say(3, 1, [Command::Session(SessionCommand::Restore(consumer)), start(2)]);
+        assert_eq!(depths(story.wait(10).commit()), [(2, 2)], "{is_on_its_way}");
     }
 }

@@ -199,6 +199,14 @@ impl Consumers {
         Some(credit.min(MAX_LOOK_AHEAD))
     }
 
+    /// How many messages the consumers of detached sessions could take if they were connected, up to [`MAX_LOOK_AHEAD`].
+    pub(crate) fn detached_credit(&self, queue: QueueId, sessions: &Sessions) -> usize {
+        let consumers = self.of_queue(queue).take(MAX_COUNTED_CONSUMERS).filter_map(|id| self.by_id.get(&id));
+        let detached = consumers.filter(|it| sessions.get(it.spec.origin.connection).is_some_and(|it| it.is_detached));
+        let credits = detached.map(|it| if it.spec.no_ack { usize::MAX } else { it.room() });
+        credits.fold(0, usize::saturating_add).min(MAX_LOOK_AHEAD)
+    }
+
     // ---- adding and removing
 
     /// The consumer gets messages after [`Self::start`]. The flag is set if it displaced the single active consumer. `restored`

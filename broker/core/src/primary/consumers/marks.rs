@@ -1,7 +1,8 @@
 //! Delivery marks: how a new primary knows which messages to flag as `redelivered`.
 //!
 //! Deliveries are not logged. Instead each lane has a logged mark, and **a message is delivered only when a committed mark
-//! covers it**. A new primary flags the messages up to the marks that it inherits, and never lowers those marks.
+//! covers it**. A new primary flags the messages up to the marks that it inherits. It lowers those marks only when
+//! sessions have shown which of these messages they have.
 //!
 //! Marks run ahead of the deliveries (see `pace`), and the changes of one step share one record, which is appended
 //! together with that step's publishes and acknowledgements. Steady flow therefore waits for no extra commit. A switchover
@@ -94,7 +95,7 @@ impl Marks {
             return (true, returns);
         }
         let is_unseen = || state.session_table().tracked_above(queue.id).is_some_and(|above| index > above);
-        let inherited = index <= self.flag_up_to || index <= queue.mark_of(index).flagged() && !is_unseen();
+        let inherited = index <= self.flag_up_to || index <= queue.mark_of(index).inherited() && !is_unseen();
         // Clients of quorum queues expect a count with every redelivery. It does not count towards the delivery limit.
         (inherited, u32::from(inherited && queue.rules.is_quorum))
     }
@@ -162,7 +163,7 @@ impl Marks {
         }
     }
 
-    /// The queue has lost its last consumer, or its single active one.
+    /// The queue has lost its last consumer or its single active one, or its inherited marks have been lowered.
     pub(crate) fn withdraw(&mut self, queue: &Queue) {
         let marks = self.review(queue);
         (marks.pace, marks.may_shrink, marks.stalled) = (Pace::default(), true, false);

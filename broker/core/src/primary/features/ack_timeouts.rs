@@ -17,6 +17,11 @@ pub(crate) struct AckTimeouts {
 }
 
 impl AckTimeouts {
+    /// The process has not run for a while, so acknowledgements may be waiting in its sockets.
+    pub(crate) fn note_stall(&mut self, cx: &Context) {
+        self.next_check = cx.time.steady + TIME_RESOLUTION;
+    }
+
     /// The overdue channels in order, each with its timeout. Visits all channels, once per [`TIME_RESOLUTION`].
     pub(crate) fn overdue(&mut self, sessions: &mut Sessions, state: &State, cx: &Context) -> Vec<(Origin, Duration)> {
         let now = cx.time.steady;

@@ -4,7 +4,8 @@
 //! once committed and when no consumer would take them, so a message that is consumed at once displaces no other.
 //!
 //! A change of primary, or a requeue that is not a consumer's failure, can put a queue over its limit. That alone drops nothing:
-//! until the queue is within its limit again, it drops only as much as is published to it.
+//! until the queue is within its limit again, it drops only as much as is published to it. Nor does it drop what the consumers of
+//! a detached session would have taken.
 
 use std::collections::BTreeSet;
 
@@ -40,6 +41,16 @@ struct Excess {
     added_bytes: u64,
 }
 
+impl Excess {
+    fn count_added(&mut self, queue: &Queue) {
+        for (index, entry) in queue.entries_from(self.counted_up_to.next()) {
+            self.added_messages += 1;
+            self.added_bytes += u64::from(entry.bytes() - queue.property_size(index));
+            self.counted_up_to = self.counted_up_to.max(index);
+        }
+    }
+}
+
 impl LengthLimits {
     /// Called when messages have become ready in the queue, or its limit has changed.
     pub(crate) fn watch(&mut self, queue: &Queue) {
@@ -67,6 +78,18 @@ impl LengthLimits {
         }
     }
 
+    /// Ends the excess if it consisted of messages that sessions have now claimed. `has_returned`: whether the queue may still
+    /// have a message that a failure has returned to it.
+    pub(crate) fn review_excess(&mut self, queue: &Queue, has_returned: bool) {
+        let Some(excess) = self.excesses.get_mut(&queue.id) else { return };
+        excess.count_added(queue);
+        let messages = (queue.ready() as u64).saturating_sub(excess.added_messages);
+        if !has_returned || !excess.limits.are_passed(messages, queue.ready_bytes().saturating_sub(excess.added_bytes))
+        {
+            self.forget_queue(queue.id);
+        }
+    }
+
     pub(crate) fn queue_ids(&self) -> impl Iterator<Item = &QueueId> {
         self.excesses.keys()
     }
@@ -76,11 +99,12 @@ impl LengthLimits {
     }
 
     /// Does one step's share, and returns whether more could be dropped at once. `may_deliver`: whether a consumer may still
-    /// take the queue's messages.
+    /// take the queue's messages. `detached_credit`: how many more would have been delivered but for a lost connection.
     pub(crate) fn drop_oldest(
         &mut self,
         state: &mut State,
         may_deliver: impl Fn(QueueId) -> bool,
+        detached_credit: impl Fn(QueueId) -> usize,
         dead_letters: &mut DeadLetters,
         cx: &Context,
         out: &mut Outputs,
@@ -94,9 +118,12 @@ impl LengthLimits {
             {
                 return true;
             }
-            let last_index = state.last_index();
+            if let Some(queue) = state.queue(id).filter(|it| it.is_too_long() && it.ready() <= detached_credit(id)) {
+                self.keep_excess(std::iter::once(queue), state);
+                return false;
+            }
             let Some(queue) = state.queue_mut(id) else { return false };
-            let mut dropped = self.take_oldest(queue, work, last_index, cx);
+            let mut dropped = self.take_oldest(queue, work, cx);
             work -= dropped.len();
             let (is_still_too_long, dies) = (self.must_drop(queue), queue.rules.dead_letter.is_some());
             state.note_evictable(id);
@@ -112,8 +139,8 @@ impl LengthLimits {
         work == 0 && !self.watched.is_empty()
     }
 
-    fn take_oldest(&mut self, queue: &mut Queue, most: usize, last_index: Index, cx: &Context) -> Vec<Index> {
-        self.update_excess(queue, last_index);
+    fn take_oldest(&mut self, queue: &mut Queue, most: usize, cx: &Context) -> Vec<Index> {
+        self.update_excess(queue);
         let mut dropped = Vec::new();
         while dropped.len() < most && self.must_drop(queue) {
             let Some((index, entry)) = queue.peek_least().filter(|(index, _)| *index <= cx.committed) else { break };
@@ -125,7 +152,7 @@ impl LengthLimits {
             queue.hand_out(index);
             dropped.push(index);
         }
-        self.update_excess(queue, last_index);
+        self.update_excess(queue);
         dropped
     }
 
@@ -137,15 +164,11 @@ impl LengthLimits {
     }
 
     /// Counts the messages added since the last call, or ends the excess.
-    fn update_excess(&mut self, queue: &Queue, last_index: Index) {
+    fn update_excess(&mut self, queue: &Queue) {
         let Some(excess) = self.excesses.get_mut(&queue.id) else { return };
         if queue.rules.limits != Some(excess.limits) || !queue.is_too_long() {
             return self.forget_queue(queue.id);
         }
-        for (index, entry) in queue.entries_from(excess.counted_up_to.next()) {
-            excess.added_messages += 1;
-            excess.added_bytes += u64::from(entry.bytes() - queue.property_size(index));
-        }
-        excess.counted_up_to = last_index;
+        excess.count_added(queue);
     }
 }

@@ -93,6 +93,7 @@ impl Primary {
             let Some(channel) = self.sessions.remove_channel(origin) else { continue };
             for (queue, index) in self.dismantle_channel(origin, channel, out).1 {
                 self.state.queue_mut(queue).into_iter().for_each(|queue| queue.take_back(index));
+                self.state.queue(queue).into_iter().for_each(|it| self.length_limits.keep_returned(it, &self.state));
                 self.note_ready(queue);
             }
             self.consumers.end_draining(origin);

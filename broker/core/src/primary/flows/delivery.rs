@@ -46,8 +46,16 @@ impl Primary {
             self.consumers.is_runnable(id)
                 || (self.loads.is_loading(id) || self.marks.is_stalled(id)) && self.consumers.has_ready(id)
         };
-        let more_to_drop =
-            self.length_limits.drop_oldest(&mut self.state, may_deliver, &mut self.dead_letters, &self.cx, out);
+        let detached_credit =
+            |id| if self.links.absent() > 0 { self.consumers.detached_credit(id, &self.sessions) } else { 0 };
+        let more_to_drop = self.length_limits.drop_oldest(
+            &mut self.state,
+            may_deliver,
+            detached_credit,
+            &mut self.dead_letters,
+            &self.cx,
+            out,
+        );
         let more_letters = self.write_dead_letters(out);
         let more_unused = self.delete_unused(out);
         for (origin, timeout) in self.ack_timeouts.overdue(&mut self.sessions, &self.state, &self.cx) {

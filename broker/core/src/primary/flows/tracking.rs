@@ -64,12 +64,20 @@ impl Primary {
         }
     }
 
-    /// Call it when all sessions of the queue have claimed their deliveries. The other messages then stay unflagged on this
-    /// primary, even after the tracking has ended.
+    /// Call it when all sessions of the queue have claimed their deliveries. The other messages then stay unflagged, even
+    /// after the tracking has ended, and count against the queue's length limit as if no session had been absent.
     pub(in crate::primary) fn keep_unseen(&mut self, id: QueueId) {
-        if let Some(above) = self.state.session_table().tracked_above(id) {
-            self.state.queue_mut(id).into_iter().for_each(|queue| queue.unflag_above(above));
-        }
+        let Some((above, queue)) = self.state.session_table().tracked_above(id).zip(self.state.queue_mut(id)) else {
+            return;
+        };
+        queue.unflag_above(above);
+        self.marks.withdraw(queue);
+        let is_flagged = |(index, _)| index <= self.marks.flag_up_to();
+        // A consumer with room may have had deliveries on their way.
+        let has_returned = queue.has_inherited()
+            || queue.entries_from(Index(0)).next().is_some_and(is_flagged)
+            || self.consumers.client_credit(id, &self.sessions).is_some_and(|credit| credit > 0);
+        self.length_limits.review_excess(queue, has_returned);
     }
 
     /// Where the tracking of the session's queues can continue after its end: above the messages that its connection holds. Only

@@ -95,6 +95,7 @@ impl Primary {
 
     pub(crate) fn note_stall(&mut self, stall: Duration) {
         self.links.note_stall(stall, &self.cx);
+        self.ack_timeouts.note_stall(&self.cx);
     }
 
     /// Ends a session, whether or not it has a connection.
