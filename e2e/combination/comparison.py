@@ -18,6 +18,8 @@ class Cause(Enum):
 
     LINK_FAILURE = auto()
     INTERRUPTION = auto()
+    # Any event, if a connection had ended before it.
+    EVENT_AFTER_CLOSE = auto()
 
 
 @dataclass(frozen=True)
@@ -43,6 +45,10 @@ def as_redelivered(stream: list[Observation]) -> list[Observation]:
     return [it | {"count": 1} if it.get("quorum") and not it["count"] else it for it in flagged]
 
 
+def as_redelivered_by_priority_queues(stream: list[Observation]) -> list[Observation]:
+    return [as_redelivered([it])[0] if it.get("priority queue") else it for it in stream]
+
+
 # Each entry needs a documented reason. A fault of the product does not belong here.
 ALLOWANCES = (
     Allowance(
@@ -63,6 +69,13 @@ ALLOWANCES = (
         Cause.INTERRUPTION,
         "contents",
         as_redelivered,
+    ),
+    Allowance(
+        "in a priority queue, a failover may flag messages that are older than one that an ended session has taken "
+        "(docs/sessions.md)",
+        Cause.EVENT_AFTER_CLOSE,
+        "",
+        as_redelivered_by_priority_queues,
     ),
 )
 

@@ -31,6 +31,7 @@ class Cluster(brokers.Understudy):
         super().__init__(lambda _, all_brokers: all_brokers[0], ["--management-port", "0", *arguments], gateway)
         self.home, self.replicas, self.timeout = home, replicas, timeout
         self.brokers = []
+        self.is_copy = "--restore" in arguments or "--replica-of" in arguments
         # The latest event of each kind that the supervisor has printed.
         self.reports: dict[str, dict[str, Any]] = {}
         self._reader: http.client.HTTPConnection | None = None

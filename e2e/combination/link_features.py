@@ -135,6 +135,46 @@ class ProxyQueueRoute(LinkRoute):
         return self.prefetch
 
 
+class FederatedExchangeRoute(LinkRoute):
+    """Its link can be removed and set again. A removal lasts through later steps and events."""
+
+    def reconnect(self) -> None:
+        super().reconnect()
+        # A restored or promoted cluster does not continue a removal (docs/links.md).
+        if not self.is_bound and self.deployment.cluster.is_copy:
+            self.set_link()
+            self.remove_link()
+
+    def set_link(self) -> None:
+        cluster = self.deployment.cluster
+        cluster.put_policy(self.sink, f"^{self.exchange}$", POLICY_PRIORITY, {"federation-upstream": self.sink})
+
+        def obstacle() -> str | None:
+            links = [link for link in cluster.read("understudy/links") if link["name"] == self.exchange]
+            return None if [link["state"] for link in links] == ["running"] else f"the link is not running: {links}"
+
+        wait_for(obstacle, self.deployment.timeout)
+        self.is_bound = True
+
+    def remove_link(self) -> None:
+        self.deployment.cluster.write("DELETE", f"policies/%2F/{self.sink}")
+        self.is_bound = False
+
+    def await_removal(self) -> None:
+        def obstacle() -> str | None:
+            left = [name for name in self.deployment.upstream().queues() if self.sink in name]
+            left += [it["name"] for it in self.deployment.cluster.read("understudy/links") if it["name"] == self.exchange]
+            return f"the removed link has left {left}" if left else None
+
+        self.deployment.heal_network()
+        wait_for(obstacle, self.deployment.timeout)
+
+    def finish(self) -> Streams:
+        if not self.is_bound:
+            self.await_removal()
+        return super().finish()
+
+
 def declare(cluster: Cluster, queue: str, arguments: dict[str, Any] | None = None) -> None:
     with cluster.channel() as channel:
         channel.call("queue.declare", queue=queue, durable=True, arguments=arguments or {})
@@ -213,13 +253,21 @@ def set_up_federated_exchange(workload: Workload, generator: Random) -> None:
     declare(deployment.cluster, sink)
     declare_exchange(deployment.cluster, f"{sink}.in", sink)
     set_upstream(workload, sink, f"^{sink}.in$", "federation-upstream", generator)
+    route = FederatedExchangeRoute(deployment, sink, f"{sink}.in", "key", generator.choice([1, 5]))
+    route.set_link()
+    add(workload, route)
 
-    def obstacle() -> str | None:
-        bindings = deployment.upstream().read(f"exchanges/%2F/{sink}.in/bindings/source")
-        return None if bindings else "the federated exchange has not bound its queue at the upstream"
 
-    wait_for(obstacle, deployment.timeout)
-    add(workload, LinkRoute(deployment, sink, f"{sink}.in", "key", generator.choice([1, 5])))
+@operation("federated-exchanges", 1, blocking=True)
+def change_federation(step: Step) -> str | None:
+    route = next(it for it in step.workload.routes if isinstance(it, FederatedExchangeRoute))
+    if route.is_bound:
+        published = route.publish(step.random)
+        route.remove_link()
+        return f"{published}; remove its link"
+    route.await_removal()
+    route.set_link()
+    return f"set the link of {route.sink} again"
 
 
 @set_up("federated-queues")

@@ -107,6 +107,8 @@ class Run:
         self._note(f"event {name}")
         self._workload.deployment.cluster.await_in_sync()
         self._causes.add(Cause.LINK_FAILURE)
+        if self._workload.has_lost_a_client():
+            self._causes.add(Cause.EVENT_AFTER_CLOSE)
         self.events[name] += 1
 
     def _may_be_late(self, seen: Streams) -> bool:

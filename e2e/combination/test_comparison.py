@@ -60,6 +60,17 @@ class ComparisonTest(unittest.TestCase):
             with self.subTest(actual):
                 self.assertEqual(differs_at("contents of q0", expected, actual, Cause.INTERRUPTION), position)
 
+    def test_a_priority_queue_may_flag_messages_only_after_a_close(self) -> None:
+        ranked: dict[str, object] = {"priority queue": True}
+        for changes, cause, position in [
+            ({"redelivered": True}, Cause.EVENT_AFTER_CLOSE, None),
+            ({"redelivered": True}, Cause.LINK_FAILURE, 0),
+            ({"redelivered": True, "count": 1}, Cause.EVENT_AFTER_CLOSE, 0),
+        ]:
+            with self.subTest((changes, cause)):
+                actual = messages("a", **ranked, **changes)
+                self.assertEqual(differs_at("consumer k1", messages("a", **ranked), actual, cause), position)
+
     def test_only_needed_allowances_are_counted(self) -> None:
         used: Counter[str] = Counter()
         for actual, total in [("ab", 0), ("abb", 1)]:

@@ -117,7 +117,7 @@ class Workload:
         # New connections bypass the gateway.
         self.is_direct = False
         self._features = {name: it for name, it in FEATURES.items() if name == CORE or name in features}
-        self._names = 0
+        self._names = self._connections = 0
         self._set_up(seed)
 
     def new_name(self, prefix: str) -> str:
@@ -126,6 +126,9 @@ class Workload:
 
     def channels(self) -> list[Channel]:
         return [channel for client in self.clients for channel in client.channels if channel.is_open]
+
+    def has_lost_a_client(self) -> bool:
+        return self._connections > sum(client.is_open for client in self.clients)
 
     def consumers(self, queue: Queue) -> list[tuple[Channel, Consumer]]:
         return [(channel, it) for channel in self.channels() for it in channel.consumers.values() if it.queue is queue]
@@ -240,6 +243,7 @@ class Workload:
     def _connect(self) -> Client:
         cluster = self.deployment.cluster
         port = cluster.direct_port() if self.is_direct else cluster.client_port()
+        self._connections += 1
         self.clients.append(Client(self.new_name("c"), port, self.notebook, self.deployment.timeout))
         return self.clients[-1]
 
