@@ -20,7 +20,7 @@ impl ConsumerTicket {
         self.number
     }
 
-    /// The number of the consumer that was active once this one had subscribed. 0: none.
+    /// The number of the consumer that was active once this one had subscribed. 0: none. `u32::MAX`: one without a ticket.
     pub fn active(self) -> u32 {
         self.active
     }

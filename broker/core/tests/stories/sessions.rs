@@ -5,7 +5,9 @@ use understudy_core::{
     Account, AdminCommand, Attach, ChannelId, Command, ConnectionId, ConnectionInfo, DeliveryTag, Limit, LimitOf,
     Outputs, Restore, SessionCommand,
 };
-use understudy_protocol::{BasicProperties, Claim, ConsumerTicket, DeliveryId, Properties, TICKET_ARGUMENT};
+use understudy_protocol::{
+    BasicProperties, Claim, ConsumerTicket, DeliveryId, FieldValue, Properties, TICKET_ARGUMENT,
+};
 use understudy_record::{Index, PasswordHash, QueueId, Record};
 
 use crate::harness::*;
@@ -51,6 +53,14 @@ fn claim(story: &Story, queue: &str, place: usize) -> [Command; 2] {
         Restore::Claims { consumer_tag: empty, no_ack: false, claims },
     ]
     .map(|restore| Command::Session(SessionCommand::Restore(restore)))
+}
+
+/// Restores a consumer of the queue `q` with these arguments.
+fn restore(tag: &str, fields: &[(&str, FieldValue)]) -> Command {
+    let (queue, tag, arguments) = (short("q"), short(tag), arguments(fields));
+    let consumer =
+        Restore::Consumer { queue, tag, prefetch: 0, no_ack: false, exclusive: false, paused: false, arguments };
+    Command::Session(SessionCommand::Restore(consumer))
 }
 
 /// Anna's session has the first of two messages of queue `a`. She may not read `secret`.
@@ -293,10 +303,7 @@ fn a_single_active_consumer_without_a_ticket_precedes_those_that_have_one() {
     let ticket = [(TICKET_ARGUMENT, ConsumerTicket::new(1, 0).encode().cast_signed().into())];
     for (connection, user, ticket) in [(5, "ben", &ticket[..]), (4, "anna", &[])] {
         attach(&mut next, connection, user, 2);
-        let (queue, tag, arguments) = (short("q"), short(user), arguments(ticket));
-        let consumer =
-            Restore::Consumer { queue, tag, prefetch: 0, no_ack: false, exclusive: false, paused: false, arguments };
-        next.say(connection, 1, [Command::Session(SessionCommand::Restore(consumer)), start(1)]);
+        next.say(connection, 1, [restore(user, ticket), start(1)]);
     }
     let text = next.enter(6, "+root", "/").say(6, 1, [publish("q", "one")]).take_text();
     assert!(text.contains("deliver 1 to anna: 'one'"), "{text}");
@@ -411,4 +418,38 @@ fn a_length_limit_drops_nothing_that_a_sessions_consumer_would_have_taken() {
         story.say(3, 1, [Command::Session(SessionCommand::Restore(consumer)), start(2)]);
         assert_eq!(depths(story.wait(10).commit()), [(2, 2)], "{is_on_its_way}");
     }
+}
+
+#[test]
+fn a_single_active_consumer_without_a_ticket_stays_active_before_a_later_one_of_higher_priority() {
+    let single = arguments(&[("x-single-active-consumer", true.into())]);
+    let mut story = of_ben([declare_with("q", "durable", single)], [consume("q", "old", "")]);
+    attach(&mut story, 3, "ben", 2);
+    let text = story.say(3, 1, [restore("old", &[]), start(1), consume("q", "new", "")]).take_text();
+    // A ticket is sent in the place of a log index.
+    let ticket = ConsumerTicket::new(2, u32::MAX).encode();
+    assert!(text.contains(&ticket.to_string()), "{text}");
+
+    let mut next = story.taken_over_by(story.replica());
+    attach(&mut next, 4, "ben", 3);
+    let fields = [(TICKET_ARGUMENT, ticket.cast_signed().into()), ("x-priority", 1_i32.into())];
+    next.say(4, 1, [restore("new", &fields), restore("old", &[]), start(2)]);
+    let text = next.enter(6, "+root", "/").say(6, 1, [publish("q", "one")]).take_text();
+    assert!(text.contains("deliver 1 to old: 'one'"), "{text}");
+}
+
+#[test]
+fn the_holder_of_a_delivery_stays_the_active_consumer_of_a_quorum_queue_without_tickets() {
+    let rules = arguments(&[("x-single-active-consumer", true.into()), ("x-queue-type", text_value("quorum"))]);
+    let consumers = [consume("q", "first", ""), consume("q", "second", "")];
+    let story = of_ben([declare_with("q", "durable", rules), persistent("q", "one")], consumers);
+    let mut next = story.taken_over_by(story.replica());
+    attach(&mut next, 3, "ben", 2);
+    let [channel, mut claims] = claim(&story, "q", 0);
+    if let Command::Session(SessionCommand::Restore(Restore::Claims { consumer_tag, .. })) = &mut claims {
+        *consumer_tag = short("first");
+    }
+    next.say(3, 1, [channel, restore("second", &[]), restore("first", &[]), claims, start(2)]);
+    let text = next.enter(6, "+root", "/").say(6, 1, [publish("q", "two")]).take_text();
+    assert!(text.contains("deliver 2 to first: 'two'"), "{text}");
 }

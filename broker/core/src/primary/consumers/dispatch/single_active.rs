@@ -16,12 +16,21 @@ use crate::primary::session::origin::{ConsumerId, Origin};
 use crate::queue::Queue;
 use crate::queue::rules::QueueRules;
 
+/// How a ticket names an active consumer that has none, because it subscribed on release 9e7eba4.
+const WITHOUT_TICKET: u32 = u32::MAX;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SingleActive {
     Vacant,
     Active(ConsumerId),
     /// A previous consumer still has unsettled deliveries.
     Draining,
+}
+
+impl Consumer {
+    fn name_in_tickets(&self) -> u32 {
+        if self.ticket.number() == 0 { WITHOUT_TICKET } else { self.ticket.number() }
+    }
 }
 
 impl QueueConsumers {
@@ -60,8 +69,10 @@ impl Consumers {
         let tickets = consumers().map(|(_, it)| it.ticket).filter(|it| it.active() > 0);
         let named = tickets.max_by_key(|it| it.number()).map(ConsumerTicket::active);
         // Older clients report no tickets, but only the active consumer has deliveries.
-        let kept = find(&|it| it.unacked > 0).or_else(|| find(&|it| Some(it.ticket.number()) == named));
-        let kept = kept.filter(|_| !queue.rules.is_quorum);
+        let kept = find(&|it| it.unacked > 0).or_else(|| find(&|it| Some(it.name_in_tickets()) == named));
+        let priority = |id: ConsumerId| self.by_id.get(&id).map(|it| it.spec.priority);
+        let highest = line.all.highest_priority().and_then(priority);
+        let kept = kept.filter(|id| !queue.rules.is_quorum || priority(*id) == highest);
         let Some(active) = kept.or(line.all.highest_priority()) else { return };
         let is_displaced = |id: ConsumerId, it: &Consumer| {
             it.unacked > 0 && (id != active || self.draining.contains_key(&(it.spec.origin, id)))
@@ -94,7 +105,7 @@ impl Consumers {
     /// Names the active consumer in a new consumer's ticket.
     pub(super) fn complete_ticket(&mut self, id: ConsumerId, queue: QueueId) {
         let active = self.queues.get(&queue).and_then(QueueConsumers::active).and_then(|id| self.by_id.get(&id));
-        let active = active.map_or(0, |active| active.ticket.number());
+        let active = active.map_or(0, Consumer::name_in_tickets);
         self.by_id.get_mut(&id).into_iter().for_each(|it| it.ticket = ConsumerTicket::new(it.ticket.number(), active));
     }
 
