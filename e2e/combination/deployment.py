@@ -208,7 +208,9 @@ class Deployment:
         replicas = brokers.REPLICAS if self._replicated else 1
         # With the default lag, a replica without data would replay these short logs instead of copying a snapshot.
         options = ["--standby-port", "0", "--broker-arg=--resume-records=20"] if self._replicated else []
-        return self.start(name, replicas, self._replicated, "--broker-bin", str(self._program), *options, *arguments)
+        # A standby is upgraded before its source (docs/standby.md).
+        options += [] if "--replica-of" in arguments else ["--broker-bin", str(self._program)]
+        return self.start(name, replicas, self._replicated, *options, *arguments)
 
     def relay(self, port: int) -> Relay:
         return self._stack.enter_context(contextlib.closing(Relay(port)))

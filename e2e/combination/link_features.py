@@ -150,7 +150,7 @@ class FederatedExchangeRoute(LinkRoute):
         cluster.put_policy(self.sink, f"^{self.exchange}$", POLICY_PRIORITY, {"federation-upstream": self.sink})
 
         def obstacle() -> str | None:
-            links = [link for link in cluster.read("understudy/links") if link["name"] == self.exchange]
+            links = self._links()
             return None if [link["state"] for link in links] == ["running"] else f"the link is not running: {links}"
 
         wait_for(obstacle, self.deployment.timeout)
@@ -162,8 +162,8 @@ class FederatedExchangeRoute(LinkRoute):
 
     def await_removal(self) -> None:
         def obstacle() -> str | None:
-            left = [name for name in self.deployment.upstream().queues() if self.sink in name]
-            left += [it["name"] for it in self.deployment.cluster.read("understudy/links") if it["name"] == self.exchange]
+            left: list[object] = [name for name in self.deployment.upstream().queues() if self.sink in name]
+            left += self._links()
             return f"the removed link has left {left}" if left else None
 
         self.deployment.heal_network()
@@ -173,6 +173,9 @@ class FederatedExchangeRoute(LinkRoute):
         if not self.is_bound:
             self.await_removal()
         return super().finish()
+
+    def _links(self) -> list[dict[str, object]]:
+        return [link for link in self.deployment.cluster.read("understudy/links") if link["name"] == self.exchange]
 
 
 def declare(cluster: Cluster, queue: str, arguments: dict[str, Any] | None = None) -> None:

@@ -26,6 +26,8 @@ def publish(step: Step, exchange: str, key: str, queues: set[Queue], **propertie
         return None
     queues = {reached for queue in queues for reached in queue.reach()}
     is_racy = any(it.expiring or (it.is_sensitive_to_timing() and workload.consumers(it)) for it in queues)
+    # A length limit drops after a commit, so later messages may or may not meet a dropped one's priority or key.
+    is_racy |= any(it.limited and (it.has("x-max-priority") or it.has("x-message-deduplication")) for it in queues)
     names = []
     for _ in range(1 if is_racy and step.channel.mode != "tx" else generator.choice([1, 1, 3, 6])):
         headers: dict[str, object] = {"colour": generator.choice(KEYS)}
@@ -256,7 +258,8 @@ def put_random_policy(workload: Workload, generator: Random) -> str:
 @set_up("policies")
 def set_up_policies(workload: Workload, generator: Random) -> None:
     """A harmless policy with a higher priority keeps the random ones from the queues that must accept everything."""
-    workload.deployment.cluster.put_policy("exempt", r"\.dead$|^(wait|later|link)", 5, {"message-ttl": LONG_TTL_MS})
+    exempt = r"\.dead$|^(wait|later|link|amq\.proxy)"
+    workload.deployment.cluster.put_policy("exempt", exempt, 5, {"message-ttl": LONG_TTL_MS})
     workload.notebook.record("set-up", {"policy": put_random_policy(workload, generator)})
 
 

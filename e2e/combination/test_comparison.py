@@ -62,13 +62,13 @@ class ComparisonTest(unittest.TestCase):
 
     def test_a_priority_queue_may_flag_messages_only_after_a_close(self) -> None:
         ranked: dict[str, object] = {"priority queue": True}
-        for changes, cause, position in [
-            ({"redelivered": True}, Cause.EVENT_AFTER_CLOSE, None),
-            ({"redelivered": True}, Cause.LINK_FAILURE, 0),
-            ({"redelivered": True, "count": 1}, Cause.EVENT_AFTER_CLOSE, 0),
+        for count, cause, position in [
+            (0, Cause.EVENT_AFTER_CLOSE, None),
+            (0, Cause.LINK_FAILURE, 0),
+            (1, Cause.EVENT_AFTER_CLOSE, 0),
         ]:
-            with self.subTest((changes, cause)):
-                actual = messages("a", **ranked, **changes)
+            with self.subTest((count, cause)):
+                actual = messages("a", redelivered=True, count=count, **ranked)
                 self.assertEqual(differs_at("consumer k1", messages("a", **ranked), actual, cause), position)
 
     def test_only_needed_allowances_are_counted(self) -> None:
