@@ -66,8 +66,11 @@ test: unit clients transparent ## Run the Rust tests and the client library test
 # Always the whole workspace: selecting a package changes the features of dependencies, which are then compiled again.
 TEST = $(CARGO) test --workspace --locked
 
+# Tests of broker processes wait for much of their time.
+RUST_TEST_THREADS ?= $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 2)))
+
 unit: need made-up ## Run the Rust tests
-	$(TEST) --no-fail-fast -- --quiet
+	RUST_TEST_THREADS=$(RUST_TEST_THREADS) $(TEST) --no-fail-fast -- --quiet
 
 made-up: need ## Build a broker with a simulated next cluster version, for the upgrade tests
 	@# Naming an example enables the features of dev-dependencies, so that this build shares its dependencies with the tests.
@@ -115,7 +118,7 @@ clients: release ## Test pika, aio-pika, kombu, amqplib and amqp091-go before an
 transparent: release ## Run four clients without reconnect logic through the gateway while primaries fail: TRANSPARENT="--faults 100 --seed 7"
 	e2e/transparent/run $(TRANSPARENT)
 
-COMBINATION ?= --seed 1 --seeds 4
+COMBINATION ?= --seed 1 --seeds 6
 
 combination: release ## Compare random mixes of features with and without lifecycle events: COMBINATION="--seeds 200 --keep-going"
 	e2e/combination/run $(COMBINATION)
