@@ -55,5 +55,6 @@ fn a_higher_priority_takes_over_a_quorum_queue_once_the_active_consumer_has_sett
 fn a_replaced_consumer_is_active_again_when_the_other_one_leaves() {
     let mut story = holding_three("quorum");
     story.say(2, 1, [with_priority("a", "urgent", 5), cancel("urgent")]);
-    assert_eq!(delivered(story.say(1, 1, [ack_to(3)]), "first"), "345");
+    assert_eq!(delivered(story.say(1, 1, [ack(1)]), "first"), "3");
+    assert_eq!(delivered(story.say(1, 1, [ack_to(3)]), "first"), "45");
 }

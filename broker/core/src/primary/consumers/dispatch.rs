@@ -250,6 +250,8 @@ impl Consumers {
         // While sessions resume, a consumer can have deliveries before it is the active one again.
         if was_active || queue.single_active.is_some() && consumer.unacked > 0 {
             self.drain(consumer.spec.origin, id, consumer.spec.queue, consumer.unacked);
+        } else {
+            self.reinstate(consumer.spec.queue);
         }
         Some((consumer.spec.queue, was_last || was_active))
     }

@@ -102,6 +102,16 @@ impl Consumers {
         false
     }
 
+    /// A displaced consumer that is first in line again does not wait for its own deliveries.
+    pub(super) fn reinstate(&mut self, queue: QueueId) {
+        let first =
+            self.queues.get(&queue).filter(|line| line.draining == 1).and_then(|line| line.all.highest_priority());
+        let first = first.and_then(|id| Some((self.by_id.get(&id)?.spec.origin, id)));
+        if let Some((origin, id)) = first.filter(|first| self.draining.contains_key(first)) {
+            self.drain(origin, id, queue, 0);
+        }
+    }
+
     /// Names the active consumer in a new consumer's ticket.
     pub(super) fn complete_ticket(&mut self, id: ConsumerId, queue: QueueId) {
         let active = self.queues.get(&queue).and_then(QueueConsumers::active).and_then(|id| self.by_id.get(&id));
