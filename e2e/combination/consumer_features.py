@@ -62,8 +62,8 @@ def cancel(step: Step) -> str | None:
 @operation("gets", 14)
 def get(step: Step) -> str | None:
     queue = step.pick_queue()
-    # The channel's consumers pause until the answer, so a length limit may or may not drop what they would have taken.
-    paused = [it.queue for it in step.channel.consumers.values() if it.queue and it.queue.limited]
+    # The channel's consumers pause until the answer, so their messages may or may not go to others or be dropped.
+    paused = [consumer.queue for consumer in step.channel.consumers.values()]
     if not step.claim([queue, *paused]):
         return None
     no_ack = "auto-ack" in step.workload.features and step.random.random() < 0.3
