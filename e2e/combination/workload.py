@@ -286,8 +286,11 @@ class Workload:
         if reason := next(filter(None, (obstacle() for obstacle in self.obstacles)), None):
             return reason
         # Browsing waits until earlier changes are committed, which is when a length limit drops messages.
+        before = self.deployment.cluster.queues()
         self.deployment.cluster.read(f"queues/%2F/{BARRIER_QUEUE}/messages")
         figures = self.deployment.cluster.queues()
+        if any(before.get(queue.name) != figures.get(queue.name) for queue in self.queues):
+            return "the queues keep changing"
         entries = self.notebook.entries
         self.await_answers()
         if self.notebook.entries != entries:
