@@ -377,10 +377,14 @@ impl Client {
     }
 }
 
-/// Without the random part.
+/// The queue's name without the part that the broker generates.
 fn name(queue: &ShortStr) -> String {
     let text = queue.to_text();
-    if text.starts_with("amq.") { text[..text.len() - 22].to_owned() } else { text.into_owned() }
+    ["amq.gen-", "amq.rabbitmq.reply-to."]
+        .into_iter()
+        .find(|prefix| text.starts_with(prefix))
+        .unwrap_or(&text)
+        .to_owned()
 }
 
 fn server_of(clients: &mut [Client], id: ConnectionId) -> Option<&mut ServerConnection> {
