@@ -79,10 +79,12 @@ fn make_primary(cluster: &mut Cluster, heir: usize) {
 #[track_caller]
 fn pass_traffic_until(client: &mut Client, what: &str, mut done: impl FnMut() -> bool) {
     const AT_A_TIME: u64 = 16;
+    // Above the numbers of other queues' messages, which tests find on disk by their bodies.
+    const FIRST_NUMBER: u64 = 1 << 24;
     client.declare("traffic").unwrap();
     client.purge("traffic").unwrap(); // what was acknowledged last and came back, if a broker died soon after
     client.consume("traffic", 0).unwrap();
-    let mut number = 0;
+    let mut number = FIRST_NUMBER;
     await_true(what, || {
         for _ in 0..AT_A_TIME {
             client.publish("traffic", numbered::body(number));
