@@ -256,8 +256,11 @@ impl Broker {
         self.ended.get_or_insert(self.child.wait().unwrap());
     }
 
-    /// SIGSTOP, and it has stopped on return: it takes not one step more.
+    /// Sends SIGSTOP, and returns when every thread has stopped.
     pub(crate) fn freeze(&self) {
+        // A broker that froze with the lock of the Lease file would block every election.
+        let lock = std::fs::File::open(self.settings.lease.join("lease.lock")).ok();
+        lock.iter().for_each(|lock| lock.lock().unwrap());
         self.signal(Signal::STOP);
         await_true("the process has stopped", || {
             let tasks = std::fs::read_dir(format!("/proc/{}/task", self.pid())).unwrap();
