@@ -9,6 +9,10 @@ use crate::{OWN_ALGORITHM, export};
 const LINK_KEYS: [&str; 4] =
     ["federation-upstream", "federation-upstream-pattern", "federation-upstream-set", "proxy-upstream"];
 
+/// RabbitMQ has these in every virtual host, and creates no other queue or exchange whose name starts with `amq.`.
+const STANDARD_EXCHANGES: [&str; 6] =
+    ["amq.direct", "amq.fanout", "amq.headers", "amq.match", "amq.rabbitmq.trace", "amq.topic"];
+
 /// Returns the file, and one sentence for each thing that the administrator must set again in RabbitMQ.
 ///
 /// Links are left out: their passwords are redacted, and they would start there while they still run here.
@@ -16,6 +20,7 @@ pub fn export_for_rabbitmq(mut definitions: Definitions) -> (Value, Vec<String>)
     let links = std::mem::take(&mut definitions.parameters).into_iter();
     let mut notes: Vec<_> =
         links.map(|it| format!("left out {} '{}' in vhost '{}'", it.component, it.name, it.vhost)).collect();
+    remove_reserved(&mut definitions, &mut notes);
     let mut file = export(definitions);
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     for user in file["users"].as_array().into_iter().flatten() {
@@ -42,4 +47,49 @@ pub fn export_for_rabbitmq(mut definitions: Definitions) -> (Value, Vec<String>)
         }
     }
     (file, notes)
+}
+
+/// Removes the bridges of proxies, server-named queues and Understudy's own exchanges, with their bindings.
+fn remove_reserved(definitions: &mut Definitions, notes: &mut Vec<String>) {
+    let is_reserved =
+        |name: &[u8]| name.starts_with(b"amq.") && !STANDARD_EXCHANGES.iter().any(|it| it.as_bytes() == name);
+    let text = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
+    definitions.exchanges.retain(|it| !is_reserved(&it.name));
+    for queue in definitions.queues.extract_if(.., |it| is_reserved(&it.name)) {
+        notes.push(format!("left out queue '{}' in vhost '{}'", text(&queue.name), queue.vhost));
+    }
+    for it in definitions.bindings.extract_if(.., |it| is_reserved(&it.source) || is_reserved(&it.destination)) {
+        let (source, destination) = (text(&it.source), text(&it.destination));
+        notes.push(format!("left out the binding from '{source}' to '{destination}' in vhost '{}'", it.vhost));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use understudy_proto::{BindingDefinition, ExchangeDefinition, QueueDefinition};
+
+    use super::*;
+
+    #[test]
+    fn objects_with_reserved_names_are_left_out_with_their_bindings() {
+        const BRIDGE: &str = "amq.proxy.0000000000000000.far";
+        let queue = |name: &'static str| QueueDefinition { name: name.into(), ..Default::default() };
+        let binding = |(source, destination): (&'static str, &'static str)| BindingDefinition {
+            source: source.into(),
+            destination: destination.into(),
+            to_queue: true,
+            ..Default::default()
+        };
+        let bindings = [(BRIDGE, "q"), ("amq.topic", BRIDGE), ("amq.topic", "amq.gen-1"), ("amq.topic", "q")];
+        let (file, notes) = export_for_rabbitmq(Definitions {
+            exchanges: vec![ExchangeDefinition { name: BRIDGE.into(), ..Default::default() }],
+            queues: ["q", BRIDGE, "amq.gen-1"].map(queue).into(),
+            bindings: bindings.map(binding).into(),
+            ..Default::default()
+        });
+        let count = |section: &str| file[section].as_array().unwrap().len();
+        assert_eq!([count("exchanges"), count("queues"), count("bindings")], [0, 1, 1], "{file}");
+        assert_eq!((&file["queues"][0]["name"], &file["bindings"][0]["source"]), (&"q".into(), &"amq.topic".into()));
+        assert_eq!(notes.len(), 5, "{notes:?}");
+    }
 }
