@@ -17,7 +17,7 @@ use understudy_net::timer::Timer;
 use understudy_protocol::{ChannelId, ClientConfig, FieldTable, FieldValue, MethodId, ReplyCode, ServerConnection};
 
 use self::routes::{Refusal, Routes};
-use super::{Amqp, part};
+use super::{Amqp, RELAY_LOST, part};
 use crate::links::{Socket, dial};
 
 /// Marks a proxy's connection to its upstream. That does not proxy it again, so proxies cannot form a cycle.
@@ -51,6 +51,7 @@ pub(super) async fn serve(
     client: Socket,
     home: DuplexStream,
     info: ConnectionInfo,
+    is_relayed: bool,
 ) {
     let defaults = ClientConfig::default();
     let capabilities = capabilities_for(&protocol, &defaults);
@@ -80,6 +81,10 @@ pub(super) async fn serve(
             break;
         }
         poll_fn(|context| driver.poll_progress(context)).await;
+        // Without a close, the brokers do not count the client's deliveries against their limits.
+        if is_relayed && driver.client.error() == Some(RELAY_LOST) {
+            return;
+        }
     }
     drop(driver.sockets);
     let (mut reading, mut writing) = tokio::io::split(driver.client.into_stream());

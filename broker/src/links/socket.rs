@@ -53,16 +53,22 @@ pub(crate) struct Socket {
     unflushed: bool,
     cannot_write: bool,
     has_ended: bool,
+    /// The first error of a read or a write.
+    error: Option<std::io::ErrorKind>,
 }
 
 impl Socket {
     /// `buffer` has what was already read from the stream.
     pub(crate) fn new(stream: impl Stream + 'static, buffer: ReadBuffer) -> Self {
-        Self { stream: Box::new(stream), buffer, unflushed: false, cannot_write: false, has_ended: false }
+        Self { stream: Box::new(stream), buffer, unflushed: false, cannot_write: false, has_ended: false, error: None }
     }
 
     pub(crate) fn into_stream(self) -> Box<dyn Stream> {
         self.stream
+    }
+
+    pub(crate) fn error(&self) -> Option<std::io::ErrorKind> {
+        self.error
     }
 
     pub(crate) fn has_output(&self, machine: &mut impl Machine) -> bool {
@@ -82,6 +88,7 @@ impl Socket {
             && let Poll::Ready(written) = pin!(write_some(&mut self.stream, machine.output())).poll(context)
         {
             (self.cannot_write, self.unflushed) = (written.is_err(), matches!(written, Ok(Written::Some)));
+            self.error = self.error.or(written.err().map(|error| error.kind()));
             progress = true;
         }
         // After a failed write, the peer's last words are read whatever the caller's flow control says.
@@ -91,8 +98,9 @@ impl Socket {
             match read {
                 Poll::Pending => return progress,
                 Poll::Ready(Ok(1..)) => machine.handle_bytes(now, self.buffer.bytes()),
-                Poll::Ready(_) => {
+                Poll::Ready(end) => {
                     self.has_ended = true;
+                    self.error = self.error.or(end.err().map(|error| error.kind()));
                     machine.handle_eof();
                 }
             }

@@ -76,8 +76,11 @@ fn a_shovel_with_a_full_destination_keeps_them() {
 #[test]
 fn the_end_of_a_backup_that_proxies_their_consumer_keeps_them() {
     let ends: [fn(&mut Broker); 2] = [|backup| backup.terminate(), Broker::kill];
-    for end in ends {
+    for (end, has_proxies) in ends.into_iter().flat_map(|end| [(end, false), (end, true)]) {
         let mut cluster = Cluster::start();
+        if has_proxies {
+            cluster.understudy(&["policy", "set", "far", "^far", r#"{"proxy-upstream":"up"}"#]).unwrap();
+        }
         let (primary, backup) = (cluster.primary(), (cluster.primary() + 1) % 3);
         let _holder = hold_last_deliveries(Client::guest(cluster.brokers[backup].amqp()));
         cluster.brokers[primary].await_metric("messages_unacknowledged", MESSAGES);

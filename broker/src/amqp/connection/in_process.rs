@@ -62,9 +62,10 @@ impl Connection {
     pub(super) async fn serve_by_proxy(self, client: Socket, vhost: ShortStr) {
         let Self { amqp, peer, protocol, user, account, proof, mechanism, .. } = self;
         amqp.metrics.connections.dec();
+        let is_relayed = peer.via.is_some();
         let home = Self::new(amqp.clone(), peer).start_as(user.clone(), account, proof, mechanism);
         let info = ConnectionInfo { user, account, vhost, consumer_cancel_notify: true };
-        proxy::serve(amqp, protocol, client, home, info).await;
+        proxy::serve(amqp, protocol, client, home, info, is_relayed).await;
     }
 
     fn start_as(mut self, user: String, account: Account, proof: Proof, mechanism: Mechanism) -> DuplexStream {
