@@ -81,6 +81,19 @@ fn a_higher_priority_takes_over_a_quorum_queue_once_the_active_consumer_has_sett
 }
 
 #[test]
+fn a_higher_priority_that_arrives_while_a_cancelled_consumer_settles_is_next() {
+    let conversation = |pair: &mut Pair| {
+        pair.say(0, 1, [declare_single("quorum"), consume_with_priority(0)]);
+        pair.say(1, 1, [consume_with_priority(9), publish("q", "a")]);
+        pair.say(1, 1, [cancel()]);
+        pair.say(2, 1, [consume_with_priority(5)]);
+        pair.say(1, 1, [ack(1, false)]);
+        vec![offer(pair, "b")]
+    };
+    check(3, conversation, &expect!["[\"\", \"\", \"1 is b\"]\nqueues: q 0/1\n"]);
+}
+
+#[test]
 fn the_next_consumer_waits_for_the_messages_of_a_cancelled_one_and_not_for_a_get() {
     let conversation = |pair: &mut Pair| {
         pair.say(0, 1, [declare_single("classic"), publish("q", "got"), get("q", false)]);

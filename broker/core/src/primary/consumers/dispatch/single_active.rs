@@ -97,6 +97,12 @@ impl Consumers {
                     return true;
                 }
             }
+            Some(SingleActive::Draining) if rules.is_quorum => {
+                let priority = |id: ConsumerId| self.by_id.get(&id).map(|it| it.spec.priority);
+                if let Some(line) = self.queues.get_mut(&queue) {
+                    line.successor.take_if(|successor| priority(*successor) < priority(id));
+                }
+            }
             Some(SingleActive::Active(_) | SingleActive::Draining) => {}
         }
         false
