@@ -5,9 +5,17 @@ use understudy_proto::Definitions;
 
 use crate::{OWN_ALGORITHM, export};
 
-/// Policy keys that start links. RabbitMQ knows no proxies, and federation only with its plugin.
-const LINK_KEYS: [&str; 4] =
-    ["federation-upstream", "federation-upstream-pattern", "federation-upstream-set", "proxy-upstream"];
+/// Policy keys that RabbitMQ does not know, or only with its federation plugin.
+const OWN_KEYS: [&str; 5] = [
+    "federation-upstream",
+    "federation-upstream-pattern",
+    "federation-upstream-set",
+    "proxy-upstream",
+    "understudy-replicate",
+];
+
+/// Links collect messages in queues and exchanges with these names. Without the links, they would only fill.
+const LINK_PREFIXES: [&str; 3] = ["federation: ", "proxy: ", "shovel: "];
 
 /// RabbitMQ has these in every virtual host, and creates no other queue or exchange whose name starts with `amq.`.
 const STANDARD_EXCHANGES: [&str; 6] =
@@ -32,8 +40,11 @@ pub fn export_for_rabbitmq(mut definitions: Definitions) -> (Value, Vec<String>)
         policies.retain_mut(|policy| {
             let subject = format!("policy '{}' in vhost '{}'", text(&policy["name"]), text(&policy["vhost"]));
             let Some(keys) = policy["definition"].as_object_mut() else { return true };
-            for key in LINK_KEYS.into_iter().filter(|key| keys.remove(*key).is_some()) {
+            for key in OWN_KEYS.into_iter().filter(|key| keys.remove(*key).is_some()) {
                 notes.push(format!("left out the key {key} of {subject}"));
+            }
+            if keys.is_empty() {
+                notes.push(format!("left out {subject}; a policy of lower priority may now apply in its place"));
             }
             !keys.is_empty()
         });
@@ -49,12 +60,16 @@ pub fn export_for_rabbitmq(mut definitions: Definitions) -> (Value, Vec<String>)
     (file, notes)
 }
 
-/// Removes the bridges of proxies, server-named queues and Understudy's own exchanges, with their bindings.
+/// Removes server-named queues and the queues and exchanges that the broker has made, with their bindings.
 fn remove_reserved(definitions: &mut Definitions, notes: &mut Vec<String>) {
-    let is_reserved =
-        |name: &[u8]| name.starts_with(b"amq.") && !STANDARD_EXCHANGES.iter().any(|it| it.as_bytes() == name);
+    let is_reserved = |name: &[u8]| {
+        LINK_PREFIXES.iter().chain(&["amq."]).any(|prefix| name.starts_with(prefix.as_bytes()))
+            && !STANDARD_EXCHANGES.iter().any(|it| it.as_bytes() == name)
+    };
     let text = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
-    definitions.exchanges.retain(|it| !is_reserved(&it.name));
+    for exchange in definitions.exchanges.extract_if(.., |it| is_reserved(&it.name)) {
+        notes.push(format!("left out exchange '{}' in vhost '{}'", text(&exchange.name), exchange.vhost));
+    }
     for queue in definitions.queues.extract_if(.., |it| is_reserved(&it.name)) {
         notes.push(format!("left out queue '{}' in vhost '{}'", text(&queue.name), queue.vhost));
     }
@@ -83,13 +98,13 @@ mod tests {
         let bindings = [(BRIDGE, "q"), ("amq.topic", BRIDGE), ("amq.topic", "amq.gen-1"), ("amq.topic", "q")];
         let (file, notes) = export_for_rabbitmq(Definitions {
             exchanges: vec![ExchangeDefinition { name: BRIDGE.into(), ..Default::default() }],
-            queues: ["q", BRIDGE, "amq.gen-1"].map(queue).into(),
+            queues: ["q", BRIDGE, "amq.gen-1", "shovel: out"].map(queue).into(),
             bindings: bindings.map(binding).into(),
             ..Default::default()
         });
         let count = |section: &str| file[section].as_array().unwrap().len();
         assert_eq!([count("exchanges"), count("queues"), count("bindings")], [0, 1, 1], "{file}");
         assert_eq!((&file["queues"][0]["name"], &file["bindings"][0]["source"]), (&"q".into(), &"amq.topic".into()));
-        assert_eq!(notes.len(), 5, "{notes:?}");
+        assert_eq!(notes.len(), 7, "{notes:?}");
     }
 }
