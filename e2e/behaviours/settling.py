@@ -194,10 +194,10 @@ def a_quorum_queue_counts_returns(b):
     equal(counts(b, durable=True, x_queue_type="quorum"), [None, ("l", 1), ("l", 2)])
 
 
-@behaviour(differs="every queue counts returns; RabbitMQ's classic queues do not")
-def a_classic_queue_counts_returns(b):
-    """x-delivery-count."""
-    equal(counts(b), b.either([None, ("l", 1), ("l", 2)], [None, None, None]))
+@behaviour
+def a_classic_queue_does_not_count_returns(b):
+    """No x-delivery-count."""
+    equal(counts(b), [None, None, None])
 
 
 @behaviour

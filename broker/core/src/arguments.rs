@@ -41,6 +41,8 @@ const NOT_COMPARED: [&str; 2] = [CONSUMER_TIMEOUT, "x-queue-master-locator"];
 const CONSUMER_ARGUMENTS: [(&str, Check); 2] = [(PRIORITY, check_int), ("x-cancel-on-ha-failover", check_bool)];
 
 pub(crate) const QUEUE_TYPE: &str = "x-queue-type";
+/// RabbitMQ takes it for classic, and writes it into its exports.
+const UNDEFINED_TYPE: &str = "undefined";
 pub(crate) const ALTERNATE_EXCHANGE: &str = "alternate-exchange";
 pub(crate) const REPLICATE: &str = "x-understudy-replicate";
 const PRIORITY: &str = "x-priority";
@@ -142,10 +144,12 @@ pub(crate) fn assert_equivalent(
     object: &str,
 ) -> Result<(), Failure> {
     let (received, current) = (received.get(name), current.get(name));
+    let is_classic =
+        |value: &FieldValue| name == QUEUE_TYPE && matches!(value.as_str(), Some("classic" | UNDEFINED_TYPE));
     let same = match (received, current) {
-        (Some(received), Some(current)) => same_value(received, current),
+        (Some(received), Some(current)) => same_value(received, current) || is_classic(received) && is_classic(current),
         // A queue without a type is a classic one.
-        (Some(given), None) => name == QUEUE_TYPE && given.as_str() == Some("classic"),
+        (Some(given), None) => is_classic(given),
         // A declaration without a type matches either type, so a change of the virtual host's default breaks no client.
         (None, Some(_)) => name == QUEUE_TYPE,
         (None, None) => true,
@@ -323,7 +327,7 @@ fn check_queue_version(value: &FieldValue, _: &FieldTable) -> Result<(), String>
 
 fn check_queue_type(value: &FieldValue, _: &FieldTable) -> Result<(), String> {
     match text(value)? {
-        "classic" | "quorum" | "stream" => Ok(()),
+        "classic" | "quorum" | "stream" | UNDEFINED_TYPE => Ok(()),
         other => Err(format!("\"unsupported queue type '{other}'\"")),
     }
 }

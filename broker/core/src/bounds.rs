@@ -141,6 +141,22 @@ pub const MAX_POLICIES: usize = 1000;
 /// The encoded definition of one policy, in bytes.
 pub const MAX_POLICY_BYTES: usize = 1 << 14;
 
+/// Values in the definition of a new policy, including nested ones. Describing a queue copies them.
+pub const MAX_POLICY_VALUES: usize = 256;
+
+/// The estimated time to match one name in the worst case, for one new pattern and for all policies of a virtual host together.
+pub const MAX_MATCH_MICROSECONDS: usize = 40_000;
+
+/// The estimated memory of the compiled policy patterns of one virtual host: enough for the most policies with short patterns.
+pub const MAX_POLICY_PATTERN_BYTES: usize = 48 << 20;
+
+/// The estimated time for which one change of a policy may match names, beyond [`MATCH_MICROSECONDS_PER_NAME`] for each. Every
+/// replica does this in one step.
+pub const MAX_POLICY_CHANGE_MICROSECONDS: usize = 30_000;
+
+/// About what applying a policy to a queue costs anyway.
+pub const MATCH_MICROSECONDS_PER_NAME: usize = 3;
+
 /// The cluster version from which default queue types and global parameters are stored.
 pub const SETTINGS_SINCE: u32 = 4;
 

@@ -46,6 +46,38 @@ pub struct Definitions {
     pub parameters: Vec<(ShortStr, ParameterSpec)>,
 }
 
+/// Some definitions of one kind.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DefinitionSelection {
+    pub kind: DefinitionKind,
+    /// Only this virtual host, or what belongs to it.
+    pub vhost: Option<ShortStr>,
+    /// Only the user, policy or parameter of this name, or this user's permissions.
+    pub name: Option<ShortStr>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum DefinitionKind {
+    /// With their limits and default queue types.
+    Vhosts,
+    Users,
+    Permissions,
+    TopicPermissions,
+    /// Including operator policies.
+    Policies,
+    /// Shovels and upstreams.
+    Parameters,
+    GlobalParameters,
+}
+
+impl DefinitionSelection {
+    pub fn new(kind: DefinitionKind, vhost: Option<ShortStr>, name: Option<ShortStr>) -> Self {
+        Self { kind, vhost, name }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VhostDefinition {
     pub spec: VhostSpec,

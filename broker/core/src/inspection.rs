@@ -31,11 +31,74 @@ pub struct Traffic {
     pub acknowledged: u64,
 }
 
+/// The deliveries in [`Traffic`], by kind.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DeliveryCounts {
+    /// To consumers that acknowledge, and to the others.
+    pub delivered: u64,
+    pub delivered_no_ack: u64,
+    /// The same for `basic.get`.
+    pub got: u64,
+    pub got_no_ack: u64,
+    pub empty_gets: u64,
+    /// Those of the above that had the `redelivered` flag.
+    pub redelivered: u64,
+}
+
+/// What clients have done since this primary's promotion.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Activity {
+    pub connections_opened: u64,
+    pub connections_closed: u64,
+    pub channels_opened: u64,
+    pub channels_closed: u64,
+    /// Declarations by clients, whether or not the queue existed.
+    pub queues_declared: u64,
+    pub queues_created: u64,
+    pub queues_deleted: u64,
+    /// Publishes outside transactions, counted once for each queue that took them.
+    pub routed: u64,
+    pub unroutable_dropped: u64,
+    pub unroutable_returned: u64,
+    /// Publishes on channels in confirm mode, and those that have been confirmed.
+    pub confirms_requested: u64,
+    pub confirmed: u64,
+}
+
+/// The numbers of objects that a request may have to list. Bindings include some that are deleted and not yet freed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ObjectCounts {
+    pub queues: usize,
+    pub exchanges: usize,
+    pub bindings: usize,
+    /// Virtual hosts, users, permissions, policies and parameters.
+    pub settings: usize,
+    /// Connections, channels and sessions.
+    pub clients: usize,
+    pub consumers: usize,
+    /// Open channels that have published.
+    pub publishers: usize,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Handout {
+    Deliver,
+    DeliverNoAck,
+    Get,
+    GetNoAck,
+    EmptyGet,
+}
+
 /// Counts through a shared reference, because borrowing a queue mutably marks it as changed.
 #[derive(Debug, Default)]
 pub(crate) struct TrafficCounter {
     published: Cell<u64>,
-    delivered: Cell<u64>,
+    /// Indexed by [`Handout`].
+    handouts: [Cell<u64>; 5],
+    redelivered: Cell<u64>,
     acknowledged: Cell<u64>,
 }
 
@@ -44,18 +107,24 @@ impl TrafficCounter {
         self.published.update(|count| count + 1);
     }
 
-    pub(crate) fn note_delivered(&self) {
-        self.delivered.update(|count| count + 1);
+    pub(crate) fn note_handout(&self, kind: Handout, is_redelivered: bool) {
+        self.handouts[kind as usize].update(|count| count + 1);
+        self.redelivered.update(|count| count + u64::from(is_redelivered));
     }
 
     pub(crate) fn note_acknowledged(&self) {
         self.acknowledged.update(|count| count + 1);
     }
 
+    pub(crate) fn deliveries(&self) -> DeliveryCounts {
+        let [delivered, delivered_no_ack, got, got_no_ack, empty_gets] = self.handouts.each_ref().map(Cell::get);
+        DeliveryCounts { delivered, delivered_no_ack, got, got_no_ack, empty_gets, redelivered: self.redelivered.get() }
+    }
+
     pub(crate) fn read(&self) -> Traffic {
         Traffic {
             published: self.published.get(),
-            delivered: self.delivered.get(),
+            delivered: self.handouts[..Handout::EmptyGet as usize].iter().map(Cell::get).sum(),
             acknowledged: self.acknowledged.get(),
         }
     }

@@ -119,15 +119,20 @@ pub use context::{AutoDeleteGrace, Time};
 pub use core::Core;
 pub use core::queue_filter::QueueFilter;
 pub use core::stats::{QueueStats, Stats};
-pub use definitions::{BindingDefinition, Definitions, Login, UserDefinition, VhostDefinition};
+pub use definitions::{
+    BindingDefinition, DefinitionKind, DefinitionSelection, Definitions, Login, UserDefinition, VhostDefinition,
+};
 pub use effect::{AmqpError, CloseOutcome, Effect, EffectKind, Load, Outputs, PartLoad, SessionEffect};
 pub use inspection::{
-    AppliedPolicies, ChannelDescription, ConnectionDescription, ConsumerDescription, ExchangeDescription,
-    FragmentDemand, QueueDescription, QueueFigures, SessionDescription, Traffic, UserAccess,
+    Activity, AppliedPolicies, ChannelDescription, ConnectionDescription, ConsumerDescription, DeliveryCounts,
+    ExchangeDescription, FragmentDemand, ObjectCounts, QueueDescription, QueueFigures, SessionDescription, Traffic,
+    UserAccess,
 };
 pub use move_command::{
     MoveCursor, MoveOutcome, MoveProgress, MoveRefusal, MoveReport, MoveRequest, MoveSelection, MoveTarget, SkipReason,
 };
+pub use policy::pattern::NameFilter;
+pub use policy::pcre::PatternKind;
 pub use primary::admin::browse::{BrowsePage, BrowsedMessage, MessageState};
 pub use primary::flows::announcement::Membership;
 pub use queue::image::SnapshotScope;

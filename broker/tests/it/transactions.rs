@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use understudy_protocol::{ClientConfig, FieldValue, tx};
+use understudy_protocol::{ClientConfig, FieldTable, FieldValue, tx};
 
 use crate::harness::{Client, Cluster, LOOK_AGAIN, await_true};
 
@@ -128,7 +128,7 @@ fn a_large_message_is_in_its_transaction_and_stays_there_across_a_failover() {
 fn how_often_a_message_came_back_survives_a_failover() {
     let mut cluster = Cluster::start();
     let mut client = cluster.client();
-    client.declare("work").unwrap();
+    client.declare_with("work", FieldTable::new().with("x-queue-type", "quorum")).unwrap();
     client.select_confirms();
     client.publish_confirmed("work", "1").unwrap();
     let counts = |client: &mut Client| {

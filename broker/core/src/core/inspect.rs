@@ -3,6 +3,8 @@
 //! A list is read in two steps, so that the caller can spread it over several turns: first all IDs, which is fast, then the
 //! descriptions of some. Objects that have disappeared in between are left out.
 
+use std::time::Duration;
+
 use understudy_protocol::MethodId;
 use understudy_record::{Binding, Destination, QueueId, SessionId, ShortStr};
 
@@ -11,10 +13,9 @@ use crate::core::Core;
 use crate::effect::AmqpError;
 use crate::error;
 use crate::inspection::{
-    ConnectionDescription, ConsumerDescription, ExchangeDescription, QueueDescription, QueueFigures,
-    SessionDescription, Traffic, UserAccess,
+    Activity, ConnectionDescription, ConsumerDescription, DeliveryCounts, ExchangeDescription, ObjectCounts,
+    QueueDescription, QueueFigures, SessionDescription, Traffic, UserAccess,
 };
-use crate::policy::selection::Target;
 use crate::primary::session::origin::ConsumerId;
 use crate::queue::Queue;
 use crate::routing::exchange::Exchange;
@@ -68,6 +69,31 @@ impl Core {
         self.primary().map(|primary| primary.traffic().read()).unwrap_or_default()
     }
 
+    pub fn deliveries(&self) -> DeliveryCounts {
+        self.primary().map(|primary| primary.traffic().deliveries()).unwrap_or_default()
+    }
+
+    pub fn activity(&self) -> Activity {
+        self.primary().map(|primary| primary.activity()).unwrap_or_default()
+    }
+
+    /// Visits every virtual host and channel.
+    pub fn object_counts(&self) -> ObjectCounts {
+        let (state, connections) = (self.state(), || self.primary().into_iter().flat_map(|it| it.sessions().iter()));
+        let sum = |count: fn(&Vhost) -> usize| state.vhosts().iter().map(count).sum::<usize>();
+        let channels = || connections().flat_map(|(_, connection)| connection.channels().values());
+        let accounts: usize = state.accounts().counts().iter().sum();
+        ObjectCounts {
+            queues: state.queues().len(),
+            exchanges: sum(|vhost| vhost.exchanges.len() + 1),
+            bindings: sum(Vhost::binding_count),
+            settings: accounts + sum(|vhost| 1 + vhost.policies.len()) + state.parameters().len(),
+            clients: connections().count() + channels().count() + state.session_table().len(),
+            consumers: self.primary().map_or(0, |primary| primary.consumers().len()),
+            publishers: channels().filter(|channel| channel.has_published).count(),
+        }
+    }
+
     // ---- queues
 
     /// Of one virtual host or of all, in no particular order.
@@ -97,14 +123,23 @@ impl Core {
         })
     }
 
+    pub fn queue_deliveries(&self, id: QueueId) -> Option<DeliveryCounts> {
+        Some(self.visible_queue(id)?.traffic.deliveries())
+    }
+
+    /// How long a consumer of this queue may leave a delivery unacknowledged. `None`: without limit.
+    pub fn consumer_timeout(&self, vhost: &ShortStr, name: &ShortStr) -> Option<Duration> {
+        let own = self.find_queue(vhost, name).and_then(|id| self.state().queue(id)?.rules.consumer_timeout);
+        own.map(Duration::from_millis).or(self.shared().1.consumer_timeout)
+    }
+
     pub fn describe_queue(&self, id: QueueId) -> Option<QueueDescription> {
         let queue = self.visible_queue(id)?;
-        let target = if queue.rules.is_quorum { Target::Quorum } else { Target::Classic };
         Some(QueueDescription {
             figures: self.queue_figures(id)?,
             spec: queue.spec.clone(),
             is_quorum: queue.rules.is_quorum,
-            policies: self.state().vhost(queue.vhost).policies.of(target, &queue.spec.name).describe(),
+            policies: queue.policies.settings().describe(),
             owner: self.primary().and_then(|primary| primary.sessions().owner(id)),
         })
     }
@@ -124,7 +159,7 @@ impl Core {
     pub fn describe_exchange(&self, vhost: &ShortStr, name: &ShortStr) -> Option<ExchangeDescription> {
         let here = self.state().vhosts().named(vhost)?;
         let exchange = here.exchanges.get(name).filter(|exchange| self.is_visible(exchange))?;
-        let policies = here.policies.of(Target::Exchange, name).describe();
+        let policies = exchange.policies().settings().describe();
         Some(ExchangeDescription { vhost: vhost.clone(), spec: exchange.spec.clone(), policies })
     }
 

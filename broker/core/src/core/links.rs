@@ -93,12 +93,12 @@ impl Core {
     /// The upstream of a proxy queue. `None` if no policy names one, or a local queue has this name.
     pub fn queue_proxy(&self, vhost: &ShortStr, name: &ShortStr) -> Option<&str> {
         let here = self.state().vhosts().named(vhost).filter(|it| !it.names.contains_key(name))?;
-        here.policies.proxy_upstream(Target::Classic, name)
+        self.state().proxy_upstream(here.id, Target::Classic, name)
     }
 
     /// The upstream of a proxy exchange. `None` if no policy names one, or a local exchange has this name.
     pub fn exchange_proxy(&self, vhost: &ShortStr, name: &ShortStr) -> Option<&str> {
         let here = self.state().vhosts().named(vhost).filter(|it| !it.exchanges.contains_key(name))?;
-        here.policies.proxy_upstream(Target::Exchange, name)
+        self.state().proxy_upstream(here.id, Target::Exchange, name)
     }
 }

@@ -4,8 +4,10 @@
 pub(crate) mod delayed;
 mod group;
 pub(crate) mod inspect;
+mod line_endings;
 mod links;
 pub(crate) mod message_tools;
+mod patterns;
 pub(crate) mod queue_filter;
 pub(crate) mod serving;
 pub(crate) mod snapshots;
@@ -159,6 +161,11 @@ impl Core {
     /// With `false`, a transient message is replicated only if its header or its queue asks for that. Default: `true`.
     pub fn set_replicate_transient(&mut self, replicate: bool) {
         self.cx_mut().replicates_transient = replicate;
+    }
+
+    /// With `false`, deliveries from a classic queue without a delivery limit report a count of 0, as in RabbitMQ. Default: `true`.
+    pub fn set_report_all_delivery_counts(&mut self, report: bool) {
+        self.cx_mut().reports_all_counts = report;
     }
 
     /// With `true`, [`Self::handle_received`] releases the confirms of transient messages. Default: `false`.

@@ -1,22 +1,25 @@
 //! Chooses queues by name, for a standby that copies the messages of only some of them.
 
+use std::sync::Arc;
+
 use understudy_record::{QueueId, ShortStr};
 
 use crate::core::Core;
 use crate::policy::pattern::Regex;
+use crate::work::Work;
 
 /// Regular expressions for the names of queues and of their virtual hosts. Both must match, anywhere in the name.
 #[derive(Clone, Debug)]
 pub struct QueueFilter {
-    queues: Regex,
-    vhosts: Regex,
+    queues: Arc<Regex>,
+    vhosts: Arc<Regex>,
 }
 
 impl QueueFilter {
     /// # Errors
     /// If a pattern is not a regular expression, with the reason.
     pub fn new(queues: &str, vhosts: &str) -> Result<Self, String> {
-        Ok(Self { queues: Regex::new(queues)?, vhosts: Regex::new(vhosts)? })
+        Ok(Self { queues: Regex::new(queues)?.into(), vhosts: Regex::new(vhosts)?.into() })
     }
 }
 
@@ -38,8 +41,5 @@ impl Core {
 
 /// A name on which the backtracking engine gives up counts as a match, so that no wanted message is left out.
 fn may_match(regex: &Regex, name: &ShortStr) -> bool {
-    match regex {
-        Regex::Linear(regex) => regex.is_match(name.as_bytes()),
-        Regex::Backtracking(regex) => regex.is_match(name.as_bytes()).unwrap_or(true),
-    }
+    regex.try_match(name.as_bytes(), &Work::default()).unwrap_or(true)
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use understudy_record::{Index, QueueId, ShortStr};
 
 use crate::core::Core;
-use crate::definitions::{Definitions, Login};
+use crate::definitions::{DefinitionSelection, Definitions, Login};
 use crate::primary::Primary;
 use crate::queue::Queue;
 
@@ -136,6 +136,11 @@ impl Core {
     /// `topology`: with exchanges, queues and bindings. Visits everything that it returns.
     pub fn definitions(&self, topology: bool) -> Definitions {
         self.state().definitions(topology)
+    }
+
+    /// The selected definitions, and whether the built-in `guest` exists. Visits about as much as it returns.
+    pub fn select_definitions(&self, selection: &DefinitionSelection) -> Definitions {
+        self.state().select_definitions(selection)
     }
 
     /// The users who may log in, with the version of that list. `None` if it is still at `version`.

@@ -4,6 +4,7 @@ use understudy_protocol::{FieldTable, FieldValue};
 use understudy_record::ShortStr;
 
 use crate::arguments::{DEAD_LETTER_STRATEGIES, Overflow, REPLICATE, replicate_named};
+use crate::bounds::MAX_POLICY_VALUES;
 
 pub(crate) const ALTERNATE_EXCHANGE: &str = "alternate-exchange";
 pub(crate) const CONSUMER_TIMEOUT: &str = "consumer-timeout";
@@ -93,6 +94,9 @@ pub(crate) fn check_definition(definition: &FieldTable, operator: bool) -> Resul
     if definition.is_empty() {
         return Err("no policy provided".to_owned());
     }
+    if definition.iter().map(|(_, value)| count_values(value)).sum::<usize>() > MAX_POLICY_VALUES {
+        return Err(format!("the definition has more than {MAX_POLICY_VALUES} values"));
+    }
     let (mut unknown, mut wrong) = (Vec::new(), None);
     for (name, value) in definition.iter() {
         let key = std::str::from_utf8(name.as_bytes()).unwrap_or_default();
@@ -127,6 +131,14 @@ pub(crate) fn check_definition(definition: &FieldTable, operator: bool) -> Resul
         Some(why) => Err(why),
         None if !unknown.is_empty() => Err(format!("[{}] are not recognised policy settings", unknown.join(","))),
         None => Ok(()),
+    }
+}
+
+fn count_values(value: &FieldValue) -> usize {
+    1 + match value {
+        FieldValue::Array(values) => values.iter().map(count_values).sum(),
+        FieldValue::Table(table) => table.iter().map(|(_, value)| count_values(value)).sum(),
+        _ => 0,
     }
 }
 

@@ -52,6 +52,7 @@ mod tests {
 
     use super::*;
     use crate::policy::pattern::Regex;
+    use crate::work::Work;
 
     #[test]
     fn takes_the_literal_start_of_an_anchored_pattern() {
@@ -86,7 +87,7 @@ mod tests {
         ) {
             if let Ok(regex) = Regex::new(&pattern) {
                 let prefix = literal_prefix(&pattern);
-                prop_assert!(names.iter().all(|name| !regex.is_match(name.as_bytes()) || name.starts_with(&prefix)));
+                prop_assert!(names.iter().all(|name| !regex.is_match(name.as_bytes(), &Work::default()) || name.starts_with(&prefix)));
             }
         }
     }

@@ -3,65 +3,203 @@
 //! A pattern runs on the linear-time engine if possible. Look-around and back-references need the backtracking engine,
 //! which gives up after a fixed number of steps. The name then does not match: a permission is denied and a policy does
 //! not apply. Steps are counted, not timed, so all replicas agree.
+//!
+//! A new pattern has stricter limits than a stored one, which must keep the meaning that it had in earlier releases.
 
-use crate::bounds::LOOK_AROUND_SINCE;
+use std::sync::OnceLock;
 
-/// The memory limit for one compiled pattern: enough for thousands of alternatives.
-const MAX_COMPILED_BYTES: usize = 1 << 20;
+use fancy_regex::{BytesMode, Expr};
+use understudy_record::ShortStr;
 
-/// Backtracking steps per name: a few milliseconds, and three times the cost of a quadratic pattern on the longest
-/// name.
-const MAX_BACKTRACKING_STEPS: usize = 100_000;
+use crate::bounds::{LOOK_AROUND_SINCE, MAX_MATCH_MICROSECONDS, MAX_TEXT_BYTES};
+use crate::policy::pattern_cost::{Cost, caseless_classes, delegates, expands_beyond};
+use crate::work::Work;
 
-#[derive(Clone, Debug)]
-pub(crate) enum Regex {
-    Linear(regex::bytes::Regex),
-    Backtracking(Box<fancy_regex::Regex>),
+/// The engines report neither their size nor their steps, so both are measured by raising a limit until it suffices.
+/// The last size is enough for thousands of alternatives.
+const SIZE_LIMITS: [usize; 4] = [4 << 10, 32 << 10, 256 << 10, 1 << 20];
+
+/// The last is a few milliseconds, and three times the cost of a quadratic pattern on the longest name.
+const STEP_LIMITS: [usize; 4] = [4, 64, 2048, 100_000];
+
+/// A pattern needs its size for each direction of search, and a cache of states for each.
+const MEMORY_PER_SIZE: usize = 6;
+
+/// The size limits of all parts of a new backtracking pattern together.
+const MAX_DELEGATED_BYTES: usize = 2 << 20;
+
+/// Nodes of a stored pattern after the expansion of its subroutine calls, each of which may take some KiB.
+const MAX_EXPANDED_NODES: usize = 5000;
+
+/// Classes of a new pattern that ignore case and may contain all of Unicode.
+const MAX_CASELESS_CLASSES: usize = 4;
+
+const NO_RECURSION: &str = "recursion and subroutine calls are not supported";
+
+#[derive(Debug)]
+pub(crate) struct Regex {
+    engine: Engine,
+    cost: Cost,
+    memory_bytes: usize,
 }
 
+#[derive(Debug)]
+enum Engine {
+    Linear(regex::bytes::Regex),
+    Backtracking(Box<Backtracking>),
+}
+
+#[derive(Debug)]
+struct Backtracking {
+    text: String,
+    mode: BytesMode,
+    size_limit: usize,
+    /// One for each of [`STEP_LIMITS`], compiled when it is first needed.
+    programs: [OnceLock<Option<fancy_regex::Regex>>; STEP_LIMITS.len()],
+}
+
+/// A pattern that selects names from a list. It has the limits of a new permission.
+#[derive(Debug)]
+pub struct NameFilter(Regex);
+
 impl Regex {
-    /// Matches bytes where the pattern allows it, and characters otherwise.
+    /// Compiles a stored pattern. It matches bytes where the pattern allows it, and characters otherwise.
     pub(crate) fn new(text: &str) -> Result<Self, String> {
-        let build =
-            |unicode| regex::bytes::RegexBuilder::new(text).unicode(unicode).size_limit(MAX_COMPILED_BYTES).build();
-        match build(false).or_else(|_| build(true)) {
-            Ok(regex) => Ok(Self::Linear(regex)),
-            // The linear engine has no error codes. It rejects look-around and back-references with this text.
-            Err(error) if error.to_string().ends_with("not supported") => Self::backtracking(text),
-            Err(error) => Err(error.to_string()),
-        }
+        Self::compile(text, false)
     }
 
-    fn backtracking(text: &str) -> Result<Self, String> {
-        let build = |mode| {
-            fancy_regex::RegexBuilder::new(text)
-                .bytes_mode(mode)
-                .backtrack_limit(MAX_BACKTRACKING_STEPS)
-                .delegate_size_limit(MAX_COMPILED_BYTES)
-                .build()
-                .map_err(|error| error.to_string())
-        };
-        let regex = build(fancy_regex::BytesMode::Ascii).or_else(|_| build(fancy_regex::BytesMode::UnicodeBytes))?;
-        Ok(Self::Backtracking(Box::new(regex)))
+    pub(crate) fn is_linear(&self) -> bool {
+        matches!(self.engine, Engine::Linear(_))
     }
 
-    pub(crate) fn is_match(&self, name: &[u8]) -> bool {
-        match self {
-            Self::Linear(regex) => regex.is_match(name),
-            Self::Backtracking(regex) => regex.is_match(name).unwrap_or(false),
+    /// An estimate, including the caches that matching fills.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.memory_bytes
+    }
+
+    /// An estimate for the most expensive name.
+    pub(crate) fn worst_case_ns(&self) -> usize {
+        self.cost.nanoseconds(ShortStr::MAX_BYTES, STEP_LIMITS[STEP_LIMITS.len() - 1])
+    }
+
+    /// The units of [`Work`] that compiling it took.
+    pub(crate) fn compile_work(&self) -> usize {
+        self.memory_bytes / 256
+    }
+
+    pub(crate) fn is_match(&self, name: &[u8], work: &Work) -> bool {
+        self.try_match(name, work).unwrap_or(false)
+    }
+
+    /// `None` if the backtracking engine gives up. Adds one unit to `work` for each estimated microsecond.
+    pub(crate) fn try_match(&self, name: &[u8], work: &Work) -> Option<bool> {
+        let count = |steps| work.add(self.cost.nanoseconds(name.len(), steps) / 1000);
+        match &self.engine {
+            Engine::Linear(regex) => {
+                count(0);
+                Some(regex.is_match(name))
+            }
+            Engine::Backtracking(engine) => engine.programs.iter().zip(STEP_LIMITS).find_map(|(program, steps)| {
+                count(steps);
+                let build = || build_backtracking(&engine.text, engine.mode, engine.size_limit, steps).ok();
+                program.get_or_init(build).as_ref()?.is_match(name).ok()
+            }),
         }
     }
 
     /// Older replicas would treat a backtracking pattern as one that matches nothing.
     pub(crate) fn check_version(&self, cluster_version: u32) -> Result<(), String> {
-        match self {
-            Self::Backtracking(_) if cluster_version < LOOK_AROUND_SINCE => Err(format!(
-                "look-around and back-references need cluster version {LOOK_AROUND_SINCE}, and this cluster is at version \
-                 {cluster_version}; upgrade all replicas first"
-            )),
-            _ => Ok(()),
+        if self.is_linear() || cluster_version >= LOOK_AROUND_SINCE {
+            return Ok(());
+        }
+        Err(format!(
+            "look-around and back-references need cluster version {LOOK_AROUND_SINCE}, and this cluster is at version \
+             {cluster_version}; upgrade all replicas first"
+        ))
+    }
+
+    fn compile(text: &str, is_new: bool) -> Result<Self, String> {
+        let tree = Expr::parse_tree(text).map(|tree| tree.expr).map_err(|error| error.to_string());
+        let caseless = tree.as_ref().map_or_else(|_| text.matches('[').count(), caseless_classes);
+        if is_new && caseless > MAX_CASELESS_CLASSES && may_be_unicode(text) {
+            return Err(format!("more than {MAX_CASELESS_CLASSES} classes ignore case in a pattern that uses Unicode"));
+        }
+        let linear = build_linear(text, false).or_else(|error| match error {
+            regex::Error::CompiledTooBig(_) => Err(error),
+            _ => build_linear(text, true),
+        });
+        match linear {
+            Ok((regex, size)) => {
+                let cost = Cost::linear(tree.as_ref().ok(), text);
+                Self { engine: Engine::Linear(regex), cost, memory_bytes: MEMORY_PER_SIZE * size }.limited(is_new)
+            }
+            // The linear engine has no error codes. It rejects look-around and back-references with this text.
+            Err(error) if error.to_string().ends_with("not supported") => Self::backtracking(text, &tree?, is_new),
+            Err(_) if tree.is_ok_and(|tree| has_calls(&tree)) => Err(NO_RECURSION.to_owned()),
+            Err(error) => Err(error.to_string()),
         }
     }
+
+    fn backtracking(text: &str, tree: &Expr, is_new: bool) -> Result<Self, String> {
+        if has_calls(tree) && (is_new || expands_beyond(tree, MAX_EXPANDED_NODES)) {
+            return Err(NO_RECURSION.to_owned());
+        }
+        let (cost, parts) = (Cost::backtracking(tree), 1 + delegates(tree));
+        if is_new {
+            check_time(cost.nanoseconds(ShortStr::MAX_BYTES, STEP_LIMITS[STEP_LIMITS.len() - 1]))?;
+        }
+        let mut cause = "the pattern has too many classes and look-arounds".to_owned();
+        for mode in [BytesMode::Ascii, BytesMode::UnicodeBytes] {
+            for size_limit in SIZE_LIMITS.into_iter().filter(|size| !is_new || size * parts <= MAX_DELEGATED_BYTES) {
+                match build_backtracking(text, mode, size_limit, STEP_LIMITS[0]) {
+                    Ok(first) => {
+                        let programs = [Some(first).into(), OnceLock::new(), OnceLock::new(), OnceLock::new()];
+                        let engine = Box::new(Backtracking { text: text.to_owned(), mode, size_limit, programs });
+                        let memory_bytes = MEMORY_PER_SIZE * size_limit * parts;
+                        return Ok(Self { engine: Engine::Backtracking(engine), cost, memory_bytes });
+                    }
+                    Err(error) => cause = error.to_string(),
+                }
+            }
+        }
+        Err(cause)
+    }
+
+    fn limited(self, is_new: bool) -> Result<Self, String> {
+        if is_new { check_time(self.worst_case_ns()).map(|()| self) } else { Ok(self) }
+    }
+}
+
+impl NameFilter {
+    /// `text` is in the stored syntax.
+    ///
+    /// # Errors
+    /// If it is invalid, or exceeds a limit.
+    pub fn new(text: &str) -> Result<Self, String> {
+        if text.len() > MAX_TEXT_BYTES {
+            return Err(format!("the pattern is longer than {MAX_TEXT_BYTES} bytes"));
+        }
+        Regex::compile(text, true).map(Self).map_err(|error| pattern_error(&error).to_owned())
+    }
+
+    /// An estimate, including the caches that matching fills.
+    pub fn memory_bytes(&self) -> usize {
+        self.0.memory_bytes
+    }
+
+    /// Whether the name matches, and the estimated microseconds that this took. `None` if the engine gave up.
+    pub fn matches(&self, name: &[u8]) -> Option<(bool, usize)> {
+        let work = Work::default();
+        self.0.try_match(name, &work).map(|is_match| (is_match, work.units()))
+    }
+}
+
+/// Checks a pattern in the stored syntax before it is set. This can take some tens of milliseconds.
+///
+/// # Errors
+/// If it is invalid, or exceeds a limit for new patterns.
+pub(crate) fn check_new_pattern(text: &str) -> Result<(), String> {
+    NameFilter::new(text).map(drop)
 }
 
 /// Extracts the cause from a regex error. The preceding lines draw the pattern, which does not fit a one-line message.
@@ -69,9 +207,57 @@ pub(crate) fn pattern_error(error: &str) -> &str {
     error.rsplit_once("\nerror: ").map_or(error, |(_, cause)| cause)
 }
 
+/// Also returns the size limit that sufficed.
+fn build_linear(text: &str, unicode: bool) -> Result<(regex::bytes::Regex, usize), regex::Error> {
+    let build = |size| {
+        let regex =
+            regex::bytes::RegexBuilder::new(text).unicode(unicode).size_limit(size).dfa_size_limit(2 * size).build();
+        regex.map(|regex| (regex, size))
+    };
+    SIZE_LIMITS[1..].iter().fold(build(SIZE_LIMITS[0]), |built, size| match built {
+        Err(regex::Error::CompiledTooBig(_)) => build(*size),
+        built => built,
+    })
+}
+
+fn build_backtracking(
+    text: &str,
+    mode: BytesMode,
+    size: usize,
+    steps: usize,
+) -> fancy_regex::Result<fancy_regex::Regex> {
+    fancy_regex::RegexBuilder::new(text).bytes_mode(mode).backtrack_limit(steps).delegate_size_limit(size).build()
+}
+
+fn has_calls(tree: &Expr) -> bool {
+    tree.has_descendant_or_self(|it| matches!(it, Expr::SubroutineCall(_)))
+}
+
+fn may_be_unicode(text: &str) -> bool {
+    let sets_flag = |group: &str| group.chars().take_while(char::is_ascii_alphabetic).any(|flag| flag == 'u');
+    !text.is_ascii()
+        || [r"\x{", r"\u", r"\U"].iter().any(|it| text.contains(it))
+        || text.split("(?").skip(1).any(sets_flag)
+}
+
+fn check_time(nanoseconds: usize) -> Result<(), String> {
+    if nanoseconds / 1000 <= MAX_MATCH_MICROSECONDS {
+        return Ok(());
+    }
+    Err(format!(
+        "the pattern may take too long to match one name (the limit is {} ms); start it with ^, and use fewer repetitions \
+         before its look-arounds",
+        MAX_MATCH_MICROSECONDS / 1000
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn is_match(regex: &Regex, name: &[u8]) -> bool {
+        regex.is_match(name, &Work::default())
+    }
 
     #[test]
     fn look_around_and_back_references_match() {
@@ -84,20 +270,67 @@ mod tests {
             (r"(?i)^(?!TMP)", b"work", b"tmp.1"),
         ] {
             let regex = Regex::new(pattern).unwrap();
-            assert!(regex.is_match(matching) && !regex.is_match(other), "{pattern}");
+            assert!(is_match(&regex, matching) && !is_match(&regex, other), "{pattern}");
         }
     }
 
     #[test]
     fn a_name_that_needs_too_many_steps_does_not_match() {
         let regex = Regex::new(r"^(?:(?:a(?!x)|a(?!y))*b|a*c)").unwrap();
-        assert!(regex.is_match(b"aaac"));
-        assert!(!regex.is_match(format!("{}c", "a".repeat(60)).as_bytes()));
+        assert!(is_match(&regex, b"aaac"));
+        assert!(!is_match(&regex, format!("{}c", "a".repeat(60)).as_bytes()));
     }
 
     #[test]
     fn errors_name_the_real_cause() {
         assert!(Regex::new("(").unwrap_err().ends_with("unclosed group"));
         assert!(Regex::new("^(?!a").unwrap_err().contains("parenthesis"));
+    }
+
+    #[test]
+    fn a_stored_pattern_that_expands_without_bound_is_not_compiled() {
+        assert!(Regex::new(r"(?=a)(a\g<1>?\g<1>?\g<1>?)").unwrap_err().contains("recursion"));
+        assert!(is_match(&Regex::new(r"^(?=a)(a\g<1>?b)$").unwrap(), b"aabb"));
+    }
+
+    #[test]
+    fn new_patterns_have_limits() {
+        for text in [
+            r"^(?!amq\.).*",
+            r".*(?<!\.dlq)$",
+            r"^((?!dlq).)*$",
+            r"^(?!.*(dlq|retry)).*",
+            r"^(?=.*\bprod\b)(?=.*eu)\w+",
+            r".*\.orders\..*(?<!\.dlq)$",
+            r"^([\w-]+\.?)+(?<=\.dlq)$",
+            r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}",
+            r"(?i)^[é\w]+$",
+            &(0..400).map(|number| format!("^q{number}$")).collect::<Vec<_>>().join("|"),
+        ] {
+            assert_eq!(check_new_pattern(text), Ok(()), "{text}");
+        }
+        for (text, cause) in [
+            (r"^(?=a)(a\g<1>?b)$".to_owned(), "recursion"),
+            (format!("(a|a)*{}x(?!y)", "(?=.*)".repeat(50)), "too long to match"),
+            (r"(?:(?:(?=a)b?){9999}){9999}".to_owned(), "too long to match"),
+            (r"(?=a)\w{999}".repeat(200), "too long to match"),
+            (format!("(?i){}", r"[\x{1}-\x{10FFFF}]".repeat(20)), "ignore case"),
+            ("a".repeat(5000), "longer than 4096 bytes"),
+        ] {
+            let error = check_new_pattern(&text).unwrap_err();
+            assert!(error.contains(cause), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn matching_counts_as_work_by_the_steps_that_it_takes() {
+        let regex = Regex::new(r"^([\w-]+\.?)+(?<=\.dlq)$").unwrap();
+        let cost = |name: &str| {
+            let work = Work::default();
+            regex.is_match(name.as_bytes(), &work);
+            work.units()
+        };
+        assert!(cost("orders.eu-west.tenant-000001.dlq") < 20);
+        assert!(cost("orders.eu-west.tenant-000001.invoices") > 5000);
     }
 }

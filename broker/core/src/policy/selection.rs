@@ -10,8 +10,7 @@
 //! A change takes effect at its record, identically on every replica. Existing messages keep their deadlines.
 //!
 //! Patterns are regular expressions, as in permissions, and match anywhere unless anchored (see
-//! [`crate::policy::pattern`]). A leading `^(?!…)` is split into two plain expressions, so it also works below cluster
-//! version 4.
+//! [`crate::policy::pattern`]).
 
 use std::sync::Arc;
 
@@ -20,11 +19,16 @@ use understudy_protocol::{FieldTable, FieldValue};
 use understudy_record::{Admin, ApplyTo, PolicySpec, QueueSpec, Replicate, ShortStr, VhostId};
 
 use crate::arguments::{self, QUEUE_TYPE, replicate_named};
+use crate::bounds::{MAX_MATCH_MICROSECONDS, MAX_POLICY_PATTERN_BYTES};
 use crate::command::RESERVED_PREFIX;
 use crate::inspection::AppliedPolicies;
 use crate::policy::keys::{self, LEADER_LOCATOR, replicate_key};
-use crate::policy::name_prefix::literal_prefix;
-use crate::policy::pattern::{Regex, pattern_error};
+use crate::policy::name_pattern::NamePattern;
+use crate::policy::pattern::Regex;
+use crate::work::Work;
+
+/// Policies with cheap patterns that are tried in one unit of [`Work`].
+const POLICIES_PER_UNIT: usize = 8;
 
 /// A policy with one of these keys does not apply to a classic queue, as in RabbitMQ.
 const NOT_OF_CLASSIC: [&str; 5] = [
@@ -71,7 +75,7 @@ impl Target {
 #[derive(Debug, Default)]
 pub(crate) struct Policies {
     /// Ordinary policies, then operator policies. Each list has the highest priority first.
-    lists: [Vec<Policy>; 2],
+    lists: [Vec<Arc<Policy>>; 2],
     /// Below cluster version 4, a policy with [`LEADER_LOCATOR`] does not apply to classic queues.
     is_version_4: bool,
 }
@@ -85,78 +89,27 @@ struct Policy {
 
 /// The policy and the operator policy that apply to one queue or exchange.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Settings<'a>([Option<&'a Policy>; 2]);
+pub(crate) struct Settings<'a>([Option<&'a Arc<Policy>>; 2]);
 
-#[derive(Clone, Debug)]
-struct NamePattern {
-    /// `None` matches nothing.
-    matches: Option<Arc<Regex>>,
-    /// Names that match this expression are excluded.
-    except: Option<Arc<Regex>>,
-    /// Every match starts with this ASCII text.
-    prefix: String,
+/// The same, kept by the queue or exchange, so that only a change of policies matches its name again.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Applied([Option<Arc<Policy>>; 2]);
+
+/// The addition, replacement or removal of one policy.
+#[derive(Debug)]
+pub(crate) struct PolicyChange {
+    operator: bool,
+    before: Option<Arc<Policy>>,
+    after: Option<Arc<Policy>>,
 }
 
-impl NamePattern {
-    fn new(text: &str) -> Result<Self, String> {
-        let linear =
-            |text: String| Regex::new(&text).ok().filter(|regex| matches!(regex, Regex::Linear(_))).map(Arc::new);
-        let split = without_lookahead(text).and_then(|(except, rest)| {
-            let (matches, except) = (linear(format!("^{rest}"))?, linear(format!("^(?:{except})"))?);
-            Some(Self { matches: Some(matches), except: Some(except), prefix: String::new() })
-        });
-        let whole =
-            || Ok(Self { matches: Some(Arc::new(Regex::new(text)?)), except: None, prefix: literal_prefix(text) });
-        split.map_or_else(whole, Ok)
+impl PartialEq for Applied {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.iter().zip(&other.0).all(|(one, other)| is_same(one.as_ref(), other.as_ref()))
     }
-
-    /// Compiles a pattern that was already accepted, possibly by another build. If this build rejects it, it matches
-    /// nothing.
-    fn known(text: &str) -> Self {
-        Self::new(text).unwrap_or(Self { matches: None, except: None, prefix: String::new() })
-    }
-
-    fn is_match(&self, name: &ShortStr) -> bool {
-        let is_match = |regex: &Arc<Regex>| regex.is_match(name.as_bytes());
-        name.as_bytes().starts_with(self.prefix.as_bytes())
-            && self.matches.as_ref().is_some_and(is_match)
-            && !self.except.as_ref().is_some_and(is_match)
-    }
-}
-
-/// Splits `^(?!a)b` into `a` and `b`. `None` if the look-ahead covers only part of the pattern, as in `^(?!a)b|c`.
-fn without_lookahead(text: &str) -> Option<(&str, &str)> {
-    let inside = text.strip_prefix("^(?!")?;
-    let (mut depth, mut in_class, mut escaped, mut end) = (1_u32, false, false, None);
-    for (at, octet) in inside.bytes().enumerate() {
-        match octet {
-            _ if escaped => escaped = false,
-            b'\\' => escaped = true,
-            b'[' if !in_class => in_class = true,
-            b']' => in_class = false,
-            _ if in_class => {}
-            b'(' => depth += 1,
-            b')' if depth == 0 => return None,
-            b')' => {
-                depth -= 1;
-                if depth == 0 && end.is_none() {
-                    end = Some(at);
-                }
-            }
-            b'|' if depth == 0 => return None,
-            _ => {}
-        }
-    }
-    end.map(|end| (&inside[..end], &inside[end + 1..]))
 }
 
 impl Policy {
-    fn new(spec: PolicySpec) -> Self {
-        let pattern = NamePattern::known(&spec.pattern);
-        let definition = arguments::decode(&spec.definition).unwrap_or_default().detached();
-        Self { spec, pattern, definition }
-    }
-
     fn applies_to(&self, target: Target, is_version_4: bool) -> bool {
         let applies = match self.spec.apply_to {
             ApplyTo::All => true,
@@ -180,60 +133,119 @@ impl Policy {
     }
 }
 
-/// The names that a policy change may affect.
-#[derive(Debug)]
-pub(crate) struct AffectedNames(Vec<NamePattern>);
-
-impl AffectedNames {
-    /// A prefix of all affected names.
+impl PolicyChange {
+    /// A prefix of all names that it may affect.
     pub(crate) fn common_prefix(&self) -> &str {
-        let common = self.0.iter().map(|pattern| pattern.prefix.as_str()).reduce(|one, other| {
+        let prefixes = self.before.iter().chain(&self.after).map(|policy| policy.pattern.prefix());
+        let common = prefixes.reduce(|one, other| {
             &one[..one.bytes().zip(other.bytes()).take_while(|(one, other)| one == other).count()]
         });
         common.unwrap_or_default()
     }
+}
 
-    pub(crate) fn has(&self, name: &ShortStr) -> bool {
-        self.0.iter().any(|pattern| pattern.is_match(name))
+impl Applied {
+    pub(crate) fn settings(&self) -> Settings<'_> {
+        Settings(self.0.each_ref().map(Option::as_ref))
     }
 }
 
 impl Policies {
-    /// Returns the names whose settings may change, if there are any.
-    pub(crate) fn begin_version_4(&mut self) -> Option<AffectedNames> {
-        if std::mem::replace(&mut self.is_version_4, true) {
-            return None;
-        }
-        let changed = self.lists.iter().flatten().filter(|policy| policy.definition.contains(LEADER_LOCATOR));
-        let patterns: Vec<_> = changed.map(|policy| policy.pattern.clone()).collect();
-        (!patterns.is_empty()).then_some(AffectedNames(patterns))
+    /// Returns whether the settings of any object may change.
+    pub(crate) fn begin_version_4(&mut self) -> bool {
+        !std::mem::replace(&mut self.is_version_4, true) && self.sets(LEADER_LOCATOR)
     }
 
-    /// Adds a policy, replacing any of the same name and kind.
-    pub(crate) fn put(&mut self, operator: bool, spec: &PolicySpec) -> AffectedNames {
-        let before = self.take(operator, &spec.name);
-        let policy = Policy::new(PolicySpec {
-            name: spec.name.detached(),
-            pattern: spec.pattern.clone(),
-            definition: Bytes::copy_from_slice(&spec.definition),
-            ..*spec
-        });
-        let affected = before.map(|policy| policy.pattern).into_iter().chain([policy.pattern.clone()]).collect();
-        let all = &mut self.lists[usize::from(operator)];
-        let place = all.partition_point(|other| other.order() < policy.order());
-        all.insert(place, policy);
-        AffectedNames(affected)
+    /// The change that adds a policy, replacing any of the same name and kind.
+    pub(crate) fn plan_put(&self, operator: bool, spec: &PolicySpec, work: &Work) -> PolicyChange {
+        let before = self.named(operator, &spec.name);
+        let pattern = match before.as_ref().filter(|it| it.spec.pattern == spec.pattern) {
+            Some(same) => same.pattern.clone(),
+            None => NamePattern::known(&spec.pattern),
+        };
+        work.add(pattern.regexes().map(Regex::compile_work).sum());
+        let (name, definition) = (spec.name.detached(), Bytes::copy_from_slice(&spec.definition));
+        let spec = PolicySpec { name, pattern: spec.pattern.clone(), definition, ..*spec };
+        let definition = arguments::decode(&spec.definition).unwrap_or_default().detached();
+        PolicyChange { operator, before, after: Some(Arc::new(Policy { spec, pattern, definition })) }
     }
 
     /// Returns `None` if there is no such policy.
-    pub(crate) fn delete(&mut self, operator: bool, name: &ShortStr) -> Option<AffectedNames> {
-        self.take(operator, name).map(|policy| AffectedNames(vec![policy.pattern]))
+    pub(crate) fn plan_delete(&self, operator: bool, name: &ShortStr) -> Option<PolicyChange> {
+        Some(PolicyChange { operator, before: Some(self.named(operator, name)?), after: None })
     }
 
-    fn take(&mut self, operator: bool, name: &ShortStr) -> Option<Policy> {
-        let all = &mut self.lists[usize::from(operator)];
-        let place = all.iter().position(|policy| policy.spec.name == *name)?;
-        Some(all.remove(place))
+    /// The caller then [reselects](Self::reselect) for each queue and exchange.
+    pub(crate) fn apply(&mut self, change: &PolicyChange) {
+        let all = &mut self.lists[usize::from(change.operator)];
+        all.retain(|policy| !is_same(Some(policy), change.before.as_ref()));
+        if let Some(policy) = &change.after {
+            all.insert(all.partition_point(|other| other.order() < policy.order()), policy.clone());
+        }
+    }
+
+    /// The policies of an object after a change, if they differ from the `current` ones. The change need not be applied yet.
+    ///
+    /// No policy that ranks above the current one is matched again, so removing the last policy matches nothing.
+    pub(crate) fn reselect(
+        &self,
+        change: &PolicyChange,
+        current: &Applied,
+        (target, name): (Target, &ShortStr),
+        work: &Work,
+    ) -> Option<Applied> {
+        let kind = usize::from(change.operator);
+        let (old, selects) =
+            (current.0[kind].as_ref(), |policy: &&Arc<Policy>| self.selects(policy, target, name, work));
+        let ranks_above = |one: &Policy, other: Option<&Arc<Policy>>| other.is_none_or(|it| one.order() < it.order());
+        let chosen = match old.filter(|_| is_same(old, change.before.as_ref())) {
+            None => Some(change.after.as_ref().filter(|it| ranks_above(it, old)).filter(selects)?),
+            Some(old) => {
+                let new = change.after.as_ref().filter(|it| match it.spec.pattern == old.spec.pattern {
+                    true => it.applies_to(target, self.is_version_4),
+                    false => selects(it),
+                });
+                let all = &self.lists[kind];
+                let lower = all[all.partition_point(|it| it.order() <= old.order())..].iter();
+                let mut others = lower.take_while(|it| ranks_above(it, new)).filter(|it| it.spec.name != old.spec.name);
+                others.find(selects).or(new)
+            }
+        };
+        let mut applied = current.clone();
+        applied.0[kind] = chosen.cloned();
+        Some(applied)
+    }
+
+    /// Fails if the change adds to patterns that together exceed a limit.
+    pub(crate) fn check_totals(&self, change: &PolicyChange) -> Result<(), String> {
+        let exceeds = |of: fn(&Regex) -> usize, limit: usize| {
+            let cost = |policy: &Arc<Policy>| policy.pattern.regexes().map(of).fold(0, usize::saturating_add);
+            let [before, after] = [&change.before, &change.after].map(|policy| policy.as_ref().map_or(0, cost));
+            let all = self.lists.iter().flatten().map(cost).fold(0, usize::saturating_add);
+            after > before && all.saturating_add(after - before) > limit
+        };
+        let limit = if exceeds(Regex::worst_case_ns, MAX_MATCH_MICROSECONDS * 1000) {
+            format!("may take more than {} ms to match one name", MAX_MATCH_MICROSECONDS / 1000)
+        } else if exceeds(Regex::memory_bytes, MAX_POLICY_PATTERN_BYTES) {
+            format!("may take more than {} MiB of memory", MAX_POLICY_PATTERN_BYTES >> 20)
+        } else {
+            return Ok(());
+        };
+        Err(format!("the policy patterns of this virtual host together {limit}; simplify or remove some"))
+    }
+
+    /// The names of the policies that match nothing because this release cannot compile their patterns.
+    pub(crate) fn uncompiled(&self) -> impl Iterator<Item = &ShortStr> {
+        self.lists.iter().flatten().filter(|it| !it.pattern.is_compiled()).map(|it| &it.spec.name)
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.lists.iter().map(Vec::len).sum()
+    }
+
+    /// The ordinary policy and the operator policy of this name.
+    pub(crate) fn specs_named(&self, name: &ShortStr) -> impl Iterator<Item = (bool, PolicySpec)> {
+        [false, true].into_iter().filter_map(|operator| Some((operator, self.named(operator, name)?.spec.clone())))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -247,42 +259,57 @@ impl Policies {
         users.chain(operators.iter().map(|policy| (true, &policy.spec)))
     }
 
-    /// The changes that recreate these policies, in a deterministic order.
     /// Whether any policy sets this key.
     pub(crate) fn sets(&self, key: &str) -> bool {
         self.lists.iter().flatten().any(|policy| policy.definition.contains(key))
     }
 
     /// The upstream that a policy names for a queue or an exchange that does not exist here.
-    pub(crate) fn proxy_upstream(&self, target: Target, name: &ShortStr) -> Option<&str> {
+    pub(crate) fn proxy_upstream(&self, target: Target, name: &ShortStr, work: &Work) -> Option<&str> {
         let may_be_proxied = !name.is_empty() && !name.as_bytes().starts_with(RESERVED_PREFIX);
-        self.of(target, name).text(keys::PROXY_UPSTREAM).filter(|_| may_be_proxied)
+        may_be_proxied.then(|| self.of(target, name, work).text(keys::PROXY_UPSTREAM))?
     }
 
+    /// The changes that recreate these policies, in a deterministic order.
     pub(crate) fn changes(&self, vhost: VhostId) -> impl Iterator<Item = Admin> {
         self.iter().map(move |(operator, spec)| Admin::PolicyPut { vhost, operator, policy: spec.clone() })
     }
 
-    pub(crate) fn of(&self, target: Target, name: &ShortStr) -> Settings<'_> {
+    pub(crate) fn of(&self, target: Target, name: &ShortStr, work: &Work) -> Settings<'_> {
         if self.is_empty() {
             return Settings::default();
         }
-        Settings(self.lists.each_ref().map(|all| {
-            all.iter().find(|policy| policy.applies_to(target, self.is_version_4) && policy.pattern.is_match(name))
-        }))
+        work.add(self.len() / POLICIES_PER_UNIT);
+        Settings(self.lists.each_ref().map(|all| all.iter().find(|policy| self.selects(policy, target, name, work))))
     }
 
-    pub(crate) fn of_queue(&self, spec: &QueueSpec) -> Settings<'_> {
+    pub(crate) fn of_queue(&self, spec: &QueueSpec, work: &Work) -> Settings<'_> {
         // Only internal queues have no name.
         if self.is_empty() || spec.name.is_empty() {
             return Settings::default();
         }
         let arguments = arguments::decode(&spec.arguments).unwrap_or_default();
-        self.of(Target::of_queue(&arguments), &spec.name)
+        self.of(Target::of_queue(&arguments), &spec.name, work)
+    }
+
+    fn selects(&self, policy: &Policy, target: Target, name: &ShortStr, work: &Work) -> bool {
+        policy.applies_to(target, self.is_version_4) && policy.pattern.is_match(name, work)
+    }
+
+    fn named(&self, operator: bool, name: &ShortStr) -> Option<Arc<Policy>> {
+        self.lists[usize::from(operator)].iter().find(|policy| policy.spec.name == *name).cloned()
     }
 }
 
+fn is_same(one: Option<&Arc<Policy>>, other: Option<&Arc<Policy>>) -> bool {
+    one.map(Arc::as_ptr) == other.map(Arc::as_ptr)
+}
+
 impl<'a> Settings<'a> {
+    pub(crate) fn to_applied(self) -> Applied {
+        Applied(self.0.map(Option::<&_>::cloned))
+    }
+
     pub(crate) fn is_empty(self) -> bool {
         self.0.iter().all(Option::is_none)
     }
@@ -315,36 +342,41 @@ impl<'a> Settings<'a> {
     }
 }
 
-/// Fails if the pattern is invalid, or needs a higher cluster version.
-pub(crate) fn check_policy_pattern(text: &str, cluster_version: u32) -> Result<(), String> {
-    let invalid = |why: String| format!("pattern should be regular expression but is invalid: {}", pattern_error(&why));
-    NamePattern::new(text).map_err(invalid)?.matches.iter().try_for_each(|regex| regex.check_version(cluster_version))
-}
-
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
 
-    fn matches(pattern: &str, name: &'static str) -> bool {
-        NamePattern::new(pattern).unwrap().is_match(&ShortStr::from_static(name))
-    }
+    const NAMES: [&str; 4] = ["a", "ab", "b", "ba"];
+    const PATTERNS: [&str; 5] = ["", "^a", "b", "a$", "^(?!ab)"];
+    const KINDS: [ApplyTo; 3] = [ApplyTo::All, ApplyTo::ClassicQueues, ApplyTo::Exchanges];
 
-    #[test]
-    fn a_pattern_matches_anywhere_and_may_begin_with_what_it_must_not() {
-        assert!(matches("b", "abc") && matches("", "abc") && !matches("^b", "abc"));
-        for (pattern, one, other) in [
-            (r"^(?!amq\.).*", "orders", "amq.gen-1"),
-            (r"^(?!amq\.)", "amqx", "amq."),
-            (r"^(?!(a|b[)(])x).", "ay", "b)x"),
-            (r"^(?!a)b+$", "bb", "bc"),
-            (r"^(?!a)b|c", "ac", "ab"),
-            (r"^(?!a).*(?<!z)$", "by", "bz"),
-        ] {
-            assert!(matches(pattern, one), "{pattern} {one}");
-            assert!(!matches(pattern, other), "{pattern} {other}");
-        }
-        for pattern in ["(", "^(?!a"] {
-            assert!(NamePattern::new(pattern).is_err(), "{pattern}");
+    proptest! {
+        #[test]
+        fn reselecting_agrees_with_matching_all_policies(
+            changes in proptest::collection::vec((any::<bool>(), 0..3_usize, 0..7_usize, 0..3_usize, 0..3_i64), 1..24),
+        ) {
+            let (mut policies, work) = (Policies::default(), Work::default());
+            let mut objects = NAMES.map(|name| (ShortStr::from_static(name), Applied::default()));
+            for (operator, name, pattern, kind, priority) in changes {
+                let (name, apply_to) = (ShortStr::from_static(NAMES[name]), KINDS[kind]);
+                let put = |pattern: &&str| {
+                    let (name, pattern) = (name.clone(), (*pattern).to_owned());
+                    policies.plan_put(operator, &PolicySpec { name, pattern, apply_to, priority, definition: Bytes::new() }, &work)
+                };
+                let Some(change) = PATTERNS.get(pattern).map(put).or_else(|| policies.plan_delete(operator, &name)) else { continue };
+                let reselect = |policies: &Policies| {
+                    objects.each_ref().map(|(name, current)| policies.reselect(&change, current, (Target::Classic, name), &work))
+                };
+                let planned = reselect(&policies);
+                policies.apply(&change);
+                prop_assert_eq!(&planned, &reselect(&policies));
+                for ((name, current), changed) in objects.iter_mut().zip(planned) {
+                    *current = changed.unwrap_or(current.clone());
+                    prop_assert_eq!(&*current, &policies.of(Target::Classic, name, &work).to_applied());
+                }
+            }
         }
     }
 }

@@ -18,7 +18,7 @@ use hashbrown::HashMap;
 use understudy_record::{Index, QueueId};
 
 use crate::context::Context;
-use crate::inspection::{FragmentDemand, TrafficCounter};
+use crate::inspection::{Activity, FragmentDemand, TrafficCounter};
 use crate::primary::consumers::dispatch::Consumers;
 use crate::primary::consumers::marks::Marks;
 use crate::primary::features::ack_timeouts::AckTimeouts;
@@ -73,6 +73,7 @@ pub(crate) struct Primary {
     fragments: Fragments,
     warnings: Warnings,
     traffic: TrafficCounter,
+    activity: Activity,
     /// What `amq.failover` announced last.
     membership: Option<Membership>,
     /// The end of the log after each queue's last purge.
@@ -108,6 +109,7 @@ impl Primary {
             fragments: Fragments::default(),
             warnings: Warnings::default(),
             traffic: TrafficCounter::default(),
+            activity: Activity::default(),
             membership: None,
             last_purges: HashMap::new(),
             state,
@@ -142,6 +144,11 @@ impl Primary {
 
     pub(crate) fn transactions(&self) -> &Transactions {
         &self.transactions
+    }
+
+    pub(crate) fn activity(&self) -> Activity {
+        let (confirms_requested, confirmed) = self.sessions.confirm_counts();
+        Activity { confirms_requested, confirmed, ..self.activity }
     }
 
     pub(crate) fn traffic(&self) -> &TrafficCounter {

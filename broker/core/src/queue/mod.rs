@@ -36,7 +36,7 @@ use understudy_record::{
 
 use crate::collections::slots::Slots;
 use crate::inspection::TrafficCounter;
-use crate::policy::selection::Settings;
+use crate::policy::selection::{Applied, Settings};
 use crate::queue::claims::Restraints;
 use crate::queue::copied::Copied;
 use crate::queue::entry::Entry;
@@ -53,6 +53,7 @@ pub(crate) struct Queue {
     pub(crate) vhost: VhostId,
     pub(crate) spec: QueueSpec,
     pub(crate) rules: QueueRules,
+    pub(crate) policies: Applied,
     /// The deduplication keys, if deduplication is enabled.
     pub(crate) keys: Option<Box<Keys>>,
     /// Set for an [`internal`] queue.
@@ -96,6 +97,7 @@ impl Queue {
         Self {
             id,
             rules: QueueRules::of(&spec.arguments, Settings::default()),
+            policies: Applied::default(),
             keys: spec.deduplicates.then(|| Box::new(Keys::new(KeyRules::of(&spec.arguments)))),
             delaying_exchange: internal::delaying_exchange(&spec).map(Box::new),
             vhost,

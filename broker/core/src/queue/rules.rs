@@ -11,7 +11,7 @@ use crate::arguments::{
 };
 use crate::command::is_reply_queue;
 use crate::policy::keys;
-use crate::policy::selection::{Policies, Settings, Target};
+use crate::policy::selection::{Settings, Target};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct QueueRules {
@@ -52,8 +52,8 @@ impl QueueRules {
     /// release must compute the same deadlines. The primary ignores those: see [`Queue::expires_messages`].
     ///
     /// [`Queue::expires_messages`]: crate::queue::Queue::expires_messages
-    pub(crate) fn of_queue(spec: &QueueSpec, policies: &Policies) -> Self {
-        let rules = Self::of(&spec.arguments, policies.of_queue(spec));
+    pub(crate) fn of_queue(spec: &QueueSpec, settings: Settings<'_>) -> Self {
+        let rules = Self::of(&spec.arguments, settings);
         match is_reply_queue(&spec.name) {
             true => Self { message_ttl: rules.message_ttl, ..Self::of(&spec.arguments, Settings::default()) },
             false => rules,
@@ -97,6 +97,15 @@ impl QueueRules {
             max_priority: number(MAX_PRIORITY).map_or(0, |most| u8::try_from(most).unwrap_or(u8::MAX)),
             expires: least(EXPIRES, keys::EXPIRES),
         }
+    }
+
+    /// Whether consumers expect to be told a message's delivery count.
+    pub(crate) fn counts_deliveries(&self) -> bool {
+        self.is_quorum || self.delivery_limit.is_some()
+    }
+
+    pub(crate) fn target(&self) -> Target {
+        if self.is_quorum { Target::Quorum } else { Target::Classic }
     }
 
     /// As in RabbitMQ, `drop-head` disables it, because retained letters could then grow beyond any length limit.

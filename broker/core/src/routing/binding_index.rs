@@ -84,6 +84,11 @@ impl BindingIndex {
         }
     }
 
+    /// Including those that are not freed yet.
+    pub(crate) fn len(&self) -> usize {
+        self.list.len()
+    }
+
     pub(crate) fn has_deleted(&self) -> bool {
         !self.deleted.is_empty()
     }

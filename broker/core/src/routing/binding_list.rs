@@ -100,6 +100,11 @@ impl BindingList {
         }
     }
 
+    /// Including hidden ones.
+    pub(crate) fn len(&self) -> usize {
+        self.chunks.values().map(|chunk| chunk.len()).sum()
+    }
+
     pub(crate) fn is_live(&self, bound: &Bound) -> bool {
         !self.hidden.contains(bound)
     }

@@ -12,7 +12,7 @@ use understudy_record::{Binding, ExchangeKind, ExchangeSpec, Index, QueueId, Rep
 use crate::arguments::{self, ALTERNATE_EXCHANGE};
 use crate::collections::arc_set::{ArcSet, remove_from};
 use crate::policy::keys;
-use crate::policy::selection::Settings;
+use crate::policy::selection::Applied;
 use crate::routing::batch::RoutingBatch;
 use crate::routing::binding_list::{Bound, Like};
 use crate::routing::consistent_hash::HashRoutes;
@@ -45,6 +45,7 @@ pub(crate) struct Exchange {
     routes: Routes,
     /// The exchange for messages that match no binding.
     alternate: Option<ShortStr>,
+    policies: Applied,
     /// The deduplication keys, if deduplication is enabled.
     pub(crate) keys: Option<Box<Keys>>,
     /// The internal queue of a delayed-message exchange.
@@ -114,7 +115,16 @@ impl Exchange {
         };
         let alternate = own_alternate(&spec);
         let keys = spec.deduplicates.then(|| Box::new(Keys::new(KeyRules::of(&spec.arguments))));
-        Self { spec, declared, bindings: HashSet::new(), routes, alternate, keys, delay_queue: None }
+        Self {
+            spec,
+            declared,
+            bindings: HashSet::new(),
+            routes,
+            alternate,
+            policies: Applied::default(),
+            keys,
+            delay_queue: None,
+        }
     }
 
     /// The built-in exchanges of the virtual host that record `created` added.
@@ -148,9 +158,15 @@ impl Exchange {
     }
 
     /// Recomputes the alternate exchange. The argument takes precedence over policies.
-    pub(crate) fn renew_alternate(&mut self, settings: Settings<'_>) {
+    pub(crate) fn set_policies(&mut self, policies: Applied) {
+        let settings = policies.settings();
         let by_policy = || settings.text(keys::ALTERNATE_EXCHANGE).and_then(|name| ShortStr::try_from(name).ok());
         self.alternate = own_alternate(&self.spec).or_else(by_policy);
+        self.policies = policies;
+    }
+
+    pub(crate) fn policies(&self) -> &Applied {
+        &self.policies
     }
 
     pub(crate) fn alternate(&self) -> Option<&ShortStr> {

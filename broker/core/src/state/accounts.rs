@@ -187,6 +187,16 @@ impl Accounts {
         self.topic_permissions.iter().map(|((user, vhost, exchange), permission)| (user, *vhost, exchange, permission))
     }
 
+    /// One user's, in all virtual hosts.
+    pub(crate) fn topic_permissions_from<'a>(
+        &'a self,
+        user: &'a ShortStr,
+    ) -> impl Iterator<Item = (&'a ShortStr, VhostId, &'a ShortStr, &'a TopicPermission)> {
+        let rest = self.topic_permissions.range((user.clone(), VhostId::DEFAULT, ShortStr::EMPTY)..);
+        let all = rest.map(|((user, vhost, exchange), permission)| (user, *vhost, exchange, permission));
+        all.take_while(move |(other, ..)| *other == user)
+    }
+
     /// Ordered by exchange.
     pub(crate) fn topic_permissions_of(
         &self,

@@ -14,7 +14,7 @@ impl State {
         vhost: VhostId,
         spec: &ExchangeSpec,
     ) -> Result<(), ApplyError> {
-        self.vhost_mut(index, vhost)?.declare_exchange(index, spec)?;
+        self.add_exchange(index, vhost, spec)?;
         if spec.kind == ExchangeKind::DelayedMessage {
             self.add_queue(Queue::new(vhost, QueueId(index), delay_queue_spec(&spec.name)));
         }

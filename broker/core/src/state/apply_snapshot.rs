@@ -41,7 +41,7 @@ impl State {
             }
             (SnapshotState::Topology { sync_point }, BasePiece::Admin(change)) => self.administer(sync_point, &change),
             (SnapshotState::Topology { sync_point }, BasePiece::Exchange(spec)) => {
-                self.vhost_mut(sync_point, vhost)?.declare_exchange(sync_point, &spec)
+                self.add_exchange(sync_point, vhost, &spec)
             }
             (SnapshotState::Topology { sync_point }, BasePiece::Queue { id, spec }) => {
                 self.check_new_queue(sync_point, vhost, &spec)?;

@@ -1,8 +1,9 @@
 //! Applies the records that change virtual hosts, exchanges, queues, bindings, accounts and policies.
 
-use understudy_record::{Admin, Binding, Destination, Index, QueueId, QueueSpec, Record, ShortStr, VhostId};
+use understudy_record::{
+    Admin, Binding, Destination, ExchangeSpec, Index, QueueId, QueueSpec, Record, ShortStr, VhostId,
+};
 
-use crate::policy::selection::AffectedNames;
 use crate::queue::Queue;
 use crate::queue::rules::QueueRules;
 use crate::state::State;
@@ -14,17 +15,6 @@ use crate::state::vhost::{Vhost, detached_queue};
 pub(crate) const TOPOLOGY_WORK: usize = 8;
 
 impl State {
-    /// Policies affect replicated state, so their rules change at the same record on all replicas.
-    pub(crate) fn begin_version_4(&mut self, unmarked_up_to: Index) {
-        self.unmarked_up_to = Some(unmarked_up_to);
-        self.changed_rules.clear();
-        for id in self.vhosts.iter().map(|vhost| vhost.id).collect::<Vec<_>>() {
-            if let Some(affected) = self.vhosts.get_mut(id).and_then(|vhost| vhost.policies.begin_version_4()) {
-                self.renew_rules(id, &affected);
-            }
-        }
-    }
-
     /// Applies a topology record within one virtual host.
     pub(super) fn change(&mut self, index: Index, vhost: VhostId, record: &Record) -> Result<(), ApplyError> {
         match record {
@@ -49,10 +39,16 @@ impl State {
         Ok(())
     }
 
+    pub(super) fn add_exchange(&mut self, index: Index, vhost: VhostId, spec: &ExchangeSpec) -> Result<(), ApplyError> {
+        let unknown = ApplyError::UnknownVhost { index, vhost };
+        self.vhosts.get_mut(vhost).ok_or(unknown)?.declare_exchange(index, spec, &self.work)
+    }
+
     /// The queue's virtual host must exist.
     pub(crate) fn add_queue(&mut self, mut queue: Queue) {
         if let Some(vhost) = self.vhosts.get(queue.vhost).filter(|vhost| !vhost.policies.is_empty()) {
-            queue.rules = QueueRules::of_queue(&queue.spec, &vhost.policies);
+            queue.policies = vhost.policies.of_queue(&queue.spec, &self.work).to_applied();
+            queue.rules = QueueRules::of_queue(&queue.spec, queue.policies.settings());
         }
         self.counts.add(&queue);
         if let Some(vhost) = self.vhosts.get_mut(queue.vhost) {
@@ -159,13 +155,13 @@ impl State {
                 self.parameters.forget_vhost(*id);
             }
             Admin::PolicyPut { vhost, operator, policy } => {
-                let affected = self.vhost_mut(index, *vhost)?.policies.put(*operator, policy);
-                self.renew_rules(*vhost, &affected);
+                self.vhost_mut(index, *vhost)?;
+                self.change_policy(*vhost, &self.vhost(*vhost).policies.plan_put(*operator, policy, &self.work));
             }
             Admin::PolicyDelete { vhost, operator, name } => {
-                let affected = self.vhost_mut(index, *vhost)?.policies.delete(*operator, name);
+                let change = self.vhost_mut(index, *vhost)?.policies.plan_delete(*operator, name);
                 let unknown = ApplyError::UnknownPolicy { index, name: name.clone() };
-                self.renew_rules(*vhost, &affected.ok_or(unknown)?);
+                self.change_policy(*vhost, &change.ok_or(unknown)?);
             }
             Admin::VhostLimits { vhost, limits } => self.vhost_mut(index, *vhost)?.limits = *limits,
             Admin::DefaultQueueType { vhost, queue_type } => {
@@ -196,24 +192,5 @@ impl State {
             }
         }
         Ok(())
-    }
-
-    /// Recomputes the affected queues' rules and alternate exchanges from the current policies.
-    fn renew_rules(&mut self, vhost: VhostId, affected: &AffectedNames) {
-        let Some(vhost) = self.vhosts.get_mut(vhost) else { return };
-        vhost.renew_alternates(affected);
-        self.work.add(vhost.exchanges.len());
-        let candidates = vhost.sorted_names.starting_with(affected.common_prefix()).inspect(|_| self.work.add(1));
-        for (_, id) in candidates.filter(|(name, _)| affected.has(name)) {
-            let Some(queue) = self.queues.get_mut(id) else { continue };
-            self.counts.remove(queue);
-            let rules = QueueRules::of_queue(&queue.spec, &vhost.policies);
-            self.work.add(TOPOLOGY_WORK);
-            if rules != queue.rules {
-                self.changed_rules.push((*id, rules.expires != queue.rules.expires));
-            }
-            queue.rules = rules;
-            self.counts.add(queue);
-        }
     }
 }

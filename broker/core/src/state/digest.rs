@@ -12,6 +12,7 @@ use crate::queue::rules::QueueRules;
 use crate::routing::dedup_keys::Keys;
 use crate::routing::exchange::Exchange;
 use crate::state::{QueueCounts, State};
+use crate::work::Work;
 
 impl State {
     /// `whole` includes unreplicated messages.
@@ -43,7 +44,9 @@ impl State {
                 None => vhost.names.get(&queue.spec.name).copied(),
             });
             assert_eq!(named, Some(queue.id), "its virtual host knows it by its name");
-            let rules = QueueRules::of_queue(&queue.spec, &self.vhost(queue.vhost).policies);
+            let settings = self.vhost(queue.vhost).policies.of_queue(&queue.spec, &Work::default());
+            assert_eq!(queue.policies, settings.to_applied(), "the policies of queue {}", queue.id);
+            let rules = QueueRules::of_queue(&queue.spec, settings);
             assert_eq!(queue.rules, rules, "the rules of queue {}", queue.id);
         }
         let mut counts = QueueCounts::default();

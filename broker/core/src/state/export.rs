@@ -2,10 +2,13 @@
 
 use understudy_record::{BasePiece, Binding, Destination, ParameterSpec, QueueType, ShortStr, UserSpec, VhostId};
 
-use crate::definitions::{BindingDefinition, Definitions, Login, UserDefinition, VhostDefinition};
+use crate::definitions::{
+    BindingDefinition, DefinitionKind, DefinitionSelection, Definitions, Login, UserDefinition, VhostDefinition,
+};
 use crate::queue::internal::delaying_exchange;
 use crate::routing::exchange::FAILOVER;
 use crate::state::State;
+use crate::state::accounts::User;
 
 impl State {
     /// `topology` includes exchanges, queues and bindings, and visits all of them.
@@ -13,10 +16,7 @@ impl State {
         let name = |id: VhostId| self.vhosts.get(id).map(|vhost| vhost.name().clone());
         let vhosts = self.vhosts.iter();
         let vhosts = vhosts.map(|vhost| VhostDefinition { spec: vhost.spec.clone(), limits: vhost.limits }).collect();
-        let users = self.accounts.users().map(|(name, user)| {
-            let spec = UserSpec { name: name.clone(), password: user.password.clone(), tags: user.tags.clone() };
-            UserDefinition { spec, limits: user.limits }
-        });
+        let users = self.accounts.users().map(define_user);
         let permissions = self.accounts.permissions();
         let permissions =
             permissions.filter_map(|(user, vhost, allowed)| Some((user.clone(), name(vhost)?, allowed.clone())));
@@ -44,6 +44,61 @@ impl State {
             self.define_topology(&mut definitions);
         }
         definitions
+    }
+
+    /// Visits little more than it returns, except for all users' permissions in one virtual host.
+    pub(crate) fn select_definitions(&self, selection: &DefinitionSelection) -> Definitions {
+        let (DefinitionSelection { kind, vhost, name }, accounts) = (selection, &self.accounts);
+        let all = vhost.is_none().then(|| self.vhosts.iter()).into_iter().flatten();
+        let vhosts = all.chain(vhost.as_ref().and_then(|name| self.vhosts.named(name)));
+        let all = name.is_none().then(|| accounts.users()).into_iter().flatten();
+        let users = all.chain(name.as_ref().and_then(|name| Some((name, accounts.user(name)?))));
+        let selected = |id: VhostId| {
+            Some(self.vhosts.get(id)?.name().clone()).filter(|it| vhost.as_ref().is_none_or(|vhost| vhost == it))
+        };
+        let is_named = |it: &ShortStr| name.as_ref().is_none_or(|name| name == it);
+        let mut found = Definitions { has_open_guest: accounts.has_open_guest(), ..Definitions::default() };
+        match kind {
+            DefinitionKind::Vhosts => {
+                for it in vhosts {
+                    found.vhosts.push(VhostDefinition { spec: it.spec.clone(), limits: it.limits });
+                    let is_set = it.default_queue_type != QueueType::Classic;
+                    found.default_queue_types.extend(is_set.then(|| (it.name().clone(), it.default_queue_type)));
+                }
+            }
+            DefinitionKind::Users => found.users.extend(users.map(define_user)),
+            DefinitionKind::Permissions => {
+                for (user, _) in users {
+                    let define = |id| Some((user.clone(), selected(id)?, accounts.permission(user, id)?.clone()));
+                    found.permissions.extend(accounts.vhosts_of(user).filter_map(define));
+                }
+            }
+            DefinitionKind::TopicPermissions => {
+                for (user, id, exchange, allowed) in users.flat_map(|(user, _)| accounts.topic_permissions_from(user)) {
+                    found
+                        .topic_permissions
+                        .extend(selected(id).map(|it| (user.clone(), it, exchange.clone(), allowed.clone())));
+                }
+            }
+            DefinitionKind::Policies => {
+                for it in vhosts {
+                    let all =
+                        name.is_none().then(|| it.policies.iter().map(|(operator, spec)| (operator, spec.clone())));
+                    let specs =
+                        all.into_iter().flatten().chain(name.iter().flat_map(|name| it.policies.specs_named(name)));
+                    found.policies.extend(specs.map(|(operator, spec)| (it.name().clone(), operator, spec)));
+                }
+            }
+            DefinitionKind::Parameters => {
+                let named = self.parameters.configured().filter(|(_, it)| is_named(&it.name));
+                found.parameters.extend(named.filter_map(|(id, it)| Some((selected(id)?, it.clone()))));
+            }
+            DefinitionKind::GlobalParameters => {
+                let named = self.global_parameters.iter().filter(|(name, _)| is_named(name));
+                found.global_parameters.extend(named.map(|(name, value)| (name.clone(), value.clone())));
+            }
+        }
+        found
     }
 
     /// Each with the name of its virtual host.
@@ -88,4 +143,9 @@ impl State {
             (accounts.version(), Login { users, has_open_guest: accounts.has_open_guest() })
         })
     }
+}
+
+fn define_user((name, user): (&ShortStr, &User)) -> UserDefinition {
+    let spec = UserSpec { name: name.clone(), password: user.password.clone(), tags: user.tags.clone() };
+    UserDefinition { spec, limits: user.limits }
 }

@@ -7,6 +7,7 @@ pub(crate) mod accounts;
 pub(crate) mod apply;
 pub(crate) mod apply_delay;
 pub(crate) mod apply_features;
+mod apply_policies;
 pub(crate) mod apply_snapshot;
 pub(crate) mod apply_topology;
 pub(crate) mod apply_transaction;

@@ -21,6 +21,10 @@ impl Parameters {
         self.0.get(&(vhost, component.clone(), name.clone()))
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -17,7 +17,7 @@ use understudy_record::{
 use crate::bounds::BINDINGS_PER_SLICE;
 use crate::command::DEFAULT_VHOST;
 use crate::policy::name_prefix::SortedNames;
-use crate::policy::selection::{AffectedNames, Policies, Target};
+use crate::policy::selection::{Policies, Target};
 use crate::routing::binding_index::{BindingIndex, Exchanges};
 use crate::routing::binding_list::Bound;
 use crate::routing::dedup_keys::Keys;
@@ -74,22 +74,20 @@ impl Vhost {
         &self.spec.name
     }
 
-    pub(crate) fn declare_exchange(&mut self, index: Index, spec: &ExchangeSpec) -> Result<(), ApplyError> {
+    pub(crate) fn declare_exchange(
+        &mut self,
+        index: Index,
+        spec: &ExchangeSpec,
+        work: &Work,
+    ) -> Result<(), ApplyError> {
         if self.exchanges.contains_key(&spec.name) {
             return Err(ApplyError::Exists { index, name: spec.name.clone() });
         }
         let spec = ExchangeSpec { name: spec.name.detached(), arguments: detached(&spec.arguments), ..*spec };
         let mut exchange = Exchange::new(spec, index);
-        exchange.renew_alternate(self.policies.of(Target::Exchange, &exchange.spec.name));
+        exchange.set_policies(self.policies.of(Target::Exchange, &exchange.spec.name, work).to_applied());
         self.exchanges.insert(exchange.spec.name.clone(), exchange);
         Ok(())
-    }
-
-    /// Recomputes the alternate exchange of each affected exchange from the current policies.
-    pub(crate) fn renew_alternates(&mut self, affected: &AffectedNames) {
-        for exchange in self.exchanges.values_mut().filter(|exchange| affected.has(&exchange.spec.name)) {
-            exchange.renew_alternate(self.policies.of(Target::Exchange, &exchange.spec.name));
-        }
     }
 
     /// Returns the number of deduplication keys that the exchange had.
@@ -177,6 +175,10 @@ impl Vhost {
 
     pub(crate) fn delay_queue(&self, exchange: &ShortStr) -> Option<QueueId> {
         self.exchanges.get(exchange)?.delay_queue
+    }
+
+    pub(crate) fn binding_count(&self) -> usize {
+        self.bindings.len()
     }
 
     pub(crate) fn has_deleted_bindings(&self) -> bool {

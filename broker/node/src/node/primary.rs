@@ -34,6 +34,7 @@ impl Node {
             return;
         }
         self.cx.core.set_default_replication(self.cx.config.replicate);
+        self.cx.core.set_report_all_delivery_counts(false);
         self.cx.core.set_replicate_transient(!self.cx.transient.unreplicated);
         self.cx.core.set_confirm_from_memory(self.cx.transient.confirm_from_memory);
         self.cx.core.set_time(Time { wall_ms: self.wall_ms, steady: self.cx.now });

@@ -276,7 +276,8 @@ impl PrimaryRole {
                 _ = answer.send(opened); // if the connection has gone, its end arrives as another event
                 None
             }
-            ClientEvent::Commands { id, commands } => {
+            ClientEvent::Commands { id, mut commands } => {
+                commands.iter_mut().for_each(|(_, command)| core.strip_line_endings(id, command));
                 clients.accept_commands(id, &commands).then(|| Job::Commands(id, commands.into()))
             }
             ClientEvent::ChannelFailed { id, channel } => Some(Job::DropChannel(id, channel)),

@@ -44,10 +44,10 @@ fn a_queue_reports_its_depth_traffic_consumers_and_policy() {
 fn only_the_deepest_queues_have_metrics() {
     let broker = crate::harness::Single::start_with(|settings| settings.extra.push("--queue-metrics=1".to_owned()));
     let mut client = broker.client();
-    ["first", "deep\"\n", "last"].into_iter().for_each(|name| _ = client.declare(name).unwrap());
+    ["first", "deep\"\\", "last"].into_iter().for_each(|name| _ = client.declare(name).unwrap());
     client.select_confirms();
-    client.publish_confirmed("deep\"\n", "body").unwrap();
-    broker.await_metric(r#"queue_messages_ready{queue="deep\"\n",vhost="/"}"#, 1);
+    client.publish_confirmed("deep\"\\", "body").unwrap();
+    broker.await_metric(r#"queue_messages_ready{queue="deep\"\\",vhost="/"}"#, 1);
     assert_eq!(broker.metric("queues_without_metrics"), Some(2));
 }
 

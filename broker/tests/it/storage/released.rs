@@ -50,6 +50,7 @@ fn every_replica_of_a_released_store_has_all_its_contents() {
 
         check_definitions(cluster.root.path(), &cluster.understudy(&["definitions", "export"]).unwrap());
         for vhost in [CHECKPOINTED, LOGGED] {
+            check_delivery_count(cluster.root.path().to_str().unwrap(), vhost);
             let mut client = connect(&cluster, vhost);
             check_messages(&mut client);
             if version >= 4 {
@@ -75,6 +76,7 @@ fn a_released_backup_file_restores_all_its_contents() {
         let address = restored.await_ready()[0];
         check_definitions(root.path(), &understudy(&["definitions", "export", "--dir", restored.dir()]).unwrap());
         for vhost in [CHECKPOINTED, LOGGED] {
+            check_delivery_count(restored.dir(), vhost);
             let mut client = connect_to(address, vhost);
             check_messages(&mut client);
             version_4::check(&mut client);
@@ -113,6 +115,12 @@ fn extends(current: &Value, released: &Value) -> bool {
     }
 }
 
+/// The oldest message was requeued once. A classic queue does not tell its consumers that.
+fn check_delivery_count(dir: &str, vhost: &str) {
+    let page = understudy(&["queue", "peek", "orders", "--vhost", vhost, "--json", "--dir", dir]).unwrap();
+    assert_eq!(page.parse::<Value>().unwrap()["items"][0]["delivery_count"], 1, "{page}");
+}
+
 fn check_messages(client: &mut Client) {
     for number in REQUEUED..ORDERS {
         let message = client.get("orders", true).unwrap();
@@ -121,9 +129,6 @@ fn check_messages(client: &mut Client) {
         let properties = message.properties.decode();
         let headers = properties.headers.clone().unwrap();
         assert_eq!(headers.get("tenant").and_then(FieldValue::as_str), Some("north"));
-        if number == REQUEUED {
-            assert_eq!(headers.get("x-delivery-count"), Some(&FieldValue::I64(1)));
-        }
         assert_eq!(properties, BasicProperties { headers: Some(headers), ..order_properties(number) });
     }
     assert!(client.get("orders", true).is_none());

@@ -1,7 +1,7 @@
 //! Carries out administrative commands, and applies them to the clients that are connected:
 //!
 //! - A new password is required at the next login; open connections stay.
-//! - Permissions apply from the next command, on open connections too.
+//! - Permissions apply from the next command, on open connections too. Consumers that may no longer read are cancelled.
 //! - Deleting a user or a virtual host closes its connections once the deletion is committed.
 //! - A limit applies to what is created later; what exceeds it already stays.
 
@@ -96,6 +96,7 @@ impl Primary {
         }
         if let Some((user, vhost)) = renewed {
             self.admission.renew(&user, vhost, &mut self.sessions, &self.state);
+            self.cancel_forbidden_consumers(&user, out);
         }
     }
 

@@ -5,12 +5,12 @@
 //!
 //! A moved message is a new message in its destination: it has a new index, no delivery count, and its TTL starts again.
 
-use understudy_protocol::Properties;
+use understudy_protocol::{BasicProperties, Properties};
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::{Epoch, Index, Message, QueueId, Settled, ShortStr};
+use understudy_record::{Body, Epoch, Index, Message, QueueId, Settled, ShortStr};
 
 use crate::bounds::{MOVE_BATCH_BYTES, MOVE_BATCH_MESSAGES, TRANSACTIONS_SINCE};
-use crate::command::ConnectionInfo;
+use crate::command::{Command, ConnectionInfo, Publish};
 use crate::effect::Outputs;
 use crate::error;
 use crate::move_command::{
@@ -85,7 +85,8 @@ impl Primary {
         if source.delays_request() {
             return Ok(MoveProgress::Waiting);
         }
-        let Move { request: MoveRequest { target, selection, .. }, epoch, scan, batch, .. } = running;
+        let Move { request, epoch, scan, batch, .. } = running;
+        let MoveRequest { target, selection, .. } = &*request;
         let report = match selection {
             MoveSelection::All => self.select_oldest(source, u64::MAX, scan, *epoch)?,
             MoveSelection::Oldest(count) => self.select_oldest(source, *count, scan, *epoch)?,
@@ -96,6 +97,7 @@ impl Primary {
             }
             MoveSelection::Cursor(cursor) => {
                 let batch = batch.get_or_insert_with(|| self.plan_batch(source, cursor, target));
+                self.authorize_redrive(request, source, batch)?;
                 let report = self.move_batch(batch, cursor, target, out);
                 return Ok(report.map_or(MoveProgress::Waiting, |report| MoveProgress::Done(Ok(report))));
             }
@@ -111,6 +113,28 @@ impl Primary {
         let info = ConnectionInfo { user: user.clone(), account: *account, ..ConnectionInfo::default() };
         let needs = [(Need::Read, Kind::Queue, source), (Need::Write, Kind::Exchange, &ShortStr::EMPTY)];
         self.admission.check(&info, id, &needs, &self.state).map_err(|failure| MoveRefusal::Forbidden(failure.text()))
+    }
+
+    /// A redriven message appears to come from the exchange in its `x-death`, which a publisher may have written.
+    fn authorize_redrive(&self, request: &MoveRequest, source: &Queue, batch: &Batch) -> Result<(), MoveRefusal> {
+        let MoveRequest { user, account, target: MoveTarget::Redrive, .. } = request else { return Ok(()) };
+        let info = ConnectionInfo { user: user.clone(), account: *account, ..ConnectionInfo::default() };
+        for (index, content) in &batch.messages {
+            let Content::Loaded(message) = content else { continue };
+            let death = last_death(&Properties::from_raw(message.properties.clone()));
+            let Some((exchange, routing_key)) = death.and_then(|death| death.address) else { continue };
+            let (properties, body) = (BasicProperties::default().encode().as_bytes().clone(), Body::default());
+            let publish = Publish { exchange, routing_key, mandatory: false, immediate: false, properties, body };
+            self.admission.check_command(&info, source.vhost, &Command::BasicPublish(publish), &self.state).map_err(
+                |failure| {
+                    MoveRefusal::Forbidden(format!(
+                        "{}; message {index} came from there, so move it instead",
+                        failure.text()
+                    ))
+                },
+            )?;
+        }
+        Ok(())
     }
 
     /// Validates the request, and returns its source queue.

@@ -10,10 +10,12 @@ use crate::admin_command::{AdminCommand, Limit, LimitOf, Refusal, refused};
 use crate::arguments;
 use crate::bounds::{
     ADMINISTRATION_SINCE, MAX_GLOBAL_PARAMETER_BYTES, MAX_GLOBAL_PARAMETERS, MAX_INTERNAL_PARAMETERS, MAX_PARAMETERS,
-    MAX_PERMISSIONS, MAX_POLICIES, MAX_POLICY_BYTES, MAX_TAGS, MAX_TEXT_BYTES, MAX_USERS, MAX_VHOSTS, SETTINGS_SINCE,
+    MAX_PERMISSIONS, MAX_POLICIES, MAX_POLICY_BYTES, MAX_POLICY_CHANGE_MICROSECONDS, MAX_TAGS, MAX_TEXT_BYTES,
+    MAX_USERS, MAX_VHOSTS, SETTINGS_SINCE,
 };
 use crate::policy::keys::check_definition;
-use crate::policy::selection::check_policy_pattern;
+use crate::policy::name_pattern::check_policy_pattern;
+use crate::policy::selection::PolicyChange;
 use crate::primary::session::access::{check_pattern, check_topic_pattern};
 use crate::state::State;
 use crate::state::accounts::{GUEST, User};
@@ -74,12 +76,13 @@ impl Planner<'_> {
             AdminCommand::SetPolicy { vhost, operator, policy } => self.set_policy(&vhost, operator, policy)?,
             AdminCommand::ClearPolicy { vhost, operator, name } => {
                 let here = self.vhost(&vhost)?;
-                if !here.policies.iter().any(|(of, known)| of == operator && known.name == name) {
+                let Some(change) = here.policies.plan_delete(operator, &name) else {
                     return refused(format!(
                         "there is no {} '{name}' in virtual host '{vhost}'",
                         policy_kind(operator)
                     ));
-                }
+                };
+                self.check_matching(here, &change, "first remove the expensive policies that rank below this one")?;
                 vec![Admin::PolicyDelete { vhost: here.id, operator, name }]
             }
             AdminCommand::SetDefaultQueueType { vhost, queue_type } => match self.vhost(&vhost)? {
@@ -164,7 +167,7 @@ impl Planner<'_> {
         let (vhost, accounts) = (self.vhost(vhost)?.id, self.state.accounts());
         for text in [&permission.configure, &permission.write, &permission.read] {
             check_size(text, &[])?;
-            check_pattern(text, self.cluster_version).or_else(refused)?;
+            check_pattern(text, self.cluster_version, self.state.work()).or_else(refused)?;
         }
         self.user(&user)?;
         if accounts.permission(&user, vhost) == Some(&permission) {
@@ -184,7 +187,7 @@ impl Planner<'_> {
         let (vhost, accounts) = (self.vhost(vhost)?.id, self.state.accounts());
         for text in [&permission.write, &permission.read] {
             check_size(text, &[])?;
-            check_topic_pattern(text, self.cluster_version).or_else(refused)?;
+            check_topic_pattern(text, self.cluster_version, self.state.work()).or_else(refused)?;
         }
         self.user(&user)?;
         if accounts.topic_permission(&user, vhost, &exchange) == Some(&permission) {
@@ -231,7 +234,22 @@ impl Planner<'_> {
         }
         let others = here.policies.iter().filter(|(of, known)| *of == operator && known.name != policy.name);
         check_room(others.count(), MAX_POLICIES, "policies per virtual host")?;
+        let change = here.policies.plan_put(operator, &policy, self.state.work());
+        here.policies.check_totals(&change).or_else(refused)?;
+        self.check_matching(here, &change, "start the pattern with ^ and literal text, and avoid nested repetitions")?;
         Ok(vec![Admin::PolicyPut { vhost: here.id, operator, policy }])
+    }
+
+    /// The sets of a group must all take a change that the first set has accepted.
+    fn check_matching(&self, vhost: &Vhost, change: &PolicyChange, remedy: &str) -> Result<(), Refusal> {
+        if vhost.placement.is_some() || !self.state.is_too_expensive(vhost, change) {
+            return Ok(());
+        }
+        refused(format!(
+            "matching the names in virtual host '{}' for this change would delay all clients by more than {} ms; {remedy}",
+            vhost.name(),
+            MAX_POLICY_CHANGE_MICROSECONDS / 1000
+        ))
     }
 
     /// Global parameters are kept for export only; the broker acts on none.

@@ -113,6 +113,10 @@ impl Consumers {
         self.by_id.get(&id).is_some_and(|consumer| consumer.spec.origin.connection.is_pull())
     }
 
+    pub(crate) fn queue_of(&self, id: ConsumerId) -> Option<QueueId> {
+        self.by_id.get(&id).map(|consumer| consumer.spec.queue)
+    }
+
     pub(crate) fn tag(&self, id: ConsumerId) -> Option<&ShortStr> {
         self.by_id.get(&id).map(|consumer| &consumer.spec.tag)
     }

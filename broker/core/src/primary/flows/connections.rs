@@ -20,11 +20,13 @@ impl Primary {
     pub(crate) fn connection_opened(&mut self, id: ConnectionId, info: ConnectionInfo) -> Result<(), AmqpError> {
         self.check_placement(id, &info).map_err(|failure| failure.of(CONNECTION_OPEN))?;
         let admitted = self.admission.admit(id, info, &mut self.sessions, &self.state, &self.cx);
+        self.activity.connections_opened += u64::from(admitted.is_ok() && !id.is_internal());
         admitted.map_err(|failure| failure.of(CONNECTION_OPEN))
     }
 
     pub(crate) fn connection_closed(&mut self, id: ConnectionId, reason: RequeueReason, out: &mut Outputs) {
         self.release_connection(id, reason, out);
+        self.activity.connections_closed += u64::from(self.sessions.get(id).is_some() && !id.is_internal());
         self.sessions.remove(id);
     }
 
@@ -161,6 +163,7 @@ impl Primary {
     ) -> (Vec<QueueId>, Vec<(QueueId, Index)>) {
         self.state.write_discard(self.uploads.take(origin).as_ref(), out);
         self.direct_replies.remove(origin);
+        self.activity.channels_closed += u64::from(!origin.connection.is_internal());
         let left = channel.consumers.values().filter_map(|id| self.remove_consumer(*id)).collect();
         self.state.work().add(channel.consumers.len() + channel.deliveries.len());
         let transaction = self.transactions.close(&mut channel).unwrap_or_default();

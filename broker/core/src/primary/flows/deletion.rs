@@ -73,6 +73,7 @@ impl Primary {
     /// Removes the queue from every component, after the record `gate` has deleted it.
     pub(in crate::primary) fn forget_queue(&mut self, id: QueueId, gate: Index, out: &mut Outputs) -> Cancels {
         let mut cancels = Vec::new();
+        self.activity.queues_deleted += 1;
         for Subscription { origin, tag, .. } in self.consumers.forget_queue(id) {
             let Some(channel) = self.sessions.find_channel(origin) else { continue };
             channel.consumers.remove(&tag);

@@ -6,6 +6,7 @@ use understudy_record::{DeathReason as Reason, Index, QueueId};
 use crate::bounds::{MAX_DELIVERED_BYTES_PER_STEP, MAX_DELIVERIES_PER_STEP, MAX_DELIVERIES_PER_TURN};
 use crate::effect::{EffectKind, Outputs, SessionEffect};
 use crate::error;
+use crate::inspection::Handout;
 use crate::primary::Primary;
 use crate::primary::consumers::dispatch::Subscription;
 use crate::primary::features::settlements::Fate;
@@ -159,8 +160,12 @@ impl Primary {
         let delivery = DeliveryId { queue: id, index, requeues: entry.delivery_count };
         let Subscription { origin, tag, no_ack, in_session, .. } =
             self.consumers.note_delivered(consumer).ok_or(TurnEnd::Idle)?;
-        queue.traffic.note_delivered();
-        self.traffic.note_delivered();
+        let kind = if *no_ack { Handout::DeliverNoAck } else { Handout::Deliver };
+        queue.traffic.note_handout(kind, redelivered);
+        self.traffic.note_handout(kind, redelivered);
+        // A pulled message keeps its count.
+        let is_reported = self.cx.reports_all_counts || queue.rules.counts_deliveries() || origin.connection.is_pull();
+        let delivery_count = if is_reported { delivery_count } else { 0 };
         self.state.hand_out(id, index);
         let channel = self.sessions.channel(*origin);
         let delivery_tag = match (no_ack, in_session) {

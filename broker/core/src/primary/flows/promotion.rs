@@ -36,6 +36,16 @@ impl Primary {
         self.retries = Retries::new(&self.state);
         self.state.queues().values().for_each(|queue| self.expiries.watch(queue));
         self.restart_unused_timers();
+        self.warn_of_uncompiled_policies();
+    }
+
+    fn warn_of_uncompiled_policies(&mut self) {
+        for vhost in self.state.vhosts().iter() {
+            for name in vhost.policies.uncompiled() {
+                let warning = "its pattern is too complex to compile, so it applies to nothing; set another pattern";
+                self.warnings.warn(&format!("policy '{name}' in vhost '{}'", vhost.name()), warning, &self.cx);
+            }
+        }
     }
 
     pub(crate) fn keep_excess_messages(&mut self) {

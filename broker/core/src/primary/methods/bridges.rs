@@ -24,7 +24,7 @@ impl Primary {
     ) -> Result<(), Failure> {
         let is_proxy = |proxy: ShortStr| {
             bridge_name(&proxy, 0).as_ref() == Some(name)
-                && self.state.vhost(vhost).policies.proxy_upstream(Target::Classic, &proxy).is_some()
+                && self.state.proxy_upstream(vhost, Target::Classic, &proxy).is_some()
         };
         if bridged_name(name).is_some_and(is_proxy) && self.state.queue_named(vhost, name).is_none() {
             binding.check_source(&self.state, vhost)?;

@@ -6,13 +6,16 @@ use understudy_record::{Index, QueueId, ShortStr};
 
 use crate::arguments;
 use crate::bounds::MAX_CONSUMERS_PER_CHANNEL;
-use crate::command::is_pseudo_queue;
+use crate::command::{is_pseudo_queue, is_reply_queue};
 use crate::context::Context;
 use crate::effect::{EffectKind, Outputs, SessionEffect};
 use crate::error::{self, Failure};
+use crate::inspection::Handout;
 use crate::primary::Primary;
 use crate::primary::consumers::dispatch::Subscription;
 use crate::primary::methods::lookup::amqp_count;
+use crate::primary::session::access::{Kind, Need};
+use crate::primary::session::connection::Connection;
 use crate::primary::session::deliveries::{Settlement, Unacked};
 use crate::primary::session::origin::{Caller, ConsumerId, Origin};
 use crate::primary::session::reply::{Answer, Get, Reply};
@@ -126,6 +129,34 @@ impl Primary {
         if queue.is_some_and(|id| self.delete_if_abandoned(id, out)) { self.state.last_index() } else { Index(0) }
     }
 
+    /// Cancels the user's consumers on the queues that it may no longer read. Their unacknowledged messages stay with them.
+    pub(in crate::primary) fn cancel_forbidden_consumers(&mut self, user: &ShortStr, out: &mut Outputs) {
+        let is_of_user =
+            |connection: &Connection| !connection.failed && connection.info.user.as_bytes() == user.as_bytes();
+        let mut consumers = Vec::new();
+        for (connection, it) in self.sessions.iter().filter(|(_, it)| is_of_user(it)) {
+            for (channel, it) in it.channels() {
+                let origin = Origin { connection, channel: *channel };
+                consumers.extend(it.consumers.iter().map(|(tag, id)| (origin, tag.clone(), *id)));
+            }
+        }
+        consumers.sort_unstable();
+        self.state.work().add(consumers.len());
+        for (origin, consumer_tag, id) in consumers {
+            let queue = self.consumers.queue_of(id).and_then(|id| self.state.queue(id));
+            let name = queue.map(|queue| &queue.spec.name).filter(|name| !is_reply_queue(name));
+            let Some((name, connection)) = name.zip(self.sessions.get_mut(origin.connection)) else { continue };
+            if connection.check_name(&self.state, Need::Read, Kind::Queue, name).is_ok() {
+                continue;
+            }
+            let is_notified = connection.info.consumer_cancel_notify;
+            self.cancel(origin, &consumer_tag, out);
+            if is_notified {
+                self.reply_after(self.state.last_index(), origin, EffectKind::BasicCancel { consumer_tag }, out);
+            }
+        }
+    }
+
     /// Takes the next message even if it is uncommitted or not in memory, so a client that publishes and then gets finds its
     /// message. The reply waits for the message, and for the commit of the message and its delivery mark.
     pub(super) fn get(
@@ -148,6 +179,8 @@ impl Primary {
         let Some(queue) = self.state.queue(id) else { return Ok(()) };
         let is_full = if no_ack { channel.deliveries.has_too_many_unreported() } else { channel.is_full() };
         let Some((index, entry)) = queue.peek().filter(|_| !is_full) else {
+            queue.traffic.note_handout(Handout::EmptyGet, false);
+            self.traffic.note_handout(Handout::EmptyGet, false);
             self.reply_after(self.state.last_index(), origin, EffectKind::BasicGetEmpty, out);
             return Ok(());
         };
@@ -160,12 +193,15 @@ impl Primary {
             let id = DeliveryId { queue: id, index, requeues: entry.delivery_count };
             origin.emit(EffectKind::Session(SessionEffect::Delivery { id, is_get: true }), out);
         }
+        let kind = if no_ack { Handout::GetNoAck } else { Handout::Get };
         let (no_ack, earliest) = (no_ack && !in_session, queue.delivery_gate().max(index));
         let (redelivered, delivery_count) = self.marks.redelivery(&self.state, queue, index, entry.delivery_count);
+        let is_reported = self.cx.reports_all_counts || queue.rules.counts_deliveries();
+        let delivery_count = if is_reported { delivery_count } else { 0 };
         let (message, message_count) = (entry.message().cloned(), amqp_count(queue.ready() - 1));
         let get = Get { queue: id, index, no_ack, delivery_tag, redelivered, delivery_count, message_count };
-        queue.traffic.note_delivered();
-        self.traffic.note_delivered();
+        queue.traffic.note_handout(kind, redelivered);
+        self.traffic.note_handout(kind, redelivered);
         self.state.hand_out(id, index);
         let gate = self.marks.gate_for_get(id, index, &mut self.state, &self.cx, out).map(|gate| gate.max(earliest));
         // A get that waits for a switchover, or a no-ack get that waits for its mark, is treated like one of a stored message,

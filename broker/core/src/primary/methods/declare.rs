@@ -58,7 +58,8 @@ impl Primary {
         let table = arguments::decode(&arguments).ok_or_else(error::malformed_table)?;
         let here = self.state.vhost(vhost);
         let object = error::exchange(here.name(), &name);
-        let replicate = replication(&self.cx, &table, here.policies.of(Target::Exchange, &name), &object)?;
+        let replicate =
+            replication(&self.cx, &table, self.state.policies_for(vhost, Target::Exchange, &name), &object)?;
         let replicate = self.spread_replication(vhost, replicate, &table)?;
         let deduplicates = deduplicates(&self.cx, Some(routing_kind(kind, &arguments)), &table, &object)?;
         let wanted = ExchangeSpec { name, kind, durable, auto_delete, internal, replicate, deduplicates, arguments };
@@ -70,7 +71,7 @@ impl Primary {
         if by.is_some() || bridged_name(&wanted.name).is_none() {
             refuse_reserved_name("exchange", &wanted.name)?;
         }
-        refuse_proxy(by, here.policies.proxy_upstream(Target::Exchange, &wanted.name), &object)?;
+        refuse_proxy(by, self.state.proxy_upstream(vhost, Target::Exchange, &wanted.name), &object)?;
         check_exchange_type(&self.cx, kind, &table, &object)?;
         arguments::check_exchange_name(ALTERNATE_EXCHANGE, &table, &object)?;
         self.check_forwarding(by, Kind::Exchange, &wanted.name, table.get(ALTERNATE_EXCHANGE))?;
@@ -129,6 +130,7 @@ impl Primary {
             } else {
                 refuse_reserved_name("queue", &request.name)?;
             }
+            self.activity.queues_declared += 1;
             // Some clients declare before each publish, so this does not wait for the publishes that its count includes.
             let id = self.ensure_queue(vhost, Some(origin), request, out)?;
             (id, id.0.max(self.last_purges.get(&id).copied().unwrap_or_default()))
@@ -160,7 +162,8 @@ impl Primary {
             arguments = arguments::encode(&table);
         }
         let object = error::queue(here.name(), &name);
-        let replicate = replication(&self.cx, &table, here.policies.of(Target::of_queue(&table), &name), &object)?;
+        let replicate =
+            replication(&self.cx, &table, self.state.policies_for(vhost, Target::of_queue(&table), &name), &object)?;
         let in_session = by.and_then(|by| self.sessions.get(by.connection)).is_some_and(|it| it.link.is_some());
         let replicate = if exclusive && !in_session { replication_of_exclusive(&self.cx) } else { replicate };
         let replicate = self.spread_replication(vhost, replicate, &table)?;
@@ -229,6 +232,7 @@ impl Primary {
             self.sessions.set_owner(id, owner.connection);
             self.track(id, out);
         }
+        self.activity.queues_created += 1;
         self.take_over_bridge(vhost, id, out);
         Ok(id)
     }
@@ -245,7 +249,7 @@ impl Primary {
         if let Some(limit) = here.limits.max_queues.filter(|limit| here.visible_queues() as u64 >= *limit) {
             return Err(error::too_many_queues(here.name(), name, limit));
         }
-        refuse_proxy(by, here.policies.proxy_upstream(Target::Classic, name), object)?;
+        refuse_proxy(by, self.state.proxy_upstream(vhost, Target::Classic, name), object)?;
         arguments::check_queue(table, object)?;
         if table.get(QUEUE_TYPE).and_then(|kind| kind.as_str()) == Some("stream") {
             return Err(error::not_implemented(format!(

@@ -24,6 +24,7 @@ impl Primary {
         match command {
             Command::ChannelOpen => match check_channel_limit(origin.connection, &self.sessions, &self.state) {
                 Ok(()) => {
+                    self.activity.channels_opened += u64::from(!origin.connection.is_internal());
                     self.sessions.get_mut(origin.connection).into_iter().for_each(|it| it.open_channel(origin.channel))
                 }
                 Err(failure) => self.fail(origin, failure.of(MethodId::NONE), out),

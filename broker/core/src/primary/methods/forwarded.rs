@@ -19,7 +19,7 @@ impl Primary {
     /// Whether the publish is a link's, and has to wait for room in one of its queues.
     pub(super) fn link_must_wait(&self, origin: Origin, is_direct: bool, targets: &[QueueId], bytes: u64) -> bool {
         let is_federated = |queue: &Queue| {
-            let settings = self.state.vhost(queue.vhost).policies.of_queue(&queue.spec);
+            let settings = queue.policies.settings();
             FEDERATION.iter().any(|key| settings.text(key).is_some())
         };
         // A message that does not fit into the empty queue would wait for ever.

@@ -54,7 +54,7 @@ impl Primary {
         if targets.is_empty() && publish.exchange.is_empty() {
             let here = self.state.vhost(vhost);
             // Dropping it as unroutable would confirm a message for a queue that does exist.
-            if let Some(upstream) = here.policies.proxy_upstream(Target::Classic, &publish.routing_key) {
+            if let Some(upstream) = self.state.proxy_upstream(vhost, Target::Classic, &publish.routing_key) {
                 let failure = error::proxied(&error::queue(here.name(), &publish.routing_key), upstream);
                 self.state.write_discard(parts.as_ref(), out);
                 return Err(failure);
@@ -85,6 +85,7 @@ impl Primary {
             targets.clear();
         }
         let full = self.router().remove_full(&mut targets, message.body_bytes());
+        self.activity.routed += targets.len() as u64;
         if waits || !full.is_empty() {
             self.arm_stamp(origin, || vec![OutcomeKind::Refused]);
             self.publish_refused(message, targets, &full, out);
@@ -105,6 +106,10 @@ impl Primary {
         } else {
             let is_from_link = origin.connection.is_link();
             let is_returned = mandatory && is_unrouted && !(is_from_link && is_duplicate);
+            let is_dropped =
+                is_unrouted && !is_returned && !is_duplicate && self.direct_replies.recipient(&message).is_none();
+            self.activity.unroutable_returned += u64::from(is_returned);
+            self.activity.unroutable_dropped += u64::from(is_dropped);
             if is_returned && is_from_link {
                 seen.clear();
             }

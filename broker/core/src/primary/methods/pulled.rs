@@ -18,6 +18,8 @@ use crate::routing::cc_bcc;
 /// A pulled message keeps its delivery count up to this value. Each costs a record.
 const MAX_KEPT_REQUEUES: i64 = 100;
 
+const DELIVERY_COUNT: &str = "x-delivery-count";
+
 impl Primary {
     pub(super) fn publish_pulled(
         &mut self,
@@ -29,8 +31,10 @@ impl Primary {
         let id = self.resolve_queue(caller, ShortStr::EMPTY);
         let id = id.inspect_err(|_| self.state.write_discard(parts.as_ref(), out))?;
         let Publish { exchange, routing_key, mandatory: is_redelivered, properties, body, .. } = publish;
-        let sent = Properties::from_raw(properties.clone());
-        let properties = cc_bcc::of(&sent, true).ok().and_then(|(_, stored)| stored).unwrap_or(properties);
+        let sent = Properties::from_raw(properties);
+        let kept = if is_redelivered { without_count(&sent) } else { sent.clone() };
+        let stored = cc_bcc::of(&kept, true).ok().and_then(|(_, stored)| stored);
+        let properties = stored.unwrap_or_else(|| kept.as_bytes().clone());
         let persistent = sent.is_persistent() && self.state.is_durable(id);
         let message = Message { exchange, routing_key, properties, persistent, parts, body };
 
@@ -51,8 +55,18 @@ impl Primary {
     }
 }
 
+/// The count is logged as requeues, and reported again only by a queue that counts deliveries.
+fn without_count(properties: &Properties) -> Properties {
+    let mut decoded = properties.decode();
+    if decoded.headers.as_mut().and_then(|headers| headers.remove(DELIVERY_COUNT)).is_none() {
+        return properties.clone();
+    }
+    decoded.headers.take_if(|headers| headers.is_empty());
+    decoded.encode()
+}
+
 /// Of a redelivered message. Only a requeue can set the flag here, so a flag from a failover counts as one.
 fn requeues(properties: &Properties) -> i64 {
-    let count = properties.headers().and_then(|headers| headers.get("x-delivery-count").and_then(FieldValue::as_int));
+    let count = properties.headers().and_then(|headers| headers.get(DELIVERY_COUNT).and_then(FieldValue::as_int));
     count.unwrap_or(1).clamp(1, MAX_KEPT_REQUEUES)
 }

@@ -199,7 +199,8 @@ impl Primary {
         let (here, table) =
             (self.state.vhost(vhost), arguments::decode(&arguments).ok_or_else(error::malformed_table)?);
         let object = error::queue(here.name(), &name);
-        let replicate = replication(&self.cx, &table, here.policies.of(Target::of_queue(&table), &name), &object)?;
+        let replicate =
+            replication(&self.cx, &table, self.state.policies_for(vhost, Target::of_queue(&table), &name), &object)?;
         let replicate = self.spread_replication(vhost, replicate, &table)?;
         let deduplicates = deduplicates(&self.cx, None, &table, &object)?;
         let spec = QueueSpec { name, durable, exclusive, auto_delete, replicate, deduplicates, arguments };
@@ -221,7 +222,8 @@ impl Primary {
         let (here, table) =
             (self.state.vhost(vhost), arguments::decode(&arguments).ok_or_else(error::malformed_table)?);
         let object = error::exchange(here.name(), &name);
-        let replicate = replication(&self.cx, &table, here.policies.of(Target::Exchange, &name), &object)?;
+        let replicate =
+            replication(&self.cx, &table, self.state.policies_for(vhost, Target::Exchange, &name), &object)?;
         let replicate = self.spread_replication(vhost, replicate, &table)?;
         let deduplicates = deduplicates(&self.cx, Some(routing_kind(kind, &arguments)), &table, &object)?;
         let spec = ExchangeSpec { name, kind, durable, auto_delete, internal, replicate, deduplicates, arguments };
@@ -242,7 +244,7 @@ impl Primary {
     }
 
     fn refuse_spread_proxy(&self, vhost: VhostId, target: Target, name: &ShortStr) -> Result<(), Failure> {
-        let upstream = self.state.vhost(vhost).policies.proxy_upstream(target, name);
+        let upstream = self.state.proxy_upstream(vhost, target, name);
         upstream.map_or(Ok(()), |_| Err(self.unsupported(vhost, "proxies", "remove proxy-upstream from the policy")))
     }
 

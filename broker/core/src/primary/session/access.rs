@@ -25,12 +25,15 @@ use understudy_protocol::Properties;
 use understudy_record::{ExchangeKind, Permission, ShortStr, TopicPermission, VhostId};
 
 use crate::arguments::{self, ALTERNATE_EXCHANGE, DEAD_LETTER_EXCHANGE};
+use crate::bounds::MAX_MATCH_MICROSECONDS;
 use crate::command::{Command, RESERVED_PREFIX, bridged_name, is_pseudo_queue};
 use crate::error::{self, Failure};
 use crate::policy::pattern::{Regex, pattern_error};
+use crate::policy::pcre::commented_text;
 use crate::policy::selection::Target;
 use crate::routing::cc_bcc;
 use crate::state::State;
+use crate::work::Work;
 
 /// Allowed names that one connection caches per [`Need`]. A full cache is cleared, so a connection that cycles through
 /// more exchanges than this repeats some pattern matches.
@@ -74,7 +77,7 @@ pub(crate) struct Rules {
     topics: HashMap<ShortStr, [Pattern; 2]>,
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 enum Pattern {
     All,
     #[default]
@@ -97,26 +100,31 @@ impl Pattern {
         Self::new(text).unwrap_or_default()
     }
 
-    fn matches(&self, name: &[u8]) -> bool {
+    fn matches(&self, name: &[u8], work: &Work) -> bool {
         match self {
             Self::All => true,
             Self::Nothing => false,
-            Self::Some(regex) => regex.is_match(name),
+            Self::Some(regex) => regex.is_match(name, work),
         }
     }
 }
 
 /// # Errors
 /// If the pattern is invalid, or not all replicas support it.
-pub(crate) fn check_pattern(text: &str, cluster_version: u32) -> Result<(), String> {
-    check_expanded(text, text, cluster_version)
+pub(crate) fn check_pattern(text: &str, cluster_version: u32, work: &Work) -> Result<(), String> {
+    check_expanded(text, text, cluster_version, work)
 }
 
 /// Errors quote `text`.
-fn check_expanded(text: &str, expanded: &str, cluster_version: u32) -> Result<(), String> {
-    let regex =
-        Regex::new(expanded).map_err(|why| format!("'{text}' is not a valid pattern: {}", pattern_error(&why)))?;
+fn check_expanded(text: &str, expanded: &str, cluster_version: u32, work: &Work) -> Result<(), String> {
+    let text = commented_text(text).unwrap_or_else(|| text.to_owned());
+    let regex = Regex::new(expanded).map_err(|why| invalid_permission_pattern(&text, &why))?;
+    work.add(regex.compile_work());
     regex.check_version(cluster_version).map_err(|why| format!("pattern '{text}': {why}"))
+}
+
+pub(crate) fn invalid_permission_pattern(text: &str, why: &str) -> String {
+    format!("'{text}' is not a valid pattern: {}", pattern_error(why))
 }
 
 /// Replaces `{username}` and `{vhost}` with these names, escaped so that they match literally.
@@ -128,10 +136,14 @@ fn expand(pattern: &str, user: &ShortStr, vhost: &ShortStr) -> String {
     pattern.replace("{username}", &literal(user)).replace("{vhost}", &literal(vhost))
 }
 
-/// Validates a topic pattern when it is set, with a placeholder for the names.
-pub(crate) fn check_topic_pattern(text: &str, cluster_version: u32) -> Result<(), String> {
+/// A topic pattern with a stand-in for the names, as it is validated.
+pub(crate) fn with_sample_names(text: &str) -> String {
     let name = ShortStr::from_static("name");
-    check_expanded(text, &expand(text, &name, &name), cluster_version)
+    expand(text, &name, &name)
+}
+
+pub(crate) fn check_topic_pattern(text: &str, cluster_version: u32, work: &Work) -> Result<(), String> {
+    check_expanded(text, &with_sample_names(text), cluster_version, work)
 }
 
 impl Rules {
@@ -153,12 +165,12 @@ impl Rules {
 }
 
 impl Restricted {
-    fn allows(&mut self, need: Need, name: &ShortStr) -> bool {
+    fn allows(&mut self, need: Need, name: &ShortStr, work: &Work) -> bool {
         let remembered = &mut self.remembered[need as usize];
         if remembered.contains(name) {
             return true;
         }
-        let allowed = self.rules.names[need as usize].matches(name.as_bytes());
+        let allowed = self.rules.names[need as usize].matches(name.as_bytes(), work);
         if allowed {
             if remembered.len() >= MAX_REMEMBERED {
                 remembered.clear();
@@ -183,7 +195,7 @@ impl Check<'_> {
         let name = if kind == Kind::Exchange && name.is_empty() { &default } else { name };
         let proxy = bridged_name(name);
         let name = proxy.as_ref().unwrap_or(name);
-        match self.restricted.allows(need, name) {
+        match self.restricted.allows(need, name, self.state.work()) {
             true => Ok(()),
             false => Err(error::access_refused(&self.object(kind, name), self.user)),
         }
@@ -209,12 +221,17 @@ impl Check<'_> {
         let Some(patterns) = self.restricted.rules.topics.get(exchange) else { return Ok(()) };
         let here = self.state.vhost(self.vhost);
         // The type of a proxy is not known here.
-        let is_proxy = || here.policies.proxy_upstream(Target::Exchange, exchange).is_some();
+        let is_proxy = || self.state.proxy_upstream(self.vhost, Target::Exchange, exchange).is_some();
         if !here.exchanges.get(exchange).map_or_else(is_proxy, |known| known.spec.kind == ExchangeKind::Topic) {
             return Ok(());
         }
         let pattern = &patterns[usize::from(need == Need::Read)];
-        let refused = keys()?.into_iter().find(|key| !pattern.matches(key.as_bytes()));
+        // A message can have a thousand keys, each of which may be expensive.
+        let work = Work::default();
+        let is_allowed =
+            |key: &ShortStr| work.units() <= MAX_MATCH_MICROSECONDS && pattern.matches(key.as_bytes(), &work);
+        let refused = keys()?.into_iter().find(|key| !is_allowed(key));
+        self.state.work().add(work.units());
         refused.map_or(Ok(()), |key| {
             let object = format!("topic '{key}' in {}", self.object(Kind::Exchange, exchange));
             Err(error::access_refused(&object, self.user))
@@ -335,7 +352,7 @@ mod tests {
     use super::*;
 
     fn matches(pattern: &str, name: &str) -> bool {
-        Pattern::new(pattern).unwrap().matches(name.as_bytes())
+        Pattern::new(pattern).unwrap().matches(name.as_bytes(), &Work::default())
     }
 
     #[test]
@@ -354,14 +371,14 @@ mod tests {
         ] {
             assert_eq!(matches(pattern, name), expected, "{pattern:?} on {name:?}");
         }
-        assert!(Pattern::new("^a").unwrap().matches(b"a\xff\xfe"), "names need not be text");
+        assert!(Pattern::new("^a").unwrap().matches(b"a\xff\xfe", &Work::default()), "names need not be text");
     }
 
     #[test]
     fn what_is_no_pattern_is_refused_and_allows_nothing() {
         for text in ["(", "^(?!amq", "(a)\\2", "(a{500}){500}"] {
-            assert!(check_pattern(text, 4).is_err(), "{text}");
-            assert!(!Pattern::known(text).matches(b"a"), "{text}");
+            assert!(check_pattern(text, 4, &Work::default()).is_err(), "{text}");
+            assert!(!Pattern::known(text).matches(b"a", &Work::default()), "{text}");
         }
     }
 
@@ -371,6 +388,6 @@ mod tests {
         assert!(matches(&expanded, "a.b./"));
         assert!(!matches(&expanded, "aXb./"));
         assert_eq!(expand("^a{2}", &ShortStr::EMPTY, &ShortStr::EMPTY), "^a{2}");
-        assert!(check_topic_pattern("^{username}", 3).is_ok());
+        assert!(check_topic_pattern("^{username}", 3, &Work::default()).is_ok());
     }
 }

@@ -51,6 +51,7 @@ pub(crate) struct Channel {
     pub(crate) last_queue: ShortStr,
     /// Messages that the slices of the current `queue.purge` have removed.
     pub(crate) purged_ahead: usize,
+    pub(crate) has_published: bool,
     /// Set in confirm mode, which excludes transactional mode.
     pub(super) confirms: Option<Confirms>,
     pub(super) transaction: Option<Box<Transaction>>,
@@ -133,7 +134,8 @@ impl Connection {
         channel: ChannelId,
         command: &Command,
     ) -> Option<Result<(), Failure>> {
-        let channel = self.channels.get(&channel).filter(|channel| !channel.closing)?;
+        let channel = self.channels.get_mut(&channel).filter(|channel| !channel.closing)?;
+        channel.has_published |= matches!(command, Command::BasicPublish(_));
         let checker = self.access.checker(state, self.vhost, &self.info.user);
         Some(checker.map_or(Ok(()), |mut checker| checker.command(command, &channel.last_queue)))
     }

@@ -24,6 +24,8 @@ pub(crate) struct Sessions {
     receipt_gates: Gates,
     /// Publishes that wait for their confirm, on all channels.
     unconfirmed: usize,
+    confirms_requested: u64,
+    confirmed: u64,
 }
 
 impl Sessions {
@@ -220,6 +222,7 @@ impl Sessions {
             self.await_confirm(gate, origin);
         }
         self.unconfirmed += 1;
+        self.confirms_requested += 1;
     }
 
     fn await_confirm(&mut self, gate: ConfirmGate, origin: Origin) {
@@ -231,6 +234,8 @@ impl Sessions {
     pub(crate) fn confirm_now(&mut self, origin: Origin, out: &mut Outputs) {
         let Some(confirms) = &mut self.channel(origin).confirms else { return };
         let (ack, alone) = (confirms.unroutable(), confirms.waiting() == 0);
+        self.confirms_requested += 1;
+        self.confirmed += 1;
         if let Some(Effect { connection, channel, kind: EffectKind::PublisherAck { delivery_tag, multiple } }) =
             out.effects.last_mut()
             && alone
@@ -245,6 +250,12 @@ impl Sessions {
     pub(crate) fn nack_now(&mut self, origin: Origin, out: &mut Outputs) {
         let Some(confirms) = &mut self.channel(origin).confirms else { return };
         origin.emit(EffectKind::PublisherNack { delivery_tag: confirms.refused(), multiple: false }, out);
+        self.confirms_requested += 1;
+    }
+
+    /// The publishes that have asked for a confirm, and those that have got one.
+    pub(crate) fn confirm_counts(&self) -> (u64, u64) {
+        (self.confirms_requested, self.confirmed)
     }
 
     pub(crate) fn release_confirms(&mut self, origin: Origin, cx: &Context, out: &mut Outputs) {
@@ -255,6 +266,7 @@ impl Sessions {
         }
         if let Some((ack, count)) = released {
             self.unconfirmed -= count;
+            self.confirmed += count as u64;
             origin.emit(EffectKind::PublisherAck { delivery_tag: ack.tag, multiple: ack.multiple }, out);
         }
     }

@@ -1,0 +1,122 @@
+//! The pattern of a policy. A leading `^(?!…)` is split into two plain expressions, so it also works below cluster version 4.
+
+use std::sync::Arc;
+
+use understudy_record::ShortStr;
+
+use crate::policy::name_prefix::literal_prefix;
+use crate::policy::pattern::{Regex, pattern_error};
+use crate::work::Work;
+
+#[derive(Clone, Debug)]
+pub(crate) struct NamePattern {
+    /// `None` matches nothing.
+    matches: Option<Arc<Regex>>,
+    /// Names that match this expression are excluded.
+    except: Option<Arc<Regex>>,
+    /// Every match starts with this ASCII text.
+    prefix: String,
+}
+
+impl NamePattern {
+    fn new(text: &str) -> Result<Self, String> {
+        let linear = |text: String| Regex::new(&text).ok().filter(Regex::is_linear).map(Arc::new);
+        let split = without_lookahead(text).and_then(|(except, rest)| {
+            let (matches, except) = (linear(format!("^{rest}"))?, linear(format!("^(?:{except})"))?);
+            Some(Self { matches: Some(matches), except: Some(except), prefix: String::new() })
+        });
+        let whole =
+            || Ok(Self { matches: Some(Arc::new(Regex::new(text)?)), except: None, prefix: literal_prefix(text) });
+        split.map_or_else(whole, Ok)
+    }
+
+    /// Compiles a pattern that was already accepted, possibly by another build. If this build rejects it, it matches
+    /// nothing.
+    pub(super) fn known(text: &str) -> Self {
+        Self::new(text).unwrap_or(Self { matches: None, except: None, prefix: String::new() })
+    }
+
+    /// A prefix of all names that it matches.
+    pub(super) fn prefix(&self) -> &str {
+        &self.prefix
+    }
+
+    pub(super) fn is_compiled(&self) -> bool {
+        self.matches.is_some()
+    }
+
+    pub(super) fn regexes(&self) -> impl Iterator<Item = &Regex> {
+        self.matches.iter().chain(&self.except).map(|regex| &**regex)
+    }
+
+    pub(super) fn is_match(&self, name: &ShortStr, work: &Work) -> bool {
+        let is_match = |regex: &Arc<Regex>| regex.is_match(name.as_bytes(), work);
+        name.as_bytes().starts_with(self.prefix.as_bytes())
+            && self.matches.as_ref().is_some_and(is_match)
+            && !self.except.as_ref().is_some_and(is_match)
+    }
+}
+
+/// Splits `^(?!a)b` into `a` and `b`. `None` if the look-ahead covers only part of the pattern, as in `^(?!a)b|c`.
+fn without_lookahead(text: &str) -> Option<(&str, &str)> {
+    let inside = text.strip_prefix("^(?!")?;
+    let (mut depth, mut in_class, mut escaped, mut end) = (1_u32, false, false, None);
+    for (at, octet) in inside.bytes().enumerate() {
+        match octet {
+            _ if escaped => escaped = false,
+            b'\\' => escaped = true,
+            b'[' if !in_class => in_class = true,
+            b']' => in_class = false,
+            _ if in_class => {}
+            b'(' => depth += 1,
+            b')' if depth == 0 => return None,
+            b')' => {
+                depth -= 1;
+                if depth == 0 && end.is_none() {
+                    end = Some(at);
+                }
+            }
+            b'|' if depth == 0 => return None,
+            _ => {}
+        }
+    }
+    end.map(|end| (&inside[..end], &inside[end + 1..]))
+}
+
+/// Fails if the pattern is invalid, or needs a higher cluster version.
+pub(crate) fn check_policy_pattern(text: &str, cluster_version: u32) -> Result<(), String> {
+    let pattern = NamePattern::new(text).map_err(|why| invalid_policy_pattern(&why))?;
+    pattern.regexes().try_for_each(|regex| regex.check_version(cluster_version))
+}
+
+pub(crate) fn invalid_policy_pattern(why: &str) -> String {
+    format!("pattern should be regular expression but is invalid: {}", pattern_error(why))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn matches(pattern: &str, name: &'static str) -> bool {
+        NamePattern::new(pattern).unwrap().is_match(&ShortStr::from_static(name), &Work::default())
+    }
+
+    #[test]
+    fn a_pattern_matches_anywhere_and_may_begin_with_what_it_must_not() {
+        assert!(matches("b", "abc") && matches("", "abc") && !matches("^b", "abc"));
+        for (pattern, one, other) in [
+            (r"^(?!amq\.).*", "orders", "amq.gen-1"),
+            (r"^(?!amq\.)", "amqx", "amq."),
+            (r"^(?!(a|b[)(])x).", "ay", "b)x"),
+            (r"^(?!a)b+$", "bb", "bc"),
+            (r"^(?!a)b|c", "ac", "ab"),
+            (r"^(?!a).*(?<!z)$", "by", "bz"),
+        ] {
+            assert!(matches(pattern, one), "{pattern} {one}");
+            assert!(!matches(pattern, other), "{pattern} {other}");
+        }
+        for pattern in ["(", "^(?!a"] {
+            assert!(NamePattern::new(pattern).is_err(), "{pattern}");
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Applies a change of policies to the queues and exchanges of a virtual host, and estimates beforehand what that costs.
+
+use understudy_record::{Index, QueueId, ShortStr, VhostId};
+
+use crate::bounds::{MATCH_MICROSECONDS_PER_NAME, MAX_POLICY_CHANGE_MICROSECONDS};
+use crate::policy::selection::{Applied, PolicyChange, Settings, Target};
+use crate::queue::rules::QueueRules;
+use crate::state::State;
+use crate::state::apply_topology::TOPOLOGY_WORK;
+use crate::state::vhost::Vhost;
+use crate::work::Work;
+
+impl State {
+    /// The policies that would apply to a new object.
+    pub(crate) fn policies_for(&self, vhost: VhostId, target: Target, name: &ShortStr) -> Settings<'_> {
+        self.vhost(vhost).policies.of(target, name, &self.work)
+    }
+
+    /// The upstream that a policy names for a queue or an exchange that does not exist here.
+    pub(crate) fn proxy_upstream(&self, vhost: VhostId, target: Target, name: &ShortStr) -> Option<&str> {
+        self.vhost(vhost).policies.proxy_upstream(target, name, &self.work)
+    }
+
+    /// Whether matching the existing names for this change would stall the replicas. Stops as soon as that is known.
+    pub(crate) fn is_too_expensive(&self, vhost: &Vhost, change: &PolicyChange) -> bool {
+        let exchanges = vhost.exchanges.values().map(|it| (it.policies(), (Target::Exchange, &it.spec.name)));
+        let queues = vhost.sorted_names.starting_with(change.common_prefix()).filter_map(|(_, id)| self.queue(*id));
+        let objects = exchanges.chain(queues.map(|it| (&it.policies, (it.rules.target(), &it.spec.name))));
+        let work = Work::default();
+        let is_too_expensive = objects.enumerate().any(|(count, (current, object))| {
+            vhost.policies.reselect(change, current, object, &work);
+            work.units() > MAX_POLICY_CHANGE_MICROSECONDS + count * MATCH_MICROSECONDS_PER_NAME
+        });
+        self.work.add(work.units());
+        is_too_expensive
+    }
+
+    /// Policies affect replicated state, so their rules change at the same record on all replicas.
+    pub(crate) fn begin_version_4(&mut self, unmarked_up_to: Index) {
+        self.unmarked_up_to = Some(unmarked_up_to);
+        self.changed_rules.clear();
+        for id in self.vhosts.iter().map(|vhost| vhost.id).collect::<Vec<_>>() {
+            if !self.vhosts.get_mut(id).is_some_and(|vhost| vhost.policies.begin_version_4()) {
+                continue;
+            }
+            let queues = self.vhost(id).sorted_names.starting_with("").filter_map(|(_, id)| self.queue(*id));
+            let policies = &self.vhost(id).policies;
+            let selected: Vec<_> =
+                queues.map(|it| (it.id, policies.of_queue(&it.spec, &self.work).to_applied())).collect();
+            selected.into_iter().for_each(|(queue, policies)| self.set_policies(queue, policies));
+        }
+    }
+
+    pub(super) fn change_policy(&mut self, vhost: VhostId, change: &PolicyChange) {
+        let (Some(vhost), work) = (self.vhosts.get_mut(vhost), &self.work) else { return };
+        vhost.policies.apply(change);
+        work.add(vhost.exchanges.len());
+        for exchange in vhost.exchanges.values_mut() {
+            let object = (Target::Exchange, &exchange.spec.name);
+            if let Some(policies) = vhost.policies.reselect(change, exchange.policies(), object, work) {
+                exchange.set_policies(policies);
+            }
+        }
+        let candidates = vhost.sorted_names.starting_with(change.common_prefix()).inspect(|_| work.add(1));
+        let reselect = |(name, id): (&ShortStr, &QueueId)| {
+            let queue = self.queues.get(id)?;
+            Some((*id, vhost.policies.reselect(change, &queue.policies, (queue.rules.target(), name), work)?))
+        };
+        let changed: Vec<_> = candidates.filter_map(reselect).collect();
+        changed.into_iter().for_each(|(queue, policies)| self.set_policies(queue, policies));
+    }
+
+    fn set_policies(&mut self, id: QueueId, policies: Applied) {
+        let Some(queue) = self.queues.get_mut(&id) else { return };
+        self.counts.remove(queue);
+        let rules = QueueRules::of_queue(&queue.spec, policies.settings());
+        self.work.add(TOPOLOGY_WORK);
+        if rules != queue.rules {
+            self.changed_rules.push((id, rules.expires != queue.rules.expires));
+        }
+        (queue.rules, queue.policies) = (rules, policies);
+        self.counts.add(queue);
+    }
+}
