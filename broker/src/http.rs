@@ -5,14 +5,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use axum::Router;
-use axum::extract::State;
+use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use axum::routing::get;
 
 use understudy_journal::Progress;
 
-use crate::management::QueueMetrics;
+use crate::management::{Endpoint, QueueMetrics};
 use crate::metrics::Metrics;
 use understudy_node::{RoleStatus, Shared};
 
@@ -35,6 +35,8 @@ pub(crate) fn router(health: Health) -> Router {
         .route("/startupz", get(started))
         .route("/readyz", get(ready))
         .route("/metrics", get(metrics))
+        .route("/metrics/per-object", get(per_object))
+        .route("/metrics/detailed", get(detailed))
         .with_state(health)
 }
 
@@ -105,11 +107,34 @@ async fn metrics(State(health): State<Health>) -> impl IntoResponse {
         shared.retained_letters(),
         &shared.remote(),
     );
-    let of_queues = match health.queue_metrics.get() {
-        Some(metrics) => metrics.render().await,
-        None => Ok(Vec::new()),
+    let others = render(&health, &Endpoint::Aggregated).await;
+    exposition(own.and_then(|own| Ok([own, others?].concat())))
+}
+
+async fn per_object(State(health): State<Health>) -> impl IntoResponse {
+    exposition(render(&health, &Endpoint::PerObject).await)
+}
+
+async fn detailed(State(health): State<Health>, RawQuery(query): RawQuery) -> impl IntoResponse {
+    let query = query.unwrap_or_default();
+    let values = |wanted: &str| {
+        let pairs = form_urlencoded::parse(query.as_bytes()).filter(|(name, _)| name == wanted);
+        pairs.map(|(_, value)| value.into_owned()).collect()
     };
-    match own.and_then(|own| Ok([own, of_queues?].concat())) {
+    let endpoint = Endpoint::Detailed { families: values("family"), vhosts: values("vhost") };
+    exposition(render(&health, &endpoint).await)
+}
+
+/// Empty while the log is being read.
+async fn render(health: &Health, endpoint: &Endpoint) -> prometheus::Result<Vec<u8>> {
+    match health.queue_metrics.get() {
+        Some(metrics) => metrics.render(endpoint).await,
+        None => Ok(Vec::new()),
+    }
+}
+
+fn exposition(text: prometheus::Result<Vec<u8>>) -> impl IntoResponse {
+    match text {
         Ok(text) => (StatusCode::OK, [("content-type", "text/plain; version=0.0.4")], text),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, [("content-type", "text/plain")], error.to_string().into()),
     }

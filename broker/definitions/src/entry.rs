@@ -4,9 +4,10 @@
 use serde_json::{Map, Value};
 
 /// Features that RabbitMQ exports as `false` when they are off. Nothing is lost by ignoring them then.
-const OFF_WHEN_FALSE: [&str; 3] = ["exclusive", "protected_from_deletion", "tracing"];
+const OFF_WHEN_FALSE: [&str; 2] = ["exclusive", "tracing"];
 
 /// The fields that have not been read yet. A field that is `null` counts as omitted.
+#[derive(Default)]
 pub struct Entry(Map<String, Value>);
 
 impl Entry {
@@ -24,18 +25,25 @@ impl Entry {
     }
 
     pub fn optional_text(&mut self, field: &str) -> Result<Option<String>, String> {
-        self.read(field, "a string", |value| value.as_str().map(str::to_owned))
+        self.read(field, "a string", |value| if let Value::String(text) = value { Some(text) } else { None })
     }
 
-    /// Any JSON value.
+    /// Any JSON value. Like the other methods, it also finds the field if its words are joined in another way.
     pub fn optional_value(&mut self, field: &str) -> Option<Value> {
-        self.0.remove(field)
+        self.0.remove(field).or_else(|| {
+            let mut spellings = ["_", "-", ""].into_iter().filter(|_| field.contains(['_', '-']));
+            spellings.find_map(|joint| self.0.remove(&field.replace(['_', '-'], joint)))
+        })
+    }
+
+    pub fn flag_or(&mut self, field: &str, default: bool) -> Result<bool, String> {
+        Ok(self.optional_flag(field)?.unwrap_or(default))
     }
 
     /// A boolean, or one in quotes.
-    pub fn flag_or(&mut self, field: &str, default: bool) -> Result<bool, String> {
+    pub fn optional_flag(&mut self, field: &str) -> Result<Option<bool>, String> {
         let parse = |value: Value| value.as_bool().or_else(|| value.as_str()?.to_ascii_lowercase().parse().ok());
-        Ok(self.read(field, "true or false", parse)?.unwrap_or(default))
+        self.read(field, "true or false", parse)
     }
 
     pub fn integer_or(&mut self, field: &str, default: i64) -> Result<i64, String> {
@@ -69,7 +77,7 @@ impl Entry {
     }
 
     /// Adds the fields of the table in `field` to this entry. The entry's own fields take precedence.
-    pub(crate) fn flatten(&mut self, field: &str) -> Result<(), String> {
+    pub fn flatten(&mut self, field: &str) -> Result<(), String> {
         for (name, value) in Self::new(self.table(field)?).0 {
             self.0.entry(name).or_insert(value);
         }
@@ -82,7 +90,7 @@ impl Entry {
     }
 
     /// The names of the fields that nothing has read.
-    pub(crate) fn unread(self) -> impl Iterator<Item = String> {
+    pub fn unread(self) -> impl Iterator<Item = String> {
         let is_off = |name: &str, value: &Value| OFF_WHEN_FALSE.contains(&name) && *value == Value::Bool(false);
         self.0.into_iter().filter(move |(name, value)| !is_off(name, value)).map(|(name, _)| name)
     }
@@ -93,7 +101,7 @@ impl Entry {
         expected: &str,
         parse: impl FnOnce(Value) -> Option<T>,
     ) -> Result<Option<T>, String> {
-        let parsed = self.0.remove(field).map(parse);
+        let parsed = self.optional_value(field).map(parse);
         parsed.map(|parsed| parsed.ok_or_else(|| format!("field '{field}' must be {expected}"))).transpose()
     }
 }

@@ -1,12 +1,14 @@
 //! What a primary has, in RabbitMQ's format.
 
+use std::collections::HashMap;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
 use understudy_proto::{Definitions, HashAlgorithm, VhostDefinition};
 
 use crate::json::from_arguments;
-use crate::{OWN_ALGORITHM, SHA256, SHA512};
+use crate::{OWN_ALGORITHM, PROTECTED, PROTECTION_TAG, SHA256, SHA512};
 
 /// A definitions file. Argon2id hashes are in Base64, because RabbitMQ aborts an import at a hash that is not.
 pub fn export(mut definitions: Definitions) -> Value {
@@ -59,11 +61,17 @@ pub fn describe(definitions: Definitions) -> Value {
             "priority": it.priority, "definition": from_arguments(&it.definition),
         })
     });
+    let default_queue_types: HashMap<_, _> =
+        default_queue_types.into_iter().map(|it| (it.vhost, it.queue_type)).collect();
     let vhosts_json = vhosts.iter().map(|vhost| {
         let limits: Vec<Value> = vhost_limits(vhost).into_iter().map(|(name, value)| json!([name, value])).collect();
-        let mut metadata = json!({"description": vhost.description, "tags": vhost.tags});
-        if let Some(default) = default_queue_types.iter().find(|default| default.vhost == vhost.name) {
-            metadata["default_queue_type"] = default.queue_type.as_str().into();
+        let tags: Vec<_> = vhost.tags.iter().filter(|tag| *tag != PROTECTION_TAG).collect();
+        let mut metadata = json!({"description": vhost.description, "tags": tags});
+        if tags.len() < vhost.tags.len() {
+            metadata[PROTECTED] = true.into();
+        }
+        if let Some(default) = default_queue_types.get(&vhost.name) {
+            metadata["default_queue_type"] = default.as_str().into();
         }
         json!({"name": vhost.name, "limits": limits, "metadata": metadata})
     });
@@ -98,7 +106,8 @@ pub fn describe(definitions: Definitions) -> Value {
     });
     let queues = queues.iter().map(|it| {
         let arguments = from_arguments(&it.arguments);
-        let kind = arguments.get("x-queue-type").and_then(Value::as_str).unwrap_or("classic").to_owned();
+        let kind = arguments.get("x-queue-type").and_then(Value::as_str).filter(|kind| *kind != "undefined");
+        let kind = kind.unwrap_or("classic").to_owned();
         json!({
             "name": text(&it.name), "vhost": it.vhost, "type": kind, "durable": it.durable,
             "auto_delete": it.auto_delete, "arguments": arguments,
@@ -120,18 +129,20 @@ pub fn describe(definitions: Definitions) -> Value {
         let value: Value = serde_json::from_str(&it.value).unwrap_or_default();
         json!({"component": it.component, "name": it.name, "vhost": it.vhost, "value": value})
     });
-    json!({
-        "product_name": "Understudy",
-        "product_version": env!("CARGO_PKG_VERSION"),
-        "vhosts": vhosts_json.collect::<Vec<_>>(),
-        "users": users.collect::<Vec<_>>(),
-        "permissions": permissions.collect::<Vec<_>>(),
-        "topic_permissions": topic_permissions.collect::<Vec<_>>(),
-        "parameters": parameters.chain(operators).chain(links).collect::<Vec<_>>(),
-        "global_parameters": global_parameters.collect::<Vec<_>>(),
-        "policies": policies.collect::<Vec<_>>(),
-        "exchanges": exchanges.collect::<Vec<_>>(),
-        "queues": queues.collect::<Vec<_>>(),
-        "bindings": bindings.collect::<Vec<_>>(),
-    })
+    // `json!` would copy each section.
+    let members: [(&str, Value); 12] = [
+        ("product_name", "Understudy".into()),
+        ("product_version", env!("CARGO_PKG_VERSION").into()),
+        ("vhosts", vhosts_json.collect()),
+        ("users", users.collect()),
+        ("permissions", permissions.collect()),
+        ("topic_permissions", topic_permissions.collect()),
+        ("parameters", parameters.chain(operators).chain(links).collect()),
+        ("global_parameters", global_parameters.collect()),
+        ("policies", policies.collect()),
+        ("exchanges", exchanges.collect()),
+        ("queues", queues.collect()),
+        ("bindings", bindings.collect()),
+    ];
+    members.into_iter().collect()
 }

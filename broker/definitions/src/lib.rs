@@ -7,6 +7,7 @@ mod entry;
 mod export;
 mod json;
 pub mod links;
+mod outline;
 mod passwords;
 mod plan;
 mod rabbitmq;
@@ -19,10 +20,17 @@ use argon2::password_hash::{PasswordHasher, SaltString};
 pub use entry::Entry;
 pub use export::{describe, export};
 pub use json::{from_arguments, from_table, to_arguments, to_table};
-pub use passwords::PlainPasswords;
-pub use plan::{Plan, plan, plan_sections};
+pub use outline::{members, parse_part};
+pub use passwords::{HashedPassword, PlainPassword, PlainPasswords};
+pub use plan::{Plan, Reading, plan, plan_sections, plan_unhashed};
 pub use rabbitmq::export_for_rabbitmq;
 pub use report::Report;
+
+/// The tag of a virtual host that must not be deleted. As a tag, the protection reaches every replica, set, backup and export.
+pub const PROTECTION_TAG: &str = "understudy.protected-from-deletion";
+
+/// The field that stands for [`PROTECTION_TAG`] in a file.
+const PROTECTED: &str = "protected_from_deletion";
 
 /// Of an argon2id hash, which RabbitMQ does not know.
 const OWN_ALGORITHM: &str = "understudy_argon2id";

@@ -6,7 +6,13 @@ use understudy_proto::admin_change::Change;
 use understudy_proto::admin_outcome::Kind;
 use understudy_proto::{AdminChange, AdminOutcome};
 
-use crate::{PlainPasswords, Report, sections};
+use crate::{HashedPassword, PlainPassword, PlainPasswords, Report, members, sections};
+
+/// Invalid entries that are listed, and separately those without effect. Further ones are only counted.
+const MAX_LINES: usize = 10_000;
+
+/// Enough for a binding with the longest names.
+const MAX_LINE_BYTES: usize = 2048;
 
 /// The refusal of a released broker that predates both the change and [`Kind::Unsupported`]. Its text cannot change any more.
 const UNKNOWN_CHANGE: &str = "a change that this version does not know";
@@ -20,22 +26,81 @@ pub struct Plan {
     refused: Vec<String>,
     /// Entries and fields that have no effect in this broker. They do not fail the import.
     not_taken: Vec<String>,
+    /// Lines beyond [`MAX_LINES`], of each of the two.
+    omitted: [usize; 2],
+    unhashed: Vec<PlainPassword>,
     plain_passwords: PlainPasswords,
 }
 
-/// Reads a file in UTF-8 or UTF-16. `vhost` applies to entries that name no virtual host. `has_open_guest`: the built-in
-/// `guest` user exists; it is deleted if the file brings users.
+/// How a file is read.
+#[derive(Clone, Copy, Debug)]
+pub struct Reading<'a> {
+    pub(crate) vhost: &'a str,
+    pub(crate) has_open_guest: bool,
+    pub(crate) is_confined: bool,
+    pub(crate) max_entries: usize,
+}
+
+impl<'a> Reading<'a> {
+    /// `vhost` applies to entries that name no virtual host. `has_open_guest`: the built-in `guest` user exists; it is deleted if
+    /// the file brings users.
+    pub fn new(vhost: &'a str, has_open_guest: bool) -> Self {
+        Self { vhost, has_open_guest, is_confined: false, max_entries: usize::MAX }
+    }
+
+    /// Puts every entry into this virtual host, and takes nothing that could reach beyond it.
+    pub fn within(vhost: &'a str) -> Self {
+        Self { is_confined: true, ..Self::new(vhost, false) }
+    }
+
+    /// Refuses a file with more entries.
+    #[must_use]
+    pub fn with_max_entries(self, max_entries: usize) -> Self {
+        Self { max_entries, ..self }
+    }
+}
+
+/// Reads a file in UTF-8 or UTF-16, and hashes its plain passwords. [`Reading::new`] explains the arguments.
 ///
 /// # Errors
 /// If the file is not text, or not a JSON object.
 pub fn plan(text: &[u8], vhost: &str, has_open_guest: bool) -> Result<Plan, serde_json::Error> {
+    let mut plan = plan_unhashed(text, Reading::new(vhost, has_open_guest))?;
+    for password in plan.take_passwords() {
+        let hashed = password.hash(None).map_err(serde_json::Error::custom)?;
+        plan.plain_passwords.insert(hashed.hash.clone(), password.password);
+        plan.set_password(hashed);
+    }
+    Ok(plan)
+}
+
+/// As [`plan`], but a user with a plain password has none until the caller [hashes](Plan::take_passwords) it.
+///
+/// # Errors
+/// If the file is not text, or not a JSON object.
+pub fn plan_unhashed(text: &[u8], reading: Reading<'_>) -> Result<Plan, serde_json::Error> {
     let text = understudy_text::decode(text).map_err(serde_json::Error::custom)?;
-    Ok(sections::read(serde_json::from_str(&text)?, vhost, has_open_guest))
+    let mut plan = sections::read(members(&text)?, reading);
+    for (lines, omitted) in [&mut plan.refused, &mut plan.not_taken].into_iter().zip(plan.omitted) {
+        lines.extend((omitted > 0).then(|| format!("{omitted} more, which are not listed")));
+    }
+    Ok(plan)
 }
 
 /// As [`plan`], for a file that is parsed already.
 pub fn plan_sections(sections: Map<String, Value>, vhost: &str, has_open_guest: bool) -> Plan {
-    sections::read(sections, vhost, has_open_guest)
+    let planned = plan(Value::Object(sections).to_string().as_bytes(), vhost, has_open_guest);
+    planned.unwrap_or_else(|error| Plan { refused: vec![error.to_string()], ..Plan::default() })
+}
+
+/// Cuts a line of the report, which may quote any amount of the file.
+pub(crate) fn shorten(mut line: String) -> String {
+    if line.len() > MAX_LINE_BYTES {
+        line.truncate(line.floor_char_boundary(MAX_LINE_BYTES));
+        line.push('…');
+        line.shrink_to_fit();
+    }
+    line
 }
 
 impl Plan {
@@ -44,20 +109,42 @@ impl Plan {
         &self.refused
     }
 
+    /// Hash each, and pass the result to [`Self::set_password`].
+    pub fn take_passwords(&mut self) -> Vec<PlainPassword> {
+        std::mem::take(&mut self.unhashed)
+    }
+
+    pub fn set_password(&mut self, HashedPassword { change, hash }: HashedPassword) {
+        if let Some((_, Change::PutUser(user))) = self.changes.get_mut(change) {
+            user.password_hash = hash;
+        }
+    }
+
+    /// The same as [`Self::changes`], without copying all at once.
+    pub fn batches(&self, size: usize) -> impl Iterator<Item = Vec<AdminChange>> {
+        let wrap = |(_, change): &(String, Change)| AdminChange { change: Some(change.clone()) };
+        self.changes.chunks(size).map(move |batch| batch.iter().map(wrap).collect())
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.changes.len()
+    }
+
     pub(crate) fn push(&mut self, subject: String, change: Change) {
-        self.changes.push((subject, change));
+        self.changes.push((shorten(subject), change));
     }
 
     pub(crate) fn refuse(&mut self, line: String) {
-        self.refused.push(line);
+        if self.refused.len() < MAX_LINES { self.refused.push(shorten(line)) } else { self.omitted[0] += 1 }
     }
 
     pub(crate) fn skip(&mut self, line: String) {
-        self.not_taken.push(line);
+        if self.not_taken.len() < MAX_LINES { self.not_taken.push(shorten(line)) } else { self.omitted[1] += 1 }
     }
 
-    pub(crate) fn remember_password(&mut self, hash: String, password: String) {
-        self.plain_passwords.insert(hash, password);
+    /// For the user of the next change.
+    pub(crate) fn expect_password(&mut self, user: String, password: String) {
+        self.unhashed.push(PlainPassword { change: self.changes.len(), user, password });
     }
 
     pub(crate) fn user_names(&self) -> impl Iterator<Item = &str> {

@@ -1,9 +1,10 @@
 //! Translates each section of a definitions file into changes. Omitted fields take RabbitMQ's defaults. An entry or field
 //! that makes no change is reported: as refused if it is invalid, as not taken if it has no effect in this broker.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
+use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 use understudy_proto::admin_change::Change;
 use understudy_proto::limit_change::Of;
@@ -13,9 +14,13 @@ use understudy_proto::{
     VhostDefinition,
 };
 
+use understudy_record::ShortStr;
+
 use crate::entry::{Entry, integer};
 use crate::json::to_arguments;
-use crate::{OWN_ALGORITHM, Plan, SHA256, SHA512, hash, links, passwords};
+use crate::outline::{for_each_element, parse_part};
+use crate::plan::shorten;
+use crate::{PROTECTED, PROTECTION_TAG, Plan, Reading, links, passwords};
 
 /// Top-level keys that describe the file or the broker that exported it.
 const FILE_METADATA: [&str; 9] = [
@@ -39,18 +44,28 @@ const RABBITMQ_EXCHANGES: &str = "amq.rabbitmq.";
 const NO_RABBITMQ_EXCHANGES: &str = "this broker has no log, trace or event exchanges";
 const SERVER_NAMED: &str = "clients declare server-named queues again when they connect";
 
-/// `default_vhost` applies to entries that name none.
-pub(crate) fn read(sections: Map<String, Value>, default_vhost: &str, has_open_guest: bool) -> Plan {
+/// The sections that can be imported into one virtual host.
+const OF_VHOST: [&str; 6] = ["metadata", "parameters", "policies", "queues", "exchanges", "bindings"];
+
+pub(crate) fn read<'a>(sections: BTreeMap<String, &'a RawValue>, reading: Reading<'a>) -> Plan {
+    let Reading { vhost: default_vhost, has_open_guest, is_confined, max_entries } = reading;
     let mut reader = Reader {
         sections,
         default_vhost,
+        is_confined,
+        max_entries,
+        entries: 0,
         default_queue_types: HashMap::new(),
         subject: String::new(),
         plan: Plan::default(),
     };
+    let is_beyond = |name: &String| is_confined && !OF_VHOST.iter().chain(&FILE_METADATA).any(|known| known == name);
+    for (name, _) in reader.sections.extract_if(.., |name, _| is_beyond(name)) {
+        reader.plan.skip(format!("section '{name}' has no effect: the import is into one virtual host"));
+    }
     // The export of a single virtual host has that host's metadata at the top level.
-    let metadata = reader.sections.get("metadata");
-    let kind = metadata.and_then(|metadata| metadata.get(DEFAULT_QUEUE_TYPE)?.as_str()).map(str::to_owned);
+    let metadata = reader.sections.get("metadata").and_then(|metadata| parse_part(metadata).ok());
+    let kind = metadata.and_then(|metadata| Some(metadata.get(DEFAULT_QUEUE_TYPE)?.as_str()?.to_owned()));
     // Each section comes after those that it refers to.
     reader.section("vhosts", Reader::vhost);
     if let Some(kind) = kind {
@@ -77,8 +92,11 @@ pub(crate) fn read(sections: Map<String, Value>, default_vhost: &str, has_open_g
 
 struct Reader<'a> {
     /// The sections that have not been read yet.
-    sections: Map<String, Value>,
+    sections: BTreeMap<String, &'a RawValue>,
     default_vhost: &'a str,
+    is_confined: bool,
+    max_entries: usize,
+    entries: usize,
     /// By virtual host.
     default_queue_types: HashMap<String, String>,
     /// The current entry as the report names it: by position until its name has been read.
@@ -88,22 +106,41 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     fn section(&mut self, name: &str, read: impl Fn(&mut Self, &mut Entry) -> Result<(), String>) {
-        let entries = match self.sections.remove(name) {
-            None | Some(Value::Null) => return,
-            Some(Value::Array(entries)) => entries,
-            Some(_) => return self.plan.refuse(format!("section '{name}' must be a list")),
+        let Some(entries) = self.sections.remove(name).filter(|it| it.get() != "null" && !self.is_full()) else {
+            return;
         };
-        for (position, entry) in entries.into_iter().enumerate() {
-            self.subject = format!("entry {} of '{name}'", position + 1);
-            let Value::Object(fields) = entry else {
-                self.plan.refuse(format!("{} must be an object", self.subject));
-                continue;
-            };
-            let mut entry = Entry::new(fields);
-            match read(self, &mut entry) {
-                Ok(()) => entry.unread().for_each(|field| self.skip_field(&field, "it is unknown or unsupported")),
-                Err(why) => self.plan.refuse(format!("{}: {why}", self.subject)),
-            }
+        let first = self.entries;
+        let is_list = for_each_element(entries, |entry| {
+            self.entries += 1;
+            self.subject = format!("entry {} of '{name}'", self.entries - first);
+            self.entry(entry, &read);
+            !self.is_full()
+        });
+        if !is_list {
+            self.plan.refuse(format!("section '{name}' must be a list"));
+        } else if self.is_full() {
+            self.plan.refuse(format!("the file has more than {} entries; split it", self.max_entries));
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        self.entries.max(self.plan.len()) > self.max_entries
+    }
+
+    fn entry(&mut self, text: &RawValue, read: impl Fn(&mut Self, &mut Entry) -> Result<(), String>) {
+        let mut entry = match parse_part(text) {
+            Ok(Value::Object(fields)) => Entry::new(fields),
+            Ok(_) => return self.plan.refuse(format!("{} must be an object", self.subject)),
+            Err(why) => return self.plan.refuse(format!("{}: {why}", self.subject)),
+        };
+        if self.is_confined {
+            entry.optional_value("vhost");
+        }
+        let outcome = read(self, &mut entry);
+        self.subject = shorten(std::mem::take(&mut self.subject));
+        match outcome {
+            Ok(()) => entry.unread().for_each(|field| self.skip_field(&field, "it is unknown or unsupported")),
+            Err(why) => self.plan.refuse(format!("{}: {why}", self.subject)),
         }
     }
 
@@ -131,7 +168,8 @@ impl Reader<'_> {
         let name = entry.text("name")?;
         self.subject = format!("vhost '{name}'");
         entry.flatten("metadata")?;
-        let (description, tags) = (entry.text_or("description", "")?, entry.tags()?.unwrap_or_default());
+        let (description, mut tags) = (entry.text_or("description", "")?, entry.tags()?.unwrap_or_default());
+        tags.extend(entry.flag_or(PROTECTED, false)?.then(|| PROTECTION_TAG.to_owned()));
         let vhost = VhostDefinition { name: name.clone(), description, tags, ..VhostDefinition::default() };
         self.push(Change::AddVhost(vhost));
         if let Some(kind) = entry.optional_text(DEFAULT_QUEUE_TYPE)? {
@@ -149,7 +187,8 @@ impl Reader<'_> {
         }
         let change = DefaultQueueType { vhost: vhost.to_owned(), queue_type: kind.clone() };
         self.plan.push(format!("default queue type '{kind}' of vhost '{vhost}'"), Change::SetDefaultQueueType(change));
-        if kind != CLASSIC {
+        // Each queue gets a copy, so a long one would multiply the size of the file.
+        if kind != CLASSIC && kind.len() <= ShortStr::MAX_BYTES {
             self.default_queue_types.insert(vhost.to_owned(), kind);
         }
     }
@@ -159,7 +198,8 @@ impl Reader<'_> {
         self.subject = format!("user '{name}'");
         let is_administrator = entry.flag_or("administrator", false)?;
         let tags = entry.tags()?.or_else(|| is_administrator.then(|| vec!["administrator".to_owned()]));
-        let (algorithm, password_hash) = self.password(entry)?;
+        let limits = entry.table("limits")?;
+        let (algorithm, password_hash) = self.password(&name, entry)?;
         self.push(Change::PutUser(UserDefinition {
             name: name.clone(),
             algorithm: algorithm.into(),
@@ -167,28 +207,23 @@ impl Reader<'_> {
             tags: tags.unwrap_or_default(),
             ..UserDefinition::default()
         }));
-        self.limits(&Of::User(name), entry.table("limits")?);
+        self.limits(&Of::User(name), limits);
         Ok(())
     }
 
-    fn password(&mut self, entry: &mut Entry) -> Result<(HashAlgorithm, String), String> {
-        let algorithm = entry.text_or("hashing_algorithm", SHA256)?;
+    /// The user's change must be the next one.
+    fn password(&mut self, user: &str, entry: &mut Entry) -> Result<(HashAlgorithm, String), String> {
+        let algorithm = entry.optional_text("hashing_algorithm")?.filter(|name| !name.is_empty());
         match (entry.optional_text("password_hash")?, entry.optional_text("password")?) {
             (Some(hash), password) => {
                 if password.is_some() {
                     self.skip_field("password", "'password_hash' takes precedence");
                 }
-                match algorithm.as_str() {
-                    SHA256 => Ok((HashAlgorithm::RabbitSha256, hash)),
-                    SHA512 => Ok((HashAlgorithm::RabbitSha512, hash)),
-                    OWN_ALGORITHM => Ok((HashAlgorithm::Argon2id, passwords::stored_form(hash))),
-                    other => Err(format!("unsupported password hashing algorithm {other}")),
-                }
+                passwords::stored_form(hash, algorithm.as_deref())
             }
             (None, Some(password)) => {
-                let hash = hash(&password).map_err(|error| error.to_string())?;
-                self.plan.remember_password(hash.clone(), password);
-                Ok((HashAlgorithm::Argon2id, hash))
+                self.plan.expect_password(user.to_owned(), password);
+                Ok((HashAlgorithm::Argon2id, String::new()))
             }
             (None, None) => Ok((HashAlgorithm::Argon2id, String::new())),
         }
@@ -204,10 +239,10 @@ impl Reader<'_> {
 
     /// A negative limit means no limit.
     fn limits(&mut self, of: &Of, limits: Map<String, Value>) {
-        let owner = match of {
+        let owner = shorten(match of {
             Of::Vhost(name) => format!("vhost '{name}'"),
             Of::User(name) => format!("user '{name}'"),
-        };
+        });
         for (name, value) in limits {
             let limit = match name.as_str() {
                 "max-connections" => Limit::MaxConnections,

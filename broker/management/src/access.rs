@@ -83,6 +83,11 @@ impl User {
         self.vhosts.as_ref().is_none_or(|vhosts| vhosts.binary_search_by(|own| own.as_bytes().cmp(vhost)).is_ok())
     }
 
+    /// The virtual hosts whose objects appear in the user's lists. `None`: all.
+    pub(crate) fn visible_vhosts(&self) -> Option<Vec<ShortStr>> {
+        self.vhosts.clone().filter(|_| !self.is_administrator())
+    }
+
     /// Whether the virtual host's objects appear in the user's lists.
     pub(crate) fn sees(&self, vhost: &[u8]) -> bool {
         self.is_administrator() || self.is_member(vhost)

@@ -1,43 +1,39 @@
-//! The way of a request: find the route, check its origin, log in, check access, run the handler, and log a change.
+//! The way of a request: find the route, check its origin, log in, reserve memory, check access, run the handler, and log a change.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
-use http::{HeaderMap, HeaderValue, Request, StatusCode};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use understudy_core::Account;
+use http::header::AUTHORIZATION;
+use http::{HeaderMap, Request};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout_at};
+use understudy_core::{Account, Core};
 use understudy_journal::LogReader;
 use understudy_node::{ClientEvent, Event, Shared};
 use understudy_record::ShortStr;
 
 use crate::access::User;
+use crate::budget::{Budget, Reservation};
 use crate::call::Call;
 use crate::connections::Connections;
-use crate::cross_site;
 use crate::error::{ApiError, Result};
 use crate::host::{Client, Host, NodeReport};
+use crate::load::{Growth, Load};
 use crate::logins::Logins;
 use crate::primary::Primary;
 use crate::response::Response;
 use crate::routes::Routes;
 use crate::sets::{Asked, Routed, Sets};
-use crate::statistics::{QueueMetrics, Statistics};
+use crate::statistics::{QueueMetrics, Statistics, Totals};
+use crate::warnings::Warnings;
+use crate::{body, cross_site, sending};
 
 /// The largest request body, as in RabbitMQ. The caller of [`Api::handle`] enforces it while reading.
 pub const MAX_BODY_BYTES: usize = 10 << 20;
 
 /// How long a request may wait, mostly for its commit.
 const TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Requests in progress, including those whose clients have gone. Further ones wait.
-const MAX_REQUESTS: usize = 256;
-
-/// Responses with messages that are being built or sent. Each may take tens of megabytes.
-const MAX_MESSAGE_READS: usize = 4;
 
 /// The channels to this process's replica.
 pub struct Replica {
@@ -55,6 +51,22 @@ pub struct Settings {
     pub admits_guest: bool,
     pub max_message_bytes: u64,
     pub max_connections: usize,
+}
+
+/// Settings beyond [`Settings`].
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Options {
+    /// The bytes of memory that the process may use. The API's budget follows from it.
+    pub memory_limit: u64,
+    /// Also redact the passwords of a link for an administrator who reads its parameter.
+    pub redacts_link_passwords: bool,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self { memory_limit: u64::MAX, redacts_link_passwords: false }
+    }
 }
 
 /// The sender of a request.
@@ -75,10 +87,8 @@ pub struct Api {
     statistics: Statistics,
     logins: Logins,
     routes: Routes,
-    requests: Arc<Semaphore>,
-    /// Separate, or two busy sets could wait for each other.
-    requests_of_sets: Arc<Semaphore>,
-    message_reads: Arc<Semaphore>,
+    options: Options,
+    budget: Budget,
 }
 
 impl Api {
@@ -90,6 +100,17 @@ impl Api {
         settings: Settings,
         connections: Arc<Connections>,
     ) -> Arc<Self> {
+        Self::start_with(host, sets, replica, settings, connections, Options::default())
+    }
+
+    pub fn start_with(
+        host: Box<dyn Host>,
+        sets: Box<dyn Sets>,
+        replica: Replica,
+        settings: Settings,
+        connections: Arc<Connections>,
+        options: Options,
+    ) -> Arc<Self> {
         let (primary, statistics, logins) = (Primary::new(replica), Statistics::default(), Logins::default());
         let api = Arc::new(Self {
             host,
@@ -100,9 +121,8 @@ impl Api {
             statistics,
             logins,
             routes: Routes::new(),
-            requests: Arc::new(Semaphore::new(MAX_REQUESTS)),
-            requests_of_sets: Arc::new(Semaphore::new(MAX_REQUESTS)),
-            message_reads: Arc::new(Semaphore::new(MAX_MESSAGE_READS)),
+            options,
+            budget: Budget::new(options.memory_limit),
         });
         let sampler = api.clone();
         tokio::spawn(async move { sampler.statistics.keep_up(&sampler.primary).await });
@@ -123,19 +143,8 @@ impl Api {
     async fn admit(self: &Arc<Self>, caller: Caller, request: Request<Bytes>, asked: Option<Asked>) -> Response {
         // The console has its own login form, and does not want the browser's.
         let challenges = !request.headers().contains_key("x-requested-with");
-        let requests = if asked.is_some() { &self.requests_of_sets } else { &self.requests };
-        let (api, permit) = (self.clone(), requests.clone().acquire_owned().await);
-        // A task of its own, so that a change is finished and logged even if the client disconnects.
-        let task = tokio::spawn(async move {
-            let _permit = permit;
-            api.answer(caller, request, asked).await
-        });
-        let outcome = task.await.unwrap_or_else(|error| Err(error.into()));
-        let mut response = outcome.unwrap_or_else(ApiError::into_response);
-        if challenges && response.status() == StatusCode::UNAUTHORIZED {
-            response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"Understudy\""));
-        }
-        response
+        let response = self.answer(caller, request, asked).await.unwrap_or_else(ApiError::into_response);
+        crate::response::with_challenge(response, challenges)
     }
 
     /// This process's report, in any role.
@@ -148,9 +157,22 @@ impl Api {
         self.statistics.queue_metrics(&self.primary, limit).await
     }
 
-    /// Waits until messages may be read into memory. The permit belongs to the response.
-    pub(crate) async fn begin_message_read(&self) -> Result<OwnedSemaphorePermit> {
-        self.message_reads.clone().acquire_owned().await.map_err(ApiError::internal)
+    /// The cluster's totals. `None` unless this replica is the primary, and answers promptly.
+    pub async fn totals(&self) -> Option<Totals> {
+        Totals::read(&self.primary, self.connections.len()).await
+    }
+
+    /// Waits until a user who has logged in may send a body of this size. This works in any role.
+    pub async fn reserve_upload(&self, user: &str, bytes: usize) -> Reservation {
+        self.budget.reserve_upload(user, bytes).await
+    }
+
+    pub(crate) fn budget(&self) -> &Budget {
+        &self.budget
+    }
+
+    pub(crate) fn options(&self) -> Options {
+        self.options
     }
 
     pub(crate) fn host(&self) -> &dyn Host {
@@ -173,27 +195,59 @@ impl Api {
         &self.statistics
     }
 
+    /// Nothing outlives a client that disconnects before its request has its reservation.
     async fn answer(
-        self: Arc<Self>,
+        self: &Arc<Self>,
         caller: Caller,
         request: Request<Bytes>,
         asked: Option<Asked>,
     ) -> Result<Response> {
-        let (user, client) = match &caller {
-            Caller::Administrator(name) => (User::administrator(name), "gRPC".to_owned()),
-            Caller::Client(client) => {
-                cross_site::check_origin(request.method(), request.headers())?;
-                (self.log_in(client, request.headers()).await?, client.to_string())
-            }
+        let deadline = Instant::now() + TIMEOUT;
+        let admission = async {
+            let (user, client) = match &caller {
+                Caller::Administrator(name) => (User::administrator(name), "gRPC".to_owned()),
+                Caller::Client(client) => {
+                    cross_site::check_origin(request.method(), request.headers())?;
+                    (self.log_in(client, request.headers()).await?, client.to_string())
+                }
+            };
+            let reservation =
+                self.budget.reserve(user.name(), self.load_of(&user, &request).await?, asked.is_some()).await;
+            Ok::<_, ApiError>((user, client, reservation))
         };
-        let (name, method, path) = (user.name().to_owned(), request.method().clone(), request.uri().path().to_owned());
-        let outcome = tokio::time::timeout(TIMEOUT, self.run(user, caller, request, asked)).await;
-        let response = outcome.unwrap_or_else(|_| Err(self.timed_out())).unwrap_or_else(ApiError::into_response);
-        if !method.is_safe() {
-            let status = response.status().as_u16();
-            tracing::info!(user = ?name, %client, %method, ?path, status, "management request");
-        }
-        Ok(response)
+        let busy =
+            |_| ApiError::unavailable("too many requests are in progress, and nothing was changed; try again later");
+        let (user, client, reservation) = timeout_at(deadline, admission).await.map_err(busy)??;
+        let api = self.clone();
+        // A task of its own, so that a change is finished and logged even if the client disconnects.
+        let task = tokio::spawn(async move {
+            let (name, method, path) =
+                (user.name().to_owned(), request.method().clone(), request.uri().path().to_owned());
+            let warnings = Warnings::default();
+            let outcome = timeout_at(deadline, api.run(user, caller, request, asked, warnings.clone())).await;
+            let mut response = outcome.unwrap_or_else(|_| Err(api.timed_out())).unwrap_or_else(ApiError::into_response);
+            if !method.is_safe() {
+                let status = response.status().as_u16();
+                tracing::info!(user = ?name, %client, %method, ?path, status, "management request");
+            }
+            if response.status().is_success() {
+                warnings.report(&name, &mut response);
+            }
+            sending::with_reservation(response, reservation)
+        });
+        Ok(task.await?)
+    }
+
+    /// A request that will be refused at once needs no memory.
+    async fn load_of(&self, user: &User, request: &Request<Bytes>) -> Result<Load> {
+        let found = self.routes.find(request.method(), request.uri().path()).ok();
+        let route = found.map(|(route, _)| route).filter(|route| user.check(route.need, None).is_ok());
+        let bytes = match route.map(|route| Growth::of(request.method(), route.path, request.body().len())) {
+            Some(Growth::Known(load)) => return Ok(load),
+            Some(Growth::WithObjects(bytes)) => bytes(&self.primary.inspect(Core::object_counts).await?),
+            None => 0,
+        };
+        Ok(Load { bytes, waits_for_commit: false })
     }
 
     async fn run(
@@ -202,10 +256,15 @@ impl Api {
         caller: Caller,
         request: Request<Bytes>,
         asked: Option<Asked>,
+        warnings: Warnings,
     ) -> Result<Response> {
         let (route, parameters) = self.routes.find(request.method(), request.uri().path())?;
+        user.check(route.need, None)?;
+        // The original keeps its reservation.
+        let _upload = request.body().clone();
+        let request = if request.method().is_safe() { request } else { body::normalise(request).await? };
         let members = self.sets.members().await.map(Arc::new);
-        let call = Call::new(self.clone(), user, caller, parameters, request, members.clone());
+        let call = Call::new(self.clone(), user, caller, parameters, request, members.clone(), warnings);
         let vhost = call.optional("vhost");
         call.user().check(route.need, vhost.as_ref())?;
         if let Some(vhost) = vhost
@@ -225,10 +284,10 @@ impl Api {
         let missing =
             || ApiError::unauthorised("Login failed: send a user name and password with HTTP Basic authentication");
         let (name, password) = credentials(headers).ok_or_else(missing)?;
-        let attempt = self.logins.begin(client.address.ip(), &name, &password)?;
+        let attempt = self.logins.begin(client.address.ip(), &name, &password).await?;
         let refused = || ApiError::unauthorised("Login failed");
         let (name, account) = self.host.authenticate(client, &name, &password).await.ok_or_else(refused)?;
-        if self.logins.succeed(attempt) {
+        if attempt.succeed() {
             tracing::info!(user = ?name, %client, "logged in to the management API");
         }
         if account == Account::OpenGuest {
@@ -253,7 +312,7 @@ fn credentials(headers: &HeaderMap) -> Option<(String, Vec<u8>)> {
     if scheme.eq_ignore_ascii_case("bearer") {
         return Some((String::new(), encoded.trim().into()));
     }
-    let decoded = STANDARD.decode(encoded.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
+    let decoded = understudy_text::decode_base64(encoded).filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
     let mut halves = decoded.splitn(2, |byte| *byte == b':');
     Some((String::from_utf8(halves.next()?.to_vec()).ok()?, halves.next()?.to_vec()))
 }

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use http::Request;
 use serde_json::{Map, Value};
 use understudy_definitions::{Entry, to_arguments};
-use understudy_proto::AdminChange;
 use understudy_proto::admin_change::Change;
 use understudy_proto::admin_outcome::Kind;
+use understudy_proto::{AdminChange, AdminOutcome};
 use understudy_record::ShortStr;
 
 use crate::access::User;
@@ -20,12 +20,13 @@ use crate::error::{ApiError, Result};
 use crate::host::Client;
 use crate::primary::Primary;
 use crate::sets::{self, Members, Placements};
+use crate::warnings::{Fields, Warnings};
 
 /// The largest table of arguments or properties: what fits into an AMQP frame of the default size.
 pub(crate) const MAX_TABLE_BYTES: usize = 120 << 10;
 
 /// Parsed JSON can take ninety times its size in memory. Only payloads and definitions may be larger.
-const MAX_OBJECT_BYTES: usize = 256 << 10;
+pub(crate) const MAX_OBJECT_BYTES: usize = 256 << 10;
 
 /// The decoded values of a path's placeholders.
 pub(crate) type Parameters = BTreeMap<String, Bytes>;
@@ -48,6 +49,7 @@ pub(crate) struct Call {
     names_set: bool,
     /// The answer will be merged with those of other sets.
     part: Option<Arc<Placements>>,
+    warnings: Warnings,
 }
 
 impl Call {
@@ -58,9 +60,10 @@ impl Call {
         parameters: Parameters,
         request: Request<Bytes>,
         members: Option<Arc<Members>>,
+        warnings: Warnings,
     ) -> Self {
         let query = QueryPairs::parse(request.uri().query().unwrap_or_default());
-        Self { api, user, caller, parameters, query, request, members, names_set: false, part: None }
+        Self { api, user, caller, parameters, query, request, members, names_set: false, part: None, warnings }
     }
 
     pub(crate) fn api(&self) -> &Arc<Api> {
@@ -104,9 +107,30 @@ impl Call {
     /// Makes the changes in the whole group, if there is one, and waits for their commit. Fails with the first refusal.
     pub(crate) async fn administer(&self, changes: Vec<Change>) -> Result<()> {
         let changes = changes.into_iter().map(|change| AdminChange { change: Some(change) }).collect();
-        let outcomes = self.api.host().administer(changes).await?;
+        let outcomes = self.try_changes(changes).await?;
         let refusal = outcomes.into_iter().find(|outcome| !matches!(outcome.kind(), Kind::Changed | Kind::Unchanged));
         refusal.map_or(Ok(()), |refusal| Err(ApiError::bad_request(refusal.why)))
+    }
+
+    /// The same, with one outcome for each change.
+    pub(crate) async fn try_changes(&self, changes: Vec<AdminChange>) -> Result<Vec<AdminOutcome>> {
+        let client = if let Caller::Client(client) = &self.caller { Some(client.address) } else { None };
+        self.api.host().administer_for(self.user.name(), client, changes).await
+    }
+
+    /// Runs parsing or sorting on another thread, when it is this user's turn.
+    pub(crate) async fn compute<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
+        self.api.budget().compute(self.user.name(), work).await
+    }
+
+    /// The same for hashing one password.
+    pub(crate) async fn hash<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
+        self.api.budget().hash(self.user.name(), work).await
+    }
+
+    /// Reports something that has no effect, if the request succeeds.
+    pub(crate) fn warn(&self, warning: &str) {
+        self.warnings.add(warning);
     }
 
     // ---- the group
@@ -194,11 +218,18 @@ impl Call {
 
     /// The body as a JSON object. An empty body counts as an empty object.
     pub(crate) fn object(&self) -> Result<Map<String, Value>> {
-        if self.body().is_empty() { Ok(Map::new()) } else { parse_object(self.body()) }
+        if self.body().trim_ascii().is_empty() { Ok(Map::new()) } else { parse_object(self.body()) }
     }
 
-    pub(crate) fn fields(&self) -> Result<Entry> {
-        self.object().map(Entry::new)
+    /// Call it once. Each field that is not read gets a warning.
+    pub(crate) fn fields(&self) -> Result<Fields> {
+        Ok(self.watch(self.object()?))
+    }
+
+    /// Many clients repeat the path's values in the body.
+    pub(crate) fn watch(&self, mut fields: Map<String, Value>) -> Fields {
+        fields.retain(|name, _| !self.parameters.contains_key(name));
+        self.warnings.watch(Entry::new(fields))
     }
 }
 
@@ -222,7 +253,7 @@ impl QueryPairs {
     }
 }
 
-pub(crate) fn parse_object(text: &[u8]) -> Result<Map<String, Value>> {
+fn parse_object(text: &[u8]) -> Result<Map<String, Value>> {
     if text.len() > MAX_OBJECT_BYTES {
         return Err(format!("the JSON object is larger than {MAX_OBJECT_BYTES} bytes").into());
     }

@@ -1,6 +1,6 @@
 //! What the AMQP connections' tasks know and the core does not: addresses, negotiated limits and client properties.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -31,10 +31,19 @@ pub struct Connection {
 
 /// The open connections of this broker.
 #[derive(Default)]
-pub struct Connections(Mutex<BTreeMap<ConnectionId, Arc<Registered>>>);
+pub struct Connections(Mutex<Table>);
+
+#[derive(Default)]
+struct Table {
+    by_id: BTreeMap<ConnectionId, Arc<Registered>>,
+    by_name: HashMap<String, ConnectionId>,
+    /// Makes names unique.
+    suffixes: u64,
+}
 
 pub(crate) struct Registered {
     connection: Connection,
+    name: String,
     /// Unix time in milliseconds.
     connected_at: u64,
     is_blocked: AtomicBool,
@@ -49,26 +58,39 @@ pub struct Registration {
 
 impl Connections {
     pub fn register(self: &Arc<Self>, id: ConnectionId, connection: Connection) -> Registration {
+        let (mut table, Connection { peer, entry_node, port, .. }) = (self.table(), &connection);
+        let mut name =
+            format!("{} -> {entry_node}:{port}", peer.map_or_else(|| "unknown".to_owned(), |it| it.to_string()));
+        // Links have no address, and a load balancer may report the same one twice.
+        if peer.is_none() || table.by_name.contains_key(&name) {
+            table.suffixes += 1;
+            name = format!("{name} #{}", table.suffixes);
+        }
+        table.by_name.insert(name.clone(), id);
         let entry =
-            Arc::new(Registered { connection, connected_at: unix_millis(), is_blocked: AtomicBool::new(false) });
-        self.table().insert(id, entry.clone());
+            Arc::new(Registered { connection, name, connected_at: unix_millis(), is_blocked: AtomicBool::new(false) });
+        table.by_id.insert(id, entry.clone());
         Registration { id, entry, connections: self.clone() }
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.table().len()
+        self.table().by_id.len()
     }
 
     pub(crate) fn get(&self, id: ConnectionId) -> Option<Arc<Registered>> {
-        self.table().get(&id).cloned()
+        self.table().by_id.get(&id).cloned()
+    }
+
+    pub(crate) fn named(&self, name: &str) -> Option<ConnectionId> {
+        self.table().by_name.get(name).copied()
     }
 
     /// Oldest first.
     pub(crate) fn all(&self) -> Vec<(ConnectionId, Arc<Registered>)> {
-        self.table().iter().map(|(id, entry)| (*id, entry.clone())).collect()
+        self.table().by_id.iter().map(|(id, entry)| (*id, entry.clone())).collect()
     }
 
-    fn table(&self) -> MutexGuard<'_, BTreeMap<ConnectionId, Arc<Registered>>> {
+    fn table(&self) -> MutexGuard<'_, Table> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -79,8 +101,7 @@ impl Registered {
     }
 
     pub(crate) fn name(&self) -> String {
-        let Connection { peer, entry_node, port, .. } = &self.connection;
-        format!("{} -> {entry_node}:{port}", peer.map_or_else(|| "unknown".to_owned(), |peer| peer.to_string()))
+        self.name.clone()
     }
 
     pub(crate) fn connected_at(&self) -> u64 {
@@ -101,6 +122,8 @@ impl Registration {
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        self.connections.table().remove(&self.id);
+        let mut table = self.connections.table();
+        table.by_id.remove(&self.id);
+        table.by_name.remove(&self.entry.name);
     }
 }

@@ -9,6 +9,9 @@ use crate::response::{self, Response};
 
 pub(crate) type Result<T> = std::result::Result<T, ApiError>;
 
+/// A reason may quote the request.
+const MAX_REASON_BYTES: usize = 16 << 10;
+
 /// A refused or failed request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ApiError {
@@ -19,7 +22,11 @@ pub struct ApiError {
 
 impl ApiError {
     pub fn new(status: StatusCode, error: &'static str, reason: impl Into<String>) -> Self {
-        Self { status, error, reason: reason.into() }
+        let mut reason = reason.into();
+        if reason.len() > MAX_REASON_BYTES {
+            reason = format!("{}…", &reason[..reason.floor_char_boundary(MAX_REASON_BYTES)]);
+        }
+        Self { status, error, reason }
     }
 
     pub fn bad_request(reason: impl Into<String>) -> Self {
@@ -52,6 +59,11 @@ impl ApiError {
 
     pub(crate) fn internal(reason: impl ToString) -> Self {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal_error", reason.to_string())
+    }
+
+    /// If `challenges`, a 401 asks the client for a password.
+    pub fn into_challenge(self, challenges: bool) -> Response {
+        response::with_challenge(self.into_response(), challenges)
     }
 
     pub fn into_response(self) -> Response {

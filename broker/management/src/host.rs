@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
-use understudy_core::Account;
+use understudy_core::{Account, DefinitionSelection};
 use understudy_group::{GroupSpec, GroupStatus};
 use understudy_proto::{AdminChange, AdminOutcome, Definitions};
 use understudy_record::{Epoch, ReplicaName};
@@ -22,6 +22,21 @@ pub trait Host: Send + Sync {
 
     /// Returns one outcome per change, once the changes are committed.
     async fn administer(&self, changes: Vec<AdminChange>) -> Result<Vec<AdminOutcome>, ApiError>;
+
+    /// The same, logged as the change of this user.
+    async fn administer_for(
+        &self,
+        _user: &str,
+        _client: Option<SocketAddr>,
+        changes: Vec<AdminChange>,
+    ) -> Result<Vec<AdminOutcome>, ApiError> {
+        self.administer(changes).await
+    }
+
+    /// Only the selected definitions, with their patterns as they were written.
+    async fn select_definitions(&self, _selection: DefinitionSelection) -> Result<Definitions, ApiError> {
+        Err(ApiError::unavailable("this host cannot select definitions"))
+    }
 
     /// `topology`: with exchanges, queues and bindings.
     async fn definitions(&self, topology: bool) -> Result<Definitions, ApiError>;

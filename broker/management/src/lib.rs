@@ -6,11 +6,14 @@
 //! - Reads copy the state out of the core thread in slices (`primary`), and sort and encode it elsewhere (`list`).
 //! - Requests on queues, exchanges, bindings and messages run as AMQP commands of the logged-in user (`direct`), so they have
 //!   AMQP's permissions and errors. Other changes are administrative commands. Both are answered after their commit.
+//! - Each request reserves its estimated memory (`load`) from a budget that users share (`budget`).
 //! - `routes` has the table of all routes, with the access that each one needs.
 //! - In a group, `sets` passes a request to the sets that hold its objects, and merges their answers.
 
 mod access;
 mod api;
+mod body;
+mod budget;
 mod call;
 mod connections;
 mod console;
@@ -21,15 +24,19 @@ mod held;
 mod host;
 mod link;
 mod list;
+mod load;
 mod logins;
 mod message;
 mod primary;
 mod response;
 mod routes;
+mod sending;
 mod sets;
 mod statistics;
+mod warnings;
 
-pub use api::{Api, Caller, MAX_BODY_BYTES, Replica, Settings};
+pub use api::{Api, Caller, MAX_BODY_BYTES, Options, Replica, Settings};
+pub use budget::Reservation;
 pub use connections::{Connection, Connections, Registration};
 pub use console::console_file;
 pub use error::ApiError;
@@ -39,4 +46,4 @@ pub use link::{LinkId, LinkKind, LinkReport, LinkState};
 pub use response::Response;
 pub use routes::route_list;
 pub use sets::{CallFailure, Members, Sets};
-pub use statistics::{QueueMetrics, QueueSample};
+pub use statistics::{QueueMetrics, QueueSample, Totals};

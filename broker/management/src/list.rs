@@ -6,9 +6,9 @@ use std::ops::Range;
 
 use axum::body::Body;
 use bytes::Bytes;
-use fancy_regex::{Regex, RegexBuilder};
 use futures::{Stream, StreamExt, TryFutureExt, TryStreamExt, stream};
 use serde_json::{Map, Value};
+use understudy_core::{NameFilter, PatternKind};
 
 use crate::call::{Call, QueryPairs};
 use crate::error::{ApiError, Result};
@@ -19,8 +19,20 @@ use crate::sets::{self, Head, Placements};
 const DEFAULT_PAGE_SIZE: usize = 100;
 const MAX_PAGE_SIZE: usize = 500;
 
-/// Per name. Only patterns with look-around or back-references backtrack.
-const MAX_BACKTRACKING: usize = 2000;
+/// Each is looked up in every row.
+const MAX_COLUMNS: usize = 256;
+
+/// The estimated time for which a pattern may filter a list: this much, and [`FILTER_MICROSECONDS_PER_ROW`] for each row.
+const FILTER_MICROSECONDS: usize = 100_000;
+const FILTER_MICROSECONDS_PER_ROW: usize = 20;
+
+/// Keeps the names that contain it, ignoring case.
+#[derive(Clone)]
+enum Filter {
+    /// In lower case.
+    Text(String),
+    Pattern(String),
+}
 
 /// An item of a list, in a form that is cheaper to keep than its JSON.
 pub(crate) trait Row: Send + 'static {
@@ -79,7 +91,7 @@ pub(crate) struct Page {
 pub(crate) struct Query {
     /// Its number, from 1, and its size.
     page: Option<(usize, usize)>,
-    filter: Option<Regex>,
+    filter: Option<Filter>,
     sort: Option<String>,
     reverse: bool,
     columns: Option<String>,
@@ -102,25 +114,30 @@ pub(crate) async fn select<T: Row>(call: &Call, rows: Vec<T>) -> Result<Selectio
         Some(placements) => query.select_part(rows, &placements),
         None => query.select(rows),
     };
-    Ok(Selection { set: call.answering_set().map(str::to_owned), ..tokio::task::spawn_blocking(select).await?? })
+    Ok(Selection { set: call.answering_set().map(str::to_owned), ..call.compute(select).await?? })
 }
 
 impl<T: Row> Selection<T> {
     /// `render` gets one slice of the rows at a time, and may leave out those that no longer exist. If it fails, the response
-    /// breaks off.
-    pub(crate) fn respond<F>(self, mut render: impl FnMut(Vec<T>) -> F + Send + 'static) -> Response
+    /// breaks off. Its objects are made one at a time, because the arguments of one can take megabytes as a tree.
+    pub(crate) fn respond<F, I>(self, mut render: impl FnMut(Vec<T>) -> F + Send + 'static) -> Response
     where
-        F: Future<Output = Result<Vec<Value>>> + Send + 'static,
+        F: Future<Output = Result<I>> + Send + 'static,
+        I: Iterator<Item = Value> + Send + 'static,
     {
         let Self { rows, page, query, set, part } = self;
         let (head, spread) = part.unzip();
         let slices = |rows, is_spread| stream::iter(rows).chunks(DESCRIPTIONS_PER_SLICE).map(move |it| (is_spread, it));
         let rendered = slices(spread.unwrap_or_default(), true)
             .chain(slices(rows, false))
-            .then(move |(is_spread, slice)| render(slice).map_ok(move |objects| (is_spread, objects)))
-            .map_ok(move |(is_spread, mut objects)| {
-                set.iter().for_each(|set| objects.iter_mut().for_each(|object| object["set"] = set.as_str().into()));
-                (is_spread, objects)
+            .then(move |(is_spread, slice)| {
+                render(slice)
+                    .map_ok(move |objects| stream::iter(objects.map(move |it| Ok::<_, ApiError>((is_spread, it)))))
+            })
+            .try_flatten()
+            .map_ok(move |(is_spread, mut object): (bool, Value)| {
+                set.iter().for_each(|set| object["set"] = set.as_str().into());
+                (is_spread, vec![object])
             });
         response::json_body(match head {
             Some(head) => sets::encode_part(head, rendered.boxed(), query, T::IS_PLACED),
@@ -129,7 +146,7 @@ impl<T: Row> Selection<T> {
     }
 
     pub(crate) fn respond_with_rows(self) -> Response {
-        self.respond(|rows| std::future::ready(Ok(rows.iter().map(Row::to_json).collect())))
+        self.respond(|rows| std::future::ready(Ok(rows.into_iter().map(|row| row.to_json()))))
     }
 }
 
@@ -140,8 +157,11 @@ impl Query {
         if page.is_some_and(|(number, size)| number == 0 || !(1..=MAX_PAGE_SIZE).contains(&size)) {
             return Err(format!("'page' must be at least 1, and 'page_size' from 1 to {MAX_PAGE_SIZE}").into());
         }
-        let filter = query.text("name").map(|name| filter(name, query.flag("use_regex"))).transpose()?;
+        let filter = query.text("name").map(|name| Filter::new(name, query.flag("use_regex")));
         let [sort, columns] = ["sort", "columns"].map(|name| query.text(name).map(str::to_owned));
+        if columns.as_ref().is_some_and(|columns| columns.split(',').count() > MAX_COLUMNS) {
+            return Err(format!("'columns' has more than {MAX_COLUMNS} entries").into());
+        }
         Ok(Self { page, filter, sort, reverse: query.flag("sort_reverse"), columns })
     }
 
@@ -181,12 +201,17 @@ impl Query {
 
     pub(crate) fn select<T: Row>(self, rows: Vec<T>) -> Result<Selection<T>> {
         let mut keys = Vec::with_capacity(rows.len());
+        let mut matches = self.filter.as_ref().map(Filter::compile).transpose()?;
+        let is_scalar = |key: &Value| !key.is_array() && !key.is_object();
         for (place, row) in rows.iter().enumerate() {
-            let matches = self.filter.as_ref().map_or(Ok(true), |filter| filter.is_match(&*row.name()));
-            if matches.map_err(|error| format!("the pattern in 'name' is too expensive: {error}"))? {
-                keys.push((self.sort.as_ref().map_or(Value::Null, |path| row.field(path)), place));
+            if matches.as_mut().map_or(Ok(true), |matches| matches(&row.name()))? {
+                keys.push((
+                    self.sort.as_ref().map(|path| row.field(path)).filter(is_scalar).unwrap_or_default(),
+                    place,
+                ));
             }
         }
+        drop(matches);
         let order = |(one, at): &(Value, usize), (other, other_at): &(Value, usize)| {
             let order = compare(one, other).then_with(|| rows[*at].tie_break(&rows[*other_at])).then(at.cmp(other_at));
             if self.reverse { order.reverse() } else { order }
@@ -222,11 +247,32 @@ impl Page {
     }
 }
 
-/// Matches anywhere in the name, and ignores case.
-fn filter(name: &str, is_regex: bool) -> Result<Regex> {
-    let pattern = if is_regex { name.into() } else { fancy_regex::escape(name) };
-    let regex = RegexBuilder::new(&format!("(?i){pattern}")).backtrack_limit(MAX_BACKTRACKING).build();
-    Ok(regex.map_err(|error| format!("'name' is not a valid regular expression: {error}"))?)
+type Matcher<'a> = Box<dyn FnMut(&str) -> Result<bool> + 'a>;
+
+impl Filter {
+    fn new(name: &str, is_regex: bool) -> Self {
+        if is_regex { Self::Pattern(name.to_owned()) } else { Self::Text(name.to_lowercase()) }
+    }
+
+    /// A pattern can take tens of milliseconds to compile.
+    fn compile(&self) -> Result<Matcher<'_>> {
+        let pattern = match self {
+            Self::Text(text) => return Ok(Box::new(move |name| Ok(name.to_lowercase().contains(text)))),
+            Self::Pattern(pattern) => pattern,
+        };
+        let flags = if pattern.is_ascii() { "(?i)" } else { "(?iu)" };
+        let filter = NameFilter::new(&format!("{flags}{}", PatternKind::Name.to_stored(pattern)));
+        let filter = filter.map_err(|error| format!("'name' is not a valid regular expression: {error}"))?;
+        let mut left = Some(FILTER_MICROSECONDS);
+        Ok(Box::new(move |name| {
+            let outcome = filter.matches(name.as_bytes());
+            left =
+                left.zip(outcome).and_then(|(left, (_, cost))| (left + FILTER_MICROSECONDS_PER_ROW).checked_sub(cost));
+            let expensive =
+                || ApiError::bad_request("the pattern in 'name' is too expensive; start it with ^, or simplify it");
+            left.and(outcome).map(|(is_match, _)| is_match).ok_or_else(expensive)
+        }))
+    }
 }
 
 fn encode(
@@ -307,14 +353,16 @@ mod tests {
     #[test]
     fn a_filter_is_text_unless_it_is_declared_a_pattern() {
         let found = |name, is_regex| {
-            names(Query { filter: Some(filter(name, is_regex).unwrap()), page: Some((1, 9)), ..Query::default() })
-                .unwrap()
+            names(Query { filter: Some(Filter::new(name, is_regex)), page: Some((1, 9)), ..Query::default() }).unwrap()
         };
         assert_eq!(found("a.1", false), ["A.1"]);
         assert_eq!(found("a.1", true), ["A.1", "a-1"]);
         assert_eq!(found("^(?!a|b)", true), ["d", "c"]);
         assert_eq!(found("(", false), [""; 0]);
-        assert!(filter("(", true).is_err());
+        assert_eq!(found(r"^[\w-.]{3}$", true), ["A.1", "a-1"]);
+        for pattern in ["(", r"(a\g<1>?\g<1>?\g<1>?)"] {
+            assert!(Filter::new(pattern, true).compile().is_err());
+        }
     }
 
     #[test]

@@ -12,7 +12,7 @@ use understudy_node::read_part;
 use understudy_protocol::{BasicProperties, Properties};
 use understudy_record::{Index, Message, ShortStr};
 
-use crate::call::{MAX_TABLE_BYTES, short};
+use crate::call::{Call, MAX_TABLE_BYTES, short};
 use crate::error::{ApiError, Result};
 
 /// Payload bytes in one response. A list of messages ends early once it has this much.
@@ -80,17 +80,17 @@ pub(crate) fn to_json(message: &Message, payload: &[u8], as_base64: bool) -> Val
 pub(crate) fn decode_payload(payload: String, encoding: Option<&str>) -> Result<Bytes> {
     match encoding.unwrap_or("string") {
         "string" => Ok(payload.into()),
-        "base64" => {
-            Ok(STANDARD.decode(payload).map_err(|error| format!("'payload' is not valid Base64: {error}"))?.into())
-        }
+        "base64" => Ok(understudy_text::decode_base64(&payload)
+            .ok_or_else(|| ApiError::bad_request("'payload' is not valid Base64"))?
+            .into()),
         _ => Err(ApiError::bad_request("'payload_encoding' must be 'string' or 'base64'")),
     }
 }
 
 /// Returns the encoded properties.
-pub(crate) fn properties_from_json(object: Map<String, Value>) -> Result<Bytes> {
+pub(crate) fn properties_from_json(call: &Call, object: Map<String, Value>) -> Result<Bytes> {
     let has_headers = object.get("headers").is_some_and(|headers| !headers.is_null());
-    let mut fields = Entry::new(object);
+    let mut fields = call.watch(object);
     let mut properties = BasicProperties {
         headers: has_headers.then(|| to_table(&fields.table("headers")?)).transpose()?,
         delivery_mode: number(&mut fields, "delivery_mode")?,

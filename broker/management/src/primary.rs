@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use tokio::sync::oneshot;
-use understudy_core::{AdminCommand, ConnectionId, ConnectionInfo, Core, QueueFigures};
+use tokio::sync::{Semaphore, oneshot};
+use understudy_core::{AdminCommand, ConnectionId, ConnectionInfo, Core};
 use understudy_journal::LogReader;
 use understudy_node::{AdminReply, ControlEvent, Event, Flow, Inspection, NodeStatus, RoleStatus, Shared};
 use understudy_record::ShortStr;
@@ -13,19 +13,25 @@ use crate::api::Replica;
 use crate::direct::Direct;
 use crate::error::{ApiError, Result};
 use crate::sets::listed_queues;
+use crate::statistics::QueueSample;
 
 /// Objects per turn of the core thread, about a millisecond's worth: figures of queues, and full descriptions of anything.
 const FIGURES_PER_SLICE: usize = 4096;
 pub(crate) const DESCRIPTIONS_PER_SLICE: usize = 256;
 
+/// Reads that wait for the core thread at once. Clients' commands queue behind no more than these.
+const MAX_INSPECTIONS: usize = 2;
+
 pub(crate) struct Primary {
     replica: Replica,
     next_connection: AtomicU64,
+    inspections: Semaphore,
 }
 
 impl Primary {
     pub(crate) fn new(replica: Replica) -> Self {
-        Self { replica, next_connection: AtomicU64::new(ConnectionId::FIRST_INTERNAL.0) }
+        let next_connection = AtomicU64::new(ConnectionId::FIRST_INTERNAL.0);
+        Self { replica, next_connection, inspections: Semaphore::new(MAX_INSPECTIONS) }
     }
 
     pub(crate) fn shared(&self) -> &Arc<Shared> {
@@ -42,6 +48,11 @@ impl Primary {
 
     pub(crate) fn reader(&self) -> LogReader {
         self.replica.reader.clone()
+    }
+
+    /// Clients' requests that wait for the core thread.
+    pub(crate) fn backlog(&self) -> usize {
+        self.replica.clients.max_capacity() - self.replica.clients.capacity()
     }
 
     /// Why confirms are held, if they are.
@@ -71,6 +82,7 @@ impl Primary {
 
     /// Runs `read` on the core thread.
     pub(crate) async fn inspect<T: Send + 'static>(&self, read: impl FnOnce(&Core) -> T + Send + 'static) -> Result<T> {
+        let _turn = self.inspections.acquire().await;
         let (inspection, answer) = Inspection::new(read);
         self.send(ControlEvent::Inspect(inspection)).await?;
         answer.await.map_err(|_| ApiError::primary_changed())
@@ -85,12 +97,15 @@ impl Primary {
         self.in_slices(keys, DESCRIPTIONS_PER_SLICE, describe).await
     }
 
-    /// The figures of all queues, or those of one virtual host, oldest queue first.
-    pub(crate) async fn queue_figures(&self, vhost: Option<ShortStr>) -> Result<Vec<QueueFigures>> {
-        let mut ids = self.inspect(move |core| listed_queues(core, vhost)).await?;
+    /// The figures of all queues, or those of some virtual hosts, oldest queue first. They have no rates or ages yet.
+    pub(crate) async fn queue_samples(&self, vhosts: Option<Vec<ShortStr>>) -> Result<Vec<QueueSample>> {
+        let mut ids = match vhosts {
+            Some(vhosts) => self.describe(&vhosts, |core, vhost| listed_queues(core, Some(vhost))).await?,
+            None => self.inspect(|core| listed_queues(core, None)).await?,
+        };
         // Queues that were created together are close in memory.
         ids.sort_unstable();
-        self.in_slices(&ids, FIGURES_PER_SLICE, Core::queue_figures).await
+        self.in_slices(&ids, FIGURES_PER_SLICE, QueueSample::read).await
     }
 
     /// Carries out the commands and waits for their commit. Fails with the first refusal.

@@ -1,23 +1,15 @@
 //! Builds responses.
 
 use axum::body::Body;
-use http::header::{CACHE_CONTROL, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use http::header::{CACHE_CONTROL, CONTENT_TYPE, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderValue, StatusCode};
 use serde_json::Value;
-use tokio::sync::OwnedSemaphorePermit;
-
-use crate::held::with_permit;
 
 /// The body of a long list is produced while it is sent.
 pub type Response = http::Response<Body>;
 
 pub(crate) fn json(value: &Value) -> Response {
     with_status(StatusCode::OK, value)
-}
-
-/// Keeps the permit until the body has been sent.
-pub(crate) fn json_with_permit(value: &Value, permit: OwnedSemaphorePermit) -> Response {
-    json_body(with_permit(value.to_string().into_bytes(), permit).into())
 }
 
 pub(crate) fn with_status(status: StatusCode, value: &Value) -> Response {
@@ -33,6 +25,13 @@ pub(crate) fn json_body(body: Body) -> Response {
         (X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff")),
         (CACHE_CONTROL, HeaderValue::from_static("no-store")),
     ]);
+    response
+}
+
+pub(crate) fn with_challenge(mut response: Response, challenges: bool) -> Response {
+    if challenges && response.status() == StatusCode::UNAUTHORIZED {
+        response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"Understudy\""));
+    }
     response
 }
 

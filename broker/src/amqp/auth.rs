@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use argon2::password_hash::PasswordHash;
-use argon2::{Argon2, PasswordVerifier};
+use argon2::{Argon2, Params, PasswordVerifier};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use sha2::{Digest, Sha256, Sha512};
@@ -20,6 +20,10 @@ use crate::config::Users;
 /// Logins that were verified are remembered, so that a storm of reconnects costs no storm of argon2. A keyed digest is
 /// kept, with a key that lives as long as the process.
 const REMEMBERED: usize = 4096;
+
+/// The memory of a stored Argon2 hash, which is RFC 9106's recommendation for small machines, and the memory of all its passes.
+const MAX_HASH_KIB: u64 = 64 << 10;
+const MAX_HASH_PASSES_KIB: u64 = 16 * MAX_HASH_KIB;
 
 /// Before the digest, in RabbitMQ's hashes.
 const SALT_BYTES: usize = 4;
@@ -73,6 +77,13 @@ impl Authenticator {
         ShortStr::try_from(user).is_ok_and(|name| login.users.get(&name).is_some_and(|hash| !hash.text.is_empty()))
     }
 
+    /// Why no password works for this stored user, if an earlier release accepted a hash that is too expensive.
+    pub(crate) fn unusable_hash(&self, user: &str) -> Option<String> {
+        let login = self.login.borrow();
+        let hash = login.users.get(&ShortStr::try_from(user).ok()?).filter(|_| self.hash_of(user).is_none())?;
+        check_hash_cost(&hash.text).err().map(|why| format!("the user has {why}"))
+    }
+
     /// Whether [`Self::verify`] takes no time: it has been found right before, or nothing has to be hashed by argon2.
     pub(crate) fn is_quick(&self, user: &[u8], password: &[u8]) -> bool {
         let Ok(name) = std::str::from_utf8(user) else { return true };
@@ -105,7 +116,7 @@ impl Authenticator {
 
     fn is_right(&self, hash: &understudy_record::PasswordHash, password: &[u8]) -> bool {
         match hash.algorithm {
-            HashAlgorithm::Argon2id => self.is_argon2(&hash.text, password),
+            HashAlgorithm::Argon2id => check_hash_cost(&hash.text).is_ok() && self.is_argon2(&hash.text, password),
             HashAlgorithm::RabbitSha256 => is_salted::<Sha256>(&hash.text, password),
             HashAlgorithm::RabbitSha512 => is_salted::<Sha512>(&hash.text, password),
         }
@@ -149,6 +160,24 @@ fn is_salted<D: Digest>(hash: &str, password: &[u8]) -> bool {
     let found = D::new().chain_update(salt).chain_update(password).finalize();
     // In a time that says nothing of where they differ.
     digest.len() == found.len() && digest.iter().zip(&found).fold(0, |differ, (one, other)| differ | (one ^ other)) == 0
+}
+
+/// Anybody can make the broker compute a user's hash by trying to log in.
+///
+/// # Errors
+/// If it is an Argon2 hash that takes too much memory or time.
+pub(crate) fn check_hash_cost(hash: &str) -> Result<(), String> {
+    let Some(params) = PasswordHash::new(hash).ok().and_then(|hash| Params::try_from(&hash).ok()) else {
+        return Ok(());
+    };
+    let (memory, passes) = (u64::from(params.m_cost()), u64::from(params.t_cost()));
+    if memory <= MAX_HASH_KIB && memory * passes <= MAX_HASH_PASSES_KIB {
+        return Ok(());
+    }
+    Err(format!(
+        "a password hash that is too expensive (m={memory}, t={passes}): m may be at most {MAX_HASH_KIB}, and m times t at \
+         most {MAX_HASH_PASSES_KIB}; set the password again"
+    ))
 }
 
 /// Whether a password could be verified against it.
@@ -245,6 +274,17 @@ mod tests {
         assert_eq!(authenticator("", true, recorded(&guest)).verify(b"guest", b"guest"), Some(Account::Recorded));
         let gone = Login { has_open_guest: false, ..recorded(&[]) };
         assert_eq!(authenticator("", true, gone).verify(b"guest", b"guest"), None);
+    }
+
+    #[test]
+    fn a_stored_hash_that_is_too_expensive_is_not_computed() {
+        for costs in ["m=268435455,t=1", "m=65536,t=4000000000"] {
+            let hash = format!("$argon2id$v=19${costs},p=1$c29tZXNhbHRzb21l${}", "A".repeat(43));
+            let authenticator = authenticator("", true, recorded(&[("big", HashAlgorithm::Argon2id, &hash)]));
+            assert_eq!(authenticator.verify(b"big", b"wrong"), None);
+            assert!(authenticator.unusable_hash("big").unwrap().contains("too expensive"));
+        }
+        assert_eq!(check_hash_cost(&hash("x")), Ok(()));
     }
 
     #[test]

@@ -73,14 +73,16 @@ impl Amqp {
         let account = if authenticator.is_quick(&user, &password) {
             authenticator.verify(&user, &password)
         } else {
-            let _turn = tokio::time::timeout(self.options.handshake_timeout, self.logins.turn(peer)).await.ok()?;
-            tokio::task::spawn_blocking(move || authenticator.verify(&user, &password)).await.unwrap_or(None)
+            let turn = tokio::time::timeout(self.options.handshake_timeout, self.logins.turn(peer)).await.ok()?;
+            // The thread keeps the turn, because it continues if the client disconnects.
+            tokio::task::spawn_blocking(move || (authenticator.verify(&user, &password), turn).0).await.unwrap_or(None)
         };
         let reason = match is_token {
             true => "the password looks like a token, but login by token is not enabled",
             false => "wrong user or password",
         };
-        Some(Self::admit(name, account, reason))
+        let unusable = account.is_none().then(|| self.authenticator.unusable_hash(&name)).flatten();
+        Some(Self::admit(name, account, unusable.as_deref().unwrap_or(reason)))
     }
 
     pub(super) fn verify_certificate(&self, name: &str) -> Result<Admitted, Refused> {

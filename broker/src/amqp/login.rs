@@ -3,10 +3,10 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::peer::Peer;
 
@@ -86,6 +86,9 @@ impl Failures {
     }
 }
 
+/// Passwords that are checked at once, however many processors there are. Each takes up to 64 MiB.
+const MAX_HASHES: usize = 4;
+
 /// Characters of a name that is refused.
 const SHOWN_NAME: usize = 64;
 
@@ -93,14 +96,14 @@ pub(crate) struct Logins {
     failures: Failures,
     delay: Duration,
     /// A hash takes tens of milliseconds of a processor, and 19 MiB.
-    hashing: Semaphore,
-    notorious: Semaphore,
+    hashing: Arc<Semaphore>,
+    notorious: Arc<Semaphore>,
 }
 
 /// The right to hash one password.
-pub(super) struct HashingTurn<'a> {
-    _own: Option<SemaphorePermit<'a>>,
-    _turn: Option<SemaphorePermit<'a>>,
+pub(super) struct HashingTurn {
+    _own: Option<OwnedSemaphorePermit>,
+    _turn: Option<OwnedSemaphorePermit>,
 }
 
 impl Logins {
@@ -109,18 +112,18 @@ impl Logins {
         Self {
             failures: Failures::default(),
             delay,
-            hashing: Semaphore::new((processors / 2).max(1)),
-            notorious: Semaphore::new(1),
+            hashing: Semaphore::new((processors / 2).clamp(1, MAX_HASHES)).into(),
+            notorious: Semaphore::new(1).into(),
         }
     }
 
     /// First come, first served; but of those that have failed often at most one is in the line.
-    pub(super) async fn turn(&self, peer: &Peer) -> HashingTurn<'_> {
+    pub(super) async fn turn(&self, peer: &Peer) -> HashingTurn {
         let own = match self.failures.is_notorious(peer.ip(), Instant::now()) {
-            true => self.notorious.acquire().await.ok(),
+            true => self.notorious.clone().acquire_owned().await.ok(),
             false => None,
         };
-        HashingTurn { _own: own, _turn: self.hashing.acquire().await.ok() }
+        HashingTurn { _own: own, _turn: self.hashing.clone().acquire_owned().await.ok() }
     }
 
     /// Writes it down, within bounds, and waits for as long as the answer has to.
@@ -182,7 +185,7 @@ mod tests {
     /// Ten wrong guesses at once from one address, and then somebody else: only one of the ten is before him.
     #[tokio::test]
     async fn who_fails_often_is_no_queue_for_others() {
-        let logins = Logins { hashing: Semaphore::new(1), ..Logins::new(Duration::ZERO) };
+        let logins = Logins { hashing: Semaphore::new(1).into(), ..Logins::new(Duration::ZERO) };
         let peer = |last| Peer::plain((ip(last).unwrap(), 4711).into());
         (0..TOLD).for_each(|_| _ = logins.failures.note(ip(1), Instant::now()));
         let first = logins.turn(&peer(3)).await;

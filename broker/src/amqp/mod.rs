@@ -25,7 +25,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
-pub(crate) use auth::{Authenticator, check_hash};
+pub(crate) use auth::{Authenticator, check_hash, check_hash_cost};
 pub(crate) use discovery::Discovery;
 use header::Peeked;
 pub(crate) use login::{Failures, Logins};

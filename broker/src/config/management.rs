@@ -30,6 +30,10 @@ pub(crate) struct Management {
     /// Number of queues that have metrics of their own, the deepest first. 0 disables per-queue metrics.
     #[arg(long, env = "UNDERSTUDY_QUEUE_METRICS", value_name = "N", default_value_t = 1000)]
     pub(crate) queue_metrics: usize,
+    /// Redact the passwords of a shovel or an upstream also for an administrator who reads that one parameter.
+    /// Configuration tools such as Terraform then see a difference at every run.
+    #[arg(long, env = "UNDERSTUDY_REDACT_LINK_PASSWORDS")]
+    pub(crate) redact_link_passwords: bool,
 }
 
 impl Management {

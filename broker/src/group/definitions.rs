@@ -20,7 +20,9 @@ impl Group {
     /// In messages of a bounded size. Fails rather than omit a virtual host's topology.
     pub(crate) async fn read_definitions(&self, topology: bool) -> Result<Vec<wire::Definitions>, Status> {
         let state = if topology { self.state().await? } else { None };
-        let Some(state) = state else { return self.node.definitions(topology).await.map(definitions_to_wire) };
+        let Some(state) = state else {
+            return Ok(definitions_to_wire(self.node.definitions(topology).await?.with_written_patterns()));
+        };
         let mut outcome = self.merge(&state).await;
         for _ in 1..ATTEMPTS {
             if outcome.as_ref().is_err_and(|status| status.code() == tonic::Code::Aborted) {
@@ -79,7 +81,7 @@ impl Group {
             part.bindings.retain(|binding| counts(&binding.vhost));
             whole.append(part);
         }
-        Ok(definitions_to_wire(rest).into_iter().chain(topology_messages(whole)).collect())
+        Ok(definitions_to_wire(rest.with_written_patterns()).into_iter().chain(topology_messages(whole)).collect())
     }
 
     async fn topology_of(&self, state: &GroupState, set: &str) -> Result<wire::SetTopology, Status> {

@@ -1,11 +1,14 @@
 //! Derives the links that should run from the runtime parameters, policies, queues, exchanges and bindings.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use regex::Regex;
+use regex::{Regex, RegexBuilder};
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
-use understudy_core::{AdminCommand, Core, ExchangeDescription, QueueDescription, bridged_name, decode_arguments};
+use understudy_core::{
+    AdminCommand, Core, ExchangeDescription, PatternKind, QueueDescription, bridged_name, decode_arguments,
+};
 use understudy_definitions::links::{SHOVEL, Shovel, UPSTREAM, UPSTREAM_SET, Upstream, UpstreamSet, Uri};
 use understudy_link::{Binding, LinkSpec, Tap};
 use understudy_management::{LinkId, LinkKind};
@@ -134,12 +137,23 @@ impl Setup {
 }
 
 /// Plans one virtual host.
+/// The names of upstreams, each with the fields that replace its own.
+type Members = Vec<(String, Map<String, Value>)>;
+
+/// PCRE spellings are tried second, so that a stored pattern keeps its meaning.
+fn upstream_pattern(text: &str) -> Option<Regex> {
+    let build = |text: &str| RegexBuilder::new(text).size_limit(1 << 20).build().ok();
+    build(text).or_else(|| build(&PatternKind::Name.to_stored(text)))
+}
+
 struct Planner<'a> {
     amqp: &'a Amqp,
     log: LogId,
     vhost: &'a ShortStr,
     parameters: Vec<&'a ParameterSpec>,
     is_spread: bool,
+    /// Thousands of queues can have the same pattern.
+    upstreams_by_pattern: RefCell<BTreeMap<String, Members>>,
     previous: &'a Plan,
     plan: &'a mut Plan,
 }
@@ -163,7 +177,9 @@ pub(super) async fn plan(amqp: &Amqp, log: LogId, previous: &Plan) -> Option<Pla
         let Some((is_spread, has_federation)) = amqp.inspect(read).await? else {
             continue;
         };
-        let mut planner = Planner { amqp, log, vhost, parameters, is_spread, previous, plan: &mut plan };
+        let upstreams_by_pattern = RefCell::default();
+        let mut planner =
+            Planner { amqp, log, vhost, parameters, is_spread, upstreams_by_pattern, previous, plan: &mut plan };
         planner.add_shovels();
         if has_federation || of_bridges.contains(vhost) {
             planner.add_federation().await?;
@@ -395,7 +411,10 @@ impl<'a> Planner<'a> {
                     set.map(|set| set.0).unwrap_or_default()
                 }
                 (.., Some(pattern)) => {
-                    Regex::new(pattern).map(|it| matching(&|name| it.is_match(name))).unwrap_or_default()
+                    let mut known = self.upstreams_by_pattern.borrow_mut();
+                    let select =
+                        || upstream_pattern(pattern).map(|it| matching(&|name| it.is_match(name))).unwrap_or_default();
+                    known.entry(pattern.to_owned()).or_insert_with(select).clone()
                 }
                 _ => Vec::new(),
             };

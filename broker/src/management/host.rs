@@ -1,6 +1,7 @@
 //! This process's answers to what the API asks of it.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -8,7 +9,7 @@ use futures::TryStreamExt;
 use http::StatusCode;
 use rustix::process::{Resource, getrlimit};
 use tonic::{Code, Request, Status};
-use understudy_core::Account;
+use understudy_core::{Account, DefinitionSelection};
 use understudy_group::GroupStatus;
 use understudy_management::{
     ApiError, Client, GroupChange, GroupOutcome, Host, LinkId, LinkReport, Listener, NodeReport, Progress,
@@ -23,7 +24,7 @@ use understudy_record::{Epoch, ReplicaName};
 use crate::amqp::Amqp;
 use crate::config::Config;
 use crate::links::Links;
-use crate::peers::{ControlService, Dialer};
+use crate::peers::{Caller, ControlService, Dialer, definitions_to_wire};
 
 /// A frozen replica delays the pages that show it by this much.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -90,6 +91,23 @@ impl Host for Process {
     async fn administer(&self, changes: Vec<wire::AdminChange>) -> Result<Vec<wire::AdminOutcome>, ApiError> {
         let reply = self.control.administer(Request::new(wire::AdministerRequest { changes })).await;
         Ok(reply.map_err(unavailable)?.into_inner().outcomes)
+    }
+
+    async fn administer_for(
+        &self,
+        user: &str,
+        client: Option<SocketAddr>,
+        changes: Vec<wire::AdminChange>,
+    ) -> Result<Vec<wire::AdminOutcome>, ApiError> {
+        self.amqp.group().administer_for(&Caller { user: user.to_owned(), client }, changes).await.map_err(unavailable)
+    }
+
+    async fn select_definitions(&self, selection: DefinitionSelection) -> Result<wire::Definitions, ApiError> {
+        let selected = self.amqp.inspect(move |core| core.select_definitions(&selection)).await;
+        let mut whole = wire::Definitions::default();
+        let parts = definitions_to_wire(selected.ok_or_else(ApiError::primary_changed)?.with_written_patterns());
+        parts.into_iter().for_each(|part| whole.append(part));
+        Ok(whole)
     }
 
     async fn definitions(&self, topology: bool) -> Result<wire::Definitions, ApiError> {

@@ -4,18 +4,21 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Body;
+use axum::body::{Body, BodyDataStream, HttpBody};
 use bytes::Bytes;
 use futures::StreamExt;
-use http::{Request, StatusCode};
+use http::request::Parts;
+use http::{Request, StatusCode, Uri};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
-use understudy_management::{ApiError, Client, MAX_BODY_BYTES, Response, console_file, with_permit};
+use tokio::time::timeout;
+use understudy_management::{ApiError, Client, MAX_BODY_BYTES, Response, console_file};
 use understudy_net::listen::canonical;
 use understudy_net::tls::Acceptor;
 
@@ -35,9 +38,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// client that does not read keeps nothing for ever.
 const LIFETIME: Duration = Duration::from_secs(300);
 
-/// At most [`LARGE_BODIES`] requests at a time may have more than this.
-const SMALL_BODY_BYTES: usize = 256 << 10;
-pub(super) const LARGE_BODIES: usize = 4;
+/// A larger body is read only after its sender has logged in, and takes memory from that user's share.
+const SMALL_BODY_BYTES: usize = 32 << 10;
 
 impl Management {
     pub(crate) async fn listen(self: Arc<Self>, listener: TcpListener, tls: Option<Acceptor>) {
@@ -70,11 +72,11 @@ impl Management {
     }
 
     async fn serve(self: Arc<Self>, stream: impl AsyncRead + AsyncWrite + Unpin, client: Client) {
-        let service = service_fn(move |request| {
+        let service = service_fn(move |request: Request<Incoming>| {
             let (management, client) = (self.clone(), client.clone());
-            async move {
-                Ok::<_, Infallible>(management.answer(client, request).await.unwrap_or_else(ApiError::into_response))
-            }
+            let challenges = !request.headers().contains_key("x-requested-with");
+            let refuse = move |error: ApiError| error.into_challenge(challenges);
+            async move { Ok::<_, Infallible>(management.answer(client, request).await.unwrap_or_else(refuse)) }
         });
         let mut builder = http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(READ_TIMEOUT).max_buf_size(MAX_HEAD_BYTES);
@@ -95,33 +97,57 @@ impl Management {
                 .ok_or_else(ApiError::not_found);
         }
         let (head, body) = request.into_parts();
-        let late = |_| {
-            ApiError::new(
-                StatusCode::REQUEST_TIMEOUT,
-                "timeout",
-                format!("the body was not read within {READ_TIMEOUT:?}: it is slow, or other large requests are"),
-            )
-        };
-        let body = tokio::time::timeout(READ_TIMEOUT, self.read_body(body)).await.map_err(late)??;
+        let body = self.read_body(&client, &head, body).await?;
         self.route(client, Request::from_parts(head, body)).await
     }
 
-    async fn read_body(&self, body: Incoming) -> Result<Bytes, ApiError> {
-        let (mut pieces, mut whole, mut permit) = (Body::new(body).into_data_stream(), Vec::new(), None);
-        while let Some(piece) = pieces.next().await {
-            let piece = piece.map_err(|error| ApiError::bad_request(format!("cannot read the body: {error}")))?;
-            if whole.len() + piece.len() > MAX_BODY_BYTES {
-                let reason = format!("the body is larger than {MAX_BODY_BYTES} bytes; use AMQP or the command line");
-                return Err(ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "payload_too_large", reason));
-            }
-            if whole.len() + piece.len() > SMALL_BODY_BYTES && permit.is_none() {
-                permit = self.large_bodies.clone().acquire_owned().await.ok();
-            }
-            whole.extend_from_slice(&piece);
+    async fn read_body(&self, client: &Client, head: &Parts, body: Incoming) -> Result<Bytes, ApiError> {
+        let announced = body.size_hint().exact().and_then(|bytes| usize::try_from(bytes).ok());
+        let (mut pieces, mut whole) = (Body::new(body).into_data_stream(), Vec::new());
+        if read_up_to(&mut pieces, &mut whole, SMALL_BODY_BYTES).await? {
+            return Ok(whole.into());
         }
-        Ok(match permit {
-            Some(permit) => with_permit(whole, permit),
-            None => whole.into(),
-        })
+        let (user, bytes) = (self.identify(client, head).await?, announced.unwrap_or(usize::MAX).min(MAX_BODY_BYTES));
+        let busy =
+            |_| ApiError::unavailable("other large requests are in progress, and nothing was changed; try again later");
+        let reservation = timeout(READ_TIMEOUT, self.api.reserve_upload(&user, bytes)).await.map_err(busy)?;
+        whole.reserve_exact(bytes.saturating_sub(whole.len()));
+        if read_up_to(&mut pieces, &mut whole, MAX_BODY_BYTES).await? {
+            return Ok(reservation.attach(whole));
+        }
+        let reason = format!("the body is larger than {MAX_BODY_BYTES} bytes; use AMQP or the command line");
+        Err(ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "payload_too_large", reason))
     }
+
+    /// Asks the primary who has sent the request.
+    async fn identify(&self, client: &Client, head: &Parts) -> Result<String, ApiError> {
+        let mut request = Request::new(Bytes::new());
+        (*request.uri_mut(), *request.headers_mut()) = (Uri::from_static("/api/whoami"), head.headers.clone());
+        let (head, body) = self.route(client.clone(), request).await?.into_parts();
+        let body = axum::body::to_bytes(body, SMALL_BODY_BYTES).await.unwrap_or_default();
+        let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
+        let reason = answer["reason"].as_str().unwrap_or("the login could not be checked");
+        match (answer["name"].as_str(), head.status) {
+            (Some(name), _) => Ok(name.to_owned()),
+            (_, status) if status.is_client_error() => Err(ApiError::new(status, "not_authorised", reason)),
+            _ => Err(ApiError::unavailable(reason)),
+        }
+    }
+}
+
+/// Returns whether the body has ended within the limit.
+async fn read_up_to(pieces: &mut BodyDataStream, whole: &mut Vec<u8>, limit: usize) -> Result<bool, ApiError> {
+    let read = async {
+        while let Some(piece) = pieces.next().await {
+            whole.extend_from_slice(
+                &piece.map_err(|error| ApiError::bad_request(format!("cannot read the body: {error}")))?,
+            );
+            if whole.len() > limit {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    };
+    let reason = format!("the body did not arrive within {} s", READ_TIMEOUT.as_secs());
+    timeout(READ_TIMEOUT, read).await.map_err(|_| ApiError::new(StatusCode::REQUEST_TIMEOUT, "timeout", reason))?
 }

@@ -7,19 +7,20 @@ mod forward;
 mod host;
 mod listener;
 mod queue_metrics;
+mod rabbitmq_metrics;
 mod service;
 mod sets;
 
 use std::sync::Arc;
 
-use tokio::sync::Semaphore;
-use understudy_management::{Api, Replica, Settings};
+use understudy_management::{Api, Options, Replica, Settings};
 use understudy_net::tls::AmqpsMetrics;
 
 use self::host::Process;
 pub(crate) use self::queue_metrics::QueueMetrics;
 #[cfg(test)]
 pub(crate) use self::queue_metrics::example as example_queue_metrics;
+pub(crate) use self::rabbitmq_metrics::Endpoint;
 use self::sets::OtherSets;
 use crate::amqp::Amqp;
 use crate::config::{Config, Users};
@@ -31,8 +32,7 @@ pub(crate) struct Management {
     config: Arc<Config>,
     amqp: Arc<Amqp>,
     dialer: Dialer,
-    /// One permit for each request that may have a large body in memory.
-    large_bodies: Arc<Semaphore>,
+    compatible_version: &'static str,
 }
 
 impl Management {
@@ -60,11 +60,14 @@ impl Management {
         };
         let host = Process::new(config.clone(), amqp.clone(), links, control, dialer.clone(), tls_metrics);
         let sets = OtherSets::new(amqp.clone(), config.name.to_string());
-        let api = Api::start(Box::new(host), Box::new(sets), replica, settings, amqp.connections.clone());
-        Arc::new(Self { api, config, amqp, dialer, large_bodies: Arc::new(Semaphore::new(listener::LARGE_BODIES)) })
+        let mut options = Options::default();
+        options.memory_limit = config.memory_limit;
+        options.redacts_link_passwords = config.management.redact_link_passwords;
+        let api = Api::start_with(Box::new(host), Box::new(sets), replica, settings, amqp.connections.clone(), options);
+        Arc::new(Self { api, config, amqp, dialer, compatible_version })
     }
 
     pub(crate) fn queue_metrics(&self) -> QueueMetrics {
-        QueueMetrics::new(self.api.clone(), self.config.management.queue_metrics)
+        QueueMetrics::new(self.api.clone(), self.config.clone(), self.amqp.shared.clone(), self.compatible_version)
     }
 }

@@ -3,8 +3,12 @@
 use std::sync::Arc;
 
 use prometheus::proto::MetricFamily;
-use prometheus::{Encoder, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
-use understudy_management::{Api, QueueSample};
+use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
+use understudy_management::{Api, QueueSample, Totals};
+use understudy_node::{RoleStatus, Shared};
+
+use super::rabbitmq_metrics::{Endpoint, Scrape};
+use crate::config::Config;
 
 /// A metric's name and help, and its value for a queue.
 type Metric = (&'static str, &'static str, fn(&QueueSample) -> u64);
@@ -36,19 +40,39 @@ const LABELS: &[&str] = &["vhost", "queue"];
 
 pub(crate) struct QueueMetrics {
     api: Arc<Api>,
-    limit: usize,
+    config: Arc<Config>,
+    shared: Arc<Shared>,
+    compatible_version: &'static str,
 }
 
 impl QueueMetrics {
-    pub(super) fn new(api: Arc<Api>, limit: usize) -> Self {
-        Self { api, limit }
+    pub(super) fn new(
+        api: Arc<Api>,
+        config: Arc<Config>,
+        shared: Arc<Shared>,
+        compatible_version: &'static str,
+    ) -> Self {
+        Self { api, config, shared, compatible_version }
     }
 
-    /// In the exposition format.
-    pub(crate) async fn render(&self) -> prometheus::Result<Vec<u8>> {
-        let (metrics, mut text) = (self.api.queue_metrics(self.limit).await, Vec::new());
-        TextEncoder::new().encode(&families(&metrics.queues, metrics.omitted)?, &mut text)?;
-        Ok(text)
+    /// In the exposition format, followed by the endpoint's metrics under RabbitMQ's names.
+    pub(crate) async fn render(&self, endpoint: &Endpoint) -> prometheus::Result<Vec<u8>> {
+        let (metrics, totals) =
+            tokio::join!(self.api.queue_metrics(self.config.management.queue_metrics), self.api.totals());
+        let is_primary = matches!(self.shared.status.borrow().role, RoleStatus::Primary { .. });
+        let totals = totals.or_else(|| (!is_primary).then(Totals::default));
+        let scrape = Scrape {
+            node: self.config.name.as_str(),
+            cluster: &self.config.cluster,
+            compatible_version: self.compatible_version,
+            report: &self.api.report(),
+            totals: totals.as_ref(),
+            queues: &metrics.queues,
+        };
+        let mut all =
+            if *endpoint == Endpoint::Aggregated { families(&metrics.queues, metrics.omitted)? } else { Vec::new() };
+        all.extend(scrape.families(endpoint));
+        TextEncoder::new().encode_to_string(&all).map(String::into_bytes)
     }
 }
 
@@ -94,5 +118,7 @@ pub(crate) fn example() -> Vec<MetricFamily> {
         oldest: None,
         traffic: understudy_core::Traffic::default(),
     };
-    families(&[QueueSample::new(figures, None)], 0).unwrap()
+    let (report, totals) = (&Default::default(), Some(&Totals::default()));
+    let scrape = Scrape { node: "orders-0", cluster: "orders", compatible_version: "", report, totals, queues: &[] };
+    [families(&[QueueSample::new(figures, None)], 0).unwrap(), scrape.families(&Endpoint::Aggregated)].concat()
 }

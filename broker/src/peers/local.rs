@@ -11,8 +11,8 @@ use understudy_node::{AdminReply, ControlEvent, Event, Inspection, RoleStatus, S
 use understudy_proto as wire;
 use understudy_record::LogId;
 
-use super::administration;
 use super::audit::Audit;
+use super::{administration, vetting};
 use crate::links::parameters;
 
 /// A commit that takes longer is held, or waits for a disk that has stalled.
@@ -65,7 +65,10 @@ impl LocalNode {
         substitute: impl Fn(AdminCommand) -> AdminCommand,
     ) -> Result<Vec<wire::AdminOutcome>, Status> {
         administration::check_change_count(&changes)?;
-        let mut changes: Vec<_> = changes.into_iter().map(administration::command).collect();
+        let mut changes = vetting::check_costs(changes.into_iter().map(administration::command).collect()).await?;
+        if changes.iter().flatten().any(vetting::concerns_vhost) {
+            changes = self.inspect(move |core| vetting::apply_protection(core, changes)).await?;
+        }
         self.complete_parameters(&mut changes).await?;
         let checked = changes.iter().map(|change| change.as_ref().map(administration::warning).map_err(String::clone));
         let checked = checked.collect();
@@ -144,7 +147,7 @@ impl LocalNode {
         if !changes.iter().any(|change| matches!(change, Ok(AdminCommand::SetParameter { .. }))) {
             return Ok(());
         }
-        let (stored, log) = (self.definitions(false).await?.parameters, self.log_id()?);
+        let (stored, log) = (self.inspect(Core::parameters).await?, self.log_id()?);
         for change in changes {
             if let Ok(Err(why)) = change.as_mut().map(|command| parameters::complete(command, &stored, log)) {
                 *change = Err(why);

@@ -24,6 +24,7 @@ mod socket;
 mod source;
 mod tls;
 mod upstream;
+mod vetting;
 
 pub(crate) use addresses::AddressBook;
 pub(crate) use administration::{

@@ -1,5 +1,7 @@
 //! An issuer's public signing keys, read from a JSON Web Key Set (RFC 7517).
 
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::jwk::{Jwk, KeyAlgorithm, KeyOperations, PublicKeyUse};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey};
 use serde_json::Value;
@@ -56,7 +58,14 @@ impl KeySet {
 
 impl Key {
     fn parse(entry: &Value) -> Option<Self> {
-        let jwk: Jwk = serde_json::from_value(entry.clone()).ok()?;
+        let mut entry = entry.clone();
+        // Some providers pad these numbers, or use the standard alphabet.
+        for (_, number) in
+            entry.as_object_mut()?.iter_mut().filter(|(name, _)| ["n", "e", "x", "y"].contains(&name.as_str()))
+        {
+            *number = URL_SAFE_NO_PAD.encode(understudy_text::decode_base64(number.as_str()?)?).into();
+        }
+        let jwk: Jwk = serde_json::from_value(entry).ok()?;
         let public = DecodingKey::from_jwk(&jwk).ok()?;
         let is_usable = public.family() != AlgorithmFamily::Hmac
             && jwk.common.public_key_use.is_none_or(|usage| usage == PublicKeyUse::Signature)
@@ -73,6 +82,11 @@ mod tests {
 
     fn parse(keys: &[Value]) -> Result<KeySet, String> {
         KeySet::parse(String::new(), &json!({"keys": keys}))
+    }
+
+    #[test]
+    fn padded_numbers_are_accepted() {
+        assert!(Key::parse(&json!({"kty": "RSA", "n": "+/8A/w==", "e": "AQAB"})).is_some());
     }
 
     #[test]

@@ -62,6 +62,7 @@ const ARROWS: &[(&str, &[&str], bool)] = &[
             "understudy-proto",
             "understudy-protocol",
             "understudy-record",
+            "understudy-text",
         ],
         false,
     ),

@@ -2,10 +2,14 @@
 
 mod access;
 mod cluster;
+mod costs;
 pub(crate) mod http;
+mod input;
 mod limits;
 mod messages;
+mod monitoring;
 mod objects;
+mod revocation;
 mod tokens;
 
 use crate::harness::{Settings, Single, free_ports, loopback};

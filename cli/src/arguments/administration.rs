@@ -62,6 +62,9 @@ pub(crate) enum VhostCommand {
     Delete {
         /// Name of the virtual host
         name: String,
+        /// Do not ask for confirmation on a terminal
+        #[arg(long)]
+        yes: bool,
         #[command(flatten)]
         target: TargetOptions,
     },

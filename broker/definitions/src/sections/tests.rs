@@ -3,6 +3,7 @@ use understudy_proto::admin_outcome::Kind;
 use understudy_proto::{AdminChange, AdminOutcome};
 
 use super::*;
+use crate::hash;
 use crate::{Report, from_arguments, plan};
 
 fn planned(file: &Value) -> Plan {
@@ -89,10 +90,10 @@ fn an_invalid_field_is_named_and_no_password_is_quoted() {
 #[test]
 fn entries_and_fields_without_effect_are_reported_and_do_not_fail_the_import() {
     let report = report(&json!({
-        "vhosts": [{"name": "v", "metadata": {"protected_from_deletion": true}}],
+        "vhosts": [{"name": "v", "metadata": {"tracing": true}}],
         "users": [{"name": "u", "password": "p", "password_hash": ""}],
         "exchanges": [{"name": "", "type": "direct"}, {"name": "amq.rabbitmq.trace", "type": "topic"}],
-        "queues": [{"name": "q", "auto-delete": true}],
+        "queues": [{"name": "q", "autodelte": true}],
         "bindings": [
             {"source": "", "destination": "q", "destination_type": "queue", "routing_key": "q"},
             {"source": "amq.rabbitmq.log", "destination": "q", "destination_type": "queue", "routing_key": "#"},
@@ -101,11 +102,11 @@ fn entries_and_fields_without_effect_are_reported_and_do_not_fail_the_import() {
     assert_eq!(
         report.not_taken,
         [
-            "vhost 'v': field 'protected_from_deletion' has no effect: it is unknown or unsupported",
+            "vhost 'v': field 'tracing' has no effect: it is unknown or unsupported",
             "user 'u': field 'password' has no effect: 'password_hash' takes precedence",
             "exchange '' in vhost '/' has no effect: the default exchange always exists",
             "exchange 'amq.rabbitmq.trace' in vhost '/' has no effect: this broker has no log, trace or event exchanges",
-            "queue 'q' in vhost '/': field 'auto-delete' has no effect: it is unknown or unsupported",
+            "queue 'q' in vhost '/': field 'autodelte' has no effect: it is unknown or unsupported",
             "binding of queue 'q' to exchange '' with key 'q' in vhost '/' has no effect: every queue is already bound to the \
              default exchange by its name",
             "binding of queue 'q' to exchange 'amq.rabbitmq.log' with key '#' in vhost '/' has no effect: this broker has no \

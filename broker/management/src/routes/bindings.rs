@@ -102,7 +102,7 @@ async fn all(call: &Call) -> Result<Vec<BindingDefinition>> {
         }
         sorted(all)
     };
-    Ok(tokio::task::spawn_blocking(resolve).await?)
+    call.compute(resolve).await
 }
 
 /// The bindings to the queue or exchange that the path names.

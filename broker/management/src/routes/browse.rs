@@ -10,6 +10,7 @@ use crate::call::{Call, short};
 use crate::error::{ApiError, Result};
 use crate::message::{self, MAX_PAYLOAD_BYTES, number};
 use crate::response::{self, Response};
+use crate::warnings::Fields;
 
 const DEFAULT_COUNT: usize = 20;
 const MAX_COUNT: usize = 500;
@@ -28,7 +29,6 @@ pub(super) async fn list(call: Call) -> Result<Response> {
     let after = Index(call.number("after")?.unwrap_or(0));
     // Only committed messages are listed, and a new primary counts none as committed at first.
     call.primary().await_commit().await?;
-    let permit = call.api().begin_message_read().await?;
     let is_administrator = call.user().is_administrator();
     let page = call.primary().inspect(move |core| {
         core.check_read(&info, &queue)?;
@@ -49,7 +49,7 @@ pub(super) async fn list(call: Call) -> Result<Response> {
         next = Some(messages[last].index);
     }
     load(&call, &mut messages).await?;
-    let (mut items, reader) = (Vec::new(), call.primary().reader());
+    let (mut items, mut encoded, reader) = (Vec::new(), 0, call.primary().reader());
     // A message that is still missing has been consumed and compacted meanwhile.
     for (browsed, message) in messages.iter().filter_map(|browsed| Some((browsed, browsed.message.as_ref()?))) {
         let mut item = message::to_json(message, &message::read_payload(&reader, message, truncate).await?, false);
@@ -61,11 +61,17 @@ pub(super) async fn list(call: Call) -> Result<Response> {
         }
         .into();
         (item["delivery_count"], item["redelivered"]) = (browsed.delivery_count.into(), browsed.redelivered.into());
-        items.push(item);
+        items.push(item.to_string());
+        encoded += items.last().map_or(0, String::len);
+        // Escapes and headers can make the JSON several times as large as the messages.
+        if encoded > 2 * MAX_PAYLOAD_BYTES {
+            next = Some(browsed.index);
+            break;
+        }
     }
-    let mut answer = json!({"items": items, "next": next.map(|index| index.to_string())});
-    call.name_set(&mut answer);
-    Ok(response::json_with_permit(&answer, permit))
+    let mut rest = json!({"next": next.map(|index| index.to_string())});
+    call.name_set(&mut rest);
+    Ok(response::json_body(format!("{{\"items\":[{}],{}", items.join(","), &rest.to_string()[1..]).into()))
 }
 
 pub(super) async fn move_to_queue(call: Call) -> Result<Response> {
@@ -93,14 +99,14 @@ async fn load(call: &Call, messages: &mut [BrowsedMessage]) -> Result<()> {
     Ok(())
 }
 
-async fn move_batch(call: &Call, target: MoveTarget, fields: Entry) -> Result<Response> {
+async fn move_batch(call: &Call, target: MoveTarget, mut fields: Fields) -> Result<Response> {
     let request = Box::new(MoveRequest {
         user: call.user().name().to_owned(),
         account: call.user().account(),
         vhost: call.name("vhost")?,
         source: call.name("name")?,
         target,
-        selection: selection(fields)?,
+        selection: selection(&mut fields)?,
     });
     let report = call.primary().ask(|reply| ControlEvent::Move(request, reply)).await?;
     let MoveReport { moved, skipped, total, remaining, cursor } = report?;
@@ -113,11 +119,12 @@ async fn move_batch(call: &Call, target: MoveTarget, fields: Entry) -> Result<Re
     Ok(response::json(&answer))
 }
 
-fn selection(mut fields: Entry) -> Result<MoveSelection> {
+fn selection(fields: &mut Entry) -> Result<MoveSelection> {
+    let (ids, count) = (fields.optional_value("ids"), number(fields, "count")?);
     if let Some(cursor) = fields.optional_text("cursor")? {
         return Ok(MoveSelection::Cursor(cursor.parse()?));
     }
-    match (fields.optional_value("ids"), number(&mut fields, "count")?) {
+    match (ids, count) {
         (Some(_), Some(_)) => Err(ApiError::bad_request("give either 'ids' or 'count', not both")),
         (Some(ids), None) => {
             let index = |id: &Value| id.as_u64().or_else(|| id.as_str()?.parse().ok()).map(Index);

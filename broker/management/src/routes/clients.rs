@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use understudy_core::{
@@ -29,7 +30,8 @@ struct Connection {
 /// A connection, and the place of one of its channels.
 struct Channel(Arc<Connection>, usize);
 
-struct Consumer(Arc<Connection>, ConsumerDescription);
+/// With its queue's timeout for acknowledgements.
+struct Consumer(Arc<Connection>, ConsumerDescription, Option<Duration>);
 
 pub(super) async fn connections(call: Call) -> Result<Response> {
     list::respond(&call, selected(&call).await?).await
@@ -146,8 +148,10 @@ async fn selected(call: &Call) -> Result<Vec<Arc<Connection>>> {
 }
 
 async fn named(call: &Call, name: &str) -> Result<Arc<Connection>> {
-    let ids = call.api().connections().all().into_iter().filter(|(_, entry)| entry.name() == name).map(|(id, _)| id);
-    let connection = describe(call, ids.collect()).await?.pop().ok_or_else(ApiError::not_found)?;
+    let connection = describe(call, Vec::from_iter(call.api().connections().named(name)))
+        .await?
+        .pop()
+        .ok_or_else(ApiError::not_found)?;
     if call.user().sees_clients_of(&connection.state.user) { Ok(connection) } else { Err(not_the_owner()) }
 }
 
@@ -164,8 +168,12 @@ async fn with_connections(call: &Call, consumers: Vec<ConsumerDescription>) -> R
     let ids: BTreeSet<_> = consumers.iter().map(|consumer| consumer.connection).collect();
     let connections = describe(call, ids.into_iter().collect()).await?;
     let connections: BTreeMap<_, _> = connections.into_iter().map(|it| (it.state.id, it)).collect();
-    let join = |consumer: ConsumerDescription| Some(Consumer(connections.get(&consumer.connection)?.clone(), consumer));
-    Ok(consumers.into_iter().filter_map(join).collect())
+    let queues: Vec<_> = consumers.iter().map(|it| (it.vhost.clone(), it.queue.clone())).collect();
+    let timeouts =
+        call.primary().describe(&queues, |core, (vhost, queue)| [core.consumer_timeout(&vhost, &queue)]).await?;
+    let join =
+        |(it, timeout): (ConsumerDescription, _)| Some(Consumer(connections.get(&it.connection)?.clone(), it, timeout));
+    Ok(consumers.into_iter().zip(timeouts).filter_map(join).collect())
 }
 
 fn channels_of(connection: &Arc<Connection>) -> impl Iterator<Item = Channel> + use<> {
@@ -237,6 +245,7 @@ impl Row for Consumer {
                 Some(true) => "single_active",
                 Some(false) => "waiting",
             },
+            "consumer_timeout": self.2.map_or(0, |timeout| timeout.as_millis() as u64),
             "prefetch_count": consumer.prefetch, "messages_unacknowledged": consumer.unacknowledged,
             "arguments": if consumer.priority == 0 { json!({}) } else { json!({"x-priority": consumer.priority}) },
             "queue": {"name": consumer.queue.to_text(), "vhost": consumer.vhost.to_text()},

@@ -1,4 +1,4 @@
-//! The replicas: as RabbitMQ's nodes, and with their roles, lag, problems and failovers.
+//! The replicas, with their roles, lag, problems and failovers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,6 @@ use understudy_record::ReplicaName;
 use crate::call::Call;
 use crate::error::{ApiError, Result};
 use crate::host::{Failover, NodeReport};
-use crate::list;
 use crate::response::{self, Response};
 use crate::sets::Members;
 
@@ -18,22 +17,6 @@ const MAX_FAILOVERS: usize = 20;
 
 /// By replica name. `None` for a replica that does not answer.
 pub(super) type Reports = BTreeMap<String, Option<NodeReport>>;
-
-pub(super) async fn nodes(call: Call) -> Result<Response> {
-    let mut nodes: Vec<_> =
-        reports(&call).await.iter().map(|(name, report)| node_json(name, report.as_ref())).collect();
-    if call.part().is_none() {
-        return list::respond(&call, nodes).await;
-    }
-    nodes.iter_mut().for_each(|node| call.name_set(node));
-    Ok(response::json(&nodes.into()))
-}
-
-pub(super) async fn node(call: Call) -> Result<Response> {
-    let name = call.text("node")?;
-    let report = reports(&call).await.remove(&name).ok_or_else(ApiError::not_found)?;
-    Ok(list::respond_with_one(&call, node_json(&name, report.as_ref())))
-}
 
 pub(super) async fn get(call: Call) -> Result<Response> {
     let mut reports = reports(&call).await;
@@ -87,17 +70,6 @@ pub(super) async fn reports(call: &Call) -> Reports {
 pub(super) fn alarms(name: &str, report: &NodeReport) -> impl Iterator<Item = (&'static str, String)> {
     let memory = report.memory_alarm.then(|| ("MemoryAlarm", format!("{name} is low on memory.")));
     memory.into_iter().chain(report.disk_alarm.then(|| ("DiskAlarm", format!("{name} is low on disk space."))))
-}
-
-fn node_json(name: &str, report: Option<&NodeReport>) -> Value {
-    let Some(report) = report else { return json!({"name": name, "type": "disc", "running": false, "partitions": []}) };
-    json!({
-        "name": name, "type": "disc", "running": true, "partitions": [], "product_version": report.version,
-        "os_pid": report.process_id.to_string(), "uptime": report.uptime_ms, "processors": report.processors,
-        "mem_used": report.memory_bytes, "mem_limit": report.memory_watermark_bytes, "mem_alarm": report.memory_alarm,
-        "disk_free": report.disk_free_bytes, "disk_free_limit": report.disk_watermark_bytes,
-        "disk_free_alarm": report.disk_alarm, "fd_used": report.open_files, "fd_total": report.open_files_limit,
-    })
 }
 
 fn replica(name: &str, report: Option<&NodeReport>, status: &NodeStatus, slow: &[ReplicaName]) -> Value {

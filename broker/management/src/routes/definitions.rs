@@ -1,12 +1,18 @@
 //! Export and import of definitions. The routes for users, permissions, policies and parameters use the same formats, and so
-//! read and write through [`Stored`] and [`apply`].
+//! write through [`apply`].
 
+use std::io;
+use std::mem::take;
+
+use axum::body::Body;
 use serde_json::{Map, Value, json};
-use understudy_core::GUEST;
-use understudy_definitions::{Plan, Report, plan, plan_sections};
+use understudy_definitions::{Entry, Plan, Reading, Report, plan_unhashed};
+use understudy_proto::Definitions;
+use understudy_record::ShortStr;
 
+use super::stored::{self, Section};
 use crate::call::Call;
-use crate::error::{ApiError, Result};
+use crate::error::Result;
 use crate::response::{self, Response};
 
 /// Changes per request to the core thread.
@@ -15,49 +21,57 @@ const CHANGES_PER_BATCH: usize = 500;
 /// Problems that the answer to a failed import lists.
 const MAX_REPORTED: usize = 20;
 
-/// The sections of a single virtual host's export.
-const OF_VHOST: [&str; 5] = ["parameters", "policies", "queues", "exchanges", "bindings"];
+/// More than the largest body holds of ordinary entries.
+const MAX_ENTRIES: usize = 150_000;
 
-/// The definitions, without exchanges, queues and bindings.
-pub(super) struct Stored {
-    file: Value,
-    has_open_guest: bool,
-}
+/// Hashing them must fit into the timeout of a request.
+const MAX_PLAIN_PASSWORDS: usize = 1000;
 
+/// The sections of a single virtual host's export, apart from its topology.
+const OF_VHOST: [&str; 2] = ["parameters", "policies"];
+
+/// Exchanges, queues and bindings are encoded while they are sent.
 pub(super) async fn export(call: Call) -> Result<Response> {
-    let (definitions, vhost) = (call.api().host().definitions(true).await?, call.optional_text("vhost")?);
+    let (mut all, vhost) = (call.api().host().definitions(true).await?, call.optional_text("vhost")?);
+    let none = Definitions::default;
+    let exchanges = take(&mut all.exchanges).into_iter().map(move |it| Definitions { exchanges: vec![it], ..none() });
+    let queues = take(&mut all.queues).into_iter().map(move |it| Definitions { queues: vec![it], ..none() });
+    let bindings = take(&mut all.bindings).into_iter().map(move |it| Definitions { bindings: vec![it], ..none() });
+    let topology = (encode_section("exchanges", exchanges, vhost.clone()))
+        .chain(encode_section("queues", queues, vhost.clone()))
+        .chain(encode_section("bindings", bindings, vhost.clone()));
     let version = call.api().settings().compatible_version;
-    let encode = move || {
-        let mut file = understudy_definitions::export(definitions);
+    let encode_settings = move || {
+        let mut file = understudy_definitions::export(all);
+        file.as_object_mut()
+            .into_iter()
+            .for_each(|it| it.retain(|name, _| !["exchanges", "queues", "bindings"].contains(&&**name)));
         if let Some(vhost) = vhost {
             file = of_vhost(file, &vhost);
         }
         (file["rabbit_version"], file["rabbitmq_version"]) = (version.into(), version.into());
-        response::json(&file)
+        let mut text = file.to_string();
+        text.pop(); // the closing brace
+        text
     };
-    Ok(tokio::task::spawn_blocking(encode).await?)
+    let pieces = [call.compute(encode_settings).await?].into_iter().chain(topology).chain(["}".to_owned()]);
+    Ok(response::json_body(Body::from_stream(futures::stream::iter(pieces.map(io::Result::Ok)))))
 }
 
-/// Like RabbitMQ, it keeps an existing object that differs from the file. The log lists those, and what has no effect.
+/// Like RabbitMQ, it keeps an existing object that differs from the file. The warnings list those, and what has no effect.
 pub(super) async fn import(call: Call) -> Result<Response> {
-    let (stored, text) = (call.api().host().definitions(false).await?, call.body().clone());
-    let vhost = call.optional_text("vhost")?;
-    // Hashing passwords takes a while.
+    let (text, vhost) = (call.body().clone(), call.optional_text("vhost")?);
+    let guest = ShortStr::from_static(understudy_core::GUEST);
+    let has_open_guest =
+        call.primary().inspect(move |core| core.user_access(&guest, understudy_core::Account::OpenGuest));
+    let has_open_guest = has_open_guest.await?.is_some();
     let read = move || {
-        let plan = match vhost {
-            None => plan(&text, "/", stored.open_guest),
-            Some(vhost) => serde_json::from_slice(&text).map(|file| plan_sections(within_vhost(file), &vhost, false)),
-        };
-        let plan = plan.map_err(|error| format!("the body must be a JSON object: {error}"))?;
-        let mut changes = plan.changes();
-        plan.plain_passwords().reuse_stored_hashes(&mut changes, &stored.users);
-        Ok::<_, ApiError>((plan, changes))
+        let reading = vhost.as_deref().map_or(Reading::new("/", has_open_guest), Reading::within);
+        plan_unhashed(&text, reading.with_max_entries(MAX_ENTRIES))
     };
-    let (plan, changes) = tokio::task::spawn_blocking(read).await??;
-    let report = carry_out(&call, plan, changes).await?;
-    for line in report.lines().take(MAX_REPORTED) {
-        tracing::warn!(user = ?call.user().name(), "import of definitions: {line}");
-    }
+    let plan = call.compute(read).await?.map_err(|error| format!("the body must be a JSON object: {error}"))?;
+    let report = carry_out(&call, hash_passwords(&call, plan).await?).await?;
+    report.lines().for_each(|line| call.warn(&line));
     match report.refused.len() {
         0 => Ok(response::no_content()),
         count => {
@@ -68,100 +82,97 @@ pub(super) async fn import(call: Call) -> Result<Response> {
 }
 
 /// Imports one entry of a section.
-pub(super) async fn apply(call: &Call, section: &str, entry: Map<String, Value>) -> Result<()> {
-    let sections = Map::from_iter([(section.to_owned(), json!([entry]))]);
-    let plan = tokio::task::spawn_blocking(move || plan_sections(sections, "/", false)).await?;
-    let changes = plan.changes();
-    let report = carry_out(call, plan, changes).await?;
+pub(super) async fn apply(call: &Call, section: Section, entry: Map<String, Value>) -> Result<()> {
+    apply_plan(call, plan_entry(call, section, entry).await?).await
+}
+
+pub(super) async fn plan_entry(call: &Call, section: Section, entry: Map<String, Value>) -> Result<Plan> {
+    let text = json!({section.name(): [entry]}).to_string();
+    hash_passwords(call, plan_unhashed(text.as_bytes(), Reading::new("/", false)).map_err(|error| error.to_string())?)
+        .await
+}
+
+pub(super) async fn apply_plan(call: &Call, plan: Plan) -> Result<()> {
+    let report = carry_out(call, plan).await?;
+    report.not_taken.iter().for_each(|line| call.warn(line));
     let problems = [report.refused, report.differs].concat();
     if problems.is_empty() { Ok(()) } else { Err(format!("Validation failed: {}", problems.join("; ")).into()) }
 }
 
 /// The body's `fields`, with the values of the path's `placeholders` under the same names.
 pub(super) fn entry(call: &Call, placeholders: &[&str], fields: &[&str]) -> Result<Map<String, Value>> {
-    let mut entry = call.object()?;
-    entry.retain(|name, _| fields.contains(&name.as_str()));
+    let mut given = call.fields()?;
+    let mut entry = take_fields(&mut given, fields);
     for placeholder in placeholders {
         entry.insert((*placeholder).to_owned(), call.text(placeholder)?.into());
     }
     Ok(entry)
 }
 
-/// Nothing is changed if an entry is malformed.
-async fn carry_out(call: &Call, plan: Plan, changes: Vec<understudy_proto::AdminChange>) -> Result<Report> {
+fn take_fields(given: &mut Entry, fields: &[&str]) -> Map<String, Value> {
+    fields.iter().filter_map(|field| Some(((*field).to_owned(), given.optional_value(field)?))).collect()
+}
+
+/// Fails if an entry is malformed, so that nothing is changed. A password that a user has already keeps its hash.
+async fn hash_passwords(call: &Call, mut plan: Plan) -> Result<Plan> {
     if !plan.refused().is_empty() {
         let first = &plan.refused()[..plan.refused().len().min(MAX_REPORTED)];
         return Err(format!("Validation failed, and nothing was changed: {}", first.join("; ")).into());
     }
+    let passwords = plan.take_passwords();
+    if passwords.len() > MAX_PLAIN_PASSWORDS {
+        return Err(format!(
+            "nothing was changed: the file has more than {MAX_PLAIN_PASSWORDS} plain passwords; split it, give 'password_hash' \
+             instead, or use `understudy definitions import`"
+        )
+        .into());
+    }
+    for password in passwords {
+        let known = match ShortStr::try_from(password.user()) {
+            Ok(name) => stored::read(call, Section::Users, None, Some(name)).await?.pop().unwrap_or_default(),
+            Err(_) => Value::Null,
+        };
+        let hashed = call.hash(move || password.hash(known["password_hash"].as_str())).await?;
+        plan.set_password(hashed.map_err(|error| error.to_string())?);
+    }
+    Ok(plan)
+}
+
+async fn carry_out(call: &Call, plan: Plan) -> Result<Report> {
     let mut outcomes = Vec::new();
-    for batch in changes.chunks(CHANGES_PER_BATCH) {
-        outcomes.extend(call.api().host().administer(batch.to_vec()).await?);
+    for batch in plan.batches(CHANGES_PER_BATCH) {
+        outcomes.extend(call.try_changes(batch).await?);
     }
     Ok(plan.report(outcomes))
 }
 
-/// Drops everything that could reach beyond one virtual host.
-fn within_vhost(mut file: Map<String, Value>) -> Map<String, Value> {
-    file.retain(|section, _| section == "metadata" || OF_VHOST.contains(&section.as_str()));
-    let entries = file.values_mut().filter_map(Value::as_array_mut).flatten().filter_map(Value::as_object_mut);
-    entries.for_each(|entry| _ = entry.remove("vhost"));
-    file
+/// A further member of the file. Each item of `entries` has one entry of the section.
+fn encode_section(
+    name: &'static str,
+    entries: impl Iterator<Item = Definitions>,
+    vhost: Option<String>,
+) -> impl Iterator<Item = String> {
+    let kept = entries.filter_map(move |definitions| {
+        let mut entry = understudy_definitions::export(definitions)[name][0].take();
+        vhost.as_ref().is_none_or(|vhost| take_if_in(&mut entry, vhost)).then_some(entry)
+    });
+    let encoded = kept.enumerate().map(|(at, entry)| format!("{}{entry}", if at == 0 { "" } else { "," }));
+    [format!(",\"{name}\":[")].into_iter().chain(encoded).chain(["]".to_owned()])
 }
 
 fn of_vhost(mut file: Value, vhost: &str) -> Value {
-    let metadata = entries(&mut file, "vhosts").into_iter().find(|entry| entry["name"] == vhost);
+    let mut entries = |section| if let Value::Array(entries) = file[section].take() { entries } else { Vec::new() };
+    let metadata = entries("vhosts").into_iter().find(|entry| entry["name"] == vhost);
     let mut own = json!({"metadata": metadata.unwrap_or_default()["metadata"]});
     for section in OF_VHOST {
-        let mut entries = entries(&mut file, section);
-        entries.retain_mut(|entry| {
-            entry.as_object_mut().and_then(|entry| entry.remove("vhost")).is_some_and(|of| of == vhost)
-        });
+        let mut entries = entries(section);
+        entries.retain_mut(|entry| take_if_in(entry, vhost));
         own[section] = entries.into();
     }
     own
 }
 
-fn entries(file: &mut Value, section: &str) -> Vec<Value> {
-    if let Value::Array(entries) = file[section].take() { entries } else { Vec::new() }
-}
-
-impl Stored {
-    /// The built-in `guest` appears as the administrator that it is.
-    pub(super) async fn read(call: &Call) -> Result<Self> {
-        let definitions = call.api().host().definitions(false).await?;
-        let has_open_guest = definitions.open_guest && call.api().settings().admits_guest;
-        let mut file = tokio::task::spawn_blocking(|| understudy_definitions::describe(definitions)).await?;
-        if has_open_guest {
-            let all = |vhost: &Value| json!({"user": GUEST, "vhost": vhost["name"], "configure": ".*", "write": ".*", "read": ".*"});
-            let permissions: Vec<_> = file["vhosts"].as_array().into_iter().flatten().map(all).collect();
-            file["permissions"] = [entries(&mut file, "permissions"), permissions].concat().into();
-            let guest = json!({"name": GUEST, "password_hash": "", "tags": ["administrator"], "limits": {}});
-            file["users"] = [entries(&mut file, "users"), vec![guest]].concat().into();
-        }
-        Ok(Self { file, has_open_guest })
-    }
-
-    pub(super) fn is_open_guest(&self, user: &str) -> bool {
-        self.has_open_guest && user == GUEST
-    }
-
-    pub(super) fn section(&self, name: &str) -> impl Iterator<Item = &Value> {
-        self.file[name].as_array().into_iter().flatten()
-    }
-
-    pub(super) fn named(&self, section: &str, name: &str) -> Option<&Value> {
-        self.section(section).find(|entry| entry["name"] == name)
-    }
-
-    /// The entries in virtual hosts that the user sees, whose fields equal the path's placeholders of the same names.
-    pub(super) fn matching(&self, call: &Call, section: &str) -> Result<Vec<Value>> {
-        let mut entries: Vec<_> = self.section(section).collect();
-        entries.retain(|entry| entry["vhost"].as_str().is_none_or(|vhost| call.user().sees(vhost.as_bytes())));
-        for field in ["vhost", "user", "name", "component", "exchange"] {
-            if let Some(wanted) = call.optional_text(field)? {
-                entries.retain(|entry| entry[field] == wanted);
-            }
-        }
-        Ok(entries.into_iter().cloned().collect())
-    }
+/// Removes the entry's virtual host, and returns whether it was this one.
+fn take_if_in(entry: &mut Value, vhost: &str) -> bool {
+    entry.as_object_mut().and_then(|entry| entry.remove("vhost")).is_some_and(|of| of == vhost)
 }

@@ -44,7 +44,7 @@ pub(super) async fn drain<const DRAINS: bool>(call: Call) -> Result<Response> {
 }
 
 pub(super) async fn begin_move(call: Call) -> Result<Response> {
-    let Some(Value::String(to)) = call.object()?.remove("to") else {
+    let Some(Value::String(to)) = call.fields()?.optional_value("to") else {
         return Err(ApiError::bad_request("'to' must be the name of a set"));
     };
     change(&call, GroupChange::Move { vhost: call.text("vhost")?, to }).await

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use understudy_core::{AdminCommand, Limit, LimitOf};
 
-use super::definitions::Stored;
+use super::stored::{self, Section};
 use crate::call::Call;
 use crate::error::{ApiError, Result};
 use crate::list;
@@ -13,19 +13,25 @@ use crate::response::{self, Response};
 pub(super) const VHOST_LIMITS: &str = "vhost-limits";
 
 pub(super) async fn of_vhosts(call: Call) -> Result<Response> {
-    let parameters = Stored::read(&call).await?.matching(&call, "parameters")?;
+    let parameters = stored::matching(&call, Section::VhostLimits).await?;
     let limits = parameters.iter().filter(|parameter| parameter["component"] == VHOST_LIMITS);
     list::respond(&call, limits.map(|limit| json!({"vhost": limit["vhost"], "value": limit["value"]})).collect()).await
 }
 
 pub(super) async fn of_users(call: Call) -> Result<Response> {
-    let (stored, wanted) = (Stored::read(&call).await?, call.optional_text("user")?);
+    let wanted = call.optional_text("user")?;
+    let users = stored::read(&call, Section::Users, None, call.optional("user")).await?;
+    // Only those who may see the user's limits learn whether the user exists.
+    let is_missing =
+        |name: &String| users.is_empty() && call.user().is_monitor() && !call.api().host().is_file_user(name);
+    if wanted.as_ref().is_some_and(is_missing) {
+        return Err(ApiError::not_found());
+    }
     let is_listed = |user: &&Value| {
         let name = user["name"].as_str().unwrap_or_default();
         user["limits"] != json!({}) && call.user().sees_clients_of(name) && wanted.as_ref().is_none_or(|it| it == name)
     };
-    let limits =
-        stored.section("users").filter(is_listed).map(|user| json!({"user": user["name"], "value": user["limits"]}));
+    let limits = users.iter().filter(is_listed).map(|user| json!({"user": user["name"], "value": user["limits"]}));
     list::respond(&call, limits.collect()).await
 }
 
@@ -52,7 +58,7 @@ async fn set(call: &Call, value: Option<u64>) -> Result<Response> {
     };
     let of = match call.optional("vhost") {
         Some(vhost) => LimitOf::Vhost(vhost),
-        None if Stored::read(call).await?.named("users", &call.text("user")?).is_none() => {
+        None if stored::user(call).await?.is_none() => {
             return Err(ApiError::not_found());
         }
         None => LimitOf::User(call.name("user")?),

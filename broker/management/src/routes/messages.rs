@@ -1,15 +1,13 @@
 //! Publishing and getting single messages, as an AMQP client would.
 
 use bytes::Bytes;
-use serde::Deserialize;
-use serde_json::value::RawValue;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use understudy_core::{Command, DeliveryTag, EffectKind, Publish};
-use understudy_definitions::Entry;
+use understudy_definitions::{members, parse_part};
 use understudy_protocol::ServerConfig;
 use understudy_record::Body;
 
-use crate::call::{Call, parse_object, short};
+use crate::call::{Call, MAX_OBJECT_BYTES, short};
 use crate::error::{ApiError, Result};
 use crate::message::{self, MAX_PAYLOAD_BYTES, number};
 use crate::response::{self, Response};
@@ -17,25 +15,13 @@ use crate::response::{self, Response};
 /// Messages in one `get`. Each may wait for a commit.
 const MAX_COUNT: usize = 1000;
 
-/// The payload may be large, so this body is not parsed into a tree.
-#[derive(Deserialize)]
-struct Published<'a> {
-    routing_key: String,
-    payload: String,
-    payload_encoding: Option<String>,
-    #[serde(borrow)]
-    properties: Option<&'a RawValue>,
-}
-
 /// Answers when the message is confirmed.
 pub(super) async fn publish(call: Call) -> Result<Response> {
-    let invalid = |error| format!("the body is not a valid message: {error}");
-    let Published { routing_key, payload, payload_encoding, properties } =
-        serde_json::from_slice(call.body()).map_err(invalid)?;
-    let properties =
-        parse_object(format!(r#"{{"properties":{}}}"#, properties.map_or("null", RawValue::get)).as_bytes())?;
-    let (payload, limit) =
-        (message::decode_payload(payload, payload_encoding.as_deref())?, call.api().settings().max_message_bytes);
+    let mut fields =
+        call.watch(parse_large(call.body()).map_err(|error| format!("the body is not a valid message: {error}"))?);
+    let (routing_key, payload) = (fields.text("routing_key")?, fields.text("payload")?);
+    let payload = message::decode_payload(payload, fields.optional_text("payload_encoding")?.as_deref())?;
+    let limit = call.api().settings().max_message_bytes;
     if payload.len() as u64 > limit {
         return Err(format!("the payload is larger than the maximum message size of {limit} bytes").into());
     }
@@ -44,7 +30,7 @@ pub(super) async fn publish(call: Call) -> Result<Response> {
         routing_key: short("routing_key", &routing_key)?,
         mandatory: true,
         immediate: false,
-        properties: message::properties_from_json(Entry::new(properties).table("properties")?)?,
+        properties: message::properties_from_json(&call, fields.table("properties")?)?,
         body: Body::default(),
     };
     call.primary().may_publish().await?;
@@ -65,7 +51,9 @@ pub(super) async fn get(call: Call) -> Result<Response> {
     let mut fields = call.fields()?;
     let count = number(&mut fields, "count")?.filter(|count| *count <= MAX_COUNT);
     let count: usize = count.ok_or_else(|| format!("field 'count' is required, and may be at most {MAX_COUNT}"))?;
-    let settle = settlement(&fields.text("ackmode")?)?;
+    // Before RabbitMQ 3.7, the field was `requeue`.
+    let older = fields.optional_flag("requeue")?.map(|requeue| format!("ack_requeue_{requeue}"));
+    let settle = settlement(&fields.optional_text("ackmode")?.or(older).unwrap_or_default())?;
     let as_base64 = match fields.text_or("encoding", "auto")?.as_str() {
         "auto" => false,
         "base64" => true,
@@ -73,7 +61,7 @@ pub(super) async fn get(call: Call) -> Result<Response> {
     };
     let truncate = number(&mut fields, "truncate")?.unwrap_or(usize::MAX);
     let (queue, reader) = (call.name("name")?, call.primary().reader());
-    let (permit, mut connection) = (call.api().begin_message_read().await?, call.connect().await?);
+    let mut connection = call.connect().await?;
     let (mut messages, mut bytes) = (Vec::new(), 0);
     while messages.len() < count && bytes < MAX_PAYLOAD_BYTES {
         let answer = connection.call(Command::BasicGet { queue: queue.clone(), no_ack: false }).await?;
@@ -82,15 +70,27 @@ pub(super) async fn get(call: Call) -> Result<Response> {
             return Err(format!("a payload is larger than {MAX_PAYLOAD_BYTES} bytes; set 'truncate'").into());
         }
         let payload = message::read_payload(&reader, &message, truncate).await?;
-        bytes += payload.len() + message.properties.len();
         let mut object = message::to_json(&message, &payload, as_base64);
         (object["redelivered"], object["message_count"]) = (redelivered.into(), message_count.into());
         call.name_set(&mut object);
-        messages.push(object);
+        messages.push(object.to_string());
+        bytes += messages.last().map_or(0, String::len);
     }
     connection.send(Vec::from_iter((!messages.is_empty()).then_some(settle))).await?;
     connection.close().await?;
-    Ok(response::json_with_permit(&Value::Array(messages), permit))
+    Ok(response::json_body(format!("[{}]", messages.join(",")).into()))
+}
+
+/// The payload may be large, so the size of the body does not limit that of its other fields.
+fn parse_large(body: &[u8]) -> std::result::Result<Map<String, Value>, String> {
+    let members =
+        members(str::from_utf8(body).map_err(|error| error.to_string())?).map_err(|error| error.to_string())?;
+    if members.iter().filter(|(name, _)| *name != "payload").map(|(_, it)| it.get().len()).sum::<usize>()
+        > MAX_OBJECT_BYTES
+    {
+        return Err(format!("its fields apart from the payload are larger than {MAX_OBJECT_BYTES} bytes"));
+    }
+    members.into_iter().map(|(name, value)| Ok((name, parse_part(value)?))).collect()
 }
 
 /// The command that settles all of the channel's deliveries.

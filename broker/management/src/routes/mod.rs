@@ -12,11 +12,13 @@ mod health;
 mod limits;
 mod links;
 mod messages;
+mod nodes;
 mod overview;
 mod parameters;
 mod permissions;
 mod policies;
 mod queues;
+mod stored;
 mod users;
 mod vhosts;
 
@@ -50,10 +52,13 @@ fn table() -> Vec<Route> {
     routes! {
         GET "overview" Viewer overview::get;
         GET "whoami" Viewer users::whoami;
+        GET "version" Viewer overview::version;
+        GET "auth/hash_password/{password}" Administrator users::hash_password;
         GET "cluster-name" Viewer parameters::cluster_name;
         PUT "cluster-name" Administrator parameters::set_cluster_name;
-        GET "nodes" Monitor cluster::nodes;
-        GET "nodes/{node}" Monitor cluster::node;
+        GET "nodes" Monitor nodes::list;
+        GET "nodes/{node}" Monitor nodes::get;
+        GET "nodes/{node}/memory" Monitor nodes::memory;
         GET "understudy/cluster" Viewer cluster::get;
         POST "understudy/switchover" Administrator cluster::switch_over;
         GET "understudy/sessions" Viewer clients::sessions;
@@ -82,6 +87,7 @@ fn table() -> Vec<Route> {
         GET "aliveness-test/{vhost}" Viewer health::confirming;
 
         GET "queues" Viewer queues::list;
+        GET "queues/detailed" Viewer queues::list_detailed;
         GET "queues/{vhost}" Viewer queues::list;
         GET "queues/{vhost}/{name}" Viewer queues::get;
         PUT "queues/{vhost}/{name}" Member queues::put;
@@ -124,6 +130,8 @@ fn table() -> Vec<Route> {
         GET "vhosts/{name}" Administrator vhosts::get;
         PUT "vhosts/{name}" Administrator vhosts::put;
         DELETE "vhosts/{name}" Administrator vhosts::delete;
+        POST "vhosts/{vhost}/deletion/protection" Administrator vhosts::protect::<true>;
+        DELETE "vhosts/{vhost}/deletion/protection" Administrator vhosts::protect::<false>;
         GET "vhosts/{vhost}/connections" Viewer clients::connections;
         GET "vhosts/{vhost}/channels" Viewer clients::channels;
         GET "vhosts/{vhost}/permissions" Administrator permissions::list;

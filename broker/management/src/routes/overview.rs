@@ -2,23 +2,34 @@
 
 use std::time::Duration;
 
-use serde_json::{Value, json};
-use understudy_core::{Core, QueueFigures};
+use serde_json::{Map, Value, json};
+use understudy_core::Core;
 use understudy_record::{ExchangeKind, ShortStr};
 
 use super::{clients, cluster, parameters, queues, vhosts};
 use crate::call::Call;
 use crate::error::Result;
 use crate::list;
-use crate::response::Response;
-use crate::statistics::Sample;
+use crate::response::{self, Response};
+use crate::statistics::{COUNTERS, QueueSample, Sample};
 
 type Figure = (&'static str, fn(&Sample) -> u64);
 
-const TRAFFIC: [Figure; 3] = [
-    ("publish", |sample| sample.traffic.published),
-    ("deliver_get", |sample| sample.traffic.delivered),
-    ("ack", |sample| sample.traffic.acknowledged),
+/// In `message_stats`, beside the counters that queues have.
+const PUBLISHES: [Figure; 3] = [
+    ("confirm", |sample| sample.activity.confirmed),
+    ("return_unroutable", |sample| sample.activity.unroutable_returned),
+    ("drop_unroutable", |sample| sample.activity.unroutable_dropped),
+];
+
+const CHURN: [Figure; 7] = [
+    ("connection_created", |sample| sample.activity.connections_opened),
+    ("connection_closed", |sample| sample.activity.connections_closed),
+    ("channel_created", |sample| sample.activity.channels_opened),
+    ("channel_closed", |sample| sample.activity.channels_closed),
+    ("queue_declared", |sample| sample.activity.queues_declared),
+    ("queue_created", |sample| sample.activity.queues_created),
+    ("queue_deleted", |sample| sample.activity.queues_deleted),
 ];
 
 const DEPTHS: [Figure; 3] = [
@@ -26,6 +37,10 @@ const DEPTHS: [Figure; 3] = [
     ("messages_ready", |sample| sample.ready),
     ("messages_unacknowledged", |sample| sample.unacknowledged),
 ];
+
+pub(super) async fn version(call: Call) -> Result<Response> {
+    Ok(response::json(&call.api().settings().compatible_version.into()))
+}
 
 pub(super) async fn get(call: Call) -> Result<Response> {
     let (version, node) = (env!("CARGO_PKG_VERSION"), call.primary().name());
@@ -47,19 +62,26 @@ pub(super) async fn get(call: Call) -> Result<Response> {
 }
 
 async fn of_cluster(call: &Call) -> Result<Value> {
-    let (stats, traffic, vhosts) =
-        call.primary().inspect(|core| (core.stats(), core.traffic(), core.vhost_names().len())).await?;
+    let read =
+        |core: &Core| (core.stats(), core.traffic(), core.deliveries(), core.activity(), core.vhost_names().len());
+    let (stats, traffic, deliveries, activity, vhosts) = call.primary().inspect(read).await?;
     let (mut ready, mut unacknowledged) = (stats.messages_ready as u64, stats.messages_unacked as u64);
     // Each virtual host also has a default exchange.
     let mut objects = [stats.queues, stats.exchanges + vhosts];
     if call.part().is_some() {
         // The core's totals include the stubs of other sets' virtual hosts, and staged copies.
-        let queues = call.primary().queue_figures(None).await?;
-        (ready, unacknowledged) =
-            (queues.iter().map(|queue| queue.ready).sum(), queues.iter().map(|queue| queue.unacknowledged).sum());
+        let queues = call.primary().queue_samples(None).await?;
+        (ready, unacknowledged) = (
+            queues.iter().map(|queue| queue.figures.ready).sum(),
+            queues.iter().map(|queue| queue.figures.unacknowledged).sum(),
+        );
         objects = count_objects(call, &queues, call.primary().inspect(Core::vhost_names).await?).await?;
     }
-    let now = Sample { at: std::time::Instant::now(), unix_ms: 0, traffic, ready, unacknowledged };
+    let now =
+        Sample { at: std::time::Instant::now(), unix_ms: 0, traffic, deliveries, activity, ready, unacknowledged };
+    let counters = COUNTERS.map(|(name, count)| (name, move |it: &Sample| count(&it.traffic, &it.deliveries)));
+    let mut message_stats = with_history(call, &now, &counters, "msg_rates")?;
+    message_stats.extend(with_history(call, &now, &PUBLISHES, "msg_rates")?);
     let (mut listeners, mut contexts) = (Vec::new(), Vec::new());
     // Clients that map protocols to ports keep the last entry, which is then the first replica's.
     for (node, report) in cluster::reports(call).await.into_iter().rev() {
@@ -73,8 +95,8 @@ async fn of_cluster(call: &Call) -> Result<Value> {
         }
     }
     Ok(json!({
-        "message_stats": with_history(call, &now, TRAFFIC, "msg_rates")?,
-        "queue_totals": with_history(call, &now, DEPTHS, "lengths")?,
+        "message_stats": message_stats, "churn_rates": with_history(call, &now, &CHURN, "data_rates")?,
+        "queue_totals": with_history(call, &now, &DEPTHS, "lengths")?,
         "object_totals": {
             "queues": objects[0], "exchanges": objects[1], "connections": call.api().connections().len(),
             "channels": stats.channels, "consumers": stats.consumers,
@@ -85,8 +107,7 @@ async fn of_cluster(call: &Call) -> Result<Value> {
 
 async fn of_user(call: &Call) -> Result<Value> {
     let (queues, vhosts) = (queues::visible(call).await?, vhosts::visible(call).await?);
-    let figures: Vec<_> = queues.iter().map(|queue| queue.figures.clone()).collect();
-    let objects = count_objects(call, &figures, vhosts).await?;
+    let objects = count_objects(call, &queues, vhosts).await?;
     let ([connections, channels, consumers], mut totals) =
         (clients::totals(call).await?, queues::totals(queues.iter()));
     Ok(json!({
@@ -101,28 +122,33 @@ async fn of_user(call: &Call) -> Result<Value> {
 }
 
 /// The numbers of these queues and of the virtual hosts' exchanges, without those that another set counts.
-async fn count_objects(call: &Call, queues: &[QueueFigures], mut vhosts: Vec<ShortStr>) -> Result<[usize; 2]> {
+async fn count_objects(call: &Call, queues: &[QueueSample], mut vhosts: Vec<ShortStr>) -> Result<[usize; 2]> {
     let counts = |vhost: &ShortStr| call.part().is_none_or(|placements| placements.counts(vhost.as_bytes()));
-    let queues = queues.iter().filter(|queue| counts(&queue.vhost)).count();
+    let queues = queues.iter().filter(|queue| counts(&queue.figures.vhost)).count();
     vhosts.retain(counts);
     let exchanges = call.primary().describe(&vhosts, |core, vhost| [core.exchange_names(Some(&vhost)).len() + 1]);
     Ok([queues, exchanges.await?.iter().sum()])
 }
 
 /// Each figure with its rate and, if the query has `PREFIX_age`, its samples.
-fn with_history(call: &Call, now: &Sample, figures: [Figure; 3], prefix: &str) -> Result<Value> {
+fn with_history(
+    call: &Call,
+    now: &Sample,
+    figures: &[(&str, impl Fn(&Sample) -> u64)],
+    prefix: &str,
+) -> Result<Map<String, Value>> {
     let seconds =
         |suffix| Ok::<_, crate::ApiError>(call.number(&format!("{prefix}_{suffix}"))?.map(Duration::from_secs));
     let (statistics, step) = (call.api().statistics(), seconds("incr")?.unwrap_or_default());
     let (samples, latest) = (seconds("age")?.map(|age| statistics.samples(age, step)), statistics.latest());
-    let mut object = json!({});
+    let mut object = Map::new();
     for (name, figure) in figures {
         let mut details = json!({"rate": latest.map_or(0.0, |[last, before]| last.rate(&before, figure))});
         if let Some(samples) = &samples {
             details["samples"] =
                 samples.iter().map(|it| json!({"sample": figure(it), "timestamp": it.unix_ms})).collect();
         }
-        (object[name], object[format!("{name}_details")]) = (figure(now).into(), details);
+        object.extend([((*name).to_owned(), figure(now).into()), (format!("{name}_details"), details)]);
     }
     Ok(object)
 }

@@ -2,27 +2,40 @@
 
 use serde_json::{Value, json};
 use understudy_core::{AdminCommand, Limit, LimitOf};
+use understudy_definitions::Entry;
 use understudy_definitions::links::COMPONENTS;
 use understudy_record::{LogId, ParameterSpec, ShortStr};
 
-use super::definitions::{self, Stored};
+use super::definitions;
 use super::limits::VHOST_LIMITS;
 use super::policies::OPERATOR_POLICY;
+use super::stored::{self, Section};
 use crate::call::Call;
 use crate::error::{ApiError, Result};
 use crate::list;
 use crate::response::{self, Response};
 
-const PARAMETERS: &str = "parameters";
-const GLOBAL: &str = "global_parameters";
+const LIMITS: [&str; 2] = ["max-connections", "max-queues"];
 const CLUSTER_NAME: &str = "cluster_name";
 
 pub(super) async fn list(call: Call) -> Result<Response> {
-    list::respond(&call, Stored::read(&call).await?.matching(&call, PARAMETERS)?).await
+    list::respond(&call, stored::matching(&call, Section::Parameters).await?).await
 }
 
+/// Configuration tools compare what they read with what they wrote, so an administrator gets a link's passwords.
 pub(super) async fn get(call: Call) -> Result<Response> {
-    Ok(list::respond_with_one(&call, find(&call, PARAMETERS).await?.ok_or_else(ApiError::not_found)?))
+    let mut parameter = find(&call, Section::Parameters).await?.ok_or_else(ApiError::not_found)?;
+    if call.user().is_administrator() && !call.api().options().redacts_link_passwords {
+        let [vhost, component, name] = [call.name("vhost")?, call.name("component")?, call.name("name")?];
+        let stored = call.primary().inspect(move |core| core.parameter(&vhost, &component, &name)).await?;
+        let value = stored.and_then(|it| serde_json::from_str::<Value>(&it.value).ok());
+        if let Some(value) = value.filter(|value| *value != parameter["value"]) {
+            let (user, path) = (call.user().name(), call.request().uri().path());
+            tracing::info!(?user, ?path, "the passwords of a link were read");
+            parameter["value"] = value;
+        }
+    }
+    Ok(list::respond_with_one(&call, parameter))
 }
 
 pub(super) async fn put(call: Call) -> Result<Response> {
@@ -30,20 +43,26 @@ pub(super) async fn put(call: Call) -> Result<Response> {
     if ![VHOST_LIMITS, OPERATOR_POLICY].iter().chain(&COMPONENTS).any(|known| *known == component) {
         return Err(format!("Validation failed: component '{component}' is not supported").into());
     }
-    let is_known = |name: &String| ["max-connections", "max-queues"].contains(&name.as_str());
-    if component == VHOST_LIMITS && !call.fields()?.table("value")?.keys().all(is_known) {
-        return Err(ApiError::bad_request(
-            "Validation failed: the limits of a virtual host are max-connections and max-queues",
-        ));
+    let mut entry = definitions::entry(&call, &["component", "vhost", "name"], &["value"])?;
+    if component == VHOST_LIMITS {
+        let mut limits = Entry::new(entry.clone()).table("value")?;
+        if !limits.keys().all(|name| LIMITS.contains(&name.as_str())) {
+            return Err(ApiError::bad_request(
+                "Validation failed: the limits of a virtual host are max-connections and max-queues",
+            ));
+        }
+        // The value replaces the stored one.
+        LIMITS.into_iter().for_each(|name| _ = limits.entry(name).or_insert((-1).into()));
+        entry.insert("value".to_owned(), limits.into());
     }
-    let existed = find(&call, PARAMETERS).await?.is_some();
-    definitions::apply(&call, PARAMETERS, definitions::entry(&call, &["component", "vhost", "name"], &["value"])?)
-        .await?;
+    let existed = find(&call, Section::Parameters).await?.is_some();
+    definitions::apply(&call, Section::Parameters, entry).await?;
     Ok(response::put(existed))
 }
 
 pub(super) async fn delete(call: Call) -> Result<Response> {
-    let (parameter, vhost) = (find(&call, PARAMETERS).await?.ok_or_else(ApiError::not_found)?, call.name("vhost")?);
+    let (parameter, vhost) =
+        (find(&call, Section::Parameters).await?.ok_or_else(ApiError::not_found)?, call.name("vhost")?);
     if let Some(component) = COMPONENTS.into_iter().find(|known| parameter["component"] == *known) {
         return remove(&call, component).await;
     }
@@ -65,23 +84,23 @@ pub(super) async fn remove(call: &Call, component: &'static str) -> Result<Respo
 }
 
 pub(super) async fn list_global(call: Call) -> Result<Response> {
-    list::respond(&call, Stored::read(&call).await?.matching(&call, GLOBAL)?).await
+    list::respond(&call, stored::matching(&call, Section::GlobalParameters).await?).await
 }
 
 pub(super) async fn get_global(call: Call) -> Result<Response> {
-    Ok(list::respond_with_one(&call, find(&call, GLOBAL).await?.ok_or_else(ApiError::not_found)?))
+    Ok(list::respond_with_one(&call, find(&call, Section::GlobalParameters).await?.ok_or_else(ApiError::not_found)?))
 }
 
 pub(super) async fn put_global(call: Call) -> Result<Response> {
     let value =
         call.fields()?.optional_value("value").ok_or_else(|| ApiError::bad_request("field 'value' is missing"))?;
-    let existed = find(&call, GLOBAL).await?.is_some();
+    let existed = find(&call, Section::GlobalParameters).await?.is_some();
     set_global(&call, call.name("name")?, value.to_string()).await?;
     Ok(response::put(existed))
 }
 
 pub(super) async fn delete_global(call: Call) -> Result<Response> {
-    find(&call, GLOBAL).await?.ok_or_else(ApiError::not_found)?;
+    find(&call, Section::GlobalParameters).await?.ok_or_else(ApiError::not_found)?;
     set_global(&call, call.name("name")?, String::new()).await?;
     Ok(response::no_content())
 }
@@ -103,8 +122,8 @@ pub(super) async fn displayed_name(call: &Call) -> Result<String> {
     Ok(stored.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_else(|| default.clone()))
 }
 
-async fn find(call: &Call, section: &str) -> Result<Option<Value>> {
-    Ok(Stored::read(call).await?.matching(call, section)?.pop())
+async fn find(call: &Call, section: Section) -> Result<Option<Value>> {
+    Ok(stored::matching(call, section).await?.pop())
 }
 
 async fn set_global(call: &Call, name: ShortStr, value: String) -> Result<()> {

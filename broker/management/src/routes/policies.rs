@@ -3,7 +3,8 @@
 use serde_json::{Value, json};
 use understudy_core::AdminCommand;
 
-use super::definitions::{self, Stored};
+use super::definitions;
+use super::stored::{self, Section};
 use crate::call::Call;
 use crate::error::{ApiError, Result};
 use crate::list;
@@ -26,7 +27,7 @@ pub(super) async fn put<const OPERATOR: bool>(call: Call) -> Result<Response> {
     if OPERATOR {
         entry.insert("component".to_owned(), OPERATOR_POLICY.into());
     }
-    definitions::apply(&call, if OPERATOR { "parameters" } else { "policies" }, entry).await?;
+    definitions::apply(&call, section(OPERATOR), entry).await?;
     Ok(response::put(existed))
 }
 
@@ -39,12 +40,16 @@ pub(super) async fn delete<const OPERATOR: bool>(call: Call) -> Result<Response>
 
 /// Sorted by virtual host and name.
 async fn matching(call: &Call, operator: bool) -> Result<Vec<Value>> {
-    let mut policies = Stored::read(call).await?.matching(call, if operator { "parameters" } else { "policies" })?;
+    let mut policies = stored::matching(call, section(operator)).await?;
     if operator {
         policies = policies.into_iter().filter(|it| it["component"] == OPERATOR_POLICY).map(from_parameter).collect();
     }
     policies.sort_by_cached_key(|policy| ["vhost", "name"].map(|field| policy[field].as_str().map(str::to_owned)));
     Ok(policies)
+}
+
+fn section(operator: bool) -> Section {
+    if operator { Section::OperatorPolicies } else { Section::Policies }
 }
 
 fn from_parameter(parameter: Value) -> Value {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use understudy_core::{AppliedPolicies, Command, Core, QueueDescription, QueueFigures};
 use understudy_definitions::{from_arguments, from_table};
-use understudy_record::{QueueId, Replicate};
+use understudy_record::{QueueId, Replicate, ShortStr};
 
 use super::clients;
 use crate::api::Api;
@@ -16,17 +16,33 @@ use crate::error::{ApiError, Result};
 use crate::list::{self, Row, lookup};
 use crate::response::{self, Response};
 use crate::sets;
-use crate::statistics::{QueueSample, unix_millis};
+use crate::statistics::{COUNTERS, Counts, QueueSample, Rates, unix_millis};
+
+/// Of [`COUNTERS`].
+const ALWAYS_SHOWN: usize = 3;
 
 /// Fields that are read only for the queues on the requested page.
 const UNSORTABLE: [&str; 8] =
     ["type", "durable", "auto_delete", "exclusive", "policy", "operator_policy", "replication", "arguments"];
 
+/// Every list has the details. The path may also name a virtual host.
+pub(super) async fn list_detailed(call: Call) -> Result<Response> {
+    let name = || ShortStr::from_static("detailed");
+    let (mut queues, is_vhost) =
+        (visible(&call).await?, call.primary().inspect(move |core| core.has_vhost(&name())).await?);
+    queues.retain(|queue| !is_vhost || queue.figures.vhost == name());
+    respond(&call, queues).await
+}
+
 pub(super) async fn list(call: Call) -> Result<Response> {
+    respond(&call, visible(&call).await?).await
+}
+
+async fn respond(call: &Call, queues: Vec<QueueSample>) -> Result<Response> {
     if let Some(field) = call.query("sort").filter(|field| UNSORTABLE.contains(field)) {
         return Err(format!("queues cannot be sorted by '{field}'; use a name, a count or a rate").into());
     }
-    let selection = list::select(&call, visible(&call).await?).await?;
+    let selection = list::select(call, queues).await?;
     let (api, with_samples) = (call.api().clone(), call.query("lengths_age").is_some());
     let is_in_group = call.members().is_some();
     Ok(selection.respond(move |rows: Vec<QueueSample>| {
@@ -47,10 +63,11 @@ pub(super) async fn list(call: Call) -> Result<Response> {
 
 pub(super) async fn get(call: Call) -> Result<Response> {
     let id = find(&call).await?.ok_or_else(ApiError::not_found)?;
-    let described = describe(call.api().clone(), vec![id], call.query("lengths_age").is_some()).await?;
-    let mut queue = described.into_iter().next().ok_or_else(ApiError::not_found)?;
     let consumers = call.primary().inspect(move |core| core.consumers_of_queue(id)).await?;
-    queue["consumer_details"] = clients::consumer_details(&call, consumers).await?;
+    let consumers = clients::consumer_details(&call, consumers).await?;
+    let mut described = describe(call.api().clone(), vec![id], call.query("lengths_age").is_some()).await?;
+    let mut queue = described.next().ok_or_else(ApiError::not_found)?;
+    queue["consumer_details"] = consumers;
     Ok(list::respond_with_one(&call, queue))
 }
 
@@ -87,11 +104,8 @@ pub(super) async fn purge(call: Call) -> Result<Response> {
 
 /// The queues that the user may see, in the path's virtual host or in all.
 pub(super) async fn visible(call: &Call) -> Result<Vec<QueueSample>> {
-    let mut figures = call.primary().queue_figures(call.optional("vhost")).await?;
-    if !call.user().is_administrator() {
-        figures.retain(|queue| call.user().is_member(queue.vhost.as_bytes()));
-    }
-    Ok(call.api().statistics().complete(figures))
+    let vhosts = call.optional("vhost").map(|vhost| vec![vhost]).or_else(|| call.user().visible_vhosts());
+    Ok(call.api().statistics().complete(call.primary().queue_samples(vhosts).await?))
 }
 
 /// The queue that the path names.
@@ -103,21 +117,25 @@ pub(super) async fn find(call: &Call) -> Result<Option<QueueId>> {
 /// The sums of the queues' depths, and of their counts and rates.
 pub(super) fn totals<'a>(queues: impl Iterator<Item = &'a QueueSample> + Clone) -> Value {
     let count = |figure: fn(&QueueFigures) -> u64| queues.clone().map(|queue| figure(&queue.figures)).sum::<u64>();
-    let rate =
-        |figure: fn(&QueueSample) -> f64| json!({"rate": queues.clone().map(figure).fold(0.0, |sum, rate| sum + rate)});
-    json!({
+    let (mut counts, mut rates) = (Counts::default(), Rates::default());
+    for queue in queues.clone() {
+        counts.iter_mut().zip(queue.counts()).for_each(|(sum, count)| *sum += count);
+        rates.iter_mut().zip(queue.rates).for_each(|(sum, rate)| *sum += rate);
+    }
+    // As in RabbitMQ, the kinds of deliveries appear with the first one.
+    let shown = if counts[ALWAYS_SHOWN..].iter().any(|count| *count > 0) { COUNTERS.len() } else { ALWAYS_SHOWN };
+    let counters = COUNTERS.iter().zip(counts).zip(rates).take(shown);
+    let mut object = json!({
         "messages": count(depth),
         "messages_ready": count(|queue| queue.ready),
         "messages_unacknowledged": count(|queue| queue.unacknowledged),
-        "message_stats": {
-            "publish": count(|queue| queue.traffic.published),
-            "publish_details": rate(|queue| queue.rates.published),
-            "deliver_get": count(|queue| queue.traffic.delivered),
-            "deliver_get_details": rate(|queue| queue.rates.delivered),
-            "ack": count(|queue| queue.traffic.acknowledged),
-            "ack_details": rate(|queue| queue.rates.acknowledged),
-        },
-    })
+    });
+    object["message_stats"] = counters
+        .flat_map(|(((name, _), count), rate)| {
+            [((*name).to_owned(), count.into()), (format!("{name}_details"), json!({"rate": rate}))]
+        })
+        .collect();
+    object
 }
 
 /// Adds the names of the policies that apply, if any do.
@@ -135,14 +153,18 @@ async fn change(call: &Call, command: Command) -> Result<Response> {
 }
 
 /// `with_samples`: the client asks for a history of the depth. Only the present value is known.
-async fn describe(api: Arc<Api>, ids: Vec<QueueId>, with_samples: bool) -> Result<Vec<Value>> {
-    let queues = api.primary().describe(&ids, Core::describe_queue).await?;
-    let samples = api.statistics().complete(queues.iter().map(|queue| queue.figures.clone()));
-    let node = api.primary().name();
-    let describe = |(queue, sample): (&QueueDescription, &QueueSample)| {
+async fn describe(
+    api: Arc<Api>,
+    ids: Vec<QueueId>,
+    with_samples: bool,
+) -> Result<impl ExactSizeIterator<Item = Value>> {
+    let read = |core: &Core, id| core.describe_queue(id).zip(QueueSample::read(core, id));
+    let (queues, samples): (Vec<_>, Vec<_>) = api.primary().describe(&ids, read).await?.into_iter().unzip();
+    let (samples, node) = (api.statistics().complete(samples), api.primary().name());
+    let describe = move |(queue, sample): (QueueDescription, QueueSample)| {
         let mut object = sample.to_json();
         object["node"] = node.as_str().into();
-        add_settings(&mut object, queue);
+        add_settings(&mut object, &queue);
         if let Some(owner) = queue.owner.and_then(|owner| api.connections().get(owner)) {
             object["owner_pid_details"] = clients::connection_details(&owner);
         }
@@ -152,7 +174,7 @@ async fn describe(api: Arc<Api>, ids: Vec<QueueId>, with_samples: bool) -> Resul
         }
         object
     };
-    Ok(queues.iter().zip(&samples).map(describe).collect())
+    Ok(queues.into_iter().zip(samples).map(describe))
 }
 
 fn add_settings(object: &mut Value, QueueDescription { spec, is_quorum, policies, .. }: &QueueDescription) {
@@ -208,10 +230,11 @@ impl Row for QueueSample {
             "message_bytes" => self.figures.bytes.into(),
             "consumers" => self.figures.consumers.into(),
             "oldest_message_age_seconds" => self.oldest_age.map(|age| age.as_secs()).into(),
-            "message_stats.publish_details.rate" => self.rates.published.into(),
-            "message_stats.deliver_get_details.rate" => self.rates.delivered.into(),
-            "message_stats.ack_details.rate" => self.rates.acknowledged.into(),
-            _ => lookup(&self.to_json(), path).cloned().unwrap_or_default(),
+            _ => {
+                let counter = path.strip_prefix("message_stats.").and_then(|it| it.strip_suffix("_details.rate"));
+                let rate = COUNTERS.iter().zip(self.rates).find(|((name, _), _)| Some(*name) == counter);
+                rate.map_or_else(|| lookup(&self.to_json(), path).cloned().unwrap_or_default(), |(_, rate)| rate.into())
+            }
         }
     }
 

@@ -1,15 +1,17 @@
 //! Users. Those of the users file are not listed and cannot be changed.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
-use serde_json::{Map, Value, json};
-use understudy_core::AdminCommand;
-use understudy_definitions::plan_sections;
+use serde_json::{Value, json};
+use understudy_core::{Account, AdminCommand, Core, GUEST};
+use understudy_definitions::Plan;
 use understudy_proto::AdminChange;
 use understudy_proto::admin_change::Change;
+use understudy_record::ShortStr;
 
-use super::definitions::{self, Stored};
-use crate::call::{Call, short};
+use super::definitions;
+use super::stored::{self, Section};
+use crate::call::Call;
 use crate::error::{ApiError, Result};
 use crate::list;
 use crate::response::{self, Response};
@@ -18,73 +20,83 @@ pub(super) async fn whoami(call: Call) -> Result<Response> {
     Ok(response::json(&json!({"name": call.user().name(), "tags": call.user().tags()})))
 }
 
+pub(super) async fn hash_password(call: Call) -> Result<Response> {
+    let password = call.text("password")?;
+    let hash = call.hash(move || understudy_definitions::hash(&password)).await?;
+    Ok(response::json(&json!({"ok": hash.map_err(|error| error.to_string())?})))
+}
+
 pub(super) async fn list(call: Call) -> Result<Response> {
-    list::respond(&call, Stored::read(&call).await?.matching(&call, "users")?).await
+    list::respond(&call, stored::matching(&call, Section::Users).await?).await
 }
 
 pub(super) async fn without_permissions(call: Call) -> Result<Response> {
-    let stored = Stored::read(&call).await?;
-    let permitted: HashSet<_> = stored.section("permissions").map(|entry| &entry["user"]).collect();
-    list::respond(&call, stored.section("users").filter(|user| !permitted.contains(&user["name"])).cloned().collect())
-        .await
+    let permissions = stored::matching(&call, Section::Permissions).await?;
+    let permitted: HashSet<_> = permissions.into_iter().map(|mut entry| entry["user"].take()).collect();
+    let mut users = stored::matching(&call, Section::Users).await?;
+    users.retain(|user| !permitted.contains(&user["name"]));
+    list::respond(&call, users).await
 }
 
 pub(super) async fn get(call: Call) -> Result<Response> {
-    let user = Stored::read(&call).await?.named("users", &call.text("user")?).cloned();
-    Ok(list::respond_with_one(&call, user.ok_or_else(ApiError::not_found)?))
+    Ok(list::respond_with_one(&call, stored::user(&call).await?.ok_or_else(ApiError::not_found)?))
 }
 
-/// As in RabbitMQ, a user who is given no password has none afterwards.
+/// As in RabbitMQ, a user who is given no password has none afterwards, and omitted limits stay.
 pub(super) async fn put(call: Call) -> Result<Response> {
-    let (stored, name) = (Stored::read(&call).await?, call.text("user")?);
+    let (existed, name) = (stored::user(&call).await?.is_some(), call.text("user")?);
     if call.api().host().is_file_user(&name) {
         return Err(format!("user '{name}' is defined in the users file; change it there").into());
     }
-    let mut entry = definitions::entry(&call, &[], &["password", "password_hash", "hashing_algorithm", "tags"])?;
-    entry.retain(|field, value| !value.is_null() && (field == "tags" || value != ""));
-    if !entry.contains_key("tags") {
+    let fields = ["password", "password_hash", "hashing_algorithm", "tags", "administrator", "limits", "name"];
+    let mut entry = definitions::entry(&call, &[], &fields)?;
+    entry.retain(|field, value| field == "tags" || value != "");
+    if !entry.contains_key("tags") && !entry.contains_key("administrator") {
         return Err(ApiError::bad_request("field 'tags' is missing; use \"\" for none"));
     }
     if entry.contains_key("password") && entry.contains_key("password_hash") {
         return Err(ApiError::bad_request("give either 'password' or 'password_hash', not both"));
     }
     entry.insert("name".to_owned(), name.as_str().into());
-    if stored.is_open_guest(&name) {
-        store_guest(&call, entry.clone()).await?;
+    let plan = definitions::plan_entry(&call, Section::Users, entry).await?;
+    if stored::is_open_guest(&call).await? {
+        store_guest(&call, &plan).await?;
     }
-    definitions::apply(&call, "users", entry).await?;
-    Ok(response::put(stored.named("users", &name).is_some()))
+    definitions::apply_plan(&call, plan).await?;
+    Ok(response::put(existed))
 }
 
 pub(super) async fn delete(call: Call) -> Result<Response> {
-    Stored::read(&call).await?.named("users", &call.text("user")?).ok_or_else(ApiError::not_found)?;
-    call.primary().administer(vec![AdminCommand::DeleteUser { name: call.name("user")? }]).await?;
+    stored::user(&call).await?.ok_or_else(ApiError::not_found)?;
+    call.administer(vec![Change::DeleteUser(call.text("user")?)]).await?;
     Ok(response::no_content())
 }
 
-/// Ignores unknown names.
+/// As in RabbitMQ, an unknown name is no error. It gets a warning.
 pub(super) async fn delete_many(call: Call) -> Result<Response> {
-    let Some(Value::Array(names)) = call.fields()?.optional_value("users") else {
-        return Err(ApiError::bad_request("field 'users' must be a list of names"));
+    let names = call.fields()?.optional_value("users");
+    let names =
+        names.as_ref().and_then(|names| names.as_array()?.iter().map(Value::as_str).collect::<Option<BTreeSet<_>>>());
+    let names = names.ok_or_else(|| ApiError::bad_request("field 'users' must be a list of names"))?;
+    let valid: Vec<_> = names.iter().filter_map(|name| ShortStr::try_from(*name).ok()).collect();
+    let exists = |core: &Core, name: ShortStr| {
+        let is_guest = name.as_bytes() == GUEST.as_bytes() && core.user_access(&name, Account::OpenGuest).is_some();
+        (is_guest || core.user_access(&name, Account::Recorded).is_some()).then_some(name)
     };
-    let (stored, names) = (Stored::read(&call).await?, HashSet::<_>::from_iter(names));
-    let known =
-        stored.section("users").map(|user| &user["name"]).filter(|name| names.contains(name)).filter_map(Value::as_str);
-    let commands =
-        known.map(|name| Ok(AdminCommand::DeleteUser { name: short("users", name)? })).collect::<Result<_>>()?;
-    call.primary().administer(commands).await?;
+    let known = call.primary().describe(&valid, exists).await?;
+    for name in names.iter().filter(|name| known.binary_search_by(|it| it.as_bytes().cmp(name.as_bytes())).is_err()) {
+        call.warn(&format!("there is no user '{name}'"));
+    }
+    call.primary().administer(known.into_iter().map(|name| AdminCommand::DeleteUser { name }).collect()).await?;
     Ok(response::no_content())
 }
 
 /// Setting the built-in user's password stores it with the access that it has. Replacing it outright would lock it out.
-async fn store_guest(call: &Call, entry: Map<String, Value>) -> Result<()> {
-    let sections = Map::from_iter([("users".to_owned(), json!([entry]))]);
-    let mut changes = tokio::task::spawn_blocking(|| plan_sections(sections, "/", false).changes()).await?;
-    for AdminChange { change } in &mut changes {
-        if let Some(Change::PutUser(user)) = change {
-            *change = Some(Change::SetPassword(std::mem::take(user)));
-        }
-    }
+async fn store_guest(call: &Call, plan: &Plan) -> Result<()> {
+    let set_password = |change: AdminChange| match change.change? {
+        Change::PutUser(user) => Some(AdminChange { change: Some(Change::SetPassword(user)) }),
+        _ => None,
+    };
     // An invalid entry is refused here, and again with its cause when it is applied.
-    call.api().host().administer(changes).await.map(drop)
+    call.try_changes(plan.changes().into_iter().filter_map(set_password).collect()).await.map(drop)
 }

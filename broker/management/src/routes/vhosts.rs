@@ -2,36 +2,41 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
+use http::StatusCode;
+use serde_json::{Map, Value, json};
 use understudy_core::{Account, AdminCommand, Core};
+use understudy_definitions::{Entry, PROTECTION_TAG};
 use understudy_proto::admin_change::Change;
 use understudy_proto::{DefaultQueueType, PermissionDefinition, VhostDefinition};
 use understudy_record::{QueueType, ShortStr, VhostRole, VhostSpec};
 
-use super::definitions::Stored;
 use super::queues;
+use super::stored::{self, Section};
 use crate::call::{Call, short};
 use crate::error::{ApiError, Result};
 use crate::list::{self, Row};
 use crate::response::{self, Response};
 
+const PROTECTED: &str = "protected_from_deletion";
+
 struct Vhost(Value);
 
 pub(super) async fn list(call: Call) -> Result<Response> {
-    let is_visible = |name: &str| call.user().is_monitor() || call.user().sees(name.as_bytes());
-    let vhosts = describe(&call, |name| is_visible(name) && call.lists(name.as_bytes())).await?;
-    list::respond(&call, vhosts.into_iter().map(Vhost).collect()).await
+    let mut vhosts = stored::read(&call, Section::Vhosts, None, None).await?;
+    let is_visible = |name: &[u8]| (call.user().is_monitor() || call.user().sees(name)) && call.lists(name);
+    vhosts.retain(|vhost| is_visible(name_of(vhost).as_bytes()));
+    list::respond(&call, describe(&call, vhosts).await?.into_iter().map(Vhost).collect()).await
 }
 
 pub(super) async fn get(call: Call) -> Result<Response> {
-    let wanted = call.text("name")?;
-    let vhost = describe(&call, |name| name == wanted).await?.pop().ok_or_else(ApiError::not_found)?;
-    Ok(list::respond_with_one(&call, vhost))
+    let vhost = describe(&call, Vec::from_iter(find(&call, "name").await?)).await?.pop();
+    Ok(list::respond_with_one(&call, vhost.ok_or_else(ApiError::not_found)?))
 }
 
 /// Omitted settings stay as they are. The creator gets full permissions.
 pub(super) async fn put(call: Call) -> Result<Response> {
-    let (mut fields, text) = (call.fields()?, call.text("name")?);
+    let (known, mut fields) = (find(&call, "name").await?, call.fields()?);
+    fields.flatten("metadata")?;
     if fields.flag_or("tracing", false)? {
         return Err(ApiError::bad_request("tracing is not supported"));
     }
@@ -40,15 +45,8 @@ pub(super) async fn put(call: Call) -> Result<Response> {
     let unknown = "field 'default_queue_type' must be 'classic' or 'quorum'";
     let queue_type =
         queue_type.map(|name| QueueType::from_name(&name).ok_or_else(|| ApiError::bad_request(unknown))).transpose()?;
-    let stored = Stored::read(&call).await?;
-    let known = stored.named("vhosts", &text).and_then(|vhost| vhost["metadata"].as_object());
-    let mut before = understudy_definitions::Entry::new(known.cloned().unwrap_or_default());
-    let (name, tags) = (call.name("name")?, fields.tags()?.or(before.tags()?).unwrap_or_default());
-    let spec = VhostSpec {
-        name: name.clone(),
-        description: fields.text_or("description", &before.text_or("description", "")?)?,
-        tags: tags.iter().map(|tag| short("tags", tag)).collect::<Result<_>>()?,
-    };
+    let name = call.name("name")?;
+    let spec = changed_spec(name.clone(), known.as_ref(), &mut fields)?;
     if known.is_some() {
         refuse_during_deletion(&call, name.clone()).await?;
         let set_type = queue_type.map(|queue_type| AdminCommand::SetDefaultQueueType { vhost: name, queue_type });
@@ -59,8 +57,19 @@ pub(super) async fn put(call: Call) -> Result<Response> {
     Ok(response::put(known.is_some()))
 }
 
+pub(super) async fn protect<const PROTECTS: bool>(call: Call) -> Result<Response> {
+    let known = find(&call, "vhost").await?.ok_or_else(ApiError::not_found)?;
+    let mut change = Entry::new(Map::from_iter([(PROTECTED.to_owned(), PROTECTS.into())]));
+    let spec = changed_spec(call.name("vhost")?, Some(&known), &mut change)?;
+    call.primary().administer(vec![AdminCommand::DescribeVhost(spec)]).await?;
+    Ok(response::no_content())
+}
+
 pub(super) async fn delete(call: Call) -> Result<Response> {
-    Stored::read(&call).await?.named("vhosts", &call.text("name")?).ok_or_else(ApiError::not_found)?;
+    if find(&call, "name").await?.ok_or_else(ApiError::not_found)?["metadata"][PROTECTED] == true {
+        let reason = "the virtual host is protected from deletion; first DELETE its deletion/protection";
+        return Err(ApiError::new(StatusCode::PRECONDITION_FAILED, "precondition_failed", reason));
+    }
     call.administer(vec![Change::DeleteVhost(call.text("name")?)]).await?;
     Ok(response::no_content())
 }
@@ -96,15 +105,37 @@ async fn create(call: &Call, VhostSpec { name, description, tags }: VhostSpec, k
     call.administer(changes).await
 }
 
-/// Sorted by name.
-async fn describe(call: &Call, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Value>> {
-    let (stored, queues) = (Stored::read(call).await?, call.primary().queue_figures(None).await?);
-    let queues = call.api().statistics().complete(queues);
+async fn find(call: &Call, placeholder: &str) -> Result<Option<Value>> {
+    call.text(placeholder)?;
+    let Some(name) = call.optional(placeholder) else { return Ok(None) };
+    Ok(stored::read(call, Section::Vhosts, Some(name), None).await?.pop())
+}
+
+/// The `known` virtual host with the given fields replaced.
+fn changed_spec(name: ShortStr, known: Option<&Value>, fields: &mut Entry) -> Result<VhostSpec> {
+    let mut before = Entry::new(known.and_then(|vhost| vhost["metadata"].as_object()).cloned().unwrap_or_default());
+    let mut tags = fields.tags()?.or(before.tags()?).unwrap_or_default();
+    tags.extend(fields.flag_or(PROTECTED, before.flag_or(PROTECTED, false)?)?.then(|| PROTECTION_TAG.to_owned()));
+    Ok(VhostSpec {
+        name,
+        description: fields.text_or("description", &before.text_or("description", "")?)?,
+        tags: tags.iter().map(|tag| short("tags", tag)).collect::<Result<_>>()?,
+    })
+}
+
+fn name_of(vhost: &Value) -> &str {
+    vhost["name"].as_str().unwrap_or_default()
+}
+
+/// Adds the figures of their queues. Sorted by name.
+async fn describe(call: &Call, stored: Vec<Value>) -> Result<Vec<Value>> {
+    let names = stored.iter().filter_map(|vhost| ShortStr::try_from(name_of(vhost)).ok()).collect();
+    let queues = call.api().statistics().complete(call.primary().queue_samples(Some(names)).await?);
     let mut by_vhost: BTreeMap<_, Vec<_>> = BTreeMap::new();
     queues.iter().for_each(|queue| by_vhost.entry(queue.figures.vhost.as_bytes()).or_default().push(queue));
     let mut vhosts = BTreeMap::new();
-    for vhost in stored.section("vhosts") {
-        let Some(name) = vhost["name"].as_str().filter(|name| is_wanted(name)) else { continue };
+    for vhost in &stored {
+        let name = name_of(vhost);
         let mut metadata = vhost["metadata"].clone();
         if metadata["default_queue_type"].is_null() {
             metadata["default_queue_type"] = QueueType::Classic.name().into();
@@ -113,6 +144,7 @@ async fn describe(call: &Call, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<V
         for field in ["description", "tags", "default_queue_type"] {
             object[field] = metadata[field].clone();
         }
+        object[PROTECTED] = (metadata[PROTECTED] == true).into();
         (object["name"], object["metadata"], object["tracing"]) = (name.into(), metadata, false.into());
         object["cluster_state"] = json!({call.primary().name(): "running"});
         vhosts.insert(name, object);
@@ -124,7 +156,7 @@ impl Row for Vhost {
     const IS_PLACED: bool = true;
 
     fn vhost(&self) -> &[u8] {
-        self.0["name"].as_str().unwrap_or_default().as_bytes()
+        name_of(&self.0).as_bytes()
     }
 
     fn to_json(&self) -> Value {

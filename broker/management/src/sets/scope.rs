@@ -64,15 +64,18 @@ pub(super) fn of(method: &Method, path: &str) -> Option<Scope> {
     Some(match (method, &path.split('/').collect::<Vec<_>>()[..]) {
         ("GET", ["overview"]) => All(Overview),
         ("GET", ["nodes"]) => All(Nodes),
-        ("GET", ["nodes", _] | ["healthchecks", "node", _]) => All(Find),
+        ("GET", ["nodes", _, ..] | ["healthchecks", "node", _]) => All(Find),
         ("GET", ["health", "checks", "alarms" | "virtual-hosts"]) => All(Check),
-        ("GET", ["health" | "healthchecks" | "whoami" | "deprecated-features" | "extensions", ..]) => Local,
+        (
+            "GET",
+            ["health" | "healthchecks" | "whoami" | "version" | "auth" | "deprecated-features" | "extensions", ..],
+        ) => Local,
         (_, ["feature-flags", ..]) => Local,
         (_, ["understudy", "cluster" | "switchover"]) => Chosen,
         (_, ["understudy", "group", ..]) => First,
         ("GET", ["aliveness-test", _]) => Vhost(Publish),
 
-        ("GET", ["queues"]) => All(List(Queues)),
+        ("GET", ["queues"] | ["queues", "detailed"]) => All(List(Queues)),
         ("GET", ["queues", _]) => summed(List(Queues)),
         ("GET", ["queues", _, _]) => summed(Object(Queues)),
         ("GET", ["exchanges"]) => All(List(Exchanges)),

@@ -10,13 +10,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use tokio::time::MissedTickBehavior;
-use understudy_core::QueueFigures;
+use understudy_core::{Activity, Core, DeliveryCounts, ObjectCounts, QueueFigures, Stats, Traffic};
 use understudy_node::RoleStatus;
+use understudy_record::QueueId;
 
 use self::ages::Ages;
 use self::failovers::Failovers;
+pub(crate) use self::rates::{COUNTERS, Counts, Rates, Sample};
 use self::rates::{History, QueueRates, SAMPLE_INTERVAL};
-pub(crate) use self::rates::{Rates, Sample};
 use crate::error::Result;
 use crate::host::Failover;
 use crate::primary::Primary;
@@ -47,7 +48,21 @@ pub struct QueueSample {
     pub figures: QueueFigures,
     /// To a second or 2 %. `None` if the queue is empty.
     pub oldest_age: Option<Duration>,
+    deliveries: DeliveryCounts,
     pub(crate) rates: Rates,
+}
+
+/// The figures of the whole cluster, as its primary has them.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Totals {
+    pub stats: Stats,
+    pub traffic: Traffic,
+    pub deliveries: DeliveryCounts,
+    pub activity: Activity,
+    pub objects: ObjectCounts,
+    /// Without the broker's internal ones.
+    pub connections: usize,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -60,7 +75,36 @@ pub struct QueueMetrics {
 impl QueueSample {
     /// Without rates.
     pub fn new(figures: QueueFigures, oldest_age: Option<Duration>) -> Self {
-        Self { figures, oldest_age, rates: Rates::default() }
+        Self { figures, oldest_age, deliveries: DeliveryCounts::default(), rates: Rates::default() }
+    }
+
+    pub fn deliveries(&self) -> DeliveryCounts {
+        self.deliveries
+    }
+
+    pub(crate) fn read(core: &Core, id: QueueId) -> Option<Self> {
+        Some(Self { deliveries: core.queue_deliveries(id)?, ..Self::new(core.queue_figures(id)?, None) })
+    }
+
+    pub(crate) fn counts(&self) -> Counts {
+        COUNTERS.map(|(_, count)| count(&self.figures.traffic, &self.deliveries))
+    }
+}
+
+impl Totals {
+    pub(crate) async fn read(primary: &Primary, connections: usize) -> Option<Self> {
+        if !matches!(primary.shared().status.borrow().role, RoleStatus::Primary { .. }) {
+            return None;
+        }
+        let read = move |core: &Core| Self {
+            stats: core.stats(),
+            traffic: core.traffic(),
+            deliveries: core.deliveries(),
+            activity: core.activity(),
+            objects: core.object_counts(),
+            connections,
+        };
+        tokio::time::timeout(METRICS_TIMEOUT, primary.inspect(read)).await.ok()?.ok()
     }
 }
 
@@ -105,14 +149,14 @@ impl Statistics {
         self.state().history.latest()
     }
 
-    pub(crate) fn complete(&self, figures: impl IntoIterator<Item = QueueFigures>) -> Vec<QueueSample> {
+    /// Adds the ages and rates.
+    pub(crate) fn complete(&self, mut queues: Vec<QueueSample>) -> Vec<QueueSample> {
         let (state, now) = (self.state(), Instant::now());
-        let complete = |figures: QueueFigures| QueueSample {
-            oldest_age: figures.oldest.map(|index| state.ages.of(index, now)),
-            rates: state.queue_rates.of(figures.id),
-            figures,
-        };
-        figures.into_iter().map(complete).collect()
+        for queue in &mut queues {
+            queue.oldest_age = queue.figures.oldest.map(|index| state.ages.of(index, now));
+            queue.rates = state.queue_rates.of(queue.figures.id);
+        }
+        queues
     }
 
     pub(crate) async fn queue_metrics(&self, primary: &Primary, limit: usize) -> Arc<QueueMetrics> {
@@ -121,7 +165,7 @@ impl Statistics {
             if let Some((_, metrics)) = last.as_ref().filter(|(at, _)| at.elapsed() < TICK) {
                 return Some(metrics.clone());
             }
-            let metrics = Arc::new(busiest(self.complete(primary.queue_figures(None).await.ok()?), limit));
+            let metrics = Arc::new(busiest(self.complete(primary.queue_samples(None).await.ok()?), limit));
             Some(last.insert((Instant::now(), metrics)).1.clone())
         };
         if limit == 0 || !matches!(primary.shared().status.borrow().role, RoleStatus::Primary { .. }) {
@@ -131,15 +175,18 @@ impl Statistics {
     }
 
     async fn sample(&self, primary: &Primary) -> Result<()> {
-        let traffic = primary.inspect(|core| core.traffic()).await?;
+        let (traffic, deliveries, activity) =
+            primary.inspect(|it| (it.traffic(), it.deliveries(), it.activity())).await?;
         let (at, unix_ms) = (Instant::now(), unix_millis());
-        let queues = primary.queue_figures(None).await?;
-        let (ready, unacknowledged) =
-            (queues.iter().map(|queue| queue.ready).sum(), queues.iter().map(|queue| queue.unacknowledged).sum());
+        let queues = primary.queue_samples(None).await?;
+        let (ready, unacknowledged) = (
+            queues.iter().map(|queue| queue.figures.ready).sum(),
+            queues.iter().map(|queue| queue.figures.unacknowledged).sum(),
+        );
         let before = self.state().queue_rates.clone();
         let queue_rates = Arc::new(tokio::task::spawn_blocking(move || before.next(&queues, at)).await?);
         let mut state = self.state();
-        state.history.push(Sample { at, unix_ms, traffic, ready, unacknowledged });
+        state.history.push(Sample { at, unix_ms, traffic, deliveries, activity, ready, unacknowledged });
         state.queue_rates = queue_rates;
         Ok(())
     }

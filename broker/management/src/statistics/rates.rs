@@ -3,21 +3,36 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use understudy_core::{QueueFigures, Traffic};
+use understudy_core::{Activity, DeliveryCounts, Traffic};
 use understudy_record::QueueId;
+
+use super::QueueSample;
 
 pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// One hour.
 const KEPT_SAMPLES: usize = 720;
 
+/// A counter's name in `message_stats`, and its value.
+pub(crate) type Counter = (&'static str, fn(&Traffic, &DeliveryCounts) -> u64);
+
+/// The counters of a queue. [`Rates`] has the same order.
+pub(crate) const COUNTERS: [Counter; 9] = [
+    ("publish", |traffic, _| traffic.published),
+    ("deliver_get", |traffic, _| traffic.delivered),
+    ("ack", |traffic, _| traffic.acknowledged),
+    ("deliver", |_, it| it.delivered),
+    ("deliver_no_ack", |_, it| it.delivered_no_ack),
+    ("get", |_, it| it.got),
+    ("get_no_ack", |_, it| it.got_no_ack),
+    ("get_empty", |_, it| it.empty_gets),
+    ("redeliver", |_, it| it.redelivered),
+];
+
+pub(crate) type Counts = [u64; COUNTERS.len()];
+
 /// In messages per second.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(crate) struct Rates {
-    pub(crate) published: f64,
-    pub(crate) delivered: f64,
-    pub(crate) acknowledged: f64,
-}
+pub(crate) type Rates = [f64; COUNTERS.len()];
 
 /// The cluster's totals at one time.
 #[derive(Clone, Copy, Debug)]
@@ -25,6 +40,8 @@ pub(crate) struct Sample {
     pub(crate) at: Instant,
     pub(crate) unix_ms: u64,
     pub(crate) traffic: Traffic,
+    pub(crate) deliveries: DeliveryCounts,
+    pub(crate) activity: Activity,
     pub(crate) ready: u64,
     pub(crate) unacknowledged: u64,
 }
@@ -37,23 +54,12 @@ pub(super) struct History(VecDeque<Sample>);
 #[derive(Default)]
 pub(super) struct QueueRates {
     at: Option<Instant>,
-    queues: HashMap<QueueId, (Traffic, Rates)>,
-}
-
-impl Rates {
-    fn between(before: Traffic, now: Traffic, elapsed: Duration) -> Self {
-        let rate = |before: u64, now: u64| per_second(now.saturating_sub(before) as f64, elapsed);
-        Self {
-            published: rate(before.published, now.published),
-            delivered: rate(before.delivered, now.delivered),
-            acknowledged: rate(before.acknowledged, now.acknowledged),
-        }
-    }
+    queues: HashMap<QueueId, (Counts, Rates)>,
 }
 
 impl Sample {
     /// The change of one figure per second since `before`.
-    pub(crate) fn rate(&self, before: &Self, figure: fn(&Self) -> u64) -> f64 {
+    pub(crate) fn rate(&self, before: &Self, figure: impl Fn(&Self) -> u64) -> f64 {
         per_second(figure(self) as f64 - figure(before) as f64, self.at - before.at)
     }
 }
@@ -79,12 +85,13 @@ impl QueueRates {
         self.queues.get(&queue).map(|(_, rates)| *rates).unwrap_or_default()
     }
 
-    pub(super) fn next(&self, queues: &[QueueFigures], at: Instant) -> Self {
-        let used = queues.iter().filter(|queue| queue.traffic != Traffic::default());
-        let queues = used.map(|queue| {
-            let before = self.queues.get(&queue.id).map(|(traffic, _)| *traffic).unwrap_or_default();
-            let rates = self.at.map(|then| Rates::between(before, queue.traffic, at - then));
-            (queue.id, (queue.traffic, rates.unwrap_or_default()))
+    pub(super) fn next(&self, queues: &[QueueSample], at: Instant) -> Self {
+        let used =
+            queues.iter().map(|queue| (queue.figures.id, queue.counts())).filter(|(_, now)| *now != Counts::default());
+        let elapsed = self.at.map(|then| at - then).unwrap_or_default();
+        let queues = used.map(|(id, now)| {
+            let before = self.queues.get(&id).map(|(counts, _)| *counts).unwrap_or_default();
+            (id, (now, std::array::from_fn(|at| per_second(now[at].saturating_sub(before[at]) as f64, elapsed))))
         });
         Self { at: Some(at), queues: queues.collect() }
     }

@@ -1,8 +1,5 @@
 //! Bad requests, and TLS.
 
-use std::io::Read;
-use std::thread;
-
 use serde_json::json;
 use understudy_management::MAX_BODY_BYTES;
 use understudy_testkit::Authority;
@@ -81,43 +78,4 @@ fn passwords_that_are_restricted_to_tls_work_only_over_https() {
     assert_eq!(over_tls("/api/whoami"), 200);
     assert_eq!(over_tls("/api/health/checks/certificate-expiration/28/days"), 200);
     assert_eq!(over_tls("/api/health/checks/certificate-expiration/30/days"), 503);
-}
-
-#[test]
-fn large_bodies_take_turns_and_do_not_delay_small_ones() {
-    let (broker, api) = single();
-    broker.client().declare("jobs").unwrap();
-    let (path, padding) = ("/api/exchanges/%2F//publish", " ".repeat(8 << 20));
-    let body = format!(r#"{padding}{{"routing_key":"jobs","payload":"","properties":{{}}}}"#);
-    // More than the sockets' buffers hold, so a finished write shows that the broker is reading the body.
-    let mut uploads: Vec<_> = (0..4).map(|_| api.begin("POST", path, &body, padding.len())).collect();
-    let fifth = api.clone();
-    let fifth = thread::spawn(move || fifth.send("POST", path, &body).status);
-    for _ in 0..50 {
-        assert_eq!(api.get("/api/queues/%2F/jobs")["messages"], 0);
-    }
-    assert!(!fifth.is_finished());
-    uploads.pop();
-    assert_eq!(fifth.join().unwrap(), 200);
-}
-
-#[test]
-fn unread_responses_with_messages_take_turns() {
-    let (broker, api) = single();
-    let mut client = broker.client();
-    client.declare("jobs").unwrap();
-    client.select_confirms();
-    // The response is larger than the sockets' buffers.
-    (0..16).for_each(|_| client.publish_confirmed("jobs", vec![b'x'; 1 << 20]).unwrap());
-    let path = "/api/queues/%2F/jobs/messages?count=16&truncate=2000000";
-    let mut readers: Vec<_> = (0..4).map(|_| api.begin("GET", path, "", 0)).collect();
-    readers.iter_mut().for_each(|reader| reader.read_exact(&mut [0]).unwrap());
-    let fifth = api.clone();
-    let fifth = thread::spawn(move || fifth.send("GET", "/api/queues/%2F/jobs/messages?count=1&truncate=1", "").status);
-    for _ in 0..50 {
-        assert_eq!(api.get("/api/queues/%2F/jobs")["messages"], 16);
-    }
-    assert!(!fifth.is_finished());
-    readers.pop();
-    assert_eq!(fifth.join().unwrap(), 200);
 }

@@ -27,6 +27,7 @@ pub(crate) async fn parameter(options: ParameterOptions) -> anyhow::Result<ExitC
         ParameterCommand::Clear { parameter } => change(parameter, String::new(), "deleted").await,
         ParameterCommand::List(options) => {
             let definitions = Target::try_from(options.target)?.definitions(false).await?;
+            lists::require(&definitions, options.vhost.as_deref(), None)?;
             lists::print(options.json, &lists::parameters(&definitions, options.vhost.as_deref()))
         }
     }

@@ -2,6 +2,7 @@
 
 use std::process::ExitCode;
 
+use anyhow::bail;
 use serde_json::{Value, json};
 use understudy_definitions::from_arguments;
 use understudy_proto::{Definitions, HashAlgorithm, PolicyDefinition};
@@ -23,6 +24,19 @@ pub(super) fn print(as_json: bool, list: &List) -> anyhow::Result<ExitCode> {
         output::print(&columns(&rows))?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Fails if a list is narrowed to a virtual host or a user that does not exist.
+pub(super) fn require(definitions: &Definitions, vhost: Option<&str>, user: Option<&str>) -> anyhow::Result<()> {
+    if let Some(vhost) = vhost.filter(|name| !definitions.vhosts.iter().any(|it| it.name == *name)) {
+        bail!("there is no virtual host '{vhost}'; run `understudy vhost list`");
+    }
+    let exists =
+        |name: &&str| definitions.users.iter().any(|it| it.name == *name) || definitions.open_guest && *name == "guest";
+    if let Some(user) = user.filter(|name| !exists(name)) {
+        bail!("there is no stored user '{user}'; run `understudy user list`");
+    }
+    Ok(())
 }
 
 fn limit(value: Option<u64>) -> String {

@@ -13,23 +13,28 @@ mod port_forward;
 pub(crate) mod promotion;
 mod retry;
 
+use std::collections::HashMap;
 use std::io::{IsTerminal, Read};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context, bail, ensure};
-use understudy_proto::{AdminChange, AdminOutcome, admin_change::Change, admin_outcome::Kind};
+use understudy_definitions::{Plan, Reading};
+use understudy_proto::{AdminChange, AdminOutcome, Definitions, admin_change::Change, admin_outcome::Kind};
 use understudy_text::escape;
 
 use crate::arguments::{
     DefinitionsCommand, DefinitionsOptions, LimitCommand, LimitOptions, PermissionCommand, PermissionOptions,
     PolicyCommand, PolicyOptions, TargetOptions, UserCommand, UserOptions, VhostCommand, VhostOptions,
 };
-use crate::{output, private_file};
+use crate::{output, private_file, prompt};
 use client::{BatchResult, Target};
 
 /// The definitions of ten thousand queues take a few MiB.
 const MAX_FILE_BYTES: u64 = 1 << 30;
+
+/// A few seconds' worth.
+const PASSWORDS_PER_REPORT: usize = 200;
 
 pub(crate) async fn vhost(options: VhostOptions) -> anyhow::Result<ExitCode> {
     match options.command {
@@ -43,7 +48,12 @@ pub(crate) async fn vhost(options: VhostOptions) -> anyhow::Result<ExitCode> {
             let change = understudy_proto::DefaultQueueType { vhost: name, queue_type };
             apply(target, Change::SetDefaultQueueType(change), &done, &done).await
         }
-        VhostCommand::Delete { name, target } => {
+        VhostCommand::Delete { name, yes, target } => {
+            // Scripts that were written before this question have no terminal, and keep working.
+            if !yes && std::io::stdin().is_terminal() && std::io::stderr().is_terminal() {
+                let question = format!("Delete virtual host '{}' with all its queues and messages?", escape(&name));
+                prompt::confirm(&question, "nothing was changed; pass --yes to confirm")?;
+            }
             let done = format!("deleted virtual host '{name}' with its queues, messages, exchanges and bindings");
             apply(target, Change::DeleteVhost(name), &done, &done).await
         }
@@ -106,6 +116,7 @@ pub(crate) async fn permission(options: PermissionOptions) -> anyhow::Result<Exi
         }
         PermissionCommand::List { user, vhost, topics, json, target } => {
             let definitions = Target::try_from(target)?.definitions(false).await?;
+            lists::require(&definitions, vhost.as_deref(), user.as_deref())?;
             lists::print(json, &lists::permissions(&definitions, user.as_deref(), vhost.as_deref(), topics))
         }
     }
@@ -141,6 +152,7 @@ pub(crate) async fn policy(options: PolicyOptions) -> anyhow::Result<ExitCode> {
         }
         PolicyCommand::List { vhost, operator, json, target } => {
             let definitions = Target::try_from(target)?.definitions(false).await?;
+            lists::require(&definitions, vhost.as_deref(), None)?;
             lists::print(json, &lists::policies(&definitions, vhost.as_deref(), operator))
         }
     }
@@ -169,10 +181,10 @@ pub(crate) async fn definitions(options: DefinitionsOptions) -> anyhow::Result<E
             let text = read_file(&file)?;
             let target = Target::try_from(target)?;
             let current = target.definitions(false).await?;
-            let plan = understudy_definitions::plan(&text, &vhost, current.open_guest);
-            let plan = plan.with_context(|| format!("{} is not a valid definitions file", file.display()))?;
-            let mut changes = plan.changes();
-            plan.plain_passwords().reuse_stored_hashes(&mut changes, &current.users);
+            let plan = understudy_definitions::plan_unhashed(&text, Reading::new(&vhost, current.open_guest));
+            let mut plan = plan.with_context(|| format!("{} is not a valid definitions file", file.display()))?;
+            hash_passwords(&mut plan, &current)?;
+            let changes = plan.changes();
             let BatchResult { outcomes, sent, failure } = target.administer(&changes).await;
             let report = plan.report_of(outcomes, sent);
             if json {
@@ -186,6 +198,19 @@ pub(crate) async fn definitions(options: DefinitionsOptions) -> anyhow::Result<E
             Ok(if report.is_clean() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
         }
     }
+}
+
+/// A password that a user has already keeps its hash, so that the import changes nothing.
+fn hash_passwords(plan: &mut Plan, current: &Definitions) -> anyhow::Result<()> {
+    let stored: HashMap<_, _> = current.users.iter().map(|it| (it.name.as_str(), it.password_hash.as_str())).collect();
+    let passwords = plan.take_passwords();
+    for (done, password) in passwords.iter().enumerate() {
+        if done > 0 && done % PASSWORDS_PER_REPORT == 0 {
+            eprintln!("hashed {done} of {} passwords", passwords.len());
+        }
+        plan.set_password(password.hash(stored.get(password.user()).copied())?);
+    }
+    Ok(())
 }
 
 fn read_file(file: &PathBuf) -> anyhow::Result<Vec<u8>> {

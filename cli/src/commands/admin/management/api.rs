@@ -82,10 +82,6 @@ impl<T: Transport> Api<T> {
 }
 
 impl Refusal {
-    pub(super) fn is_page_out_of_range(error: &anyhow::Error) -> bool {
-        error.downcast_ref::<Self>().is_some_and(|refusal| refusal.reason.starts_with("page_out_of_range"))
-    }
-
     pub(super) fn is_not_found(error: &anyhow::Error) -> bool {
         error.downcast_ref::<Self>().is_some_and(|refusal| refusal.status == StatusCode::NOT_FOUND)
     }

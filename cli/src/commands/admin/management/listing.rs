@@ -1,15 +1,12 @@
-//! Fetches lists page by page and formats them as tables.
+//! Fetches lists and formats them as tables.
 
-use anyhow::{anyhow, bail};
+use anyhow::bail;
 use serde_json::Value;
 
 use super::api::{Api, Refusal, Transport, encode};
 use super::format::{age, cell, rate};
 use crate::arguments::QueueSort;
 use crate::output::columns;
-
-/// The largest page that the API returns.
-const PAGE_SIZE: usize = 500;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -82,31 +79,17 @@ const LINKS: &[Column] = &[
 ];
 
 impl Kind {
-    /// The pages are read one after another, so the list is not an atomic snapshot.
+    /// One request, because each page would cost the broker a pass over all objects. The list is not an atomic snapshot.
     pub(super) async fn fetch(self, api: &Api<impl Transport>, vhost: Option<&str>) -> anyhow::Result<Vec<Value>> {
         let path = self.path(vhost);
-        let mut all = Vec::new();
-        for number in 1_u64.. {
-            let mut page = match (api.read(&format!("{path}?page={number}&page_size={PAGE_SIZE}")).await, vhost) {
-                // Some routes have no pages.
-                (Ok(Value::Array(items)), _) => return Ok(items),
-                (Ok(page), _) => page,
-                // The list has shrunk since the previous page.
-                (Err(error), _) if Refusal::is_page_out_of_range(&error) => {
-                    break;
-                }
-                (Err(error), Some(vhost)) if Refusal::is_not_found(&error) => {
-                    bail!("there is no virtual host '{vhost}'; run `understudy vhost list`")
-                }
-                (Err(error), _) => return Err(error),
-            };
-            let items = page.get_mut("items").and_then(Value::as_array_mut);
-            all.append(items.ok_or_else(|| anyhow!("the broker's response to {path} is not a list"))?);
-            if number >= page["page_count"].as_u64().unwrap_or(0) {
-                break;
+        match (api.read(&path).await, vhost) {
+            (Ok(Value::Array(items)), _) => Ok(items),
+            (Ok(_), _) => bail!("the broker's response to {path} is not a list"),
+            (Err(error), Some(vhost)) if Refusal::is_not_found(&error) => {
+                bail!("there is no virtual host '{vhost}'; run `understudy vhost list`")
             }
+            (Err(error), _) => Err(error),
         }
-        Ok(all)
     }
 
     pub(super) fn table(self, items: &[Value]) -> String {
@@ -164,16 +147,10 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn all_pages_are_read_even_if_the_list_shrinks() {
-        let page = |item: u8, count: u8| ok(json!({"items": [item], "page_count": count}));
-        let api = scripted([page(1, 2), page(2, 2)]);
+    async fn a_list_is_one_request() {
+        let api = scripted([ok(json!([1, 2]))]);
         assert_eq!(Kind::Queues.fetch(&api, Some("/")).await.unwrap(), [1, 2]);
-        let expected = "GET /api/queues/%2F?page=1&page_size=500\nGET /api/queues/%2F?page=2&page_size=500\n";
-        assert_eq!(api.0.requests.take(), expected);
-
-        let api = scripted([page(1, 2), answer(400, json!({"reason": "page_out_of_range: page 2 of 1"}))]);
-        assert_eq!(Kind::Queues.fetch(&api, None).await.unwrap(), [1]);
-        assert_eq!(Kind::Bindings.fetch(&scripted([ok(json!([1, 2]))]), None).await.unwrap(), [1, 2]);
+        assert_eq!(api.0.requests.take(), "GET /api/queues/%2F\n");
     }
 
     #[tokio::test]
@@ -181,7 +158,7 @@ mod tests {
         let api = scripted([answer(404, json!({"reason": "Not Found"}))]);
         let error = Kind::Connections.fetch(&api, Some("shop")).await.unwrap_err();
         assert_eq!(error.to_string(), "there is no virtual host 'shop'; run `understudy vhost list`");
-        assert!(api.0.requests.take().starts_with("GET /api/vhosts/shop/connections?"));
+        assert!(api.0.requests.take().starts_with("GET /api/vhosts/shop/connections"));
     }
 
     #[test]

@@ -1,0 +1,94 @@
+//! Estimates the memory that a request needs, from its route, its body and the number of objects that it may read.
+
+use http::Method;
+use understudy_core::ObjectCounts;
+
+use crate::call::MAX_OBJECT_BYTES;
+use crate::message::MAX_PAYLOAD_BYTES;
+
+/// For each object: its row, its sort key and their copies. Settings and the details of consumers are kept as JSON trees.
+const ROW_BYTES: usize = 768;
+const TREE_BYTES: usize = 2048;
+
+/// The size of parsed JSON relative to its text, at worst.
+const PARSED_FACTOR: usize = 90;
+
+/// The changes of an import relative to its text, and the copies of a payload.
+const IMPORT_FACTOR: usize = 10;
+const PAYLOAD_FACTOR: usize = 3;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Load {
+    pub(crate) bytes: usize,
+    pub(crate) waits_for_commit: bool,
+}
+
+/// How a route's memory grows.
+#[derive(Clone, Copy)]
+pub(crate) enum Growth {
+    Known(Load),
+    /// A read of this many bytes.
+    WithObjects(fn(&ObjectCounts) -> usize),
+}
+
+impl Growth {
+    /// `path` is the route's, with placeholders. The first matching row counts.
+    pub(crate) fn of(method: &Method, path: &str, body_bytes: usize) -> Self {
+        let change = |bytes| Self::Known(Load { bytes, waits_for_commit: true });
+        let parsed = body_bytes.min(MAX_OBJECT_BYTES) * PARSED_FACTOR;
+        let segments: Vec<_> = path.split('/').collect();
+        Self::WithObjects(match (method.is_safe(), &segments[..]) {
+            (_, ["queues", _, _, "get" | "messages"]) => return change(PAYLOAD_FACTOR * MAX_PAYLOAD_BYTES),
+            (false, ["exchanges", _, _, "publish"]) => return change(parsed + PAYLOAD_FACTOR * body_bytes),
+            (false, ["definitions", ..]) => return change(parsed + IMPORT_FACTOR * body_bytes),
+            (false, _) => return change(parsed),
+
+            (_, ["definitions", ..]) => {
+                |it| (it.queues + it.exchanges + it.bindings) * ROW_BYTES + it.settings * TREE_BYTES
+            }
+            (_, ["overview"]) => |it| (it.queues + it.clients) * ROW_BYTES,
+            (_, ["vhosts"] | ["vhosts", _]) => |it| it.queues * ROW_BYTES + it.exchanges * TREE_BYTES,
+            (_, ["queues"] | ["queues", _]) => |it| it.queues * ROW_BYTES,
+            (_, ["queues", _, _] | ["channels", _] | ["consumers", ..]) => |it| it.consumers * TREE_BYTES,
+            (_, ["exchanges"] | ["exchanges", _]) => |it| it.exchanges * ROW_BYTES,
+            (_, ["bindings", ..] | [_, _, _, "bindings", ..]) => |it| (it.queues + it.bindings) * ROW_BYTES,
+            (_, ["connections" | "channels"] | ["connections", _, _] | ["vhosts", _, "connections" | "channels"])
+            | (_, ["understudy", "sessions"]) => |it| it.clients * ROW_BYTES,
+            (_, ["shovels" | "federation-links", ..] | ["understudy", "links" | "group", ..]) => {
+                |it| (it.clients + it.settings) * TREE_BYTES
+            }
+            (_, [subject, ..]) if is_list_of_settings(subject, &segments) => |it| it.settings * TREE_BYTES,
+            _ => return Self::Known(Load { bytes: 0, waits_for_commit: false }),
+        })
+    }
+}
+
+/// A route whose last segment names a user or another single object reads only that.
+fn is_list_of_settings(subject: &str, segments: &[&str]) -> bool {
+    let subjects = ["vhosts", "users", "permissions", "policies", "limits", "parameters"];
+    subjects.iter().any(|known| subject.ends_with(known)) && !matches!(segments, [.., "{user}" | "{name}"])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::routes::route_list;
+
+    /// A new list that is missing from the table shows up here.
+    #[test]
+    fn only_single_objects_and_short_lists_are_read_without_a_reservation() {
+        let routes = route_list().into_iter().filter(|(method, _)| method.is_safe());
+        let unreserved = routes.map(|(_, path)| path["/api/".len()..].to_owned()).filter(|path| {
+            !path.starts_with("health")
+                && matches!(Growth::of(&Method::GET, path, 0), Growth::Known(Load { bytes: 0, .. }))
+        });
+        assert_eq!(
+            unreserved.collect::<Vec<_>>().join(" "),
+            "whoami version auth/hash_password/{password} cluster-name nodes nodes/{node} nodes/{node}/memory \
+             understudy/cluster aliveness-test/{vhost} exchanges/{vhost}/{name} connections/{connection} users/{user} \
+             permissions/{vhost}/{user} topic-permissions/{vhost}/{user} policies/{vhost}/{name} \
+             operator-policies/{vhost}/{name} user-limits/{user} parameters/{component}/{vhost}/{name} \
+             global-parameters/{name} feature-flags deprecated-features deprecated-features/used extensions"
+        );
+    }
+}
