@@ -20,13 +20,15 @@ import brokers
 import runner  # type: ignore[import-not-found]
 import sources  # type: ignore[import-not-found]
 import suites  # type: ignore[import-not-found]
-from api import AMQP_PORT, HTTP_PORT, ApiError
+from api import AMQP_PORT, HOST, HTTP_PORT, ApiError
 from management_suites import HERE, SUITES, Results
 
-# The plugins and statistics settings that rabbit-hole's own CI uses.
-RABBITMQ_PLUGINS = "rabbitmq_management,rabbitmq_shovel_management,rabbitmq_federation_management"
+RABBITMQ_METRICS_PORT = 15692
+# The plugins and statistics settings that rabbit-hole's own CI uses, and the Prometheus plugin.
+RABBITMQ_PLUGINS = "rabbitmq_management,rabbitmq_shovel_management,rabbitmq_federation_management,rabbitmq_prometheus"
 RABBITMQ_SETTINGS = f"""
 management.tcp.port = {HTTP_PORT}
+prometheus.tcp.port = {RABBITMQ_METRICS_PORT}
 collect_statistics_interval = 1000
 management.sample_retention_policies.global.minute = 1
 management.sample_retention_policies.basic.minute = 1
@@ -72,6 +74,12 @@ def require_loopback_only() -> None:
         sys.exit(f"the suites must run with loopback only, but these interfaces are up: {names}")
 
 
+def metrics_addresses(broker: brokers.Understudy | brokers.RabbitMq) -> list[str]:
+    if isinstance(broker, brokers.RabbitMq):
+        return [f"{HOST}:{RABBITMQ_METRICS_PORT}"]
+    return [replica["http"] for replica in broker.brokers]
+
+
 def compare(chosen: Sequence[Any], only: str | None, directory: str) -> bool:
     """Prints the results, and returns whether all of them were expected."""
     exceptions = tomllib.loads((HERE / "exceptions.toml").read_text())
@@ -85,6 +93,7 @@ def compare(chosen: Sequence[Any], only: str | None, directory: str) -> bool:
     unexpected: list[str] = []
     for broker in played:
         with broker:
+            os.environ["METRICS_ADDRESSES"] = " ".join(metrics_addresses(broker))
             for suite in chosen:
                 on_oracle = outcomes.get((suite.name, oracle.name), {})
                 expected = runner.Expected(exceptions.get(suite.name, []), broker.name, on_oracle)

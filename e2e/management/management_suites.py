@@ -1,6 +1,5 @@
 """Downloads, sets up and runs each suite. The functions follow the `Suite` interface of e2e/conformance/suites.py."""
 
-import functools
 import json
 import os
 import sys
@@ -11,6 +10,7 @@ from xml.etree.ElementTree import Element
 
 import sources  # type: ignore[import-not-found]
 import suites  # type: ignore[import-not-found]
+import tool_programs
 from api import AMQP_PORT, HOST, HTTP_PORT, Api
 
 HERE = Path(__file__).resolve().parent
@@ -105,18 +105,12 @@ def amqpstorm(suite: Any, _port: int, skip: Sequence[str], only: Sequence[str] |
     return pytest(suite, suite.fetch(), selection, environment, directory)
 
 
-@functools.cache
-def fetch_rabbitmqadmin() -> Path:
-    """rabbitmqadmin v1 is a script that ships inside RabbitMQ's management plugin."""
-    sbin = Path(sources.output([str(HERE.parents[1] / "bench/rabbitmq-cluster"), "sbin"]).strip())
-    for script in sbin.parent.glob("plugins/rabbitmq_management-*/priv/www/cli/rabbitmqadmin"):
-        return script
-    raise sources.SourceError(f"the RabbitMQ in {sbin.parent} does not include rabbitmqadmin v1")
-
-
 def tools(suite: Any, _port: int, skip: Sequence[str], only: Sequence[str] | None, directory: str) -> Results:
-    selection = [*(only or ["test_tools.py"]), *(f"--deselect={test}" for test in skip)]
-    return pytest(suite, HERE, selection, {"RABBITMQADMIN": str(suite.fetch())}, directory)
+    # An import of definitions ends Understudy's built-in guest login, but not that of a stored user.
+    Api().add_user("guest", "administrator", "%2F")
+    files = sorted(file.name for file in HERE.glob("test_*.py"))
+    selection = [*(only or files), *(f"--deselect={test}" for test in skip)]
+    return pytest(suite, HERE, selection, suite.fetch(), directory)
 
 
 def pytest(suite: Any, source: Path, selection: list[str], environment: dict[str, str], directory: str) -> Results:
@@ -136,5 +130,5 @@ def pytest(suite: Any, source: Path, selection: list[str], environment: dict[str
 SUITES = [
     suites.Suite("rabbit-hole", fetch_rabbit_hole, rabbit_hole, 480),
     suites.Suite("amqpstorm", fetch_amqpstorm, amqpstorm, 300),
-    suites.Suite("tools", fetch_rabbitmqadmin, tools, 480),
+    suites.Suite("tools", tool_programs.fetch, tools, 480),
 ]

@@ -1,6 +1,6 @@
 """Tools that depend on the management API. `compare.py` runs these tests on both brokers.
 
-rabbitmqadmin and Flower run as programs. For KEDA, Datadog and NServiceBus, the tests send the tool's requests and
+rabbitmqadmin v1 and Flower run as programs. For KEDA, Datadog and NServiceBus, the tests send the tool's requests and
 check the fields that it reads.
 """
 
@@ -10,75 +10,15 @@ import re
 import subprocess
 import sys
 import tempfile
-import time
-import unittest
 import urllib.request
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote_plus
 
-import amqp  # type: ignore[import-not-found]
 from api import AMQP_PORT, HOST, HTTP_PORT, Api
+from tool_case import ToolTest, pick, rows
 
-# RabbitMQ updates its statistics periodically.
-STATISTICS_SECONDS = 20
 COUNTS = ("messages", "messages_ready", "messages_unacknowledged")
-
-
-def pick(item: dict[str, Any], *fields: str) -> list[Any]:
-    """Returns the values of dotted field names, with None for a missing field."""
-    values = []
-    for field in fields:
-        value: Any = item
-        for key in field.split("."):
-            value = value.get(key) if isinstance(value, dict) else None
-        values.append(value)
-    return values
-
-
-def rows(items: list[dict[str, Any]], *fields: str) -> list[list[Any]]:
-    return [pick(item, *fields) for item in items]
-
-
-class ToolTest(unittest.TestCase):
-    """Gives each test its own virtual host, a user of the same name with `tags`, and an AMQP channel."""
-
-    tags = "administrator"
-
-    def setUp(self) -> None:
-        self.vhost = f"{type(self).__name__}-{self._testMethodName}"
-        admin = Api()
-        admin.put(f"vhosts/{self.vhost}")
-        self.addCleanup(admin.request, "DELETE", f"vhosts/{self.vhost}")
-        admin.add_user(self.vhost, self.tags, self.vhost)
-        self.addCleanup(admin.request, "DELETE", f"users/{self.vhost}")
-        self.api = Api(self.vhost)
-        self.channel = self.connect(self.vhost)
-
-    def connect(self, vhost: str) -> Any:
-        connection = amqp.Connection(
-            f"{HOST}:{AMQP_PORT}", self.vhost, self.vhost, virtual_host=vhost, confirm_publish=True
-        )
-        connection.connect()
-        self.addCleanup(connection.close)
-        return connection.channel()
-
-    def fill(self, queue: str, ready: int, unacknowledged: int = 0, acknowledged: int = 0) -> None:
-        """Declares a queue with that many messages in each state. Each body has four bytes."""
-        self.channel.queue_declare(queue, durable=True, auto_delete=False)
-        for _ in range(ready + unacknowledged + acknowledged):
-            self.channel.basic_publish(amqp.Message(b"body"), routing_key=queue)
-        for _ in range(acknowledged):
-            self.channel.basic_ack(self.channel.basic_get(queue).delivery_tag)
-        for _ in range(unacknowledged):
-            self.assertIsNotNone(self.channel.basic_get(queue))
-
-    def eventually(self, read: Callable[[], object], expected: object) -> None:
-        deadline = time.monotonic() + STATISTICS_SECONDS
-        while (found := read()) != expected and time.monotonic() < deadline:
-            time.sleep(0.25)
-        self.assertEqual(found, expected)
 
 
 class Rabbitmqadmin(ToolTest):
@@ -266,8 +206,9 @@ class Datadog(ToolTest):
         fields = ("name", "vhost", *COUNTS, "consumers", *statistics)
         expected = ["jobs", self.vhost, 5, 3, 2, 0, 6, 3, 1]
         self.eventually(lambda: rows(self.api.get(f"queues/{self.vhost}"), *fields), [expected])
-        [queue] = [queue for queue in self.api.get("queues") if queue["vhost"] == self.vhost]
         # Five bodies of four bytes. Understudy also counts two bytes of properties for each.
+        self.eventually(lambda: self.api.get(f"queues/{self.vhost}/jobs").get("message_bytes") in (20, 30), True)
+        [queue] = [queue for queue in self.api.get("queues") if queue["vhost"] == self.vhost]
         self.assertIn(queue["message_bytes"], (20, 30))
         self.assert_numbers(queue, *(f"{field}_details.rate" for field in statistics))
         self.assertIn([queue["node"]], rows(self.api.get("nodes"), "name"))
