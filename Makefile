@@ -9,8 +9,8 @@ unexport MAKEFLAGS
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 
 .DEFAULT_GOAL := help
-.PHONY: help demo chaos test unit sim sim-quick sim-broken clients transparent combination conformance management-suites links bench-links bench-cold-standby behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-recovery bench-latency bench-perftest bench-storage bench-growth bench-gateway bench-group bench-management bench-backup bench-standby need clean made-up
-.PHONY: object-stores check check-all install dist dist-check push push-check cargo-install-check interface-check upgrade-check e2e-quick e2e-main e2e-ipv6 lint-rust lint-scripts doc deny
+.PHONY: help demo chaos test unit sim sim-quick sim-broken clients transparent combination conformance management-suites management-fuzz bench-routes links bench-links bench-cold-standby behaviours programs console fuzz fmt fmt-check lint generate manifests manifests-check monitoring-check build release up down e2e failovers scale bench bench-recovery bench-latency bench-perftest bench-storage bench-growth bench-gateway bench-group bench-management bench-backup bench-standby need clean made-up
+.PHONY: object-stores check check-all test-and-lint install dist dist-check push push-check cargo-install-check interface-check upgrade-check e2e-quick e2e-main e2e-ipv6 lint-rust lint-scripts doc deny
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-20s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -44,7 +44,16 @@ push: ## Build and push the images, and write the manifests for them to target/i
 CHECKS = fmt-check demo lint manifests-check interface-check dist-check test
 
 check: need ## Run the checks required for every change
-	@tools/run-steps fmt-check demo combination 'behaviours BEHAVIOURS="--only ours"' sim-quick e2e-quick $(filter-out fmt-check demo,$(CHECKS))
+	@tools/run-steps fmt-check demo combination management-fuzz 'behaviours BEHAVIOURS="--only ours"' sim-quick e2e-quick \
+		lint-scripts deny manifests-check interface-check dist-check test-and-lint
+
+# The tests leave much CPU time unused. The linters have their own directory, because Cargo locks the one that it builds in.
+test-and-lint: need ## Run `make test`, and meanwhile Clippy and rustdoc at the lowest priority
+	@log=$$(mktemp); status=0; \
+	CARGO_TARGET_DIR=$(TARGET)/lint CARGO_BUILD_JOBS=1 nice -n 19 make --no-print-directory lint-rust doc >"$$log" 2>&1 & lint=$$!; \
+	make --no-print-directory test || status=1; \
+	wait $$lint || status=1; \
+	echo "== make lint-rust doc"; cat "$$log"; rm "$$log"; exit $$status
 
 check-all: need ## Run every check with a fresh, printed seed; CHECK_SEED=N repeats a run
 	@seed=$(or $(CHECK_SEED),$$((RANDOM * 32768 + RANDOM + 1))); echo "CHECK_SEED=$$seed"; \
@@ -54,6 +63,7 @@ check-all: need ## Run every check with a fresh, printed seed; CHECK_SEED=N repe
 		"behaviours BEHAVIOURS='--only ours --seed $$seed'" \
 		"conformance CONFORMANCE='--only ours --seed $$seed'" \
 		"management-suites MANAGEMENT_SUITES='--only ours'" \
+		"management-fuzz MANAGEMENT_FUZZ='--seconds 3600 --seed $$seed'" \
 		"transparent TRANSPARENT='--faults 100 --seed $$seed'" \
 		"combination COMBINATION='--seed $$seed --seeds 200 --keep-going --released \`e2e/released/build executables\`'" \
 		"behaviours BEHAVIOURS=--gateway" "behaviours BEHAVIOURS='--gateway --kill-every 3'" \
@@ -128,6 +138,11 @@ conformance: release ## Run third-party test suites against Understudy and Rabbi
 
 management-suites: release ## Run third-party HTTP API suites and tools against Understudy and RabbitMQ: MANAGEMENT_SUITES="--suite amqpstorm --only ours"
 	e2e/management/run $(MANAGEMENT_SUITES)
+
+MANAGEMENT_FUZZ ?= --seed 1
+
+management-fuzz: release ## Send random API requests and patterns to brokers with 384 MiB: MANAGEMENT_FUZZ="--seconds 3600"
+	e2e/management/costs fuzz $(MANAGEMENT_FUZZ)
 
 links: release ## Test shovels, federation, proxies and the migration guide against RabbitMQ while either end is killed: LINKS=shovels
 	e2e/links/run $(LINKS)
@@ -289,6 +304,9 @@ bench-group: release ## Move a virtual host under load, and compare three sets w
 
 bench-management: release ## Measure the management API with 100,000 queues: MANAGEMENT="--queues 1000"
 	target/release/understudy-bench management $(MANAGEMENT)
+
+bench-routes: release ## Measure the CPU time of each read route of the management API at ten times the objects
+	e2e/management/costs scaling
 
 clean: ## Delete the build output
 	$(CARGO) clean

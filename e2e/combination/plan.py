@@ -7,6 +7,7 @@ from random import Random
 import consumer_features  # noqa: F401 (importing it registers its features)
 import link_features
 import queue_features  # noqa: F401
+import setting_features  # noqa: F401
 from events import ENDING_DIRECT_CONNECTIONS, EVENTS, INTERRUPTIONS
 from workload import CORE, FEATURES
 

@@ -20,7 +20,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::OwnedSemaphorePermit;
 use understudy_client::upstream::Upstream;
 use understudy_net::read_buffer::ReadBuffer;
-use understudy_net::socket::{Written, part, write_some};
+use understudy_net::socket::{Written, await_hang_up, part, write_some};
 use understudy_net::timer::Timer;
 use understudy_protocol::discovery::SESSIONS_CAPABILITY;
 use understudy_protocol::sasl::SESSION_LOGIN_CAPABILITY;
@@ -112,10 +112,13 @@ where
     let mut connection = Connection::new(shared, peer, properties);
     poll_fn(|context| connection.poll_run(context, &mut stream)).await;
     connection.release_session();
-    let is_abandoned = connection.is_abandoned;
+    let (is_abandoned, is_closed_by_client) = (connection.is_abandoned, connection.protocol.is_closed_by_peer());
     drop(connection);
     if !is_abandoned {
         let (mut reading, mut writing) = tokio::io::split(stream);
+        if is_closed_by_client {
+            Box::pin(await_hang_up(&mut reading)).await;
+        }
         Box::pin(part(&mut reading, &mut writing)).await;
     }
 }

@@ -150,9 +150,18 @@ pub const MAX_MATCH_MICROSECONDS: usize = 40_000;
 /// The estimated memory of the compiled policy patterns of one virtual host: enough for the most policies with short patterns.
 pub const MAX_POLICY_PATTERN_BYTES: usize = 48 << 20;
 
+/// The same for the distinct patterns of all virtual hosts, so that one of them can take only half.
+pub const MAX_ALL_POLICY_PATTERN_BYTES: usize = 2 * MAX_POLICY_PATTERN_BYTES;
+
+/// The estimated memory of the compiled permission patterns that the primary keeps. Others are compiled again when they are needed.
+pub const MAX_PERMISSION_PATTERN_BYTES: usize = 32 << 20;
+
+/// The units of work after which a check of many consumers or messages against permissions continues in the next step.
+pub const AUTHORIZATION_SLICE_WORK: usize = 4096;
+
 /// The estimated time for which one change of a policy may match names, beyond [`MATCH_MICROSECONDS_PER_NAME`] for each. Every
 /// replica does this in one step.
-pub const MAX_POLICY_CHANGE_MICROSECONDS: usize = 30_000;
+pub const MAX_POLICY_CHANGE_MICROSECONDS: usize = 20_000;
 
 /// About what applying a policy to a queue costs anyway.
 pub const MATCH_MICROSECONDS_PER_NAME: usize = 3;

@@ -78,7 +78,6 @@ pub struct ObjectCounts {
     pub settings: usize,
     /// Connections, channels and sessions.
     pub clients: usize,
-    pub consumers: usize,
     /// Open channels that have published.
     pub publishers: usize,
 }

@@ -76,10 +76,12 @@ impl Entry {
         })
     }
 
-    /// Adds the fields of the table in `field` to this entry. The entry's own fields take precedence.
+    /// Adds the fields of the table in `field` to this entry. The entry's own fields take precedence, and one that is
+    /// overruled stays unread. RabbitMQ writes `undefined` for a field that it has no value for.
     pub fn flatten(&mut self, field: &str) -> Result<(), String> {
         for (name, value) in Self::new(self.table(field)?).0 {
-            self.0.entry(name).or_insert(value);
+            let is_overruled = self.0.get(&name).is_some_and(|own| *own != value && own != "undefined");
+            self.0.insert(if is_overruled { format!("{field}.{name}") } else { name }, value);
         }
         Ok(())
     }

@@ -24,7 +24,8 @@ pub fn export(mut definitions: Definitions) -> Value {
 pub fn describe(definitions: Definitions) -> Value {
     let text = |octets: &bytes::Bytes| String::from_utf8_lossy(octets).into_owned();
     let limits = |limits: &[(&str, Option<u64>)]| {
-        limits.iter().filter_map(|(name, value)| Some(((*name).to_owned(), json!((*value)?)))).collect::<Map<_, _>>()
+        let written = |value| if value == understudy_record::UNLIMITED { json!(-1) } else { json!(value) };
+        limits.iter().filter_map(|(name, value)| Some(((*name).to_owned(), written((*value)?)))).collect::<Map<_, _>>()
     };
     let Definitions {
         vhosts,

@@ -14,7 +14,7 @@ use understudy_proto::{
     VhostDefinition,
 };
 
-use understudy_record::ShortStr;
+use understudy_record::{ShortStr, UNLIMITED};
 
 use crate::entry::{Entry, integer};
 use crate::json::to_arguments;
@@ -65,7 +65,13 @@ pub(crate) fn read<'a>(sections: BTreeMap<String, &'a RawValue>, reading: Readin
     }
     // The export of a single virtual host has that host's metadata at the top level.
     let metadata = reader.sections.get("metadata").and_then(|metadata| parse_part(metadata).ok());
-    let kind = metadata.and_then(|metadata| Some(metadata.get(DEFAULT_QUEUE_TYPE)?.as_str()?.to_owned()));
+    let kind = metadata.as_ref().and_then(|metadata| Some(metadata.get(DEFAULT_QUEUE_TYPE)?.as_str()?.to_owned()));
+    let is_empty =
+        |value: &Value| value.is_null() || value == "" || value == false || value.as_array().is_some_and(Vec::is_empty);
+    let fields = metadata.iter().filter_map(Value::as_object).flatten();
+    if fields.into_iter().any(|(name, value)| name != DEFAULT_QUEUE_TYPE && !is_empty(value)) {
+        reader.plan.skip(format!("section 'metadata' has no effect, apart from '{DEFAULT_QUEUE_TYPE}'"));
+    }
     // Each section comes after those that it refers to.
     reader.section("vhosts", Reader::vhost);
     if let Some(kind) = kind {
@@ -198,7 +204,10 @@ impl Reader<'_> {
         self.subject = format!("user '{name}'");
         let is_administrator = entry.flag_or("administrator", false)?;
         let tags = entry.tags()?.or_else(|| is_administrator.then(|| vec!["administrator".to_owned()]));
-        let limits = entry.table("limits")?;
+        if is_administrator && !tags.iter().flatten().any(|tag| tag == "administrator") {
+            self.skip_field("administrator", "'tags' takes precedence");
+        }
+        let (limits, permissions) = (entry.table("limits")?, entry.table("permissions")?);
         let (algorithm, password_hash) = self.password(&name, entry)?;
         self.push(Change::PutUser(UserDefinition {
             name: name.clone(),
@@ -207,7 +216,20 @@ impl Reader<'_> {
             tags: tags.unwrap_or_default(),
             ..UserDefinition::default()
         }));
-        self.limits(&Of::User(name), limits);
+        self.limits(&Of::User(name.clone()), limits);
+        // Each permission gets a copy of the name.
+        if !permissions.is_empty() && name.len() > ShortStr::MAX_BYTES {
+            return Err(format!("field 'name' is longer than {} bytes", ShortStr::MAX_BYTES));
+        }
+        for (vhost, patterns) in permissions {
+            let Value::Object(mut fields) = patterns else {
+                return Err("field 'permissions' must have an object for each virtual host".to_owned());
+            };
+            fields.extend([("user".to_owned(), name.as_str().into()), ("vhost".to_owned(), vhost.into())]);
+            let mut permission = Entry::new(fields);
+            self.permission(&mut permission)?;
+            permission.unread().for_each(|field| self.skip_field(&field, "it is unknown or unsupported"));
+        }
         Ok(())
     }
 
@@ -222,6 +244,9 @@ impl Reader<'_> {
                 passwords::stored_form(hash, algorithm.as_deref())
             }
             (None, Some(password)) => {
+                if algorithm.is_some() {
+                    self.skip_field("hashing_algorithm", "a plain password is hashed with Argon2id");
+                }
                 self.plan.expect_password(user.to_owned(), password);
                 Ok((HashAlgorithm::Argon2id, String::new()))
             }
@@ -237,7 +262,7 @@ impl Reader<'_> {
         }
     }
 
-    /// A negative limit means no limit.
+    /// A negative limit means no limit, and `null` removes one.
     fn limits(&mut self, of: &Of, limits: Map<String, Value>) {
         let owner = shorten(match of {
             Of::Vhost(name) => format!("vhost '{name}'"),
@@ -253,11 +278,16 @@ impl Reader<'_> {
                     continue;
                 }
             };
-            let Some(value) = integer(&value) else {
+            if matches!((of, limit), (Of::Vhost(_), Limit::MaxChannels) | (Of::User(_), Limit::MaxQueues)) {
+                self.plan.refuse(format!("limit {name} does not apply to {owner}"));
+                continue;
+            }
+            let number = integer(&value).map(|number| u64::try_from(number).unwrap_or(UNLIMITED));
+            if number.is_none() && !value.is_null() {
                 self.plan.refuse(format!("limit {name} of {owner} must be an integer, not {value}"));
                 continue;
-            };
-            let change = LimitChange { limit: limit.into(), value: u64::try_from(value).ok(), of: Some(of.clone()) };
+            }
+            let change = LimitChange { limit: limit.into(), value: number, of: Some(of.clone()) };
             self.plan.push(format!("{name} of {owner}"), Change::SetLimit(change));
         }
     }

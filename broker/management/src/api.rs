@@ -8,7 +8,7 @@ use http::header::AUTHORIZATION;
 use http::{HeaderMap, Request};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
-use understudy_core::{Account, Core};
+use understudy_core::Account;
 use understudy_journal::LogReader;
 use understudy_node::{ClientEvent, Event, Shared};
 use understudy_record::ShortStr;
@@ -163,8 +163,12 @@ impl Api {
     }
 
     /// Waits until a user who has logged in may send a body of this size. This works in any role.
-    pub async fn reserve_upload(&self, user: &str, bytes: usize) -> Reservation {
-        self.budget.reserve_upload(user, bytes).await
+    ///
+    /// # Errors
+    /// If the user has too many requests.
+    pub async fn reserve_upload(&self, user: &str, bytes: usize) -> std::result::Result<Reservation, ApiError> {
+        let _waiting = self.budget.admit(user)?;
+        Ok(self.budget.reserve_upload(user, bytes).await)
     }
 
     pub(crate) fn budget(&self) -> &Budget {
@@ -211,9 +215,10 @@ impl Api {
                     (self.log_in(client, request.headers()).await?, client.to_string())
                 }
             };
+            let admitted = self.budget.admit(user.name())?;
             let reservation =
                 self.budget.reserve(user.name(), self.load_of(&user, &request).await?, asked.is_some()).await;
-            Ok::<_, ApiError>((user, client, reservation))
+            Ok::<_, ApiError>((user, client, reservation.and(admitted)))
         };
         let busy =
             |_| ApiError::unavailable("too many requests are in progress, and nothing was changed; try again later");
@@ -231,7 +236,7 @@ impl Api {
                 tracing::info!(user = ?name, %client, %method, ?path, status, "management request");
             }
             if response.status().is_success() {
-                warnings.report(&name, &mut response);
+                warnings.report(&name, &method, &mut response);
             }
             sending::with_reservation(response, reservation)
         });
@@ -244,7 +249,7 @@ impl Api {
         let route = found.map(|(route, _)| route).filter(|route| user.check(route.need, None).is_ok());
         let bytes = match route.map(|route| Growth::of(request.method(), route.path, request.body().len())) {
             Some(Growth::Known(load)) => return Ok(load),
-            Some(Growth::WithObjects(bytes)) => bytes(&self.primary.inspect(Core::object_counts).await?),
+            Some(growth) => self.primary.inspect(move |core| growth.bytes(core)).await?,
             None => 0,
         };
         Ok(Load { bytes, waits_for_commit: false })
@@ -262,7 +267,7 @@ impl Api {
         user.check(route.need, None)?;
         // The original keeps its reservation.
         let _upload = request.body().clone();
-        let request = if request.method().is_safe() { request } else { body::normalise(request).await? };
+        let request = if request.method().is_safe() { request } else { body::normalise(request, &warnings).await? };
         let members = self.sets.members().await.map(Arc::new);
         let call = Call::new(self.clone(), user, caller, parameters, request, members.clone(), warnings);
         let vhost = call.optional("vhost");
@@ -271,6 +276,9 @@ impl Api {
             && !self.primary.inspect(move |core| core.has_vhost(&vhost)).await?
         {
             return Err(ApiError::not_found());
+        }
+        if asked.is_none() {
+            crate::unread::warn(&call, route.path);
         }
         let Some(members) = members else { return (route.handler)(call).await };
         let routed = Routed::new(&*self.sets, &members, call, route.path, route.handler)?;

@@ -10,9 +10,11 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use bytes::Bytes;
+use http::StatusCode;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::JoinError;
 
-use crate::error::Result;
+use crate::error::{ApiError, Result};
 use crate::held::hold;
 use crate::load::Load;
 
@@ -23,16 +25,20 @@ const MAX_BYTES: u64 = 128 << 20;
 /// Requests in progress, including those whose clients have gone.
 const SLOTS: usize = 256;
 
+/// One user's requests, in progress or waiting. Each holds one of a listener's 512 connections.
+const MAX_REQUESTS_PER_USER: usize = 256;
+
 /// A request that needs no more than this takes only a slot, and so never waits behind a large one.
 const SLOT_BYTES: usize = 128 << 10;
 
 pub(crate) struct Budget {
+    requests: Pool,
     uploads: Pool,
     own: Handlers,
     of_sets: Handlers,
-    computations: Pool,
+    computations: Turns,
     /// A hash takes 19 MiB, and an import may have a thousand.
-    hashes: Pool,
+    hashes: Turns,
 }
 
 struct Handlers {
@@ -48,11 +54,19 @@ struct Pool {
     shares: Mutex<HashMap<String, Weak<Semaphore>>>,
 }
 
+/// Runs jobs on other threads, a few at a time. Users take turns.
+pub struct Turns(Pool);
+
 /// A part of the API's budget, which is returned when this is dropped.
 #[derive(Debug)]
 pub struct Reservation(Vec<OwnedSemaphorePermit>);
 
 impl Reservation {
+    pub(crate) fn and(mut self, other: Self) -> Self {
+        self.0.extend(other.0);
+        self
+    }
+
     /// Keeps the reservation until the last reference to the bytes is dropped, in whichever task that is.
     pub fn attach(self, bytes: Vec<u8>) -> Bytes {
         hold(bytes, self)
@@ -66,12 +80,22 @@ impl Budget {
             || Handlers { slots: Pool::new(SLOTS), reads: Pool::new(bytes / 2), changes: Pool::new(bytes / 4) };
         let processors = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         Self {
+            requests: Pool::new(2 * MAX_REQUESTS_PER_USER),
             uploads: Pool::new(bytes / 4),
             own: handlers(),
             of_sets: handlers(),
-            computations: Pool::new((processors / 2).clamp(1, 2)),
-            hashes: Pool::new(1),
+            computations: Turns::new((processors / 2).clamp(1, 2)),
+            hashes: Turns::new(1),
         }
+    }
+
+    /// Fails at once if the user has too many requests.
+    pub(crate) fn admit(&self, user: &str) -> Result<Reservation> {
+        let permit = self.requests.share_of(user).try_acquire_owned().map_err(|_| {
+            let reason = format!("this user has {MAX_REQUESTS_PER_USER} requests in progress; wait for their answers");
+            ApiError::new(StatusCode::TOO_MANY_REQUESTS, "too_many_requests", reason)
+        })?;
+        Ok(Reservation(vec![permit]))
     }
 
     pub(crate) async fn reserve_upload(&self, user: &str, bytes: usize) -> Reservation {
@@ -92,7 +116,7 @@ impl Budget {
         user: &str,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T> {
-        self.computations.run(user, work).await
+        Ok(self.computations.run(user, work).await?)
     }
 
     /// The same for hashing one password.
@@ -101,7 +125,25 @@ impl Budget {
         user: &str,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T> {
-        self.hashes.run(user, work).await
+        Ok(self.hashes.run(user, work).await?)
+    }
+}
+
+impl Turns {
+    pub fn new(at_once: usize) -> Self {
+        Self(Pool::new(at_once))
+    }
+
+    /// # Errors
+    /// If the job panics, or the runtime is shutting down.
+    pub async fn run<T: Send + 'static>(
+        &self,
+        user: &str,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> std::result::Result<T, JoinError> {
+        let turn = self.0.reserve(user, 1).await;
+        // The thread keeps the turn, because it cannot be cancelled.
+        tokio::task::spawn_blocking(move || (job(), turn).0).await
     }
 }
 
@@ -116,12 +158,6 @@ impl Pool {
         // The semaphores are never closed.
         let own = self.share_of(user).acquire_many_owned(amount).await;
         Reservation(own.into_iter().chain(self.all.clone().acquire_many_owned(amount).await).collect())
-    }
-
-    async fn run<T: Send + 'static>(&self, user: &str, work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
-        let turn = self.reserve(user, 1).await;
-        // The thread keeps the turn, because it cannot be cancelled.
-        Ok(tokio::task::spawn_blocking(move || (work(), turn).0).await?)
     }
 
     fn share_of(&self, user: &str) -> Arc<Semaphore> {
@@ -155,6 +191,28 @@ mod tests {
         assert!(reserve("anna", load(1 << 20, true)).is_some(), "a change");
         drop(huge);
         assert!(waiting.now_or_never().is_some());
+    }
+
+    #[test]
+    fn a_user_with_too_many_requests_is_refused_at_once() {
+        let budget = Budget::new(u64::MAX);
+        let mut held: Vec<_> = (0..MAX_REQUESTS_PER_USER).map(|_| budget.admit("anna").unwrap()).collect();
+        assert!(budget.admit("anna").is_err() && budget.admit("bob").is_ok());
+        held.pop();
+        assert!(budget.admit("anna").is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_user_waits_for_one_job_of_another_and_not_for_all() {
+        let (turns, order) = (Turns::new(1), Arc::new(Mutex::new(String::new())));
+        let all_waiting = turns.0.reserve("", 1).await;
+        let job = |user: &'static str| {
+            let order = order.clone();
+            turns.run(user, move || order.lock().unwrap().push_str(user))
+        };
+        let jobs = futures::future::join_all(["a", "a", "a", "b"].map(job));
+        futures::future::join(jobs, async { drop(all_waiting) }).await;
+        assert_eq!(*order.lock().unwrap(), "abaa");
     }
 
     #[test]

@@ -216,9 +216,13 @@ impl Call {
         self.request.body()
     }
 
-    /// The body as a JSON object. An empty body counts as an empty object.
+    /// The body as a JSON object. An empty body and `null` count as an empty object.
     pub(crate) fn object(&self) -> Result<Map<String, Value>> {
-        if self.body().trim_ascii().is_empty() { Ok(Map::new()) } else { parse_object(self.body()) }
+        if matches!(self.body().trim_ascii(), b"" | b"null" | b"\"\"") {
+            Ok(Map::new())
+        } else {
+            parse_object(self.body())
+        }
     }
 
     /// Call it once. Each field that is not read gets a warning.
@@ -228,14 +232,43 @@ impl Call {
 
     /// Many clients repeat the path's values in the body.
     pub(crate) fn watch(&self, mut fields: Map<String, Value>) -> Fields {
-        fields.retain(|name, _| !self.parameters.contains_key(name));
+        fields.retain(|name, value| {
+            let of_user = || self.parameters.get("user").filter(|_| name == "name");
+            let Some(in_path) = self.parameters.get(name).or_else(of_user) else { return true };
+            if value.as_str().is_some_and(|text| !text.is_empty() && text.as_bytes() != in_path) {
+                self.warn(&format!("field '{name}' has no effect: the path takes precedence"));
+            }
+            false
+        });
+        self.watch_nested(fields)
+    }
+
+    /// For an object inside the body.
+    pub(crate) fn watch_nested(&self, fields: Map<String, Value>) -> Fields {
         self.warnings.watch(Entry::new(fields))
+    }
+
+    /// A condition of a deletion, such as `if-empty`, in the query or the body. A value that is unclear must not delete anything.
+    pub(crate) fn condition(&self, fields: &mut Entry, name: &str) -> Result<bool> {
+        let mut is_set = fields.flag_or(name, false)?;
+        for value in [name, &name.replace('-', "_")].into_iter().filter_map(|name| self.query(name)) {
+            is_set |= match value.to_ascii_lowercase().as_str() {
+                "true" | "1" => true,
+                "false" | "0" => false,
+                _ => return Err(format!("parameter '{name}' must be true or false").into()),
+            };
+        }
+        Ok(is_set)
     }
 }
 
 impl QueryPairs {
     pub(crate) fn parse(query: &str) -> Self {
         Self(form_urlencoded::parse(query.as_bytes()).into_owned().collect())
+    }
+
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str)
     }
 
     /// An empty value counts as absent.

@@ -51,6 +51,10 @@ pub trait Host: Send + Sync {
 
     fn links(&self) -> Vec<LinkReport>;
 
+    fn link(&self, id: &LinkId) -> Option<LinkReport> {
+        self.links().into_iter().find(|link| link.id == *id)
+    }
+
     /// Returns whether the link exists.
     fn restart_link(&self, id: &LinkId) -> bool;
 

@@ -33,10 +33,11 @@ mod routes;
 mod sending;
 mod sets;
 mod statistics;
+mod unread;
 mod warnings;
 
 pub use api::{Api, Caller, MAX_BODY_BYTES, Options, Replica, Settings};
-pub use budget::Reservation;
+pub use budget::{Reservation, Turns};
 pub use connections::{Connection, Connections, Registration};
 pub use console::console_file;
 pub use error::ApiError;

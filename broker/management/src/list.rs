@@ -306,14 +306,24 @@ pub(crate) fn closing(page: Option<Page>, items: usize) -> String {
 /// Keeps the comma-separated `columns` that the object has.
 fn project(object: Value, columns: Option<&str>) -> Value {
     let Some(columns) = columns else { return object };
-    let mut kept = Value::Object(Map::new());
-    for path in columns.split(',') {
-        if let Some(value) = lookup(&object, path) {
-            // Every step of the path is an object in `object`, so it is an object or absent in `kept`.
-            *path.split('.').fold(&mut kept, |parent, name| &mut parent[name]) = value.clone();
+    keep_paths(object, &columns.split(',').collect::<Vec<_>>())
+}
+
+/// A path continues into each element of an array.
+fn keep_paths(value: Value, paths: &[&str]) -> Value {
+    let keep_field = |(name, value): (String, Value)| {
+        if paths.contains(&name.as_str()) {
+            return Some((name, value));
         }
+        let inner: Vec<_> = paths.iter().filter_map(|path| path.strip_prefix(&name)?.strip_prefix('.')).collect();
+        let kept = (!inner.is_empty()).then(|| keep_paths(value, &inner))?;
+        (!kept.as_object().is_some_and(Map::is_empty)).then_some((name, kept))
+    };
+    match value {
+        Value::Object(fields) => Value::Object(fields.into_iter().filter_map(keep_field).collect()),
+        Value::Array(items) => items.into_iter().map(|item| keep_paths(item, paths)).collect(),
+        _ => Value::Object(Map::new()),
     }
-    kept
 }
 
 pub(crate) fn lookup<'a>(object: &'a Value, path: &str) -> Option<&'a Value> {

@@ -1,7 +1,7 @@
 //! Estimates the memory that a request needs, from its route, its body and the number of objects that it may read.
 
 use http::Method;
-use understudy_core::ObjectCounts;
+use understudy_core::{Core, ObjectCounts};
 
 use crate::call::MAX_OBJECT_BYTES;
 use crate::message::MAX_PAYLOAD_BYTES;
@@ -29,9 +29,20 @@ pub(crate) enum Growth {
     Known(Load),
     /// A read of this many bytes.
     WithObjects(fn(&ObjectCounts) -> usize),
+    /// A read that may describe every consumer.
+    WithConsumers,
 }
 
 impl Growth {
+    /// The bytes of a read.
+    pub(crate) fn bytes(self, core: &Core) -> usize {
+        match self {
+            Self::Known(load) => load.bytes,
+            Self::WithObjects(bytes) => bytes(&core.object_counts()),
+            Self::WithConsumers => core.consumer_count() * TREE_BYTES,
+        }
+    }
+
     /// `path` is the route's, with placeholders. The first matching row counts.
     pub(crate) fn of(method: &Method, path: &str, body_bytes: usize) -> Self {
         let change = |bytes| Self::Known(Load { bytes, waits_for_commit: true });
@@ -49,7 +60,7 @@ impl Growth {
             (_, ["overview"]) => |it| (it.queues + it.clients) * ROW_BYTES,
             (_, ["vhosts"] | ["vhosts", _]) => |it| it.queues * ROW_BYTES + it.exchanges * TREE_BYTES,
             (_, ["queues"] | ["queues", _]) => |it| it.queues * ROW_BYTES,
-            (_, ["queues", _, _] | ["channels", _] | ["consumers", ..]) => |it| it.consumers * TREE_BYTES,
+            (_, ["queues", _, _] | ["channels", _] | ["consumers", ..]) => return Self::WithConsumers,
             (_, ["exchanges"] | ["exchanges", _]) => |it| it.exchanges * ROW_BYTES,
             (_, ["bindings", ..] | [_, _, _, "bindings", ..]) => |it| (it.queues + it.bindings) * ROW_BYTES,
             (_, ["connections" | "channels"] | ["connections", _, _] | ["vhosts", _, "connections" | "channels"])
@@ -66,7 +77,8 @@ impl Growth {
 /// A route whose last segment names a user or another single object reads only that.
 fn is_list_of_settings(subject: &str, segments: &[&str]) -> bool {
     let subjects = ["vhosts", "users", "permissions", "policies", "limits", "parameters"];
-    subjects.iter().any(|known| subject.ends_with(known)) && !matches!(segments, [.., "{user}" | "{name}"])
+    subjects.iter().any(|known| subject.ends_with(known))
+        && !matches!(segments, [.., "{user}" | "{name}" | "{exchange}"])
 }
 
 #[cfg(test)]
@@ -86,7 +98,8 @@ mod tests {
             unreserved.collect::<Vec<_>>().join(" "),
             "whoami version auth/hash_password/{password} cluster-name nodes nodes/{node} nodes/{node}/memory \
              understudy/cluster aliveness-test/{vhost} exchanges/{vhost}/{name} connections/{connection} users/{user} \
-             permissions/{vhost}/{user} topic-permissions/{vhost}/{user} policies/{vhost}/{name} \
+             permissions/{vhost}/{user} topic-permissions/{vhost}/{user} \
+             topic-permissions/{vhost}/{user}/{exchange} policies/{vhost}/{name} \
              operator-policies/{vhost}/{name} user-limits/{user} parameters/{component}/{vhost}/{name} \
              global-parameters/{name} feature-flags deprecated-features deprecated-features/used extensions"
         );

@@ -90,7 +90,7 @@ pub(crate) fn decode_payload(payload: String, encoding: Option<&str>) -> Result<
 /// Returns the encoded properties.
 pub(crate) fn properties_from_json(call: &Call, object: Map<String, Value>) -> Result<Bytes> {
     let has_headers = object.get("headers").is_some_and(|headers| !headers.is_null());
-    let mut fields = call.watch(object);
+    let mut fields = call.watch_nested(object);
     let mut properties = BasicProperties {
         headers: has_headers.then(|| to_table(&fields.table("headers")?)).transpose()?,
         delivery_mode: number(&mut fields, "delivery_mode")?,

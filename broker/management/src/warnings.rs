@@ -3,7 +3,7 @@
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use http::HeaderValue;
+use http::{HeaderValue, Method};
 use understudy_definitions::Entry;
 
 use crate::response::Response;
@@ -45,10 +45,13 @@ impl Warnings {
         Fields { entry, warnings: self.clone() }
     }
 
-    pub(crate) fn report(&self, user: &str, response: &mut Response) {
+    /// Monitoring tools repeat their reads, so those are not logged.
+    pub(crate) fn report(&self, user: &str, method: &Method, response: &mut Response) {
         let (kept, omitted) = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
         for warning in kept.into_iter().chain((omitted > 0).then(|| format!("{omitted} more warnings are omitted"))) {
-            tracing::warn!(?user, "management request: {warning}");
+            if !method.is_safe() {
+                tracing::warn!(?user, "management request: {warning}");
+            }
             if let Ok(value) = HeaderValue::try_from(warning) {
                 response.headers_mut().append(HEADER, value);
             }

@@ -10,6 +10,16 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 /// How long the last words may take to reach a client that does not read, and the client to hang up.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// How long a client has to close its socket first.
+const HANG_UP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Call it after `connection.close-ok`, before [`part`]. Some clients report an error or hang if the server closes the socket first.
+pub async fn await_hang_up<R: AsyncRead + Unpin>(reading: &mut R) {
+    let mut rest = vec![0; 256];
+    _ = tokio::time::timeout(HANG_UP_TIMEOUT, async { while matches!(reading.read(&mut rest).await, Ok(1..)) {} })
+        .await;
+}
+
 /// Says that nothing more comes, and reads on until the client has said so, too: to end while its octets still arrive resets
 /// the connection, and takes from it what it was told last.
 pub async fn part<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(reading: &mut R, writing: &mut W) {

@@ -181,6 +181,7 @@ enum Phase {
 pub struct ServerConnection {
     config: ServerConfig,
     phase: Phase,
+    is_closed_by_peer: bool,
     handshake_deadline: Duration,
     /// By channel number; grown to the highest number seen, which the negotiated `channel_max` bounds.
     channels: Vec<Channel>,
@@ -220,6 +221,7 @@ impl ServerConnection {
             frame_max: frame::FRAME_MIN_SIZE,
             config,
             phase: Phase::Header,
+            is_closed_by_peer: false,
             channels: Vec::new(),
             events: VecDeque::new(),
             ended: false,
@@ -288,6 +290,11 @@ impl ServerConnection {
     /// Whether the socket is to be dropped once [`Self::output`] is written out.
     pub fn is_closed(&self) -> bool {
         self.phase == Phase::Closed
+    }
+
+    /// Whether it has ended with a `close-ok` to the peer, who then closes the socket.
+    pub fn is_closed_by_peer(&self) -> bool {
+        self.is_closed_by_peer
     }
 
     pub fn is_open(&self) -> bool {

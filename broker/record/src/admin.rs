@@ -227,6 +227,9 @@ pub struct TopicPermission {
     pub read: String,
 }
 
+/// The stored value of a limit that was given as negative. It limits nothing in any release, and reads back as -1.
+pub const UNLIMITED: u64 = i64::MAX.cast_unsigned();
+
 /// `None`: no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct VhostLimits {

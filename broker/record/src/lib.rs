@@ -26,7 +26,7 @@ mod wire;
 
 pub use admin::{
     Admin, ApplyTo, HashAlgorithm, ParameterSpec, PasswordHash, Permission, PolicySpec, QueueType, TopicPermission,
-    UserLimits, UserSpec, VhostLimits, VhostSpec,
+    UNLIMITED, UserLimits, UserSpec, VhostLimits, VhostSpec,
 };
 pub use alarms::{Alarms, Shortage};
 pub use body::{Body, Rope};

@@ -34,7 +34,7 @@ use super::credentials::Proof;
 use super::gets::Gets;
 use super::large::Streaming;
 use super::read_buffer::ReadBuffer;
-use super::socket::{Untaken, Written, part, sleep_until, write_some};
+use super::socket::{Untaken, Written, await_hang_up, part, sleep_until, write_some};
 use super::traffic::Traffic;
 use super::worker_credit::WorkerCredit;
 use super::{Amqp, Peer, RELAY_LOST};
@@ -264,6 +264,9 @@ impl Connection {
             }
         }
         self.end().await;
+        if self.protocol.is_closed_by_peer() {
+            await_hang_up(&mut reading).await;
+        }
         part(&mut reading, &mut writing).await;
     }
 

@@ -88,6 +88,9 @@ pub(super) async fn serve(
     }
     drop(driver.sockets);
     let (mut reading, mut writing) = tokio::io::split(driver.client.into_stream());
+    if driver.proxy.client().is_closed_by_peer() {
+        understudy_net::socket::await_hang_up(&mut reading).await;
+    }
     part(&mut reading, &mut writing).await;
 }
 

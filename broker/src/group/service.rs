@@ -52,6 +52,15 @@ impl Catalog for CatalogService {
         Ok(Response::new(wire::AdministerReply { outcomes }))
     }
 
+    async fn check_policies(
+        &self,
+        request: Request<wire::SetChanges>,
+    ) -> Result<Response<wire::PolicyRefusals>, Status> {
+        let wire::SetChanges { to, user, changes, .. } = request.into_inner();
+        self.admit(to.as_ref()).await?;
+        Ok(Response::new(wire::PolicyRefusals { refusals: self.0.node.check_policies(&user, changes).await? }))
+    }
+
     async fn read_topology(&self, request: Request<wire::SetAddress>) -> Result<Response<wire::SetTopology>, Status> {
         let state = self.admit(Some(request.get_ref())).await?;
         Ok(Response::new(self.0.own_topology(state.is_some_and(|state| state.is_first())).await?))

@@ -67,6 +67,11 @@ impl Links {
         reports.into_iter().chain(self.fragments.reports()).collect()
     }
 
+    /// Not for the links between the fragments of a queue.
+    pub(crate) fn report(&self, id: &LinkId) -> Option<LinkReport> {
+        self.running().of(id).next().map(|entry| entry.report(id))
+    }
+
     /// Returns whether the link exists.
     pub(crate) fn restart(&self, id: &LinkId) -> bool {
         let stopped = self.running().of(id).inspect(|entry| entry.stop(false)).count();

@@ -142,6 +142,10 @@ impl Host for Process {
         self.links.reports()
     }
 
+    fn link(&self, id: &LinkId) -> Option<LinkReport> {
+        self.links.report(id)
+    }
+
     fn restart_link(&self, id: &LinkId) -> bool {
         self.links.restart(id)
     }

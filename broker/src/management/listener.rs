@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use http::request::Parts;
 use http::{Request, StatusCode, Uri};
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -16,16 +17,16 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use understudy_management::{ApiError, Client, MAX_BODY_BYTES, Response, console_file};
 use understudy_net::listen::canonical;
 use understudy_net::tls::Acceptor;
 
 use super::Management;
+use super::places::{Place, Places};
 use crate::amqp::ACCEPT_PAUSE;
 
-/// Per listener. Further clients wait to be accepted.
+/// Per listener. A further client displaces an idle connection, or waits if there is none.
 const MAX_CONNECTIONS: usize = 512;
 
 /// The request line and the headers.
@@ -43,8 +44,8 @@ const SMALL_BODY_BYTES: usize = 32 << 10;
 
 impl Management {
     pub(crate) async fn listen(self: Arc<Self>, listener: TcpListener, tls: Option<Acceptor>) {
-        let (places, tls) = (Arc::new(Semaphore::new(MAX_CONNECTIONS)), tls.map(Arc::new));
-        while let Ok(place) = places.clone().acquire_owned().await {
+        let (places, tls) = (Places::new(MAX_CONNECTIONS), tls.map(Arc::new));
+        loop {
             let (stream, address) = match listener.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) => {
@@ -54,29 +55,41 @@ impl Management {
                 }
             };
             _ = stream.set_nodelay(true);
-            let (management, tls) = (self.clone(), tls.clone());
-            tokio::spawn(async move {
+            let Some(place) = places.take().await else { return };
+            let (management, tls, own) = (self.clone(), tls.clone(), place.clone());
+            let serve = async move {
                 let client = Client { address: canonical(address), via: None, tls: tls.is_some() };
                 match tls {
-                    None => management.serve(stream, client).await,
+                    None => management.serve(stream, client, own).await,
                     Some(tls) => match tls.accept(stream).await {
-                        Ok((stream, _)) => management.serve(stream, client).await,
+                        Ok((stream, _)) => management.serve(stream, client, own).await,
                         Err(reason) => {
                             tracing::debug!(%client, "TLS handshake on the management port failed: {reason}")
                         }
                     },
                 }
-                drop(place);
+            };
+            tokio::spawn(async move {
+                tokio::select! {
+                    () = serve => {}
+                    () = place.displaced() => {}
+                }
             });
         }
     }
 
-    async fn serve(self: Arc<Self>, stream: impl AsyncRead + AsyncWrite + Unpin, client: Client) {
+    async fn serve(self: Arc<Self>, stream: impl AsyncRead + AsyncWrite + Unpin, client: Client, place: Arc<Place>) {
         let service = service_fn(move |request: Request<Incoming>| {
-            let (management, client) = (self.clone(), client.clone());
+            let (management, client, place) = (self.clone(), client.clone(), place.clone());
             let challenges = !request.headers().contains_key("x-requested-with");
-            let refuse = move |error: ApiError| error.into_challenge(challenges);
-            async move { Ok::<_, Infallible>(management.answer(client, request).await.unwrap_or_else(refuse)) }
+            async move {
+                let mut busy = None;
+                let answer = management.answer(client, request, || _ = busy.get_or_insert_with(|| place.busy())).await;
+                // The connection is busy until the body has been sent and is dropped.
+                let keep_busy = move |error| (&busy, error).1;
+                let response = answer.unwrap_or_else(|error| error.into_challenge(challenges));
+                Ok::<_, Infallible>(response.map(|body| body.map_err(keep_busy)))
+            }
         });
         let mut builder = http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(READ_TIMEOUT).max_buf_size(MAX_HEAD_BYTES);
@@ -87,7 +100,13 @@ impl Management {
         }
     }
 
-    async fn answer(&self, client: Client, request: Request<Incoming>) -> Result<Response, ApiError> {
+    /// Calls `begin` once the request no longer waits for a client that has not logged in.
+    async fn answer(
+        &self,
+        client: Client,
+        request: Request<Incoming>,
+        begin: impl FnOnce(),
+    ) -> Result<Response, ApiError> {
         if !request.uri().path().starts_with("/api/") {
             return request
                 .method()
@@ -97,20 +116,28 @@ impl Management {
                 .ok_or_else(ApiError::not_found);
         }
         let (head, body) = request.into_parts();
-        let body = self.read_body(&client, &head, body).await?;
+        let body = self.read_body(&client, &head, body, begin).await?;
         self.route(client, Request::from_parts(head, body)).await
     }
 
-    async fn read_body(&self, client: &Client, head: &Parts, body: Incoming) -> Result<Bytes, ApiError> {
+    async fn read_body(
+        &self,
+        client: &Client,
+        head: &Parts,
+        body: Incoming,
+        begin: impl FnOnce(),
+    ) -> Result<Bytes, ApiError> {
         let announced = body.size_hint().exact().and_then(|bytes| usize::try_from(bytes).ok());
         let (mut pieces, mut whole) = (Body::new(body).into_data_stream(), Vec::new());
-        if read_up_to(&mut pieces, &mut whole, SMALL_BODY_BYTES).await? {
+        let is_whole = read_up_to(&mut pieces, &mut whole, SMALL_BODY_BYTES).await?;
+        begin();
+        if is_whole {
             return Ok(whole.into());
         }
         let (user, bytes) = (self.identify(client, head).await?, announced.unwrap_or(usize::MAX).min(MAX_BODY_BYTES));
         let busy =
             |_| ApiError::unavailable("other large requests are in progress, and nothing was changed; try again later");
-        let reservation = timeout(READ_TIMEOUT, self.api.reserve_upload(&user, bytes)).await.map_err(busy)?;
+        let reservation = timeout(READ_TIMEOUT, self.api.reserve_upload(&user, bytes)).await.map_err(busy)??;
         whole.reserve_exact(bytes.saturating_sub(whole.len()));
         if read_up_to(&mut pieces, &mut whole, MAX_BODY_BYTES).await? {
             return Ok(reservation.attach(whole));

@@ -6,6 +6,7 @@
 mod forward;
 mod host;
 mod listener;
+mod places;
 mod queue_metrics;
 mod rabbitmq_metrics;
 mod service;

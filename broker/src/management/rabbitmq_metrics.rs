@@ -24,7 +24,7 @@ const OF_PROCESS: [Definition<NodeReport>; 9] = [
     ("erlang_uptime_seconds", "Uptime of the process", |it| it.uptime_ms / 1000),
 ];
 
-const OF_CLUSTER: [Definition<Totals>; 15] = [
+const OF_CLUSTER: [Definition<Totals>; 19] = [
     ("connections", "Open connections", |it| it.connections as u64),
     ("channels", "Open channels", |it| it.stats.channels as u64),
     ("queues", "Queues", |it| it.stats.queues as u64),
@@ -39,6 +39,14 @@ const OF_CLUSTER: [Definition<Totals>; 15] = [
     ("queues_created_total", "Queues created", |it| it.activity.queues_created),
     ("queues_deleted_total", "Queues deleted", |it| it.activity.queues_deleted),
     ("channel_messages_published_total", "Publishes", |it| it.traffic.published),
+    ("channel_consumers", "Consumers", |it| it.stats.consumers as u64),
+    ("channel_messages_redelivered_total", "Deliveries with the redelivered flag", |it| it.deliveries.redelivered),
+    ("channel_messages_unroutable_dropped_total", "Unroutable publishes that were dropped", |it| {
+        it.activity.unroutable_dropped
+    }),
+    ("channel_messages_unroutable_returned_total", "Unroutable publishes that were returned", |it| {
+        it.activity.unroutable_returned
+    }),
     ("channel_messages_acked_total", "Acknowledged deliveries", |it| it.traffic.acknowledged),
 ];
 
@@ -49,7 +57,9 @@ const OF_PROTOCOL: [Definition<Totals>; 16] = [
     ("global_messages_received_total", "Publishes", |it| it.traffic.published),
     ("global_messages_received_confirm_total", "Publishes in confirm mode", |it| it.activity.confirms_requested),
     ("global_messages_confirmed_total", "Confirmed publishes", |it| it.activity.confirmed),
-    ("global_messages_routed_total", "Publishes, once for each queue that took them", |it| it.activity.routed),
+    ("global_messages_routed_total", "Publishes and dead letters, once for each queue that took them", |it| {
+        it.activity.routed
+    }),
     ("global_messages_unroutable_dropped_total", "Unroutable publishes that were dropped", |it| {
         it.activity.unroutable_dropped
     }),

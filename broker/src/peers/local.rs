@@ -65,7 +65,7 @@ impl LocalNode {
         substitute: impl Fn(AdminCommand) -> AdminCommand,
     ) -> Result<Vec<wire::AdminOutcome>, Status> {
         administration::check_change_count(&changes)?;
-        let mut changes = vetting::check_costs(changes.into_iter().map(administration::command).collect()).await?;
+        let mut changes = vetting::check_costs(&caller.user, changes.into_iter().map(administration::command)).await;
         if changes.iter().flatten().any(vetting::concerns_vhost) {
             changes = self.inspect(move |core| vetting::apply_protection(core, changes)).await?;
         }
@@ -85,6 +85,21 @@ impl LocalNode {
         });
         let outcomes = task.await.map_err(|error| Status::internal(error.to_string()))??;
         Ok(administration::outcomes(checked, outcomes).outcomes)
+    }
+
+    /// For each change of a policy, why it would stall this cluster, or an empty text. Changes nothing.
+    pub(crate) async fn check_policies(
+        &self,
+        user: &str,
+        changes: Vec<wire::AdminChange>,
+    ) -> Result<Vec<String>, Status> {
+        administration::check_change_count(&changes)?;
+        let mut refusals = Vec::with_capacity(changes.len());
+        for change in vetting::check_costs(user, changes.into_iter().map(administration::command)).await {
+            let check = move |core: &Core| core.check_policy_change(&change.ok()?).err();
+            refusals.push(self.inspect(check).await?.unwrap_or_default());
+        }
+        Ok(refusals)
     }
 
     /// Carries out the broker's own commands and waits for their commit. Returns the refusals.

@@ -3,10 +3,11 @@
 //! The broker's own commands do not pass here. A group's catalog must reach every set whole, even with a pattern or a hash that an
 //! earlier release accepted and this one would refuse.
 
-use tokio::sync::Semaphore;
-use tonic::Status;
+use std::sync::LazyLock;
+
 use understudy_core::{AdminCommand, Core, DefinitionKind, DefinitionSelection};
 use understudy_definitions::PROTECTION_TAG;
+use understudy_management::Turns;
 use understudy_record::{ShortStr, UserSpec, VhostSpec};
 
 use crate::amqp::check_hash_cost;
@@ -15,21 +16,21 @@ use crate::amqp::check_hash_cost;
 pub(super) type Changes = Vec<Result<AdminCommand, String>>;
 
 /// Compiling a pattern can take tens of megabytes for a moment.
-static COMPILER: Semaphore = Semaphore::const_new(1);
+static COMPILER: LazyLock<Turns> = LazyLock::new(|| Turns::new(1));
 
 /// Refuses patterns and password hashes that exceed a limit, and translates the patterns into the stored syntax.
-pub(super) async fn check_costs(changes: Changes) -> Result<Changes, Status> {
+pub(super) async fn check_costs(user: &str, changes: impl Iterator<Item = Result<AdminCommand, String>>) -> Changes {
     use AdminCommand::{SetPermission, SetPolicy, SetTopicPermission};
-    let has_patterns = changes
-        .iter()
-        .flatten()
-        .any(|it| matches!(it, SetPermission { .. } | SetTopicPermission { .. } | SetPolicy { .. }));
-    let check = move || changes.into_iter().map(|change| change.and_then(check_cost)).collect();
-    if !has_patterns {
-        return Ok(check());
+    let mut checked = Vec::new();
+    for change in changes {
+        checked.push(match change {
+            Ok(command @ (SetPermission { .. } | SetTopicPermission { .. } | SetPolicy { .. })) => {
+                COMPILER.run(user, move || check_cost(command)).await.unwrap_or_else(|error| Err(error.to_string()))
+            }
+            change => change.and_then(check_cost),
+        });
     }
-    let turn = COMPILER.acquire().await;
-    tokio::task::spawn_blocking(move || (check(), turn).0).await.map_err(|error| Status::internal(error.to_string()))
+    checked
 }
 
 pub(super) fn concerns_vhost(change: &AdminCommand) -> bool {
@@ -48,7 +49,8 @@ pub(super) fn apply_protection(core: &Core, changes: Changes) -> Changes {
         )),
         AdminCommand::AddVhost(wanted) => Ok(match stored(&wanted.name) {
             Some(known) if is_protected(&wanted) && !is_protected(&known) => {
-                AdminCommand::DescribeVhost(protected(known))
+                let is_only_protection = wanted.description.is_empty() && wanted.tags.len() == 1;
+                AdminCommand::DescribeVhost(if is_only_protection { protected(known) } else { wanted })
             }
             Some(known) if known == protected(wanted.clone()) => AdminCommand::AddVhost(known),
             _ => AdminCommand::AddVhost(wanted),

@@ -1,6 +1,7 @@
 //! How connections end, at the primary and through a relay: `close-ok` follows the commit, and a closed socket is noticed.
 
 use std::net::SocketAddr;
+use std::time::{Duration, Instant};
 
 use understudy_protocol::{DeliveryTag, Method, basic, channel, connection};
 
@@ -62,6 +63,19 @@ fn close_ok_is_sent_only_if_earlier_acknowledgements_are_committed() {
     committed.iter_mut().for_each(|(raw, (close, _))| raw.send(&[&ack[..], close].concat()));
     cluster.brokers[frozen].thaw();
     committed.iter_mut().for_each(|(raw, (_, close_ok))| raw.await_octets(close_ok));
+}
+
+/// amqp091-go reports an error if the socket ends before its `Close` has returned, and Watermill then hangs.
+#[test]
+fn the_socket_stays_open_after_close_ok_for_the_client_to_close() {
+    let cluster = with_messages(2, 2);
+    for at in [cluster.primary(), cluster.backups()[0]] {
+        let mut raw = worker(cluster.brokers[at].amqp());
+        let sent = Instant::now();
+        raw.send(&method(0, connection::Close::default()));
+        assert!(contains(&raw.rest(), &method(0, connection::CloseOk {})));
+        assert!(sent.elapsed() >= Duration::from_secs(1));
+    }
 }
 
 #[test]

@@ -16,6 +16,7 @@ use crate::inspection::{
     Activity, ConnectionDescription, ConsumerDescription, DeliveryCounts, ExchangeDescription, ObjectCounts,
     QueueDescription, QueueFigures, SessionDescription, Traffic, UserAccess,
 };
+use crate::primary::session::admission;
 use crate::primary::session::origin::ConsumerId;
 use crate::queue::Queue;
 use crate::routing::exchange::Exchange;
@@ -44,12 +45,9 @@ impl Core {
     /// # Errors
     /// If the user lacks a permission that the command needs, whether or not its objects exist.
     pub fn check_command(&self, user: &ConnectionInfo, command: &Command) -> Result<(), AmqpError> {
-        let found = self.primary().zip(self.state().vhosts().named(&user.vhost));
-        let (primary, vhost) = found.ok_or_else(|| error::no_vhost(&user.vhost).of(MethodId::NONE))?;
-        primary
-            .admission()
-            .check_command(user, vhost.id, command, self.state())
-            .map_err(|failure| failure.of(MethodId::NONE))
+        let found = self.primary().and(self.state().vhosts().named(&user.vhost));
+        let vhost = found.ok_or_else(|| error::no_vhost(&user.vhost).of(MethodId::NONE))?;
+        admission::check_command(user, vhost.id, command, self.state()).map_err(|failure| failure.of(MethodId::NONE))
     }
 
     pub fn vhost_names(&self) -> Vec<ShortStr> {
@@ -77,6 +75,10 @@ impl Core {
         self.primary().map(|primary| primary.activity()).unwrap_or_default()
     }
 
+    pub fn consumer_count(&self) -> usize {
+        self.primary().map_or(0, |primary| primary.consumers().len())
+    }
+
     /// Visits every virtual host and channel.
     pub fn object_counts(&self) -> ObjectCounts {
         let (state, connections) = (self.state(), || self.primary().into_iter().flat_map(|it| it.sessions().iter()));
@@ -89,7 +91,6 @@ impl Core {
             bindings: sum(Vhost::binding_count),
             settings: accounts + sum(|vhost| 1 + vhost.policies.len()) + state.parameters().len(),
             clients: connections().count() + channels().count() + state.session_table().len(),
-            consumers: self.primary().map_or(0, |primary| primary.consumers().len()),
             publishers: channels().filter(|channel| channel.has_published).count(),
         }
     }

@@ -1,10 +1,15 @@
 //! Converts the patterns in commands and definitions between the form that administrators write and the form that is stored.
 
+use understudy_protocol::FieldValue;
 use understudy_record::{Permission, TopicPermission};
 
 use crate::admin_command::AdminCommand;
+use crate::arguments;
 use crate::bounds::MAX_TEXT_BYTES;
+use crate::core::Core;
 use crate::definitions::Definitions;
+use crate::policy::case_folding::check_case_folding;
+use crate::policy::keys::UPSTREAM_PATTERN;
 use crate::policy::name_pattern::invalid_policy_pattern;
 use crate::policy::pattern::check_new_pattern;
 use crate::policy::pcre::PatternKind;
@@ -34,10 +39,35 @@ impl AdminCommand {
                 .into_iter()
                 .try_for_each(|text| store(PatternKind::Topic, text, &invalid_permission_pattern)),
             Self::SetPolicy { policy, .. } => {
+                let definition = arguments::decode(&policy.definition).unwrap_or_default();
+                if let Some(text) = definition.get(UPSTREAM_PATTERN).and_then(FieldValue::as_str) {
+                    check_case_folding(text, true).map_err(|why| format!("{UPSTREAM_PATTERN}: {why}"))?;
+                }
                 store(PatternKind::Name, &mut policy.pattern, &|_, why| invalid_policy_pattern(why))
             }
             _ => Ok(()),
         }
+    }
+}
+
+impl Core {
+    /// For a set of a group, which takes every policy of its catalog. The command's patterns are in the stored syntax.
+    ///
+    /// # Errors
+    /// If matching this set's names for this change of a policy would stall its replicas.
+    pub fn check_policy_change(&self, command: &AdminCommand) -> Result<(), String> {
+        let (AdminCommand::SetPolicy { vhost, .. } | AdminCommand::ClearPolicy { vhost, .. }) = command else {
+            return Ok(());
+        };
+        let Some(vhost) = self.state().vhosts().named(vhost) else { return Ok(()) };
+        let change = match command {
+            AdminCommand::SetPolicy { operator, policy, .. } => {
+                Some(self.state().plan_policy(vhost.id, *operator, policy))
+            }
+            AdminCommand::ClearPolicy { operator, name, .. } => vhost.policies.plan_delete(*operator, name),
+            _ => None,
+        };
+        change.map_or(Ok(()), |change| self.state().check_matching(vhost, &change))
     }
 }
 

@@ -142,6 +142,12 @@ impl Core {
         Ok(self.last_index() > before)
     }
 
+    /// Does one slice of what [`Self::administer`] has left to do. Returns `false` once its commands have taken their whole effect.
+    /// [`Self::deliver`] does this too.
+    pub fn continue_administration(&mut self, out: &mut Outputs) -> bool {
+        self.on_primary(|primary| primary.continue_revocation(out))
+    }
+
     /// Publishes `membership` on `amq.failover` if it has changed, and keeps it for queues that are bound later.
     pub fn announce(&mut self, membership: Membership, out: &mut Outputs) {
         self.on_primary(|primary| primary.announce(membership, out));

@@ -19,10 +19,10 @@ pub(crate) const MESSAGE_TTL: &str = "message-ttl";
 pub(crate) const OVERFLOW: &str = "overflow";
 pub(crate) const LEADER_LOCATOR: &str = "queue-leader-locator";
 pub(crate) const PROXY_UPSTREAM: &str = "proxy-upstream";
+pub(crate) const UPSTREAM_PATTERN: &str = "federation-upstream-pattern";
 
 /// Keys that the broker's links act on. Earlier releases accepted any value for them.
-pub(crate) const FEDERATION: [&str; 3] =
-    ["federation-upstream", "federation-upstream-pattern", "federation-upstream-set"];
+pub(crate) const FEDERATION: [&str; 3] = ["federation-upstream", UPSTREAM_PATTERN, "federation-upstream-set"];
 
 /// Numeric keys, each with its minimum and its name in error messages.
 const NUMBERS: [(&str, i64, &str); 9] = [

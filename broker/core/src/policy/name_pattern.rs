@@ -1,39 +1,43 @@
 //! The pattern of a policy. A leading `^(?!…)` is split into two plain expressions, so it also works below cluster version 4.
 
-use std::sync::Arc;
+use std::cell::RefCell;
+use std::sync::{Arc, Weak};
 
+use hashbrown::HashMap;
 use understudy_record::ShortStr;
 
+use crate::bounds::MAX_ALL_POLICY_PATTERN_BYTES;
 use crate::policy::name_prefix::literal_prefix;
 use crate::policy::pattern::{Regex, pattern_error};
 use crate::work::Work;
 
-#[derive(Clone, Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct NamePattern {
     /// `None` matches nothing.
-    matches: Option<Arc<Regex>>,
+    matches: Option<Regex>,
     /// Names that match this expression are excluded.
-    except: Option<Arc<Regex>>,
+    except: Option<Regex>,
     /// Every match starts with this ASCII text.
     prefix: String,
 }
 
+/// Compiles a pattern once for all policies that have it.
+#[derive(Debug, Default)]
+pub(crate) struct PatternCompiler {
+    by_text: RefCell<HashMap<String, Weak<NamePattern>>>,
+    /// Keeps a pattern from the check of a change until the change is applied.
+    last: RefCell<Option<Arc<NamePattern>>>,
+}
+
 impl NamePattern {
     fn new(text: &str) -> Result<Self, String> {
-        let linear = |text: String| Regex::new(&text).ok().filter(Regex::is_linear).map(Arc::new);
+        let linear = |text: String| Regex::new(&text).ok().filter(Regex::is_linear);
         let split = without_lookahead(text).and_then(|(except, rest)| {
             let (matches, except) = (linear(format!("^{rest}"))?, linear(format!("^(?:{except})"))?);
             Some(Self { matches: Some(matches), except: Some(except), prefix: String::new() })
         });
-        let whole =
-            || Ok(Self { matches: Some(Arc::new(Regex::new(text)?)), except: None, prefix: literal_prefix(text) });
+        let whole = || Ok(Self { matches: Some(Regex::new(text)?), except: None, prefix: literal_prefix(text) });
         split.map_or_else(whole, Ok)
-    }
-
-    /// Compiles a pattern that was already accepted, possibly by another build. If this build rejects it, it matches
-    /// nothing.
-    pub(super) fn known(text: &str) -> Self {
-        Self::new(text).unwrap_or(Self { matches: None, except: None, prefix: String::new() })
     }
 
     /// A prefix of all names that it matches.
@@ -46,11 +50,11 @@ impl NamePattern {
     }
 
     pub(super) fn regexes(&self) -> impl Iterator<Item = &Regex> {
-        self.matches.iter().chain(&self.except).map(|regex| &**regex)
+        self.matches.iter().chain(&self.except)
     }
 
     pub(super) fn is_match(&self, name: &ShortStr, work: &Work) -> bool {
-        let is_match = |regex: &Arc<Regex>| regex.is_match(name.as_bytes(), work);
+        let is_match = |regex: &Regex| regex.is_match(name.as_bytes(), work);
         name.as_bytes().starts_with(self.prefix.as_bytes())
             && self.matches.as_ref().is_some_and(is_match)
             && !self.except.as_ref().is_some_and(is_match)
@@ -83,10 +87,50 @@ fn without_lookahead(text: &str) -> Option<(&str, &str)> {
     end.map(|end| (&inside[..end], &inside[end + 1..]))
 }
 
-/// Fails if the pattern is invalid, or needs a higher cluster version.
-pub(crate) fn check_policy_pattern(text: &str, cluster_version: u32) -> Result<(), String> {
-    let pattern = NamePattern::new(text).map_err(|why| invalid_policy_pattern(&why))?;
-    pattern.regexes().try_for_each(|regex| regex.check_version(cluster_version))
+impl PatternCompiler {
+    /// Fails if the pattern is invalid, needs a higher cluster version, or does not fit beside those of all other policies.
+    pub(crate) fn check(&self, text: &str, cluster_version: u32, work: &Work) -> Result<(), String> {
+        let pattern = self.compile(text, work).map_err(|why| invalid_policy_pattern(&why))?;
+        pattern.regexes().try_for_each(|regex| regex.check_version(cluster_version))?;
+        // The two references are `pattern` and `last`.
+        let is_unused = Arc::strong_count(&pattern) == 2;
+        if is_unused && self.memory_bytes() > MAX_ALL_POLICY_PATTERN_BYTES {
+            return Err(format!(
+                "the distinct policy patterns of all virtual hosts together may take more than {} MiB of memory; reuse, simplify \
+                 or remove some",
+                MAX_ALL_POLICY_PATTERN_BYTES >> 20
+            ));
+        }
+        Ok(())
+    }
+
+    /// For a pattern that was already accepted, possibly by another build. If this build rejects it, it matches nothing.
+    pub(crate) fn known(&self, text: &str, work: &Work) -> Arc<NamePattern> {
+        self.compile(text, work).unwrap_or_default()
+    }
+
+    fn compile(&self, text: &str, work: &Work) -> Result<Arc<NamePattern>, String> {
+        let mut by_text = self.by_text.borrow_mut();
+        let pattern = match by_text.get(text).and_then(Weak::upgrade) {
+            Some(pattern) => pattern,
+            None => {
+                let pattern = Arc::new(NamePattern::new(text)?);
+                work.add(pattern.regexes().map(Regex::compile_work).sum());
+                if by_text.len() == by_text.capacity() {
+                    by_text.retain(|_, it| it.strong_count() > 0);
+                }
+                by_text.insert(text.to_owned(), Arc::downgrade(&pattern));
+                pattern
+            }
+        };
+        self.last.replace(Some(pattern.clone()));
+        Ok(pattern)
+    }
+
+    fn memory_bytes(&self) -> usize {
+        let bytes = |pattern: Arc<NamePattern>| pattern.regexes().map(Regex::memory_bytes).sum::<usize>();
+        self.by_text.borrow().values().filter_map(Weak::upgrade).map(bytes).sum()
+    }
 }
 
 pub(crate) fn invalid_policy_pattern(why: &str) -> String {

@@ -12,7 +12,8 @@ use fancy_regex::{BytesMode, Expr};
 use understudy_record::ShortStr;
 
 use crate::bounds::{LOOK_AROUND_SINCE, MAX_MATCH_MICROSECONDS, MAX_TEXT_BYTES};
-use crate::policy::pattern_cost::{Cost, caseless_classes, delegates, expands_beyond};
+use crate::policy::case_folding::{check_case_folding, may_be_unicode};
+use crate::policy::pattern_cost::{Cost, STATE_CACHE_BYTES, delegates, expands_beyond};
 use crate::work::Work;
 
 /// The engines report neither their size nor their steps, so both are measured by raising a limit until it suffices.
@@ -30,9 +31,6 @@ const MAX_DELEGATED_BYTES: usize = 2 << 20;
 
 /// Nodes of a stored pattern after the expansion of its subroutine calls, each of which may take some KiB.
 const MAX_EXPANDED_NODES: usize = 5000;
-
-/// Classes of a new pattern that ignore case and may contain all of Unicode.
-const MAX_CASELESS_CLASSES: usize = 4;
 
 const NO_RECURSION: &str = "recursion and subroutine calls are not supported";
 
@@ -101,7 +99,10 @@ impl Regex {
             }
             Engine::Backtracking(engine) => engine.programs.iter().zip(STEP_LIMITS).find_map(|(program, steps)| {
                 count(steps);
-                let build = || build_backtracking(&engine.text, engine.mode, engine.size_limit, steps).ok();
+                let build = || {
+                    work.add(self.compile_work());
+                    build_backtracking(&engine.text, engine.mode, engine.size_limit, steps).ok()
+                };
                 program.get_or_init(build).as_ref()?.is_match(name).ok()
             }),
         }
@@ -120,18 +121,18 @@ impl Regex {
 
     fn compile(text: &str, is_new: bool) -> Result<Self, String> {
         let tree = Expr::parse_tree(text).map(|tree| tree.expr).map_err(|error| error.to_string());
-        let caseless = tree.as_ref().map_or_else(|_| text.matches('[').count(), caseless_classes);
-        if is_new && caseless > MAX_CASELESS_CLASSES && may_be_unicode(text) {
-            return Err(format!("more than {MAX_CASELESS_CLASSES} classes ignore case in a pattern that uses Unicode"));
+        if is_new {
+            check_case_folding(text, may_be_unicode(text))?;
         }
         let linear = build_linear(text, false).or_else(|error| match error {
             regex::Error::CompiledTooBig(_) => Err(error),
             _ => build_linear(text, true),
         });
         match linear {
-            Ok((regex, size)) => {
-                let cost = Cost::linear(tree.as_ref().ok(), text);
-                Self { engine: Engine::Linear(regex), cost, memory_bytes: MEMORY_PER_SIZE * size }.limited(is_new)
+            Ok((regex, size, unicode)) => {
+                let (cost, needs_cache) = Cost::linear(tree.as_ref().ok(), text, unicode);
+                let memory_bytes = MEMORY_PER_SIZE * size + if needs_cache { STATE_CACHE_BYTES } else { 0 };
+                Self { engine: Engine::Linear(regex), cost, memory_bytes }.limited(is_new)
             }
             // The linear engine has no error codes. It rejects look-around and back-references with this text.
             Err(error) if error.to_string().ends_with("not supported") => Self::backtracking(text, &tree?, is_new),
@@ -149,7 +150,8 @@ impl Regex {
             check_time(cost.nanoseconds(ShortStr::MAX_BYTES, STEP_LIMITS[STEP_LIMITS.len() - 1]))?;
         }
         let mut cause = "the pattern has too many classes and look-arounds".to_owned();
-        for mode in [BytesMode::Ascii, BytesMode::UnicodeBytes] {
+        let unicode = (!is_new || may_be_unicode(text)).then_some(BytesMode::UnicodeBytes);
+        for mode in [BytesMode::Ascii].into_iter().chain(unicode) {
             for size_limit in SIZE_LIMITS.into_iter().filter(|size| !is_new || size * parts <= MAX_DELEGATED_BYTES) {
                 match build_backtracking(text, mode, size_limit, STEP_LIMITS[0]) {
                     Ok(first) => {
@@ -207,12 +209,15 @@ pub(crate) fn pattern_error(error: &str) -> &str {
     error.rsplit_once("\nerror: ").map_or(error, |(_, cause)| cause)
 }
 
-/// Also returns the size limit that sufficed.
-fn build_linear(text: &str, unicode: bool) -> Result<(regex::bytes::Regex, usize), regex::Error> {
+/// Also returns the size limit that sufficed, and `unicode`.
+fn build_linear(text: &str, unicode: bool) -> Result<(regex::bytes::Regex, usize, bool), regex::Error> {
     let build = |size| {
-        let regex =
-            regex::bytes::RegexBuilder::new(text).unicode(unicode).size_limit(size).dfa_size_limit(2 * size).build();
-        regex.map(|regex| (regex, size))
+        let regex = regex::bytes::RegexBuilder::new(text)
+            .unicode(unicode)
+            .size_limit(size)
+            .dfa_size_limit(STATE_CACHE_BYTES.max(2 * size))
+            .build();
+        regex.map(|regex| (regex, size, unicode))
     };
     SIZE_LIMITS[1..].iter().fold(build(SIZE_LIMITS[0]), |built, size| match built {
         Err(regex::Error::CompiledTooBig(_)) => build(*size),
@@ -231,13 +236,6 @@ fn build_backtracking(
 
 fn has_calls(tree: &Expr) -> bool {
     tree.has_descendant_or_self(|it| matches!(it, Expr::SubroutineCall(_)))
-}
-
-fn may_be_unicode(text: &str) -> bool {
-    let sets_flag = |group: &str| group.chars().take_while(char::is_ascii_alphabetic).any(|flag| flag == 'u');
-    !text.is_ascii()
-        || [r"\x{", r"\u", r"\U"].iter().any(|it| text.contains(it))
-        || text.split("(?").skip(1).any(sets_flag)
 }
 
 fn check_time(nanoseconds: usize) -> Result<(), String> {
@@ -314,7 +312,11 @@ mod tests {
             (format!("(a|a)*{}x(?!y)", "(?=.*)".repeat(50)), "too long to match"),
             (r"(?:(?:(?=a)b?){9999}){9999}".to_owned(), "too long to match"),
             (r"(?=a)\w{999}".repeat(200), "too long to match"),
-            (format!("(?i){}", r"[\x{1}-\x{10FFFF}]".repeat(20)), "ignore case"),
+            (format!("(?i){}", r"[\x{1}-\x{10FFFF}]".repeat(2)), "ignores case"),
+            (format!("(?iu)[{}]", r"[\s\S]".repeat(670)), "ignores case"),
+            (format!("(?i)é[a{}]", r"~~\S".repeat(670)), "ignores case"),
+            (format!("(?x)( ?iu){}", r"[\s\S]".repeat(20)), "ignores case"),
+            (format!(r"(?i){}\pL", r"[\s\S]".repeat(20)), "ignores case"),
             ("a".repeat(5000), "longer than 4096 bytes"),
         ] {
             let error = check_new_pattern(&text).unwrap_err();
@@ -330,7 +332,16 @@ mod tests {
             regex.is_match(name.as_bytes(), &work);
             work.units()
         };
-        assert!(cost("orders.eu-west.tenant-000001.dlq") < 20);
         assert!(cost("orders.eu-west.tenant-000001.invoices") > 5000);
+        assert!(cost("orders.eu-west.tenant-000001.dlq") < 20);
+    }
+
+    #[test]
+    fn a_wide_pattern_is_expensive_only_if_its_states_overflow_the_cache() {
+        let nanoseconds = |text: &str| Regex::new(text).unwrap().worst_case_ns();
+        assert!(nanoseconds(r".*[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}") < 1000);
+        assert!(nanoseconds(r"^\w+\.\w+\.\w+\.\w+\.\w+\.(dlq|retry)$") < 1000);
+        assert!(nanoseconds("a[ab]{30}c") > 50_000);
+        assert!(nanoseconds(&r"\.?".repeat(1000)) > 1_000_000);
     }
 }

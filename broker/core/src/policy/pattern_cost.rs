@@ -3,17 +3,31 @@
 //! The estimates are nanoseconds on a slow core, but no clock is read, so they are the same everywhere. They decide only
 //! which new patterns and policies are refused, never what a pattern matches.
 
-use fancy_regex::{Assertion, Expr};
+use std::collections::BTreeSet;
+
+use fancy_regex::{Assertion, Expr, LookAround};
+use regex_automata::Input;
+use regex_automata::hybrid::dfa::DFA;
+use regex_automata::nfa::thompson;
+use regex_automata::util::syntax;
 
 /// One instruction of the backtracking engine, and starting a search in the linear engine.
 const STEP_NS: f64 = 12.0;
 const SEARCH_NS: f64 = 40.0;
 
-/// One byte in the linear engine, for each state of a pattern that is too wide for its cache of states.
+/// One byte in the linear engine if its state is cached, and otherwise for each part of the pattern.
 const BYTE_NS: f64 = 3.0;
+const UNCACHED_NS: f64 = 8.0;
 
-/// With more classes and wildcards than this in play at once, the linear engine may have to compute a new state for every byte.
-const NARROW_CLASSES: f64 = 12.0;
+/// With more classes and repetitions than this, the linear engine may have to compute a new state for every byte.
+const NARROW_PARTS: f64 = 8.0;
+
+/// A wider pattern is still cheap if all its states fit into this cache. That is tried for patterns of up to [`EXPLORED_PARTS`].
+pub(super) const STATE_CACHE_BYTES: usize = 64 << 10;
+const EXPLORED_PARTS: f64 = 128.0;
+
+/// A search that has to report capture groups uses a slower engine.
+const CAPTURE_FACTOR: f64 = 5.0;
 
 /// Estimates are made for names of up to these lengths.
 const LENGTHS: [usize; 5] = [16, 32, 64, 128, 255];
@@ -38,13 +52,18 @@ struct Estimator {
 }
 
 impl Cost {
-    /// Without a `tree`, every byte of the text counts as a class.
-    pub(super) fn linear(tree: Option<&Expr>, text: &str) -> Self {
-        Self(LENGTHS.map(|length| {
+    /// Without a `tree`, every byte of the text counts as a class. Also returns whether it needs [`STATE_CACHE_BYTES`].
+    pub(super) fn linear(tree: Option<&Expr>, text: &str, unicode: bool) -> (Self, bool) {
+        let is_uncertain = tree.is_none_or(|tree| unicode || is_wide(tree));
+        let fits = is_uncertain
+            && tree.is_some_and(|tree| count(tree, &Expr::is_leaf_node) <= EXPLORED_PARTS)
+            && states_fit(text, unicode).is_some();
+        let bounds = LENGTHS.map(|length| {
             let estimator = Estimator { length: length as f64, has_back_references: false };
-            let unparsed = BYTE_NS * (length * text.len()) as f64;
-            Bound { paths: 1.0, path_ns: tree.map_or(unparsed, |tree| estimator.search_ns(tree, is_anchored(tree))) }
-        }))
+            let search_ns = |tree| estimator.search_ns(tree, is_anchored(tree), is_uncertain && !fits);
+            Bound { paths: 1.0, path_ns: tree.map_or(UNCACHED_NS * (length * text.len()) as f64, search_ns) }
+        });
+        (Self(bounds), fits)
     }
 
     pub(super) fn backtracking(tree: &Expr) -> Self {
@@ -69,7 +88,8 @@ impl Estimator {
     /// may be discarded without being counted.
     fn bound(&self, expr: &Expr, is_last: bool, is_atomic: bool) -> Bound {
         if is_last && self.is_plain(expr) {
-            return Bound { paths: 1.0, path_ns: self.search_ns(expr, true) };
+            let factor = if has_group(expr) { CAPTURE_FACTOR } else { 1.0 };
+            return Bound { paths: 1.0, path_ns: factor * self.search_ns(expr, true, is_wide(expr)) };
         }
         let step = Bound { paths: 1.0, path_ns: STEP_NS };
         match expr {
@@ -91,6 +111,12 @@ impl Estimator {
                 let paths = (most - least + 1.0).max(1.0) * child.paths.powf(most);
                 Bound { paths, path_ns: uncounted.max(1.0) * child.path_ns.max(STEP_NS) }
             }
+            // The engine may try every start.
+            Expr::LookAround(child, LookAround::LookBehind | LookAround::LookBehindNeg) if has_repetition(child) => {
+                let Bound { paths, path_ns } = self.bound(child, true, true);
+                let starts = if self.is_plain(child) && !has_group(child) { 1.0 } else { self.length };
+                step.then(Bound { paths, path_ns: path_ns * starts })
+            }
             Expr::LookAround(child, _) | Expr::AtomicGroup(child) => step.then(self.bound(child, true, true)),
             Expr::Backref { .. } => Bound { paths: 1.0, path_ns: STEP_NS + self.length / 4.0 },
             _ => expr.children_iter().map(|it| self.bound(it, false, true)).fold(step, Bound::then),
@@ -108,16 +134,15 @@ impl Estimator {
         })
     }
 
-    fn search_ns(&self, expr: &Expr, is_anchored: bool) -> f64 {
-        let (classes, bytes) = (count(expr, &is_class), count(expr, &Expr::is_leaf_node));
+    fn search_ns(&self, expr: &Expr, is_anchored: bool, is_uncached: bool) -> f64 {
+        let bytes = count(expr, &Expr::is_leaf_node);
         let loops = |it: &Expr| matches!(it, Expr::Repeat { hi: usize::MAX, .. });
         let has_loop = expr.has_descendant_or_self(loops);
-        let varies = |it: &Expr| matches!(it, Expr::Repeat { lo, hi, .. } if lo != hi);
-        if is_anchored && !expr.has_descendant_or_self(varies) {
+        if is_anchored && !has_repetition(expr) {
             return SEARCH_NS + BYTE_NS * bytes;
         }
         let read = if is_anchored && !has_loop { bytes.min(self.length) } else { self.length };
-        SEARCH_NS + BYTE_NS * read * if classes > NARROW_CLASSES { bytes } else { 1.0 }
+        SEARCH_NS + read * if is_uncached { UNCACHED_NS * bytes } else { BYTE_NS }
     }
 }
 
@@ -133,12 +158,6 @@ impl Bound {
 pub(super) fn delegates(tree: &Expr) -> usize {
     let own = is_class(tree) || matches!(tree, Expr::LookAround(..) | Expr::AtomicGroup(_));
     usize::from(own) + tree.children_iter().map(delegates).sum::<usize>()
-}
-
-/// Classes that ignore case. Folding a wide Unicode range takes milliseconds.
-pub(super) fn caseless_classes(tree: &Expr) -> usize {
-    usize::from(matches!(tree, Expr::Delegate { casei: true, .. }))
-        + tree.children_iter().map(caseless_classes).sum::<usize>()
 }
 
 /// Whether the pattern has more than `limit` nodes once its subroutine calls are expanded.
@@ -161,6 +180,43 @@ pub(super) fn expands_beyond(tree: &Expr, limit: usize) -> bool {
         }
     }
     true
+}
+
+/// Computes every state of the linear engine. `None` if they overflow its cache.
+fn states_fit(text: &str, unicode: bool) -> Option<()> {
+    let engine = DFA::builder()
+        .configure(DFA::config().cache_capacity(STATE_CACHE_BYTES))
+        .syntax(syntax::Config::new().unicode(unicode).utf8(false))
+        .thompson(thompson::Config::new().utf8(false).nfa_size_limit(Some(STATE_CACHE_BYTES)))
+        .build(text)
+        .ok()?;
+    let mut cache = engine.create_cache();
+    let mut pending = vec![engine.start_state_forward(&mut cache, &Input::new("")).ok()?];
+    let mut seen = BTreeSet::new();
+    while let Some(state) = pending.pop() {
+        for byte in engine.byte_classes().representatives(..).filter_map(|unit| unit.as_u8()) {
+            let next = engine.next_state(&mut cache, state, byte).ok().filter(|_| cache.clear_count() == 0)?;
+            pending.extend((!next.is_match() && !next.is_dead() && seen.insert(next)).then_some(next));
+        }
+    }
+    Some(())
+}
+
+fn is_wide(expr: &Expr) -> bool {
+    count(expr, &|it| is_class(it) || is_repetition(it)) > NARROW_PARTS
+}
+
+/// Of a varying number of times.
+fn is_repetition(expr: &Expr) -> bool {
+    matches!(expr, Expr::Repeat { lo, hi, .. } if lo != hi)
+}
+
+fn has_repetition(expr: &Expr) -> bool {
+    expr.has_descendant_or_self(is_repetition)
+}
+
+fn has_group(expr: &Expr) -> bool {
+    expr.has_descendant_or_self(|it| matches!(it, Expr::Group(_)))
 }
 
 fn is_class(expr: &Expr) -> bool {

@@ -54,7 +54,9 @@ impl PatternKind {
     }
 
     fn translate_with_comment(self, written: &str) -> String {
-        match (Translator { rest: written, kind: self, out: String::new(), backtracks: false }).run() {
+        match (Translator { rest: written, kind: self, out: String::new(), backtracks: false, extended: Vec::new() })
+            .run()
+        {
             Some(stored) if stored != written => format!("{stored}{WRITTEN_AS}{}", URL_SAFE_NO_PAD.encode(written)),
             _ => written.to_owned(),
         }
@@ -66,12 +68,20 @@ pub(crate) fn commented_text(stored: &str) -> Option<String> {
     String::from_utf8(URL_SAFE_NO_PAD.decode(stored.rsplit_once(WRITTEN_AS)?.1).ok()?).ok()
 }
 
+/// The stored pattern without the comment that holds its written text.
+pub(super) fn without_comment(stored: &str) -> &str {
+    let is_base64 = |text: &str| text.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it));
+    stored.rsplit_once(WRITTEN_AS).filter(|(_, comment)| is_base64(comment)).map_or(stored, |(pattern, _)| pattern)
+}
+
 struct Translator<'a> {
     rest: &'a str,
     kind: PatternKind,
     out: String,
     /// The pattern has syntax that the linear engine would refuse or misread.
     backtracks: bool,
+    /// For each open group, whether the flag `x` is set. A setting outside all groups comes first.
+    extended: Vec<bool>,
 }
 
 /// A member of a bracketed class.
@@ -86,13 +96,14 @@ enum Member {
 impl<'a> Translator<'a> {
     /// `None` if the pattern ends inside an escape, a comment or a class.
     fn run(mut self) -> Option<String> {
-        let mut is_extended = false;
         while let Some(character) = self.next() {
             let piece = match character {
-                '\\' if self.skip("Q") => regex::escape(self.until(r"\E")),
+                '\\' if self.skip("Q") => self.until(r"\E").chars().map(|it| self.literal(it)).collect(),
                 '\\' => self.escape(false)?.into_text(),
+                '[' if self.skip("[:<:]]") => r"\b{start}".to_owned(),
+                '[' if self.skip("[:>:]]") => r"\b{end}".to_owned(),
                 '[' => self.class()?,
-                '#' if is_extended => {
+                '#' if self.is_extended() => {
                     let comment = self.take(self.rest.find('\n').unwrap_or(self.rest.len()));
                     format!("#{comment}")
                 }
@@ -100,10 +111,10 @@ impl<'a> Translator<'a> {
                     self.rest = self.rest.split_once(')')?.1;
                     continue;
                 }
-                '(' if self.skip("?") => {
-                    is_extended |= self.rest.chars().take_while(char::is_ascii_alphabetic).any(|flag| flag == 'x');
-                    self.backtracks |= self.rest.starts_with('>') || self.rest.starts_with("P=");
-                    "(?".to_owned()
+                '(' => self.group(),
+                ')' => {
+                    self.extended.pop();
+                    ")".to_owned()
                 }
                 '{' => self.brace(),
                 '*' | '+' | '?' => {
@@ -118,6 +129,42 @@ impl<'a> Translator<'a> {
             self.out.insert_str(usize::from(self.out.starts_with('^')), EMPTY_LOOK_AHEAD);
         }
         Some(self.out)
+    }
+
+    /// After `(`.
+    fn group(&mut self) -> String {
+        let is_extended = self.is_extended();
+        if !self.skip("?") {
+            self.extended.push(is_extended);
+            return "(".to_owned();
+        }
+        self.backtracks |= self.rest.starts_with('>') || self.rest.starts_with("P=");
+        let flags = self.take(self.rest.bytes().take_while(|it| it.is_ascii_alphabetic() || *it == b'-').count());
+        let (set, cleared) = flags.split_once('-').unwrap_or((flags, ""));
+        let is_extended = (is_extended || set.contains('x')) && !cleared.contains('x');
+        if self.skip(")") {
+            self.extended.pop();
+            self.extended.push(is_extended);
+            return format!("(?{flags})");
+        }
+        self.extended.push(is_extended);
+        if self.skip("'") { format!("(?<{}>", self.until("'")) } else { format!("(?{flags}") }
+    }
+
+    fn is_extended(&self) -> bool {
+        self.extended.last() == Some(&true)
+    }
+
+    fn literal(&self, character: char) -> String {
+        match character.is_whitespace() && character.is_ascii() && self.is_extended() {
+            true => format!(r"\x{:02X}", u32::from(character)),
+            false => regex::escape(&character.to_string()),
+        }
+    }
+
+    /// The number of octal digits that follow, up to `limit`.
+    fn octal_digits(&self, limit: usize) -> usize {
+        self.rest.bytes().take(limit).take_while(|it| (b'0'..=b'7').contains(it)).count()
     }
 
     /// In PCRE, a brace that begins no repetition stands for itself.
@@ -146,10 +193,19 @@ impl<'a> Translator<'a> {
             'b' if in_class => byte(8),
             'e' => byte(0x1B),
             'c' => byte(u32::from(self.next().filter(char::is_ascii)?.to_ascii_uppercase()) ^ 0x40),
-            '0' => {
-                let digits = self.take(self.rest.bytes().take(2).take_while(|it| (b'0'..=b'7').contains(it)).count());
-                byte(u32::from_str_radix(digits, 8).unwrap_or(0))
+            // Outside a class, a shorter number is a back-reference.
+            '0'..='3' if character == '0' || in_class || self.octal_digits(2) == 2 => self.octal(character, 2),
+            '4'..='7' if in_class => self.octal(character, 1),
+            'g' if self.rest.trim_start_matches(['{', '-']).starts_with(|it: char| it.is_ascii_digit()) => {
+                self.backtracks = true;
+                let length = self.rest.bytes().take_while(|it| it.is_ascii_digit() || *it == b'-').count();
+                let group = if self.skip("{") { self.until("}") } else { self.take(length) };
+                set(&format!(r"\k<{group}>"))
             }
+            'v' if in_class => set(r"\n\x0B\f\r"),
+            'v' => set(r"[\n\x0B\f\r]"),
+            'V' => set(r"[^\n\x0B\f\r]"),
+            'R' if !in_class => set(r"(?:\r\n|[\n\x0B\f\r])"),
             'E' => set(""),
             'h' if in_class => set(r"\x20\t"),
             'h' => set(r"[\x20\t]"),
@@ -169,6 +225,12 @@ impl<'a> Translator<'a> {
                 Member::Character(format!(r"\{character}{}", self.take(argument)))
             }
         })
+    }
+
+    /// After the first digit of an octal escape, which at most `more` digits follow.
+    fn octal(&mut self, first: char, more: usize) -> Member {
+        let digits = format!("{first}{}", self.take(self.octal_digits(more)));
+        Member::Character(format!(r"\x{:02X}", u32::from_str_radix(&digits, 8).unwrap_or(0)))
     }
 
     /// After `[`. PCRE has no nested classes and no set operations, and a dash that forms no range stands for itself.
@@ -205,14 +267,16 @@ impl<'a> Translator<'a> {
             match self.next()? {
                 ']' if !members.is_empty() => return Some(members),
                 '\\' if self.skip("Q") => {
-                    members
-                        .extend(self.until(r"\E").chars().map(|it| Member::Character(regex::escape(&it.to_string()))));
+                    members.extend(self.until(r"\E").chars().map(|it| Member::Character(self.literal(it))));
                 }
                 '\\' => members.push(self.escape(true)?),
                 '-' => members.push(Member::Dash),
                 '[' => members.push(Member::Character(r"\[".to_owned())),
                 doubled @ ('&' | '~') if self.rest.starts_with(doubled) => {
                     members.push(Member::Character(format!(r"\x{:02X}", u32::from(doubled))));
+                }
+                character if self.is_extended() && (character == '#' || character.is_whitespace()) => {
+                    members.push(Member::Character(self.literal(character)));
                 }
                 character => members.push(Member::Character(character.into())),
             }
@@ -287,6 +351,13 @@ mod tests {
             (r"^(?P<x>.)(?P=x)$", "aa", "ab"),
             (r"^(?!amq\.)[\w-.]+$", "a-b", "amq.gen"),
             (r"^caf\é|x", "café", "cafe"),
+            (r"(?x)^\Qa b\E [ #]$", "a b#", "ab#"),
+            (r"^(?x:a )#\<b", "a#<b", "a#b"),
+            (r"(?x)^a (?-x)#\<", "a#<", "a#b"),
+            (r"[[:<:]]b[[:>:]]", "a.b", "ab"),
+            (r"^a\v\V\R$", "a\x0cb\r\n", "a\x0c\n\n"),
+            (r"^\141[\40]$", "a ", "a0"),
+            (r"^(?'n'.)(.)\g1\g{-1}$", "abab", "abba"),
         ] {
             let stored = PatternKind::Name.to_stored(written);
             assert!(matches(&stored, matching) && !matches(&stored, other), "{written} as {stored}");
@@ -326,7 +397,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn storing_what_is_shown_changes_nothing(text in r"[\\\[\](){}<>&?#+^:,xwQEcé1-]{0,12}") {
+        fn storing_what_is_shown_changes_nothing(text in r"[\\\[\](){}<>&?#+^:,xwQEcgé1' -]{0,12}") {
             for kind in [PatternKind::Name, PatternKind::Topic] {
                 prop_assert_eq!(&kind.to_stored(&kind.to_written(&text)), &text);
                 prop_assert_eq!(&kind.to_written(&kind.to_stored(&text)), &text);

@@ -23,7 +23,7 @@ use crate::bounds::{MAX_MATCH_MICROSECONDS, MAX_POLICY_PATTERN_BYTES};
 use crate::command::RESERVED_PREFIX;
 use crate::inspection::AppliedPolicies;
 use crate::policy::keys::{self, LEADER_LOCATOR, replicate_key};
-use crate::policy::name_pattern::NamePattern;
+use crate::policy::name_pattern::{NamePattern, PatternCompiler};
 use crate::policy::pattern::Regex;
 use crate::work::Work;
 
@@ -83,7 +83,7 @@ pub(crate) struct Policies {
 #[derive(Debug)]
 struct Policy {
     spec: PolicySpec,
-    pattern: NamePattern,
+    pattern: Arc<NamePattern>,
     definition: FieldTable,
 }
 
@@ -134,6 +134,10 @@ impl Policy {
 }
 
 impl PolicyChange {
+    pub(crate) fn is_removal(&self) -> bool {
+        self.after.is_none()
+    }
+
     /// A prefix of all names that it may affect.
     pub(crate) fn common_prefix(&self) -> &str {
         let prefixes = self.before.iter().chain(&self.after).map(|policy| policy.pattern.prefix());
@@ -157,13 +161,15 @@ impl Policies {
     }
 
     /// The change that adds a policy, replacing any of the same name and kind.
-    pub(crate) fn plan_put(&self, operator: bool, spec: &PolicySpec, work: &Work) -> PolicyChange {
+    pub(crate) fn plan_put(
+        &self,
+        operator: bool,
+        spec: &PolicySpec,
+        compiler: &PatternCompiler,
+        work: &Work,
+    ) -> PolicyChange {
         let before = self.named(operator, &spec.name);
-        let pattern = match before.as_ref().filter(|it| it.spec.pattern == spec.pattern) {
-            Some(same) => same.pattern.clone(),
-            None => NamePattern::known(&spec.pattern),
-        };
-        work.add(pattern.regexes().map(Regex::compile_work).sum());
+        let pattern = compiler.known(&spec.pattern, work);
         let (name, definition) = (spec.name.detached(), Bytes::copy_from_slice(&spec.definition));
         let spec = PolicySpec { name, pattern: spec.pattern.clone(), definition, ..*spec };
         let definition = arguments::decode(&spec.definition).unwrap_or_default().detached();
@@ -363,7 +369,7 @@ mod tests {
                 let (name, apply_to) = (ShortStr::from_static(NAMES[name]), KINDS[kind]);
                 let put = |pattern: &&str| {
                     let (name, pattern) = (name.clone(), (*pattern).to_owned());
-                    policies.plan_put(operator, &PolicySpec { name, pattern, apply_to, priority, definition: Bytes::new() }, &work)
+                    policies.plan_put(operator, &PolicySpec { name, pattern, apply_to, priority, definition: Bytes::new() }, &PatternCompiler::default(), &work)
                 };
                 let Some(change) = PATTERNS.get(pattern).map(put).or_else(|| policies.plan_delete(operator, &name)) else { continue };
                 let reselect = |policies: &Policies| {

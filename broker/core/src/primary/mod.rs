@@ -130,10 +130,6 @@ impl Primary {
         &self.sessions
     }
 
-    pub(crate) fn admission(&self) -> &Admission {
-        &self.admission
-    }
-
     pub(crate) fn links(&self) -> &Links {
         &self.links
     }

@@ -1,6 +1,6 @@
 //! Applies a change of policies to the queues and exchanges of a virtual host, and estimates beforehand what that costs.
 
-use understudy_record::{Index, QueueId, ShortStr, VhostId};
+use understudy_record::{Index, PolicySpec, QueueId, ShortStr, VhostId};
 
 use crate::bounds::{MATCH_MICROSECONDS_PER_NAME, MAX_POLICY_CHANGE_MICROSECONDS};
 use crate::policy::selection::{Applied, PolicyChange, Settings, Target};
@@ -21,8 +21,17 @@ impl State {
         self.vhost(vhost).policies.proxy_upstream(target, name, &self.work)
     }
 
-    /// Whether matching the existing names for this change would stall the replicas. Stops as soon as that is known.
-    pub(crate) fn is_too_expensive(&self, vhost: &Vhost, change: &PolicyChange) -> bool {
+    /// Fails if the pattern is invalid, needs a higher cluster version, or does not fit in memory.
+    pub(crate) fn check_policy_pattern(&self, text: &str, cluster_version: u32) -> Result<(), String> {
+        self.compiler.check(text, cluster_version, &self.work)
+    }
+
+    pub(crate) fn plan_policy(&self, vhost: VhostId, operator: bool, policy: &PolicySpec) -> PolicyChange {
+        self.vhost(vhost).policies.plan_put(operator, policy, &self.compiler, &self.work)
+    }
+
+    /// Fails if matching the existing names for this change would stall the replicas. Stops as soon as that is known.
+    pub(crate) fn check_matching(&self, vhost: &Vhost, change: &PolicyChange) -> Result<(), String> {
         let exchanges = vhost.exchanges.values().map(|it| (it.policies(), (Target::Exchange, &it.spec.name)));
         let queues = vhost.sorted_names.starting_with(change.common_prefix()).filter_map(|(_, id)| self.queue(*id));
         let objects = exchanges.chain(queues.map(|it| (&it.policies, (it.rules.target(), &it.spec.name))));
@@ -32,7 +41,18 @@ impl State {
             work.units() > MAX_POLICY_CHANGE_MICROSECONDS + count * MATCH_MICROSECONDS_PER_NAME
         });
         self.work.add(work.units());
-        is_too_expensive
+        if !is_too_expensive {
+            return Ok(());
+        }
+        let remedy = match change.is_removal() {
+            true => "first remove the expensive policies that rank below this one",
+            false => "start the pattern with ^ and literal text, and avoid nested repetitions",
+        };
+        Err(format!(
+            "matching the names in virtual host '{}' for this change would delay all clients by more than {} ms; {remedy}",
+            vhost.name(),
+            MAX_POLICY_CHANGE_MICROSECONDS / 1000
+        ))
     }
 
     /// Policies affect replicated state, so their rules change at the same record on all replicas.

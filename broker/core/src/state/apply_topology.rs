@@ -156,7 +156,7 @@ impl State {
             }
             Admin::PolicyPut { vhost, operator, policy } => {
                 self.vhost_mut(index, *vhost)?;
-                self.change_policy(*vhost, &self.vhost(*vhost).policies.plan_put(*operator, policy, &self.work));
+                self.change_policy(*vhost, &self.plan_policy(*vhost, *operator, policy));
             }
             Admin::PolicyDelete { vhost, operator, name } => {
                 let change = self.vhost_mut(index, *vhost)?.policies.plan_delete(*operator, name);

@@ -33,6 +33,8 @@ use understudy_record::{
 };
 
 use crate::collections::slots::Slots;
+use crate::policy::name_pattern::PatternCompiler;
+use crate::policy::pattern_cache::PatternCache;
 use crate::queue::Queue;
 use crate::queue::entry::Entry;
 use crate::queue::evict::Evictable;
@@ -58,6 +60,8 @@ pub(crate) struct State {
     /// The queues whose rules the last policy change affected, each with whether `expires` changed.
     changed_rules: Vec<(QueueId, bool)>,
     work: Work,
+    compiler: PatternCompiler,
+    permission_patterns: PatternCache,
     accounts: Accounts,
     last_index: Index,
     /// The last record that changed exchanges, queues or bindings.
@@ -324,6 +328,10 @@ impl State {
 
     pub(crate) fn take_divergence(&mut self) -> Option<Difference> {
         self.divergence.take()
+    }
+
+    pub(crate) fn permission_patterns(&self) -> &PatternCache {
+        &self.permission_patterns
     }
 
     pub(crate) fn take_work(&mut self) -> usize {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use expect_test::expect;
-use understudy_core::{AdminCommand, Command, Limit, LimitOf};
+use understudy_core::{Account, AdminCommand, Command, ConnectionId, ConnectionInfo, Limit, LimitOf, Outputs};
 use understudy_protocol::{BasicProperties, FieldTable, FieldValue};
 use understudy_record::{HashAlgorithm, PasswordHash};
 
@@ -316,4 +316,31 @@ fn what_makes_no_sense_is_refused_and_what_is_so_already_is_not_written() {
         as it was
         refused: there is no user 'bob'
     "#]]);
+}
+
+#[test]
+fn consumers_are_checked_in_slices_when_their_permission_changes() {
+    let mut story = story();
+    story.administer([add_user("anna"), permit("anna", "/", [".*"; 3])]).enter(1, "anna", "/");
+    for number in 0..10 {
+        let name = format!("orders.eu-west.tenant-{number:06}.invoices");
+        story.say(1, 1, [declare(&name, ""), consume(&name, &name, "")]);
+    }
+    let mut out = Outputs::default();
+    story.core.set_cluster_version(4);
+    story.core.administer(permit("anna", "/", ["", "", r"^([\w-]+\.?)+(?<=\.dlq)$"]), &mut out).unwrap();
+    assert_eq!(story.core.consumer_count(), 9);
+    while story.core.continue_administration(&mut out) {}
+    assert_eq!(story.core.consumer_count(), 0);
+}
+
+#[test]
+fn a_login_compiles_no_pattern() {
+    let mut story = of_anna();
+    story.administer((0..2000).map(|it| permit_topics("anna", "shop", &format!("x{it}"), [&format!("^{it}$"), ""])));
+    story.core.take_work();
+    let user =
+        ConnectionInfo { user: "anna".into(), account: Account::Recorded, vhost: short("shop"), ..Default::default() };
+    story.core.connection_opened(ConnectionId(2), user).unwrap();
+    assert!(story.core.take_work() < 10);
 }

@@ -28,7 +28,7 @@ pub fn check(component: &str, value: &Value) -> Result<Vec<String>, String> {
     match component {
         SHOVEL => Shovel::parse(value, "", ShortStr::EMPTY).map(|(_, warnings)| warnings),
         UPSTREAM => Upstream::parse(value).map(|(_, warnings)| warnings),
-        UPSTREAM_SET => UpstreamSet::parse(value).map(|_| Vec::new()),
+        UPSTREAM_SET => UpstreamSet::parse(value).map(|set| set.warnings()),
         _ => Err(format!("component '{component}' is not supported; use one of {}", COMPONENTS.join(", "))),
     }
 }
@@ -88,6 +88,9 @@ impl Fields {
             Value::Array(values) if !values.is_empty() => values,
             value => vec![value],
         };
+        if values.iter().filter_map(Value::as_str).any(uri::has_ignored_parameters) {
+            self.warnings.push(format!("field '{field}' has query parameters that have no effect"));
+        }
         let parse = |value: &Value| Uri::parse(value.as_str().ok_or("it must be a string or a list of strings")?);
         values.iter().map(parse).collect::<Result<_, _>>().map_err(|why| format!("field '{field}': {why}"))
     }

@@ -44,8 +44,10 @@ impl Upstream {
         fields.ack_mode()?;
         let mut queue_arguments = FieldTable::new();
         for (field, argument) in [("expires", "x-expires"), ("message-ttl", "x-message-ttl")] {
-            if let Some(millis) = fields.number::<i64>(field)?.filter(|millis| *millis > 0) {
-                queue_arguments = queue_arguments.with(argument, millis);
+            match fields.number::<i64>(field)? {
+                Some(0) => fields.warnings.push(format!("field '{field}' has no effect: 0 means no limit")),
+                Some(millis) => queue_arguments = queue_arguments.with(argument, millis),
+                None => {}
             }
         }
         if fields.choice("queue-type", &["classic", "quorum"])? == "quorum" {
@@ -118,10 +120,18 @@ impl UpstreamSet {
             let Some(Value::String(name)) = fields.remove("upstream") else {
                 return Err("each member of a set must be an object with the field 'upstream'".to_owned());
             };
-            let mut whole = fields.clone();
-            whole.entry("uri").or_insert(json!("amqp://"));
-            Upstream::parse(&whole.into()).map(|_| (name, fields))
+            Self::check_member(fields.clone()).map(|_| (name, fields))
         };
         value.as_array().ok_or("the value must be a list")?.iter().map(member).collect::<Result<_, _>>().map(Self)
+    }
+
+    pub(super) fn warnings(self) -> Vec<String> {
+        self.0.into_iter().flat_map(|(_, fields)| Self::check_member(fields).unwrap_or_default()).collect()
+    }
+
+    /// Returns the warnings.
+    fn check_member(mut fields: Map<String, Value>) -> Result<Vec<String>, String> {
+        fields.entry("uri").or_insert(json!("amqp://"));
+        Upstream::parse(&fields.into()).map(|(_, warnings)| warnings)
     }
 }

@@ -70,6 +70,16 @@ pub(super) fn redacted(text: &str) -> String {
     }
 }
 
+/// A URI without a host ignores its whole query.
+pub(super) fn has_ignored_parameters(text: &str) -> bool {
+    let Some((parts, (_, query))) = Parts::of(text).and_then(|it| it.rest.split_once('?').map(|split| (it, split)))
+    else {
+        return false;
+    };
+    let is_ignored = |pair: &str| IGNORED.contains(&pair.split('=').next().unwrap_or_default());
+    query.split('&').any(|pair| !pair.is_empty() && parts.address.is_empty() || is_ignored(pair))
+}
+
 pub(super) fn is_redacted(text: &str) -> bool {
     Parts::of(text).is_some_and(|parts| parts.password == Some(REDACTED))
 }

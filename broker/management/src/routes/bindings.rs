@@ -30,12 +30,14 @@ pub(super) async fn list(call: Call) -> Result<Response> {
 }
 
 pub(super) async fn from_exchange(call: Call) -> Result<Response> {
+    super::exchanges::warn_if_missing(&call, "name").await?;
     let (source, mut bindings) = (call.exchange("name")?, all(&call).await?);
     bindings.retain(|binding| binding.source == source);
     list::respond(&call, bindings).await
 }
 
 pub(super) async fn to_exchange(call: Call) -> Result<Response> {
+    super::exchanges::warn_if_missing(&call, "name").await?;
     list::respond(&call, to_destination(&call, false).await?).await
 }
 
@@ -45,6 +47,12 @@ pub(super) async fn of_queue(call: Call) -> Result<Response> {
 }
 
 pub(super) async fn between(call: Call) -> Result<Response> {
+    super::exchanges::warn_if_missing(&call, "source").await?;
+    if !is_to_queue(&call)? {
+        super::exchanges::warn_if_missing(&call, "name").await?;
+    } else if queues::find(&call).await?.is_none() {
+        call.warn(&format!("there is no queue '{}'", call.name("name")?));
+    }
     list::respond(&call, matching(&call).await?).await
 }
 

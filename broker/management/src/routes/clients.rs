@@ -125,8 +125,9 @@ pub(super) async fn consumer_details(call: &Call, consumers: Vec<ConsumerDescrip
 }
 
 pub(super) fn connection_details(entry: &Registered) -> Value {
-    let peer = entry.connection().peer;
-    json!({"name": entry.name(), "peer_host": peer.map(|peer| peer.ip()), "peer_port": peer.map(|peer| peer.port())})
+    // A link's connection has no peer, and rabbitmqadmin cannot read `null` here.
+    let (host, port) = entry.connection().peer.map(|peer| (peer.ip().to_string(), peer.port())).unwrap_or_default();
+    json!({"name": entry.name(), "peer_host": host, "peer_port": port})
 }
 
 /// The connections that the user may see, narrowed by the connection, user or virtual host in the path.

@@ -5,6 +5,8 @@ use std::io;
 use std::mem::take;
 
 use axum::body::Body;
+use http::HeaderValue;
+use http::header::CONTENT_DISPOSITION;
 use serde_json::{Map, Value, json};
 use understudy_definitions::{Entry, Plan, Reading, Report, plan_unhashed};
 use understudy_proto::Definitions;
@@ -33,21 +35,22 @@ const OF_VHOST: [&str; 2] = ["parameters", "policies"];
 /// Exchanges, queues and bindings are encoded while they are sent.
 pub(super) async fn export(call: Call) -> Result<Response> {
     let (mut all, vhost) = (call.api().host().definitions(true).await?, call.optional_text("vhost")?);
+    vhost.iter().for_each(|vhost| retain_vhost(&mut all, vhost));
     let none = Definitions::default;
     let exchanges = take(&mut all.exchanges).into_iter().map(move |it| Definitions { exchanges: vec![it], ..none() });
     let queues = take(&mut all.queues).into_iter().map(move |it| Definitions { queues: vec![it], ..none() });
     let bindings = take(&mut all.bindings).into_iter().map(move |it| Definitions { bindings: vec![it], ..none() });
-    let topology = (encode_section("exchanges", exchanges, vhost.clone()))
-        .chain(encode_section("queues", queues, vhost.clone()))
-        .chain(encode_section("bindings", bindings, vhost.clone()));
+    let topology = (encode_section("exchanges", exchanges, vhost.is_some()))
+        .chain(encode_section("queues", queues, vhost.is_some()))
+        .chain(encode_section("bindings", bindings, vhost.is_some()));
     let version = call.api().settings().compatible_version;
     let encode_settings = move || {
         let mut file = understudy_definitions::export(all);
         file.as_object_mut()
             .into_iter()
             .for_each(|it| it.retain(|name, _| !["exchanges", "queues", "bindings"].contains(&&**name)));
-        if let Some(vhost) = vhost {
-            file = of_vhost(file, &vhost);
+        if vhost.is_some() {
+            file = of_vhost(file);
         }
         (file["rabbit_version"], file["rabbitmq_version"]) = (version.into(), version.into());
         let mut text = file.to_string();
@@ -55,7 +58,13 @@ pub(super) async fn export(call: Call) -> Result<Response> {
         text
     };
     let pieces = [call.compute(encode_settings).await?].into_iter().chain(topology).chain(["}".to_owned()]);
-    Ok(response::json_body(Body::from_stream(futures::stream::iter(pieces.map(io::Result::Ok)))))
+    let mut response = response::json_body(Body::from_stream(futures::stream::iter(pieces.map(io::Result::Ok))));
+    if let Some(name) = call.query("download") {
+        let name = name.replace(|it: char| !it.is_ascii_alphanumeric() && !"-_.".contains(it), "_");
+        let disposition = HeaderValue::try_from(format!("attachment; filename={name}"));
+        response.headers_mut().extend(disposition.ok().map(|value| (CONTENT_DISPOSITION, value)));
+    }
+    Ok(response)
 }
 
 /// Like RabbitMQ, it keeps an existing object that differs from the file. The warnings list those, and what has no effect.
@@ -150,29 +159,42 @@ async fn carry_out(call: &Call, plan: Plan) -> Result<Report> {
 fn encode_section(
     name: &'static str,
     entries: impl Iterator<Item = Definitions>,
-    vhost: Option<String>,
+    is_of_vhost: bool,
 ) -> impl Iterator<Item = String> {
-    let kept = entries.filter_map(move |definitions| {
+    let kept = entries.map(move |definitions| {
         let mut entry = understudy_definitions::export(definitions)[name][0].take();
-        vhost.as_ref().is_none_or(|vhost| take_if_in(&mut entry, vhost)).then_some(entry)
+        if is_of_vhost {
+            remove_vhost(&mut entry);
+        }
+        entry
     });
     let encoded = kept.enumerate().map(|(at, entry)| format!("{}{entry}", if at == 0 { "" } else { "," }));
     [format!(",\"{name}\":[")].into_iter().chain(encoded).chain(["]".to_owned()])
 }
 
-fn of_vhost(mut file: Value, vhost: &str) -> Value {
+fn retain_vhost(all: &mut Definitions, vhost: &str) {
+    (all.users, all.permissions, all.topic_permissions) = Default::default();
+    all.vhosts.retain(|it| it.name == vhost);
+    all.policies.retain(|it| it.vhost == vhost);
+    all.parameters.retain(|it| it.vhost == vhost);
+    all.exchanges.retain(|it| it.vhost == vhost);
+    all.queues.retain(|it| it.vhost == vhost);
+    all.bindings.retain(|it| it.vhost == vhost);
+}
+
+/// The file has only this virtual host.
+fn of_vhost(mut file: Value) -> Value {
     let mut entries = |section| if let Value::Array(entries) = file[section].take() { entries } else { Vec::new() };
-    let metadata = entries("vhosts").into_iter().find(|entry| entry["name"] == vhost);
+    let metadata = entries("vhosts").pop();
     let mut own = json!({"metadata": metadata.unwrap_or_default()["metadata"]});
     for section in OF_VHOST {
         let mut entries = entries(section);
-        entries.retain_mut(|entry| take_if_in(entry, vhost));
+        entries.iter_mut().for_each(remove_vhost);
         own[section] = entries.into();
     }
     own
 }
 
-/// Removes the entry's virtual host, and returns whether it was this one.
-fn take_if_in(entry: &mut Value, vhost: &str) -> bool {
-    entry.as_object_mut().and_then(|entry| entry.remove("vhost")).is_some_and(|of| of == vhost)
+fn remove_vhost(entry: &mut Value) {
+    entry.as_object_mut().into_iter().for_each(|entry| _ = entry.remove("vhost"));
 }

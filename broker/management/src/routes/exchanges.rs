@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use serde_json::{Value, json};
-use understudy_core::{AppliedPolicies, Command, Core, ExchangeDescription};
+use understudy_core::{AdminCommand, AppliedPolicies, Command, Core, ExchangeDescription};
 use understudy_definitions::from_arguments;
 use understudy_record::{ExchangeKind, ShortStr};
 
@@ -34,27 +34,48 @@ pub(super) async fn get(call: Call) -> Result<Response> {
 
 pub(super) async fn put(call: Call) -> Result<Response> {
     let mut fields = call.fields()?;
+    let (name, existed) = (call.exchange("name")?, find(&call).await?.is_some());
+    if fields.flag_or("passive", false)? {
+        return if existed { Ok(response::no_content()) } else { Err(ApiError::not_found()) };
+    }
+    let (kind, arguments) = (short("type", &fields.text_or("type", "direct")?)?, arguments(&mut fields)?);
+    let [durable, auto_delete, internal] = ["durable", "auto_delete", "internal"].map(|it| fields.flag_or(it, false));
+    let (durable, auto_delete, internal) = (durable?, auto_delete?, internal?);
+    if let Some(kind) = ExchangeKind::from_name(kind.as_bytes()) {
+        let (vhost, name, arguments) = (call.name("vhost")?, name.clone(), arguments.clone());
+        let defined = AdminCommand::DeclareExchange { vhost, name, kind, durable, auto_delete, internal, arguments };
+        defined.warning().iter().for_each(|warning| call.warn(warning));
+    }
     let declare = Command::ExchangeDeclare {
-        name: call.exchange("name")?,
-        kind: short("type", &fields.text_or("type", "direct")?)?,
+        name,
+        kind,
         passive: false,
-        durable: fields.flag_or("durable", false)?,
-        auto_delete: fields.flag_or("auto_delete", false)?,
-        internal: fields.flag_or("internal", false)?,
+        durable,
+        auto_delete,
+        internal,
         no_wait: false,
-        arguments: arguments(&mut fields)?,
+        arguments,
     };
-    let existed = find(&call).await?.is_some();
     sets::declare(&call, declare).await?;
     Ok(response::put(existed))
 }
 
 pub(super) async fn delete(call: Call) -> Result<Response> {
     find(&call).await?.ok_or_else(ApiError::not_found)?;
-    let delete =
-        Command::ExchangeDelete { name: call.exchange("name")?, if_unused: call.flag("if-unused"), no_wait: false };
+    let if_unused = call.condition(&mut *call.fields()?, "if-unused")?;
+    let delete = Command::ExchangeDelete { name: call.exchange("name")?, if_unused, no_wait: false };
     call.connect().await?.call(delete).await?;
     Ok(response::no_content())
+}
+
+/// RabbitMQ lists no bindings for a missing exchange instead of failing, and tools rely on that.
+pub(super) async fn warn_if_missing(call: &Call, placeholder: &str) -> Result<()> {
+    let (vhost, name) = (call.name("vhost")?, call.exchange(placeholder)?);
+    let warning = format!("there is no exchange '{name}'");
+    if call.primary().inspect(move |core| describe(core, (vhost, name)).is_none()).await? {
+        call.warn(&warning);
+    }
+    Ok(())
 }
 
 async fn find(call: &Call) -> Result<Option<Exchange>> {

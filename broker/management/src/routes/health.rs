@@ -26,7 +26,7 @@ pub(super) async fn local_alarms(call: Call) -> Result<Response> {
 }
 
 pub(super) async fn certificate(call: Call) -> Result<Response> {
-    let days = match call.text("unit")?.as_str() {
+    let days = match call.text("unit")?.to_ascii_lowercase().as_str() {
         "days" => 1,
         "weeks" => 7,
         "months" => 30,
@@ -51,11 +51,12 @@ pub(super) async fn port(call: Call) -> Result<Response> {
 }
 
 pub(super) async fn protocols(call: Call) -> Result<Response> {
-    let wanted = call.text("protocols")?;
+    let wanted = call.text("protocols")?.to_ascii_lowercase();
     let active: Vec<_> = local(&call).await?.1.listeners.into_iter().map(|listener| listener.protocol).collect();
     let is_missing = |name: &&str| {
         let usual = match *name {
-            "amqp091" | "amqp0-9-1" => "amqp",
+            "amqp091" | "amqp0-9-1" | "amqp0.9.1" | "amqp0_9_1" => "amqp",
+            "management" | "http_api" | "management_ui" => "http",
             "amqps" | "amqp091/ssl" => "amqp/ssl",
             name => name,
         };
@@ -70,6 +71,11 @@ pub(super) async fn protocols(call: Call) -> Result<Response> {
 pub(super) async fn serving(call: Call) -> Result<Response> {
     let is_serving = matches!(call.primary().status().role, RoleStatus::Primary { isolated: false, .. });
     Ok(verdict((!is_serving).then(|| "the primary is not serving clients".to_owned())))
+}
+
+pub(super) async fn cluster_size(call: Call) -> Result<Response> {
+    let missing = cluster::reports(&call).await.into_iter().find(|(_, report)| report.is_none());
+    Ok(verdict(missing.map(|(name, _)| format!("{name} does not answer the primary"))))
 }
 
 /// Whether a publish would be confirmed. Nothing is published.
@@ -99,8 +105,10 @@ pub(super) async fn connection_limit(call: Call) -> Result<Response> {
 
 /// The broker that the path names, or else the one that the client is connected to.
 async fn local(call: &Call) -> Result<(String, NodeReport)> {
-    let name = call.optional_text("node")?.unwrap_or_else(|| call.entry_node());
-    let report = cluster::reports(call).await.remove(&name).ok_or_else(ApiError::not_found)?;
+    let (name, report) = match call.optional_text("node")? {
+        Some(_) => super::nodes::find(call).await?,
+        None => cluster::reports(call).await.remove_entry(&call.entry_node()).ok_or_else(ApiError::not_found)?,
+    };
     let report = report.ok_or_else(|| ApiError::unavailable(format!("{name} does not answer the primary")))?;
     Ok((name, report))
 }

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use understudy_core::{AdminCommand, Limit, LimitOf};
+use understudy_record::UNLIMITED;
 
 use super::stored::{self, Section};
 use crate::call::Call;
@@ -35,14 +36,14 @@ pub(super) async fn of_users(call: Call) -> Result<Response> {
     list::respond(&call, limits.collect()).await
 }
 
-/// A negative value removes the limit.
+/// A negative value means no limit.
 pub(super) async fn put(call: Call) -> Result<Response> {
     let value = call
         .fields()?
         .optional_value("value")
         .and_then(|value| value.as_i64().or_else(|| value.as_str()?.parse().ok()));
     let value = value.ok_or_else(|| ApiError::bad_request("field 'value' must be an integer"))?;
-    set(&call, u64::try_from(value).ok()).await
+    set(&call, Some(u64::try_from(value).unwrap_or(UNLIMITED))).await
 }
 
 pub(super) async fn delete(call: Call) -> Result<Response> {

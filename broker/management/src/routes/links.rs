@@ -113,12 +113,14 @@ fn matching(call: &Call) -> Vec<LinkReport> {
 
 /// The link that the path names: a shovel by its name, or any link by its ID.
 fn find(call: &Call) -> Result<LinkReport> {
-    let (name, id) = (call.optional("name"), call.optional_text("id")?);
-    let is_named = |link: &LinkId| link.kind == LinkKind::Shovel && Some(&link.name) == name.as_ref();
-    matching(call)
-        .into_iter()
-        .find(|link| is_named(&link.id) || Some(short_id(&link.id)) == id)
-        .ok_or_else(ApiError::not_found)
+    let found = match (call.optional("name"), call.optional_text("id")?) {
+        (Some(name), _) => {
+            let id = LinkId { vhost: call.name("vhost")?, kind: LinkKind::Shovel, name, upstream: None };
+            call.api().host().link(&id).filter(|_| call.user().sees(id.vhost.as_bytes()))
+        }
+        (None, id) => matching(call).into_iter().find(|link| Some(short_id(&link.id)) == id),
+    };
+    found.ok_or_else(ApiError::not_found)
 }
 
 /// It may differ between releases.

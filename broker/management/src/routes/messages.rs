@@ -53,7 +53,11 @@ pub(super) async fn get(call: Call) -> Result<Response> {
     let count: usize = count.ok_or_else(|| format!("field 'count' is required, and may be at most {MAX_COUNT}"))?;
     // Before RabbitMQ 3.7, the field was `requeue`.
     let older = fields.optional_flag("requeue")?.map(|requeue| format!("ack_requeue_{requeue}"));
-    let settle = settlement(&fields.optional_text("ackmode")?.or(older).unwrap_or_default())?;
+    let mode = fields.optional_text("ackmode")?;
+    if mode.is_some() && older.is_some() && mode != older {
+        call.warn("field 'requeue' has no effect: 'ackmode' takes precedence");
+    }
+    let settle = settlement(&mode.or(older).unwrap_or_default())?;
     let as_base64 = match fields.text_or("encoding", "auto")?.as_str() {
         "auto" => false,
         "base64" => true,
@@ -62,6 +66,9 @@ pub(super) async fn get(call: Call) -> Result<Response> {
     let truncate = number(&mut fields, "truncate")?.unwrap_or(usize::MAX);
     let (queue, reader) = (call.name("name")?, call.primary().reader());
     let mut connection = call.connect().await?;
+    if count == 0 {
+        super::queues::find(&call).await?.ok_or_else(ApiError::not_found)?;
+    }
     let (mut messages, mut bytes) = (Vec::new(), 0);
     while messages.len() < count && bytes < MAX_PAYLOAD_BYTES {
         let answer = connection.call(Command::BasicGet { queue: queue.clone(), no_ack: false }).await?;

@@ -82,6 +82,10 @@ fn table() -> Vec<Route> {
         GET "health/checks/node-is-quorum-critical" Viewer health::quorum_critical;
         GET "health/checks/below-node-connection-limit" Viewer health::connection_limit;
         GET "health/checks/ready-to-serve-clients" Viewer health::connection_limit;
+        GET "health/checks/reached-target-cluster-size" Viewer health::cluster_size;
+        GET "health/checks/metadata-store/initialized" Viewer health::serving;
+        GET "health/checks/metadata-store/initialized/with-data" Viewer health::serving;
+        GET "health/checks/quorum-queues-without-elected-leaders/{*queues}" Viewer health::serving;
         GET "healthchecks/node" Viewer health::local_alarms;
         GET "healthchecks/node/{node}" Viewer health::local_alarms;
         GET "aliveness-test/{vhost}" Viewer health::confirming;
@@ -154,6 +158,8 @@ fn table() -> Vec<Route> {
         GET "topic-permissions/{vhost}/{user}" Administrator permissions::get_topics;
         PUT "topic-permissions/{vhost}/{user}" Administrator permissions::put_topic;
         DELETE "topic-permissions/{vhost}/{user}" Administrator permissions::delete_topics;
+        GET "topic-permissions/{vhost}/{user}/{exchange}" Administrator permissions::get_topic;
+        PUT "topic-permissions/{vhost}/{user}/{exchange}" Administrator permissions::put_topic;
         DELETE "topic-permissions/{vhost}/{user}/{exchange}" Administrator permissions::delete_topics;
 
         GET "policies" Viewer policies::list::<false>;
@@ -232,7 +238,8 @@ impl Routes {
     pub(crate) fn find(&self, method: &Method, path: &str) -> Result<(&Route, Parameters)> {
         // An empty segment names the default exchange.
         let path = path.trim_end_matches('/').replace("//", "/amq.default/");
-        let found = self.0.at(&path).map_err(|_| ApiError::not_found())?;
+        let path = if path == "/api/all-configuration" { "/api/definitions" } else { &path };
+        let found = self.0.at(path).map_err(|_| ApiError::not_found())?;
         let method = if method == Method::HEAD { &Method::GET } else { method };
         let Some(route) = found.value.iter().find(|route| route.method == method) else {
             let allowed: Vec<_> = found.value.iter().map(|route| route.method.as_str()).collect();

@@ -54,7 +54,7 @@ pub(super) async fn memory(call: Call) -> Result<Response> {
 }
 
 /// Tools make up a node's name as `rabbit@HOST`, where the host is a replica's or the one that they connect to.
-async fn find(call: &Call) -> Result<(String, Option<NodeReport>)> {
+pub(super) async fn find(call: &Call) -> Result<(String, Option<NodeReport>)> {
     let (given, mut reports) = (call.text("node")?, reports(call).await);
     let label = |host: &str| host.split('.').next().unwrap_or_default().to_owned();
     let host = given.split_once('@').map(|(_, host)| host);

@@ -19,6 +19,9 @@ const LIMITS: [&str; 2] = ["max-connections", "max-queues"];
 const CLUSTER_NAME: &str = "cluster_name";
 
 pub(super) async fn list(call: Call) -> Result<Response> {
+    if let Some(component) = call.optional_text("component")?.filter(|component| !is_supported(component)) {
+        call.warn(&format!("there is no component '{component}'"));
+    }
     list::respond(&call, stored::matching(&call, Section::Parameters).await?).await
 }
 
@@ -40,7 +43,7 @@ pub(super) async fn get(call: Call) -> Result<Response> {
 
 pub(super) async fn put(call: Call) -> Result<Response> {
     let component = call.text("component")?;
-    if ![VHOST_LIMITS, OPERATOR_POLICY].iter().chain(&COMPONENTS).any(|known| *known == component) {
+    if !is_supported(&component) {
         return Err(format!("Validation failed: component '{component}' is not supported").into());
     }
     let mut entry = definitions::entry(&call, &["component", "vhost", "name"], &["value"])?;
@@ -51,8 +54,11 @@ pub(super) async fn put(call: Call) -> Result<Response> {
                 "Validation failed: the limits of a virtual host are max-connections and max-queues",
             ));
         }
+        if call.text("name")? != "limits" {
+            call.warn("the limits of a virtual host are stored under the name 'limits'");
+        }
         // The value replaces the stored one.
-        LIMITS.into_iter().for_each(|name| _ = limits.entry(name).or_insert((-1).into()));
+        LIMITS.into_iter().for_each(|name| _ = limits.entry(name).or_insert(Value::Null));
         entry.insert("value".to_owned(), limits.into());
     }
     let existed = find(&call, Section::Parameters).await?.is_some();
@@ -66,13 +72,16 @@ pub(super) async fn delete(call: Call) -> Result<Response> {
     if let Some(component) = COMPONENTS.into_iter().find(|known| parameter["component"] == *known) {
         return remove(&call, component).await;
     }
+    if parameter["component"] != VHOST_LIMITS {
+        return super::policies::clear(&call, true).await;
+    }
     let lift = |limit| AdminCommand::SetLimit { of: LimitOf::Vhost(vhost.clone()), limit, value: None };
-    let commands = match parameter["component"] == VHOST_LIMITS {
-        true => [Limit::MaxConnections, Limit::MaxQueues].map(lift).into(),
-        false => vec![AdminCommand::ClearPolicy { vhost, operator: true, name: call.name("name")? }],
-    };
-    call.primary().administer(commands).await?;
+    call.primary().administer([Limit::MaxConnections, Limit::MaxQueues].map(lift).into()).await?;
     Ok(response::no_content())
+}
+
+fn is_supported(component: &str) -> bool {
+    [VHOST_LIMITS, OPERATOR_POLICY].iter().chain(&COMPONENTS).any(|known| *known == component)
 }
 
 /// Removes the shovel, upstream or upstream set that the path names.

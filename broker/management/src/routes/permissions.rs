@@ -31,6 +31,10 @@ pub(super) async fn get_topics(call: Call) -> Result<Response> {
     list::respond(&call, existing(&call, Section::TopicPermissions).await?).await
 }
 
+pub(super) async fn get_topic(call: Call) -> Result<Response> {
+    Ok(list::respond_with_one(&call, existing(&call, Section::TopicPermissions).await?.swap_remove(0)))
+}
+
 pub(super) async fn put(call: Call) -> Result<Response> {
     let entry = definitions::entry(&call, &["vhost", "user"], &PATTERNS)?;
     let existed = !stored::matching(&call, Section::Permissions).await?.is_empty();
@@ -43,7 +47,8 @@ pub(super) async fn put(call: Call) -> Result<Response> {
 }
 
 pub(super) async fn put_topic(call: Call) -> Result<Response> {
-    let entry = definitions::entry(&call, &["vhost", "user"], &["exchange", "write", "read"])?;
+    let mut entry = definitions::entry(&call, &["vhost", "user"], &["exchange", "write", "read"])?;
+    entry.extend(call.optional_text("exchange")?.map(|exchange| ("exchange".to_owned(), exchange.into())));
     let known = stored::matching(&call, Section::TopicPermissions).await?;
     let existed = known.iter().any(|known| known.get("exchange") == entry.get("exchange"));
     definitions::apply(&call, Section::TopicPermissions, entry).await?;

@@ -1,7 +1,8 @@
 //! Policies and, with `OPERATOR`, operator policies.
 
 use serde_json::{Value, json};
-use understudy_core::AdminCommand;
+use understudy_proto::PolicyDefinition;
+use understudy_proto::admin_change::Change;
 
 use super::definitions;
 use super::stored::{self, Section};
@@ -33,8 +34,18 @@ pub(super) async fn put<const OPERATOR: bool>(call: Call) -> Result<Response> {
 
 pub(super) async fn delete<const OPERATOR: bool>(call: Call) -> Result<Response> {
     matching(&call, OPERATOR).await?.pop().ok_or_else(ApiError::not_found)?;
-    let clear = AdminCommand::ClearPolicy { vhost: call.name("vhost")?, operator: OPERATOR, name: call.name("name")? };
-    call.primary().administer(vec![clear]).await?;
+    clear(&call, OPERATOR).await
+}
+
+pub(super) async fn clear(call: &Call, operator: bool) -> Result<Response> {
+    let (vhost, name) = (call.text("vhost")?, call.text("name")?);
+    call.administer(vec![Change::ClearPolicy(PolicyDefinition {
+        vhost,
+        operator,
+        name,
+        ..PolicyDefinition::default()
+    })])
+    .await?;
     Ok(response::no_content())
 }
 

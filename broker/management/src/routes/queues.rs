@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use understudy_core::{AppliedPolicies, Command, Core, QueueDescription, QueueFigures};
+use understudy_core::{AdminCommand, AppliedPolicies, Command, Core, QueueDescription, QueueFigures};
 use understudy_definitions::{from_arguments, from_table};
 use understudy_record::{QueueId, Replicate, ShortStr};
 
@@ -73,22 +73,31 @@ pub(super) async fn get(call: Call) -> Result<Response> {
 
 pub(super) async fn put(call: Call) -> Result<Response> {
     let mut fields = call.fields()?;
+    let (name, existed) = (call.name("name")?, find(&call).await?.is_some());
+    if fields.flag_or("passive", false)? {
+        return if existed { Ok(response::no_content()) } else { Err(ApiError::not_found()) };
+    }
+    let (durable, auto_delete) = (fields.flag_or("durable", false)?, fields.flag_or("auto_delete", false)?);
+    let (vhost, arguments) = (call.name("vhost")?, arguments(&mut fields)?);
+    let defined =
+        AdminCommand::DeclareQueue { vhost, name: name.clone(), durable, auto_delete, arguments: arguments.clone() };
+    defined.warning().iter().for_each(|warning| call.warn(warning));
     let declare = Command::QueueDeclare {
-        name: call.name("name")?,
+        name,
         passive: false,
-        durable: fields.flag_or("durable", false)?,
+        durable,
         exclusive: false,
-        auto_delete: fields.flag_or("auto_delete", false)?,
+        auto_delete,
         no_wait: false,
-        arguments: arguments(&mut fields)?,
+        arguments,
     };
-    let existed = find(&call).await?.is_some();
     sets::declare(&call, declare).await?;
     Ok(response::put(existed))
 }
 
 pub(super) async fn delete(call: Call) -> Result<Response> {
-    let (if_unused, if_empty) = (call.flag("if-unused"), call.flag("if-empty"));
+    let mut fields = call.fields()?;
+    let (if_unused, if_empty) = (call.condition(&mut fields, "if-unused")?, call.condition(&mut fields, "if-empty")?);
     if (if_unused || if_empty) && sets::is_spread(&call).await? {
         return Err(ApiError::bad_request(
             "if-empty and if-unused cannot be checked in all fragments at once; stop the queue's clients, check its \

@@ -44,11 +44,11 @@ pub(super) async fn get(call: Call) -> Result<Response> {
 
 /// As in RabbitMQ, a user who is given no password has none afterwards, and omitted limits stay.
 pub(super) async fn put(call: Call) -> Result<Response> {
-    let (existed, name) = (stored::user(&call).await?.is_some(), call.text("user")?);
+    let (existed, name) = (unprotected(stored::user(&call).await?)?.is_some(), call.text("user")?);
     if call.api().host().is_file_user(&name) {
         return Err(format!("user '{name}' is defined in the users file; change it there").into());
     }
-    let fields = ["password", "password_hash", "hashing_algorithm", "tags", "administrator", "limits", "name"];
+    let fields = ["password", "password_hash", "hashing_algorithm", "tags", "administrator", "limits", "permissions"];
     let mut entry = definitions::entry(&call, &[], &fields)?;
     entry.retain(|field, value| field == "tags" || value != "");
     if !entry.contains_key("tags") && !entry.contains_key("administrator") {
@@ -67,7 +67,7 @@ pub(super) async fn put(call: Call) -> Result<Response> {
 }
 
 pub(super) async fn delete(call: Call) -> Result<Response> {
-    stored::user(&call).await?.ok_or_else(ApiError::not_found)?;
+    unprotected(stored::user(&call).await?)?.ok_or_else(ApiError::not_found)?;
     call.administer(vec![Change::DeleteUser(call.text("user")?)]).await?;
     Ok(response::no_content())
 }
@@ -87,8 +87,22 @@ pub(super) async fn delete_many(call: Call) -> Result<Response> {
     for name in names.iter().filter(|name| known.binary_search_by(|it| it.as_bytes().cmp(name.as_bytes())).is_err()) {
         call.warn(&format!("there is no user '{name}'"));
     }
+    for name in &known {
+        unprotected(stored::read(&call, Section::Users, None, Some(name.clone())).await?.pop())?;
+    }
     call.primary().administer(known.into_iter().map(|name| AdminCommand::DeleteUser { name }).collect()).await?;
     Ok(response::no_content())
+}
+
+/// As in RabbitMQ, a user with the tag `protected` cannot be changed over HTTP.
+fn unprotected(user: Option<Value>) -> Result<Option<Value>> {
+    match user.as_ref().filter(|it| it["tags"].as_array().is_some_and(|tags| tags.iter().any(|tag| tag == "protected")))
+    {
+        Some(user) => {
+            Err(format!("user {} has the tag 'protected'; use the command line to change it", user["name"]).into())
+        }
+        None => Ok(user),
+    }
 }
 
 /// Setting the built-in user's password stores it with the access that it has. Replacing it outright would lock it out.

@@ -22,21 +22,27 @@ impl AdminReplies {
 /// A request in progress.
 pub(super) struct AdminJob {
     commands: VecDeque<AdminCommand>,
+    is_amid_command: bool,
     outcomes: AdminOutcomes,
     reply: Option<AdminReply<AdminOutcomes>>,
 }
 
 impl AdminJob {
     pub(super) fn new(commands: Vec<AdminCommand>, reply: AdminReply<AdminOutcomes>) -> Self {
-        Self { commands: commands.into(), outcomes: Vec::new(), reply: Some(reply) }
+        Self { commands: commands.into(), is_amid_command: false, outcomes: Vec::new(), reply: Some(reply) }
     }
 
-    /// Runs the next command. Returns whether the request is done.
+    /// Runs the next command, or a slice of the last one. Returns whether the request is done.
     pub(super) fn step(&mut self, replies: &mut AdminReplies, core: &mut Core, out: &mut Outputs) -> bool {
-        if let Some(command) = self.commands.pop_front() {
+        if !self.is_amid_command
+            && let Some(command) = self.commands.pop_front()
+        {
             self.outcomes.push(core.administer(command, out));
         }
-        let Some(reply) = self.reply.take_if(|_| self.commands.is_empty()) else { return false };
+        self.is_amid_command = core.continue_administration(out);
+        let Some(reply) = self.reply.take_if(|_| !self.is_amid_command && self.commands.is_empty()) else {
+            return false;
+        };
         replies.0.push_back((core.last_index(), std::mem::take(&mut self.outcomes), reply));
         replies.release(core.confirmable());
         true

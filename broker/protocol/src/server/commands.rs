@@ -160,7 +160,7 @@ impl ServerConnection {
     pub fn connection_closed(&mut self) {
         if self.phase == Phase::PeerClosing {
             self.output.push_method(ChannelId::CONNECTION, &connection::CloseOk {}.into());
-            self.phase = Phase::Closed;
+            (self.phase, self.is_closed_by_peer) = (Phase::Closed, true);
         }
     }
 

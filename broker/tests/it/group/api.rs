@@ -259,3 +259,20 @@ fn requests_follow_moves_and_failovers() {
     assert_eq!(last.get("/api/queues?columns=set,messages"), json!([{"set": "shop-1", "messages": 5}]));
     publish(&first, "b", "q", "after");
 }
+
+#[test]
+fn a_policy_that_would_stall_the_owner_of_its_virtual_host_is_refused() {
+    let (_group, apis) = start([1, 1]);
+    let policy = |pattern: &str, priority: u8| json!({"pattern": pattern, "priority": priority, "definition": {"max-length": 5}});
+    let slow = r"^([\w-]+\.?)+(?<=\.dlq)$";
+    apis[0].expect(201, "PUT", "/api/policies/a/slow", policy(slow, 0));
+    apis[0].expect(201, "PUT", "/api/policies/a/all", policy("^orders", 1));
+    (0..20).for_each(|number| declare(&apis[0], "a", &format!("orders.eu-west.tenant-{number:06}.invoices"), 0));
+    for api in &apis {
+        assert_reason(&api.expect(400, "PUT", "/api/policies/a/new", policy(slow, 2)), "would delay all clients");
+        assert_reason(&api.expect(400, "DELETE", "/api/policies/a/all", NONE), "first remove the expensive");
+        assert_eq!(column(&api.get("/api/policies/a"), "name"), json!(["all", "slow"]));
+    }
+    apis[1].expect(201, "PUT", "/api/policies/b/new", policy(slow, 2));
+    apis[1].expect(204, "DELETE", "/api/policies/a/slow", NONE);
+}

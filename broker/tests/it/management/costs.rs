@@ -1,6 +1,6 @@
 //! No request takes unbounded memory or time, or keeps other users waiting.
 
-use std::io::Read;
+use std::io::{ErrorKind, Read};
 use std::thread;
 
 use serde_json::{Value, json};
@@ -148,4 +148,45 @@ fn an_unread_response_delays_only_large_requests_of_the_same_user() {
     assert!(!second.is_finished());
     drop(reader);
     assert_eq!(second.join().unwrap(), 200);
+}
+
+#[test]
+fn the_distinct_patterns_of_all_virtual_hosts_have_a_limit_together() {
+    let (_broker, api) = single();
+    let import = |vhost: usize, family: usize| {
+        let policies = (0..100).map(|number| {
+            let pattern = format!(r"^(orders|invoices)\.{family}\.{number}\.[a-z0-9-]{{1,64}}\..*");
+            json!({"vhost": vhost.to_string(), "name": number.to_string(), "pattern": pattern, "definition": {"expires": 9}})
+        });
+        let file = json!({"vhosts": [{"name": vhost.to_string()}], "policies": policies.collect::<Value>()});
+        api.send("POST", "/api/definitions", &file.to_string())
+    };
+    let refusal = (0..30).map(|vhost| import(vhost, vhost)).find(|answer| answer.status != 204).unwrap();
+    assert!(refusal.body.contains("of all virtual hosts together"), "{refusal:?}");
+    assert_eq!(import(99, 0).status, 204, "patterns that are in use take no more memory");
+}
+
+#[test]
+fn an_upstream_pattern_that_is_slow_to_compile_is_refused() {
+    let (_broker, api) = single();
+    let definition = json!({"federation-upstream-pattern": format!("(?i){}", r"[\s\S]".repeat(600))});
+    assert_refused(
+        &api,
+        "PUT",
+        "/api/policies/%2F/p",
+        &json!({"pattern": "", "definition": definition}),
+        "ignores case",
+    );
+}
+
+#[test]
+fn connections_that_stall_do_not_keep_a_request_out() {
+    let (_broker, api) = single();
+    let mut silent: Vec<_> = (0..512).map(|_| api.begin("POST", "/api/definitions", "{}", 0)).collect();
+    assert_eq!(api.get("/api/whoami")["name"], "guest");
+    assert!(
+        silent[0].read(&mut [0]).map_or_else(|error| error.kind() == ErrorKind::ConnectionReset, |bytes| bytes == 0)
+    );
+    silent[511].set_nonblocking(true).unwrap();
+    assert_eq!(silent[511].read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
 }

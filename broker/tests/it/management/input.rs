@@ -206,3 +206,77 @@ fn fail_over(mut cluster: Cluster) -> Cluster {
     cluster.brokers[successor].await_ready();
     cluster
 }
+
+#[test]
+fn a_condition_keeps_a_queue_or_an_exchange_however_it_is_written() {
+    let (_broker, api) = single();
+    let binding = json!({"source": "x", "destination": "q", "destination_type": "queue"});
+    let file =
+        json!({"queues": [{"name": "q"}], "exchanges": [{"name": "x", "type": "fanout"}], "bindings": [binding]});
+    api.expect(204, "POST", "/api/definitions", file);
+    api.expect(200, "POST", "/api/exchanges/%2F/x/publish", json!({"routing_key": "", "payload": "kept"}));
+    for query in ["if-empty=true", "if_empty=True", "if-empty=1", "if-empty=yes"] {
+        api.expect(400, "DELETE", &format!("/api/queues/%2F/q?{query}"), Value::Null);
+    }
+    api.expect(400, "DELETE", "/api/queues/%2F/q", json!({"if_empty": true}));
+    api.expect(400, "DELETE", "/api/exchanges/%2F/x", json!({"if_unused": "true"}));
+    api.expect(204, "DELETE", "/api/queues/%2F/q?if-empty=false", json!({"if_unused": true}));
+}
+
+#[test]
+fn the_fields_of_rabbitmq_apply() {
+    let (_broker, api) = single();
+    api.expect(404, "PUT", "/api/queues/%2F/q", json!({"passive": true}));
+    api.expect(404, "PUT", "/api/exchanges/%2F/x", json!({"passive": true}));
+    api.expect(404, "POST", "/api/queues/%2F/q/get", json!({"count": 0, "ackmode": "ack_requeue_true"}));
+    assert_eq!(api.send("PUT", "/api/vhosts/shop", "null").status, 201);
+    let shop = json!({"name": "shop", "description": "new", "protected_from_deletion": true});
+    api.expect(204, "POST", "/api/all-configuration", json!({"vhosts": [shop]}));
+    assert_eq!(api.get("/api/vhosts/shop")["description"], "new");
+
+    api.expect(400, "PUT", "/api/users/u", json!({"tags": "administrator", "limits": {"max-queues": 1}}));
+    let permissions = json!({"shop": {"configure": "", "write": "^w", "read": ""}});
+    api.expect(201, "PUT", "/api/users/u", json!({"tags": "protected", "permissions": permissions}));
+    assert_eq!(api.get("/api/permissions/shop/u")["write"], "^w");
+    api.expect(400, "PUT", "/api/users/u", json!({"tags": ""}));
+    api.expect(400, "DELETE", "/api/users/u", Value::Null);
+    api.expect(400, "POST", "/api/users/bulk-delete", json!({"users": ["u"]}));
+    api.expect(201, "PUT", "/api/topic-permissions/shop/u/amq.topic", json!({"write": "^t", "read": ""}));
+    assert_eq!(api.get("/api/topic-permissions/shop/u/amq.topic")["write"], "^t");
+
+    api.expect(204, "PUT", "/api/vhost-limits/shop/max-queues", json!({"value": -1}));
+    assert_eq!(api.get("/api/vhost-limits/shop")[0]["value"], json!({"max-queues": -1}));
+
+    let listeners = api.get("/api/overview?columns=listeners.protocol")["listeners"].take();
+    assert!(listeners.as_array().unwrap().contains(&json!({"protocol": "amqp"})), "{listeners}");
+    for check in ["protocol-listener/AMQP,management", "reached-target-cluster-size", "metadata-store/initialized"] {
+        assert_eq!(api.get(&format!("/api/health/checks/{check}"))["status"], "ok");
+    }
+}
+
+#[test]
+fn each_part_of_a_request_that_has_no_effect_is_reported() {
+    let (_broker, api) = single();
+    let members = json!({"value": [{"upstream": "a", "max-hop": 2}]});
+    for (method, path, body, expected) in [
+        ("PUT", "queues/%2F/q", json!({"arguments": {"x-max-age": "1D"}}), "argument 'x-max-age'"),
+        ("PUT", "queues/%2F/q2", json!({"name": "other"}), "field 'name'"),
+        ("GET", "queues?disable_stats=true", Value::Null, "parameter 'disable_stats'"),
+        ("DELETE", "queues/%2F/q/contents?count=1", Value::Null, "parameter 'count'"),
+        ("DELETE", "queues/%2F/q/contents", json!({"count": 1}), "field 'count'"),
+        ("GET", "exchanges/%2F/absent/bindings/source", Value::Null, "no exchange 'absent'"),
+        ("PUT", "vhosts/v", json!({"description": "a", "metadata": {"description": "b"}}), "'metadata.description'"),
+        ("PUT", "users/u", json!({"tags": "", "administrator": true}), "field 'administrator'"),
+        ("PUT", "parameters/federation-upstream-set/v/s", members, "field 'max-hop'"),
+        (
+            "PUT",
+            "parameters/federation-upstream/v/a",
+            json!({"value": {"uri": "amqp://?heartbeat=5"}}),
+            "query parameters",
+        ),
+        ("PUT", "parameters/vhost-limits/v/other", json!({"value": {"max-queues": 1}}), "name 'limits'"),
+    ] {
+        let answer = api.send(method, &format!("/api/{path}"), &body.to_string());
+        assert!(answer.status < 300 && answer.head.contains(expected), "{method} {path}: {answer:?}");
+    }
+}

@@ -50,3 +50,22 @@ fn a_change_over_http_is_logged_with_its_user() {
     let line = log.lines().find(|line| line.contains("add vhost 'shop'")).unwrap();
     assert!(line.contains("alice") && line.contains("127.0.0.1"), "{line}");
 }
+
+#[test]
+fn a_redrive_that_is_checked_in_slices_still_checks_its_last_message() {
+    let (_broker, api) = single();
+    api.expect(204, "POST", "/api/definitions", json!({"queues": [{"name": "own"}, {"name": "ledger"}]}));
+    let user = api.new_user("app", "management", Some(r"^(?:([\w-]+\.?)+(?<=\.dlq)$|own|amq\.|orders)"));
+    for exchange in ["orders.eu-west.a1", "orders.eu-west.a2", "orders.eu-west.a3", "payments"] {
+        let death =
+            json!({"queue": "ledger", "exchange": exchange, "routing-keys": ["k"], "reason": "rejected", "count": 1});
+        let message = json!({"routing_key": "own", "payload": "x", "properties": {"headers": {"x-death": [death]}}});
+        api.expect(200, "POST", "/api/exchanges/%2F//publish", message);
+    }
+    let redrive = |status, selection| {
+        let path = "/api/queues/%2F/own/redrive";
+        user.expect(status, "POST", path, json!({"cursor": user.expect(200, "POST", path, selection)["cursor"]}))
+    };
+    assert!(redrive(401, json!({}))["reason"].as_str().unwrap().contains("exchange 'payments'"));
+    assert_eq!(redrive(200, json!({"count": 3}))["moved"], 3);
+}

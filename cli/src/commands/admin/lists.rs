@@ -6,6 +6,7 @@ use anyhow::bail;
 use serde_json::{Value, json};
 use understudy_definitions::from_arguments;
 use understudy_proto::{Definitions, HashAlgorithm, PolicyDefinition};
+use understudy_record::UNLIMITED;
 
 use crate::output::{self, columns};
 
@@ -39,6 +40,10 @@ pub(super) fn require(definitions: &Definitions, vhost: Option<&str>, user: Opti
     Ok(())
 }
 
+fn effective(limit: Option<u64>) -> Option<u64> {
+    limit.filter(|limit| *limit != UNLIMITED)
+}
+
 fn limit(value: Option<u64>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
@@ -57,7 +62,7 @@ pub(super) fn parameters(definitions: &Definitions, vhost: Option<&str>) -> List
 
 pub(super) fn vhosts(definitions: &Definitions) -> List {
     let rows = definitions.vhosts.iter().map(|vhost| {
-        let (connections, queues) = (limit(vhost.max_connections), limit(vhost.max_queues));
+        let (connections, queues) = (limit(effective(vhost.max_connections)), limit(effective(vhost.max_queues)));
         vec![vhost.name.clone(), vhost.description.clone(), vhost.tags.join(","), connections, queues]
     });
     let json = definitions.vhosts.iter().map(|vhost| {
@@ -65,7 +70,7 @@ pub(super) fn vhosts(definitions: &Definitions) -> List {
         json!({
             "name": vhost.name, "description": vhost.description, "tags": vhost.tags,
             "defaultQueueType": default.map_or("classic", |default| default.queue_type.as_str()),
-            "maxConnections": vhost.max_connections, "maxQueues": vhost.max_queues,
+            "maxConnections": effective(vhost.max_connections), "maxQueues": effective(vhost.max_queues),
         })
     });
     let titles = &["NAME", "DESCRIPTION", "TAGS", "MAX-CONNECTIONS", "MAX-QUEUES"];
@@ -91,7 +96,7 @@ pub(super) fn users(definitions: &Definitions) -> List {
         ]
     });
     let rows = definitions.users.iter().map(|user| {
-        let (connections, channels) = (limit(user.max_connections), limit(user.max_channels));
+        let (connections, channels) = (limit(effective(user.max_connections)), limit(effective(user.max_channels)));
         vec![user.name.clone(), user.tags.join(","), password(user).to_owned(), connections, channels]
     });
     let guest_json = definitions.open_guest.then(|| {
@@ -103,7 +108,7 @@ pub(super) fn users(definitions: &Definitions) -> List {
     let json = definitions.users.iter().map(|user| {
         json!({
             "name": user.name, "tags": user.tags, "password": password(user),
-            "maxConnections": user.max_connections, "maxChannels": user.max_channels,
+            "maxConnections": effective(user.max_connections), "maxChannels": effective(user.max_channels),
         })
     });
     let titles = &["NAME", "TAGS", "PASSWORD", "MAX-CONNECTIONS", "MAX-CHANNELS"];
@@ -142,11 +147,11 @@ pub(super) fn permissions(definitions: &Definitions, user: Option<&str>, vhost: 
 pub(super) fn limits(definitions: &Definitions) -> List {
     let vhosts = definitions.vhosts.iter().flat_map(|vhost| {
         let of = |name, value: Option<u64>| value.map(|value| ("vhost", vhost.name.clone(), name, value));
-        [of("max-connections", vhost.max_connections), of("max-queues", vhost.max_queues)]
+        [of("max-connections", effective(vhost.max_connections)), of("max-queues", effective(vhost.max_queues))]
     });
     let users = definitions.users.iter().flat_map(|user| {
         let of = |name, value: Option<u64>| value.map(|value| ("user", user.name.clone(), name, value));
-        [of("max-connections", user.max_connections), of("max-channels", user.max_channels)]
+        [of("max-connections", effective(user.max_connections)), of("max-channels", effective(user.max_channels))]
     });
     let all: Vec<_> = vhosts.chain(users).flatten().collect();
     let rows = all

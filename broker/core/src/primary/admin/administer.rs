@@ -20,6 +20,7 @@ use crate::primary::Primary;
 use crate::primary::admin::plan::{Planner, policy_kind};
 use crate::primary::methods::binding::{BindRequest, has_equivalent_binding};
 use crate::primary::methods::declare::{ExchangeRequest, QueueRequest};
+use crate::primary::session::admission::renew_access;
 use crate::primary::session::connection::Connection;
 use crate::unenforced::without_effect;
 
@@ -80,6 +81,8 @@ impl Primary {
     /// All changes of one command concern the same user, so the first says whose permissions to renew.
     fn write_changes(&mut self, changes: Vec<Admin>, out: &mut Outputs) {
         let renewed = changes.first().and_then(changed_access);
+        let is_of_topics =
+            matches!(changes.first(), Some(Admin::TopicPermissionPut { .. } | Admin::TopicPermissionDelete { .. }));
         for change in changes {
             match &change {
                 Admin::VhostDelete { vhost } => self.delete_vhost(*vhost, out),
@@ -95,8 +98,10 @@ impl Primary {
             }
         }
         if let Some((user, vhost)) = renewed {
-            self.admission.renew(&user, vhost, &mut self.sessions, &self.state);
-            self.cancel_forbidden_consumers(&user, out);
+            renew_access(&user, vhost, &mut self.sessions, &self.state);
+            if !is_of_topics {
+                self.begin_revocation(&user, out);
+            }
         }
     }
 
@@ -109,7 +114,6 @@ impl Primary {
         // No consumer is left to cancel.
         queues.into_iter().for_each(|id| _ = self.forget_queue(id, gate, out));
         self.closes.force_after(gate, closed, failure);
-        self.admission.forget_vhost(vhost);
     }
 
     fn delete_user(&mut self, name: &ShortStr, out: &mut Outputs) {

@@ -5,3 +5,4 @@ pub(crate) mod browse;
 pub(crate) mod move_selection;
 pub(crate) mod moving;
 pub(crate) mod plan;
+mod revocation;

@@ -5,11 +5,13 @@
 //!
 //! A moved message is a new message in its destination: it has a new index, no delivery count, and its TTL starts again.
 
+use std::collections::BTreeSet;
+
 use understudy_protocol::{BasicProperties, Properties};
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Body, Epoch, Index, Message, QueueId, Settled, ShortStr};
 
-use crate::bounds::{MOVE_BATCH_BYTES, MOVE_BATCH_MESSAGES, TRANSACTIONS_SINCE};
+use crate::bounds::{AUTHORIZATION_SLICE_WORK, MOVE_BATCH_BYTES, MOVE_BATCH_MESSAGES, TRANSACTIONS_SINCE};
 use crate::command::{Command, ConnectionInfo, Publish};
 use crate::effect::Outputs;
 use crate::error;
@@ -21,6 +23,7 @@ use crate::primary::features::letter::{last_death, mark_client_deaths};
 use crate::primary::features::moves::{Batch, Content, Move};
 use crate::primary::features::part_copy::PartCopy;
 use crate::primary::session::access::{Kind, Need};
+use crate::primary::session::admission;
 use crate::queue::Queue;
 use crate::queue::entry::message_bytes;
 use crate::routing::batch::{RoutedMessage, RoutingBatch};
@@ -97,7 +100,9 @@ impl Primary {
             }
             MoveSelection::Cursor(cursor) => {
                 let batch = batch.get_or_insert_with(|| self.plan_batch(source, cursor, target));
-                self.authorize_redrive(request, source, batch)?;
+                if !self.authorize_redrive(request, source, batch)? {
+                    return Ok(MoveProgress::Working);
+                }
                 let report = self.move_batch(batch, cursor, target, out);
                 return Ok(report.map_or(MoveProgress::Waiting, |report| MoveProgress::Done(Ok(report))));
             }
@@ -105,27 +110,35 @@ impl Primary {
         Ok(report.map_or(MoveProgress::Working, |report| MoveProgress::Done(Ok(report))))
     }
 
-    fn authorize_move(&mut self, request: &MoveRequest) -> Result<(), MoveRefusal> {
+    fn authorize_move(&self, request: &MoveRequest) -> Result<(), MoveRefusal> {
         let MoveRequest { user, account, vhost, source, .. } = request;
         let id = self.state.vhosts().named(vhost).map(|vhost| vhost.id);
         let id = id.ok_or_else(|| MoveRefusal::NotFound(format!("vhost '{vhost}' does not exist")))?;
         self.check_served(id).map_err(|failure| MoveRefusal::Invalid(failure.text()))?;
         let info = ConnectionInfo { user: user.clone(), account: *account, ..ConnectionInfo::default() };
         let needs = [(Need::Read, Kind::Queue, source), (Need::Write, Kind::Exchange, &ShortStr::EMPTY)];
-        self.admission.check(&info, id, &needs, &self.state).map_err(|failure| MoveRefusal::Forbidden(failure.text()))
+        admission::check_names(&info, id, &needs, &self.state).map_err(|failure| MoveRefusal::Forbidden(failure.text()))
     }
 
-    /// A redriven message appears to come from the exchange in its `x-death`, which a publisher may have written.
-    fn authorize_redrive(&self, request: &MoveRequest, source: &Queue, batch: &Batch) -> Result<(), MoveRefusal> {
-        let MoveRequest { user, account, target: MoveTarget::Redrive, .. } = request else { return Ok(()) };
+    /// A redriven message appears to come from the exchange in its `x-death`, which a publisher may have written. Checks one
+    /// slice, and returns whether all messages that have been read are checked.
+    fn authorize_redrive(&self, request: &MoveRequest, source: &Queue, batch: &mut Batch) -> Result<bool, MoveRefusal> {
+        let MoveRequest { user, account, target: MoveTarget::Redrive, .. } = request else { return Ok(true) };
         let info = ConnectionInfo { user: user.clone(), account: *account, ..ConnectionInfo::default() };
+        let end = self.state.work().units().saturating_add(AUTHORIZATION_SLICE_WORK);
         for (index, content) in &batch.messages {
             let Content::Loaded(message) = content else { continue };
+            if self.state.work().units() >= end {
+                return Ok(false);
+            }
+            if !batch.authorized.insert(*index) {
+                continue;
+            }
             let death = last_death(&Properties::from_raw(message.properties.clone()));
             let Some((exchange, routing_key)) = death.and_then(|death| death.address) else { continue };
             let (properties, body) = (BasicProperties::default().encode().as_bytes().clone(), Body::default());
             let publish = Publish { exchange, routing_key, mandatory: false, immediate: false, properties, body };
-            self.admission.check_command(&info, source.vhost, &Command::BasicPublish(publish), &self.state).map_err(
+            admission::check_command(&info, source.vhost, &Command::BasicPublish(publish), &self.state).map_err(
                 |failure| {
                     MoveRefusal::Forbidden(format!(
                         "{}; message {index} came from there, so move it instead",
@@ -134,7 +147,7 @@ impl Primary {
                 },
             )?;
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Validates the request, and returns its source queue.
@@ -200,7 +213,8 @@ impl Primary {
             .ranges
             .iter()
             .flat_map(|range| source.entries_from(*range.start()).take_while(|(index, _)| index <= range.end()));
-        let mut batch = Batch { queue: source.id, messages: Vec::new(), next: None, copy: None };
+        let mut batch =
+            Batch { queue: source.id, messages: Vec::new(), next: None, copy: None, authorized: BTreeSet::new() };
         let mut bytes = 0;
         for (index, entry) in selected {
             let is_full = batch.messages.len() == MOVE_BATCH_MESSAGES || bytes >= MOVE_BATCH_BYTES;

@@ -10,11 +10,9 @@ use crate::admin_command::{AdminCommand, Limit, LimitOf, Refusal, refused};
 use crate::arguments;
 use crate::bounds::{
     ADMINISTRATION_SINCE, MAX_GLOBAL_PARAMETER_BYTES, MAX_GLOBAL_PARAMETERS, MAX_INTERNAL_PARAMETERS, MAX_PARAMETERS,
-    MAX_PERMISSIONS, MAX_POLICIES, MAX_POLICY_BYTES, MAX_POLICY_CHANGE_MICROSECONDS, MAX_TAGS, MAX_TEXT_BYTES,
-    MAX_USERS, MAX_VHOSTS, SETTINGS_SINCE,
+    MAX_PERMISSIONS, MAX_POLICIES, MAX_POLICY_BYTES, MAX_TAGS, MAX_TEXT_BYTES, MAX_USERS, MAX_VHOSTS, SETTINGS_SINCE,
 };
 use crate::policy::keys::check_definition;
-use crate::policy::name_pattern::check_policy_pattern;
 use crate::policy::selection::PolicyChange;
 use crate::primary::session::access::{check_pattern, check_topic_pattern};
 use crate::state::State;
@@ -82,7 +80,7 @@ impl Planner<'_> {
                         policy_kind(operator)
                     ));
                 };
-                self.check_matching(here, &change, "first remove the expensive policies that rank below this one")?;
+                self.check_matching(here, &change)?;
                 vec![Admin::PolicyDelete { vhost: here.id, operator, name }]
             }
             AdminCommand::SetDefaultQueueType { vhost, queue_type } => match self.vhost(&vhost)? {
@@ -167,7 +165,7 @@ impl Planner<'_> {
         let (vhost, accounts) = (self.vhost(vhost)?.id, self.state.accounts());
         for text in [&permission.configure, &permission.write, &permission.read] {
             check_size(text, &[])?;
-            check_pattern(text, self.cluster_version, self.state.work()).or_else(refused)?;
+            check_pattern(text, self.cluster_version, self.state).or_else(refused)?;
         }
         self.user(&user)?;
         if accounts.permission(&user, vhost) == Some(&permission) {
@@ -187,7 +185,7 @@ impl Planner<'_> {
         let (vhost, accounts) = (self.vhost(vhost)?.id, self.state.accounts());
         for text in [&permission.write, &permission.read] {
             check_size(text, &[])?;
-            check_topic_pattern(text, self.cluster_version, self.state.work()).or_else(refused)?;
+            check_topic_pattern(text, self.cluster_version, self.state).or_else(refused)?;
         }
         self.user(&user)?;
         if accounts.topic_permission(&user, vhost, &exchange) == Some(&permission) {
@@ -226,7 +224,7 @@ impl Planner<'_> {
         if policy.definition.len() > MAX_POLICY_BYTES {
             return refused(format!("the definition is longer than {MAX_POLICY_BYTES} bytes"));
         }
-        check_policy_pattern(&policy.pattern, self.cluster_version).or_else(refused)?;
+        self.state.check_policy_pattern(&policy.pattern, self.cluster_version).or_else(refused)?;
         policy.definition = arguments::sorted(&policy.definition).or_else(|failure| refused(failure.text()))?;
         check_definition(&arguments::decode(&policy.definition).unwrap_or_default(), operator).or_else(refused)?;
         if here.policies.iter().any(|(of, known)| of == operator && *known == policy) {
@@ -234,22 +232,15 @@ impl Planner<'_> {
         }
         let others = here.policies.iter().filter(|(of, known)| *of == operator && known.name != policy.name);
         check_room(others.count(), MAX_POLICIES, "policies per virtual host")?;
-        let change = here.policies.plan_put(operator, &policy, self.state.work());
+        let change = self.state.plan_policy(here.id, operator, &policy);
         here.policies.check_totals(&change).or_else(refused)?;
-        self.check_matching(here, &change, "start the pattern with ^ and literal text, and avoid nested repetitions")?;
+        self.check_matching(here, &change)?;
         Ok(vec![Admin::PolicyPut { vhost: here.id, operator, policy }])
     }
 
-    /// The sets of a group must all take a change that the first set has accepted.
-    fn check_matching(&self, vhost: &Vhost, change: &PolicyChange, remedy: &str) -> Result<(), Refusal> {
-        if vhost.placement.is_some() || !self.state.is_too_expensive(vhost, change) {
-            return Ok(());
-        }
-        refused(format!(
-            "matching the names in virtual host '{}' for this change would delay all clients by more than {} ms; {remedy}",
-            vhost.name(),
-            MAX_POLICY_CHANGE_MICROSECONDS / 1000
-        ))
+    /// The sets of a group must all take a change that the first set has accepted, so they are asked beforehand.
+    fn check_matching(&self, vhost: &Vhost, change: &PolicyChange) -> Result<(), Refusal> {
+        if vhost.placement.is_some() { Ok(()) } else { self.state.check_matching(vhost, change).or_else(refused) }
     }
 
     /// Global parameters are kept for export only; the broker acts on none.

@@ -2,6 +2,7 @@
 //!
 //! A request reserves nothing. Its messages stay available to consumers until the step that writes the transaction.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -50,6 +51,8 @@ pub(crate) struct Batch {
     /// The first selected message after these.
     pub(crate) next: Option<Index>,
     pub(crate) copy: Option<PartCopy>,
+    /// The messages that the user may redrive.
+    pub(crate) authorized: BTreeSet<Index>,
 }
 
 #[derive(Debug)]

@@ -34,6 +34,7 @@ enum TurnEnd {
 impl Primary {
     pub(crate) fn deliver(&mut self, out: &mut Outputs) -> bool {
         self.begin_marks(out);
+        let more_to_revoke = self.admission.has_rechecks() && self.continue_revocation(out);
         let have_expired = self.expire_sessions(out);
         self.end_overdue_pause();
         self.write_settled(out);
@@ -68,6 +69,7 @@ impl Primary {
         self.renew_marks(out);
         self.report_progress(out);
         have_expired
+            || more_to_revoke
             || more_to_drop
             || more_letters
             || more_unused

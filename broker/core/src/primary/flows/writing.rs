@@ -13,6 +13,7 @@ impl Primary {
     pub(in crate::primary) fn write_publish(&mut self, routed: RoutedMessage, out: &mut Outputs) -> Index {
         self.state.write_time(std::slice::from_ref(&routed), &self.cx, out);
         let RoutedMessage { message, targets, seen } = routed;
+        self.activity.routed += targets.len() as u64;
         self.state.write_seen(seen, false, out);
         let index = self.state.write_message(targets.clone(), message, false, out);
         targets.into_iter().for_each(|id| self.note_published(id, index));
@@ -23,6 +24,7 @@ impl Primary {
     pub(in crate::primary) fn write_unreplicated(&mut self, routed: RoutedMessage, out: &mut Outputs) -> Index {
         self.state.write_time(std::slice::from_ref(&routed), &self.cx, out);
         let RoutedMessage { message, targets, .. } = routed;
+        self.activity.routed += targets.len() as u64;
         let index = self.state.write(Record::PublishHere { targets: Vec::new(), here: targets.clone(), message }, out);
         targets.into_iter().for_each(|id| self.note_published(id, index));
         index
@@ -51,6 +53,7 @@ impl Primary {
         let mut published = Vec::with_capacity(routed.len());
         for RoutedMessage { message, targets, seen: own } in routed {
             seen.extend(own);
+            self.activity.routed += targets.len() as u64;
             if !is_staged {
                 self.state.write_seen(std::mem::take(&mut seen), false, out);
             }

@@ -6,7 +6,7 @@ use understudy_record::{Index, QueueId, ShortStr};
 
 use crate::arguments;
 use crate::bounds::MAX_CONSUMERS_PER_CHANNEL;
-use crate::command::{is_pseudo_queue, is_reply_queue};
+use crate::command::is_pseudo_queue;
 use crate::context::Context;
 use crate::effect::{EffectKind, Outputs, SessionEffect};
 use crate::error::{self, Failure};
@@ -14,8 +14,6 @@ use crate::inspection::Handout;
 use crate::primary::Primary;
 use crate::primary::consumers::dispatch::Subscription;
 use crate::primary::methods::lookup::amqp_count;
-use crate::primary::session::access::{Kind, Need};
-use crate::primary::session::connection::Connection;
 use crate::primary::session::deliveries::{Settlement, Unacked};
 use crate::primary::session::origin::{Caller, ConsumerId, Origin};
 use crate::primary::session::reply::{Answer, Get, Reply};
@@ -121,40 +119,12 @@ impl Primary {
     }
 
     /// Returns the gate of the reply. Cancelling an unknown consumer succeeds: its queue may just have been deleted.
-    pub(super) fn cancel(&mut self, origin: Origin, tag: &ShortStr, out: &mut Outputs) -> Index {
+    pub(in crate::primary) fn cancel(&mut self, origin: Origin, tag: &ShortStr, out: &mut Outputs) -> Index {
         if self.direct_replies.tag(origin) == Some(tag) {
             self.direct_replies.remove(origin);
         }
         let queue = self.sessions.channel(origin).consumers.remove(tag).and_then(|id| self.remove_consumer(id));
         if queue.is_some_and(|id| self.delete_if_abandoned(id, out)) { self.state.last_index() } else { Index(0) }
-    }
-
-    /// Cancels the user's consumers on the queues that it may no longer read. Their unacknowledged messages stay with them.
-    pub(in crate::primary) fn cancel_forbidden_consumers(&mut self, user: &ShortStr, out: &mut Outputs) {
-        let is_of_user =
-            |connection: &Connection| !connection.failed && connection.info.user.as_bytes() == user.as_bytes();
-        let mut consumers = Vec::new();
-        for (connection, it) in self.sessions.iter().filter(|(_, it)| is_of_user(it)) {
-            for (channel, it) in it.channels() {
-                let origin = Origin { connection, channel: *channel };
-                consumers.extend(it.consumers.iter().map(|(tag, id)| (origin, tag.clone(), *id)));
-            }
-        }
-        consumers.sort_unstable();
-        self.state.work().add(consumers.len());
-        for (origin, consumer_tag, id) in consumers {
-            let queue = self.consumers.queue_of(id).and_then(|id| self.state.queue(id));
-            let name = queue.map(|queue| &queue.spec.name).filter(|name| !is_reply_queue(name));
-            let Some((name, connection)) = name.zip(self.sessions.get_mut(origin.connection)) else { continue };
-            if connection.check_name(&self.state, Need::Read, Kind::Queue, name).is_ok() {
-                continue;
-            }
-            let is_notified = connection.info.consumer_cancel_notify;
-            self.cancel(origin, &consumer_tag, out);
-            if is_notified {
-                self.reply_after(self.state.last_index(), origin, EffectKind::BasicCancel { consumer_tag }, out);
-            }
-        }
     }
 
     /// Takes the next message even if it is uncommitted or not in memory, so a client that publishes and then gets finds its

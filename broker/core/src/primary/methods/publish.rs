@@ -85,7 +85,6 @@ impl Primary {
             targets.clear();
         }
         let full = self.router().remove_full(&mut targets, message.body_bytes());
-        self.activity.routed += targets.len() as u64;
         if waits || !full.is_empty() {
             self.arm_stamp(origin, || vec![OutcomeKind::Refused]);
             self.publish_refused(message, targets, &full, out);

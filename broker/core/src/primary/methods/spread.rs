@@ -19,6 +19,7 @@ use crate::primary::methods::deduplication::deduplicates;
 use crate::primary::methods::exchange_types::check_exchange_type;
 use crate::primary::methods::lookup::refuse_default_exchange;
 use crate::primary::methods::selective::replication;
+use crate::primary::session::admission;
 use crate::primary::session::origin::{Caller, Origin};
 use crate::routing::delay::routing_kind;
 
@@ -180,7 +181,7 @@ impl Primary {
             _ => None,
         };
         let Some((change, connection)) = change.zip(self.sessions.get(origin.connection)) else { return Ok(None) };
-        self.admission.check_command(&connection.info, vhost, resolved.as_ref().unwrap_or(command), &self.state)?;
+        admission::check_command(&connection.info, vhost, resolved.as_ref().unwrap_or(command), &self.state)?;
         Ok(Some(change))
     }
 

@@ -15,20 +15,21 @@
 //! empty pattern matches only the empty name. Routing keys are unrestricted unless a topic permission names the
 //! exchange.
 //!
-//! Each connection caches the names it was allowed, so a repeated publish costs one table lookup. A user with full
-//! access has no rules and needs no lookup. Rules are rebuilt when a permission changes, also for open connections.
+//! Each connection caches the names and routing keys it was allowed, so a repeated publish costs one table lookup. A user with full
+//! access needs no lookup. The caches are cleared when a permission changes.
 
-use std::sync::Arc;
+use std::hash::Hash;
 
-use hashbrown::{HashMap, HashSet};
+use hashbrown::HashSet;
 use understudy_protocol::Properties;
-use understudy_record::{ExchangeKind, Permission, ShortStr, TopicPermission, VhostId};
+use understudy_record::{ExchangeKind, Permission, ShortStr, VhostId};
 
 use crate::arguments::{self, ALTERNATE_EXCHANGE, DEAD_LETTER_EXCHANGE};
 use crate::bounds::MAX_MATCH_MICROSECONDS;
 use crate::command::{Command, RESERVED_PREFIX, bridged_name, is_pseudo_queue};
 use crate::error::{self, Failure};
-use crate::policy::pattern::{Regex, pattern_error};
+use crate::policy::pattern::pattern_error;
+use crate::policy::pattern_cache::matches_all;
 use crate::policy::pcre::commented_text;
 use crate::policy::selection::Target;
 use crate::routing::cc_bcc;
@@ -63,63 +64,26 @@ pub(crate) enum Access {
 
 #[derive(Debug)]
 pub(crate) struct Restricted {
-    rules: Arc<Rules>,
-    /// The cache of allowed names, indexed by [`Need`].
-    remembered: [HashSet<ShortStr>; 3],
-}
-
-/// The compiled patterns of one user in one virtual host.
-#[derive(Debug, Default)]
-pub(crate) struct Rules {
-    /// Indexed by [`Need`].
-    names: [Pattern; 3],
-    /// The write and read patterns, by exchange.
-    topics: HashMap<ShortStr, [Pattern; 2]>,
-}
-
-#[derive(Debug, Default)]
-enum Pattern {
-    All,
-    #[default]
-    Nothing,
-    Some(Regex),
-}
-
-impl Pattern {
-    fn new(text: &str) -> Result<Self, String> {
-        match text {
-            "" => Ok(Self::Some(Regex::new("^$")?)),
-            ".*" | "^.*" => Ok(Self::All),
-            text => Ok(Self::Some(Regex::new(text)?)),
-        }
-    }
-
-    /// Compiles a stored pattern, which another build may have accepted. If this build cannot compile it, it allows
-    /// nothing.
-    fn known(text: &str) -> Self {
-        Self::new(text).unwrap_or_default()
-    }
-
-    fn matches(&self, name: &[u8], work: &Work) -> bool {
-        match self {
-            Self::All => true,
-            Self::Nothing => false,
-            Self::Some(regex) => regex.is_match(name, work),
-        }
-    }
+    /// `None` is allowed nothing.
+    user: Option<ShortStr>,
+    has_topic_permissions: bool,
+    /// The allowed names, indexed by [`Need`].
+    names: [HashSet<ShortStr>; 3],
+    /// The exchanges and routing keys that may be written, and those that may be read.
+    topics: [HashSet<(ShortStr, ShortStr)>; 2],
 }
 
 /// # Errors
 /// If the pattern is invalid, or not all replicas support it.
-pub(crate) fn check_pattern(text: &str, cluster_version: u32, work: &Work) -> Result<(), String> {
-    check_expanded(text, text, cluster_version, work)
+pub(crate) fn check_pattern(text: &str, cluster_version: u32, state: &State) -> Result<(), String> {
+    check_expanded(text, text, cluster_version, state)
 }
 
 /// Errors quote `text`.
-fn check_expanded(text: &str, expanded: &str, cluster_version: u32, work: &Work) -> Result<(), String> {
+fn check_expanded(text: &str, expanded: &str, cluster_version: u32, state: &State) -> Result<(), String> {
     let text = commented_text(text).unwrap_or_else(|| text.to_owned());
-    let regex = Regex::new(expanded).map_err(|why| invalid_permission_pattern(&text, &why))?;
-    work.add(regex.compile_work());
+    let regex = state.permission_patterns().compile(expanded, state.work());
+    let regex = regex.map_err(|why| invalid_permission_pattern(&text, &why))?;
     regex.check_version(cluster_version).map_err(|why| format!("pattern '{text}': {why}"))
 }
 
@@ -142,43 +106,20 @@ pub(crate) fn with_sample_names(text: &str) -> String {
     expand(text, &name, &name)
 }
 
-pub(crate) fn check_topic_pattern(text: &str, cluster_version: u32, work: &Work) -> Result<(), String> {
-    check_expanded(text, &with_sample_names(text), cluster_version, work)
+pub(crate) fn check_topic_pattern(text: &str, cluster_version: u32, state: &State) -> Result<(), String> {
+    check_expanded(text, &with_sample_names(text), cluster_version, state)
 }
 
-impl Rules {
-    pub(super) fn new(state: &State, user: &ShortStr, vhost: VhostId) -> Self {
-        let Some(permission) = state.accounts().permission(user, vhost) else { return Self::default() };
-        let Permission { configure, write, read } = permission;
-        let names = [configure, write, read].map(|text| Pattern::known(text));
-        let name = state.vhost(vhost).name();
-        let topics = state.accounts().topic_permissions_of(user, vhost).map(|(exchange, permission)| {
-            let TopicPermission { write, read } = permission;
-            (exchange.clone(), [write, read].map(|text| Pattern::known(&expand(text, user, name))))
-        });
-        Self { names, topics: topics.collect() }
-    }
-
-    fn allow_all(&self) -> bool {
-        self.topics.is_empty() && self.names.iter().all(|pattern| matches!(pattern, Pattern::All))
-    }
+/// Indexed by [`Need`].
+fn patterns(permission: &Permission) -> [&str; 3] {
+    [&permission.configure, &permission.write, &permission.read]
 }
 
-impl Restricted {
-    fn allows(&mut self, need: Need, name: &ShortStr, work: &Work) -> bool {
-        let remembered = &mut self.remembered[need as usize];
-        if remembered.contains(name) {
-            return true;
-        }
-        let allowed = self.rules.names[need as usize].matches(name.as_bytes(), work);
-        if allowed {
-            if remembered.len() >= MAX_REMEMBERED {
-                remembered.clear();
-            }
-            remembered.insert(name.detached());
-        }
-        allowed
+fn remember<T: Eq + Hash>(cache: &mut HashSet<T>, allowed: T) {
+    if cache.len() >= MAX_REMEMBERED {
+        cache.clear();
     }
+    cache.insert(allowed);
 }
 
 /// One command's checks.
@@ -195,10 +136,24 @@ impl Check<'_> {
         let name = if kind == Kind::Exchange && name.is_empty() { &default } else { name };
         let proxy = bridged_name(name);
         let name = proxy.as_ref().unwrap_or(name);
-        match self.restricted.allows(need, name, self.state.work()) {
+        match self.allows(need, name) {
             true => Ok(()),
             false => Err(error::access_refused(&self.object(kind, name), self.user)),
         }
+    }
+
+    fn allows(&mut self, need: Need, name: &ShortStr) -> bool {
+        let (Restricted { user, names, .. }, state) = (&mut *self.restricted, self.state);
+        if names[need as usize].contains(name) {
+            return true;
+        }
+        let permission = user.as_ref().and_then(|user| state.accounts().permission(user, self.vhost));
+        let is_match = |text| state.permission_patterns().is_match(text, name.as_bytes(), state.work());
+        let is_allowed = permission.is_some_and(|it| is_match(patterns(it)[need as usize]));
+        if is_allowed {
+            remember(&mut names[need as usize], name.detached());
+        }
+        is_allowed
     }
 
     fn object(&self, kind: Kind, name: &ShortStr) -> String {
@@ -211,25 +166,43 @@ impl Check<'_> {
 
     /// `need` is `Write` or `Read`.
     fn of_topics(
-        &self,
+        &mut self,
         need: Need,
         exchange: &ShortStr,
         keys: impl FnOnce() -> Result<Vec<ShortStr>, Failure>,
     ) -> Result<(), Failure> {
         let proxy = bridged_name(exchange);
         let exchange = proxy.as_ref().unwrap_or(exchange);
-        let Some(patterns) = self.restricted.rules.topics.get(exchange) else { return Ok(()) };
+        let Restricted { user: Some(user), has_topic_permissions: true, topics, .. } = &mut *self.restricted else {
+            return Ok(());
+        };
+        let Some(permission) = self.state.accounts().topic_permission(user, self.vhost, exchange) else {
+            return Ok(());
+        };
         let here = self.state.vhost(self.vhost);
         // The type of a proxy is not known here.
         let is_proxy = || self.state.proxy_upstream(self.vhost, Target::Exchange, exchange).is_some();
         if !here.exchanges.get(exchange).map_or_else(is_proxy, |known| known.spec.kind == ExchangeKind::Topic) {
             return Ok(());
         }
-        let pattern = &patterns[usize::from(need == Need::Read)];
+        let (pattern, remembered) = match need {
+            Need::Read => (&permission.read, &mut topics[1]),
+            Need::Write | Need::Configure => (&permission.write, &mut topics[0]),
+        };
         // A message can have a thousand keys, each of which may be expensive.
-        let work = Work::default();
-        let is_allowed =
-            |key: &ShortStr| work.units() <= MAX_MATCH_MICROSECONDS && pattern.matches(key.as_bytes(), &work);
+        let (work, mut expanded) = (Work::default(), None);
+        let mut is_allowed = |key: &ShortStr| {
+            if remembered.contains(&(exchange.clone(), key.clone())) {
+                return true;
+            }
+            let pattern = expanded.get_or_insert_with(|| expand(pattern, user, here.name()));
+            let is_allowed = work.units() <= MAX_MATCH_MICROSECONDS
+                && self.state.permission_patterns().is_match(pattern, key.as_bytes(), &work);
+            if is_allowed {
+                remember(remembered, (exchange.detached(), key.detached()));
+            }
+            is_allowed
+        };
         let refused = keys()?.into_iter().find(|key| !is_allowed(key));
         self.state.work().add(work.units());
         refused.map_or(Ok(()), |key| {
@@ -333,11 +306,15 @@ impl Check<'_> {
 }
 
 impl Access {
-    pub(super) fn by(rules: &Arc<Rules>) -> Self {
-        match rules.allow_all() {
-            true => Self::All,
-            false => Self::By(Box::new(Restricted { rules: rules.clone(), remembered: Default::default() })),
+    pub(super) fn of(user: Option<ShortStr>, vhost: VhostId, state: &State) -> Self {
+        let permission = user.as_ref().and_then(|user| state.accounts().permission(user, vhost));
+        let has_topic_permissions =
+            user.as_ref().is_some_and(|user| state.accounts().topic_permissions_of(user, vhost).next().is_some());
+        if !has_topic_permissions && permission.is_some_and(|it| patterns(it).into_iter().all(matches_all)) {
+            return Self::All;
         }
+        let (names, topics) = Default::default();
+        Self::By(Box::new(Restricted { user, has_topic_permissions, names, topics }))
     }
 
     /// `None` if the user may do everything.
@@ -350,9 +327,10 @@ impl Access {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::policy::pattern_cache::PatternCache;
 
-    fn matches(pattern: &str, name: &str) -> bool {
-        Pattern::new(pattern).unwrap().matches(name.as_bytes(), &Work::default())
+    fn matches(pattern: &str, name: impl AsRef<[u8]>) -> bool {
+        PatternCache::default().is_match(pattern, name.as_ref(), &Work::default())
     }
 
     #[test]
@@ -371,14 +349,14 @@ mod tests {
         ] {
             assert_eq!(matches(pattern, name), expected, "{pattern:?} on {name:?}");
         }
-        assert!(Pattern::new("^a").unwrap().matches(b"a\xff\xfe", &Work::default()), "names need not be text");
+        assert!(matches("^a", b"a\xff\xfe"), "names need not be text");
     }
 
     #[test]
     fn what_is_no_pattern_is_refused_and_allows_nothing() {
         for text in ["(", "^(?!amq", "(a)\\2", "(a{500}){500}"] {
-            assert!(check_pattern(text, 4, &Work::default()).is_err(), "{text}");
-            assert!(!Pattern::known(text).matches(b"a", &Work::default()), "{text}");
+            assert!(check_pattern(text, 4, &State::default()).is_err(), "{text}");
+            assert!(!matches(text, "a"), "{text}");
         }
     }
 
@@ -388,6 +366,6 @@ mod tests {
         assert!(matches(&expanded, "a.b./"));
         assert!(!matches(&expanded, "aXb./"));
         assert_eq!(expand("^a{2}", &ShortStr::EMPTY, &ShortStr::EMPTY), "^a{2}");
-        assert!(check_topic_pattern("^{username}", 3, &Work::default()).is_ok());
+        assert!(check_topic_pattern("^{username}", 3, &State::default()).is_ok());
     }
 }

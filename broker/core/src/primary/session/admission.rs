@@ -1,15 +1,15 @@
 //! Admits connections and channels, and keeps the permissions of open connections up to date.
 
-use std::sync::Arc;
+use std::collections::VecDeque;
 
-use hashbrown::HashMap;
-use understudy_record::{Index, ShortStr, VhostId};
+use understudy_record::{Index, ShortStr, UNLIMITED, VhostId};
 
 use crate::command::{Account, Command, ConnectionId, ConnectionInfo};
 use crate::context::Context;
 use crate::error::{self, Failure};
-use crate::primary::session::access::{Access, Kind, Need, Rules};
+use crate::primary::session::access::{Access, Kind, Need};
 use crate::primary::session::connection::Connection;
+use crate::primary::session::origin::Origin;
 use crate::primary::session::sessions::Sessions;
 use crate::state::State;
 use crate::state::accounts::User;
@@ -18,17 +18,17 @@ use crate::state::accounts::User;
 pub(crate) struct Admission {
     /// Virtual hosts up to this index are inherited. Later ones admit connections once they are committed.
     promoted_at: Index,
-    /// Compiled permissions by user and virtual host, for those that have had a connection.
-    rules: HashMap<(ShortStr, VhostId), Arc<Rules>>,
+    /// The consumers, with their tags, that have not been checked since their user's permissions changed.
+    rechecks: VecDeque<(Origin, ShortStr)>,
 }
 
 impl Admission {
     pub(crate) fn new(promoted_at: Index) -> Self {
-        Self { promoted_at, rules: HashMap::new() }
+        Self { promoted_at, rechecks: VecDeque::new() }
     }
 
     pub(crate) fn admit(
-        &mut self,
+        &self,
         id: ConnectionId,
         info: ConnectionInfo,
         sessions: &mut Sessions,
@@ -46,66 +46,59 @@ impl Admission {
         if !has_full_access(state, &info) && !info.user_name().is_some_and(is_permitted) {
             return Err(error::vhost_refused(vhost.name(), &info.user, ""));
         }
-        let access = self.access_of(&info, vhost.id, state);
+        let access = access_of(&info, vhost.id, state);
         sessions.insert(id, Connection::new(info, vhost.id, access));
         Ok(())
     }
 
-    /// Applies a change of the user's permissions, in one virtual host or in all.
-    pub(crate) fn renew(&mut self, user: &ShortStr, vhost: Option<VhostId>, sessions: &mut Sessions, state: &State) {
-        let is_changed = |name: &[u8], at: VhostId| user.as_bytes() == name && vhost.is_none_or(|vhost| vhost == at);
-        self.rules.retain(|(name, at), _| !is_changed(name.as_bytes(), *at));
-        for connection in sessions.values_mut().filter(|it| !it.failed && is_changed(it.info.user.as_bytes(), it.vhost))
-        {
-            connection.access = self.access_of(&connection.info, connection.vhost, state);
-        }
+    /// Adds consumers whose user's permissions have changed.
+    pub(crate) fn recheck(&mut self, consumers: Vec<(Origin, ShortStr)>) {
+        self.rechecks.extend(consumers);
     }
 
-    /// Checks the permissions of a user who acts without a connection.
-    pub(crate) fn check(
-        &mut self,
-        info: &ConnectionInfo,
-        vhost: VhostId,
-        needs: &[(Need, Kind, &ShortStr)],
-        state: &State,
-    ) -> Result<(), Failure> {
-        let mut access = self.access_of(info, vhost, state);
-        let Some(mut check) = access.checker(state, vhost, &info.user) else { return Ok(()) };
-        needs.iter().try_for_each(|(need, kind, name)| check.of(*need, *kind, name))
+    pub(crate) fn next_to_recheck(&mut self) -> Option<(Origin, ShortStr)> {
+        self.rechecks.pop_front()
     }
 
-    /// Checks the permissions for a command that is not carried out, without keeping the rules that it compiles.
-    pub(crate) fn check_command(
-        &self,
-        info: &ConnectionInfo,
-        vhost: VhostId,
-        command: &Command,
-        state: &State,
-    ) -> Result<(), Failure> {
-        if has_full_access(state, info) {
-            return Ok(());
-        }
-        let rules = info.user_name().map(|user| {
-            let known = self.rules.get(&(user.clone(), vhost)).cloned();
-            known.unwrap_or_else(|| Arc::new(Rules::new(state, &user, vhost)))
-        });
-        let mut access = Access::by(&rules.unwrap_or_default());
-        access.checker(state, vhost, &info.user).map_or(Ok(()), |mut check| check.whole_command(command))
+    pub(crate) fn has_rechecks(&self) -> bool {
+        !self.rechecks.is_empty()
     }
+}
 
-    pub(crate) fn forget_vhost(&mut self, vhost: VhostId) {
-        self.rules.retain(|(_, at), _| *at != vhost);
+/// Applies a change of the user's permissions to its connections, in one virtual host or in all.
+pub(crate) fn renew_access(user: &ShortStr, vhost: Option<VhostId>, sessions: &mut Sessions, state: &State) {
+    let is_changed =
+        |it: &Connection| it.info.user.as_bytes() == user.as_bytes() && vhost.is_none_or(|vhost| vhost == it.vhost);
+    for connection in sessions.values_mut().filter(|it| !it.failed && is_changed(it)) {
+        connection.access = access_of(&connection.info, connection.vhost, state);
     }
+}
 
-    fn access_of(&mut self, info: &ConnectionInfo, vhost: VhostId, state: &State) -> Access {
-        if has_full_access(state, info) {
-            return Access::All;
-        }
-        let Some(user) = info.user_name() else { return Access::by(&Arc::default()) };
-        Access::by(
-            self.rules.entry((user, vhost)).or_insert_with_key(|(user, _)| Arc::new(Rules::new(state, user, vhost))),
-        )
-    }
+/// Checks the permissions of a user who acts without a connection.
+pub(crate) fn check_names(
+    info: &ConnectionInfo,
+    vhost: VhostId,
+    needs: &[(Need, Kind, &ShortStr)],
+    state: &State,
+) -> Result<(), Failure> {
+    let mut access = access_of(info, vhost, state);
+    let Some(mut check) = access.checker(state, vhost, &info.user) else { return Ok(()) };
+    needs.iter().try_for_each(|(need, kind, name)| check.of(*need, *kind, name))
+}
+
+/// Checks the permissions for a command that is not carried out.
+pub(crate) fn check_command(
+    info: &ConnectionInfo,
+    vhost: VhostId,
+    command: &Command,
+    state: &State,
+) -> Result<(), Failure> {
+    let mut access = access_of(info, vhost, state);
+    access.checker(state, vhost, &info.user).map_or(Ok(()), |mut check| check.whole_command(command))
+}
+
+fn access_of(info: &ConnectionInfo, vhost: VhostId, state: &State) -> Access {
+    if has_full_access(state, info) { Access::All } else { Access::of(info.user_name(), vhost, state) }
 }
 
 /// Fails if the virtual host or the user has no room for a connection beside `others`.
@@ -116,13 +109,13 @@ pub(crate) fn check_connection_limits<'a, I: Iterator<Item = &'a Connection>>(
     state: &State,
 ) -> Result<(), Failure> {
     let (vhost, open) = (state.vhost(vhost), || others().filter(|connection| !connection.failed));
-    if let Some(limit) = vhost.limits.max_connections
+    if let Some(limit) = effective(vhost.limits.max_connections)
         && open().filter(|other| other.vhost == vhost.id).count() as u64 >= limit
     {
         let because = format!(": connection limit ({limit}) is reached");
         return Err(error::vhost_refused(vhost.name(), &info.user, &because));
     }
-    if let Some(limit) = stored_user(state, info).and_then(|user| user.limits.max_connections)
+    if let Some(limit) = stored_user(state, info).and_then(|user| effective(user.limits.max_connections))
         && open().filter(|other| other.info.is_same_user(info)).count() as u64 >= limit
     {
         return Err(error::too_many_connections(&info.user, limit));
@@ -139,7 +132,9 @@ pub(crate) fn check_channel_limit(id: ConnectionId, sessions: &Sessions, state: 
     if link.as_ref().is_some_and(|link| link.sequence.is_none() && channels.len() < link.channel_allowance) {
         return Ok(());
     }
-    let Some(limit) = stored_user(state, info).and_then(|user| user.limits.max_channels) else { return Ok(()) };
+    let Some(limit) = stored_user(state, info).and_then(|user| effective(user.limits.max_channels)) else {
+        return Ok(());
+    };
     let of_user = sessions.of_clients().filter(|(_, other)| other.info.is_same_user(info));
     let open: usize = of_user.map(|(_, other)| other.channels.len()).sum();
     if open as u64 >= limit { Err(error::too_many_channels(&info.user, limit)) } else { Ok(()) }
@@ -148,6 +143,11 @@ pub(crate) fn check_channel_limit(id: ConnectionId, sessions: &Sessions, state: 
 /// `None` for a user who is not in the log, even if a stored user has the same name.
 pub(crate) fn stored_user<'a>(state: &'a State, info: &ConnectionInfo) -> Option<&'a User> {
     state.accounts().user(&(info.account != Account::Elsewhere).then(|| info.user_name())??)
+}
+
+/// Saves counting the connections.
+fn effective(limit: Option<u64>) -> Option<u64> {
+    limit.filter(|limit| *limit != UNLIMITED)
 }
 
 fn has_full_access(state: &State, info: &ConnectionInfo) -> bool {

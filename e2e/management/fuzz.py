@@ -1,0 +1,113 @@
+"""Sends random requests, as users with each tag, to brokers with 384 MiB.
+
+No broker may end or fail over, and the core thread may not keep another client waiting for more than 100 ms of its
+CPU time. A seed fixes each user's requests, but not their order.
+"""
+
+import argparse
+import http.client
+import random
+import resource
+import sys
+import time
+from collections import Counter, deque
+from concurrent.futures import ThreadPoolExecutor
+
+from fuzz_requests import Request, Requests
+from probed import TIMEOUT_SECONDS, Probed, cpu_seconds
+
+MEMORY_BYTES = 384 << 20
+MAX_STALL_SECONDS = 0.1
+TAGS = ["administrator", "administrator", "policymaker", "monitoring", "management", ""]
+# Now and then a user sends the same request this often at once.
+BURST = 40
+
+
+class Run:
+    def __init__(self, cluster: Probed, seconds: float) -> None:
+        self.cluster, self.end = cluster, time.monotonic() + seconds
+        self.statuses: Counter[int] = Counter()
+        self.failures: list[str] = []
+        self.recent: deque[Request] = deque(maxlen=2 * len(TAGS))
+        self.longest_stall = 0.0
+
+    def is_running(self) -> bool:
+        return time.monotonic() < self.end and not self.failures
+
+    def fail(self, what: str) -> None:
+        lines = [f"  {it.method} {it.path[:200]} {it.body[:300]!r}" for it in list(self.recent)]
+        self.failures.append("\n".join([what, "the last requests were:", *lines]))
+
+    def send(self, user: str, request: Request) -> None:
+        try:
+            status, answer = self.cluster.send(user, request.method, request.path, request.body, request.content_type)
+        except (OSError, http.client.HTTPException) as error:
+            # A large body is refused without being read.
+            if len(request.body) > 32 << 10 and isinstance(error, ConnectionError):
+                self.statuses[0] += 1
+                return
+            return self.fail(f"{request.method} {request.path[:200]}: {error!r}")
+        self.statuses[status] += 1
+        if status >= 500 and not request.path.startswith("health"):
+            self.fail(f"{request.method} {request.path[:200]}: {status} {answer[:300]!r}")
+
+    def act(self, user: str, seed: int) -> None:
+        requests = Requests(seed)
+        while self.is_running():
+            request = requests.next()
+            self.recent.append(request)
+            if requests.chance(0.01):
+                with ThreadPoolExecutor(BURST) as pool:
+                    list(pool.map(self.send, [user] * BURST, [request] * BURST))
+            else:
+                self.send(user, request)
+
+    def probe(self) -> None:
+        """Measures the CPU time of the core thread during round trips that need no commit."""
+        channel = self.cluster.connect("probe", self.end - time.monotonic() + TIMEOUT_SECONDS).channel()
+        [core] = self.cluster.threads("core")
+        while self.is_running():
+            before = cpu_seconds(core)
+            channel.call("basic.qos", prefetch_count=1)
+            stall = cpu_seconds(core) - before
+            self.longest_stall = max(self.longest_stall, stall)
+            if stall > MAX_STALL_SECONDS:
+                self.fail(f"the core thread kept a client waiting for {stall * 1000:.0f} ms")
+            time.sleep(0.002)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--seconds", type=float, default=20)
+    parser.add_argument("--seed", type=int, default=random.randrange(1 << 30))
+    options = parser.parse_args()
+    print(f"seed {options.seed}", flush=True)
+    cluster = Probed(3, [f"--broker-arg=--memory-limit={MEMORY_BYTES}"])
+    with cluster:
+        for pid in cluster.pids.values():
+            resource.prlimit(pid, resource.RLIMIT_DATA, (MEMORY_BYTES, MEMORY_BYTES))
+        users = [f"{tag}{number}" for number, tag in enumerate(TAGS)]
+        for user, tag in zip([*users, "probe"], [*TAGS, "monitoring"], strict=True):
+            cluster.add_tagged_user(user, tag, by="guest")
+        run, pids = Run(cluster, options.seconds), dict(cluster.pids)
+        epoch = cluster.must("probe", "GET", "understudy/cluster")["epoch"]
+        with ThreadPoolExecutor(len(users) + 1) as pool:
+            tasks = [pool.submit(run.act, user, options.seed * 100 + at) for at, user in enumerate(users)]
+            for task in [pool.submit(run.probe), *tasks]:
+                if error := task.exception():
+                    run.fail(repr(error))
+        run.failures += cluster.complaints()
+        if run.failures:
+            sys.exit(run.failures[0] + "\n" + "\n".join(failure.split("\n")[0] for failure in run.failures[1:10]))
+        state = cluster.must("probe", "GET", "understudy/cluster")
+        running = {node["name"]: int(node.get("os_pid", 0)) for node in cluster.must("probe", "GET", "nodes")}
+        if state["epoch"] != epoch or running != pids:
+            sys.exit(f"a broker has ended or failed over: {epoch} {pids} became {state['epoch']} {running}")
+        if not run.statuses[201] or not run.statuses[400]:
+            sys.exit(f"the requests did not reach the handlers: {run.statuses}")
+        print(f"{run.statuses.total()} requests, by status: {dict(sorted(run.statuses.items()))}")
+        print(f"longest stall {run.longest_stall * 1000:.0f} ms, peak memory {cluster.peak_memory_mib()} MiB")
+
+
+if __name__ == "__main__":
+    main()
