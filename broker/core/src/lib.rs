@@ -133,6 +133,7 @@ pub use move_command::{
 };
 pub use policy::pattern::NameFilter;
 pub use policy::pcre::PatternKind;
+pub use policy::selection::PolicyChangeCost;
 pub use primary::admin::browse::{BrowsePage, BrowsedMessage, MessageState};
 pub use primary::flows::announcement::Membership;
 pub use queue::image::SnapshotScope;

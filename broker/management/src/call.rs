@@ -216,9 +216,9 @@ impl Call {
         self.request.body()
     }
 
-    /// The body as a JSON object. An empty body and `null` count as an empty object.
+    /// The body as a JSON object. An empty body, `null` and `[]` count as an empty object.
     pub(crate) fn object(&self) -> Result<Map<String, Value>> {
-        if matches!(self.body().trim_ascii(), b"" | b"null" | b"\"\"") {
+        if matches!(self.body().trim_ascii(), b"" | b"null" | b"[]" | b"\"\"") {
             Ok(Map::new())
         } else {
             parse_object(self.body())
@@ -250,8 +250,12 @@ impl Call {
 
     /// A condition of a deletion, such as `if-empty`, in the query or the body. A value that is unclear must not delete anything.
     pub(crate) fn condition(&self, fields: &mut Entry, name: &str) -> Result<bool> {
-        let mut is_set = fields.flag_or(name, false)?;
-        for value in [name, &name.replace('-', "_")].into_iter().filter_map(|name| self.query(name)) {
+        let is_spelling = |given: &str| given.replace(['-', '_'], "").eq_ignore_ascii_case(&name.replace('-', ""));
+        let in_body = |field: &String| fields.flag_or(field, false);
+        let names: Vec<_> = self.object()?.into_iter().map(|(field, _)| field).filter(|it| is_spelling(it)).collect();
+        let mut is_set = names.iter().map(in_body).collect::<std::result::Result<Vec<_>, _>>()?.contains(&true);
+        let query = form_urlencoded::parse(self.request.uri().query().unwrap_or_default().as_bytes());
+        for (_, value) in query.filter(|(given, _)| is_spelling(given)) {
             is_set |= match value.to_ascii_lowercase().as_str() {
                 "true" | "1" => true,
                 "false" | "0" => false,

@@ -317,7 +317,8 @@ fn keep_paths(value: Value, paths: &[&str]) -> Value {
         }
         let inner: Vec<_> = paths.iter().filter_map(|path| path.strip_prefix(&name)?.strip_prefix('.')).collect();
         let kept = (!inner.is_empty()).then(|| keep_paths(value, &inner))?;
-        (!kept.as_object().is_some_and(Map::is_empty)).then_some((name, kept))
+        let is_empty = |value: &Value| value.as_object().is_some_and(Map::is_empty);
+        (!kept.as_array().map_or(is_empty(&kept), |items| items.iter().all(is_empty))).then_some((name, kept))
     };
     match value {
         Value::Object(fields) => Value::Object(fields.into_iter().filter_map(keep_field).collect()),

@@ -14,6 +14,7 @@ mod definitions;
 mod exchange;
 mod member;
 mod metrics;
+mod policies;
 mod port;
 mod requests;
 mod routing;
@@ -50,6 +51,8 @@ pub(crate) struct Group {
     channels: Channels,
     /// Held while a catalog is applied, and while the first set reads or changes its group state.
     catalog: Mutex<()>,
+    /// Held on the first set from the check of a policy until its commit.
+    policy_changes: Mutex<()>,
     applied: watch::Sender<Arc<Applied>>,
     board: Board,
 }
@@ -71,6 +74,7 @@ impl Group {
             viewed: Mutex::default(),
             channels: Channels::default(),
             catalog: Mutex::default(),
+            policy_changes: Mutex::default(),
             applied: watch::Sender::default(),
             board: Board::default(),
         })

@@ -74,44 +74,6 @@ impl Group {
         Ok(outcomes)
     }
 
-    /// Leaves out the changes of policies that a set would take too long to apply.
-    async fn administer_checked(&self, caller: &Caller, changes: &[AdminChange]) -> Result<Vec<AdminOutcome>, Status> {
-        let mut refusals = self.policy_refusals(caller, changes).await?;
-        let accepted = changes.iter().enumerate().filter(|(at, _)| !refusals.contains_key(at));
-        let accepted = accepted.map(|(_, change)| change.clone()).collect();
-        let mut outcomes = self.node.administer(caller, accepted).await?.into_iter();
-        let refused = |why| AdminOutcome { kind: Kind::Refused.into(), why };
-        Ok((0..changes.len()).filter_map(|at| refusals.remove(&at).map(refused).or_else(|| outcomes.next())).collect())
-    }
-
-    /// By the position of the change. A set that does not answer, or runs an earlier release, refuses nothing.
-    async fn policy_refusals(
-        &self,
-        caller: &Caller,
-        changes: &[AdminChange],
-    ) -> Result<BTreeMap<usize, String>, Status> {
-        let is_of_policy =
-            |change: &AdminChange| matches!(change.change, Some(Change::SetPolicy(_) | Change::ClearPolicy(_)));
-        let (places, policies): (Vec<_>, Vec<_>) =
-            changes.iter().enumerate().filter(|(_, it)| is_of_policy(it)).map(|(at, it)| (at, it.clone())).unzip();
-        if policies.is_empty() {
-            return Ok(BTreeMap::new());
-        }
-        let Some(state) = self.state().await? else { return Ok(BTreeMap::new()) };
-        let others = state.sets().map(|(set, _)| set).filter(|set| *set != state.own_set());
-        let questions = others.map(|set| {
-            let (user, changes) = (caller.user.clone(), policies.clone());
-            let ask = |mut client: CatalogClient<_>, to| async move {
-                client.check_policies(wire::SetChanges { to, user, changes, for_catalog: false }).await
-            };
-            tokio::time::timeout(SETTLE_TIMEOUT, self.call_catalog(set, ask))
-        });
-        let questions = futures::future::join_all(questions.collect::<Vec<_>>());
-        let (own, others) = tokio::join!(self.node.check_policies(&caller.user, policies.clone()), questions);
-        let answers = others.into_iter().flatten().flatten().map(|answer| answer.refusals).chain([own?]);
-        Ok(answers.flat_map(|it| places.iter().copied().zip(it)).filter(|(_, why)| !why.is_empty()).collect())
-    }
-
     /// Declarations in different virtual hosts are independent, so each destination gets one request.
     async fn declare(
         &self,
@@ -211,7 +173,7 @@ impl Group {
     }
 
     /// `None` for a virtual host that does not exist.
-    async fn roles(&self, vhosts: &[&str]) -> Result<Vec<Option<Role>>, Status> {
+    pub(super) async fn roles(&self, vhosts: &[&str]) -> Result<Vec<Option<Role>>, Status> {
         let names: Vec<_> = vhosts.iter().map(|vhost| ShortStr::try_from(*vhost).ok()).collect();
         let role = |core: &Core, name: Option<ShortStr>| {
             let name = name.filter(|name| core.has_vhost(name))?;

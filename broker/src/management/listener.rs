@@ -23,7 +23,7 @@ use understudy_net::listen::canonical;
 use understudy_net::tls::Acceptor;
 
 use super::Management;
-use super::places::{Place, Places};
+use super::places::{Busy, Place, Places};
 use crate::amqp::ACCEPT_PAUSE;
 
 /// Per listener. A further client displaces an idle connection, or waits if there is none.
@@ -79,15 +79,17 @@ impl Management {
     }
 
     async fn serve(self: Arc<Self>, stream: impl AsyncRead + AsyncWrite + Unpin, client: Client, place: Arc<Place>) {
+        let stream = place.watch(stream);
         let service = service_fn(move |request: Request<Incoming>| {
             let (management, client, place) = (self.clone(), client.clone(), place.clone());
             let challenges = !request.headers().contains_key("x-requested-with");
             async move {
                 let mut busy = None;
                 let answer = management.answer(client, request, || _ = busy.get_or_insert_with(|| place.busy())).await;
-                // The connection is busy until the body has been sent and is dropped.
-                let keep_busy = move |error| (&busy, error).1;
                 let response = answer.unwrap_or_else(|error| error.into_challenge(challenges));
+                // The body owns this, and is dropped once it has been sent. Anybody can get an error, so that holds no place.
+                let busy = busy.filter(|_| response.status().is_success()).map(Busy::until_flushed);
+                let keep_busy = move |error| (&busy, error).1;
                 Ok::<_, Infallible>(response.map(|body| body.map_err(keep_busy)))
             }
         });

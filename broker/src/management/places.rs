@@ -1,8 +1,13 @@
 //! Limits the connections of a listener, so that connections without a request in progress cannot keep others out.
 
 use std::collections::BTreeMap;
+use std::io;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, ready};
 
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 pub(super) struct Places {
@@ -23,11 +28,22 @@ pub(super) struct Place {
     idle: Arc<Idle>,
     key: Mutex<Option<u64>>,
     displaced: Arc<Notify>,
+    /// The end of a response may still be in a buffer.
+    awaits_flush: AtomicBool,
     _permit: OwnedSemaphorePermit,
 }
 
 /// Keeps a connection from being displaced until this is dropped.
-pub(super) struct Busy(Arc<Place>);
+pub(super) struct Busy {
+    place: Arc<Place>,
+    until_flushed: bool,
+}
+
+/// A connection's stream. It tells the place when a response has been written.
+pub(super) struct Watched<S> {
+    stream: S,
+    place: Arc<Place>,
+}
 
 impl Places {
     pub(super) fn new(count: usize) -> Self {
@@ -51,8 +67,13 @@ impl Places {
             permit = self.free.clone().acquire_owned() => permit.ok()?,
             never = displace => never,
         };
-        let place =
-            Place { idle: self.idle.clone(), key: Mutex::default(), displaced: Arc::default(), _permit: permit };
+        let place = Place {
+            idle: self.idle.clone(),
+            key: Mutex::default(),
+            displaced: Arc::default(),
+            awaits_flush: false.into(),
+            _permit: permit,
+        };
         place.set_idle(true);
         Some(Arc::new(place))
     }
@@ -71,8 +92,13 @@ impl Place {
     }
 
     pub(super) fn busy(self: &Arc<Self>) -> Busy {
+        self.awaits_flush.store(false, Ordering::Relaxed);
         self.set_idle(false);
-        Busy(self.clone())
+        Busy { place: self.clone(), until_flushed: false }
+    }
+
+    pub(super) fn watch<S>(self: &Arc<Self>, stream: S) -> Watched<S> {
+        Watched { stream, place: self.clone() }
     }
 
     fn set_idle(&self, is_idle: bool) {
@@ -94,15 +120,56 @@ impl Drop for Place {
     }
 }
 
+impl Busy {
+    /// The connection then stays busy after the drop, until its stream has been flushed.
+    pub(super) fn until_flushed(mut self) -> Self {
+        self.until_flushed = true;
+        self
+    }
+}
+
 impl Drop for Busy {
     fn drop(&mut self) {
-        self.0.set_idle(true);
+        match self.until_flushed {
+            true => self.place.awaits_flush.store(true, Ordering::Relaxed),
+            false => self.place.set_idle(true),
+        }
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(context, buffer)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    /// Hyper calls this only when its own buffer is empty.
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let flushed = ready!(Pin::new(&mut self.stream).poll_flush(context));
+        if self.place.awaits_flush.swap(false, Ordering::Relaxed) {
+            self.place.set_idle(true);
+        }
+        Poll::Ready(flushed)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
+    use tokio::io::AsyncWriteExt;
 
     use super::*;
 
@@ -119,12 +186,14 @@ mod tests {
     }
 
     #[test]
-    fn a_new_connection_waits_while_all_are_busy() {
+    fn a_new_connection_waits_until_a_response_has_been_written() {
         let places = Places::new(1);
         let only = places.take().now_or_never().flatten().unwrap();
-        let (request, mut new) = (only.busy(), Box::pin(places.take()));
+        let (request, mut new) = (only.busy().until_flushed(), Box::pin(places.take()));
         assert!((&mut new).now_or_never().is_none() && only.displaced().now_or_never().is_none());
         drop(request);
+        assert!((&mut new).now_or_never().is_none() && only.displaced().now_or_never().is_none());
+        only.watch(tokio::io::sink()).flush().now_or_never().unwrap().unwrap();
         assert!((&mut new).now_or_never().is_none() && only.displaced().now_or_never().is_some());
     }
 }

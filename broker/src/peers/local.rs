@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 use tonic::{Code, Status};
-use understudy_core::{AdminCommand, Core, Definitions};
+use understudy_core::{AdminCommand, Core, Definitions, PolicyChangeCost};
 use understudy_node::{AdminReply, ControlEvent, Event, Inspection, RoleStatus, Shared};
 use understudy_proto as wire;
 use understudy_record::LogId;
@@ -85,6 +85,18 @@ impl LocalNode {
         });
         let outcomes = task.await.map_err(|error| Status::internal(error.to_string()))??;
         Ok(administration::outcomes(checked, outcomes).outcomes)
+    }
+
+    pub(crate) async fn policy_change_cost(
+        &self,
+        user: &str,
+        change: &wire::AdminChange,
+    ) -> Result<PolicyChangeCost, Status> {
+        match vetting::check_costs(user, [administration::command(change.clone())].into_iter()).await.pop() {
+            Some(Ok(command)) => self.inspect(move |core| core.policy_change_cost(&command)).await,
+            // It will be refused.
+            _ => Ok(PolicyChangeCost::Independent),
+        }
     }
 
     /// For each change of a policy, why it would stall this cluster, or an empty text. Changes nothing.

@@ -13,7 +13,9 @@ use crate::policy::keys::UPSTREAM_PATTERN;
 use crate::policy::name_pattern::invalid_policy_pattern;
 use crate::policy::pattern::check_new_pattern;
 use crate::policy::pcre::PatternKind;
+use crate::policy::selection::{PolicyChange, PolicyChangeCost};
 use crate::primary::session::access::{invalid_permission_pattern, with_sample_names};
+use crate::state::vhost::Vhost;
 
 impl AdminCommand {
     /// Translates an administrator's patterns into the stored syntax. This compiles them, so call it off the core thread.
@@ -50,24 +52,34 @@ impl AdminCommand {
     }
 }
 
+/// The commands have their patterns in the stored syntax.
 impl Core {
-    /// For a set of a group, which takes every policy of its catalog. The command's patterns are in the stored syntax.
+    /// What a change of a policy may cost in another set of the group, which has the same policies and other names.
+    pub fn policy_change_cost(&self, command: &AdminCommand) -> PolicyChangeCost {
+        self.plan_policy_change(command)
+            .map_or(PolicyChangeCost::Independent, |(vhost, change)| vhost.policies.cost_of(&change))
+    }
+
+    /// For a set of a group, which takes every policy of its catalog.
     ///
     /// # Errors
     /// If matching this set's names for this change of a policy would stall its replicas.
     pub fn check_policy_change(&self, command: &AdminCommand) -> Result<(), String> {
-        let (AdminCommand::SetPolicy { vhost, .. } | AdminCommand::ClearPolicy { vhost, .. }) = command else {
-            return Ok(());
-        };
-        let Some(vhost) = self.state().vhosts().named(vhost) else { return Ok(()) };
-        let change = match command {
-            AdminCommand::SetPolicy { operator, policy, .. } => {
-                Some(self.state().plan_policy(vhost.id, *operator, policy))
+        self.plan_policy_change(command).map_or(Ok(()), |(vhost, change)| self.state().check_matching(vhost, &change))
+    }
+
+    fn plan_policy_change(&self, command: &AdminCommand) -> Option<(&Vhost, PolicyChange)> {
+        match command {
+            AdminCommand::SetPolicy { vhost, operator, policy } => {
+                let vhost = self.state().vhosts().named(vhost)?;
+                Some((vhost, self.state().plan_policy(vhost.id, *operator, policy)))
             }
-            AdminCommand::ClearPolicy { operator, name, .. } => vhost.policies.plan_delete(*operator, name),
+            AdminCommand::ClearPolicy { vhost, operator, name } => {
+                let vhost = self.state().vhosts().named(vhost)?;
+                Some((vhost, vhost.policies.plan_delete(*operator, name)?))
+            }
             _ => None,
-        };
-        change.map_or(Ok(()), |change| self.state().check_matching(vhost, &change))
+        }
     }
 }
 

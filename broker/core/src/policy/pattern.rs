@@ -21,7 +21,7 @@ use crate::work::Work;
 const SIZE_LIMITS: [usize; 4] = [4 << 10, 32 << 10, 256 << 10, 1 << 20];
 
 /// The last is a few milliseconds, and three times the cost of a quadratic pattern on the longest name.
-const STEP_LIMITS: [usize; 4] = [4, 64, 2048, 100_000];
+const STEP_LIMITS: [usize; 5] = [4, 64, 1024, 8192, 100_000];
 
 /// A pattern needs its size for each direction of search, and a cache of states for each.
 const MEMORY_PER_SIZE: usize = 6;
@@ -155,7 +155,8 @@ impl Regex {
             for size_limit in SIZE_LIMITS.into_iter().filter(|size| !is_new || size * parts <= MAX_DELEGATED_BYTES) {
                 match build_backtracking(text, mode, size_limit, STEP_LIMITS[0]) {
                     Ok(first) => {
-                        let programs = [Some(first).into(), OnceLock::new(), OnceLock::new(), OnceLock::new()];
+                        let programs = [const { OnceLock::new() }; STEP_LIMITS.len()];
+                        _ = programs[0].set(Some(first));
                         let engine = Box::new(Backtracking { text: text.to_owned(), mode, size_limit, programs });
                         let memory_bytes = MEMORY_PER_SIZE * size_limit * parts;
                         return Ok(Self { engine: Engine::Backtracking(engine), cost, memory_bytes });

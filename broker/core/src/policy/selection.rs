@@ -19,7 +19,7 @@ use understudy_protocol::{FieldTable, FieldValue};
 use understudy_record::{Admin, ApplyTo, PolicySpec, QueueSpec, Replicate, ShortStr, VhostId};
 
 use crate::arguments::{self, QUEUE_TYPE, replicate_named};
-use crate::bounds::{MAX_MATCH_MICROSECONDS, MAX_POLICY_PATTERN_BYTES};
+use crate::bounds::{MATCH_MICROSECONDS_PER_NAME, MAX_MATCH_MICROSECONDS, MAX_POLICY_PATTERN_BYTES};
 use crate::command::RESERVED_PREFIX;
 use crate::inspection::AppliedPolicies;
 use crate::policy::keys::{self, LEADER_LOCATOR, replicate_key};
@@ -29,6 +29,9 @@ use crate::work::Work;
 
 /// Policies with cheap patterns that are tried in one unit of [`Work`].
 const POLICIES_PER_UNIT: usize = 8;
+
+/// The worst case of a few dozen ordinary patterns for one name.
+const CHEAP_POLICIES_NS: usize = 30_000;
 
 /// A policy with one of these keys does not apply to a classic queue, as in RabbitMQ.
 const NOT_OF_CLASSIC: [&str; 5] = [
@@ -101,6 +104,17 @@ pub(crate) struct PolicyChange {
     operator: bool,
     before: Option<Arc<Policy>>,
     after: Option<Arc<Policy>>,
+}
+
+/// What a change of a policy may cost for each name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PolicyChangeCost {
+    /// Little, whichever other policies there are.
+    Independent,
+    /// Little beside the present policies.
+    Low,
+    DependsOnNames,
 }
 
 impl PartialEq for Applied {
@@ -220,6 +234,22 @@ impl Policies {
         let mut applied = current.clone();
         applied.0[kind] = chosen.cloned();
         Some(applied)
+    }
+
+    pub(crate) fn cost_of(&self, change: &PolicyChange) -> PolicyChangeCost {
+        let nanoseconds =
+            |policy: &Arc<Policy>| policy.pattern.regexes().map(Regex::worst_case_ns).fold(0, usize::saturating_add);
+        let all = || self.lists[usize::from(change.operator)].iter().map(nanoseconds).fold(0, usize::saturating_add);
+        match (&change.before, &change.after) {
+            (Some(before), Some(after)) if before.spec == after.spec => PolicyChangeCost::Independent,
+            (_, Some(after)) if nanoseconds(after) > MATCH_MICROSECONDS_PER_NAME * 1000 => {
+                PolicyChangeCost::DependsOnNames
+            }
+            (None, _) => PolicyChangeCost::Independent,
+            // The names of the earlier policy are matched against the others.
+            _ if all() <= CHEAP_POLICIES_NS => PolicyChangeCost::Low,
+            _ => PolicyChangeCost::DependsOnNames,
+        }
     }
 
     /// Fails if the change adds to patterns that together exceed a limit.

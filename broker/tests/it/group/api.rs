@@ -262,7 +262,7 @@ fn requests_follow_moves_and_failovers() {
 
 #[test]
 fn a_policy_that_would_stall_the_owner_of_its_virtual_host_is_refused() {
-    let (_group, apis) = start([1, 1]);
+    let (mut group, apis) = start([1, 1]);
     let policy = |pattern: &str, priority: u8| json!({"pattern": pattern, "priority": priority, "definition": {"max-length": 5}});
     let slow = r"^([\w-]+\.?)+(?<=\.dlq)$";
     apis[0].expect(201, "PUT", "/api/policies/a/slow", policy(slow, 0));
@@ -275,4 +275,18 @@ fn a_policy_that_would_stall_the_owner_of_its_virtual_host_is_refused() {
     }
     apis[1].expect(201, "PUT", "/api/policies/b/new", policy(slow, 2));
     apis[1].expect(204, "DELETE", "/api/policies/a/slow", NONE);
+
+    let entry = |name: &str, pattern: &str, priority: u8| json!({"vhost": "a", "name": name, "pattern": pattern, "priority": priority, "definition": {"max-length": 5}});
+    let uncovered = json!({"policies": [entry("all", "^other", 1), entry("slow", slow, 0)]});
+    assert_reason(&apis[0].expect(400, "POST", "/api/definitions", uncovered), "policy 'slow'");
+    apis[0].expect(
+        204,
+        "POST",
+        "/api/definitions",
+        json!({"policies": [entry("cover", "^orders", 1), entry("slow", slow, 0)]}),
+    );
+
+    group.kill_set(1);
+    assert_reason(&apis[0].expect(400, "DELETE", "/api/policies/a/cover", NONE), "set 'shop-1' has to check");
+    apis[0].expect(201, "PUT", "/api/policies/a/plain", policy("^plain", 0));
 }

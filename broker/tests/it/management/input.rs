@@ -215,10 +215,13 @@ fn a_condition_keeps_a_queue_or_an_exchange_however_it_is_written() {
         json!({"queues": [{"name": "q"}], "exchanges": [{"name": "x", "type": "fanout"}], "bindings": [binding]});
     api.expect(204, "POST", "/api/definitions", file);
     api.expect(200, "POST", "/api/exchanges/%2F/x/publish", json!({"routing_key": "", "payload": "kept"}));
-    for query in ["if-empty=true", "if_empty=True", "if-empty=1", "if-empty=yes"] {
+    for query in
+        ["if-empty=true", "if_empty=True", "if-empty=1", "if-empty=yes", "if-empty", "if-empty=true&if-empty=false"]
+    {
         api.expect(400, "DELETE", &format!("/api/queues/%2F/q?{query}"), Value::Null);
     }
     api.expect(400, "DELETE", "/api/queues/%2F/q", json!({"if_empty": true}));
+    api.expect(400, "DELETE", "/api/queues/%2F/q", json!({"ifEmpty": true}));
     api.expect(400, "DELETE", "/api/exchanges/%2F/x", json!({"if_unused": "true"}));
     api.expect(204, "DELETE", "/api/queues/%2F/q?if-empty=false", json!({"if_unused": true}));
 }

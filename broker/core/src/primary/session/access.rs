@@ -206,7 +206,11 @@ impl Check<'_> {
         let refused = keys()?.into_iter().find(|key| !is_allowed(key));
         self.state.work().add(work.units());
         refused.map_or(Ok(()), |key| {
-            let object = format!("topic '{key}' in {}", self.object(Kind::Exchange, exchange));
+            let object = match work.units() > MAX_MATCH_MICROSECONDS {
+                true => "routing keys that take too long to match (simplify the topic permission)".to_owned(),
+                false => format!("topic '{key}'"),
+            };
+            let object = format!("{object} in {}", self.object(Kind::Exchange, exchange));
             Err(error::access_refused(&object, self.user))
         })
     }
