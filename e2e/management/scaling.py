@@ -17,7 +17,7 @@ SKIPPED = ("auth/", "health/checks/", "understudy/group")
 # One object, but its figures are sums over all its queues.
 SUMS = ("overview", "vhosts/{name}")
 USER = "admin"
-MEASURED_SECONDS, ROUNDS = 0.1, 3
+MEASURED_SECONDS, ROUNDS = 0.1, 5
 
 
 def definitions(count: int) -> dict[str, Any]:
@@ -42,27 +42,16 @@ def definitions(count: int) -> dict[str, Any]:
     }
 
 
-def cost_ms(cluster: Probed, path: str) -> tuple[float, bool]:
-    """The least CPU time per request of a few rounds, and whether the answer is a list."""
-    clock = ctypes.c_int()
-    ctypes.CDLL(None).clock_getcpuclockid(cluster.pids[cluster.primary], ctypes.byref(clock))
-    is_list, costs = isinstance(cluster.must(USER, "GET", path), list), []
-    for _ in range(ROUNDS):
-        before, began, requests = time.clock_gettime(clock.value), time.monotonic(), 0
-        while time.monotonic() < began + MEASURED_SECONDS:
-            cluster.send(USER, "GET", path)
-            requests += 1
-        costs.append((time.clock_gettime(clock.value) - before) / requests * 1000)
-    return min(costs), is_list
+class Filled:
+    """A broker with this many objects of each kind."""
 
-
-def measure(count: int) -> dict[str, tuple[float, bool]]:
-    cluster = Probed(1)
-    with cluster:
+    def __init__(self, cluster: Probed, count: int) -> None:
+        self._cluster, self._clock = cluster, ctypes.c_int()
+        ctypes.CDLL(None).clock_getcpuclockid(cluster.pids[cluster.primary], ctypes.byref(self._clock))
         cluster.add_tagged_user(USER, "administrator", by="guest")
         cluster.must(USER, "POST", "definitions", definitions(count))
-        connections = [cluster.connect(USER, 3600) for _ in range(count // 10)]
-        for number, connection in enumerate(connections):
+        self._connections = [cluster.connect(USER, 3600) for _ in range(count // 10)]
+        for number, connection in enumerate(self._connections):
             connection.channel().call("basic.consume", queue=f"o{number}")
         deadline = time.monotonic() + 60
         while [it["state"] for it in cluster.must(USER, "GET", "shovels")] != ["running"] * (count // 20):
@@ -70,15 +59,36 @@ def measure(count: int) -> dict[str, tuple[float, bool]]:
                 raise RuntimeError("the shovels do not run")
             time.sleep(0.1)
         channel = cluster.must(USER, "GET", "channels")[0]
-        values = {"vhost": "/", "kind": "q", "component": "shovel", "node": cluster.primary}
-        values |= {"channel": channel["name"], "connection": channel["connection_details"]["name"]}
-        costs = {}
-        for method, route in routes():
-            if method == "GET" and not route.startswith(SKIPPED):
-                given = "vhosts/{vhost}" if route == "vhosts/{name}" else route
-                path = re.sub(r"\{(\w+)\}", lambda found: quote(values.get(found[1], "o0"), safe=""), given)
-                costs[route] = cost_ms(cluster, path)
-        return costs
+        self._values = {"vhost": "/", "kind": "q", "component": "shovel", "node": cluster.primary}
+        self._values |= {"channel": channel["name"], "connection": channel["connection_details"]["name"]}
+
+    def is_list(self, route: str) -> bool:
+        """Fails unless the route answers successfully."""
+        return isinstance(self._cluster.must(USER, "GET", self._path(route)), list)
+
+    def cost_ms(self, route: str) -> float:
+        """The CPU time per request in one round."""
+        path, requests = self._path(route), 0
+        before, began = time.clock_gettime(self._clock.value), time.monotonic()
+        while time.monotonic() < began + MEASURED_SECONDS:
+            self._cluster.send(USER, "GET", path)
+            requests += 1
+        return (time.clock_gettime(self._clock.value) - before) / requests * 1000
+
+    def _path(self, route: str) -> str:
+        given = "vhosts/{vhost}" if route == "vhosts/{name}" else route
+        return re.sub(r"\{(\w+)\}", lambda found: quote(self._values.get(found[1], "o0"), safe=""), given)
+
+
+def compare(few: Filled, many: Filled, route: str) -> bool:
+    """Prints the least cost of some alternating rounds, and returns whether the route meets its goal."""
+    is_list = any([few.is_list(route), many.is_list(route)])
+    goal = LIST_GOAL if is_list or route.startswith("definitions") or route in SUMS else OBJECT_GOAL
+    rounds = [(few.cost_ms(route), many.cost_ms(route)) for _ in range(ROUNDS)]
+    small, large = min(it[0] for it in rounds), min(it[1] for it in rounds)
+    ratio = large / small
+    print(f"{route:56} {small:7.2f} {large:8.2f} {ratio:6.1f}{f'  above {goal}' * (ratio > goal)}", flush=True)
+    return ratio <= goal
 
 
 def main() -> None:
@@ -86,14 +96,15 @@ def main() -> None:
     parser.add_argument("--objects", type=int, default=500, choices=range(20, 501), metavar="20..500")
     count = parser.parse_args().objects
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    few, many, missed = measure(count), measure(10 * count), 0
-    print(f"{'route':56} {count:>7} {10 * count:>8}  ratio  (ms of CPU time per request)")
-    for route, (small, is_list) in few.items():
-        ratio = many[route][0] / small
-        goal = LIST_GOAL if is_list or route.startswith("definitions") or route in SUMS else OBJECT_GOAL
-        missed += ratio > goal
-        print(f"{route:56} {small:7.2f} {many[route][0]:8.2f} {ratio:6.1f}{f'  above {goal}' * (ratio > goal)}")
-    print(f"{len(few) - missed} of {len(few)} routes meet their goal")
+    reads = [route for method, route in routes() if method == "GET" and not route.startswith(SKIPPED)]
+    small = Probed(1)
+    with small:
+        large = Probed(1)
+        with large:
+            few, many = Filled(small, count), Filled(large, 10 * count)
+            print(f"{'route':56} {count:>7} {10 * count:>8}  ratio  (ms of CPU time per request)")
+            met = sum(compare(few, many, route) for route in reads)
+    print(f"{met} of {len(reads)} routes meet their goal")
 
 
 if __name__ == "__main__":

@@ -1,5 +1,6 @@
 //! Virtual hosts.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use http::StatusCode;
@@ -16,21 +17,27 @@ use crate::call::{Call, short};
 use crate::error::{ApiError, Result};
 use crate::list::{self, Row};
 use crate::response::{self, Response};
+use crate::statistics::QueueSample;
 
 const PROTECTED: &str = "protected_from_deletion";
 
-struct Vhost(Value);
+struct Vhost {
+    name: String,
+    metadata: Value,
+    queues: Vec<QueueSample>,
+    primary: String,
+}
 
 pub(super) async fn list(call: Call) -> Result<Response> {
     let mut vhosts = stored::read(&call, Section::Vhosts, None, None).await?;
     let is_visible = |name: &[u8]| (call.user().is_monitor() || call.user().sees(name)) && call.lists(name);
     vhosts.retain(|vhost| is_visible(name_of(vhost).as_bytes()));
-    list::respond(&call, describe(&call, vhosts).await?.into_iter().map(Vhost).collect()).await
+    list::respond(&call, describe(&call, vhosts).await?).await
 }
 
 pub(super) async fn get(call: Call) -> Result<Response> {
     let vhost = describe(&call, Vec::from_iter(find(&call, "name").await?)).await?.pop();
-    Ok(list::respond_with_one(&call, vhost.ok_or_else(ApiError::not_found)?))
+    Ok(list::respond_with_one(&call, vhost.ok_or_else(ApiError::not_found)?.to_json()))
 }
 
 /// Omitted settings stay as they are. The creator gets full permissions.
@@ -128,38 +135,45 @@ fn name_of(vhost: &Value) -> &str {
 }
 
 /// Adds the figures of their queues. Sorted by name.
-async fn describe(call: &Call, stored: Vec<Value>) -> Result<Vec<Value>> {
+async fn describe(call: &Call, stored: Vec<Value>) -> Result<Vec<Vhost>> {
     let names = stored.iter().filter_map(|vhost| ShortStr::try_from(name_of(vhost)).ok()).collect();
-    let queues = call.api().statistics().complete(call.primary().queue_samples(Some(names)).await?);
     let mut by_vhost: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    queues.iter().for_each(|queue| by_vhost.entry(queue.figures.vhost.as_bytes()).or_default().push(queue));
-    let mut vhosts = BTreeMap::new();
-    for vhost in &stored {
-        let name = name_of(vhost);
-        let mut metadata = vhost["metadata"].clone();
-        if metadata["default_queue_type"].is_null() {
-            metadata["default_queue_type"] = QueueType::Classic.name().into();
-        }
-        let mut object = queues::totals(by_vhost.get(name.as_bytes()).into_iter().flatten().copied());
-        for field in ["description", "tags", "default_queue_type"] {
-            object[field] = metadata[field].clone();
-        }
-        object[PROTECTED] = (metadata[PROTECTED] == true).into();
-        (object["name"], object["metadata"], object["tracing"]) = (name.into(), metadata, false.into());
-        object["cluster_state"] = json!({call.primary().name(): "running"});
-        vhosts.insert(name, object);
+    for queue in call.api().statistics().complete(call.primary().queue_samples(Some(names)).await?) {
+        by_vhost.entry(queue.figures.vhost.clone()).or_default().push(queue);
     }
-    Ok(vhosts.into_values().collect())
+    let primary = call.primary().name();
+    let describe = |mut vhost: Value| {
+        let name = name_of(&vhost).to_owned();
+        let queues = ShortStr::try_from(name.as_str()).ok().and_then(|name| by_vhost.remove(&name)).unwrap_or_default();
+        Vhost { name, metadata: vhost["metadata"].take(), queues, primary: primary.clone() }
+    };
+    let mut vhosts: Vec<_> = stored.into_iter().map(describe).collect();
+    vhosts.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+    Ok(vhosts)
 }
 
 impl Row for Vhost {
     const IS_PLACED: bool = true;
 
     fn vhost(&self) -> &[u8] {
-        name_of(&self.0).as_bytes()
+        self.name.as_bytes()
+    }
+
+    fn name(&self) -> Cow<'_, str> {
+        self.name.as_str().into()
     }
 
     fn to_json(&self) -> Value {
-        self.0.clone()
+        let (mut object, mut metadata) = (queues::totals(self.queues.iter()), self.metadata.clone());
+        if metadata["default_queue_type"].is_null() {
+            metadata["default_queue_type"] = QueueType::Classic.name().into();
+        }
+        for field in ["description", "tags", "default_queue_type"] {
+            object[field] = metadata[field].clone();
+        }
+        object[PROTECTED] = (metadata[PROTECTED] == true).into();
+        (object["name"], object["metadata"], object["tracing"]) = (self.name.as_str().into(), metadata, false.into());
+        object["cluster_state"] = json!({self.primary.as_str(): "running"});
+        object
     }
 }
