@@ -439,7 +439,7 @@ mod tests {
         let mut families = metrics.registry.gather();
         families.extend(crate::management::example_queue_metrics());
         families.sort_by(|one, other| one.name().cmp(other.name()));
-        assert_eq!(families.len(), 134);
+        assert_eq!(families.len(), 138);
         if let Ok(file) = std::env::var("UNDERSTUDY_BROKER_METRICS") {
             std::fs::write(file, TextEncoder::new().encode_to_string(&families).unwrap()).unwrap();
         }
