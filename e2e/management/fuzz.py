@@ -17,6 +17,8 @@ from fuzz_requests import Request, Requests
 from probed import TIMEOUT_SECONDS, Probed, cpu_seconds
 
 MEMORY_BYTES = 384 << 20
+# Protects the machine. It is larger, because the allocator reserves far more address space than it uses.
+ADDRESS_SPACE_BYTES = 1 << 30
 MAX_STALL_SECONDS = 0.1
 TAGS = ["administrator", "administrator", "policymaker", "monitoring", "management", ""]
 # Now and then a user sends the same request this often at once.
@@ -85,7 +87,7 @@ def main() -> None:
     cluster = Probed(3, [f"--broker-arg=--memory-limit={MEMORY_BYTES}"])
     with cluster:
         for pid in cluster.pids.values():
-            resource.prlimit(pid, resource.RLIMIT_DATA, (MEMORY_BYTES, MEMORY_BYTES))
+            resource.prlimit(pid, resource.RLIMIT_DATA, (ADDRESS_SPACE_BYTES, ADDRESS_SPACE_BYTES))
         users = [f"{tag}{number}" for number, tag in enumerate(TAGS)]
         for user, tag in zip([*users, "probe"], [*TAGS, "monitoring"], strict=True):
             cluster.add_tagged_user(user, tag, by="guest")
@@ -105,6 +107,8 @@ def main() -> None:
             sys.exit(f"a broker has ended or failed over: {epoch} {pids} became {state['epoch']} {running}")
         if not run.statuses[201] or not run.statuses[400]:
             sys.exit(f"the requests did not reach the handlers: {run.statuses}")
+        if cluster.peak_memory_mib() > MEMORY_BYTES >> 20:
+            sys.exit(f"a broker has used {cluster.peak_memory_mib()} MiB")
         print(f"{run.statuses.total()} requests, by status: {dict(sorted(run.statuses.items()))}")
         print(f"longest stall {run.longest_stall * 1000:.0f} ms, peak memory {cluster.peak_memory_mib()} MiB")
 

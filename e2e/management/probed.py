@@ -71,8 +71,9 @@ class Probed(Understudy):
         return [thread for thread in threads if name is None or (thread / "comm").read_text().strip() == name]
 
     def peak_memory_mib(self) -> int:
-        status = Path(f"/proc/{self.pids[self.primary]}/status").read_text()
-        return int(status.split("VmHWM:")[1].split()[0]) >> 10
+        """The largest resident memory that any broker has had."""
+        reports = [Path(f"/proc/{pid}/status").read_text() for pid in self.pids.values()]
+        return max(int(status.split("VmHWM:")[1].split()[0]) for status in reports) >> 10
 
 
 def cpu_seconds(thread: Path) -> float:
