@@ -23,6 +23,10 @@ MAX_STALL_SECONDS = 0.1
 TAGS = ["administrator", "administrator", "policymaker", "monitoring", "management", ""]
 # Now and then a user sends the same request this often at once.
 BURST = 40
+# The stated refusals of a request that has waited too long for its user's share.
+BUSY = (b"other large requests are in progress", b"too many requests are in progress")
+# An import of a burst can get its turn just before the API's timeout.
+LATE = b"no answer within 60 s;"
 
 
 class Run:
@@ -31,7 +35,7 @@ class Run:
         self.statuses: Counter[int] = Counter()
         self.failures: list[str] = []
         self.recent: deque[Request] = deque(maxlen=2 * len(TAGS))
-        self.longest_stall = 0.0
+        self.longest_stall, self.busy = 0.0, 0
 
     def is_running(self) -> bool:
         return time.monotonic() < self.end and not self.failures
@@ -50,7 +54,10 @@ class Run:
                 return
             return self.fail(f"{request.method} {request.path[:200]}: {error!r}")
         self.statuses[status] += 1
-        if status >= 500 and not request.path.startswith("health"):
+        is_late_import = LATE in answer and request.path.startswith("definitions")
+        if status == 503 and (is_late_import or any(reason in answer for reason in BUSY)):
+            self.busy += 1
+        elif status >= 500 and not request.path.startswith("health"):
             self.fail(f"{request.method} {request.path[:200]}: {status} {answer[:300]!r}")
 
     def act(self, user: str, seed: int) -> None:
@@ -101,6 +108,11 @@ def main() -> None:
         run.failures += cluster.complaints()
         if run.failures:
             sys.exit(run.failures[0] + "\n" + "\n".join(failure.split("\n")[0] for failure in run.failures[1:10]))
+        # This needs most of a user's share for uploads, so it fails if reservations have leaked.
+        for user in users[:2]:
+            status, answer = cluster.send(user, "POST", "definitions", b"{" + b" " * ((10 << 20) - 2) + b"}")
+            if status != 204:
+                sys.exit(f"an import after the run: {status} {answer[:300]!r}")
         state = cluster.must("probe", "GET", "understudy/cluster")
         running = {node["name"]: int(node.get("os_pid", 0)) for node in cluster.must("probe", "GET", "nodes")}
         if state["epoch"] != epoch or running != pids:
@@ -110,6 +122,7 @@ def main() -> None:
         if cluster.peak_memory_mib() > MEMORY_BYTES >> 20:
             sys.exit(f"a broker has used {cluster.peak_memory_mib()} MiB")
         print(f"{run.statuses.total()} requests, by status: {dict(sorted(run.statuses.items()))}")
+        print(f"{run.busy} requests timed out waiting for their user's share")
         print(f"longest stall {run.longest_stall * 1000:.0f} ms, peak memory {cluster.peak_memory_mib()} MiB")
 
 
