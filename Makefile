@@ -71,7 +71,7 @@ check-all: need ## Run every check with a fresh, printed seed; CHECK_SEED=N repe
 		"programs PROGRAMS='--seed $$seed'" \
 		object-stores console links e2e e2e-ipv6 upgrade-check cargo-install-check push-check
 
-test: unit clients transparent ## Run the Rust tests and the client library tests; needs no Kubernetes
+test: clients transparent unit ## Run the Rust tests and the client library tests; needs no Kubernetes
 
 # Always the whole workspace: selecting a package changes the features of dependencies, which are then compiled again.
 TEST = $(CARGO) test --workspace --locked

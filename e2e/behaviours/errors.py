@@ -540,8 +540,8 @@ def names_that_are_no_utf_8(b):
         b.queue(b.channel(), name)
 
 
-@behaviour(differs="names are octets; RabbitMQ takes ends of lines out of them")
+@behaviour
 def ends_of_lines_in_names(b):
     """Of queues."""
     name = b.name()
-    equal(b.queue(b.channel(), f"a\n{name}\r"), b.either(f"a\n{name}\r", f"a{name}"))
+    equal(b.queue(b.channel(), f"a\n{name}\r"), f"a{name}")
