@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::{Storage, StorageFile};
+use crate::{FileLock, Storage, StorageFile};
 
 /// The file whose lock says who uses the directory; it holds the process id for people.
 pub(crate) const LOCK_NAME: &str = "lock";
@@ -18,7 +18,7 @@ pub(crate) const LOCK_NAME: &str = "lock";
 pub fn wait_until_unused(path: &Path) -> io::Result<()> {
     match File::open(path.join(LOCK_NAME)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        lock => lock?.lock(),
+        file => FileLock::acquire(file?).map(drop),
     }
 }
 
@@ -28,7 +28,7 @@ pub struct DirStorage {
     path: PathBuf,
     /// The directory itself, to sync it.
     dir: File,
-    _lock: File,
+    _lock: FileLock,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -58,8 +58,8 @@ impl DirStorage {
         let options = &mut OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false);
         let mut lock = options.open(path.join(LOCK_NAME)).map_err(unusable("opening its lock file"))?;
-        match lock.try_lock() {
-            Ok(()) => {}
+        let guard = match FileLock::try_acquire(&lock) {
+            Ok(guard) => guard,
             Err(TryLockError::WouldBlock) => {
                 let mut text = String::new();
                 // A pid has few digits; a lock file of ours has nothing else.
@@ -67,7 +67,7 @@ impl DirStorage {
                 return Err(DirError::InUse { path: shown(), pid });
             }
             Err(TryLockError::Error(source)) => return Err(unusable("locking it")(source)),
-        }
+        };
         let write_pid = |lock: &mut File| {
             lock.set_len(0)?;
             lock.rewind()?;
@@ -79,7 +79,7 @@ impl DirStorage {
         {
             return Err(unusable("writing its lock file")(source));
         }
-        Ok(Self { path: path.to_owned(), dir, _lock: lock })
+        Ok(Self { path: path.to_owned(), dir, _lock: guard })
     }
 
     fn file(&self, name: &str, options: &OpenOptions) -> io::Result<Arc<dyn StorageFile>> {

@@ -3,6 +3,7 @@
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 
+use understudy_journal::FileLock;
 use understudy_record::ReplicaName;
 
 use super::config::{CLUSTER, ConfigError, MAX_REPLICAS};
@@ -11,7 +12,7 @@ use super::config::{CLUSTER, ConfigError, MAX_REPLICAS};
 #[derive(Debug)]
 pub(crate) struct Directory {
     path: PathBuf,
-    _lock: File,
+    _lock: FileLock,
     temporary: Option<tempfile::TempDir>,
 }
 
@@ -92,12 +93,12 @@ impl Directory {
     }
 }
 
-fn lock(dir: &Path) -> Result<File, ConfigError> {
+fn lock(dir: &Path) -> Result<FileLock, ConfigError> {
     let path = dir.join("dev.lock");
     let unusable = |source| ConfigError::Directory { path: path.clone(), source };
     let file = File::options().create(true).truncate(false).write(true).open(&path).map_err(unusable)?;
-    match file.try_lock() {
-        Ok(()) => Ok(file),
+    match FileLock::try_acquire(&file) {
+        Ok(lock) => Ok(lock),
         Err(TryLockError::WouldBlock) => Err(ConfigError::InUse(dir.into())),
         Err(TryLockError::Error(source)) => Err(unusable(source)),
     }

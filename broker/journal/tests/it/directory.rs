@@ -26,6 +26,18 @@ fn two_brokers_do_not_share_a_directory() {
 }
 
 #[test]
+fn a_closed_directory_is_free_while_another_thread_starts_processes() {
+    let dir = tempfile::tempdir().unwrap();
+    let spawner = std::thread::spawn(|| {
+        (0..200).for_each(|_| assert!(std::process::Command::new("true").status().unwrap().success()));
+    });
+    while !spawner.is_finished() {
+        take(dir.path());
+    }
+    spawner.join().unwrap();
+}
+
+#[test]
 fn a_log_on_a_real_disk_is_there_again() {
     let dir = tempfile::tempdir().unwrap();
     let written = records(1, 1..=50);

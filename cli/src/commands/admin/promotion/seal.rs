@@ -7,6 +7,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, anyhow, ensure};
 use tonic::Code;
+use understudy_journal::FileLock;
 use understudy_journal::inspect::ReadOnlyDir;
 use understudy_journal::{DirStorage, Mark, StandbyState};
 use understudy_proto as proto;
@@ -63,14 +64,14 @@ pub(crate) async fn unseal(options: UnsealOptions) -> anyhow::Result<ExitCode> {
 }
 
 /// Keeps other commands from sealing or unsealing a local cluster, which could undo the seal that a promotion relies on.
-pub(super) fn lock(cluster: &Target) -> anyhow::Result<Option<File>> {
+pub(super) fn lock(cluster: &Target) -> anyhow::Result<Option<FileLock>> {
     let Target::Local(dir) = cluster else { return Ok(None) };
     ClusterFile::read(dir)?;
     let path = dir.join("seal.lock");
     let file = File::create(&path).with_context(|| format!("cannot write {}", path.display()))?;
-    file.try_lock()
+    let lock = FileLock::try_acquire(&file)
         .context("another `understudy promote`, `seal` or `unseal` is using this cluster; wait for it to end")?;
-    Ok(Some(file))
+    Ok(Some(lock))
 }
 
 /// An empty `log_id` matches any cluster.
