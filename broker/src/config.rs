@@ -26,13 +26,13 @@ use understudy_record::{ReplicaName, Replicate};
 pub use arguments::Arguments;
 use arguments::ReplicateDefault;
 pub(crate) use arguments::{BackupConnections, Durability, Promotion, SnapshotSource};
-pub(crate) use clients::{Clients, Mechanism};
+pub(crate) use clients::{Clients, Mechanism, Mechanisms};
 pub use error::ConfigError;
 use known_hosts::KnownHosts;
 use management::Management;
 pub(crate) use settings::{SettingsError, SettingsFile};
 use standby::Standby;
-pub(crate) use tokens::{KeyLocation, Oidc, TokenSettings};
+pub(crate) use tokens::{KeyLocation, Oidc, TokenSettings, https_url};
 
 /// Of the memory limit, for bodies: the rest is for the index, buffers, and what is on its way.
 const DEFAULT_BUDGET_PERCENT: u8 = 40;
@@ -214,7 +214,7 @@ impl TryFrom<Arguments> for Config {
             return Err(ConfigError::MessageSize { value: given.max_message_size, max });
         }
         let limit =
-            given.memory_limit.unwrap_or_else(|| crate::resources::memory_limit() / given.memory_sharers.max(1));
+            given.memory_limit.unwrap_or_else(|| crate::process_memory::memory_limit() / given.memory_sharers.max(1));
         let memory = Memory::resolve(limit, given.memory_budget, given.memory_watermark)?;
         Ok(Self {
             known_hosts: KnownHosts::new(given.known_hosts, &name, &peers, &clients)?,
@@ -372,7 +372,7 @@ mod tests {
     use clap::Parser;
 
     use super::*;
-    use crate::logging::LogFormat;
+    use understudy_net::logging::LogFormat;
 
     fn parse(extra: &[&str]) -> Result<Config, String> {
         let base = ["understudy-broker", "--name", "a-0", "--cluster", "a", "--lease", "local:/tmp/lease"];

@@ -18,7 +18,8 @@ use understudy_proto::{self as wire, Said};
 use understudy_record::{Index, ReplicaName};
 
 use crate::config::{Config, LeasePlace, Promotion};
-use crate::peers::{Dialer, status_to_wire};
+use crate::peers::Dialer;
+use crate::peers::convert::status_to_wire;
 use understudy_node::{ControlEvent, Event, LeaseEvent, NodeStatus, RoleStatus, Settings, Shared};
 
 /// How often a backup without a primary looks around.

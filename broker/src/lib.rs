@@ -5,15 +5,19 @@
 //! own, and so have checkpoints. Everything else is tasks on tokio that talk to the core thread through two bounded inboxes: clients' commands, and
 //! all that must not wait behind them. Nothing here decides what a queue does, what is committed or who is elected.
 
+mod admin;
 mod amqp;
-mod around;
-mod aside;
+mod auth;
 mod checkpoint_thread;
 mod config;
+mod control;
 mod core_thread;
 mod elector;
 mod group;
+mod grpc_ports;
+mod handle;
 mod http;
+mod inactive;
 mod inspect;
 mod journal_thread;
 mod kubernetes;
@@ -21,17 +25,17 @@ mod lease_requests;
 mod links;
 mod management;
 mod metrics;
+mod node_io;
 mod open_log;
 mod parent;
 mod peers;
+mod process_memory;
 mod resources;
 mod run;
 mod seal_mark;
 mod shared_store;
-mod tokens;
 
 pub use config::{Arguments, Config, ConfigError};
 pub use inspect::{INSPECT, run_inspect};
-pub use logging::{LogFormat, init_logging, init_logging_as};
 pub use run::run;
-use understudy_net::logging;
+pub use understudy_net::logging::{LogFormat, init_logging, init_logging_as};

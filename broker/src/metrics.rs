@@ -11,14 +11,10 @@ use prometheus::{
     Encoder, Gauge, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
     TextEncoder,
 };
-use understudy_net::tls::AmqpsMetrics;
 use understudy_record::{Frame, ReplicaName};
 use understudy_replication::{CatchUpProgress, PrimaryMessage};
 
 use self::remote::RemoteMetrics;
-use crate::group::GroupMetrics;
-use crate::links::LinkMetrics;
-use crate::tokens::TokenMetrics;
 use understudy_node::{CheckpointCounts, NodeStatus, RemoteStatus, RoleStatus, Usage};
 
 pub(crate) struct Metrics {
@@ -228,22 +224,9 @@ impl Metrics {
         })
     }
 
-    /// Only where clients may come over TLS.
-    pub(crate) fn amqps(&self) -> Result<AmqpsMetrics, prometheus::Error> {
-        AmqpsMetrics::register(&self.registry)
-    }
-
-    /// Only in a set of a group.
-    pub(crate) fn group(&self) -> Result<GroupMetrics, prometheus::Error> {
-        GroupMetrics::register(&self.registry)
-    }
-
-    pub(crate) fn links(&self) -> Result<LinkMetrics, prometheus::Error> {
-        LinkMetrics::register(&self.registry)
-    }
-
-    pub(crate) fn tokens(&self) -> Result<TokenMetrics, prometheus::Error> {
-        TokenMetrics::register(&self.registry)
+    /// For the components that register their own metrics.
+    pub(crate) fn registry(&self) -> &Registry {
+        &self.registry
     }
 
     /// Counters of what this follower is sent.
@@ -412,23 +395,15 @@ fn follow(counter: &IntCounter, count: &AtomicU64) {
 }
 
 #[cfg(test)]
-mod tests {
-    use understudy_record::{Identity, ProcessId, StoreId};
-    use understudy_replication::{Lag, ObserverStatus};
+impl Metrics {
+    /// Has one series of each metric with labels, because those are not exported before they have one.
+    pub(crate) fn example() -> Self {
+        use understudy_record::{Identity, ProcessId, StoreId};
+        use understudy_replication::{Lag, ObserverStatus};
 
-    use super::*;
-
-    /// Writes the scrape to the file in `UNDERSTUDY_BROKER_METRICS`, from which `docs/metrics.md` is generated.
-    #[test]
-    fn every_metric_can_be_scraped() {
-        let metrics = Metrics::new().unwrap();
-        metrics.amqps().unwrap();
-        metrics.links().unwrap();
-        metrics.group().unwrap();
-        // A metric with labels is exported only once it has a series.
+        let metrics = Self::new().unwrap();
         metrics.sent_to(&ReplicaName::new("orders-1"));
         metrics.received_bytes();
-        metrics.tokens().unwrap().of_issuer("oidc");
         metrics.follower_inconsistencies.with_label_values(&["orders-1"]).inc();
         metrics.follower_slow.with_label_values(&["orders-1"]).set(0);
         let identity = Identity { name: ReplicaName::new("standby-0"), store: StoreId(1), process: ProcessId(1) };
@@ -436,12 +411,6 @@ mod tests {
         let remote =
             RemoteStatus { observers: vec![observer], standby: Some(Default::default()), ..Default::default() };
         metrics.remote.set(&remote, Duration::ZERO);
-        let mut families = metrics.registry.gather();
-        families.extend(crate::management::example_queue_metrics());
-        families.sort_by(|one, other| one.name().cmp(other.name()));
-        assert_eq!(families.len(), 138);
-        if let Ok(file) = std::env::var("UNDERSTUDY_BROKER_METRICS") {
-            std::fs::write(file, TextEncoder::new().encode_to_string(&families).unwrap()).unwrap();
-        }
+        metrics
     }
 }

@@ -7,44 +7,40 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 use understudy_journal::{Journal, LogReader, Mark, OpenError};
 use understudy_lease::{KubernetesLease, LeaseStore, LocalLease};
+use understudy_management::{Connections, Replica};
 use understudy_net::open_files::allow_many_files;
-use understudy_net::tls::AmqpsMetrics;
+use understudy_net::tls::{AmqpsMetrics, ClientCertificate};
 use understudy_node::{ClientEvent, ControlEvent, Event, Node, Recovered, Settings, Shared};
-use understudy_proto::backlogs_server::BacklogsServer;
-use understudy_proto::control_server::ControlServer;
-use understudy_proto::disaster_recovery_server::DisasterRecoveryServer;
-use understudy_proto::hibernation_server::HibernationServer;
-use understudy_proto::observation_server::ObservationServer;
-use understudy_proto::relays_server::RelaysServer;
-use understudy_proto::replica_server::ReplicaServer;
-use understudy_protocol::{FieldTable, FieldValue, ServerConfig};
-use understudy_record::{Identity, ProcessId, ShortStr, StoreId};
+use understudy_record::{Identity, ProcessId, StoreId};
 
-use crate::amqp::{Amqp, Authenticator, ClientCertificate, Discovery, Doorway, Encryption, Failures, Logins};
-use crate::around::{Around, LogReads};
-use crate::aside::{Aside, stand_aside};
+use crate::admin::LocalNode;
+use crate::amqp::{self, Amqp, ClientListener, Encryption};
+use crate::auth::Authenticator;
 use crate::checkpoint_thread::CheckpointHandle;
 use crate::config::{Config, LeasePlace};
+use crate::control::{ControlService, DisasterRecoveryService};
 use crate::core_thread::CoreThread;
 use crate::elector::BackupElector;
-use crate::group::{self, Group, Membership};
+use crate::group::{Group, GroupMetrics, Membership};
+use crate::grpc_ports;
+use crate::handle::CoreHandle;
 use crate::http::Health;
+use crate::inactive::{Inactive, stay_inactive};
 use crate::journal_thread::{JournalHandle, Queued};
 use crate::kubernetes::Announcer;
 use crate::lease_requests::{self, LeaseRequests};
-use crate::links::{Links, Unbinds};
-use crate::management::{Management, QueueMetrics};
+use crate::links::{LinkMetrics, Links};
+use crate::management::{Management, Process, QueueMetrics};
 use crate::metrics::Metrics;
+use crate::node_io::{LogReads, ProcessIo};
 use crate::open_log;
 use crate::peers::{
-    AddressBook, Bandwidth, ControlService, Dialer, DisasterRecoveryService, HibernationService, LocalNode,
-    MAX_MESSAGE_BYTES, RelayPool, ReplicaService, Route, Source, Tls, Upstream, serve_standbys, server_builder,
+    AddressBook, Bandwidth, Dialer, RelayPool, ReplicaService, Route, Source, Tls, Upstream, serve_standbys,
 };
 use crate::resources::Sampler;
-use crate::tokens::Tokens;
 
 /// Events for the core thread that must not wait behind clients' commands: acknowledgements, the journal's reports, peers.
 const EVENT_INBOX: usize = 4096;
@@ -58,11 +54,6 @@ const LISTEN_BACKLOG: u32 = 8192;
 
 /// A Lease request that has not been answered by then counts as unknown.
 const LEASE_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Product and version that clients are told. Some choose by them what to ask for: kombu, and so Celery, raises a worker's
-/// prefetch by a `basic.qos` that reaches consumers which are there already only at a RabbitMQ of 3.3 or later; NServiceBus
-/// refuses one before 3.10. It is the last whose quorum queues have no delivery limit unless they are given one, as here.
-const BEHAVES_AS: (&str, &str) = ("RabbitMQ", "3.13.7");
 
 /// How long connections have to send their close frames after the core thread has ended.
 const CLOSE_GRACE: Duration = Duration::from_millis(300);
@@ -91,15 +82,13 @@ async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
     let (clients, client_inbox) = mpsc::channel(CLIENT_INBOX);
     let (broker, amqps) = Broker::new(config.clone(), events)?;
     broker.serve_health()?;
-    let grpc = listen(&config, config.grpc_listen, "grpc-listen")?;
-    let standby_port = config.standby.listen.map(|address| listen(&config, address, "standby-listen")).transpose()?;
-    let group_port = config.group.as_ref().map(|group| listen(&config, group.listen, "group-listen")).transpose()?;
+    let ports = GrpcListeners::bind(&config)?;
     // Report a port conflict before the data directory is touched.
     drop(ClientListeners::bind(&config)?);
 
     let (journal, recovered) = match broker.open_log().await? {
         Ok(opened) => opened,
-        Err(why) => return broker.stay_inactive(why, grpc, event_inbox).await,
+        Err(why) => return broker.stay_inactive(why, ports.cluster, event_inbox).await,
     };
     crate::seal_mark::apply(&config, &journal, &broker.shared)?;
     let me = Identity { name: config.name.clone(), store: journal.store_id(), process: broker.process };
@@ -133,16 +122,7 @@ async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
         node
     })?;
 
-    let amqp = broker.amqp(clients, reader);
-    let control = broker.control(lease.clone());
-    let links = Links::start(amqp.clone(), broker.metrics.links()?);
-    let management = broker.management(&amqp, links.clone(), &control, amqps.as_ref());
-    broker.group.start(&amqp);
-    if let Some(listener) = group_port {
-        group::serve_port(&amqp, management.clone(), listener);
-    }
-    let recovery = broker.recovery(control, links);
-    broker.serve_peers(recovery, grpc, standby_port, &amqp, management.clone(), catch_ups);
+    let (amqp, management) = broker.start_services(clients, reader, lease.clone(), amqps.as_ref(), ports, catch_ups)?;
     if is_standby {
         // A client is refused at once, and tries its next address.
         drop(listeners);
@@ -170,8 +150,7 @@ struct Broker {
     standby_tls: Option<Tls>,
     source_tls: Option<Tls>,
     metrics: Arc<Metrics>,
-    authenticator: Arc<Authenticator>,
-    tokens: Arc<Tokens>,
+    auth: Arc<Authenticator>,
     shared: Arc<Shared>,
     heartbeat: Arc<AtomicU64>,
     events: mpsc::Sender<Event>,
@@ -193,7 +172,7 @@ impl Broker {
         let metrics = Arc::new(Metrics::new()?);
         let amqps = match &config.clients.tls {
             Some(tls) => {
-                let metrics = metrics.amqps()?;
+                let metrics = AmqpsMetrics::register(metrics.registry())?;
                 let read = ClientCertificate::read(tls.clone(), metrics.clone());
                 Some((read.context("--amqps-listen needs a certificate and its key")?, metrics))
             }
@@ -202,16 +181,15 @@ impl Broker {
         let process = ProcessId(rand::random());
         // The store's ID is unknown until the log is open.
         let shared = Arc::new(Shared::new(Identity { name: config.name.clone(), store: StoreId(0), process }));
-        let authenticator = Arc::new(Authenticator::read(&config.users, shared.login.subscribe())?);
-        tokio::spawn(authenticator.clone().keep_up());
-        let tokens = Arc::new(Tokens::start(&config.tokens, &metrics.tokens()?)?);
+        let auth = Arc::new(Authenticator::start(&config, &shared, &metrics)?);
         let addresses = AddressBook::new(config.name.clone(), config.own_address);
         let dialer = Dialer::new(config.cluster.clone(), config.namespace(), tls.clone(), addresses.clone());
         let membership = config.group.as_ref().map(|group| {
             let tls = watch_tls(&group.tls_dir, "group-tls-dir")?;
-            anyhow::Ok(Membership { set: group.set.clone(), tls, metrics: metrics.group()? })
+            anyhow::Ok(Membership { set: group.set.clone(), tls, metrics: GroupMetrics::register(metrics.registry())? })
         });
-        let group = Group::new(LocalNode::new(shared.clone(), events.clone()), membership.transpose()?);
+        let group =
+            Group::new(LocalNode::new(CoreHandle::new(shared.clone(), events.clone())), membership.transpose()?);
         let heartbeat = Arc::default();
         let broker = Self {
             config,
@@ -221,8 +199,7 @@ impl Broker {
             standby_tls,
             source_tls,
             metrics,
-            authenticator,
-            tokens,
+            auth,
             shared,
             heartbeat,
             events,
@@ -249,14 +226,14 @@ impl Broker {
     }
 
     /// Opens the log, replacing a damaged one if that is safe. The inner error is the reason to stay inactive instead.
-    async fn open_log(&self) -> anyhow::Result<Result<(Journal, Recovered), Aside>> {
+    async fn open_log(&self) -> anyhow::Result<Result<(Journal, Recovered), Inactive>> {
         let Self { config, shared, .. } = self;
         if Mark::Fenced.is_set(&config.data_dir) {
-            return Ok(Err(Aside::Fenced));
+            return Ok(Err(Inactive::Fenced));
         }
         let opened = match open_log::open(config, shared).await {
             Err(error) if error.downcast_ref::<OpenError>().is_some_and(OpenError::needs_upgrade) => {
-                return Ok(Err(Aside::Outdated(format!("{error:#}"))));
+                return Ok(Err(Inactive::Outdated(format!("{error:#}"))));
             }
             Err(damage) if open_log::is_damage(&damage) => {
                 let (lease, _) = self.lease_store().await?;
@@ -269,10 +246,15 @@ impl Broker {
         Ok(Ok(opened))
     }
 
-    async fn stay_inactive(&self, why: Aside, grpc: TcpListener, inbox: mpsc::Receiver<Event>) -> anyhow::Result<()> {
+    async fn stay_inactive(
+        &self,
+        why: Inactive,
+        grpc: TcpListener,
+        inbox: mpsc::Receiver<Event>,
+    ) -> anyhow::Result<()> {
         let (lease, _) = self.lease_store().await?;
         tokio::spawn(pass_signals(self.events.clone()));
-        stand_aside(why, self.control(lease), &self.tls, grpc, self.heartbeat.clone(), inbox).await
+        stay_inactive(why, self.control(lease), &self.tls, grpc, self.heartbeat.clone(), inbox).await
     }
 
     async fn lease_store(&self) -> anyhow::Result<(Arc<dyn LeaseStore>, Option<kube::Client>)> {
@@ -288,6 +270,10 @@ impl Broker {
         }
     }
 
+    fn core(&self) -> CoreHandle {
+        CoreHandle::new(self.shared.clone(), self.events.clone())
+    }
+
     fn control(&self, lease: Arc<dyn LeaseStore>) -> ControlService {
         ControlService {
             is_partial_standby: self.config.standby.filter().is_some(),
@@ -296,8 +282,7 @@ impl Broker {
             addresses: self.addresses.clone(),
             data_dir: self.config.data_dir.clone(),
             started: self.started,
-            shared: self.shared.clone(),
-            events: self.events.clone(),
+            core: self.core(),
             lease,
             group: self.group.clone(),
         }
@@ -310,7 +295,7 @@ impl Broker {
         me: &Identity,
         lease: &Arc<dyn LeaseStore>,
         catch_ups: &Arc<Bandwidth>,
-    ) -> anyhow::Result<(Around, std::sync::mpsc::Receiver<()>)> {
+    ) -> anyhow::Result<(ProcessIo, std::sync::mpsc::Receiver<()>)> {
         let Self { config, events, .. } = self;
         let runtime = tokio::runtime::Handle::current();
         let (reader, checkpointer, stopped) = (journal.reader(), journal.checkpointer(), journal.stopped());
@@ -335,104 +320,66 @@ impl Broker {
         let lease_requests = LeaseRequests::new(lease.clone(), events.clone(), runtime);
         let (damage_noted, noted) = std::sync::mpsc::channel();
         let config = config.clone();
-        Ok((Around { config, journal, checkpoints, upstream, log_reads, lease_requests, stopped, damage_noted }, noted))
+        Ok((
+            ProcessIo { config, journal, checkpoints, upstream, log_reads, lease_requests, stopped, damage_noted },
+            noted,
+        ))
     }
 
-    fn amqp(&self, clients: mpsc::Sender<ClientEvent>, reader: LogReader) -> Arc<Amqp> {
-        let options = &self.config.clients;
-        let server = server_config(&self.config);
-        Arc::new(Amqp {
-            discovery: Discovery::start(
-                self.config.clone(),
-                self.shared.clone(),
-                self.addresses.clone(),
-                server.server_properties.clone(),
-                self.group.view(),
-            ),
-            server,
-            options: options.clone(),
-            authenticator: self.authenticator.clone(),
-            tokens: self.tokens.clone(),
-            logins: Logins::new(options.login_failure_delay),
-            strangers: Failures::default(),
-            places: Arc::new(Semaphore::new(options.max_connections)),
-            clients,
-            flow: self.shared.flow.subscribe(),
-            shared: self.shared.clone(),
-            next_connection: AtomicU64::new(1),
-            started: self.started,
-            metrics: self.metrics.clone(),
-            uploads: Arc::default(),
-            reader,
-            connections: Arc::default(),
-            events: self.events.clone(),
-            group: self.group.clone(),
-            link_credentials: self.config.links.credentials_dir.clone(),
-            unbinds: Unbinds::default(),
-        })
-    }
-
-    fn management(
+    /// Starts everything that needs the core thread, except the listeners for clients.
+    fn start_services(
         &self,
-        amqp: &Arc<Amqp>,
-        links: Arc<Links>,
-        control: &ControlService,
+        clients: mpsc::Sender<ClientEvent>,
+        reader: LogReader,
+        lease: Arc<dyn LeaseStore>,
         amqps: Option<&Amqps>,
-    ) -> Arc<Management> {
-        let tls_metrics = amqps.map(|(_, metrics)| metrics.clone());
-        let (config, dialer) = (self.config.clone(), self.dialer.clone());
-        let management =
-            Management::start(config, amqp.clone(), links, control.clone(), dialer, tls_metrics, BEHAVES_AS.1);
-        self.queue_metrics.get_or_init(|| management.queue_metrics());
-        management
-    }
-
-    fn recovery(&self, control: ControlService, links: Arc<Links>) -> DisasterRecoveryService {
-        let (config, dialer, received) = (self.config.clone(), self.dialer.clone(), self.metrics.received_bytes());
-        DisasterRecoveryService { config, control, links, dialer, received }
-    }
-
-    fn serve_peers(
-        &self,
-        recovery: DisasterRecoveryService,
-        listener: TcpListener,
-        standby_port: Option<TcpListener>,
-        amqp: &Arc<Amqp>,
-        management: Arc<Management>,
+        ports: GrpcListeners,
         catch_ups: Arc<Bandwidth>,
-    ) {
-        let control = recovery.control.clone();
-        let ControlService { cluster, events, shared, addresses, .. } = &control;
-        let door = shared.door.subscribe();
+    ) -> anyhow::Result<(Arc<Amqp>, Arc<Management>)> {
+        let Self { config, metrics, dialer, addresses, .. } = self;
+        let (control, core, connections) = (self.control(lease), self.core(), Arc::<Connections>::default());
+        let parts = amqp::Parts {
+            config: config.clone(),
+            started: self.started,
+            core: core.clone(),
+            clients: clients.clone(),
+            reader: reader.clone(),
+            auth: self.auth.clone(),
+            group: self.group.clone(),
+            metrics: metrics.clone(),
+            connections: connections.clone(),
+        };
+        let amqp = Amqp::start(parts, addresses.clone());
+        let link_host = Arc::new(amqp.link_host());
+        let links = Links::start(link_host.clone(), LinkMetrics::register(metrics.registry())?);
+        let process = Process {
+            config: config.clone(),
+            auth: self.auth.clone(),
+            links: links.clone(),
+            control: control.clone(),
+            dialer: dialer.clone(),
+            tls_metrics: amqps.map(|(_, metrics)| metrics.clone()),
+            reports: Default::default(),
+        };
+        let local =
+            Replica { events: self.events.clone(), clients, shared: self.shared.clone(), reader: reader.clone() };
+        let management = Management::start(process, local, connections);
+        self.queue_metrics.get_or_init(|| management.queue_metrics());
+
+        self.group.start(reader);
+        if let Some(listener) = ports.group {
+            grpc_ports::serve_group(listener, &link_host, management.clone());
+        }
+        let (cluster, received) = (config.cluster.clone(), metrics.received_bytes());
         let replica =
-            ReplicaService::new(cluster.clone(), events.clone(), amqp.clone(), door, catch_ups, addresses.clone());
-        if let Some((listener, tls)) = standby_port.zip(self.standby_tls.as_ref()) {
+            ReplicaService::new(cluster, core.clone(), amqp.clone(), metrics.clone(), catch_ups, addresses.clone());
+        if let Some((listener, tls)) = ports.standby.zip(self.standby_tls.as_ref()) {
             serve_standbys(&replica, tls, listener);
         }
-        let observation = ObservationServer::new(replica.clone());
-        let recovery = DisasterRecoveryServer::new(recovery);
-        let (backlogs, relays) = (BacklogsServer::new(replica.clone()), RelaysServer::new(replica.clone()));
-        let replica = ReplicaServer::new(replica)
-            .max_decoding_message_size(MAX_MESSAGE_BYTES)
-            .max_encoding_message_size(MAX_MESSAGE_BYTES);
-        let incoming = self.tls.incoming(listener);
-        let hibernation = HibernationServer::new(HibernationService { events: events.clone() });
-        let router = server_builder()
-            .add_service(replica)
-            .add_service(backlogs)
-            .add_service(relays)
-            .add_service(observation)
-            .add_service(recovery)
-            .add_service(hibernation)
-            .add_service(management.into_service())
-            .add_service(ControlServer::new(control));
-        tokio::spawn(async move {
-            if let Err(error) = router.serve_with_incoming(incoming).await {
-                tracing::error!(
-                    "the gRPC server failed; other replicas and the operator cannot reach this broker: {error}"
-                );
-            }
-        });
+        let recovery =
+            DisasterRecoveryService { config: config.clone(), core, links, dialer: dialer.clone(), received };
+        grpc_ports::serve_cluster(ports.cluster, &self.tls, replica, control, recovery, management.clone());
+        Ok((amqp, management))
     }
 
     /// Starts this replica's elector, and the watches of the Lease and the settings file that it shares with the core thread.
@@ -483,22 +430,14 @@ impl Broker {
         if let (Some(listener), Some((certificate, _))) = (listeners.management_tls, &amqps) {
             tokio::spawn(management.listen(listener, Some(certificate.acceptor())));
         }
-        let doorway = Arc::new(Doorway {
-            amqp,
-            shared: self.shared.clone(),
-            relays: RelayPool::new(self.dialer.clone()),
-            name: self.config.name.to_string(),
-            backup_connections: self.config.backup_connections,
-            relay_grace: self.config.backup_timeout,
-        });
-        let sockets = doorway.sockets();
+        let clients = ClientListener::new(amqp, RelayPool::new(self.dialer.clone()));
         if let Some(listener) = listeners.plain {
-            tokio::spawn(doorway.clone().listen(listener, sockets.clone(), None));
+            tokio::spawn(clients.clone().listen(listener, None));
         }
         if let (Some(listener), Some((certificate, metrics))) = (listeners.tls, amqps) {
             let encryption = Encryption::new(&certificate, metrics);
             tokio::spawn(certificate.keep_up());
-            tokio::spawn(doorway.listen(listener, sockets, Some(encryption)));
+            tokio::spawn(clients.listen(listener, Some(encryption)));
         }
     }
 
@@ -510,6 +449,22 @@ impl Broker {
         }
         tokio::time::sleep(CLOSE_GRACE).await;
         self.shared.failure().map_or(Ok(()), |reason| Err(anyhow!(reason)))
+    }
+}
+
+struct GrpcListeners {
+    cluster: TcpListener,
+    standby: Option<TcpListener>,
+    group: Option<TcpListener>,
+}
+
+impl GrpcListeners {
+    fn bind(config: &Config) -> anyhow::Result<Self> {
+        Ok(Self {
+            cluster: listen(config, config.grpc_listen, "grpc-listen")?,
+            standby: config.standby.listen.map(|address| listen(config, address, "standby-listen")).transpose()?,
+            group: config.group.as_ref().map(|group| listen(config, group.listen, "group-listen")).transpose()?,
+        })
     }
 }
 
@@ -544,47 +499,6 @@ fn watch_tls(directory: &std::path::Path, option: &str) -> anyhow::Result<Tls> {
         .map_err(|error| anyhow!("{error}; --{option} must hold ca.crt, tls.crt and tls.key, in PEM"))?;
     tokio::spawn(tls.clone().keep_up());
     Ok(tls)
-}
-
-fn server_config(config: &Config) -> ServerConfig {
-    let short = |text: &'static str| ShortStr::from_static(text);
-    let long = |text: &str| FieldValue::Text(bytes::Bytes::copy_from_slice(text.as_bytes()));
-    let mut capabilities = FieldTable::new();
-    for name in [
-        "publisher_confirms",
-        "basic.nack",
-        "consumer_cancel_notify",
-        "connection.blocked",
-        "exchange_exchange_bindings",
-        "per_consumer_qos",
-        "consumer_priorities",
-        "direct_reply_to",
-        "authentication_failure_close",
-    ] {
-        capabilities.insert(short(name), FieldValue::Bool(true));
-    }
-    let mut properties = FieldTable::new();
-    properties.insert(short("capabilities"), FieldValue::Table(capabilities));
-    properties.insert(short("cluster_name"), long(&config.cluster));
-    properties.insert(short("node"), long(config.name.as_str()));
-    properties.insert(short("platform"), long(concat!("Understudy ", env!("CARGO_PKG_VERSION"))));
-    let (product, version) =
-        if config.announce_own_product { ("Understudy", env!("CARGO_PKG_VERSION")) } else { BEHAVES_AS };
-    properties.insert(short("product"), long(product));
-    properties.insert(short("version"), long(version));
-    properties.insert(short("understudy_version"), long(env!("CARGO_PKG_VERSION")));
-    if config.users == crate::config::Users::OpenGuest {
-        // A gateway must not offer this login beyond loopback either.
-        properties.insert(short("open_guest"), FieldValue::Bool(true));
-    }
-    properties.insert(short("max_message_size"), FieldValue::I64(config.max_message_size.cast_signed()));
-    ServerConfig {
-        server_properties: properties,
-        channel_max: config.clients.channel_max,
-        handshake_timeout: config.clients.handshake_timeout,
-        max_message_bytes: config.max_message_size,
-        ..ServerConfig::default()
-    }
 }
 
 /// Forwards changed settings to the core thread.

@@ -14,6 +14,16 @@ pub struct Batch {
     methods: Vec<Method>,
 }
 
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RequestFailure {
+    /// A method named a queue or an exchange that does not exist.
+    #[error("{0}")]
+    NotFound(String),
+    #[error("{0}")]
+    Failed(String),
+}
+
 impl Batch {
     pub fn new(now: Duration, config: ClientConfig, methods: Vec<Method>) -> Self {
         Self { peer: Peer::new(now, config, String::new()), methods }
@@ -24,12 +34,13 @@ impl Batch {
     }
 
     /// Returns the outcome once there is one.
-    pub fn advance(&mut self, now: Duration) -> Option<Result<(), String>> {
+    pub fn advance(&mut self, now: Duration) -> Option<Result<(), RequestFailure>> {
         while let Some(event) = self.peer.poll_event() {
             match event {
                 Event::Connected => self.methods.drain(..).for_each(|method| self.peer.push(Step::Call(method))),
                 Event::Closed => return Some(Ok(())),
-                Event::Failed(failure) => return Some(Err(failure.reason)),
+                Event::Failed(it) if it.is_not_found => return Some(Err(RequestFailure::NotFound(it.reason))),
+                Event::Failed(it) => return Some(Err(RequestFailure::Failed(it.reason))),
                 Event::Reply(_) | Event::Other(_) => {}
             }
         }

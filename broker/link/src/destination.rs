@@ -91,7 +91,7 @@ impl Publisher {
                 let (mandatory, properties, body) = (message.mandatory, message.properties.as_bytes(), &message.body);
                 peer.connection().publish(DATA, &PublishRef { exchange, routing_key, mandatory, properties, body })
             });
-            published.map_err(|error| Failure { reason: error.to_string(), is_refusal: true })?;
+            published.map_err(|error| Failure { is_refusal: true, ..Failure::new(error.to_string()) })?;
         }
         Ok(())
     }

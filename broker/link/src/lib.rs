@@ -10,6 +10,7 @@ mod arrivals;
 mod batch;
 mod demand;
 mod destination;
+mod id;
 mod link;
 mod peer;
 pub mod proxy;
@@ -19,8 +20,9 @@ mod source;
 mod spec;
 mod window;
 
-pub use batch::Batch;
+pub use batch::{Batch, RequestFailure};
 pub use demand::{Demand, FederatedDemand, Reading};
+pub use id::{LinkId, LinkKind};
 pub use link::{End, Link, Status};
 pub use removal::Removal;
 pub use spec::{Binding, Declaration, Destination, Kind, Limit, LinkSpec, Source, Tap};

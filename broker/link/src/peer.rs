@@ -74,11 +74,13 @@ pub(crate) struct Failure {
     pub(crate) reason: String,
     /// The broker objected to something that was sent, so sending it again may fail again.
     pub(crate) is_refusal: bool,
+    /// The broker closed the channel with reply code 404.
+    pub(crate) is_not_found: bool,
 }
 
 impl Failure {
     pub(crate) fn new(reason: impl Into<String>) -> Self {
-        Self { reason: reason.into(), is_refusal: false }
+        Self { reason: reason.into(), is_refusal: false, is_not_found: false }
     }
 }
 
@@ -194,7 +196,8 @@ impl Peer {
                 ClientEvent::ChannelClosed { channel, code, text } => {
                     let is_missing = channel == CONTROL && code == ReplyCode::NotFound.number();
                     let Some(Step::IfMissing(_, remedy)) = self.finish_step().filter(|_| is_missing) else {
-                        return Some(Event::Failed(Failure { reason: format!("{code} {text}"), is_refusal: true }));
+                        let (reason, is_not_found) = (format!("{code} {text}"), code == ReplyCode::NotFound.number());
+                        return Some(Event::Failed(Failure { reason, is_refusal: true, is_not_found }));
                     };
                     (self.sent, self.has_missed) = (0, true);
                     remedy.into_iter().for_each(|method| self.steps.push_front(Step::Call(method)));
@@ -204,7 +207,7 @@ impl Peer {
                 ClientEvent::Ended(end) => {
                     let forced = ReplyCode::ConnectionForced.number();
                     let is_refusal = matches!(end, ClientEnd::ByServer { code, .. } if code != forced);
-                    return Some(Event::Failed(Failure { reason: end.to_string(), is_refusal }));
+                    return Some(Event::Failed(Failure { is_refusal, ..Failure::new(end.to_string()) }));
                 }
                 event => return Some(Event::Other(event)),
             }

@@ -1,31 +1,9 @@
 //! What the broker reports about its shovels, federation links and bridges.
 
-use std::fmt;
 use std::time::SystemTime;
 
 use understudy_link::LinkSpec;
-use understudy_record::ShortStr;
-
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct LinkId {
-    pub vhost: ShortStr,
-    pub kind: LinkKind,
-    /// Of the shovel, or of the local exchange or queue.
-    pub name: ShortStr,
-    /// The upstream, and the name of the exchange or queue there. `None` for a shovel.
-    pub upstream: Option<(ShortStr, ShortStr)>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum LinkKind {
-    Shovel,
-    Exchange,
-    Queue,
-    /// Implements a binding to or from a proxy.
-    Bridge,
-    /// Pulls from the fragment of a queue in another set, which is its upstream.
-    Fragment,
-}
+pub use understudy_link::{LinkId, LinkKind};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LinkState {
@@ -52,18 +30,6 @@ pub struct LinkReport {
     pub spec: Option<LinkSpec>,
 }
 
-impl LinkKind {
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Shovel => "shovel",
-            Self::Exchange => "exchange",
-            Self::Queue => "queue",
-            Self::Bridge => "bridge",
-            Self::Fragment => "fragment",
-        }
-    }
-}
-
 impl LinkState {
     pub const ALL: [Self; 4] = [Self::Starting, Self::Running, Self::Failing, Self::Stopped];
 
@@ -74,14 +40,5 @@ impl LinkState {
             Self::Failing => "failing",
             Self::Stopped => "stopped",
         }
-    }
-}
-
-impl fmt::Display for LinkId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let federated = if matches!(self.kind, LinkKind::Exchange | LinkKind::Queue) { "federated " } else { "" };
-        write!(f, "{federated}{} '{}' in vhost '{}'", self.kind.name(), self.name, self.vhost)?;
-        let from = if self.kind == LinkKind::Fragment { "from set" } else { "upstream" };
-        self.upstream.iter().try_for_each(|(upstream, _)| write!(f, " ({from} '{upstream}')"))
     }
 }

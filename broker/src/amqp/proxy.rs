@@ -17,8 +17,10 @@ use understudy_net::timer::Timer;
 use understudy_protocol::{ChannelId, ClientConfig, FieldTable, FieldValue, MethodId, ReplyCode, ServerConnection};
 
 use self::routes::{Refusal, Routes};
-use super::{Amqp, RELAY_LOST, part};
+use super::Amqp;
+use super::socket::part;
 use crate::links::{Socket, dial};
+use crate::peers::RELAY_LOST;
 
 /// Marks a proxy's connection to its upstream. That does not proxy it again, so proxies cannot form a cycle.
 pub(super) const PROXY_CAPABILITY: &str = "understudy.proxy";
@@ -130,7 +132,7 @@ impl Driver {
         }
         let (ConnectionInfo { user, vhost, .. }, mut problem) = (self.routes.client().clone(), String::new());
         for uri in &upstream.uris {
-            match dial(&self.amqp, uri, &vhost.to_text(), &format!("proxy for user '{user}'")).await {
+            match dial(&self.amqp.link_host(), uri, &vhost.to_text(), &format!("proxy for user '{user}'")).await {
                 Ok((socket, mut config)) => {
                     let capabilities = capabilities_for(self.proxy.client(), &config).with(PROXY_CAPABILITY, true);
                     config.client_properties = config.client_properties.with("capabilities", capabilities);
@@ -172,7 +174,7 @@ impl Driver {
         }
         self.deadline = match (client.is_closed(), unsent > 0 && client.output().len() == unsent) {
             (true, _) => self.deadline.or(Some(Instant::now() + LINGER)),
-            (false, true) => self.deadline.or(Some(Instant::now() + self.amqp.options.send_timeout)),
+            (false, true) => self.deadline.or(Some(Instant::now() + self.amqp.config.clients.send_timeout)),
             (false, false) => None,
         };
         let wake = self.proxy.poll_timeout().map(|at| self.amqp.started + at).into_iter().chain(self.deadline).min();

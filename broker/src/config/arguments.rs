@@ -12,7 +12,7 @@ use super::known_hosts::KnownHostsArguments;
 use super::management::Management;
 use super::standby::Standby;
 use super::tokens::TokenArguments;
-use crate::logging::LogFormat;
+use understudy_net::logging::LogFormat;
 
 /// Run one replica of a hot-standby AMQP 0-9-1 broker cluster.
 #[derive(Debug, Parser)]

@@ -8,7 +8,6 @@ use clap::builder::NonEmptyStringValueParser as NonEmpty;
 use http::Uri;
 
 use super::{ConfigError, millis};
-use crate::tokens::https_url;
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Tokens")]
@@ -104,6 +103,13 @@ impl TryFrom<TokenArguments> for TokenSettings {
 fn discovery_url(issuer: &str) -> Option<Uri> {
     https_url(issuer).filter(|url| url.query().is_none())?;
     https_url(&format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/')))
+}
+
+/// `None` unless `text` is an https URL with a host, and without credentials or a fragment.
+pub(crate) fn https_url(text: &str) -> Option<http::Uri> {
+    let url: http::Uri = text.parse().ok()?;
+    let has_plain_host = url.authority().is_some_and(|it| !it.host().is_empty() && !it.as_str().contains('@'));
+    (url.scheme_str() == Some("https") && has_plain_host && !text.contains('#')).then_some(url)
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use understudy_proto::catalog_client::CatalogClient;
 
 use super::wire::{joined, retain_topology};
 use super::{Group, held};
-use crate::peers::{definitions_to_wire, topology_messages};
+use crate::admin::{definitions_to_wire, topology_messages};
 
 /// The sets are not read at the same moment, so a virtual host that moves can be missed in one attempt.
 const ATTEMPTS: usize = 3;

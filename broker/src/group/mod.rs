@@ -1,6 +1,6 @@
 //! This cluster as a resource set of a group. [`understudy_group`] and the core make the decisions.
 //!
-//! - Every set serves the group port (`port`, `service`), finds the other sets' primaries (`channels`), and applies the catalog
+//! - Every set serves the group port (`service`), finds the other sets' primaries (`channels`), and applies the catalog
 //!   (`member`).
 //! - The first set's primary publishes the catalog (`coordinator`), exchanges it with each set for a report (`exchange`), and
 //!   answers the group's HTTP routes (`requests`).
@@ -15,7 +15,6 @@ mod exchange;
 mod member;
 mod metrics;
 mod policies;
-mod port;
 mod requests;
 mod routing;
 mod service;
@@ -29,15 +28,17 @@ use tokio::sync::{Mutex, MutexGuard, watch};
 use tonic::Status;
 use understudy_core::Core;
 use understudy_group::{GroupState, Held};
+use understudy_journal::LogReader;
 
 use self::board::Board;
 use self::channels::Channels;
 use self::member::Applied;
 pub(crate) use self::metrics::GroupMetrics;
-pub(crate) use self::port::{ViaGroupPort, serve as serve_port};
+pub(crate) use self::service::CatalogService;
+pub(crate) use self::transfer::TransferService;
 pub(crate) use self::view::View;
-use crate::amqp::Amqp;
-use crate::peers::{LocalNode, Tls};
+use crate::admin::LocalNode;
+use crate::peers::Tls;
 
 /// Exists in every broker, and is inert without `--group-set`.
 pub(crate) struct Group {
@@ -81,12 +82,17 @@ impl Group {
     }
 
     /// Starts the tasks that work while this replica is the primary.
-    pub(crate) fn start(self: &Arc<Self>, amqp: &Arc<Amqp>) {
+    pub(crate) fn start(self: &Arc<Self>, log: LogReader) {
         if self.membership.is_some() {
             tokio::spawn(self.clone().follow_state());
             tokio::spawn(coordinator::run(self.clone()));
-            tokio::spawn(transfer::send_moves(amqp.clone()));
+            tokio::spawn(transfer::send_moves(self.clone(), log));
         }
+    }
+
+    /// The certificates of the group port. `None` outside a group.
+    pub(crate) fn tls(&self) -> Option<&Tls> {
+        self.membership.as_ref().map(|membership| &membership.tls)
     }
 
     pub(crate) fn own_set(&self) -> Option<&str> {

@@ -17,7 +17,7 @@ use understudy_proto::{self as wire, AdminChange, AdminOutcome, PolicyDefinition
 
 use super::Group;
 use super::board::SETTLE_TIMEOUT;
-use crate::peers::Caller;
+use crate::admin::Caller;
 
 impl Group {
     /// On the first set: applies the changes, apart from those of policies that a set objects to.

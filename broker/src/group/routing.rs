@@ -13,7 +13,7 @@ use understudy_record::ShortStr;
 
 use super::Group;
 use super::board::SETTLE_TIMEOUT;
-use crate::peers::{Caller, check_change_count};
+use crate::admin::{Caller, check_change_count};
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Destination {

@@ -4,15 +4,14 @@ use std::sync::Arc;
 
 use tonic::{Request, Response, Status};
 use understudy_group::GroupState;
-use understudy_node::Door;
 use understudy_proto as wire;
 use understudy_proto::catalog_server::Catalog;
 
 use super::Group;
 use super::wire::{read_catalog, to_json};
-use crate::peers::Caller;
+use crate::admin::Caller;
 
-pub(super) struct CatalogService(pub(super) Arc<Group>);
+pub(crate) struct CatalogService(pub(crate) Arc<Group>);
 
 #[tonic::async_trait]
 impl Catalog for CatalogService {
@@ -75,7 +74,7 @@ impl CatalogService {
         if to.set != own {
             return Err(Status::failed_precondition(format!("the address belongs to set '{own}'")));
         }
-        if *self.0.node.shared().door.borrow() != Door::Here {
+        if !self.0.node.core().is_serving() {
             return Err(Status::failed_precondition("not the primary"));
         }
         let state = self.0.state().await.map_err(|status| Status::failed_precondition(status.message()))?;

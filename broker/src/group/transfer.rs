@@ -4,19 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use tokio::sync::oneshot;
 use tonic::{Request, Response, Status};
 use understudy_core::{
     Core, MovePhase, MoveStatus, OutgoingTransfer, TransferAnswer, TransferRecord, TransferRequest, TransferStep,
 };
 use understudy_group::SetState;
-use understudy_node::{AdminReply, ControlEvent, Event, TransferReader};
+use understudy_journal::LogReader;
+use understudy_node::{ControlEvent, TransferReader};
 use understudy_proto::transfers_client::TransfersClient;
 use understudy_proto::transfers_server::{Transfers, TransfersServer};
 use understudy_proto::{self as wire, TransferKind};
 use understudy_record::{Body, Index, MAX_BODY_BYTES, MAX_META_BYTES, QueueId, Record, ShortStr};
 
-use crate::amqp::Amqp;
+use super::Group;
 use crate::peers::MAX_MESSAGE_BYTES;
 
 /// The wait after the first failed attempt. It doubles up to the longest.
@@ -34,13 +34,13 @@ const ACTIVATION_RETRY: Duration = Duration::from_millis(100);
 const MAX_RECORD_META_BYTES: usize = MAX_META_BYTES / 2;
 
 /// Runs this set's moves whenever this replica is its primary.
-pub(super) async fn send_moves(amqp: Arc<Amqp>) {
-    let (mut changes, mut doors) = (amqp.shared.links.subscribe(), amqp.shared.door.subscribe());
+pub(super) async fn send_moves(group: Arc<Group>, log: LogReader) {
+    let (mut changes, mut doors) = (group.node.shared().links.subscribe(), group.node.shared().door.subscribe());
     loop {
         changes.mark_unchanged();
         doors.mark_unchanged();
-        if let Some(status) = move_status(&amqp).await {
-            run_move(&amqp, &status).await;
+        if let Some(status) = move_status(&group).await {
+            run_move(&group, &log, &status).await;
             continue;
         }
         tokio::select! {
@@ -52,10 +52,10 @@ pub(super) async fn send_moves(amqp: Arc<Amqp>) {
 }
 
 /// Repeats attempts until the move is complete or cancelled, or this replica is no longer the primary.
-async fn run_move(amqp: &Amqp, status: &MoveStatus) {
+async fn run_move(group: &Group, log: &LogReader, status: &MoveStatus) {
     let (vhost, to) = (status.vhost.to_text(), status.to.to_text());
     let (mut retry, mut retry_after_pause, mut logged) = (FIRST_RETRY, FIRST_RETRY_AFTER_PAUSE, None);
-    while let Err(Failure { reason, phase }) = run_attempt(amqp).await {
+    while let Err(Failure { reason, phase }) = run_attempt(group, log).await {
         let wait = match phase {
             MovePhase::Copying => double(&mut retry, LONGEST_RETRY),
             MovePhase::Paused => double(&mut retry_after_pause, LONGEST_RETRY_AFTER_PAUSE),
@@ -71,7 +71,7 @@ async fn run_move(amqp: &Amqp, status: &MoveStatus) {
         } else if logged.replace(reason.clone()).as_ref() != Some(&reason) {
             tracing::warn!(?vhost, ?to, ?reason, "a sealed virtual host is unavailable until its target takes over");
         }
-        if tokio::time::timeout(wait, replaced(amqp)).await.is_ok() {
+        if tokio::time::timeout(wait, replaced(group)).await.is_ok() {
             return;
         }
     }
@@ -83,9 +83,9 @@ fn double(wait: &mut Duration, longest: Duration) -> Duration {
 }
 
 /// Completes when the current move is cancelled or requested again, or the primary changes.
-async fn replaced(amqp: &Amqp) {
-    let (mut changes, mut doors) = (amqp.shared.links.subscribe(), amqp.shared.door.subscribe());
-    let identify = async || move_status(amqp).await.map(|status| (status.vhost, status.to, status.attempts));
+async fn replaced(group: &Group) {
+    let (mut changes, mut doors) = (group.node.shared().links.subscribe(), group.node.shared().door.subscribe());
+    let identify = async || move_status(group).await.map(|status| (status.vhost, status.to, status.attempts));
     let current = identify().await;
     while current.is_some() {
         tokio::select! {
@@ -98,8 +98,8 @@ async fn replaced(amqp: &Amqp) {
     }
 }
 
-async fn move_status(amqp: &Amqp) -> Option<MoveStatus> {
-    amqp.inspect(Core::move_status).await.flatten()
+async fn move_status(group: &Group) -> Option<MoveStatus> {
+    group.node.core().inspect(Core::move_status).await.flatten()
 }
 
 struct Failure {
@@ -109,16 +109,16 @@ struct Failure {
 }
 
 /// Sends steps until the move is complete or cancelled, or one fails.
-async fn run_attempt(amqp: &Amqp) -> Result<(), Failure> {
+async fn run_attempt(group: &Group, log: &LogReader) -> Result<(), Failure> {
     let (mut answer, mut phase): (Option<TransferAnswer>, _) = (None, MovePhase::Copying);
     loop {
-        let outgoing = match ask(amqp, |reply| ControlEvent::AdvanceTransfer(answer.take(), reply)).await {
+        let outgoing = match group.node.core().ask(|reply| ControlEvent::AdvanceTransfer(answer.take(), reply)).await {
             Ok(Some(outgoing)) => outgoing,
             Ok(None) => {
-                let problem = move_status(amqp).await.and_then(|status| status.problem);
+                let problem = move_status(group).await.and_then(|status| status.problem);
                 return problem.map_or(Ok(()), |reason| Err(Failure { reason, phase }));
             }
-            Err(reason) => return Err(Failure { reason, phase }),
+            Err(error) => return Err(Failure { reason: error.to_string(), phase }),
         };
         let (ticket, vhost, to) =
             (outgoing.ticket, outgoing.vhost.to_text().into_owned(), outgoing.to.to_text().into_owned());
@@ -130,7 +130,7 @@ async fn run_attempt(amqp: &Amqp) -> Result<(), Failure> {
             _ if outgoing.is_paused => phase = MovePhase::Paused,
             _ => {}
         }
-        let outcome = send_step(amqp, outgoing, &to).await;
+        let outcome = send_step(group, log, outgoing, &to).await;
         if phase == MovePhase::Sealed && outcome.is_ok() {
             tracing::info!(?vhost, ?to, "moved a virtual host");
         }
@@ -138,56 +138,55 @@ async fn run_attempt(amqp: &Amqp) -> Result<(), Failure> {
     }
 }
 
-async fn send_step(amqp: &Amqp, outgoing: OutgoingTransfer, to: &str) -> Result<(), String> {
-    let from = amqp.group.own_set().and_then(|name| ShortStr::try_from(name).ok());
+async fn send_step(group: &Group, log: &LogReader, outgoing: OutgoingTransfer, to: &str) -> Result<(), String> {
+    let from = group.own_set().and_then(|name| ShortStr::try_from(name).ok());
     let mut step = TransferReader::new(outgoing, from.ok_or("this broker runs without --group-set")?);
     loop {
-        let (mut log, target) = (amqp.reader.clone(), to.to_owned());
+        let (mut reader, target) = (log.clone(), to.to_owned());
         let read = move || {
-            let request = step.next_request(&mut log).map(|request| request.map(|it| to_wire(it, target)));
+            let request = step.next_request(&mut reader).map(|request| request.map(|it| to_wire(it, target)));
             (step, request)
         };
         let (rest, request) = tokio::task::spawn_blocking(read).await.map_err(|error| error.to_string())?;
         let Some(request) = request.map_err(|error| format!("cannot read the log: {error}"))? else { return Ok(()) };
         let call = |channel| async { TransfersClient::new(channel).transfer(request).await };
-        amqp.group.call(to, call).await.map_err(|status| status.message().to_owned())?;
+        group.call(to, call).await.map_err(|status| status.message().to_owned())?;
         step = rest;
     }
 }
 
-pub(super) struct TransferService(Arc<Amqp>);
+pub(crate) struct TransferService(Arc<Group>);
 
 impl TransferService {
-    pub(super) fn server(amqp: Arc<Amqp>) -> TransfersServer<Self> {
-        TransfersServer::new(Self(amqp)).max_decoding_message_size(MAX_MESSAGE_BYTES)
+    pub(crate) fn server(group: Arc<Group>) -> TransfersServer<Self> {
+        TransfersServer::new(Self(group)).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 }
 
 #[tonic::async_trait]
 impl Transfers for TransferService {
     async fn transfer(&self, request: Request<wire::TransferRequest>) -> Result<Response<wire::TransferReply>, Status> {
-        let (Self(amqp), request) = (self, request.into_inner());
-        let own = amqp.group.own_set().filter(|own| *own == request.to);
+        let (Self(group), request) = (self, request.into_inner());
+        let own = group.own_set().filter(|own| *own == request.to);
         let own =
             own.ok_or_else(|| Status::failed_precondition(format!("this broker is not in set {:?}", request.to)))?;
         let request = Box::new(from_wire(request)?);
         // A set that has reported itself drained must not get a virtual host afterwards.
         let is_begin = matches!(request.step, TransferStep::Begin);
-        let _catalog = if is_begin { Some(amqp.group.lock_catalog().await) } else { None };
+        let _catalog = if is_begin { Some(group.lock_catalog().await) } else { None };
         let is_active =
             |view: &super::View| view.sets.iter().any(|set| set.name == own && set.state == SetState::Active);
-        if is_begin && !amqp.group.view().borrow().as_deref().is_some_and(is_active) {
+        if is_begin && !group.view().borrow().as_deref().is_some_and(is_active) {
             return Err(Status::aborted(format!("set '{own}' is joining or draining; cancel the move, or wait")));
         }
-        ask(amqp, |reply| ControlEvent::ReceiveTransfer(request, reply)).await.map_err(Status::aborted)?;
+        group
+            .node
+            .core()
+            .ask(|reply| ControlEvent::ReceiveTransfer(request, reply))
+            .await
+            .map_err(|error| Status::aborted(error.to_string()))?;
         Ok(Response::new(wire::TransferReply {}))
     }
-}
-
-async fn ask<T>(amqp: &Amqp, event: impl FnOnce(AdminReply<T>) -> ControlEvent) -> Result<T, String> {
-    let (reply, answer) = oneshot::channel();
-    amqp.events.send(Event::Control(event(reply))).await.map_err(|_| "the broker is shutting down")?;
-    answer.await.map_err(|_| "the primary has changed")?
 }
 
 fn to_wire(TransferRequest { vhost, from, generation, step }: TransferRequest, to: String) -> wire::TransferRequest {

@@ -9,7 +9,7 @@ use understudy_proto::limit_change::Of;
 use understudy_proto::{self as wire, Limit};
 use understudy_record::{LogId, ParameterSpec, ShortStr};
 
-use crate::peers::{command_from_wire, definitions_to_wire};
+use crate::admin::{command_from_wire, definitions_to_wire};
 
 pub(super) fn read_catalog(sent: wire::GroupCatalog) -> Result<Catalog, String> {
     Ok(Catalog {

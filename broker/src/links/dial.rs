@@ -15,8 +15,8 @@ use understudy_net::read_buffer::ReadBuffer;
 use understudy_net::tls::explain;
 use understudy_protocol::ClientConfig;
 
+use super::Host;
 use super::Socket;
-use crate::amqp::Amqp;
 
 /// For the DNS lookup, TCP and TLS together.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,20 +32,15 @@ struct Credentials {
 }
 
 /// `vhost` is the link's own, and `name` its name in the other broker's list of connections. An error has no credentials.
-pub(crate) async fn dial(
-    amqp: &Arc<Amqp>,
-    uri: &Uri,
-    vhost: &str,
-    name: &str,
-) -> Result<(Socket, ClientConfig), String> {
+pub(crate) async fn dial(host: &Host, uri: &Uri, vhost: &str, name: &str) -> Result<(Socket, ClientConfig), String> {
     let mut config = ClientConfig::default();
     config.client_properties = config.client_properties.with("connection_name", name);
     let Some(remote) = &uri.remote else {
         (config.virtual_host, config.heartbeat_seconds) = (uri.vhost.as_deref().unwrap_or(vhost).to_owned(), 0);
-        return Ok((Socket::new(amqp.connect_link(), ReadBuffer::default()), config));
+        return Ok((Socket::new(host.local.clone().connect_link(), ReadBuffer::default()), config));
     };
     config.virtual_host = uri.vhost.as_deref().unwrap_or("/").to_owned();
-    let connected = tokio::time::timeout(TIMEOUT, connect(remote, amqp.link_credentials.as_deref(), &mut config)).await;
+    let connected = tokio::time::timeout(TIMEOUT, connect(remote, host.credentials_dir.as_deref(), &mut config)).await;
     match connected.unwrap_or_else(|_| Err(anyhow!("no answer within {TIMEOUT:?}"))) {
         Ok(socket) => Ok((socket, config)),
         Err(error) => Err(format!("cannot connect to {uri}: {error:#}")),

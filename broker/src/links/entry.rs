@@ -11,9 +11,9 @@ use understudy_link::{Binding, Removal, Status};
 use understudy_management::{LinkId, LinkReport, LinkState};
 use understudy_record::ShortStr;
 
-use super::plan::{Setup, Wanted};
 use super::task::Control;
 use super::unbinds::Unbind;
+use understudy_link_plan::{Setup, Wanted};
 
 pub(super) struct Entry {
     setup: Setup,
@@ -48,7 +48,7 @@ impl Entry {
 
     /// The same link, not running, and told to remove its own queue.
     pub(super) fn for_removal(&self) -> Self {
-        let wanted = Wanted { setup: self.setup.clone(), bindings: self.bindings(), drains: true, record: None };
+        let wanted = Wanted::draining(self.setup.clone(), self.bindings());
         Self { record: self.record.clone(), ..Self::new(&wanted) }
     }
 

@@ -7,7 +7,7 @@ use understudy_link::{FederatedDemand, Reading};
 use understudy_management::LinkId;
 use understudy_record::ShortStr;
 
-use crate::amqp::Amqp;
+use super::Host;
 
 /// The intervals for which a link keeps its part of a queue's room that cannot be divided evenly. Enough for a distant upstream to answer.
 const TURN: u64 = 10;
@@ -30,7 +30,7 @@ pub(super) struct FederatedQueues {
 
 impl FederatedQueues {
     /// Returns how many messages each link may move in all. Call it once per interval, with the links in the order of their IDs.
-    pub(super) async fn allowances(&mut self, amqp: &Amqp, links: &[Puller]) -> Option<Vec<(LinkId, u64)>> {
+    pub(super) async fn allowances(&mut self, host: &Host, links: &[Puller]) -> Option<Vec<(LinkId, u64)>> {
         let queue_of = |link: &Puller| (link.id.vhost.clone(), link.id.name.clone());
         let groups: Vec<_> = links.chunk_by(|one, other| queue_of(one) == queue_of(other)).collect();
         let (mut earlier, mut allowances) = (std::mem::take(&mut self.demands), Vec::new());
@@ -38,7 +38,8 @@ impl FederatedQueues {
             return Some(allowances);
         }
         let queues: Vec<_> = groups.iter().map(|group| queue_of(&group[0])).collect();
-        let readings = amqp.inspect(move |core| Vec::from_iter(queues.iter().map(|queue| read(core, queue)))).await?;
+        let readings =
+            host.core.inspect(move |core| Vec::from_iter(queues.iter().map(|queue| read(core, queue)))).await?;
         self.intervals += 1;
         for (group, reading) in groups.into_iter().zip(readings) {
             let queue = queue_of(&group[0]);

@@ -12,12 +12,11 @@ use understudy_core::{Core, FragmentDemand};
 use understudy_group::SetState;
 use understudy_link::{Demand, LinkSpec, Reading, Status};
 use understudy_management::{LinkId, LinkKind, LinkReport, LinkState};
-use understudy_node::Flow;
 use understudy_record::{QueueId, ShortStr, VhostRole};
 
+use super::Host;
 use super::LinkMetrics;
 use super::task::{Address, Control, Task};
-use crate::amqp::Amqp;
 
 /// How often the demand is read. An idle consumer waits up to this long for a message from another set.
 const INTERVAL: Duration = Duration::from_millis(50);
@@ -32,7 +31,7 @@ const LINGER: Duration = Duration::from_secs(10);
 const REFUSAL_PAUSE: Duration = Duration::from_secs(3);
 
 pub(super) struct Fragments {
-    amqp: Arc<Amqp>,
+    host: Arc<Host>,
     metrics: LinkMetrics,
     /// By the local queue and the other set.
     entries: Mutex<BTreeMap<(QueueId, ShortStr), Entry>>,
@@ -65,12 +64,12 @@ struct Pull<'a> {
 }
 
 impl Fragments {
-    pub(super) fn new(amqp: Arc<Amqp>, metrics: LinkMetrics) -> Self {
-        Self { amqp, metrics, entries: Mutex::default() }
+    pub(super) fn new(host: Arc<Host>, metrics: LinkMetrics) -> Self {
+        Self { host, metrics, entries: Mutex::default() }
     }
 
     pub(super) fn reports(&self) -> Vec<LinkReport> {
-        let own_set = self.amqp.group().own_set().unwrap_or_default();
+        let own_set = self.host.group.own_set().unwrap_or_default();
         let report = |((_, set), entry): (&(QueueId, ShortStr), &Entry)| {
             let Status { is_running, problem, forwarded, unacknowledged } = entry.status.borrow().clone();
             let state = match (&problem, is_running) {
@@ -97,23 +96,23 @@ impl Fragments {
 
     /// Returns if this replica cannot run links.
     pub(super) async fn supervise(&self) -> Option<()> {
-        let (mut index, mut demands) = (self.amqp.shared.links.subscribe(), BTreeMap::<QueueId, Demand>::new());
+        let (mut index, mut demands) = (self.host.core.shared().links.subscribe(), BTreeMap::<QueueId, Demand>::new());
         let (mut read_for, mut is_receiving, mut all) = (None, false, Vec::new());
         let started = Instant::now();
         loop {
             // A link would only keep messages from the other sets while it cannot publish them.
-            let is_blocked = matches!(*self.amqp.flow.borrow(), Flow::Blocked(_));
+            let is_blocked = self.host.core.blocks_publishers();
             let sources = |state| if is_blocked { Vec::new() } else { self.other_sets(state) };
             let [active, draining] = [SetState::Active, SetState::Draining].map(sources);
             let (current, needs_all) = (*index.borrow_and_update(), !draining.is_empty());
             if read_for.replace((current, needs_all)) != Some((current, needs_all)) && current.is_some() {
-                (is_receiving, all) = self.amqp.inspect(move |core| read_topology(core, needs_all)).await?;
+                (is_receiving, all) = self.host.core.inspect(move |core| read_topology(core, needs_all)).await?;
             }
             if !is_receiving && self.entries().is_empty() {
                 index.changed().await.ok()?;
             }
             self.entries().values_mut().for_each(|entry| entry.forwarded = entry.status.borrow().forwarded);
-            let read = if is_receiving { self.amqp.inspect(read_demands).await? } else { Vec::new() };
+            let read = if is_receiving { self.host.core.inspect(read_demands).await? } else { Vec::new() };
 
             let (mut pulls, mut earlier) = (Vec::new(), std::mem::take(&mut demands));
             for (into, FragmentDemand { ready, credit, taken, is_receiving, .. }) in &read {
@@ -136,14 +135,14 @@ impl Fragments {
         let queues: Vec<_> = pulls.iter().map(|pull| pull.into.id).collect();
         if !queues.is_empty() {
             let read = |core: &Core| queues.into_iter().map(|queue| core.fragment_room(queue)).collect::<Vec<_>>();
-            let rooms = self.amqp.inspect(read).await?;
+            let rooms = self.host.core.inspect(read).await?;
             pulls.iter_mut().zip(rooms).for_each(|(pull, room)| pull.messages = pull.messages.min(room));
         }
         Some(())
     }
 
     fn other_sets(&self, state: SetState) -> Vec<ShortStr> {
-        let (group, view) = (self.amqp.group(), self.amqp.group().view().borrow().clone());
+        let (group, view) = (&self.host.group, self.host.group.view().borrow().clone());
         let sets = view.iter().flat_map(|view| &view.sets);
         let others = sets.filter(|set| set.state == state && Some(set.name.as_str()) != group.own_set());
         others.filter_map(|set| ShortStr::try_from(set.name.as_str()).ok()).collect()
@@ -173,7 +172,7 @@ impl Fragments {
         let id = LinkId { vhost: vhost.clone(), kind: LinkKind::Fragment, name: name.clone(), upstream };
         let ends = [Address::Fragment(Some(from.to_text().into_owned())), Address::Fragment(None)];
         let task =
-            Task::new(self.amqp.clone(), id.clone(), LinkSpec::between_fragments(name.clone(), name.clone()), ends);
+            Task::new(self.host.clone(), id.clone(), LinkSpec::between_fragments(name.clone(), name.clone()), ends);
         let ((control, controlled), (reporter, status)) =
             (watch::channel(Control::default()), watch::channel(Status::default()));
         tokio::spawn(task.run(controlled, reporter, self.metrics.clone()));

@@ -10,14 +10,13 @@ use tokio::io::{AsyncRead, AsyncWriteExt};
 use tokio_util::io::{ReaderStream, StreamReader};
 use tonic::{Request, Response, Status, Streaming};
 use understudy_net::read_buffer::ReadBuffer;
-use understudy_node::Door;
 use understudy_proto::FragmentBytes;
 use understudy_proto::fragments_client::FragmentsClient;
 use understudy_proto::fragments_server::{Fragments, FragmentsServer};
 use understudy_protocol::ClientConfig;
 
+use super::Host;
 use super::Socket;
-use crate::amqp::Amqp;
 
 /// For finding the set's primary and starting the call.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -28,11 +27,11 @@ const HEARTBEAT_SECONDS: u16 = 2;
 /// The most bytes in one gRPC message.
 const PIECE_BYTES: usize = 64 << 10;
 
-pub(crate) struct FragmentService(Arc<Amqp>);
+pub(crate) struct FragmentService(Arc<Host>);
 
 impl FragmentService {
-    pub(crate) fn server(amqp: Arc<Amqp>) -> FragmentsServer<Self> {
-        FragmentsServer::new(Self(amqp))
+    pub(crate) fn server(host: Arc<Host>) -> FragmentsServer<Self> {
+        FragmentsServer::new(Self(host))
     }
 }
 
@@ -41,10 +40,10 @@ impl Fragments for FragmentService {
     type PullStream = BoxStream<'static, Result<FragmentBytes, Status>>;
 
     async fn pull(&self, request: Request<Streaming<FragmentBytes>>) -> Result<Response<Self::PullStream>, Status> {
-        if *self.0.shared.door.borrow() != Door::Here {
+        if !self.0.core.is_serving() {
             return Err(Status::unavailable("this replica is not serving as the primary"));
         }
-        let (reading, mut writing) = tokio::io::split(self.0.connect_pull());
+        let (reading, mut writing) = tokio::io::split(self.0.local.clone().connect_pull());
         let mut incoming = reader(request.into_inner());
         tokio::spawn(async move {
             _ = tokio::io::copy_buf(&mut incoming, &mut writing).await;
@@ -55,12 +54,14 @@ impl Fragments for FragmentService {
 }
 
 /// Opens a pull connection to the primary of `set`, or to this broker.
-pub(super) async fn dial(amqp: &Arc<Amqp>, set: Option<&str>, vhost: String) -> Result<(Socket, ClientConfig), String> {
+pub(super) async fn dial(host: &Host, set: Option<&str>, vhost: String) -> Result<(Socket, ClientConfig), String> {
     let config = ClientConfig { virtual_host: vhost, heartbeat_seconds: 0, ..ClientConfig::default() };
-    let Some(set) = set else { return Ok((Socket::new(amqp.connect_pull(), ReadBuffer::default()), config)) };
+    let Some(set) = set else {
+        return Ok((Socket::new(host.local.clone().connect_pull(), ReadBuffer::default()), config));
+    };
     let (writing, outgoing) = tokio::io::duplex(PIECE_BYTES);
     let call = async {
-        let mut client = FragmentsClient::new(amqp.group().connect(set).await?);
+        let mut client = FragmentsClient::new(host.group.connect(set).await?);
         client.pull(pieces(outgoing)).await.map_err(|status| status.message().to_owned())
     };
     let answer =

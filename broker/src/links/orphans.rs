@@ -7,10 +7,10 @@ use understudy_definitions::links::Uri;
 use understudy_management::{LinkId, LinkKind};
 use understudy_record::ShortStr;
 
-use super::bridges;
 use super::entry::Entry;
-use super::plan::{is_deleting, runs_links};
 use super::running::Running;
+use understudy_link_plan::bridges;
+use understudy_link_plan::{is_deleting, runs_links};
 
 /// A link that is removing its own queue.
 #[derive(PartialEq)]

@@ -8,18 +8,18 @@ use understudy_definitions::links::Uri;
 use understudy_management::{LinkId, LinkKind, LinkReport, LinkState};
 use understudy_record::ShortStr;
 
+use super::Host;
 use super::LinkMetrics;
 use super::entry::Entry;
-use super::plan::{Plan, Wanted};
 use super::same_source::is_same_source;
 use super::task::{Address, Task};
-use crate::amqp::Amqp;
+use understudy_link_plan::{Plan, Wanted};
 
 /// Links that run at a time. Each has two connections.
 const MAX_LINKS: usize = 2000;
 
 pub(super) struct Running {
-    amqp: Arc<Amqp>,
+    host: Arc<Host>,
     metrics: LinkMetrics,
     entries: BTreeMap<LinkId, Entry>,
     /// The links that remove their queue from a source that another has replaced.
@@ -42,8 +42,8 @@ pub(super) struct Finished {
 }
 
 impl Running {
-    pub(super) fn new(amqp: Arc<Amqp>, metrics: LinkMetrics) -> Self {
-        Self { amqp, metrics, entries: BTreeMap::new(), predecessors: BTreeMap::new() }
+    pub(super) fn new(host: Arc<Host>, metrics: LinkMetrics) -> Self {
+        Self { host, metrics, entries: BTreeMap::new(), predecessors: BTreeMap::new() }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -169,13 +169,13 @@ impl Running {
     /// Drains and deletes the link's own queue at its old source, if `successor` turns out to be another.
     fn leave_source(&mut self, id: &LinkId, old: &Entry, successor: Vec<Uri>) {
         let Ok(spec) = old.setup().spec.clone() else { return };
-        let (amqp, metrics, link, uris, new) =
-            (self.amqp.clone(), self.metrics.clone(), id.clone(), old.setup().uris.clone(), successor.clone());
+        let (host, metrics, link, uris, new) =
+            (self.host.clone(), self.metrics.clone(), id.clone(), old.setup().uris.clone(), successor.clone());
         let mut entry = old.for_removal();
         entry.spawn(|mut controlled, reporter| async move {
             let queue = spec.source.queue.name.clone();
             let is_same = tokio::select! {
-                is_same = is_same_source(&amqp, &link.vhost, &queue, [&uris[0], &new]) => is_same,
+                is_same = is_same_source(&host, &link.vhost, &queue, [&uris[0], &new]) => is_same,
                 _ = controlled.wait_for(|control| control.stop.is_some()).map(drop) => return false,
             };
             match is_same {
@@ -184,7 +184,7 @@ impl Running {
                     true
                 }
                 Ok(false) => {
-                    Task::new(amqp, link, spec, uris.map(Address::Uris)).run(controlled, reporter, metrics).await
+                    Task::new(host, link, spec, uris.map(Address::Uris)).run(controlled, reporter, metrics).await
                 }
                 Err(reason) => {
                     tracing::warn!(
@@ -204,7 +204,7 @@ impl Running {
         match entry.setup().spec.clone().and_then(|spec| if has_room { Ok(spec) } else { Err(full.as_str()) }) {
             Ok(spec) => {
                 let task =
-                    Task::new(self.amqp.clone(), id.clone(), spec, entry.setup().uris.clone().map(Address::Uris));
+                    Task::new(self.host.clone(), id.clone(), spec, entry.setup().uris.clone().map(Address::Uris));
                 entry.spawn(|controlled, reporter| task.run(controlled, reporter, self.metrics.clone()));
             }
             Err(why) => {

@@ -1,16 +1,16 @@
 //! Finds out whether a link's old and new URIs lead to the same virtual host of the same cluster. Neither addresses nor cluster
 //! names tell that, so it declares a queue through the one, and looks for it through the other.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use understudy_definitions::links::Uri;
+use understudy_link::RequestFailure;
 use understudy_protocol::{FieldTable, queue};
 use understudy_record::ShortStr;
 
-use super::plan::fingerprint;
+use super::Host;
 use super::requests::send;
-use crate::amqp::Amqp;
+use understudy_link_plan::fingerprint;
 
 const ATTEMPTS: usize = 30;
 
@@ -27,11 +27,11 @@ const SHARED_BYTES: usize = 200;
 
 /// The error is that of the last attempt.
 pub(super) async fn is_same_source(
-    amqp: &Arc<Amqp>,
+    host: &Host,
     vhost: &ShortStr,
     own_queue: &ShortStr,
     [old, new]: [&[Uri]; 2],
-) -> Result<bool, String> {
+) -> Result<bool, RequestFailure> {
     let address = |uri: &Uri| (uri.remote.as_ref().map(|it| (it.host.clone(), it.port)), uri.vhost.clone());
     if old.iter().any(|old| new.iter().any(|new| address(old) == address(new))) {
         return Ok(true);
@@ -41,10 +41,10 @@ pub(super) async fn is_same_source(
     let hash = fingerprint(format!("{own} {old:?}").as_bytes());
     let name = format!("{} {hash:016x}", &own[..own.floor_char_boundary(SHARED_BYTES)]);
     let name = ShortStr::try_from(name.as_str()).unwrap_or_default();
-    let mut outcome = Err(String::new());
+    let mut outcome = Err(RequestFailure::Failed(String::new()));
     for attempt in 0..ATTEMPTS {
         let (Some(old), Some(new)) = (old.iter().cycle().nth(attempt), new.iter().cycle().nth(attempt)) else { break };
-        outcome = compare(amqp, vhost, &name, old, new).await;
+        outcome = compare(host, vhost, &name, old, new).await;
         if outcome.is_ok() {
             break;
         }
@@ -53,16 +53,16 @@ pub(super) async fn is_same_source(
     outcome
 }
 
-async fn compare(amqp: &Arc<Amqp>, vhost: &ShortStr, name: &ShortStr, old: &Uri, new: &Uri) -> Result<bool, String> {
+async fn compare(host: &Host, vhost: &ShortStr, name: &ShortStr, old: &Uri, new: &Uri) -> Result<bool, RequestFailure> {
     let arguments = FieldTable::new().with("x-expires", EXPIRES_MS);
     let declare = queue::Declare { queue: name.clone(), durable: true, arguments, ..Default::default() };
     let look = queue::Declare { passive: true, ..declare.clone() };
-    send(amqp, old, vhost, vec![declare.into()]).await?;
+    send(host, old, vhost, vec![declare.into()]).await?;
     let mut outcome = Ok(false);
     for _ in 0..MISSES {
         tokio::time::sleep(PAUSE).await;
-        match send(amqp, new, vhost, vec![look.clone().into()]).await {
-            Err(reason) if reason.starts_with("404 ") => {}
+        match send(host, new, vhost, vec![look.clone().into()]).await {
+            Err(RequestFailure::NotFound(_)) => {}
             found => {
                 outcome = found.map(|()| true);
                 break;
@@ -71,6 +71,6 @@ async fn compare(amqp: &Arc<Amqp>, vhost: &ShortStr, name: &ShortStr, old: &Uri,
     }
     // Its absence from the new source means something only if the old one still has it.
     let delete = queue::Delete { queue: name.clone(), ..Default::default() };
-    send(amqp, old, vhost, vec![look.into(), delete.into()]).await?;
+    send(host, old, vhost, vec![look.into(), delete.into()]).await?;
     outcome
 }

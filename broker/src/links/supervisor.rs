@@ -8,22 +8,23 @@ use futures::FutureExt;
 use tokio::sync::{Notify, oneshot, watch};
 use understudy_core::{AdminCommand, Core};
 use understudy_definitions::links::{SHOVEL, Uri};
+use understudy_link::RequestFailure;
 use understudy_management::{LinkId, LinkKind, LinkReport};
 use understudy_node::{ControlEvent, Door, Event};
 use understudy_proto as wire;
 use understudy_protocol::exchange;
 use understudy_record::{LogId, ParameterSpec, ShortStr};
 
-use super::bridges::{self, Tidying};
+use super::Host;
+use super::LinkMetrics;
 use super::entry::Entry;
 use super::federated_queues::{FederatedQueues, Puller};
 use super::fragments::Fragments;
 use super::orphans::{self, Removing};
-use super::plan::{Plan, plan};
 use super::requests::send;
 use super::running::Running;
-use super::{LinkMetrics, own_queue};
-use crate::amqp::Amqp;
+use understudy_link_plan::bridges::{self, Tidying};
+use understudy_link_plan::{Plan, own_queue, plan};
 
 /// How often changed settings and the demand of federated queues are looked at.
 const INTERVAL: Duration = Duration::from_millis(50);
@@ -45,7 +46,7 @@ const PAUSE_TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE_CHECK: Duration = Duration::from_millis(5);
 
 pub(crate) struct Links {
-    amqp: Arc<Amqp>,
+    host: Arc<Host>,
     running: Mutex<Running>,
     fragments: Fragments,
     /// Held while links run, and by a pause.
@@ -54,10 +55,10 @@ pub(crate) struct Links {
 }
 
 impl Links {
-    pub(crate) fn start(amqp: Arc<Amqp>, metrics: LinkMetrics) -> Arc<Self> {
-        let fragments = Fragments::new(amqp.clone(), metrics.clone());
-        let running = Mutex::new(Running::new(amqp.clone(), metrics));
-        let links = Arc::new(Self { amqp, running, fragments, turn: ().into(), pause_requested: Notify::new() });
+    pub(crate) fn start(host: Arc<Host>, metrics: LinkMetrics) -> Arc<Self> {
+        let fragments = Fragments::new(host.clone(), metrics.clone());
+        let running = Mutex::new(Running::new(host.clone(), metrics));
+        let links = Arc::new(Self { host, running, fragments, turn: ().into(), pause_requested: Notify::new() });
         tokio::spawn(links.clone().run());
         links
     }
@@ -96,7 +97,8 @@ impl Links {
     }
 
     async fn run(self: Arc<Self>) {
-        let (mut door, mut index) = (self.amqp.shared.door.subscribe(), self.amqp.shared.links.subscribe());
+        let (mut door, mut index) =
+            (self.host.core.shared().door.subscribe(), self.host.core.shared().links.subscribe());
         while door.wait_for(|door| *door == Door::Here).await.is_ok() {
             let pause_requested = self.pause_requested.notified();
             let _turn = self.turn.lock().await;
@@ -125,14 +127,15 @@ impl Links {
             let is_new = current != planned_for && Instant::now() >= plan_after;
             if is_new {
                 let began = Instant::now();
-                wanted = plan(&self.amqp, self.amqp.shared.log_id()?, &wanted).await?;
+                wanted = plan(&self.host.core, self.host.core.shared().log_id()?, &wanted).await?;
+                wanted.warnings.drain(..).for_each(|warning| tracing::warn!("{warning}"));
                 (planned_for, plan_after) = (current, Instant::now() + began.elapsed() * PLANNING_PAUSE);
                 self.await_commit().await?;
                 self.change_records(std::mem::take(&mut wanted.record_changes)).await?;
             }
             let finished = self.running().reconcile(&wanted, is_new);
             let unbinds = self.running().entries().values().flat_map(Entry::unbinds).collect();
-            self.amqp.unbinds.report(planned_for, unbinds);
+            self.host.unbinds.report(planned_for, unbinds);
             for id in finished.shovels {
                 self.delete_shovel(id).await;
             }
@@ -154,20 +157,20 @@ impl Links {
                 self.pass_demand(&mut federated).await?;
                 next_interval = Instant::now() + INTERVAL;
             }
-            _ = tokio::time::timeout_at(next_interval.into(), self.amqp.unbinds.awaited()).await;
+            _ = tokio::time::timeout_at(next_interval.into(), self.host.unbinds.awaited()).await;
         }
     }
 
     /// A failover can undo what is not committed, but not the deletion of a link's queue.
     async fn await_commit(&self) -> Option<()> {
-        let end = self.amqp.inspect(|core| (!core.is_sealed()).then(|| core.last_index())).await??;
-        self.amqp.shared.status.subscribe().wait_for(|status| status.committed >= end).await.ok().map(drop)
+        let end = self.host.core.inspect(|core| (!core.is_sealed()).then(|| core.last_index())).await??;
+        self.host.core.shared().status.subscribe().wait_for(|status| status.committed >= end).await.ok().map(drop)
     }
 
     /// Waits for the commit.
     async fn change_records(&self, commands: Vec<AdminCommand>) -> Option<()> {
         if !commands.is_empty() {
-            for refusal in self.amqp.administer(commands).await?.into_iter().filter_map(Result::err) {
+            for refusal in self.host.core.administer(commands).await.ok()?.into_iter().filter_map(Result::err) {
                 tracing::warn!(
                     "cannot record the queue of a link, which may stay at its source when it is removed: {refusal}"
                 );
@@ -182,7 +185,7 @@ impl Links {
         if removals.is_empty() {
             return Some(());
         }
-        let orphans = self.amqp.inspect(move |core| orphans::find(core, removals)).await?;
+        let orphans = self.host.core.inspect(move |core| orphans::find(core, removals)).await?;
         if !orphans.is_empty() {
             self.await_commit().await?;
             let running = self.running();
@@ -192,13 +195,13 @@ impl Links {
     }
 
     /// Removes the bridges that are drained. Returns whether a link has to be planned away first.
-    async fn tidy_bridges(&self, wanted: &Plan) -> Result<bool, String> {
+    async fn tidy_bridges(&self, wanted: &Plan) -> Result<bool, RequestFailure> {
         let drained =
             |(id, entry): (&LinkId, &Entry)| Some((id.clone(), entry.setup().bridge.filter(|_| entry.is_complete())?));
         let exchanges: Vec<_> =
             self.running().entries().iter().filter_map(drained).take(REMOVALS_PER_INTERVAL).collect();
         for (id, bridge) in exchanges {
-            bridges::delete_drained(&self.amqp, &id.vhost, &id.name, bridge).await?;
+            self.delete_drained_bridge(id, bridge).await?;
         }
         let (queues, mut needs_plan) = (wanted.unused_bridges.clone(), false);
         if queues.is_empty() {
@@ -208,30 +211,50 @@ impl Links {
             let due = queues.into_iter().filter_map(|it| Some((bridges::tidy_queue(core, &it.0, &it.1)?, it)));
             due.take(REMOVALS_PER_INTERVAL).collect::<Vec<_>>()
         };
-        for (tidying, (vhost, name)) in self.amqp.inspect(read).await.unwrap_or_default() {
+        for (tidying, (vhost, name)) in self.host.core.inspect(read).await.unwrap_or_default() {
             match tidying {
                 Tidying::StopLink => needs_plan |= wanted.links.keys().any(|id| id.vhost == vhost && id.name == name),
-                Tidying::Send(methods) => send(&self.amqp, &Uri::local(), &vhost, methods).await?,
+                Tidying::Send(methods) => send(&self.host, &Uri::local(), &vhost, methods).await?,
+                _ => {}
             }
         }
         Ok(needs_plan)
     }
 
+    async fn delete_drained_bridge(
+        &self,
+        LinkId { vhost, name, .. }: LinkId,
+        bridge: i64,
+    ) -> Result<(), RequestFailure> {
+        let (here, named) = (vhost.clone(), name.clone());
+        let read = move |core: &Core| Some((core.describe_exchange(&here, &named)?, core.bindings(&here)));
+        let found = self.host.core.inspect(read).await.flatten();
+        if !found.is_some_and(|(exchange, bindings)| bridges::is_drained(&exchange, bridge, bindings)) {
+            return Ok(());
+        }
+        let delete = exchange::Delete { exchange: name, ..Default::default() };
+        send(&self.host, &Uri::local(), &vhost, vec![delete.into()]).await
+    }
+
     /// Deletes the bridge exchanges that have stayed unbound. `since` is when each was first seen so.
-    async fn delete_unbound_bridges(&self, plan: &Plan, since: &mut BTreeMap<i64, Instant>) -> Result<(), String> {
+    async fn delete_unbound_bridges(
+        &self,
+        plan: &Plan,
+        since: &mut BTreeMap<i64, Instant>,
+    ) -> Result<(), RequestFailure> {
         since.retain(|id, _| plan.unbound_bridges.contains_key(id));
         let is_due = |(id, _): &(&i64, _)| since.entry(**id).or_insert_with(Instant::now).elapsed() >= BIND_TIMEOUT;
         let due: Vec<_> = plan.unbound_bridges.iter().filter(is_due).take(REMOVALS_PER_INTERVAL).collect();
         for (_, (vhost, name)) in due {
             let delete = exchange::Delete { exchange: name.clone(), if_unused: true, no_wait: false };
-            send(&self.amqp, &Uri::local(), vhost, vec![delete.into()]).await?;
+            send(&self.host, &Uri::local(), vhost, vec![delete.into()]).await?;
         }
         Ok(())
     }
 
     async fn delete_shovel(&self, id: LinkId) {
         tracing::info!("{id} has moved all its messages, and is deleted");
-        let group = self.amqp.group().clone();
+        let group = self.host.group.clone();
         if group.view().borrow().is_some() {
             // The next catalog would restore a parameter that only this set has deleted.
             let [vhost, name] = [&id.vhost, &id.name].map(|it| it.to_text().into_owned());
@@ -256,7 +279,7 @@ impl Links {
         let (component, owner) = (ShortStr::from_static(SHOVEL), LogId(0));
         let parameter = ParameterSpec { component, name: id.name, value: String::new(), owner, origin: owner };
         let (command, (reply, _)) = (AdminCommand::SetParameter { vhost: id.vhost, parameter }, oneshot::channel());
-        _ = self.amqp.events.send(Event::Control(ControlEvent::Administer(vec![command], reply))).await;
+        _ = self.host.core.send(Event::Control(ControlEvent::Administer(vec![command], reply))).await;
     }
 
     async fn pass_demand(&self, federated: &mut FederatedQueues) -> Option<()> {
@@ -265,7 +288,7 @@ impl Links {
             Some(Puller { id: id.clone(), prefetch, forwarded: entry.forwarded() })
         };
         let pullers: Vec<_> = self.running().entries().iter().filter_map(puller).collect();
-        for (id, total) in federated.allowances(&self.amqp, &pullers).await? {
+        for (id, total) in federated.allowances(&self.host, &pullers).await? {
             self.running().entries().get(&id).into_iter().for_each(|entry| entry.set_allowance(total));
         }
         Some(())

@@ -14,8 +14,8 @@ use understudy_management::LinkId;
 use understudy_net::timer::Timer;
 use understudy_protocol::ClientConfig;
 
+use super::Host;
 use super::{LinkMetrics, Socket, dial, group_port};
-use crate::amqp::Amqp;
 
 /// What the supervisor wants of a running link. The task ends at once if the sender is dropped.
 #[derive(Clone, Default, PartialEq)]
@@ -31,7 +31,7 @@ pub(super) struct Control {
 }
 
 pub(super) struct Task {
-    amqp: Arc<Amqp>,
+    host: Arc<Host>,
     id: LinkId,
     link: Link,
     ends: [Endpoint; 2],
@@ -56,13 +56,13 @@ struct Endpoint {
 }
 
 impl Task {
-    pub(super) fn new(amqp: Arc<Amqp>, id: LinkId, spec: LinkSpec, addresses: [Address; 2]) -> Self {
+    pub(super) fn new(host: Arc<Host>, id: LinkId, spec: LinkSpec, addresses: [Address; 2]) -> Self {
         let mut link = Link::new(spec);
         if matches!(&addresses[0], Address::Uris(uris) if uris.iter().all(|uri| uri.remote.is_none())) {
             link.allow_requeues();
         }
         let ends = addresses.map(|address| Endpoint { address, dialling: None, socket: None });
-        Self { amqp, id, link, ends, started: Instant::now(), timer: Timer::default() }
+        Self { host, id, link, ends, started: Instant::now(), timer: Timer::default() }
     }
 
     /// Returns whether a shovel has reached its limit, or the link has removed its own queue.
@@ -122,7 +122,7 @@ impl Task {
             _ => endpoint.socket = None,
         }
         if self.link.wants_connection(now, end) {
-            endpoint.dialling = Some(endpoint.address.dial(self.amqp.clone(), &self.id));
+            endpoint.dialling = Some(endpoint.address.dial(self.host.clone(), &self.id));
         }
         let Some(Poll::Ready(outcome)) = endpoint.dialling.as_mut().map(|it| it.poll_unpin(context)) else {
             return false;
@@ -140,17 +140,17 @@ impl Task {
 }
 
 impl Address {
-    fn dial(&mut self, amqp: Arc<Amqp>, id: &LinkId) -> Dialling {
+    fn dial(&mut self, host: Arc<Host>, id: &LinkId) -> Dialling {
         let vhost = id.vhost.to_text().into_owned();
         match self {
             Self::Uris(uris) => {
                 uris.rotate_left(1);
                 let (uri, name) = (current(uris), id.to_string());
-                async move { dial(&amqp, &uri, &vhost, &name).await }.boxed()
+                async move { dial(&host, &uri, &vhost, &name).await }.boxed()
             }
             Self::Fragment(set) => {
                 let set = set.clone();
-                async move { group_port::dial(&amqp, set.as_deref(), vhost).await }.boxed()
+                async move { group_port::dial(&host, set.as_deref(), vhost).await }.boxed()
             }
         }
     }

@@ -15,7 +15,7 @@ use understudy_record::ReplicaName;
 
 use super::Management;
 use super::service::{headers_from_wire, headers_to_wire};
-use crate::amqp::{DOOR_TIMEOUT, RELAY_PAUSE};
+use crate::amqp::{PRIMARY_TIMEOUT, RELAY_PAUSE};
 
 /// Why an attempt has no response.
 pub(super) enum Failure {
@@ -27,14 +27,14 @@ pub(super) enum Failure {
 
 impl Management {
     pub(super) async fn route(&self, client: Client, request: Request<Bytes>) -> Result<Response, ApiError> {
-        let (mut doors, deadline) = (self.amqp.shared.door.subscribe(), Instant::now() + DOOR_TIMEOUT);
+        let (mut doors, deadline) = (self.core.shared().door.subscribe(), Instant::now() + PRIMARY_TIMEOUT);
         let is_read = request.method().is_safe();
         loop {
             let door = doors.borrow_and_update().clone();
             let outcome = match &door {
                 Door::Closed => Err(Failure::NotSent(
-                    self.amqp
-                        .shared
+                    self.core
+                        .shared()
                         .status
                         .borrow()
                         .waits
@@ -100,7 +100,7 @@ impl Management {
             Door::At { name, .. } | Door::Elsewhere(name) => name != primary,
             Door::Closed => false,
         };
-        _ = self.amqp.shared.door.subscribe().wait_for(is_another).await;
+        _ = self.core.shared().door.subscribe().wait_for(is_another).await;
     }
 }
 

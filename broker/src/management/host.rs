@@ -21,10 +21,12 @@ use understudy_proto::control_server::Control;
 use understudy_proto::management_client::ManagementClient;
 use understudy_record::{Epoch, ReplicaName};
 
-use crate::amqp::Amqp;
+use crate::admin::{Caller, definitions_to_wire};
+use crate::auth::Authenticator;
 use crate::config::Config;
+use crate::control::ControlService;
 use crate::links::Links;
-use crate::peers::{Caller, ControlService, Dialer, definitions_to_wire};
+use crate::peers::Dialer;
 
 /// A frozen replica delays the pages that show it by this much.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -34,28 +36,22 @@ const REPORT_LIFETIME: Duration = Duration::from_secs(1);
 
 type CachedReport = Arc<tokio::sync::Mutex<Option<(Instant, Option<NodeReport>)>>>;
 
-pub(super) struct Process {
-    config: Arc<Config>,
-    amqp: Arc<Amqp>,
-    links: Arc<Links>,
-    control: ControlService,
-    dialer: Dialer,
-    tls_metrics: Option<AmqpsMetrics>,
-    reports: Mutex<BTreeMap<ReplicaName, CachedReport>>,
+/// The parts of the process that the API uses.
+pub(crate) struct Process {
+    pub(crate) config: Arc<Config>,
+    pub(crate) auth: Arc<Authenticator>,
+    pub(crate) links: Arc<Links>,
+    pub(crate) control: ControlService,
+    pub(crate) dialer: Dialer,
+    pub(crate) tls_metrics: Option<AmqpsMetrics>,
+    pub(crate) reports: Reports,
 }
 
-impl Process {
-    pub(super) fn new(
-        config: Arc<Config>,
-        amqp: Arc<Amqp>,
-        links: Arc<Links>,
-        control: ControlService,
-        dialer: Dialer,
-        tls_metrics: Option<AmqpsMetrics>,
-    ) -> Self {
-        Self { config, amqp, links, control, dialer, tls_metrics, reports: Mutex::default() }
-    }
+/// The latest report of each other replica.
+#[derive(Default)]
+pub(crate) struct Reports(Mutex<BTreeMap<ReplicaName, CachedReport>>);
 
+impl Process {
     async fn fetch_report(&self, name: &ReplicaName) -> Option<NodeReport> {
         let channel = self.dialer.connect(name, &self.config.address_of(name)?).await.ok()?.channel;
         let report = ManagementClient::new(channel).describe(wire::DescribeRequest {}).await.ok()?;
@@ -81,11 +77,11 @@ impl Process {
 #[tonic::async_trait]
 impl Host for Process {
     async fn authenticate(&self, client: &Client, user: &str, password: &[u8]) -> Option<(String, Account)> {
-        self.amqp.verify_http(client, user, password).await
+        self.auth.verify_http(client, user, password).await
     }
 
     fn is_file_user(&self, user: &str) -> bool {
-        self.amqp.authenticator.account_of(user) == Some(Account::Elsewhere)
+        self.auth.is_file_user(user)
     }
 
     async fn administer(&self, changes: Vec<wire::AdminChange>) -> Result<Vec<wire::AdminOutcome>, ApiError> {
@@ -99,11 +95,11 @@ impl Host for Process {
         client: Option<SocketAddr>,
         changes: Vec<wire::AdminChange>,
     ) -> Result<Vec<wire::AdminOutcome>, ApiError> {
-        self.amqp.group().administer_for(&Caller { user: user.to_owned(), client }, changes).await.map_err(unavailable)
+        self.control.group.administer_for(&Caller { user: user.to_owned(), client }, changes).await.map_err(unavailable)
     }
 
     async fn select_definitions(&self, selection: DefinitionSelection) -> Result<wire::Definitions, ApiError> {
-        let selected = self.amqp.inspect(move |core| core.select_definitions(&selection)).await;
+        let selected = self.control.core.inspect(move |core| core.select_definitions(&selection)).await;
         let mut whole = wire::Definitions::default();
         let parts = definitions_to_wire(selected.ok_or_else(ApiError::primary_changed)?.with_written_patterns());
         parts.into_iter().for_each(|part| whole.append(part));
@@ -131,11 +127,11 @@ impl Host for Process {
     }
 
     async fn group_status(&self) -> Result<GroupStatus, ApiError> {
-        self.amqp.group().status().await
+        self.control.group.status().await
     }
 
     async fn change_group(&self, change: GroupChange) -> Result<GroupOutcome, ApiError> {
-        self.amqp.group().change(change).await
+        self.control.group.change(change).await
     }
 
     fn links(&self) -> Vec<LinkReport> {
@@ -151,12 +147,13 @@ impl Host for Process {
     }
 
     fn own_report(&self) -> NodeReport {
-        let (status, usage) = (self.amqp.shared.status.borrow().clone(), *self.amqp.shared.usage.borrow());
+        let (status, usage) =
+            (self.control.core.shared().status.borrow().clone(), *self.control.core.shared().usage.borrow());
         let catch_up = if let RoleStatus::Backup { catch_up, .. } = status.role { catch_up } else { None };
         NodeReport {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             process_id: std::process::id(),
-            uptime_ms: self.amqp.started.elapsed().as_millis() as u64,
+            uptime_ms: self.control.started.elapsed().as_millis() as u64,
             processors: std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
             memory_bytes: usage.resident,
             memory_watermark_bytes: usage.limit / 100 * u64::from(self.config.memory_watermark),
@@ -187,7 +184,7 @@ impl Host for Process {
 
     async fn peer_report(&self, name: &ReplicaName) -> Option<NodeReport> {
         let cached =
-            self.reports.lock().unwrap_or_else(PoisonError::into_inner).entry(name.clone()).or_default().clone();
+            self.reports.0.lock().unwrap_or_else(PoisonError::into_inner).entry(name.clone()).or_default().clone();
         let mut cached = cached.lock().await;
         if cached.as_ref().is_none_or(|(at, _)| at.elapsed() >= REPORT_LIFETIME) {
             let report = tokio::time::timeout(REPORT_TIMEOUT, self.fetch_report(name)).await.ok().flatten();

@@ -14,61 +14,46 @@ mod sets;
 
 use std::sync::Arc;
 
-use understudy_management::{Api, Options, Replica, Settings};
-use understudy_net::tls::AmqpsMetrics;
+use understudy_management::{Api, Connections, Options, Replica, Settings};
 
-use self::host::Process;
+pub(crate) use self::host::Process;
 pub(crate) use self::queue_metrics::QueueMetrics;
 #[cfg(test)]
 pub(crate) use self::queue_metrics::example as example_queue_metrics;
 pub(crate) use self::rabbitmq_metrics::Endpoint;
+pub(crate) use self::service::ViaGroupPort;
 use self::sets::OtherSets;
-use crate::amqp::Amqp;
+use crate::amqp::BEHAVES_AS;
 use crate::config::{Config, Users};
-use crate::links::Links;
-use crate::peers::{ControlService, Dialer};
+use crate::handle::CoreHandle;
+use crate::peers::Dialer;
 
 pub(crate) struct Management {
     api: Arc<Api>,
     config: Arc<Config>,
-    amqp: Arc<Amqp>,
+    core: CoreHandle,
     dialer: Dialer,
-    compatible_version: &'static str,
 }
 
 impl Management {
-    pub(crate) fn start(
-        config: Arc<Config>,
-        amqp: Arc<Amqp>,
-        links: Arc<Links>,
-        control: ControlService,
-        dialer: Dialer,
-        tls_metrics: Option<AmqpsMetrics>,
-        compatible_version: &'static str,
-    ) -> Arc<Self> {
-        let replica = Replica {
-            events: control.events.clone(),
-            clients: amqp.clients.clone(),
-            shared: amqp.shared.clone(),
-            reader: amqp.reader.clone(),
-        };
+    pub(crate) fn start(host: Process, replica: Replica, connections: Arc<Connections>) -> Arc<Self> {
+        let (config, core, dialer) = (host.config.clone(), host.control.core.clone(), host.dialer.clone());
         let settings = Settings {
             cluster: config.cluster.clone(),
-            compatible_version,
+            compatible_version: BEHAVES_AS.1,
             admits_guest: config.users == Users::OpenGuest,
             max_message_bytes: config.max_message_size,
             max_connections: config.clients.max_connections,
         };
-        let host = Process::new(config.clone(), amqp.clone(), links, control, dialer.clone(), tls_metrics);
-        let sets = OtherSets::new(amqp.clone(), config.name.to_string());
+        let sets = OtherSets::new(host.control.group.clone(), config.name.to_string());
         let mut options = Options::default();
         options.memory_limit = config.memory_limit;
         options.redacts_link_passwords = config.management.redact_link_passwords;
-        let api = Api::start_with(Box::new(host), Box::new(sets), replica, settings, amqp.connections.clone(), options);
-        Arc::new(Self { api, config, amqp, dialer, compatible_version })
+        let api = Api::start_with(Box::new(host), Box::new(sets), replica, settings, connections, options);
+        Arc::new(Self { api, config, core, dialer })
     }
 
     pub(crate) fn queue_metrics(&self) -> QueueMetrics {
-        QueueMetrics::new(self.api.clone(), self.config.clone(), self.amqp.shared.clone(), self.compatible_version)
+        QueueMetrics::new(self.api.clone(), self.config.clone(), self.core.shared().clone(), BEHAVES_AS.1)
     }
 }

@@ -8,18 +8,20 @@ use futures::{StreamExt, TryStreamExt};
 use http::{HeaderMap, HeaderValue};
 use tonic::{Request, Response, Status};
 use understudy_management::{Caller, Client, MAX_BODY_BYTES};
-use understudy_node::Door;
 use understudy_proto::management_server::ManagementServer;
 use understudy_proto::{self as wire, http_request};
 
 use super::Management;
-use crate::group::ViaGroupPort;
 
 /// Well below gRPC's default limit on a message, 4 MiB.
 const PIECE_BYTES: usize = 1 << 20;
 
 /// More than an HTTP listener accepts.
 const MAX_HEADERS: usize = 256;
+
+/// An extension of every request that arrives on the group port.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ViaGroupPort;
 
 impl Management {
     pub(crate) fn into_service(self: Arc<Self>) -> ManagementServer<Self> {
@@ -35,7 +37,7 @@ impl wire::management_server::Management for Management {
         let invalid = || Status::invalid_argument("the request has no caller, or an invalid method, target or header");
         let is_from_set = request.extensions().get::<ViaGroupPort>().is_some();
         let (caller, request) = from_wire(request.into_inner()).ok_or_else(invalid)?;
-        if *self.amqp.shared.door.borrow() != Door::Here {
+        if !self.core.is_serving() {
             return Err(Status::failed_precondition(format!("{} is not serving as the primary", self.config.name)));
         }
         let response = match is_from_set {

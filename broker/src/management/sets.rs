@@ -9,24 +9,24 @@ use understudy_management::{CallFailure, Caller, Members, Response, Sets};
 use understudy_proto::management_client::ManagementClient;
 
 use super::forward::{self, Failure};
-use crate::amqp::Amqp;
+use crate::group::Group;
 
 pub(super) struct OtherSets {
-    amqp: Arc<Amqp>,
+    group: Arc<Group>,
     /// This broker's name.
     name: String,
 }
 
 impl OtherSets {
-    pub(super) fn new(amqp: Arc<Amqp>, name: String) -> Self {
-        Self { amqp, name }
+    pub(super) fn new(group: Arc<Group>, name: String) -> Self {
+        Self { group, name }
     }
 }
 
 #[tonic::async_trait]
 impl Sets for OtherSets {
     async fn members(&self) -> Option<Members> {
-        let group = self.amqp.group();
+        let group = &self.group;
         group.await_view().await;
         let view = group.view().borrow().clone()?;
         Some(Members {
@@ -44,7 +44,7 @@ impl Sets for OtherSets {
         request: Request<Bytes>,
         deadline: Instant,
     ) -> Result<Response, CallFailure> {
-        let (group, sent) = (self.amqp.group(), forward::to_wire(caller, &self.name, &request));
+        let (group, sent) = (&self.group, forward::to_wire(caller, &self.name, &request));
         // Connecting first tells a request that was never sent from one that was not answered.
         let connected = timeout_at(deadline, group.connect(set)).await;
         let late = |_| Err(format!("cannot reach the primary of set '{set}' in time"));
@@ -65,10 +65,10 @@ impl Sets for OtherSets {
     }
 
     async fn settle(&self) {
-        self.amqp.group().settle().await;
+        self.group.settle().await;
     }
 
     async fn request_catalog(&self) {
-        self.amqp.group().request_catalog().await;
+        self.group.request_catalog().await;
     }
 }

@@ -59,7 +59,7 @@ impl AddressBook {
     }
 
     /// Records an address that a replica or the operator has sent. Anything but an IP address with a port is ignored.
-    pub(super) fn report(&self, name: &ReplicaName, address: &str) {
+    pub(crate) fn report(&self, name: &ReplicaName, address: &str) {
         if let Ok(address) = address.parse() {
             self.update(name, |entry| entry.reported = Some(address));
         }

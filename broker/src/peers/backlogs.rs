@@ -3,7 +3,7 @@
 use tokio::sync::{mpsc, oneshot};
 use tonic::{Request, Response, Status};
 use understudy_core::{BacklogChunk, BacklogItem, BacklogMessage};
-use understudy_node::{BacklogReply, BacklogRequest, ChunkPlans, ChunkToSend, Event, Flow, FollowerEvent};
+use understudy_node::{BacklogReply, BacklogRequest, ChunkPlans, ChunkToSend, Event, FollowerEvent};
 use understudy_proto as wire;
 use understudy_record::{Epoch, Frame, Identity, Index, PartRef, QueueId};
 use understudy_replication::{StreamId, SyncId};
@@ -20,8 +20,8 @@ impl wire::backlogs_server::Backlogs for ReplicaService {
         let wire::FetchQueuesRequest { epoch, sync_id, follower, queues } = request.into_inner();
         let requests = backlog_requests(epoch, sync_id, queues);
         let catch_ups = self.bandwidth_of(SyncId(sync_id))?;
-        let urgent = matches!(*self.amqp.flow.borrow(), Flow::Blocked(_)) && !SyncId(sync_id).is_for_observer();
-        let chunks = catch_ups.make(urgent, fetch_chunks(&self.events, requests)).await?;
+        let urgent = self.core.blocks_publishers() && !SyncId(sync_id).is_for_observer();
+        let chunks = catch_ups.make(urgent, fetch_chunks(self.core.events(), requests)).await?;
         let last = chunks.last().ok_or_else(|| Status::unavailable("not the primary, or no queue was requested"))?;
         catch_ups.note(last.as_of);
         let bytes = chunks.iter().flat_map(|chunk| &chunk.frames).map(Frame::len).sum();
@@ -39,7 +39,7 @@ impl wire::backlogs_server::Backlogs for ReplicaService {
         self.bandwidth_of(SyncId(sync_id))?; // only to check the caller: plans are small
         let (reply, answer) = oneshot::channel();
         let event = FollowerEvent::PlanBacklogs(backlog_requests(epoch, sync_id, queues), reply);
-        send(&self.events, StreamId(0), event).await?;
+        send(self.core.events(), StreamId(0), event).await?;
         let ChunkPlans { donors, chunks } = outcome(answer).await?;
         let donors = donors.iter().map(wire::wire_identity).collect();
         Ok(Response::new(wire::ChunkPlans { donors, chunks: chunks.iter().map(plan_to_wire).collect() }))
@@ -53,7 +53,7 @@ impl wire::backlogs_server::Backlogs for ReplicaService {
         let catch_ups = self.bandwidth_of(SyncId(sync_id))?;
         let (donor, plans) = (convert::identity(donor.as_ref())?, chunks.into_iter().map(plan).collect());
         // Confirms wait for this replica's disk too, so it yields to live traffic as a primary does.
-        let chunks = catch_ups.make(false, read_planned(&self.events, donor, plans)).await?;
+        let chunks = catch_ups.make(false, read_planned(self.core.events(), donor, plans)).await?;
         if let Some(last) = chunks.last() {
             catch_ups.note(last.as_of);
             let bytes = chunks.iter().flat_map(|chunk| &chunk.frames).map(Frame::len).sum();

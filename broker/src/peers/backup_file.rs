@@ -28,9 +28,9 @@ const WAITING_EVENTS: usize = 8;
 /// How long the primary may take to read the last message.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(super) type Parts = mpsc::Sender<Result<wire::BackupPart, Status>>;
+pub(crate) type Parts = mpsc::Sender<Result<wire::BackupPart, Status>>;
 
-pub(super) struct Download {
+pub(crate) struct Download {
     cluster: String,
     backup: Backup,
     upstream: Upstream,
@@ -45,7 +45,7 @@ pub(super) struct Download {
 }
 
 impl Download {
-    pub(super) fn new(config: &Arc<Config>, dialer: Dialer, received: ReplicationBytes, parts: Parts) -> Self {
+    pub(crate) fn new(config: &Arc<Config>, dialer: Dialer, received: ReplicationBytes, parts: Parts) -> Self {
         let me = Identity {
             name: ReplicaName::new(NAME),
             store: StoreId(rand::random()),
@@ -86,7 +86,7 @@ impl Download {
     }
 
     /// Sends the whole file, or ends the stream with an error.
-    pub(super) async fn run(mut self, primary: Target) {
+    pub(crate) async fn run(mut self, primary: Target) {
         self.upstream.dial(primary);
         match self.send_file().await {
             Ok(()) => tracing::info!(last = %self.backup.history().last(), "sent a backup file"),

@@ -43,15 +43,15 @@ pub(super) fn identity(from: Option<&wire::Identity>) -> Result<Identity, Conver
     wire::identity(from).map_err(|error| ConvertError::Field { field: "identity", value: error.to_string() })
 }
 
-pub(super) fn log_id(text: &str) -> Result<LogId, ConvertError> {
+pub(crate) fn log_id(text: &str) -> Result<LogId, ConvertError> {
     text.parse::<LogId>().map_err(|error| ConvertError::Field { field: "log_id", value: error.to_string() })
 }
 
-pub(super) fn position_to_wire(position: Position) -> wire::Position {
+pub(crate) fn position_to_wire(position: Position) -> wire::Position {
     wire::Position { epoch: position.epoch.0, index: position.index.0 }
 }
 
-pub(super) fn position(from: wire::Position) -> Position {
+pub(crate) fn position(from: wire::Position) -> Position {
     Position { epoch: Epoch(from.epoch), index: Index(from.index) }
 }
 
@@ -429,7 +429,7 @@ fn lag_to_wire(lag: Lag) -> wire::Lag {
     wire::Lag { records: lag.records, bytes: lag.bytes, age_ms: lag.age.as_millis() as u64 }
 }
 
-pub(super) fn add_remote(to: &mut wire::Status, remote: RemoteStatus, is_partial: bool) {
+pub(crate) fn add_remote(to: &mut wire::Status, remote: RemoteStatus, is_partial: bool) {
     to.log_id = remote.log_id.map(|id| id.to_string()).unwrap_or_default();
     to.sealed = remote.is_sealed;
     let observers = remote.observers.into_iter().map(|observer| wire::Observer {
@@ -449,6 +449,6 @@ pub(super) fn add_remote(to: &mut wire::Status, remote: RemoteStatus, is_partial
     });
 }
 
-pub(super) fn replica_name(text: &str) -> Option<ReplicaName> {
+pub(crate) fn replica_name(text: &str) -> Option<ReplicaName> {
     (!text.is_empty()).then(|| ReplicaName::new(text))
 }

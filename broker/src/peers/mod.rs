@@ -2,18 +2,12 @@
 //! Wire types end here: everything inside speaks in domain types.
 
 mod addresses;
-mod administration;
-mod audit;
 mod backlogs;
 mod backup_file;
 mod bandwidth;
-mod control;
-mod convert;
+pub(crate) mod convert;
 mod dial;
-mod disaster_recovery;
 mod donors;
-mod hibernation;
-mod local;
 mod locator;
 mod observation;
 mod relay;
@@ -24,26 +18,19 @@ mod socket;
 mod source;
 mod tls;
 mod upstream;
-mod vetting;
 
 pub(crate) use addresses::AddressBook;
-pub(crate) use administration::{
-    check_change_count, command as command_from_wire, definitions as definitions_to_wire, topology_messages,
-};
+pub(crate) use backup_file::Download;
 pub(crate) use bandwidth::Bandwidth;
-pub(crate) use control::ControlService;
-pub(crate) use convert::status_to_wire;
 pub(crate) use dial::{Dialer, Lookups};
-pub(crate) use disaster_recovery::DisasterRecoveryService;
-pub(crate) use hibernation::HibernationService;
-pub(crate) use local::{Caller, LocalNode};
 pub(crate) use locator::Locator;
 pub(crate) use observation::serve_standbys;
-pub(crate) use relay::{Way, relay};
+pub(crate) use relay::{RelayRoute, relay};
 pub(crate) use relay_pool::RelayPool;
+pub(crate) use relayed::{RELAY_LOST, RelayTarget, Relayed};
 pub(crate) use replica::ReplicaService;
 pub(crate) use source::Source;
-pub(crate) use tls::{Tls, server_builder};
+pub(crate) use tls::{RELAY_STREAMS, Tls, server_builder};
 pub(crate) use upstream::{Route, Upstream};
 
 /// The largest gRPC message taken: a frame with the largest body, and a batch's worth of others.

@@ -4,7 +4,7 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
 use understudy_core::QueueFilter;
-use understudy_node::{Door, FollowerEvent, ObserverEvent};
+use understudy_node::{FollowerEvent, ObserverEvent};
 use understudy_proto as wire;
 use understudy_proto::backlogs_server::BacklogsServer;
 use understudy_proto::follower_message::Message;
@@ -36,9 +36,9 @@ impl Observation for ReplicaService {
     type ObserveQueuesStream = Outgoing<wire::PrimaryMessage>;
 
     async fn probe(&self, _: Request<wire::ProbeRequest>) -> Result<Response<wire::ProbeReply>, Status> {
-        match *self.door.borrow() {
-            Door::Here => Ok(Response::new(wire::ProbeReply {})),
-            _ => Err(Status::failed_precondition("not the primary")),
+        match self.core.is_serving() {
+            true => Ok(Response::new(wire::ProbeReply {})),
+            false => Err(Status::failed_precondition("not the primary")),
         }
     }
 
@@ -73,7 +73,7 @@ impl ReplicaService {
         let cluster = hello.cluster.clone();
         let hello = convert::hello(hello, &cluster)?;
         let (stream, events, sent) =
-            (self.next_stream(), self.events.clone(), self.sent_to(hello.follower.name.as_str()));
+            (self.next_stream(), self.core.events().clone(), self.sent_to(hello.follower.name.as_str()));
         let (sender, messages) = mpsc::unbounded_channel();
         send(&events, stream, FollowerEvent::Observer(ObserverEvent::Hello(Box::new(hello), filter, sender))).await?;
         tokio::spawn(async move {

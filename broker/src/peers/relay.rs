@@ -21,7 +21,7 @@ use understudy_record::ReplicaName;
 
 use super::MAX_MESSAGE_BYTES;
 use super::relay_pool::{RelayPool, Seat};
-use crate::amqp::part;
+use understudy_net::socket::part;
 
 /// Pieces on their way in one direction; fullness reaches the sender's socket.
 pub(super) const PIECES_IN_FLIGHT: usize = 4;
@@ -30,7 +30,7 @@ pub(super) const PIECES_IN_FLIGHT: usize = 4;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// To whom a client is relayed, and until when.
-pub(crate) struct Way<'a> {
+pub(crate) struct RelayRoute<'a> {
     pub(crate) pool: &'a RelayPool,
     pub(crate) name: ReplicaName,
     pub(crate) address: String,
@@ -50,12 +50,12 @@ pub(crate) struct Way<'a> {
 /// Where the primary does not take it: the client's connection, nothing read from it, and why.
 pub(crate) async fn relay<S: AsyncRead + AsyncWrite + Send + Unpin>(
     client: S,
-    way: Way<'_>,
+    route: RelayRoute<'_>,
     first: wire::RelayBytes,
     opened: impl FnOnce(),
 ) -> Result<(), (S, String)> {
     let id = rand::random_range(1..u64::MAX);
-    let (seat, sender, mut answer, drained) = match Box::pin(way.open(wire::RelayBytes { id, ..first })).await {
+    let (seat, sender, mut answer, drained) = match Box::pin(route.open(wire::RelayBytes { id, ..first })).await {
         Ok(stream) => stream,
         Err(reason) => return Err((client, reason)),
     };
@@ -88,9 +88,9 @@ pub(crate) async fn relay<S: AsyncRead + AsyncWrite + Send + Unpin>(
     tokio::select! {
         () = upward => {}
         () = downward => {}
-        () = way.is_over() => {
+        () = route.is_over() => {
             seat.retire();
-            let name = &way.name;
+            let name = &route.name;
             tracing::info!("closing a proxied client connection: {name} is no longer the primary and does not respond");
         }
     }
@@ -118,7 +118,7 @@ async fn end_unless_drained(
     }
 }
 
-impl Way<'_> {
+impl RelayRoute<'_> {
     async fn open(&self, first: wire::RelayBytes) -> Result<Opened, String> {
         let mut door = self.door.clone();
         tokio::select! {

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 
 use bytes::{Bytes, BytesMut};
+use futures::future::BoxFuture;
 use futures::stream::AbortHandle;
 use futures::{FutureExt, Stream, StreamExt};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -17,10 +18,18 @@ use tonic::{Status, Streaming};
 use understudy_proto as wire;
 
 use super::relay::PIECES_IN_FLIGHT;
-use crate::amqp::{Amqp, Peer, RELAY_LOST};
+use crate::auth::Peer;
+
+/// The error of a proxied client's stream whose backup has gone, although the client may not have.
+pub(crate) const RELAY_LOST: io::ErrorKind = io::ErrorKind::HostUnreachable;
 
 /// The most bytes in one message to the backup.
 const PIECE_BYTES: usize = 256 << 10;
+
+/// Serves the clients that backups proxy to this broker.
+pub(crate) trait RelayTarget: Send + Sync {
+    fn serve_relayed(self: Arc<Self>, stream: Box<Relayed>, client: Peer) -> BoxFuture<'static, ()>;
+}
 
 /// The calls in progress, by the IDs that their backups have chosen.
 #[derive(Clone, Default)]
@@ -30,18 +39,18 @@ impl RelayedCalls {
     /// Returns the bytes for the client.
     pub(super) fn serve(
         &self,
-        amqp: &Arc<Amqp>,
+        target: Arc<dyn RelayTarget>,
         first: wire::RelayBytes,
         incoming: Streaming<wire::RelayBytes>,
     ) -> impl Stream<Item = Result<wire::RelayBytes, Status>> + Send + use<> {
         let (sender, pieces) = mpsc::channel(PIECES_IN_FLIGHT);
         let (pieces, handle) = futures::stream::abortable(ReceiverStream::new(pieces));
-        let (id, client, calls, amqp) = (first.id, Peer::relayed(&first), self.clone(), amqp.clone());
+        let (id, client, calls) = (first.id, Peer::relayed(&first), self.clone());
         if id != 0 {
             self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(id, handle);
         }
         let stream = Box::new(Relayed { incoming, unread: first.data, outgoing: PollSender::new(sender) });
-        tokio::spawn(amqp.serve(stream, client).map(move |()| drop(calls.remove(id))));
+        tokio::spawn(target.serve_relayed(stream, client).map(move |()| drop(calls.remove(id))));
         pieces.map(|data| Ok(wire::RelayBytes { data, ..wire::RelayBytes::default() }))
     }
 
@@ -55,7 +64,7 @@ impl RelayedCalls {
     }
 }
 
-struct Relayed {
+pub(crate) struct Relayed {
     incoming: Streaming<wire::RelayBytes>,
     unread: Bytes,
     /// Closed once the client is gone, even if `incoming` is not being read.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::{Stream, StreamExt};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::{ReceiverStream, UnboundedReceiverStream};
 use tonic::{Request, Response, Status, Streaming};
 use understudy_proto as wire;
@@ -13,20 +13,19 @@ use understudy_record::{Alarms, Epoch, Frame, Index, QueueId, ReplicaName};
 use understudy_replication::{PrimaryMessage, StreamId, SyncId};
 
 use super::relayed::RelayedCalls;
-use super::{AddressBook, Bandwidth, convert};
-use crate::amqp::Amqp;
+use super::{AddressBook, Bandwidth, RelayTarget, convert};
+use crate::handle::CoreHandle;
 use crate::metrics::{Metrics, ReplicationBytes};
-use understudy_node::{BacklogReply, BacklogRequest, Door, Event, Flow, FollowerEvent};
+use understudy_node::{BacklogReply, BacklogRequest, Event, FollowerEvent};
 
 /// Backlog chunks on their way to one follower.
 const CHUNKS_IN_FLIGHT: usize = 4;
 
 #[derive(Clone)]
 pub(crate) struct ReplicaService {
-    pub(crate) cluster: String,
-    pub(crate) events: mpsc::Sender<Event>,
-    pub(crate) amqp: Arc<Amqp>,
-    pub(crate) door: watch::Receiver<Door>,
+    pub(super) cluster: String,
+    pub(super) core: CoreHandle,
+    clients: Arc<dyn RelayTarget>,
     metrics: Arc<Metrics>,
     /// For all catch-ups together.
     catch_ups: Arc<Bandwidth>,
@@ -42,19 +41,18 @@ pub(crate) struct ReplicaService {
 impl ReplicaService {
     pub(crate) fn new(
         cluster: String,
-        events: mpsc::Sender<Event>,
-        amqp: Arc<Amqp>,
-        door: watch::Receiver<Door>,
+        core: CoreHandle,
+        clients: Arc<dyn RelayTarget>,
+        metrics: Arc<Metrics>,
         catch_ups: Arc<Bandwidth>,
         addresses: AddressBook,
     ) -> Self {
-        let (metrics, observer_catch_ups) = (amqp.metrics.clone(), Arc::new(catch_ups.separate()));
+        let observer_catch_ups = Arc::new(catch_ups.separate());
         let (relayed, next_stream) = (RelayedCalls::default(), Arc::new(AtomicU64::new(1)));
         Self {
             cluster,
-            events,
-            amqp,
-            door,
+            core,
+            clients,
             metrics,
             catch_ups,
             observer_catch_ups,
@@ -116,7 +114,7 @@ impl wire::replica_server::Replica for ReplicaService {
         let sent = self.sent_to(hello.follower.name.as_str());
         let stream = self.next_stream();
         let (sender, messages) = mpsc::unbounded_channel();
-        let events = self.events.clone();
+        let events = self.core.events().clone();
         if inconsistent_at > 0 {
             let inconsistent = FollowerEvent::Inconsistent {
                 follower: follower.clone(),
@@ -166,10 +164,10 @@ impl wire::replica_server::Replica for ReplicaService {
     ) -> Result<Response<Self::FetchQueueStream>, Status> {
         let request = request.into_inner();
         let (sender, chunks) = mpsc::channel(CHUNKS_IN_FLIGHT);
-        let (events, catch_ups) = (self.events.clone(), self.bandwidth_of(SyncId(request.sync_id))?);
+        let (events, catch_ups) = (self.core.events().clone(), self.bandwidth_of(SyncId(request.sync_id))?);
         let follower = request.follower.map(|follower| follower.name).unwrap_or_default();
         let sent = self.sent_to(&follower);
-        let flow = self.amqp.flow.clone();
+        let core = self.core.clone();
         tokio::spawn(async move {
             let mut from = convert::cursor(request.from);
             loop {
@@ -180,7 +178,7 @@ impl wire::replica_server::Replica for ReplicaService {
                     from,
                 };
                 // Publishers that are blocked may be waiting for this very replica.
-                let urgent = matches!(*flow.borrow(), Flow::Blocked(_)) && !request.sync_id.is_for_observer();
+                let urgent = core.blocks_publishers() && !request.sync_id.is_for_observer();
                 let chunk = catch_ups.make(urgent, fetch_chunk(&events, request)).await;
                 let done = chunk.as_ref().map_or(true, |chunk| chunk.done);
                 if let Ok(chunk) = &chunk {
@@ -204,7 +202,7 @@ impl wire::replica_server::Replica for ReplicaService {
         request: Request<Streaming<wire::RelayBytes>>,
     ) -> Result<Response<Self::RelayStream>, Status> {
         self.check_member()?;
-        if *self.door.borrow() != Door::Here {
+        if !self.core.is_serving() {
             return Err(Status::unavailable("this replica is not serving as the primary"));
         }
         let mut incoming = request.into_inner();
@@ -212,7 +210,7 @@ impl wire::replica_server::Replica for ReplicaService {
             .message()
             .await?
             .ok_or_else(|| Status::invalid_argument("the proxy stream ended before its first message"))?;
-        Ok(Response::new(Box::pin(self.relayed.serve(&self.amqp, first, incoming))))
+        Ok(Response::new(Box::pin(self.relayed.serve(self.clients.clone(), first, incoming))))
     }
 }
 

@@ -37,7 +37,7 @@ const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 
 /// Proxied clients that may share a connection. The connection's window covers all of their streams' windows, so blocked
 /// publishers cannot hold up the others.
-pub(super) const RELAY_STREAMS: u32 = 128;
+pub(crate) const RELAY_STREAMS: u32 = 128;
 const CONNECTION_WINDOW_BYTES: u32 = 2 * RELAY_STREAMS * STREAM_WINDOW_BYTES - 1;
 
 /// The largest HTTP/2 frame. Each frame takes at least one system call, and the default is 16 KiB.

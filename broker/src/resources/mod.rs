@@ -3,7 +3,6 @@
 //! to is the primary's business.
 
 mod alarm;
-mod limits;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,7 +13,6 @@ use understudy_node::{Event, Shared, Usage};
 use understudy_record::Alarms;
 
 pub(crate) use alarm::Watermarks;
-pub(crate) use limits::memory_limit;
 
 use crate::config::Config;
 
@@ -85,7 +83,7 @@ impl Sampler {
 
     /// `false` once nobody listens any more.
     fn look(&mut self) -> bool {
-        let sample = Sample { resident: limits::resident_bytes().unwrap_or(0), volume: self.volume() };
+        let sample = Sample { resident: crate::process_memory::resident_bytes().unwrap_or(0), volume: self.volume() };
         let before = self.alarms;
         self.alarms = alarm::after(before, &sample, &self.watermarks);
         self.shared.usage.send_replace(Usage {

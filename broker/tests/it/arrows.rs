@@ -13,6 +13,11 @@ const ARROWS: &[(&str, &[&str], bool)] = &[
     ("understudy-group", &["understudy-core", "understudy-record"], true),
     ("understudy-net", &["understudy-text"], false),
     ("understudy-link", &["understudy-protocol", "understudy-record"], true),
+    (
+        "understudy-link-plan",
+        &["understudy-core", "understudy-definitions", "understudy-link", "understudy-protocol", "understudy-record"],
+        true,
+    ),
     ("understudy-session", &["understudy-protocol", "understudy-record"], true),
     (
         "understudy-client",
@@ -87,6 +92,7 @@ const ARROWS: &[(&str, &[&str], bool)] = &[
         &[
             "understudy-definitions",
             "understudy-link",
+            "understudy-link-plan",
             "understudy-allocator",
             "understudy-backup-file",
             "understudy-core",

@@ -9,6 +9,9 @@ const CORE: &str = "bounds work context command effect error arguments definitio
                     unenforced transfer admin_command move_command routing queue state primary core";
 /// The components come before the type `Primary`, so they cannot use it.
 const PRIMARY: &str = "records session consumers features Primary flows methods resume group admin";
+const BROKER: &str = "parent process_memory inspect config resources shared_store seal_mark open_log kubernetes metrics handle \
+                      journal_thread checkpoint_thread core_thread lease_requests auth peers elector node_io admin group links \
+                      control inactive amqp management http grpc_ports run";
 const OPERATOR: &str = "model metrics stop_after_writes clients watch_retry reconcile status supervisor config topology group controller http leader";
 const CLI: &str = "output prompt private_file object_storage backup_file arguments control kubernetes fake_api local summary commands";
 
@@ -21,6 +24,7 @@ fn check(src: &str, folder: Option<&str>, layers: &str) -> Vec<String> {
 fn folders_import_only_lower_layers() {
     assert_eq!(check("broker/core/src", None, CORE), [""; 0]);
     assert_eq!(check("broker/core/src", Some("primary"), PRIMARY), [""; 0]);
+    assert_eq!(check("broker/src", None, BROKER), [""; 0]);
     assert_eq!(check("operator/src", None, OPERATOR), [""; 0]);
     // The exception is in unit tests: `fake_api` exists only there, and builds the client that they test.
     assert_eq!(check("cli/src", None, CLI), ["kubernetes/mod.rs imports fake_api"]);

@@ -68,7 +68,7 @@ impl Connection {
                 | Command::QueueBind { .. }
                 | Command::ExchangeBind { .. }
         );
-        if !declares || self.declaring.is_ordinary || self.amqp.group().own_set().is_none() || self.is_pull() {
+        if !declares || self.declaring.is_ordinary || self.amqp.group.own_set().is_none() || self.is_pull() {
             return self.push(channel, command);
         }
         if let Command::QueueDeclare { name, .. } = &command {
@@ -104,7 +104,7 @@ impl Request {
             let read = move |core: &Core| {
                 (!core.is_spread(&this.vhost), core.spread_change(this.origin, &this.command, this.last_queue.as_ref()))
             };
-            let (is_ordinary, change) = self.amqp.inspect(read).await.unwrap_or_default();
+            let (is_ordinary, change) = self.amqp.core.inspect(read).await.unwrap_or_default();
             let Some(change) = change.and_then(to_wire) else { return is_ordinary };
             if let Some(problem) = &problem {
                 if tokio::time::Instant::now() + RETRY_PAUSE >= deadline {
@@ -116,7 +116,7 @@ impl Request {
                 }
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
-            let outcome = tokio::time::timeout_at(deadline, self.amqp.group().administer(vec![change])).await;
+            let outcome = tokio::time::timeout_at(deadline, self.amqp.group.administer(vec![change])).await;
             problem = Some(match outcome.unwrap_or_else(|_| Err(format!("no answer within {TIMEOUT:?}"))) {
                 Ok(outcomes) => match outcomes.into_iter().find(|it| it.kind() == Kind::Refused) {
                     Some(refusal) => {

@@ -8,25 +8,23 @@ use understudy_protocol::discovery::SESSIONS_CAPABILITY;
 use understudy_record::ShortStr;
 
 use super::Connection;
-use crate::amqp::credentials::Proof;
 use crate::amqp::proxy::{self, PROXY_CAPABILITY};
 use crate::amqp::{Amqp, Peer};
+use crate::auth::Proof;
 use crate::config::Mechanism;
-use crate::links::Socket;
+use crate::links::{LocalBroker, Socket};
 
 /// In each direction, like a socket's buffer.
 const PIPE_BYTES: usize = 256 << 10;
 
-impl Amqp {
-    /// The connection has full access.
-    pub(crate) fn connect_link(self: &Arc<Self>) -> DuplexStream {
-        let connection = Connection::new(self.clone(), Peer::in_process());
+impl LocalBroker for Amqp {
+    fn connect_link(self: Arc<Self>) -> DuplexStream {
+        let connection = Connection::new(self, Peer::in_process());
         connection.start_as(LINK_USER.to_owned(), Account::Elsewhere, Proof::Lasting, Mechanism::Plain)
     }
 
-    /// For a link between the fragments of a queue. The connection has full access, and is neither listed nor limited.
-    pub(crate) fn connect_pull(self: &Arc<Self>) -> DuplexStream {
-        let mut connection = Connection::new(self.clone(), Peer::in_process());
+    fn connect_pull(self: Arc<Self>) -> DuplexStream {
+        let mut connection = Connection::new(self, Peer::in_process());
         connection.id.0 += ConnectionId::FIRST_PULL.0;
         connection.start_as(LINK_USER.to_owned(), Account::Elsewhere, Proof::Lasting, Mechanism::Plain)
     }
@@ -50,12 +48,12 @@ impl Connection {
     pub(super) async fn needs_proxy(&mut self, vhost: &ShortStr) -> bool {
         let is_exempt =
             [SESSIONS_CAPABILITY, PROXY_CAPABILITY].iter().any(|name| self.protocol.client_capability(name));
-        if is_exempt || self.is_in_process || self.amqp.shared.links.borrow().is_none() {
+        if is_exempt || self.is_in_process || self.amqp.core.shared().links.borrow().is_none() {
             return false;
         }
         let vhost = vhost.clone();
         let read = move |core: &Core| core.has_proxies(&vhost) && core.serves(&vhost) && !core.is_spread(&vhost);
-        self.amqp.inspect(read).await.unwrap_or(false)
+        self.amqp.core.inspect(read).await.unwrap_or(false)
     }
 
     /// Hands the client to a proxy, whose connection to this broker takes over the client's identity.

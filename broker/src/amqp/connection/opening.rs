@@ -10,7 +10,7 @@ use understudy_protocol::{ReplyCode, connection, discovery, sasl};
 use understudy_record::ShortStr;
 
 use super::{Connection, Declaring};
-use crate::amqp::credentials::{Admitted, Refused};
+use crate::auth::{Admitted, Refused};
 use understudy_node::wire;
 
 impl Connection {
@@ -18,27 +18,27 @@ impl Connection {
         if self.is_in_process {
             return self.protocol.accept_authentication(self.now());
         }
-        let offered = self.amqp.options.mechanisms.on(self.peer.tls, self.peer.certificate_name.is_some());
+        let offered = self.amqp.config.clients.mechanisms.on(self.peer.tls, self.peer.certificate_name.is_some());
         let Some(chosen) = { offered }.find(|offered| offered.name().as_bytes() == mechanism.as_bytes()) else {
             let error = sasl::SaslError::UnknownMechanism(wire::text_of(mechanism)).to_string();
-            self.amqp.logins.refuse(&self.peer, "", &error).await;
+            self.amqp.auth.refuse_malformed(&self.peer, &error).await;
             return self.protocol.refuse_authentication(self.now(), &error);
         };
         let (session, response) = sasl::SessionLogin::split(response);
         let outcome = match &self.peer.certificate_name {
-            Some(name) if mechanism.as_bytes() == sasl::EXTERNAL.as_bytes() => self.amqp.verify_certificate(name),
+            Some(name) if mechanism.as_bytes() == sasl::EXTERNAL.as_bytes() => self.amqp.auth.verify_certificate(name),
             _ => match sasl::parse(mechanism.as_bytes(), &response) {
                 Ok(credentials) => {
                     let outcome = match session {
                         Some(session) => Box::pin(self.verify_resume(credentials, session)).await,
-                        None => Box::pin(self.amqp.verify(&self.peer, credentials)).await,
+                        None => Box::pin(self.amqp.auth.verify(&self.peer, credentials)).await,
                     };
                     // Without an answer the handshake runs out of time.
                     let Some(outcome) = outcome else { return };
                     outcome
                 }
                 Err(error) => {
-                    self.amqp.logins.refuse(&self.peer, "", &error.to_string()).await;
+                    self.amqp.auth.refuse_malformed(&self.peer, &error.to_string()).await;
                     return self.protocol.refuse_authentication(self.now(), &error.to_string());
                 }
             },
@@ -50,8 +50,7 @@ impl Connection {
                 self.protocol.accept_authentication(self.now());
             }
             Err(Refused { user, reason }) => {
-                self.amqp.metrics.refused_logins.inc();
-                self.amqp.logins.refuse(&self.peer, &user, &reason).await;
+                self.amqp.auth.refuse(&self.peer, &user, &reason).await;
                 let mechanism = wire::text_of(mechanism);
                 let text = format!(
                     "Login was refused using authentication mechanism {mechanism}. For details see the broker logfile."
@@ -67,8 +66,10 @@ impl Connection {
             return;
         }
         let Ok(place) = (!self.is_pull()).then(|| self.amqp.places.clone().try_acquire_owned()).transpose() else {
-            let text =
-                format!("connection refused: node connection limit ({}) is reached", self.amqp.options.max_connections);
+            let text = format!(
+                "connection refused: node connection limit ({}) is reached",
+                self.amqp.config.clients.max_connections
+            );
             let cause = connection::Open::ID;
             return self.protocol.close_connection(self.now(), ReplyCode::NotAllowed, &text, cause);
         };
@@ -128,12 +129,16 @@ impl Connection {
     }
 
     fn describe(&self) -> understudy_management::Connection {
-        let options = &self.amqp.options;
+        let options = &self.amqp.config.clients;
         let listener = if self.peer.tls { options.tls.as_ref().map(|tls| tls.listen) } else { options.amqp_listen };
         let properties = self.protocol.client_properties().to_bytes();
         understudy_management::Connection {
             peer: self.peer.socket,
-            entry_node: self.peer.via.clone().unwrap_or_else(|| self.amqp.shared.status.borrow().me.name.to_string()),
+            entry_node: self
+                .peer
+                .via
+                .clone()
+                .unwrap_or_else(|| self.amqp.core.shared().status.borrow().me.name.to_string()),
             port: listener.map_or(0, |address| address.port()),
             tls: self.peer.tls,
             certificate_name: self.peer.certificate_name.clone(),

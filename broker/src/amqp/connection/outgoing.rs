@@ -9,7 +9,6 @@ use understudy_protocol::{ChannelId, MethodId, ReplyCode};
 use understudy_record::Body;
 
 use super::{Connection, Declaring};
-use crate::amqp::gets::Gets;
 use crate::amqp::large::{self, Streaming};
 
 /// Below this many bytes in the outbox a congested connection gets deliveries again.
@@ -72,9 +71,8 @@ impl Connection {
                 let mut effects = effects.into_iter();
                 for effect in effects.by_ref() {
                     bytes += effect_cost(&effect);
-                    self.gets.note_answered(effect.channel, &effect.kind);
+                    self.flow_control.note_sent(effect.channel, &effect.kind);
                     self.traffic.note_sent(effect.channel, &effect.kind);
-                    self.credit.note_sent(&effect.kind);
                     let channel = ChannelId(effect.channel.0);
                     match wire::send(&mut self.protocol, now, channel, effect.kind) {
                         Ok(None) => {}
@@ -100,10 +98,8 @@ impl Connection {
             Outgoing::ChannelCloseOk(channel) => self.protocol.channel_closed(ChannelId(channel.0)),
             Outgoing::Force(reason) => {
                 self.registered = false; // the core has forgotten it
-                self.commands.clear();
-                self.gets = Gets::default();
+                self.flow_control.clear();
                 self.declaring = Declaring::default();
-                self.first_publish = None;
                 self.protocol.close_connection(now, ReplyCode::ConnectionForced, &reason, MethodId::NONE);
                 self.protocol.refuse_close(ReplyCode::ConnectionForced, &reason);
             }

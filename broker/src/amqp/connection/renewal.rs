@@ -6,7 +6,7 @@ use understudy_core::{Command, SessionCommand};
 use understudy_protocol::{ChannelId, MethodId, ReplyCode, connection};
 
 use super::Connection;
-use crate::amqp::credentials::{Proof, Refused};
+use crate::auth::{Proof, Refused};
 
 impl Connection {
     /// As in RabbitMQ, the new secret is accepted and ignored if the client did not log in with a token.
@@ -17,7 +17,7 @@ impl Connection {
             return;
         }
         if let Proof::Token { .. } = self.proof {
-            let verified = self.amqp.verify_token(secret).await;
+            let verified = self.amqp.auth.verify_token(secret).await;
             // Waiting for keys may have taken seconds.
             self.protocol.handle_unread(self.now());
             match verified {
@@ -44,8 +44,7 @@ impl Connection {
     }
 
     async fn refuse_secret(&mut self, reason: &str) {
-        self.amqp.metrics.refused_logins.inc();
-        self.amqp.logins.refuse(&self.peer, &self.user, &format!("connection.update-secret: {reason}")).await;
+        self.amqp.auth.refuse(&self.peer, &self.user, &format!("connection.update-secret: {reason}")).await;
         if self.traffic.is_session() {
             self.push(ChannelId::CONNECTION, Command::Session(SessionCommand::Abort));
         }

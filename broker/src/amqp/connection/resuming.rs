@@ -5,24 +5,24 @@
 
 use std::time::Instant;
 
-use understudy_core::{Account, ConnectionId, ConnectionInfo};
-use understudy_protocol::sasl::{self, Credentials, SessionLogin};
+use understudy_core::{ConnectionId, ConnectionInfo};
+use understudy_protocol::sasl::{Credentials, SessionLogin};
 use understudy_protocol::{MethodId, ReplyCode};
 
 use super::Connection;
-use crate::amqp::credentials::{Admitted, Proof, Refused};
+use crate::auth::{Admitted, Refused};
 
 impl Connection {
-    /// Like `Amqp::verify`, which decides if there is no such session. A token is always verified, because it expires.
+    /// Like `Authenticator::verify`, which decides if there is no such session. A token is always verified, because it expires.
     pub(super) async fn verify_resume(
         &mut self,
         credentials: Credentials,
         login: SessionLogin,
     ) -> Option<Result<Admitted, Refused>> {
-        let admitted = match self.password_user(&credentials) {
+        let admitted = match self.amqp.auth.password_user(&credentials) {
             Some(admitted) if self.admit_to_session(&admitted, login.clone()).await? => return Some(Ok(admitted)),
-            Some(_) => return self.amqp.verify(&self.peer, credentials).await,
-            None => self.amqp.verify(&self.peer, credentials).await?,
+            Some(_) => return self.amqp.auth.verify(&self.peer, credentials).await,
+            None => self.amqp.auth.verify(&self.peer, credentials).await?,
         };
         if let Ok(admitted) = &admitted {
             self.admit_to_session(admitted, login).await?;
@@ -46,25 +46,16 @@ impl Connection {
         }
     }
 
-    /// The user that the credentials name, if it exists and logs in with a password. The password is not checked.
-    fn password_user(&self, Credentials { user, password }: &Credentials) -> Option<Admitted> {
-        let user =
-            std::str::from_utf8(user).ok().filter(|_| !(sasl::is_token(password) && self.amqp.tokens.is_enabled()))?;
-        let account = self.amqp.authenticator.account_of(user)?;
-        let has_password = account != Account::Recorded || self.amqp.authenticator.has_stored_password(user);
-        has_password.then(|| Admitted { user: user.to_owned(), account, proof: Proof::Lasting })
-    }
-
     /// Returns whether the session exists. `None` if this broker is no longer the primary: a refusal would be final for the
     /// client, so the connection is dropped instead.
     async fn admit_to_session(&mut self, admitted: &Admitted, login: SessionLogin) -> Option<bool> {
         let (user, vhost) = (admitted.user.clone(), login.virtual_host().clone());
         let info = ConnectionInfo { user, account: admitted.account, vhost, consumer_cancel_notify: false };
-        let exists = self.amqp.inspect(move |core| core.has_session(&info, login.secret())).await;
+        let exists = self.amqp.core.inspect(move |core| core.has_session(&info, login.secret())).await;
         match exists {
             Some(true) => {
                 self.id.0 += ConnectionId::FIRST_RESUMING.0;
-                self.attach_by = Some(Instant::now() + self.amqp.options.handshake_timeout);
+                self.attach_by = Some(Instant::now() + self.amqp.config.clients.handshake_timeout);
             }
             Some(false) => {}
             None => self.protocol.handle_eof(),

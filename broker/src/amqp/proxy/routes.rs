@@ -11,14 +11,13 @@ use tokio::sync::watch;
 use understudy_core::{AdminCommand, BRIDGE_ID, ConnectionInfo, Core, bridge_name, bridged_name};
 use understudy_definitions::links::{UPSTREAM, Upstream};
 use understudy_link::proxy::Request;
+use understudy_link_plan::bridges::{self, Inlet};
+use understudy_link_plan::{bridge_queue, record_bridge_queue, value_of};
 use understudy_node::wire;
 use understudy_protocol::{FieldTable, Method, Publish, ReplyCode, exchange, queue};
 use understudy_record::{ExchangeKind, Index, ParameterSpec, ShortStr};
 
 use crate::amqp::Amqp;
-use crate::links::bridges::{self, Inlet};
-use crate::links::parameters::value_of;
-use crate::links::{bridge_queue, record_bridge_queue};
 
 /// Addresses whose route one connection remembers. A full cache is cleared.
 const MAX_REMEMBERED: usize = 1024;
@@ -64,7 +63,7 @@ enum Object {
 impl Routes {
     pub(super) fn new(amqp: Arc<Amqp>, client: ConnectionInfo) -> Self {
         Self {
-            changes: amqp.shared.links.subscribe(),
+            changes: amqp.core.shared().links.subscribe(),
             amqp,
             client,
             publishes: HashMap::new(),
@@ -180,7 +179,7 @@ impl Routes {
                 let parsed = parameter.and_then(|it| Some((Upstream::parse(&value_of(&it)).ok()?.0, it)));
                 let undefined = || precondition(&format!("a policy names the upstream '{name}', which is not defined"));
                 let (upstream, parameter) = parsed.ok_or_else(undefined)?;
-                if Some(parameter.owner) != self.amqp.shared.log_id() {
+                if Some(parameter.owner) != self.amqp.core.shared().log_id() {
                     return Err(precondition(&format!(
                         "the upstream '{name}' of this restored or promoted cluster is stopped; run `understudy link resume`"
                     )));
@@ -222,7 +221,7 @@ impl Routes {
             let (vhost, asked, local) = (self.client.vhost.clone(), bind.clone(), queue.clone());
             let read = move |core: &Core| (Inlet::find(core, &vhost, &asked, &local), core.links_index());
             let (inlet, index) = self.inspect(read).await?;
-            let Inlet { name: bridge, is_open, needs_marker, unbound } = inlet.ok_or_else(too_long)?;
+            let Inlet { name: bridge, is_open, needs_marker, unbound, .. } = inlet.ok_or_else(too_long)?;
             if let Some(id) = unbound.filter(|_| binds)
                 && !self.amqp.unbinds.await_finished(index, id, bind.routing_key.clone()).await
             {
@@ -304,7 +303,7 @@ impl Routes {
     }
 
     async fn administer(&self, command: AdminCommand) -> Result<(), Refusal> {
-        let outcomes = self.amqp.administer(vec![command]).await.ok_or_else(primary_changed)?;
+        let outcomes = self.amqp.core.administer(vec![command]).await.map_err(|_| primary_changed())?;
         outcomes
             .into_iter()
             .try_for_each(|outcome| outcome.map(drop).map_err(|refusal| precondition(&refusal.to_string())))
@@ -337,7 +336,7 @@ impl Routes {
     }
 
     async fn inspect<T: Send + 'static>(&self, read: impl FnOnce(&Core) -> T + Send + 'static) -> Result<T, Refusal> {
-        self.amqp.inspect(read).await.ok_or_else(primary_changed)
+        self.amqp.core.inspect(read).await.ok_or_else(primary_changed)
     }
 }
 

@@ -6,6 +6,9 @@ use understudy_core::{AdminCommand, LimitOf};
 use understudy_net::listen::canonical;
 use understudy_node::AdminOutcomes;
 
+/// The target that log pipelines select the audit entries by.
+const LOG_TARGET: &str = "understudy_broker::peers::audit";
+
 pub(super) struct Audit {
     /// The name that the caller gave. Its certificate shows only that it may administer the cluster.
     user: String,
@@ -28,13 +31,15 @@ impl Audit {
         for (at, change) in changes.iter().enumerate() {
             match change {
                 _ if outcomes.is_some_and(|outcomes| outcomes.get(at) != Some(&Ok(true))) => {}
-                Some(change) => tracing::info!(?user, %client, ?change, outcome, "administrative change"),
+                Some(change) => {
+                    tracing::info!(target: LOG_TARGET, ?user, %client, ?change, outcome, "administrative change")
+                }
                 None => declarations += 1,
             }
         }
         if declarations > 0 {
             let change = format!("declare {declarations} exchanges, queues or bindings");
-            tracing::info!(?user, %client, ?change, outcome, "administrative change");
+            tracing::info!(target: LOG_TARGET, ?user, %client, ?change, outcome, "administrative change");
         }
     }
 }

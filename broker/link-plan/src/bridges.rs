@@ -5,33 +5,30 @@
 //! its proxy was deleted. Its link then empties and deletes the upstream's queue, and the bridge is deleted last. New bindings go
 //! to another bridge meanwhile.
 
-use std::sync::Arc;
-
 use understudy_core::{BRIDGE_ID, Core, ExchangeDescription, bridge_name, bridged_name, decode_arguments};
-use understudy_definitions::links::Uri;
 use understudy_protocol::{Method, exchange, queue};
 use understudy_record::{Binding, Destination, ShortStr};
 
-use super::plan::fingerprint;
-use super::requests::send;
-use crate::amqp::Amqp;
+use crate::fingerprint;
 
 /// The argument that makes a binding a marker.
-pub(crate) const MARKER: &str = "x-bridge-drain";
+pub const MARKER: &str = "x-bridge-drain";
 
 /// The bridge exchange for the bindings of one queue to one proxy exchange. It may not exist yet.
-pub(crate) struct Inlet {
-    pub(crate) name: ShortStr,
+#[non_exhaustive]
+pub struct Inlet {
+    pub name: ShortStr,
     /// It has a binding, and so a link and a queue at the upstream.
-    pub(crate) is_open: bool,
+    pub is_open: bool,
     /// Its last binding may go, and no marker keeps it.
-    pub(crate) needs_marker: bool,
+    pub needs_marker: bool,
     /// The bridge's ID, if a client has removed one of its bindings.
-    pub(crate) unbound: Option<i64>,
+    pub unbound: Option<i64>,
 }
 
 /// What is due for a bridge queue that was unbound, or whose proxy is gone.
-pub(super) enum Tidying {
+#[non_exhaustive]
+pub enum Tidying {
     /// It is empty, and its link has to stop.
     StopLink,
     Send(Vec<Method>),
@@ -39,7 +36,7 @@ pub(super) enum Tidying {
 
 impl Inlet {
     /// `local` is the queue of the client's `bind`, or its bridge. `None` if the proxy's name is too long.
-    pub(crate) fn find(core: &Core, vhost: &ShortStr, bind: &queue::Bind, local: &ShortStr) -> Option<Self> {
+    pub fn find(core: &Core, vhost: &ShortStr, bind: &queue::Bind, local: &ShortStr) -> Option<Self> {
         let is_closed =
             |name: &ShortStr| core.bindings_to(vhost, &Destination::Exchange(name.clone())).iter().any(closes);
         let mut bindings = bindings_of(core, vhost, local);
@@ -61,24 +58,24 @@ impl Inlet {
 }
 
 /// Distinguishes a bridge exchange from earlier ones of its name.
-pub(super) fn id_of(bridge: &ExchangeDescription) -> i64 {
+pub fn id_of(bridge: &ExchangeDescription) -> i64 {
     decode_arguments(&bridge.spec.arguments).and_then(|it| it.get(BRIDGE_ID)?.as_int()).unwrap_or_default()
 }
 
-pub(super) fn is_marker(binding: &Binding) -> bool {
+pub(crate) fn is_marker(binding: &Binding) -> bool {
     !binding.arguments.is_empty() && decode_arguments(&binding.arguments).is_some_and(|it| it.contains(MARKER))
 }
 
-pub(super) fn closes(binding: &Binding) -> bool {
+pub(crate) fn closes(binding: &Binding) -> bool {
     matches!(&binding.destination, Destination::Exchange(name) if *name == binding.source)
 }
 
 /// `bindings` are those of one bridge exchange.
-pub(crate) fn drains(bindings: &[Binding]) -> bool {
+pub fn drains(bindings: &[Binding]) -> bool {
     bindings.iter().any(closes) || !bindings.is_empty() && bindings.iter().all(is_marker)
 }
 
-pub(crate) fn close(bridge: ShortStr) -> Method {
+pub fn close(bridge: ShortStr) -> Method {
     exchange::Bind { destination: bridge.clone(), source: bridge, ..Default::default() }.into()
 }
 
@@ -89,7 +86,7 @@ fn is_abandoned(core: &Core, vhost: &ShortStr, bridge: &ShortStr) -> bool {
 }
 
 /// `None` if it is in use, or deleted.
-pub(super) fn tidy_queue(core: &Core, vhost: &ShortStr, bridge: &ShortStr) -> Option<Tidying> {
+pub fn tidy_queue(core: &Core, vhost: &ShortStr, bridge: &ShortStr) -> Option<Tidying> {
     let figures = core.queue_figures(core.find_queue(vhost, bridge)?)?;
     let bindings = bindings_of(core, vhost, bridge);
     if bindings.is_empty() && figures.ready + figures.unacknowledged + figures.retained == 0 {
@@ -106,21 +103,9 @@ pub(super) fn tidy_queue(core: &Core, vhost: &ShortStr, bridge: &ShortStr) -> Op
     (!methods.is_empty()).then_some(Tidying::Send(methods))
 }
 
-/// Deletes a bridge exchange whose link has drained it, unless it has been bound or replaced since.
-pub(super) async fn delete_drained(
-    amqp: &Arc<Amqp>,
-    vhost: &ShortStr,
-    bridge: &ShortStr,
-    id: i64,
-) -> Result<(), String> {
-    let (here, name) = (vhost.clone(), bridge.clone());
-    let read = move |core: &Core| (core.describe_exchange(&here, &name), core.bindings(&here));
-    let Some((Some(exchange), bindings)) = amqp.inspect(read).await else { return Ok(()) };
-    if id_of(&exchange) != id || !drains(&Vec::from_iter(bindings.filter(|it| it.source == *bridge))) {
-        return Ok(());
-    }
-    send(amqp, &Uri::local(), vhost, vec![exchange::Delete { exchange: bridge.clone(), ..Default::default() }.into()])
-        .await
+/// Whether a bridge exchange still has this ID and still drains. A client may have bound or replaced it since the plan.
+pub fn is_drained(bridge: &ExchangeDescription, id: i64, bindings: impl Iterator<Item = Binding>) -> bool {
+    id_of(bridge) == id && drains(&Vec::from_iter(bindings.filter(|it| it.source == bridge.spec.name)))
 }
 
 fn bindings_of(core: &Core, vhost: &ShortStr, queue: &ShortStr) -> Vec<Binding> {

@@ -5,20 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use regex::{Regex, RegexBuilder};
 use serde_json::{Map, Value, json};
-use sha2::{Digest, Sha256};
 use understudy_core::{
     AdminCommand, Core, ExchangeDescription, PatternKind, QueueDescription, bridged_name, decode_arguments,
 };
 use understudy_definitions::links::{SHOVEL, Shovel, UPSTREAM, UPSTREAM_SET, Upstream, UpstreamSet, Uri};
-use understudy_link::{Binding, LinkSpec, Tap};
-use understudy_management::{LinkId, LinkKind};
+use understudy_link::{Binding, LinkId, LinkKind, Tap};
 use understudy_protocol::{FieldTable, FieldValue};
 use understudy_record::{Destination, LogId, ParameterSpec, ShortStr, VhostRole};
 
-use super::bridges;
-use super::own_queue::{self, OwnQueue};
-use super::parameters::value_of;
-use crate::amqp::Amqp;
+use crate::own_queue::{self, OwnQueue};
+use crate::plan::{PAUSED, Plan, Setup, Wanted, incoming, outgoing};
+use crate::{Inspect, bridges, fingerprint, value_of};
 
 /// Queues or exchanges that are described in one turn of the core thread.
 const OBJECTS_PER_SLICE: usize = 256;
@@ -26,49 +23,9 @@ const OBJECTS_PER_SLICE: usize = 256;
 /// Leaves room for the suffix of a link's exchange.
 const MAX_QUEUE_NAME_BYTES: usize = 232;
 
-const PAUSED: &str =
-    "it was set in the cluster that this one was restored or promoted from; run `understudy link resume`";
-
 const SPREAD: &str = "its vhost is spread over several sets, where no shovel or federation runs; define it in a vhost that is not spread";
 
 const NO_TARGET: &str = "its proxy queue has no upstream; restore the policy and the upstream, declare a local queue of the proxy's name, or delete the bridge";
-
-#[derive(Default)]
-pub(super) struct Plan {
-    pub(super) links: BTreeMap<LinkId, Wanted>,
-    /// The virtual hosts that are in another set, or on their way. Their links' queues stay for that set.
-    pub(super) unserved: BTreeSet<ShortStr>,
-    /// The bridge queues that are unbound, or have to be, each after its virtual host.
-    pub(super) unused_bridges: Vec<(ShortStr, ShortStr)>,
-    /// The bridge exchanges whose first binding is still to be made, by their IDs, each after its virtual host.
-    pub(super) unbound_bridges: BTreeMap<i64, (ShortStr, ShortStr)>,
-    /// The former links whose queues are recorded and no longer wanted, by the keys of the records.
-    pub(super) leftovers: BTreeMap<ShortStr, (LinkId, Wanted)>,
-    /// These must be committed before the links start.
-    pub(super) record_changes: Vec<AdminCommand>,
-}
-
-#[derive(Clone, Debug)]
-pub(super) struct Wanted {
-    pub(super) setup: Setup,
-    /// These change without a restart.
-    pub(super) bindings: Vec<Binding>,
-    /// Its bridge exchange is only left to be drained.
-    pub(super) drains: bool,
-    pub(super) record: Option<OwnQueue>,
-}
-
-#[derive(Clone, Debug, PartialEq)]
-pub(super) struct Setup {
-    /// Of the source and of the destination.
-    pub(super) uris: [Vec<Uri>; 2],
-    /// The error says why it does not run.
-    pub(super) spec: Result<LinkSpec, &'static str>,
-    /// Whether its own queue at the source is deleted with it.
-    pub(super) cleans_up: bool,
-    /// The ID of the bridge exchange that it fills.
-    pub(super) bridge: Option<i64>,
-}
 
 /// Where the messages of a bridge queue go.
 enum Outlet {
@@ -79,64 +36,6 @@ enum Outlet {
     None,
 }
 
-impl Plan {
-    pub(super) fn has_work(&self) -> bool {
-        !(self.links.is_empty()
-            && self.unused_bridges.is_empty()
-            && self.unbound_bridges.is_empty()
-            && self.leftovers.is_empty())
-    }
-
-    /// Compares the `stored` records of queues with those of the planned links.
-    fn add_records(&mut self, stored: Vec<ParameterSpec>, log: LogId) {
-        let records = self.links.values().filter_map(|link| link.record.as_ref());
-        let mut missing: BTreeMap<_, _> = records.map(|record| (record.key(), record)).collect();
-        for parameter in stored {
-            let record = OwnQueue::read(&parameter);
-            if let Some(wanted) = missing.get(&parameter.name) {
-                if parameter.owner == log && record.as_ref() == Some(wanted) {
-                    missing.remove(&parameter.name);
-                }
-                continue;
-            }
-            let Some((record, (setup, bindings))) = record.and_then(|it| Some((it.clone(), it.link()?))) else {
-                tracing::warn!("the record {} of a link's queue cannot be read, and is ignored", parameter.name);
-                continue;
-            };
-            let (id, is_unbound) =
-                (record.id().clone(), setup.bridge.is_some_and(|it| self.unbound_bridges.contains_key(&it)));
-            if parameter.owner != log {
-                // The queue is the original's until the link is resumed, which records it again.
-                let link = self.links.get(&id).map(|link| &link.setup);
-                if link.is_some_and(|link| link.own_queue() == setup.own_queue()) {
-                    // It was resumed with another address, which may lead to the same queue.
-                    self.record_changes.push(record.store(log));
-                } else if link.is_none_or(|link| link.spec != Err(PAUSED)) {
-                    tracing::warn!(
-                        "{id} of the cluster that this one was restored or promoted from has the queue '{}' at {:?}; delete it \
-                         there if that cluster is gone",
-                        setup.own_queue().cloned().unwrap_or_default(),
-                        setup.uris[0]
-                    );
-                    self.record_changes.push(own_queue::delete(parameter.name));
-                }
-            } else if !is_unbound && !self.unserved.contains(&id.vhost) {
-                let link = Wanted { setup, bindings, drains: false, record: Some(record) };
-                self.leftovers.insert(parameter.name, (id, link));
-            }
-        }
-        self.record_changes.extend(missing.into_values().map(|record| record.store(log)));
-    }
-}
-
-impl Setup {
-    /// The queue that collects messages for the link at its source.
-    pub(super) fn own_queue(&self) -> Option<&ShortStr> {
-        self.spec.as_ref().ok().filter(|it| it.source.tap.is_some()).map(|it| &it.source.queue.name)
-    }
-}
-
-/// Plans one virtual host.
 /// The names of upstreams, each with the fields that replace its own.
 type Members = Vec<(String, Map<String, Value>)>;
 
@@ -146,8 +45,9 @@ fn upstream_pattern(text: &str) -> Option<Regex> {
     build(text).or_else(|| build(&PatternKind::Name.to_stored(text)))
 }
 
-struct Planner<'a> {
-    amqp: &'a Amqp,
+/// Plans one virtual host.
+struct Planner<'a, I> {
+    state: &'a I,
     log: LogId,
     vhost: &'a ShortStr,
     parameters: Vec<&'a ParameterSpec>,
@@ -159,11 +59,11 @@ struct Planner<'a> {
 }
 
 /// `None` if this replica is not the primary.
-pub(super) async fn plan(amqp: &Amqp, log: LogId, previous: &Plan) -> Option<Plan> {
+pub async fn plan(state: &impl Inspect, log: LogId, previous: &Plan) -> Option<Plan> {
     // The records first: a bridge's is written after its exchange, which is then seen too.
-    let records = amqp.inspect(|core| core.internal_parameters(&ShortStr::from_static(own_queue::COMPONENT))).await?;
+    let records = state.inspect(|core| core.internal_parameters(&ShortStr::from_static(own_queue::COMPONENT))).await?;
     let read = |core: &Core| (core.parameters(), core.vhosts_of_bridges(), unserved(core));
-    let (parameters, of_bridges, unserved_before) = amqp.inspect(read).await?;
+    let (parameters, of_bridges, unserved_before) = state.inspect(read).await?;
     let mut plan = Plan { unserved: unserved_before, ..Plan::default() };
     let of_bridges = BTreeSet::from_iter(of_bridges);
     let mut by_vhost: BTreeMap<_, _> = of_bridges.iter().map(|vhost| (vhost, Vec::new())).collect();
@@ -174,24 +74,24 @@ pub(super) async fn plan(amqp: &Amqp, log: LogId, previous: &Plan) -> Option<Pla
             runs_links(core, &name)
                 .then(|| (core.is_spread(&name), core.has_federation(&name) || core.has_proxies(&name)))
         };
-        let Some((is_spread, has_federation)) = amqp.inspect(read).await? else {
+        let Some((is_spread, has_federation)) = state.inspect(read).await? else {
             continue;
         };
         let upstreams_by_pattern = RefCell::default();
         let mut planner =
-            Planner { amqp, log, vhost, parameters, is_spread, upstreams_by_pattern, previous, plan: &mut plan };
+            Planner { state, log, vhost, parameters, is_spread, upstreams_by_pattern, previous, plan: &mut plan };
         planner.add_shovels();
         if has_federation || of_bridges.contains(vhost) {
             planner.add_federation().await?;
         }
     }
     // A virtual host that has left meanwhile looks as if its queues and exchanges had been deleted.
-    plan.unserved.extend(amqp.inspect(unserved).await?);
+    plan.unserved.extend(state.inspect(unserved).await?);
     plan.add_records(records, log);
     // The upstream's queue of a bridge has the bridge's bindings, which the link must know to remove them.
     for (id, link) in plan.leftovers.values_mut().filter(|(id, _)| id.kind == LinkKind::Bridge) {
         let (vhost, name) = (id.vhost.clone(), id.name.clone());
-        let bindings = amqp.inspect(move |core| core.bindings(&vhost)).await?;
+        let bindings = state.inspect(move |core| core.bindings(&vhost)).await?;
         link.bindings =
             bindings.filter(|it| it.source == name && !bridges::closes(it)).map(|it| for_link(&it)).collect();
     }
@@ -199,7 +99,7 @@ pub(super) async fn plan(amqp: &Amqp, log: LogId, previous: &Plan) -> Option<Pla
 }
 
 /// A move's pause does not count: it can end without a record, and then nothing would plan again. The links retry meanwhile.
-pub(super) fn runs_links(core: &Core, vhost: &ShortStr) -> bool {
+pub fn runs_links(core: &Core, vhost: &ShortStr) -> bool {
     core.serves(vhost) || core.placement(vhost).is_some_and(|it| matches!(it.role, VhostRole::Sending { .. }))
 }
 
@@ -207,19 +107,19 @@ fn unserved(core: &Core) -> BTreeSet<ShortStr> {
     core.vhost_names().into_iter().filter(|vhost| !runs_links(core, vhost) && !is_deleting(core, vhost)).collect()
 }
 
-pub(super) fn is_deleting(core: &Core, vhost: &ShortStr) -> bool {
+pub fn is_deleting(core: &Core, vhost: &ShortStr) -> bool {
     core.placement(vhost).is_some_and(|it| it.role == VhostRole::Deleting)
 }
 
 /// The upstream's queue for a bridge exchange. A bridge that is created again gets another one, because the link of its
 /// predecessor may still be about to delete the old one.
-pub(crate) fn bridge_queue(upstream: &ParameterSpec, bridge: &ExchangeDescription) -> ShortStr {
+pub fn bridge_queue(upstream: &ParameterSpec, bridge: &ExchangeDescription) -> ShortStr {
     let (id, proxy) = (bridges::id_of(bridge), bridged_name(&bridge.spec.name).unwrap_or_default());
     own_queue_name("proxy", upstream, &bridge.vhost, &format!("{id:016x}:{proxy}"))
 }
 
 /// The command that records [`bridge_queue`]. `None` if the upstream keeps its queues.
-pub(crate) fn record_bridge_queue(upstream: &ParameterSpec, bridge: &ExchangeDescription) -> Option<AdminCommand> {
+pub fn record_bridge_queue(upstream: &ParameterSpec, bridge: &ExchangeDescription) -> Option<AdminCommand> {
     let (id, setup) = bridge_link(upstream, bridge)?;
     Some(OwnQueue::of(&id, &setup, value_of(upstream))?.store(upstream.owner))
 }
@@ -239,11 +139,6 @@ fn bridge_link(parameter: &ParameterSpec, bridge: &ExchangeDescription) -> Optio
     Some((id, Setup { bridge: Some(bridges::id_of(bridge)), ..incoming(upstream, spec) }))
 }
 
-/// A hash that is the same in every process and release.
-pub(super) fn fingerprint(name: &[u8]) -> u64 {
-    Sha256::digest(name).first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))
-}
-
 /// The name of a link's queue at its source. It is the same after a failover, and differs between clusters of one name.
 fn own_queue_name(kind: &str, parameter: &ParameterSpec, vhost: &ShortStr, object: &str) -> ShortStr {
     let mut name = format!("{kind}: {:012x}:{vhost}:{}:{object}", parameter.origin.0 >> 80, parameter.name);
@@ -254,7 +149,7 @@ fn own_queue_name(kind: &str, parameter: &ParameterSpec, vhost: &ShortStr, objec
     ShortStr::try_from(name.trim_end_matches(':')).unwrap_or_default()
 }
 
-impl<'a> Planner<'a> {
+impl<'a, I: Inspect> Planner<'a, I> {
     fn add_shovels(&mut self) {
         for parameter in self.of(SHOVEL) {
             let queue = own_queue_name("shovel", parameter, self.vhost, "");
@@ -272,7 +167,7 @@ impl<'a> Planner<'a> {
         let vhost = self.vhost.clone();
         let read =
             move |core: &Core| (core.exchange_names(Some(&vhost)), core.queue_ids(Some(&vhost)), core.bindings(&vhost));
-        let (exchanges, queues, bindings) = self.amqp.inspect(read).await?;
+        let (exchanges, queues, bindings) = self.state.inspect(read).await?;
         let mut by_source = BTreeMap::<_, Vec<_>>::new();
         let mut bound_queues = BTreeSet::new();
         for binding in bindings {
@@ -287,7 +182,7 @@ impl<'a> Planner<'a> {
                 Some((core.describe_exchange(&vhost, &name)?, proxy))
             };
             let read = move |core: &Core| slice.into_iter().filter_map(|it| describe(core, it)).collect::<Vec<_>>();
-            for (exchange, proxy) in self.amqp.inspect(read).await? {
+            for (exchange, proxy) in self.state.inspect(read).await? {
                 self.add_exchange(&exchange, proxy, &by_source.remove(&exchange.spec.name).unwrap_or_default());
             }
         }
@@ -298,7 +193,7 @@ impl<'a> Planner<'a> {
                 Some((queue, proxy))
             };
             let read = move |core: &Core| slice.into_iter().filter_map(|id| describe(core, id)).collect::<Vec<_>>();
-            for (queue, proxy) in self.amqp.inspect(read).await? {
+            for (queue, proxy) in self.state.inspect(read).await? {
                 match proxy {
                     Some((outlet, proxy)) => {
                         self.add_bridge_queue(&queue, bound_queues.contains(&queue.figures.id), &outlet, proxy);
@@ -451,15 +346,6 @@ impl<'a> Planner<'a> {
         let record = OwnQueue::of(&id, &setup, value_of(parameter));
         self.plan.links.insert(id, Wanted { setup, bindings, drains, record });
     }
-}
-
-pub(super) fn incoming(upstream: Upstream, spec: LinkSpec) -> Setup {
-    Setup { uris: [upstream.uris, vec![Uri::local()]], spec: Ok(spec), cleans_up: upstream.cleans_up, bridge: None }
-}
-
-fn outgoing(upstream: Upstream, bridge: ShortStr, proxy: ShortStr) -> Setup {
-    let spec = Ok(upstream.outgoing_link(bridge, proxy));
-    Setup { uris: [vec![Uri::local()], upstream.uris], spec, cleans_up: false, bridge: None }
 }
 
 fn for_link(binding: &understudy_record::Binding) -> Binding {

@@ -50,7 +50,7 @@ fn bytes(text: &str) -> Option<u64> {
 }
 
 /// The resident set of this process in bytes.
-pub(super) fn resident_bytes() -> Option<u64> {
+pub(crate) fn resident_bytes() -> Option<u64> {
     kilobytes(&std::fs::read_to_string("/proc/self/status").ok()?, "VmRSS:")
 }
 

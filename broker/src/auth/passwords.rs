@@ -28,7 +28,7 @@ const MAX_HASH_PASSES_KIB: u64 = 16 * MAX_HASH_KIB;
 /// Before the digest, in RabbitMQ's hashes.
 const SALT_BYTES: usize = 4;
 
-pub(crate) struct Authenticator {
+pub(crate) struct Passwords {
     /// Of the file, if there is one.
     file: Option<UsersFile>,
     open_guest: bool,
@@ -38,7 +38,7 @@ pub(crate) struct Authenticator {
     verified: Mutex<HashMap<[u8; 32], ()>>,
 }
 
-impl Authenticator {
+impl Passwords {
     pub(crate) fn read(users: &Users, login: watch::Receiver<Arc<Login>>) -> Result<Self, UsersError> {
         let file = match users {
             Users::OpenGuest => None,
@@ -214,10 +214,10 @@ mod tests {
         Argon2::default().hash_password(password.as_bytes(), &salt).unwrap().to_string()
     }
 
-    fn authenticator(file: &str, open_guest: bool, login: Login) -> Authenticator {
+    fn passwords(file: &str, open_guest: bool, login: Login) -> Passwords {
         let file = (!file.is_empty()).then(|| UsersFile::of(file));
         let (_, login) = watch::channel(Arc::new(login));
-        Authenticator { file, open_guest, login, key: [7; 32], verified: Mutex::default() }
+        Passwords { file, open_guest, login, key: [7; 32], verified: Mutex::default() }
     }
 
     fn recorded(users: &[(&str, HashAlgorithm, &str)]) -> Login {
@@ -231,14 +231,14 @@ mod tests {
     #[test]
     fn the_right_password_logs_in_the_first_time_and_from_memory() {
         let file = format!("# people\n\nanna:{}\n", hash("secret"));
-        let authenticator = authenticator(&file, false, recorded(&[]));
+        let passwords = passwords(&file, false, recorded(&[]));
         for _ in 0..2 {
-            assert_eq!(authenticator.verify(b"anna", b"secret"), Some(Account::Elsewhere));
-            assert_eq!(authenticator.verify(b"anna", b"wrong"), None);
-            assert_eq!(authenticator.verify(b"guest", b"guest"), None, "there is a file");
-            assert_eq!(authenticator.verify(b"\xff", b"secret"), None);
+            assert_eq!(passwords.verify(b"anna", b"secret"), Some(Account::Elsewhere));
+            assert_eq!(passwords.verify(b"anna", b"wrong"), None);
+            assert_eq!(passwords.verify(b"guest", b"guest"), None, "there is a file");
+            assert_eq!(passwords.verify(b"\xff", b"secret"), None);
         }
-        assert_eq!(authenticator.remembered().len(), 1);
+        assert_eq!(passwords.remembered().len(), 1);
     }
 
     /// The hashes are RabbitMQ 3.10.8's, of `secret`, of an empty password, and of `guest`.
@@ -252,7 +252,7 @@ mod tests {
             ("dora", HashAlgorithm::Argon2id, ""),
             ("erna", HashAlgorithm::RabbitSha512, "ue2y00e/o4F4ukIPIdP/sTfcnRMBYCt0WbuKAuIaQwg+qffz"),
         ];
-        let alone = authenticator("", true, recorded(&users));
+        let alone = passwords("", true, recorded(&users));
         for (user, password, expected) in [
             ("anna", "secret", Some(Account::Recorded)),
             ("anna", "Secret", None),
@@ -266,23 +266,23 @@ mod tests {
         ] {
             assert_eq!(alone.verify(user.as_bytes(), password.as_bytes()), expected, "{user} {password}");
         }
-        let beside = authenticator(&format!("anna:{}", hash("other")), false, recorded(&users));
+        let beside = passwords(&format!("anna:{}", hash("other")), false, recorded(&users));
         assert_eq!(beside.verify(b"anna", b"secret"), None);
         assert_eq!(beside.verify(b"anna", b"other"), Some(Account::Elsewhere));
         assert_eq!(beside.verify(b"carl", b"secret"), Some(Account::Recorded));
         let guest = [("guest", HashAlgorithm::RabbitSha256, "Rllq/a44LNw5CQgvD9T8b2DQnOPV4K3i0S41vEZ2AkEauyU0")];
-        assert_eq!(authenticator("", true, recorded(&guest)).verify(b"guest", b"guest"), Some(Account::Recorded));
+        assert_eq!(passwords("", true, recorded(&guest)).verify(b"guest", b"guest"), Some(Account::Recorded));
         let gone = Login { has_open_guest: false, ..recorded(&[]) };
-        assert_eq!(authenticator("", true, gone).verify(b"guest", b"guest"), None);
+        assert_eq!(passwords("", true, gone).verify(b"guest", b"guest"), None);
     }
 
     #[test]
     fn a_stored_hash_that_is_too_expensive_is_not_computed() {
         for costs in ["m=268435455,t=1", "m=65536,t=4000000000"] {
             let hash = format!("$argon2id$v=19${costs},p=1$c29tZXNhbHRzb21l${}", "A".repeat(43));
-            let authenticator = authenticator("", true, recorded(&[("big", HashAlgorithm::Argon2id, &hash)]));
-            assert_eq!(authenticator.verify(b"big", b"wrong"), None);
-            assert!(authenticator.unusable_hash("big").unwrap().contains("too expensive"));
+            let passwords = passwords("", true, recorded(&[("big", HashAlgorithm::Argon2id, &hash)]));
+            assert_eq!(passwords.verify(b"big", b"wrong"), None);
+            assert!(passwords.unusable_hash("big").unwrap().contains("too expensive"));
         }
         assert_eq!(check_hash_cost(&hash("x")), Ok(()));
     }

@@ -1,27 +1,34 @@
-//! Administrative requests to this process's core thread. Only a primary answers them.
+//! Administrative changes to this cluster, whichever protocol carried them. Only a primary accepts them.
+//!
+//! A change is converted from its wire form (`convert`), validated (`validation`, `parameters`), applied by the core, and
+//! logged (`audit`).
+
+mod audit;
+mod convert;
+mod definitions;
+mod parameters;
+mod validation;
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{mpsc, oneshot};
-use tonic::{Code, Status};
+use tonic::Status;
 use understudy_core::{AdminCommand, Core, Definitions, PolicyChangeCost};
-use understudy_node::{AdminReply, ControlEvent, Event, Inspection, RoleStatus, Shared};
+use understudy_node::{ControlEvent, RoleStatus, Shared};
 use understudy_proto as wire;
 use understudy_record::LogId;
 
-use super::audit::Audit;
-use super::{administration, vetting};
-use crate::links::parameters;
+use self::audit::Audit;
+pub(crate) use self::convert::{check_change_count, command as command_from_wire};
+pub(crate) use self::definitions::{definitions as definitions_to_wire, topology_messages};
+use crate::handle::{CoreHandle, RequestError};
 
 /// A commit that takes longer is held, or waits for a disk that has stalled.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(4);
 
 #[derive(Clone)]
 pub(crate) struct LocalNode {
-    shared: Arc<Shared>,
-    events: mpsc::Sender<Event>,
+    core: CoreHandle,
 }
 
 /// Who asks for a change, for the log.
@@ -32,20 +39,24 @@ pub(crate) struct Caller {
 }
 
 impl LocalNode {
-    pub(crate) fn new(shared: Arc<Shared>, events: mpsc::Sender<Event>) -> Self {
-        Self { shared, events }
+    pub(crate) fn new(core: CoreHandle) -> Self {
+        Self { core }
+    }
+
+    pub(crate) fn core(&self) -> &CoreHandle {
+        &self.core
     }
 
     pub(crate) fn shared(&self) -> &Shared {
-        &self.shared
+        self.core.shared()
     }
 
     pub(crate) fn epoch(&self) -> u64 {
-        self.shared.status.borrow().epoch.0
+        self.shared().status.borrow().epoch.0
     }
 
     pub(crate) fn log_id(&self) -> Result<LogId, Status> {
-        self.shared.log_id().ok_or_else(|| Status::failed_precondition("the primary has not started yet"))
+        self.shared().log_id().ok_or_else(|| Status::failed_precondition("the primary has not started yet"))
     }
 
     /// Validates, applies and logs the changes in this cluster. Returns one outcome for each, once they are committed.
@@ -64,27 +75,27 @@ impl LocalNode {
         changes: Vec<wire::AdminChange>,
         substitute: impl Fn(AdminCommand) -> AdminCommand,
     ) -> Result<Vec<wire::AdminOutcome>, Status> {
-        administration::check_change_count(&changes)?;
-        let mut changes = vetting::check_costs(&caller.user, changes.into_iter().map(administration::command)).await;
-        if changes.iter().flatten().any(vetting::concerns_vhost) {
-            changes = self.inspect(move |core| vetting::apply_protection(core, changes)).await?;
+        convert::check_change_count(&changes)?;
+        let mut changes = validation::check_costs(&caller.user, changes.into_iter().map(convert::command)).await;
+        if changes.iter().flatten().any(validation::concerns_vhost) {
+            changes = self.inspect(move |core| validation::apply_protection(core, changes)).await?;
         }
         self.complete_parameters(&mut changes).await?;
-        let checked = changes.iter().map(|change| change.as_ref().map(administration::warning).map_err(String::clone));
+        let checked = changes.iter().map(|change| change.as_ref().map(convert::warning).map_err(String::clone));
         let checked = checked.collect();
         let commands: Vec<_> = changes.into_iter().flatten().collect();
-        let (audit, node) = (Audit::new(caller.user.clone(), caller.client, &commands), self.clone());
+        let (audit, core) = (Audit::new(caller.user.clone(), caller.client, &commands), self.core.clone());
         let commands = commands.into_iter().map(substitute).collect();
         // A task of its own, so that a change is logged even if the caller disconnects.
         let task = tokio::spawn(async move {
-            let outcomes = node.ask(|reply| ControlEvent::Administer(commands, reply)).await;
-            if outcomes.as_ref().err().is_none_or(|status| status.code() != Code::FailedPrecondition) {
+            let outcomes = core.administer(commands).await;
+            if !matches!(outcomes, Err(RequestError::Refused(_))) {
                 audit.log(outcomes.as_ref().ok());
             }
             outcomes
         });
         let outcomes = task.await.map_err(|error| Status::internal(error.to_string()))??;
-        Ok(administration::outcomes(checked, outcomes).outcomes)
+        Ok(convert::outcomes(checked, outcomes).outcomes)
     }
 
     pub(crate) async fn policy_change_cost(
@@ -92,7 +103,7 @@ impl LocalNode {
         user: &str,
         change: &wire::AdminChange,
     ) -> Result<PolicyChangeCost, Status> {
-        match vetting::check_costs(user, [administration::command(change.clone())].into_iter()).await.pop() {
+        match validation::check_costs(user, [convert::command(change.clone())].into_iter()).await.pop() {
             Some(Ok(command)) => self.inspect(move |core| core.policy_change_cost(&command)).await,
             // It will be refused.
             _ => Ok(PolicyChangeCost::Independent),
@@ -105,9 +116,9 @@ impl LocalNode {
         user: &str,
         changes: Vec<wire::AdminChange>,
     ) -> Result<Vec<String>, Status> {
-        administration::check_change_count(&changes)?;
+        convert::check_change_count(&changes)?;
         let mut refusals = Vec::with_capacity(changes.len());
-        for change in vetting::check_costs(user, changes.into_iter().map(administration::command)).await {
+        for change in validation::check_costs(user, changes.into_iter().map(convert::command)).await {
             let check = move |core: &Core| core.check_policy_change(&change.ok()?).err();
             refusals.push(self.inspect(check).await?.unwrap_or_default());
         }
@@ -119,20 +130,19 @@ impl LocalNode {
         if commands.is_empty() {
             return Ok(Vec::new());
         }
-        let outcomes = self.ask(|reply| ControlEvent::Administer(commands, reply)).await?;
+        let outcomes = self.core.administer(commands).await?;
         Ok(outcomes.into_iter().filter_map(|outcome| Some(outcome.err()?.to_string())).collect())
     }
 
     /// Waits until all earlier commands have run, even those whose callers have gone, and the log so far is confirmable.
     pub(crate) async fn await_earlier_changes(&self) -> Result<(), Status> {
-        let answer =
-            tokio::time::timeout(COMMIT_TIMEOUT, self.ask(|reply| ControlEvent::Administer(Vec::new(), reply)));
-        answer.await.map_err(|_| self.cannot_commit())?.map(drop)
+        let answer = tokio::time::timeout(COMMIT_TIMEOUT, self.core.administer(Vec::new()));
+        Ok(answer.await.map_err(|_| self.cannot_commit())?.map(drop)?)
     }
 
     /// `topology`: with exchanges, queues and bindings.
     pub(crate) async fn definitions(&self, topology: bool) -> Result<Definitions, Status> {
-        self.ask(|reply| ControlEvent::ReadDefinitions { topology, reply }).await
+        Ok(self.core.ask(|reply| ControlEvent::ReadDefinitions { topology, reply }).await?)
     }
 
     /// Runs `read` on the core thread. It may see changes that are not committed.
@@ -140,12 +150,10 @@ impl LocalNode {
         &self,
         read: impl FnOnce(&Core) -> T + Send + 'static,
     ) -> Result<T, Status> {
-        let (inspection, answer) = Inspection::new(read);
-        self.send(ControlEvent::Inspect(inspection)).await?;
-        match answer.await {
-            Ok(value) => Ok(value),
+        match self.core.inspect(read).await {
+            Some(value) => Ok(value),
             // The refusal of a command names the primary.
-            Err(_) => self.await_earlier_changes().await.and_then(|()| Err(primary_changed())),
+            None => self.await_earlier_changes().await.and_then(|()| Err(RequestError::PrimaryChanged.into())),
         }
     }
 
@@ -157,17 +165,7 @@ impl LocalNode {
         let epoch = self.epoch();
         let value = self.inspect(read).await?;
         self.await_earlier_changes().await?;
-        if self.epoch() == epoch { Ok((epoch, value)) } else { Err(primary_changed()) }
-    }
-
-    pub(super) async fn ask<T>(&self, event: impl FnOnce(AdminReply<T>) -> ControlEvent) -> Result<T, Status> {
-        let (reply, answer) = oneshot::channel();
-        self.send(event(reply)).await?;
-        answer.await.map_err(|_| primary_changed())?.map_err(Status::failed_precondition)
-    }
-
-    async fn send(&self, event: ControlEvent) -> Result<(), Status> {
-        self.events.send(Event::Control(event)).await.map_err(|_| Status::unavailable("the broker is shutting down"))
+        if self.epoch() == epoch { Ok((epoch, value)) } else { Err(RequestError::PrimaryChanged.into()) }
     }
 
     async fn complete_parameters(&self, changes: &mut [Result<AdminCommand, String>]) -> Result<(), Status> {
@@ -184,14 +182,10 @@ impl LocalNode {
     }
 
     fn cannot_commit(&self) -> Status {
-        let cause = match &self.shared.status.borrow().role {
+        let cause = match &self.shared().status.borrow().role {
             RoleStatus::Primary { held: Some(why), .. } => format!(" ({why})"),
             _ => String::new(),
         };
         Status::unavailable(format!("the primary could not commit within {} s{cause}", COMMIT_TIMEOUT.as_secs()))
     }
-}
-
-fn primary_changed() -> Status {
-    Status::unavailable("the primary changed during the request; it may or may not have been applied")
 }

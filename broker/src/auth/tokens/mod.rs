@@ -18,7 +18,6 @@ use understudy_protocol::sasl::MAX_TOKEN_BYTES;
 
 use crate::config::TokenSettings;
 use claims::{Rules, Token};
-pub(crate) use fetch::https_url;
 use issuer::Issuer;
 pub(crate) use metrics::TokenMetrics;
 

@@ -11,24 +11,24 @@ pub(crate) struct Peer {
     /// Where it is, and through whom, for people.
     address: String,
     /// `None`: a relaying replica did not say.
-    pub(super) socket: Option<SocketAddr>,
+    pub(crate) socket: Option<SocketAddr>,
     /// The relaying replica.
-    pub(super) via: Option<String>,
-    pub(super) tls: bool,
+    pub(crate) via: Option<String>,
+    pub(crate) tls: bool,
     /// Of a certificate that was verified.
-    pub(super) certificate_name: Option<String>,
+    pub(crate) certificate_name: Option<String>,
 }
 
 impl Peer {
-    pub(super) fn plain(address: SocketAddr) -> Self {
+    pub(crate) fn plain(address: SocketAddr) -> Self {
         Self { address: address.to_string(), socket: Some(address), via: None, tls: false, certificate_name: None }
     }
 
-    pub(super) fn in_process() -> Self {
+    pub(crate) fn in_process() -> Self {
         Self { address: "a link".to_owned(), socket: None, via: None, tls: false, certificate_name: None }
     }
 
-    pub(super) fn encrypted(address: SocketAddr, certificate_name: Option<String>) -> Self {
+    pub(crate) fn encrypted(address: SocketAddr, certificate_name: Option<String>) -> Self {
         Self { tls: true, certificate_name, ..Self::plain(address) }
     }
 
@@ -44,11 +44,11 @@ impl Peer {
         }
     }
 
-    pub(super) fn of_http(client: &Client) -> Self {
+    pub(crate) fn of_http(client: &Client) -> Self {
         Self { address: client.to_string(), via: client.via.clone(), tls: client.tls, ..Self::plain(client.address) }
     }
 
-    pub(super) fn ip(&self) -> Option<IpAddr> {
+    pub(crate) fn ip(&self) -> Option<IpAddr> {
         self.socket.map(|socket| socket.ip())
     }
 

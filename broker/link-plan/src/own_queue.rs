@@ -7,21 +7,20 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use understudy_core::{AdminCommand, DEFAULT_VHOST};
 use understudy_definitions::links::{Shovel, Upstream};
-use understudy_link::{Binding, Tap};
-use understudy_management::{LinkId, LinkKind};
+use understudy_link::{Binding, LinkId, LinkKind, Tap};
 use understudy_record::{LogId, ParameterSpec, ShortStr};
 
-use super::parameters::value_of;
-use super::plan::{Setup, fingerprint, incoming};
+use crate::plan::{Setup, incoming};
+use crate::{fingerprint, value_of};
 
 /// Of the internal parameters that hold the records.
-pub(super) const COMPONENT: &str = "understudy.link-queue";
+pub(crate) const COMPONENT: &str = "understudy.link-queue";
 
 /// The record is the link's definition with this field added. A release that lists it as a parameter thus redacts its URIs.
 const FIELD: &str = "link";
 
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct OwnQueue {
+pub struct OwnQueue {
     id: LinkId,
     /// The parameter's name, which identifies the queue and the addresses of its source.
     key: ShortStr,
@@ -40,7 +39,7 @@ struct Details {
 
 impl OwnQueue {
     /// `None` if the link has no queue to delete. `definition` is the value of its shovel or upstream.
-    pub(super) fn of(id: &LinkId, setup: &Setup, mut definition: Value) -> Option<Self> {
+    pub(crate) fn of(id: &LinkId, setup: &Setup, mut definition: Value) -> Option<Self> {
         let queue = setup.own_queue().filter(|_| setup.cleans_up)?;
         let bytes = |name: &ShortStr| name.as_bytes().to_vec();
         let details = Details {
@@ -57,21 +56,21 @@ impl OwnQueue {
     }
 
     /// `None` if the parameter is malformed.
-    pub(super) fn read(parameter: &ParameterSpec) -> Option<Self> {
+    pub(crate) fn read(parameter: &ParameterSpec) -> Option<Self> {
         let details = Details::deserialize(value_of(parameter).get(FIELD)?).ok()?;
         Some(Self { id: details.id()?, key: parameter.name.clone(), value: parameter.value.clone() })
     }
 
-    pub(super) fn id(&self) -> &LinkId {
+    pub(crate) fn id(&self) -> &LinkId {
         &self.id
     }
 
-    pub(super) fn key(&self) -> &ShortStr {
+    pub fn key(&self) -> &ShortStr {
         &self.key
     }
 
     /// The link as it was, with its bindings if it is a shovel. `None` if the definition is invalid.
-    pub(super) fn link(&self) -> Option<(Setup, Vec<Binding>)> {
+    pub(crate) fn link(&self) -> Option<(Setup, Vec<Binding>)> {
         let mut definition: Value = serde_json::from_str(&self.value).ok()?;
         let details = Details::deserialize(definition.as_object_mut()?.remove(FIELD)?).ok()?;
         let (queue, bridge) = (name_of(&details.queue)?, details.bridge);
@@ -88,12 +87,12 @@ impl OwnQueue {
     }
 
     /// `log` is this cluster's. A restored or promoted copy leaves the queue alone.
-    pub(super) fn store(&self, log: LogId) -> AdminCommand {
+    pub(crate) fn store(&self, log: LogId) -> AdminCommand {
         set(self.key.clone(), self.value.clone(), log)
     }
 }
 
-pub(super) fn delete(key: ShortStr) -> AdminCommand {
+pub fn delete(key: ShortStr) -> AdminCommand {
     set(key, String::new(), LogId(0))
 }
 

@@ -3,14 +3,15 @@
 use serde_json::Value;
 use understudy_core::{AdminCommand, is_internal_component};
 use understudy_definitions::links;
+use understudy_link_plan::value_of;
 use understudy_proto as wire;
 use understudy_record::{LogId, ParameterSpec, ShortStr};
 
 /// The owner of a parameter in a change that asks for its links to be resumed, until [`complete`] replaces it.
-pub(crate) const RESUME: LogId = LogId(1);
+pub(super) const RESUME: LogId = LogId(1);
 
 /// Validates the value, and completes it from the `stored` parameters. `log` is this cluster's.
-pub(crate) fn complete(
+pub(super) fn complete(
     command: &mut AdminCommand,
     stored: &[(ShortStr, ParameterSpec)],
     log: LogId,
@@ -37,18 +38,13 @@ pub(crate) fn complete(
 }
 
 /// The parts of a parameter that have no effect.
-pub(crate) fn warning(parameter: &ParameterSpec) -> String {
+pub(super) fn warning(parameter: &ParameterSpec) -> String {
     links::check(&parameter.component.to_text(), &value_of(parameter)).unwrap_or_default().join("; ")
 }
 
-pub(crate) fn to_wire((vhost, parameter): (ShortStr, ParameterSpec)) -> wire::Parameter {
+pub(super) fn to_wire((vhost, parameter): (ShortStr, ParameterSpec)) -> wire::Parameter {
     let mut value = value_of(&parameter);
     links::redact(&mut value);
     let [vhost, component, name] = [vhost, parameter.component, parameter.name].map(|it| it.to_text().into_owned());
     wire::Parameter { vhost, component, name, value: value.to_string(), resume: false }
-}
-
-/// Null if it is not JSON.
-pub(crate) fn value_of(parameter: &ParameterSpec) -> Value {
-    serde_json::from_str(&parameter.value).unwrap_or_default()
 }

@@ -10,7 +10,7 @@ use understudy_definitions::PROTECTION_TAG;
 use understudy_management::Turns;
 use understudy_record::{ShortStr, UserSpec, VhostSpec};
 
-use crate::amqp::check_hash_cost;
+use crate::auth::check_hash_cost;
 
 /// Each change, or why it is refused.
 pub(super) type Changes = Vec<Result<AdminCommand, String>>;

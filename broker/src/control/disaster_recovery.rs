@@ -5,22 +5,22 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
-use understudy_node::{ControlEvent, Door, Target};
+use understudy_node::{ControlEvent, Target};
 use understudy_proto as wire;
 use understudy_proto::disaster_recovery_server::DisasterRecovery;
 
-use super::backup_file::Download;
-use super::{ControlService, Dialer, convert};
 use crate::config::Config;
+use crate::handle::CoreHandle;
 use crate::links::Links;
 use crate::metrics::ReplicationBytes;
+use crate::peers::{Dialer, Download, convert};
 
 /// Blocks of a backup file that may wait for the caller. Each has about 1 MiB at most.
 const WAITING_PARTS: usize = 4;
 
 pub(crate) struct DisasterRecoveryService {
     pub(crate) config: Arc<Config>,
-    pub(crate) control: ControlService,
+    pub(crate) core: CoreHandle,
     pub(crate) links: Arc<Links>,
     pub(crate) dialer: Dialer,
     pub(crate) received: ReplicationBytes,
@@ -34,9 +34,9 @@ impl DisasterRecovery for DisasterRecoveryService {
         &self,
         request: Request<wire::CreateBackupRequest>,
     ) -> Result<Response<Self::CreateBackupStream>, Status> {
-        let shared = &self.control.shared;
+        let shared = self.core.shared();
         let name = self.config.name.clone();
-        let address = self.config.address_of(&name).filter(|_| *shared.door.borrow() == Door::Here);
+        let address = self.config.address_of(&name).filter(|_| self.core.is_serving());
         let address = address.ok_or_else(|| Status::failed_precondition(format!("{name} is not the primary")))?;
         let epoch = shared.status.borrow().epoch;
         log_request(&request, "a backup file");
@@ -50,7 +50,7 @@ impl DisasterRecovery for DisasterRecoveryService {
         let wire::SealRequest { sealed, log_id } = request.get_ref();
         if !log_id.is_empty() {
             let own =
-                self.control.shared.remote().log_id.ok_or_else(|| Status::failed_precondition("not the primary"))?;
+                self.core.shared().remote().log_id.ok_or_else(|| Status::failed_precondition("not the primary"))?;
             if own != convert::log_id(log_id)? {
                 return Err(Status::invalid_argument(
                     "the standby follows another cluster, so this one was not sealed",
@@ -58,9 +58,9 @@ impl DisasterRecovery for DisasterRecoveryService {
             }
         }
         log_request(&request, if *sealed { "sealing" } else { "unsealing" });
-        let was_sealed = self.control.shared.remote().is_sealed;
+        let was_sealed = self.core.shared().remote().is_sealed;
         let _pause = if *sealed { Some(self.links.pause().await) } else { None };
-        let position = self.control.ask(|reply| ControlEvent::Seal(*sealed, reply)).await?;
+        let position = self.core.ask(|reply| ControlEvent::Seal(*sealed, reply)).await?;
         Ok(Response::new(wire::SealReply { position: Some(convert::position_to_wire(position)), was_sealed }))
     }
 
@@ -74,7 +74,7 @@ impl DisasterRecovery for DisasterRecoveryService {
             }
             _ => None,
         };
-        let last = self.control.ask(|reply| ControlEvent::PromoteStandby(required, reply)).await?;
+        let last = self.core.ask(|reply| ControlEvent::PromoteStandby(required, reply)).await?;
         let last =
             last.ok_or_else(|| Status::out_of_range("the standby has not reached the seal, or the seal was removed"))?;
         log_request(&request, "the promotion");

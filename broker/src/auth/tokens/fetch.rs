@@ -24,7 +24,7 @@ use understudy_lease::with_causes;
 
 use super::claims::Rules;
 use super::keys::KeySet;
-use crate::config::{KeyLocation, Oidc};
+use crate::config::{KeyLocation, Oidc, https_url};
 
 /// For the discovery document and the keys together.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -54,13 +54,6 @@ pub(super) fn check_files(oidc: &Oidc) -> anyhow::Result<()> {
         }
     }
     Ok(())
-}
-
-/// `None` unless `text` is an https URL with a host, and without credentials or a fragment.
-pub(crate) fn https_url(text: &str) -> Option<Uri> {
-    let url: Uri = text.parse().ok()?;
-    let has_plain_host = url.authority().is_some_and(|it| !it.host().is_empty() && !it.as_str().contains('@'));
-    (url.scheme_str() == Some("https") && has_plain_host && !text.contains('#')).then_some(url)
 }
 
 /// Ignores `jwks_uri`. On managed clusters it is outside the cluster, and may be unreachable.

@@ -22,7 +22,7 @@ use crate::journal_thread::JournalHandle;
 use crate::lease_requests::LeaseRequests;
 use crate::peers::{Bandwidth, Upstream};
 
-pub(crate) struct Around {
+pub(crate) struct ProcessIo {
     pub(crate) config: Arc<Config>,
     pub(crate) journal: JournalHandle,
     pub(crate) checkpoints: CheckpointHandle,
@@ -35,7 +35,7 @@ pub(crate) struct Around {
     pub(crate) damage_noted: std::sync::mpsc::Sender<()>,
 }
 
-impl Surroundings for Around {
+impl Surroundings for ProcessIo {
     fn entropy(&mut self) -> [u8; 32] {
         rand::random()
     }

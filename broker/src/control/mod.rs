@@ -1,5 +1,8 @@
 //! The `Control` service: what the operator and the command line see and ask for.
 
+mod disaster_recovery;
+mod hibernation;
+
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,9 +18,13 @@ use understudy_lease::LeaseStore;
 use understudy_proto as wire;
 use understudy_record::Epoch;
 
-use super::{AddressBook, Caller, LocalNode, convert};
+pub(crate) use self::disaster_recovery::DisasterRecoveryService;
+pub(crate) use self::hibernation::HibernationService;
+use crate::admin::Caller;
 use crate::group::Group;
-use understudy_node::{AdminReply, ControlEvent, Event, LeaseEvent, RoleStatus, Shared};
+use crate::handle::{CoreHandle, RequestError};
+use crate::peers::{AddressBook, RELAY_STREAMS, convert};
+use understudy_node::{ControlEvent, Event, LeaseEvent, RoleStatus};
 
 /// Between two statuses at least, however fast things change: a watcher needs no more.
 const SHORTEST_INTERVAL: Duration = Duration::from_millis(10);
@@ -37,8 +44,7 @@ pub(crate) struct ControlService {
     pub(crate) addresses: AddressBook,
     pub(crate) data_dir: PathBuf,
     pub(crate) started: Instant,
-    pub(crate) shared: Arc<Shared>,
-    pub(crate) events: mpsc::Sender<Event>,
+    pub(crate) core: CoreHandle,
     pub(crate) lease: Arc<dyn LeaseStore>,
     pub(crate) group: Arc<Group>,
 }
@@ -53,14 +59,14 @@ impl wire::control_server::Control for ControlService {
         let interval = if asked.is_zero() { DEFAULT_INTERVAL } else { asked.max(SHORTEST_INTERVAL) };
         let (sender, statuses) = mpsc::channel(1);
         let (cluster, namespace, started) = (self.cluster.clone(), self.namespace.clone(), self.started);
-        let (shared, is_partial) = (self.shared.clone(), self.is_partial_standby);
+        let (shared, is_partial) = (self.core.shared().clone(), self.is_partial_standby);
         let mut watch = shared.status.subscribe();
         tokio::spawn(async move {
             loop {
                 let snapshot = watch.borrow_and_update().clone();
                 let mut status = convert::status_to_wire(&snapshot, &cluster, started.elapsed());
                 status.namespace.clone_from(&namespace);
-                status.relay_streams = super::tls::RELAY_STREAMS;
+                status.relay_streams = RELAY_STREAMS;
                 status.slow_backups = shared.slow_backups().iter().map(ToString::to_string).collect();
                 (status.continuous_since, status.paused_link_parameters) =
                     (shared.continuous_since().0, shared.paused_link_parameters());
@@ -100,10 +106,7 @@ impl wire::control_server::Control for ControlService {
         self.read_lease().await?;
         if let Some(primary) = primary {
             let event = ControlEvent::Follow(Epoch(request.epoch), primary); // of use where there is no Lease
-            self.events
-                .send(Event::Control(event))
-                .await
-                .map_err(|_| Status::unavailable("the broker is shutting down"))?;
+            self.core.send(Event::Control(event)).await?;
         }
         Ok(Response::new(wire::FollowReply {}))
     }
@@ -121,12 +124,8 @@ impl wire::control_server::Control for ControlService {
             goes_away: request.goes_away,
             reply,
         };
-        let ending = |_| Status::unavailable("the broker is shutting down");
-        self.events
-            .send(Event::Control(event))
-            .await
-            .map_err(|_| Status::unavailable("the broker is shutting down"))?;
-        answer.await.map_err(ending)?.map_err(Status::failed_precondition)?;
+        self.core.send(Event::Control(event)).await?;
+        answer.await.map_err(|_| RequestError::ShuttingDown)?.map_err(Status::failed_precondition)?;
         let lease = tokio::time::timeout(HAND_OVER_TIMEOUT, self.lease_after(epoch)).await;
         let lease = lease.map_err(|_| {
             Status::deadline_exceeded("the switchover timed out before the Lease changed; see the primary's log")
@@ -137,7 +136,7 @@ impl wire::control_server::Control for ControlService {
 
     async fn fence(&self, request: Request<wire::FenceRequest>) -> Result<Response<wire::FenceReply>, Status> {
         let (directory, fenced) = (self.data_dir.clone(), request.into_inner().fenced);
-        let (shared, events) = (self.shared.clone(), self.events.clone());
+        let core = self.core.clone();
         // A task of its own: a caller who waits no longer has ordered it all the same, and half of it is not to be done.
         let carried_out = tokio::spawn(async move {
             let marked = tokio::task::spawn_blocking(move || Mark::Fenced.set(&directory, fenced)).await;
@@ -146,12 +145,11 @@ impl wire::control_server::Control for ControlService {
                 Status::internal(format!("cannot update the fencing marker in the data directory: {error}"))
             })?;
             // Not whether the mark has changed: an earlier order may have written it and come no further.
-            if fenced == (shared.status.borrow().role == RoleStatus::Fenced) {
+            if fenced == (core.shared().status.borrow().role == RoleStatus::Fenced) {
                 return Ok(());
             }
             tracing::warn!(fenced, "restarting to apply the fencing change");
-            let sent = events.send(Event::Control(ControlEvent::Shutdown)).await;
-            sent.map_err(|_| Status::unavailable("the broker is shutting down"))
+            core.send(Event::Control(ControlEvent::Shutdown)).await.map_err(Status::from)
         });
         carried_out.await.map_err(|error| Status::internal(error.to_string()))??;
         Ok(Response::new(wire::FenceReply {}))
@@ -176,16 +174,10 @@ impl wire::control_server::Control for ControlService {
 }
 
 impl ControlService {
-    /// A question to the core thread that only a primary answers.
-    pub(super) async fn ask<T>(&self, event: impl FnOnce(AdminReply<T>) -> ControlEvent) -> Result<T, Status> {
-        LocalNode::new(self.shared.clone(), self.events.clone()).ask(event).await
-    }
-
     async fn read_lease(&self) -> Result<Option<Lease>, Status> {
         let seen = self.lease.read().await.map_err(|error| Status::unavailable(error.to_string()))?;
         let lease = seen.lease().cloned();
-        let sent = self.events.send(Event::Lease(LeaseEvent::Seen(seen))).await;
-        sent.map_err(|_| Status::unavailable("the broker is shutting down"))?;
+        self.core.send(Event::Lease(LeaseEvent::Seen(seen))).await?;
         Ok(lease)
     }
 

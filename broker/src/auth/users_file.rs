@@ -53,13 +53,13 @@ impl UsersFile {
                 Ok(users) => {
                     told = None;
                     if self.take(users) {
-                        tracing::info!("reloaded the users file {}", self.path.display());
+                        tracing::info!(target: super::LOG_TARGET, "reloaded the users file {}", self.path.display());
                     }
                 }
                 Err(error) => {
                     let text = error.to_string();
                     if told.as_ref() != Some(&text) {
-                        tracing::error!("cannot reload the users file; keeping the previous users: {text}");
+                        tracing::error!(target: super::LOG_TARGET, "cannot reload the users file; keeping the previous users: {text}");
                         told = Some(text);
                     }
                 }

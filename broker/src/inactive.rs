@@ -9,17 +9,18 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
 use understudy_proto::control_server::ControlServer;
 
-use crate::peers::{ControlService, Tls, server_builder};
+use crate::control::ControlService;
+use crate::peers::{Tls, server_builder};
 use understudy_node::{ControlEvent, Event};
 
 /// How often it shows that it lives. A process that does not for 30 s is taken for stuck.
 const HEARTBEAT: Duration = Duration::from_secs(1);
 
 /// Answers that are on their way get so long.
-const LAST_WORDS: Duration = Duration::from_millis(300);
+const REPLY_GRACE: Duration = Duration::from_millis(300);
 
 /// Why it does.
-pub(crate) enum Aside {
+pub(crate) enum Inactive {
     Outdated(String),
     Fenced,
 }
@@ -28,8 +29,8 @@ pub(crate) enum Aside {
 ///
 /// # Errors
 /// If it cannot even say so.
-pub(crate) async fn stand_aside(
-    why: Aside,
+pub(crate) async fn stay_inactive(
+    why: Inactive,
     control: ControlService,
     tls: &Tls,
     grpc: TcpListener,
@@ -38,16 +39,16 @@ pub(crate) async fn stand_aside(
 ) -> anyhow::Result<()> {
     let started: Instant = control.started;
     let reason = match why {
-        Aside::Outdated(reason) => {
+        Inactive::Outdated(reason) => {
             tracing::error!("{reason}");
-            control.shared.set_outdated(reason.clone());
+            control.core.shared().set_outdated(reason.clone());
             reason
         }
-        Aside::Fenced => {
+        Inactive::Fenced => {
             tracing::warn!(
                 "this replica is fenced: it does not replicate or serve clients until an administrator unfences it"
             );
-            control.shared.set_fenced();
+            control.core.shared().set_fenced();
             "this replica is fenced".to_owned()
         }
     };
@@ -73,6 +74,6 @@ pub(crate) async fn stand_aside(
     }
     // Whoever asked for it is answered; who watches would watch for ever.
     drop(end);
-    _ = tokio::time::timeout(LAST_WORDS, served).await;
+    _ = tokio::time::timeout(REPLY_GRACE, served).await;
     Ok(())
 }

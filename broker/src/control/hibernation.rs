@@ -1,13 +1,12 @@
 //! The `Hibernation` service: the operator's notice that every replica is about to be stopped.
 
-use tokio::sync::mpsc;
 use tonic::{Request, Response, Status};
 use understudy_node::{ControlEvent, Event};
 use understudy_proto as wire;
 
-pub(crate) struct HibernationService {
-    pub(crate) events: mpsc::Sender<Event>,
-}
+use crate::handle::CoreHandle;
+
+pub(crate) struct HibernationService(pub(crate) CoreHandle);
 
 #[tonic::async_trait]
 impl wire::hibernation_server::Hibernation for HibernationService {
@@ -16,8 +15,7 @@ impl wire::hibernation_server::Hibernation for HibernationService {
         &self,
         _: Request<wire::PrepareHibernationRequest>,
     ) -> Result<Response<wire::PrepareHibernationReply>, Status> {
-        let sent = self.events.send(Event::Control(ControlEvent::PrepareHibernation)).await;
-        sent.map_err(|_| Status::unavailable("the broker is shutting down"))?;
+        self.0.send(Event::Control(ControlEvent::PrepareHibernation)).await?;
         Ok(Response::new(wire::PrepareHibernationReply {}))
     }
 }

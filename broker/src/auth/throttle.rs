@@ -1,4 +1,4 @@
-//! What logins may cost: a refused one is answered late, passwords are hashed a few at a time so that nobody else is held up,
+//! What throttle may cost: a refused one is answered late, passwords are hashed a few at a time so that nobody else is held up,
 //! and who fails again and again fills no log and stands in a line of its own.
 
 use std::collections::HashMap;
@@ -8,19 +8,19 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::peer::Peer;
+use super::{LOG_TARGET, Peer};
 
 /// Failures of one address that are told, in each [`WINDOW`].
-const TOLD: u32 = 5;
+const LOGGED_PER_WINDOW: u32 = 5;
 
 const WINDOW: Duration = Duration::from_secs(60);
 
 /// Addresses that are counted apart; those beyond share one count.
 const MAX_ADDRESSES: usize = 1024;
 
-/// Counts failures by address, and says which of them are to be told.
+/// Counts failures by address, and says which of them are to be logged.
 #[derive(Default)]
-pub(crate) struct Failures(Mutex<HashMap<Option<IpAddr>, Count>>);
+pub(crate) struct FailureLog(Mutex<HashMap<Option<IpAddr>, Count>>);
 
 struct Count {
     since: Instant,
@@ -29,36 +29,36 @@ struct Count {
 
 /// What to write down about a failure.
 #[derive(Debug, PartialEq, Eq)]
-enum Telling {
-    Tell,
+enum Logging {
+    Log,
     /// The last for now: what follows is counted.
-    TellAsLast,
+    LogAsLast,
     /// So many were not told before.
-    TellAfter(u32),
-    Not,
+    LogAfter(u32),
+    Skip,
 }
 
-impl Telling {
-    /// What to say behind it; `None`: nothing is to be told.
+impl Logging {
+    /// What to say behind it; `None`: nothing is to be logged.
     fn remark(self) -> Option<String> {
         match self {
-            Self::Tell => Some(String::new()),
-            Self::TellAsLast => Some("; further failures from this address are not logged for a minute".into()),
-            Self::TellAfter(untold) => Some(format!("; {untold} earlier failures were not logged")),
-            Self::Not => None,
+            Self::Log => Some(String::new()),
+            Self::LogAsLast => Some("; further failures from this address are not logged for a minute".into()),
+            Self::LogAfter(skipped) => Some(format!("; {skipped} earlier failures were not logged")),
+            Self::Skip => None,
         }
     }
 }
 
-impl Failures {
+impl FailureLog {
     /// Writes down what came to nothing, within bounds.
-    pub(super) fn tell(&self, peer: &Peer, what: &str) {
+    pub(crate) fn log(&self, peer: &Peer, what: &str) {
         if let Some(remark) = self.note(peer.ip(), Instant::now()).remark() {
-            tracing::info!(%peer, "{what}{remark}");
+            tracing::info!(target: LOG_TARGET, %peer, "{what}{remark}");
         }
     }
 
-    fn note(&self, ip: Option<IpAddr>, now: Instant) -> Telling {
+    fn note(&self, ip: Option<IpAddr>, now: Instant) -> Logging {
         let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if counts.len() >= MAX_ADDRESSES && !counts.contains_key(&ip) {
             counts.retain(|_, count| now.duration_since(count.since) < WINDOW);
@@ -66,22 +66,22 @@ impl Failures {
         let ip = if counts.len() >= MAX_ADDRESSES && !counts.contains_key(&ip) { None } else { ip };
         let count = counts.entry(ip).or_insert(Count { since: now, failures: 0 });
         if now.duration_since(count.since) >= WINDOW {
-            let untold = count.failures.saturating_sub(TOLD);
+            let skipped = count.failures.saturating_sub(LOGGED_PER_WINDOW);
             *count = Count { since: now, failures: 1 };
-            return if untold > 0 { Telling::TellAfter(untold) } else { Telling::Tell };
+            return if skipped > 0 { Logging::LogAfter(skipped) } else { Logging::Log };
         }
         count.failures = count.failures.saturating_add(1);
         match count.failures {
-            ..TOLD => Telling::Tell,
-            TOLD => Telling::TellAsLast,
-            _ => Telling::Not,
+            ..LOGGED_PER_WINDOW => Logging::Log,
+            LOGGED_PER_WINDOW => Logging::LogAsLast,
+            _ => Logging::Skip,
         }
     }
 
     /// It has failed so often that it is not told any more.
-    fn is_notorious(&self, ip: Option<IpAddr>, now: Instant) -> bool {
+    fn fails_often(&self, ip: Option<IpAddr>, now: Instant) -> bool {
         let counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let fails = |count: &Count| count.failures >= TOLD && now.duration_since(count.since) < WINDOW;
+        let fails = |count: &Count| count.failures >= LOGGED_PER_WINDOW && now.duration_since(count.since) < WINDOW;
         counts.get(&ip).is_some_and(fails)
     }
 }
@@ -92,12 +92,12 @@ const MAX_HASHES: usize = 4;
 /// Characters of a name that is refused.
 const SHOWN_NAME: usize = 64;
 
-pub(crate) struct Logins {
-    failures: Failures,
+pub(crate) struct Throttle {
+    failures: FailureLog,
     delay: Duration,
     /// A hash takes tens of milliseconds of a processor, and 19 MiB.
     hashing: Arc<Semaphore>,
-    notorious: Arc<Semaphore>,
+    repeat_offenders: Arc<Semaphore>,
 }
 
 /// The right to hash one password.
@@ -106,21 +106,21 @@ pub(super) struct HashingTurn {
     _turn: Option<OwnedSemaphorePermit>,
 }
 
-impl Logins {
+impl Throttle {
     pub(crate) fn new(delay: Duration) -> Self {
         let processors = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         Self {
-            failures: Failures::default(),
+            failures: FailureLog::default(),
             delay,
             hashing: Semaphore::new((processors / 2).clamp(1, MAX_HASHES)).into(),
-            notorious: Semaphore::new(1).into(),
+            repeat_offenders: Semaphore::new(1).into(),
         }
     }
 
     /// First come, first served; but of those that have failed often at most one is in the line.
     pub(super) async fn turn(&self, peer: &Peer) -> HashingTurn {
-        let own = match self.failures.is_notorious(peer.ip(), Instant::now()) {
-            true => self.notorious.clone().acquire_owned().await.ok(),
+        let own = match self.failures.fails_often(peer.ip(), Instant::now()) {
+            true => self.repeat_offenders.clone().acquire_owned().await.ok(),
             false => None,
         };
         HashingTurn { _own: own, _turn: self.hashing.clone().acquire_owned().await.ok() }
@@ -131,7 +131,7 @@ impl Logins {
         if let Some(remark) = self.failures.note(peer.ip(), Instant::now()).remark() {
             // A stranger's words: escaped, and not at their length.
             let user: String = user.chars().take(SHOWN_NAME).collect();
-            tracing::warn!(%peer, ?user, "login refused: {reason}{remark}");
+            tracing::warn!(target: LOG_TARGET, %peer, ?user, "login refused: {reason}{remark}");
         }
         tokio::time::sleep(self.delay).await;
     }
@@ -147,24 +147,24 @@ mod tests {
 
     #[test]
     fn an_address_is_told_of_a_few_times_a_minute() {
-        let (failures, start) = (Failures::default(), Instant::now());
-        let told: Vec<_> = (0..1000).map(|_| failures.note(ip(1), start)).collect();
-        assert_eq!(told.iter().filter(|telling| **telling != Telling::Not).count(), TOLD as usize);
-        assert_eq!(told[TOLD as usize - 1], Telling::TellAsLast);
-        assert_eq!(failures.note(ip(2), start), Telling::Tell, "another is not concerned");
-        assert_eq!(failures.note(ip(1), start + WINDOW), Telling::TellAfter(995));
-        assert_eq!(failures.note(ip(1), start + WINDOW), Telling::Tell);
-        assert_eq!(failures.note(ip(2), start + WINDOW), Telling::Tell);
+        let (failures, start) = (FailureLog::default(), Instant::now());
+        let logged: Vec<_> = (0..1000).map(|_| failures.note(ip(1), start)).collect();
+        assert_eq!(logged.iter().filter(|logging| **logging != Logging::Skip).count(), LOGGED_PER_WINDOW as usize);
+        assert_eq!(logged[LOGGED_PER_WINDOW as usize - 1], Logging::LogAsLast);
+        assert_eq!(failures.note(ip(2), start), Logging::Log, "another is not concerned");
+        assert_eq!(failures.note(ip(1), start + WINDOW), Logging::LogAfter(995));
+        assert_eq!(failures.note(ip(1), start + WINDOW), Logging::Log);
+        assert_eq!(failures.note(ip(2), start + WINDOW), Logging::Log);
     }
 
     #[test]
     fn addresses_without_end_are_counted_within_bounds() {
-        let (failures, start) = (Failures::default(), Instant::now());
-        let told = (0..100_000u32).filter(|number| {
+        let (failures, start) = (FailureLog::default(), Instant::now());
+        let logged = (0..100_000u32).filter(|number| {
             let ip = IpAddr::from(number.to_be_bytes());
-            failures.note(Some(ip), start) != Telling::Not
+            failures.note(Some(ip), start) != Logging::Skip
         });
-        assert_eq!(told.count(), MAX_ADDRESSES + TOLD as usize);
+        assert_eq!(logged.count(), MAX_ADDRESSES + LOGGED_PER_WINDOW as usize);
         assert!(failures.0.lock().unwrap().len() <= MAX_ADDRESSES + 1);
         // A minute later they are forgotten.
         failures.note(ip(1), start + WINDOW);
@@ -173,25 +173,25 @@ mod tests {
 
     #[test]
     fn who_has_failed_often_is_known_for_a_minute() {
-        let (failures, start) = (Failures::default(), Instant::now());
-        (1..TOLD).for_each(|_| _ = failures.note(ip(1), start));
-        assert!(!failures.is_notorious(ip(1), start));
+        let (failures, start) = (FailureLog::default(), Instant::now());
+        (1..LOGGED_PER_WINDOW).for_each(|_| _ = failures.note(ip(1), start));
+        assert!(!failures.fails_often(ip(1), start));
         failures.note(ip(1), start);
-        assert!(failures.is_notorious(ip(1), start));
-        assert!(!failures.is_notorious(ip(2), start));
-        assert!(!failures.is_notorious(ip(1), start + WINDOW));
+        assert!(failures.fails_often(ip(1), start));
+        assert!(!failures.fails_often(ip(2), start));
+        assert!(!failures.fails_often(ip(1), start + WINDOW));
     }
 
     /// Ten wrong guesses at once from one address, and then somebody else: only one of the ten is before him.
     #[tokio::test]
     async fn who_fails_often_is_no_queue_for_others() {
-        let logins = Logins { hashing: Semaphore::new(1).into(), ..Logins::new(Duration::ZERO) };
+        let throttle = Throttle { hashing: Semaphore::new(1).into(), ..Throttle::new(Duration::ZERO) };
         let peer = |last| Peer::plain((ip(last).unwrap(), 4711).into());
-        (0..TOLD).for_each(|_| _ = logins.failures.note(ip(1), Instant::now()));
-        let first = logins.turn(&peer(3)).await;
+        (0..LOGGED_PER_WINDOW).for_each(|_| _ = throttle.failures.note(ip(1), Instant::now()));
+        let first = throttle.turn(&peer(3)).await;
         let served = Mutex::new(Vec::new());
         let login = async |last| {
-            let turn = logins.turn(&peer(last)).await;
+            let turn = throttle.turn(&peer(last)).await;
             served.lock().unwrap().push(last);
             drop(turn);
         };

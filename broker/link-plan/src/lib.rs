@@ -1,0 +1,99 @@
+//! Decides which shovels, federation links and bridges should run, from a primary's parameters, policies and topology.
+//!
+//! This crate has no socket, clock or runtime. [`plan`] reads the core through [`Inspect`], a slice at a time, and returns
+//! a [`Plan`]. The broker commits the plan's changes to the records of [`own_queue`], then starts and stops links to match.
+
+pub mod bridges;
+pub mod own_queue;
+mod plan;
+mod planner;
+
+use serde_json::Value;
+use sha2::{Digest, Sha256};
+use understudy_core::Core;
+use understudy_record::ParameterSpec;
+
+pub use self::plan::{Plan, Setup, Wanted};
+pub use self::planner::{bridge_queue, is_deleting, plan, record_bridge_queue, runs_links};
+
+/// Read access to the primary's state, which may change between two calls.
+pub trait Inspect: Sync {
+    /// `None` if this replica is not the primary.
+    fn inspect<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Core) -> T + Send + 'static,
+    ) -> impl Future<Output = Option<T>> + Send;
+}
+
+/// A hash that is the same in every process and release.
+pub fn fingerprint(name: &[u8]) -> u64 {
+    Sha256::digest(name).first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))
+}
+
+/// Null if it is not JSON.
+pub fn value_of(parameter: &ParameterSpec) -> Value {
+    serde_json::from_str(&parameter.value).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Mutex;
+    use std::task::{Context, Poll, Waker};
+
+    use understudy_core::{AdminCommand, Outputs};
+    use understudy_record::{LogId, ShortStr};
+
+    use super::*;
+
+    const OWN: LogId = LogId(7);
+
+    impl Inspect for Mutex<Core> {
+        async fn inspect<T: Send + 'static>(&self, read: impl FnOnce(&Core) -> T + Send + 'static) -> Option<T> {
+            Some(read(&self.lock().unwrap()))
+        }
+    }
+
+    fn shovel(value: &str) -> AdminCommand {
+        let [vhost, component, name] = ["/", "shovel", "s"].map(ShortStr::from_static);
+        let parameter = ParameterSpec { component, name, value: value.into(), owner: OWN, origin: OWN };
+        AdminCommand::SetParameter { vhost, parameter }
+    }
+
+    fn plan_after(core: &Mutex<Core>, commands: Vec<AdminCommand>, log: LogId) -> Plan {
+        for command in commands {
+            core.lock().unwrap().administer(command, &mut Outputs::default()).unwrap();
+        }
+        match std::pin::pin!(plan(core, log, &Plan::default())).poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(plan) => plan.unwrap(),
+            Poll::Pending => panic!("the planner waits only for inspections"),
+        }
+    }
+
+    #[test]
+    fn only_the_cluster_that_recorded_a_queue_runs_or_removes_its_link() {
+        let mut core = Core::new(1);
+        core.set_cluster_version(4);
+        core.promote(&mut Outputs::default());
+        let core = Mutex::new(core);
+        // The links that run, the links that are stopped, the leftovers, the changes of records and the warnings.
+        let counts = |it: &Plan| {
+            let running = it.links.values().filter(|link| link.setup.spec.is_ok()).count();
+            [running, it.links.len() - running, it.leftovers.len(), it.record_changes.len(), it.warnings.len()]
+        };
+        let definition = r#"{"src-uri": "amqp://a", "src-exchange": "x", "dest-uri": "amqp://", "dest-queue": "q"}"#;
+        let first = plan_after(&core, vec![shovel(definition)], OWN);
+        assert_eq!(counts(&first), [1, 0, 0, 1, 0], "a new link's queue is recorded");
+        assert_eq!(counts(&plan_after(&core, first.record_changes, OWN)), [1, 0, 0, 0, 0], "only once");
+        assert_eq!(
+            counts(&plan_after(&core, Vec::new(), LogId(8))),
+            [0, 1, 0, 0, 0],
+            "a restored copy does not run it"
+        );
+        assert_eq!(
+            counts(&plan_after(&core, vec![shovel("")], OWN)),
+            [0, 0, 1, 0, 0],
+            "a deleted link leaves its queue"
+        );
+        assert_eq!(counts(&plan_after(&core, Vec::new(), LogId(8))), [0, 0, 0, 1, 1], "a copy only forgets the queue");
+    }
+}

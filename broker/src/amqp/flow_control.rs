@@ -1,0 +1,277 @@
+//! Decides when a connection reads from its socket, passes commands to the core and encodes replies. It does no I/O.
+//!
+//! While publishers must wait, a connection is read until it publishes. The commands before its first publish take
+//! effect. The publish and everything after it are held, and nothing more is read, so at most one read is held.
+//! Deliveries continue, and a connection that never publishes is not affected.
+//!
+//! A *worker* publishes in response to deliveries. It earns credit with each delivery, and may spend that during a disk
+//! alarm if the primary allows it, because its acknowledgements are what frees the disk.
+
+use understudy_core::{ChannelId, Command, EffectKind};
+use understudy_node::Flow;
+
+use super::gets::Gets;
+
+/// Encoded bytes waiting for the socket, above which no more replies and deliveries are encoded.
+const OUTPUT_BYTES: usize = 256 << 10;
+
+/// Unsent bytes above which the client is not read. Deliveries stop much earlier, so these are replies that it ignores.
+const OVERFULL_BYTES: usize = 16 << 20;
+
+/// Enough for a result, a follow-up task and a monitoring event or two.
+const CREDIT_PER_DELIVERY: usize = 4;
+
+/// Enough for a prefetch of 1,024.
+const MAX_CREDIT: usize = 4096;
+
+/// Whether one connection may publish.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Admission {
+    #[default]
+    Open,
+    /// Briefly, and without telling the client.
+    Paused,
+    /// Until an alarm ends or enough replicas are in sync.
+    Blocked,
+    /// A worker with credit, while other publishers are blocked.
+    Exempt,
+}
+
+/// The state of the connection outside [`FlowControl`].
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Conditions {
+    pub(super) admission: Admission,
+    /// The handshake is complete, and neither side has sent `connection.close`.
+    pub(super) is_open: bool,
+    /// Nothing more can come from the client.
+    pub(super) is_over: bool,
+    /// Part of a message has been read. The rest may be large.
+    pub(super) is_amid_publish: bool,
+    /// A declaration waits for the other sets of a group.
+    pub(super) is_declaring: bool,
+    /// Too much of what the client has sent is not committed yet.
+    pub(super) is_upload_full: bool,
+    /// Encoded, and waiting for the socket.
+    pub(super) output_bytes: usize,
+    /// On their way to the client, including `output_bytes`.
+    pub(super) unsent_bytes: usize,
+}
+
+/// What the connection does until its next event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Decision {
+    /// The number of commands that may go to the core.
+    pub(super) sendable: usize,
+    pub(super) may_read: bool,
+    pub(super) may_encode: bool,
+    /// Whether the send timeout runs. A client that this side does not read may be stuck in a write, unable to read.
+    pub(super) expects_client_to_read: bool,
+    /// Whether heartbeats probe the socket. The end of a blocked client's stream is behind the data that is not read.
+    pub(super) probes: bool,
+    pub(super) notice: Option<Notice>,
+    pub(super) wake: Wake,
+}
+
+/// `connection.blocked` or `connection.unblocked`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Notice {
+    Blocked,
+    Unblocked,
+}
+
+/// The changes of the primary's [`Flow`] that need a new decision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Wake {
+    Never,
+    /// An idle publisher is told of a block, which explains a missing confirm.
+    WhenBlocked,
+    OnChange,
+}
+
+#[derive(Default)]
+pub(super) struct FlowControl {
+    /// Read, and not passed to the core yet.
+    commands: Vec<(ChannelId, Command)>,
+    /// The position of the first publish in `commands`.
+    first_publish: Option<usize>,
+    gets: Gets,
+    /// The publishes that a worker has earned.
+    credit: usize,
+    /// The client has published, or begun to. Only publishers get a [`Notice`].
+    is_publisher: bool,
+    /// The last notice was [`Notice::Blocked`].
+    is_blocked: bool,
+}
+
+impl FlowControl {
+    pub(super) fn admission(&self, flow: &Flow, workers_may_publish: bool) -> Admission {
+        match flow {
+            _ if workers_may_publish && self.credit > 0 => Admission::Exempt,
+            Flow::Open => Admission::Open,
+            Flow::Paused => Admission::Paused,
+            Flow::Blocked(_) => Admission::Blocked,
+        }
+    }
+
+    /// The caller must send the decision's notice.
+    pub(super) fn decide(&mut self, now: Conditions) -> Decision {
+        let is_blocked = now.admission == Admission::Blocked;
+        let is_stopped_amid_publish = is_blocked && now.is_amid_publish;
+        self.is_publisher |= is_stopped_amid_publish;
+        let notice = self.next_notice(now);
+        let sendable = self.sendable(now.admission);
+        let is_throttled = is_stopped_amid_publish || now.is_upload_full;
+        let has_backlog = !self.commands.is_empty() || now.is_declaring || now.unsent_bytes > OVERFULL_BYTES;
+        let waits = self.is_blocked || is_stopped_amid_publish || sendable < self.commands.len();
+        let wake = match () {
+            () if waits || now.admission == Admission::Exempt => Wake::OnChange,
+            () if self.is_publisher && now.is_open => Wake::WhenBlocked,
+            () => Wake::Never,
+        };
+        Decision {
+            sendable,
+            may_read: !(is_throttled || has_backlog || now.is_over),
+            may_encode: now.output_bytes < OUTPUT_BYTES,
+            expects_client_to_read: !(is_throttled || self.holds_publish(|| now.admission)),
+            probes: is_stopped_amid_publish || is_blocked && self.first_publish.is_some(),
+            notice,
+            wake,
+        }
+    }
+
+    fn next_notice(&mut self, now: Conditions) -> Option<Notice> {
+        let notice = match now.admission {
+            Admission::Blocked if !self.is_blocked && self.is_publisher && now.is_open => Notice::Blocked,
+            Admission::Open | Admission::Exempt if self.is_blocked => Notice::Unblocked,
+            _ => return None,
+        };
+        self.is_blocked = notice == Notice::Blocked;
+        Some(notice)
+    }
+
+    /// Whether a publish has been read and must wait. `admission` is evaluated only if there is one.
+    pub(super) fn holds_publish(&self, admission: impl FnOnce() -> Admission) -> bool {
+        self.first_publish.is_some() && matches!(admission(), Admission::Paused | Admission::Blocked)
+    }
+
+    /// The number of commands before the first held publish, and before the first `basic.get` that exceeds its limit.
+    pub(super) fn sendable(&self, admission: Admission) -> usize {
+        let before_publish = self.first_publish.filter(|_| self.holds_publish(|| admission));
+        self.gets.sendable(&self.commands).min(before_publish.unwrap_or(usize::MAX))
+    }
+
+    pub(super) fn push(&mut self, channel: ChannelId, command: Command) {
+        if matches!(command, Command::BasicPublish(_) | Command::PublishPart { .. }) {
+            self.is_publisher = true;
+            self.first_publish.get_or_insert(self.commands.len());
+        }
+        self.gets.note_read(&command);
+        self.commands.push((channel, command));
+    }
+
+    /// Removes up to `count` commands, which the caller passes to the core.
+    pub(super) fn take(&mut self, count: usize, admission: Admission) -> Vec<(ChannelId, Command)> {
+        let rest = if count < self.commands.len() { self.commands.split_off(count) } else { Vec::new() };
+        let taken = std::mem::replace(&mut self.commands, rest);
+        self.first_publish = self.first_publish.and_then(|at| at.checked_sub(taken.len()));
+        if admission == Admission::Exempt {
+            let publishes = taken.iter().filter(|(_, command)| matches!(command, Command::BasicPublish(_)));
+            self.credit = self.credit.saturating_sub(publishes.count());
+        }
+        self.gets.note_sent(&taken);
+        taken
+    }
+
+    /// Call this for each effect that is encoded for the client.
+    pub(super) fn note_sent(&mut self, channel: ChannelId, effect: &EffectKind) {
+        self.gets.note_answered(channel, effect);
+        if matches!(effect, EffectKind::BasicDeliver { .. } | EffectKind::BasicGetOk { .. }) {
+            self.credit = MAX_CREDIT.min(self.credit + CREDIT_PER_DELIVERY);
+        }
+    }
+
+    pub(super) fn forget_channel(&mut self, channel: ChannelId) {
+        self.gets.forget(channel);
+    }
+
+    /// Discards the held commands, because the core has closed the connection.
+    pub(super) fn clear(&mut self) {
+        (self.commands, self.first_publish, self.gets) = Default::default();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Admission::{Blocked, Exempt, Open, Paused};
+    use super::*;
+
+    /// In `commands`, `p` is part of a publish, and any other letter is another command.
+    fn holding(commands: &str) -> FlowControl {
+        let mut control = FlowControl::default();
+        for letter in commands.chars() {
+            let publish = Command::PublishPart { body: Default::default() };
+            control.push(ChannelId(1), if letter == 'p' { publish } else { Command::TxSelect });
+        }
+        control
+    }
+
+    fn with(admission: Admission) -> Conditions {
+        Conditions { admission, is_open: true, ..Conditions::default() }
+    }
+
+    fn describe(it: Decision) -> String {
+        let flags = [(it.may_read, "read"), (it.may_encode, "encode"), (it.expects_client_to_read, "timeout")];
+        let flags = flags.into_iter().chain([(it.probes, "probe")]).filter(|flag| flag.0).map(|flag| flag.1);
+        format!("{} {} {:?} {:?}", it.sendable, Vec::from_iter(flags).join(" "), it.notice, it.wake)
+    }
+
+    #[test]
+    fn decisions() {
+        let amid = |admission| Conditions { is_amid_publish: true, ..with(admission) };
+        for (commands, conditions, expected) in [
+            ("", with(Open), "0 read encode timeout None Never"),
+            ("", with(Blocked), "0 read encode timeout None Never"),
+            ("aa", with(Blocked), "2 encode timeout None Never"),
+            ("apa", with(Open), "3 encode timeout None WhenBlocked"),
+            ("apa", with(Paused), "1 encode None OnChange"),
+            ("apa", with(Blocked), "1 encode probe Some(Blocked) OnChange"),
+            ("apa", with(Exempt), "3 encode timeout None OnChange"),
+            ("p", Conditions { is_open: false, ..with(Blocked) }, "0 encode probe None OnChange"),
+            ("", amid(Paused), "0 read encode timeout None Never"),
+            ("", amid(Blocked), "0 encode probe Some(Blocked) OnChange"),
+            ("", Conditions { is_upload_full: true, ..with(Open) }, "0 encode None Never"),
+            ("", Conditions { is_declaring: true, ..with(Open) }, "0 encode timeout None Never"),
+            ("", Conditions { is_over: true, ..with(Open) }, "0 encode timeout None Never"),
+            ("", Conditions { output_bytes: OUTPUT_BYTES, ..with(Open) }, "0 read timeout None Never"),
+            ("", Conditions { unsent_bytes: OVERFULL_BYTES + 1, ..with(Open) }, "0 encode timeout None Never"),
+        ] {
+            assert_eq!(describe(holding(commands).decide(conditions)), expected, "{commands:?} {conditions:?}");
+        }
+    }
+
+    #[test]
+    fn a_publisher_gets_each_notice_once_and_a_pause_does_not_end_a_block() {
+        let mut control = holding("p");
+        let notices = [Paused, Blocked, Blocked, Paused, Open, Open, Blocked, Exempt];
+        let (blocked, unblocked) = (Some(Notice::Blocked), Some(Notice::Unblocked));
+        let expected = [None, blocked, None, None, unblocked, None, blocked, unblocked];
+        assert_eq!(notices.map(|admission| control.decide(with(admission)).notice), expected);
+    }
+
+    #[test]
+    fn a_publish_stays_held_after_the_commands_before_it_are_taken() {
+        let mut control = holding("aapa");
+        assert_eq!(control.take(control.sendable(Blocked), Blocked).len(), 2);
+        assert_eq!((control.sendable(Blocked), control.sendable(Open)), (0, 2));
+        assert_eq!(control.take(usize::MAX, Open).len(), 2);
+        assert!(!control.holds_publish(|| Blocked));
+    }
+
+    #[test]
+    fn only_a_worker_with_credit_is_exempt() {
+        for (credit, workers_may_publish, expected) in [(0, true, Blocked), (1, false, Blocked), (1, true, Exempt)] {
+            let control = FlowControl { credit, ..FlowControl::default() };
+            assert_eq!(control.admission(&Flow::Blocked("disk".into()), workers_may_publish), expected);
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! Accepts AMQP clients, terminates TLS, and routes each client: to this broker if it is the primary, otherwise to the primary.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use understudy_net::listen::canonical;
+use understudy_net::proxy_protocol::ProxyError;
+use understudy_net::tls::{self, AmqpsMetrics, ClientCertificate};
+use understudy_node::Door;
+
+use super::header::Peeked;
+use super::{Amqp, refusal};
+use crate::auth::Peer;
+use crate::config::BackupConnections;
+use crate::peers::{RelayPool, RelayRoute, relay};
+
+/// How long a client that arrives while no primary is known is kept waiting: an election takes less, and a client that
+/// waits here reconnects once instead of in a loop.
+pub(crate) const PRIMARY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Between two tries to relay a client, unless the primary changes meanwhile.
+pub(crate) const RELAY_PAUSE: Duration = Duration::from_millis(50);
+
+/// Connections that are not open yet, or not any more, beside those that may be open: each costs a task and buffers.
+const MAX_UNOPENED: usize = 4096;
+
+/// After a failed accept (out of file descriptors, mostly) the next try waits for some to be closed.
+pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Where a client that connects here belongs.
+pub(crate) struct ClientListener {
+    amqp: Arc<Amqp>,
+    relays: RelayPool,
+    /// One permit for each socket, on all ports together.
+    sockets: Arc<Semaphore>,
+}
+
+/// TLS at the door.
+pub(crate) struct Encryption {
+    acceptor: tls::Acceptor,
+    metrics: AmqpsMetrics,
+}
+
+impl Encryption {
+    pub(crate) fn new(certificate: &ClientCertificate, metrics: AmqpsMetrics) -> Self {
+        Self { acceptor: certificate.acceptor(), metrics }
+    }
+}
+
+impl ClientListener {
+    pub(crate) fn new(amqp: Arc<Amqp>, relays: RelayPool) -> Arc<Self> {
+        let sockets = Arc::new(Semaphore::new(amqp.config.clients.max_connections + MAX_UNOPENED));
+        Arc::new(Self { amqp, relays, sockets })
+    }
+
+    /// Takes clients in, over TLS if `encryption` is given.
+    pub(crate) async fn listen(self: Arc<Self>, listener: TcpListener, encryption: Option<Encryption>) {
+        let encryption = encryption.map(Arc::new);
+        loop {
+            let Ok(place) = self.sockets.clone().acquire_owned().await else { return };
+            match listener.accept().await {
+                Ok((mut stream, source)) => {
+                    _ = stream.set_nodelay(true);
+                    let (this, encryption) = (self.clone(), encryption.clone());
+                    tokio::spawn(async move {
+                        let address = match this.amqp.config.clients.proxies.client(&mut stream, source).await {
+                            Ok(address) => address,
+                            Err(ProxyError::Closed) => return,
+                            Err(error) => {
+                                return this
+                                    .amqp
+                                    .early_failures
+                                    .log(&Peer::plain(canonical(source)), &error.to_string());
+                            }
+                        };
+                        match encryption {
+                            None => this.admit(stream, Peer::plain(address), place).await,
+                            // Boxed, like the other rare paths, so that an ordinary connection's task is small.
+                            Some(encryption) => Box::pin(this.encrypt(stream, address, &encryption, place)).await,
+                        }
+                    });
+                }
+                Err(error) => {
+                    tracing::warn!("cannot accept a client connection: {error}");
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    async fn encrypt(
+        &self,
+        stream: TcpStream,
+        address: SocketAddr,
+        encryption: &Encryption,
+        place: OwnedSemaphorePermit,
+    ) {
+        match encryption.acceptor.accept(stream).await {
+            Ok((stream, name)) => self.admit(Box::new(stream), Peer::encrypted(address, name), place).await,
+            Err(reason) => {
+                encryption.metrics.failed_handshakes.inc();
+                let peer = Peer::encrypted(address, None);
+                self.amqp.early_failures.log(&peer, &format!("TLS handshake with a client failed: {reason}"));
+            }
+        }
+    }
+
+    /// Serves a watcher or an AMQP client, according to its protocol header.
+    async fn admit<S>(&self, stream: S, peer: Peer, place: OwnedSemaphorePermit)
+    where
+        S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    {
+        let stream = Peeked::new(stream).await;
+        if stream.is_watcher() {
+            Box::pin(self.amqp.discovery.serve(stream.into_inner(), peer.tls, place)).await;
+        } else {
+            self.receive(stream, peer).await;
+        }
+    }
+
+    /// A client waits here while there is no primary, or none that answers, for as long as an election may take.
+    async fn receive<S>(&self, mut stream: S, peer: Peer)
+    where
+        S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    {
+        let mut door = self.amqp.core.shared().door.subscribe();
+        let deadline = tokio::time::Instant::now() + PRIMARY_TIMEOUT;
+        loop {
+            let open = tokio::time::timeout_at(deadline, door.wait_for(|door| *door != Door::Closed)).await;
+            let Ok(Ok(open)) = open.map(|open| open.map(|door| door.clone())) else {
+                tracing::info!(%peer, "closed a client connection: no primary is available");
+                return;
+            };
+            match (open, self.amqp.config.backup_connections) {
+                (Door::Here, _) => return Box::pin(self.amqp.clone().serve(stream, peer)).await,
+                (Door::At { name, .. }, BackupConnections::Refuse) | (Door::Elsewhere(name), _) => {
+                    let text = format!("{} is a backup; the primary is {name}", self.amqp.config.name);
+                    let server = self.amqp.server_for(&peer);
+                    return Box::pin(refusal::refuse(stream, server, self.amqp.started, &text)).await;
+                }
+                (Door::At { name, address }, BackupConnections::Relay) => {
+                    let opened = || self.amqp.metrics.relayed_connections.inc();
+                    let route = RelayRoute {
+                        pool: &self.relays,
+                        name: name.clone(),
+                        address,
+                        door: self.amqp.core.shared().door.subscribe(),
+                        deadline,
+                        grace: self.amqp.config.backup_timeout,
+                    };
+                    match Box::pin(relay(stream, route, peer.to_relay(self.amqp.config.name.as_str()), opened)).await {
+                        Ok(()) => return,
+                        // Nothing was read from the client yet: it may go another route.
+                        Err((unread, reason)) if tokio::time::Instant::now() < deadline => {
+                            tracing::debug!(%peer, "cannot proxy a client to {name}, retrying: {reason}");
+                            stream = unread;
+                            let same = |door: &Door| matches!(door, Door::At { name: now, .. } if *now == name);
+                            _ = tokio::time::timeout(RELAY_PAUSE, door.wait_for(|door| !same(door))).await;
+                        }
+                        Err((_, reason)) => {
+                            tracing::info!(%peer, "closed a client connection: cannot proxy it to {name}: {reason}");
+                            return;
+                        }
+                    }
+                }
+                (Door::Closed, _) => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! The services on the gRPC port and on the group port.
+
+use std::sync::Arc;
+
+use tokio::net::TcpListener;
+use tonic::service::InterceptorLayer;
+use understudy_proto::backlogs_server::BacklogsServer;
+use understudy_proto::catalog_server::CatalogServer;
+use understudy_proto::control_server::ControlServer;
+use understudy_proto::disaster_recovery_server::DisasterRecoveryServer;
+use understudy_proto::hibernation_server::HibernationServer;
+use understudy_proto::observation_server::ObservationServer;
+use understudy_proto::relays_server::RelaysServer;
+use understudy_proto::replica_server::ReplicaServer;
+
+use crate::control::{ControlService, DisasterRecoveryService, HibernationService};
+use crate::group::{CatalogService, TransferService};
+use crate::links::{self, FragmentService};
+use crate::management::{Management, ViaGroupPort};
+use crate::peers::{MAX_MESSAGE_BYTES, ReplicaService, Tls, server_builder};
+
+/// For the other replicas, the operator and the command line.
+pub(crate) fn serve_cluster(
+    listener: TcpListener,
+    tls: &Tls,
+    replica: ReplicaService,
+    control: ControlService,
+    recovery: DisasterRecoveryService,
+    management: Arc<Management>,
+) {
+    let replication = ReplicaServer::new(replica.clone())
+        .max_decoding_message_size(MAX_MESSAGE_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let router = server_builder()
+        .add_service(replication)
+        .add_service(BacklogsServer::new(replica.clone()))
+        .add_service(RelaysServer::new(replica.clone()))
+        .add_service(ObservationServer::new(replica))
+        .add_service(DisasterRecoveryServer::new(recovery))
+        .add_service(HibernationServer::new(HibernationService(control.core.clone())))
+        .add_service(management.into_service())
+        .add_service(ControlServer::new(control));
+    let incoming = tls.incoming(listener);
+    tokio::spawn(async move {
+        if let Err(error) = router.serve_with_incoming(incoming).await {
+            tracing::error!(
+                "the gRPC server failed; other replicas and the operator cannot reach this broker: {error}"
+            );
+        }
+    });
+}
+
+/// For the other sets of a group. A certificate of the group's CA gives full access to every set.
+pub(crate) fn serve_group(listener: TcpListener, host: &Arc<links::Host>, management: Arc<Management>) {
+    let Some(tls) = host.group.tls() else { return };
+    let mark = |mut request: tonic::Request<()>| {
+        request.extensions_mut().insert(ViaGroupPort);
+        Ok(request)
+    };
+    let router = server_builder()
+        .layer(InterceptorLayer::new(mark))
+        .add_service(
+            CatalogServer::new(CatalogService(host.group.clone())).max_decoding_message_size(MAX_MESSAGE_BYTES),
+        )
+        .add_service(FragmentService::server(host.clone()))
+        .add_service(TransferService::server(host.group.clone()))
+        .add_service(management.into_service());
+    let incoming = tls.incoming(listener);
+    tokio::spawn(async move {
+        if let Err(error) = router.serve_with_incoming(incoming).await {
+            tracing::error!("the group port failed; the other sets cannot reach this broker: {error}");
+        }
+    });
+}

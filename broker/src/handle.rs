@@ -1,0 +1,80 @@
+//! Access to the core thread for the rest of the process: requests to it, and the status that it publishes.
+
+use std::sync::Arc;
+
+use tokio::sync::{mpsc, oneshot};
+use tonic::Status;
+use understudy_core::{AdminCommand, Core};
+use understudy_node::{AdminOutcomes, AdminReply, ControlEvent, Door, Event, Flow, Inspection, Shared};
+
+#[derive(Clone)]
+pub(crate) struct CoreHandle {
+    shared: Arc<Shared>,
+    events: mpsc::Sender<Event>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RequestError {
+    #[error("the broker is shutting down")]
+    ShuttingDown,
+    #[error("the primary changed during the request; it may or may not have been applied")]
+    PrimaryChanged,
+    /// Nothing was changed. Usually this replica is not the primary.
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl CoreHandle {
+    pub(crate) fn new(shared: Arc<Shared>, events: mpsc::Sender<Event>) -> Self {
+        Self { shared, events }
+    }
+
+    pub(crate) fn shared(&self) -> &Arc<Shared> {
+        &self.shared
+    }
+
+    pub(crate) fn events(&self) -> &mpsc::Sender<Event> {
+        &self.events
+    }
+
+    /// Whether this replica is the primary and accepts clients.
+    pub(crate) fn is_serving(&self) -> bool {
+        *self.shared.door.borrow() == Door::Here
+    }
+
+    pub(crate) fn blocks_publishers(&self) -> bool {
+        matches!(*self.shared.flow.borrow(), Flow::Blocked(_))
+    }
+
+    pub(crate) async fn send(&self, event: Event) -> Result<(), RequestError> {
+        self.events.send(event).await.map_err(|_| RequestError::ShuttingDown)
+    }
+
+    /// Sends a request and waits for its reply.
+    pub(crate) async fn ask<T>(&self, event: impl FnOnce(AdminReply<T>) -> ControlEvent) -> Result<T, RequestError> {
+        let (reply, answer) = oneshot::channel();
+        self.send(Event::Control(event(reply))).await?;
+        answer.await.map_err(|_| RequestError::PrimaryChanged)?.map_err(RequestError::Refused)
+    }
+
+    /// Runs `read` on the core thread, where it may see uncommitted changes. `None` unless this replica is the primary.
+    pub(crate) async fn inspect<T: Send + 'static>(&self, read: impl FnOnce(&Core) -> T + Send + 'static) -> Option<T> {
+        let (inspection, answer) = Inspection::new(read);
+        self.send(Event::Control(ControlEvent::Inspect(inspection))).await.ok()?;
+        answer.await.ok()
+    }
+
+    /// Applies the commands without validation or an audit entry, and waits for their commit.
+    pub(crate) async fn administer(&self, commands: Vec<AdminCommand>) -> Result<AdminOutcomes, RequestError> {
+        self.ask(|reply| ControlEvent::Administer(commands, reply)).await
+    }
+}
+
+impl From<RequestError> for Status {
+    fn from(error: RequestError) -> Self {
+        match error {
+            RequestError::Refused(reason) => Self::failed_precondition(reason),
+            error => Self::unavailable(error.to_string()),
+        }
+    }
+}
