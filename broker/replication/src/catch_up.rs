@@ -1,5 +1,5 @@
-//! A base under way on a backup: which queues are fetched and how far, and how fast it goes. It outlives the connection, so that
-//! the same primary can go on with it. What is journalled and applied is the backup's business.
+//! Tracks a full resync on the backup: which backlogs are being fetched, how far and how fast. This state outlives the
+//! connection, so that the same primary can resume the snapshot. `Backup` stores and applies the data.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use understudy_record::{BacklogCursor, Epoch, Position, QueueId};
 use crate::backup::Session;
 use crate::message::{Backlog, BacklogQueue, Base, HalfBase, SyncId};
 
-/// Requests in progress at the same time: enough to hide a round trip, few enough to leave the live stream room.
+/// Concurrent backlog requests: enough to hide a round trip, few enough to leave room for the record stream.
 const PARALLEL_REQUESTS: usize = 4;
 
 /// Limits of a request for several queues. Together they cost the primary about as much as one chunk of a large queue.
@@ -20,27 +20,27 @@ const BATCH_BYTES: u64 = 512 << 10;
 /// The queues of one request, each with the place at which its backlog continues.
 pub(crate) type Request = Vec<(QueueId, BacklogCursor)>;
 
-/// The rate is that of so many samples, taken at least so far apart: of the last ten seconds.
+/// The rate is computed from this many samples, at least `SAMPLE_EVERY` apart: about the last ten seconds.
 const RATE_SAMPLES: usize = 20;
 const SAMPLE_EVERY: Duration = Duration::from_millis(500);
 
-/// How far a catch-up is. What has left a queue since the sync point counts as done with its queue.
+/// The progress of a full resync. Messages removed since the snapshot position count as done when their queue is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct CatchUpProgress {
     pub queues_done: u64,
     pub queues: u64,
     pub messages_done: u64,
     pub messages: u64,
-    /// Of bodies and properties, as are all bytes here.
+    /// All byte counts cover message bodies and properties.
     pub bytes_done: u64,
     pub bytes: u64,
-    /// Over the last seconds.
+    /// The average over about the last ten seconds.
     pub bytes_per_second: u64,
-    /// At that rate; `None` while there is none.
+    /// The time left at that rate; `None` while the rate is zero.
     pub remaining: Option<Duration>,
-    /// It went on after a break of the connection.
+    /// The resync was resumed after a broken connection.
     pub resumed: bool,
-    /// Place in the line of those that wait for their base, from 1; 0: it does not wait.
+    /// The backup's place among those waiting for a snapshot, from 1; 0 if it is not waiting.
     pub place: u64,
 }
 
@@ -48,7 +48,7 @@ pub struct CatchUpProgress {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Fetch {
     queue: BacklogQueue,
-    /// The first queue of its request.
+    /// Identifies its request, by that request's first queue.
     request: QueueId,
     cursor: BacklogCursor,
     messages: u64,
@@ -65,20 +65,20 @@ pub(crate) struct CatchUp {
     /// The number of unfinished queues of each request, by its first queue.
     requests: BTreeMap<QueueId, usize>,
     totals: CatchUpProgress,
-    /// Of queues that are done.
+    /// This and `bytes_done` count finished queues only.
     messages_done: u64,
     bytes_done: u64,
     fetched_bytes: u64,
     samples: VecDeque<(Duration, u64)>,
     last_progress: Duration,
-    /// Without a connection since then.
+    /// When the connection broke; `None` while connected.
     parted: Option<Duration>,
-    /// Everything has come; under this session the journal was told to put the new log in the old one's place.
+    /// Set once everything has arrived: the session in which the journal was told to replace the old log.
     completing: Option<Session>,
 }
 
 impl CatchUp {
-    /// `epoch`: of the primary that gives the base.
+    /// `epoch` is that of the primary that sends the snapshot.
     pub(crate) fn new(now: Duration, epoch: Epoch, base: &Base) -> Self {
         let totals = CatchUpProgress {
             queues: base.queues.len() as u64,
@@ -112,7 +112,7 @@ impl CatchUp {
         self.sync_point
     }
 
-    /// Nothing more is to be fetched.
+    /// Whether every backlog has been fetched.
     pub(crate) fn has_all(&self) -> bool {
         self.waiting.is_empty() && self.fetching.is_empty()
     }
@@ -137,7 +137,7 @@ impl CatchUp {
         self.parted.get_or_insert(now);
     }
 
-    /// The same primary goes on. Returns what was being fetched, and how far it had come.
+    /// Resumes with the same primary. Returns the unfinished requests, to be sent again from their current cursors.
     pub(crate) fn resume(&mut self, now: Duration) -> impl Iterator<Item = Request> + use<> {
         self.parted = None;
         self.last_progress = now;
@@ -172,7 +172,7 @@ impl CatchUp {
         Some(request)
     }
 
-    /// Takes note of a part of a backlog; `false` if it is not the one that comes next.
+    /// Records a chunk of a backlog. Returns `false` if it is not the next expected chunk of a requested queue.
     pub(crate) fn take(&mut self, now: Duration, backlog: &Backlog) -> bool {
         let Some(fetch) = self.fetching.get_mut(&backlog.queue) else { return false };
         if fetch.cursor != backlog.from {

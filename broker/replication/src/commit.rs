@@ -1,25 +1,24 @@
-//! Commit: how far the log is safe to confirm (rules 3 and 4).
+//! Computes the commit index (rules 3 and 4).
 //!
-//! One value per primary and epoch. It hears what each store has made durable and which in-sync sets may be in force, and
-//! says how far the log is committed. It knows no clock, no network and no Lease encoding.
-//!
-//! Invariant: the committed index never passes what some member of some set that may be in force has made durable.
+//! The inputs are each store's durable index and the changes of the in-sync set. The commit index advances only to a
+//! record that is durable on every member of every set that the Lease may hold: the current and the proposed one. This
+//! module knows no clock, network or Lease encoding.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Epoch, Index, Member};
 
-/// Stores, and with `durability: Replicated` their processes: an acknowledgement counts for what gave it, never for a
-/// pod's name (rule 3).
+/// The replicas that hold every confirmed record. A member is a store, and with `durability: Replicated` also a
+/// process: an acknowledgement counts for the store that sent it, never for a replica name (rule 3).
 pub type InSyncSet = BTreeSet<Member>;
 
-/// What has become known of a proposed set. A read that shows the old Lease is neither: the request may still be on its way.
+/// The outcome of a proposed set. A read that shows the old Lease is no outcome: the update may still arrive (rule 3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SwapOutcome {
     /// The Lease holds the proposed set.
     Applied,
-    /// It never will: a later write of ours succeeded, or the Lease's version moved on without it.
+    /// The Lease will never hold it. [`LeaseKeeper`](crate::LeaseKeeper) retries instead of reporting this.
     Refused,
 }
 
@@ -27,12 +26,12 @@ pub enum SwapOutcome {
 pub enum ProposeError {
     #[error("the outcome of an earlier change of the in-sync set is not known yet")]
     Outstanding,
-    /// The newcomer lacks records that this primary, or its predecessor, may have confirmed.
+    /// The joining backup lacks records that this primary or a predecessor may have confirmed.
     #[error(
         "the joining replica has records up to {durable} on disk, but records up to {needed} may have been confirmed"
     )]
     NotCaughtUp { durable: Index, needed: Index },
-    /// This primary's first record is not committed yet, so it does not know how far its predecessor confirmed.
+    /// Until its first record is committed, a primary does not know how far its predecessor confirmed.
     #[error("this epoch's first record is not committed yet")]
     EpochNotCommitted,
     #[error("the primary cannot leave its own in-sync set")]
@@ -41,20 +40,21 @@ pub enum ProposeError {
     NoChange,
 }
 
+/// The commit index of one primary in one epoch, and the members that it depends on.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Commit {
     epoch: Epoch,
     primary: Member,
-    /// Index of this epoch's first record. What came before it may have been confirmed by an earlier primary.
+    /// The index of this epoch's first record. An earlier primary may have confirmed any record before it.
     epoch_start: Index,
-    /// Highest index each store has made durable under this epoch; stores outside the set are here too, catching up.
+    /// The highest index that each store has acknowledged in this epoch, including stores outside the set.
     durable: BTreeMap<Member, Index>,
     in_force: InSyncSet,
-    /// On its way to the Lease, or there already: its members count (rule 3).
+    /// A set that the Lease may already hold. Its members count in addition to the current ones (rule 3).
     proposed: Option<InSyncSet>,
-    /// The Lease is known to have been there after this primary had begun (rule 7).
+    /// One of this primary's own Lease writes has succeeded (rule 7).
     lease_held: bool,
-    /// About to be proposed: commits wait for it from before the swap is tried (rule 4). No swap names it yet.
+    /// A backup that is about to be proposed. Commits wait for it from before the Lease update is attempted (rule 4).
     awaited: Option<Member>,
     committed: Index,
 }
@@ -86,11 +86,12 @@ impl Commit {
         self.epoch_start
     }
 
+    /// The current in-sync set: the last one known to be in the Lease.
     pub fn in_force(&self) -> &InSyncSet {
         &self.in_force
     }
 
-    /// A member of every set that may be in force: whatever becomes of a change that is on its way, it can be elected (rule 1).
+    /// Whether `member` is in both the current and any proposed set, and so electable whatever the outcome (rule 1).
     pub fn is_settled(&self, member: &Member) -> bool {
         self.in_force.contains(member) && self.proposed.as_ref().is_none_or(|proposed| proposed.contains(member))
     }
@@ -107,19 +108,19 @@ impl Commit {
         self.durable.get(member).copied().unwrap_or_default()
     }
 
-    /// Every store that has acknowledged anything under this epoch, and how far.
+    /// Every store that has acknowledged anything in this epoch, with its durable index.
     pub fn known(&self) -> impl Iterator<Item = (&Member, Index)> {
         self.durable.iter().map(|(member, index)| (member, *index))
     }
 
-    /// Every member that commits wait for, the primary included.
+    /// The members that commits wait for: the current set, the proposed set and the awaited backup. May repeat members.
     pub fn counted(&self) -> impl Iterator<Item = &Member> {
         let before = self.proposed.as_ref().filter(|_| is_broken(Variant::ConfirmBeforeShrink));
         before.unwrap_or(&self.in_force).iter().chain(self.proposed.iter().flatten()).chain(&self.awaited)
     }
 
-    /// `member` (the primary itself included) has made everything up to `index` durable. An acknowledgement given under
-    /// another epoch says nothing about this log and is ignored.
+    /// Records that `member`, possibly the primary, has the log up to `index` on disk (in memory with
+    /// `durability: Replicated`). An acknowledgement from another epoch is ignored (rule 2).
     pub fn handle_durable(&mut self, epoch: Epoch, member: &Member, index: Index) {
         if epoch != self.epoch {
             return;
@@ -130,16 +131,15 @@ impl Commit {
         }
     }
 
-    /// `member` has reconnected with a log that matches only up to `index`. Its earlier acknowledgements beyond that no longer
-    /// count (rule 9).
+    /// Discards the acknowledgements of `member` beyond `index`, the last record that its log still shares (rule 9).
     pub fn limit_durable(&mut self, member: &Member, index: Index) {
         if let Some(known) = self.durable.get_mut(member) {
             *known = index.min(*known);
         }
     }
 
-    /// Proposes the set without `leavers`; returns what to write to the Lease. Until the outcome is known commits still wait
-    /// for them, so no confirm goes out on the strength of a set that is not in force (rule 4).
+    /// Proposes the set without `leavers`, and returns it for the Lease. They stay electable until the update succeeds,
+    /// so commits wait for them until then (rule 4).
     pub fn propose_without(&mut self, leavers: &InSyncSet) -> Result<InSyncSet, ProposeError> {
         if leavers.contains(&self.primary) {
             return Err(ProposeError::WouldRemovePrimary);
@@ -147,8 +147,8 @@ impl Commit {
         self.propose(self.in_force.difference(leavers).cloned().collect())
     }
 
-    /// From here on commits wait for `newcomer` too, though no swap has been tried: so it can reach what is committed,
-    /// which otherwise stays a little ahead of it for as long as there is load.
+    /// Makes commits wait for `newcomer` before it is proposed (rule 4). Otherwise, under load, the commit index would
+    /// always stay a little ahead of it.
     pub fn await_newcomer(&mut self, newcomer: Member) -> Result<(), ProposeError> {
         if self.committed < self.epoch_start {
             return Err(ProposeError::EpochNotCommitted);
@@ -160,13 +160,13 @@ impl Commit {
         Ok(())
     }
 
-    /// The awaited newcomer went away before any swap named it.
+    /// Stops waiting for the awaited backup. This is safe because no Lease update has named it.
     pub fn forget_newcomer(&mut self) {
         self.awaited = None;
     }
 
-    /// Proposes the set with the awaited newcomer; returns what to write to the Lease. It holds all that may have been
-    /// confirmed, and commits go on waiting for it: once the swap lands it is electable (rules 1 and 4).
+    /// Proposes the set with the awaited backup, and returns it for the Lease. The update makes the backup electable
+    /// (rule 1), so it must have every record that may have been confirmed, and commits keep waiting for it (rule 4).
     pub fn propose_awaited(&mut self) -> Result<InSyncSet, ProposeError> {
         let Some(newcomer) = &self.awaited else { return Err(ProposeError::NoChange) };
         let (durable, needed) = (self.durable_on(newcomer), self.committed.max(self.epoch_start));
@@ -180,13 +180,13 @@ impl Commit {
         Ok(set)
     }
 
-    /// For broken variants only: the set as if the Lease had been changed.
+    /// For broken variants only: shrinks the set without a Lease update.
     pub(crate) fn pretend_without(&mut self, leavers: &InSyncSet) {
         self.in_force.retain(|member| !leavers.contains(member));
         self.proposed = None;
     }
 
-    /// `true` if a proposal was outstanding: its outcome is settled now.
+    /// Settles the outstanding proposal. Returns `false` if there was none.
     pub fn handle_outcome(&mut self, outcome: SwapOutcome) -> bool {
         let Some(proposed) = self.proposed.take() else { return false };
         match outcome {
@@ -196,9 +196,9 @@ impl Commit {
         true
     }
 
-    /// A write of this primary's own to the Lease has taken effect. Nothing is committed before: whoever makes a new Lease
-    /// after this one was deleted asks every replica, and one that was elected but has not begun does not say that it is
-    /// primary. One that begins after that finds that its Lease is gone, and commits nothing (rule 7).
+    /// Records that one of this primary's own Lease writes has succeeded. Nothing is committed before that (rule 7):
+    /// the recovery of a deleted Lease cannot detect a replica that was elected but has not yet taken the role. If that
+    /// replica takes the role late, its write fails, so it commits nothing.
     pub fn handle_lease_held(&mut self) {
         self.lease_held = true;
     }
@@ -207,13 +207,13 @@ impl Commit {
         self.lease_held
     }
 
-    /// What every member of every set that may be in force has made durable.
+    /// The highest index that is durable on every member that commits wait for (rule 3).
     pub fn held_by_all(&self) -> Index {
         self.counted().map(|member| self.durable_on(member)).min().unwrap_or_default()
     }
 
-    /// The new committed index, if it has moved. Nothing counts before this epoch's own first record does: only then is
-    /// what the predecessor left known to be on every member.
+    /// Advances the commit index, and returns it if it has moved. The first commit must include this epoch's first
+    /// record: only then is the inherited log known to be on every member.
     pub fn poll_committed(&mut self) -> Option<Index> {
         let safe = self.held_by_all();
         if !self.lease_held || safe < self.epoch_start || safe <= self.committed {
@@ -250,9 +250,9 @@ mod tests {
     const PRIMARY: u128 = 1;
     const BACKUP: u128 = 2;
     const LATE: u128 = 3;
-    const REPLACED: u128 = 22; // the backup's pod with a new disk
+    const REPLACED: u128 = 22; // the backup's name with a new store
 
-    /// A primary and one backup in sync; the epoch's first record is index 10.
+    /// A primary and one in-sync backup. The epoch's first record has index 10.
     fn pair() -> Commit {
         let mut commit = Commit::new(EPOCH, member(PRIMARY), Index(10), [member(PRIMARY), member(BACKUP)].into());
         commit.handle_lease_held();

@@ -1,11 +1,11 @@
-//! Which epoch wrote which part of the log. Two logs that agree on a position agree on everything before it, since one
-//! primary writes an epoch and starts from a log that holds the earlier ones. This applies only to copies of one log, so a history
-//! also carries the log's ID (rule 9).
+//! Records which epoch wrote which part of a log, to find where two logs diverge. An epoch has only one writer, so two
+//! logs that share a position (epoch and index) share every record before it. This holds only for copies of one log, so
+//! a history also carries the log's ID (rule 9).
 
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Epoch, Index, LogId, Position};
 
-/// Where each epoch began, oldest first, and where the log ends.
+/// The position at which each epoch of a log starts, oldest first, and the log's last index.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct History {
     starts: Vec<Position>,
@@ -14,18 +14,18 @@ pub struct History {
     committed: Index,
 }
 
-/// A replica's log as it takes the primary's role: nothing of the new epoch is in it yet.
+/// The log with which a replica becomes the primary. It has no record of the new epoch yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnLog {
     pub history: History,
-    /// First index held as a record.
+    /// The first index that the journal still holds as a record.
     pub first: Index,
-    /// The last record that no loss of power takes.
+    /// The last record that is on disk.
     pub durable: Index,
 }
 
 impl History {
-    /// `None` if the starts are not in order, or lie beyond the end: no log looks so.
+    /// `None` if the starts are out of order, lie beyond `last`, or are missing although the log has records.
     pub fn new(starts: Vec<Position>, last: Index) -> Option<Self> {
         let ordered = starts.windows(2).all(|pair| pair[0].epoch < pair[1].epoch && pair[0].index < pair[1].index);
         let within = starts.last().is_none_or(|start| start.index <= last);
@@ -67,10 +67,10 @@ impl History {
         Position { epoch: self.starts.last().map(|start| start.epoch).unwrap_or_default(), index: self.last }
     }
 
-    /// The log has grown to `position`.
+    /// Extends the log to `position`.
     ///
     /// # Panics
-    /// If `position` is not after the last one, or of a lower epoch.
+    /// If `position` is not after the last one, or has a lower epoch.
     pub fn extend(&mut self, position: Position) {
         let last = self.last();
         assert!(position.index > last.index && position.epoch >= last.epoch, "the log goes from {last} to {position}");
@@ -80,7 +80,6 @@ impl History {
         self.last = position.index;
     }
 
-    /// The log has been cut after `index`.
     pub fn truncate_after(&mut self, index: Index) {
         self.starts.retain(|start| start.index <= index);
         self.last = self.last.min(index);
@@ -95,7 +94,7 @@ impl History {
         self.starts.iter().rev().find(|start| start.index <= index).map(|start| start.epoch)
     }
 
-    /// The record at `index`; the beginning of all logs where there is none.
+    /// The position of the record at `index`; the zero position outside the log.
     pub fn position_at(&self, index: Index) -> Position {
         self.epoch_at(index).map(|epoch| Position { epoch, index }).unwrap_or_default()
     }
@@ -112,7 +111,7 @@ impl History {
         self.end_of(shared - 1).min(other.end_of(shared - 1))
     }
 
-    /// The last index of the epoch at `place` in the table.
+    /// The last index of the epoch that begins at `starts[place]`.
     fn end_of(&self, place: usize) -> Index {
         self.starts.get(place + 1).map_or(self.last, |next| next.index.previous())
     }
@@ -133,13 +132,13 @@ mod tests {
         type Starts = &'static [(u64, u64)];
         let cases: [(Starts, u64, u64); 8] = [
             (&[], 0, 0),
-            (&[(1, 1)], 8, 8),                     // lags
-            (&[(1, 1)], 12, 10),                   // an old primary with a tail nobody has
-            (&[(1, 1), (2, 9)], 12, 8),            // an epoch that reached nobody else
-            (&[(1, 1), (3, 11)], 18, 14),          // followed 3, has more of it than 4 took over
-            (&[(1, 1), (3, 11), (4, 15)], 20, 20), // level
-            (&[(1, 1), (3, 11), (4, 15)], 22, 20), // has a tail the primary lacks: it restarted? cut it
-            (&[(2, 1)], 5, 0),                     // another cluster's
+            (&[(1, 1)], 8, 8),                     // behind
+            (&[(1, 1)], 12, 10),                   // an old primary with an unreplicated tail
+            (&[(1, 1), (2, 9)], 12, 8),            // an epoch that reached no other replica
+            (&[(1, 1), (3, 11)], 18, 14),          // has more of epoch 3 than epoch 4 inherited
+            (&[(1, 1), (3, 11), (4, 15)], 20, 20), // identical
+            (&[(1, 1), (3, 11), (4, 15)], 22, 20), // has a tail that the primary lacks
+            (&[(2, 1)], 5, 0),                     // no epoch in common
         ];
         for (starts, last, common) in cases {
             assert_eq!(primary.common_prefix(&history(starts, last)), Index(common), "{starts:?} to {last}");

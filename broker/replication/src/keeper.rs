@@ -1,7 +1,6 @@
-//! The primary's hand on the Lease: renewals, changes of the in-sync set, the hand-over, one request at a time.
-//!
-//! It makes no request itself. It knows what an answer, or no answer, proves (rule 3), and when the Lease says that this
-//! primary is one no longer (rule 5).
+//! Decides the primary's Lease requests, one at a time: renewals, changes of the in-sync set, switchovers, raises of
+//! the cluster version, and restoring a deleted Lease. The caller sends them. This module knows what a response or a
+//! timeout proves (rule 3), and when the Lease demotes this primary (rule 5).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,18 +12,17 @@ use understudy_record::{Epoch, Identity, LogId, Position};
 
 use crate::commit::{InSyncSet, SwapOutcome};
 
-/// After an error, the pause before the next request: long enough not to press a struggling API server, short enough to
-/// be back soon after it is.
+/// The pause after an error: long enough to spare a struggling API server, short enough to notice its recovery soon.
 const RETRY: Duration = Duration::from_millis(250);
 
-/// A Lease's store that takes longer is away.
+/// The Lease store counts as unavailable once requests have failed or gone unanswered for this long.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(1);
 
-/// Within the Lease's duration. The second comes in time though a request that is not answered takes two seconds and more; and if it
-/// is late all the same, nobody stands who hears the primary.
+/// Renewals per lease duration. Half a duration leaves time for an unanswered request, which takes two seconds or more.
+/// A late renewal is harmless too: a backup that reaches the primary starts no election.
 const RENEWALS: u32 = 2;
 
-/// After a conflict the Lease has just been read, so the next try is not a blind one.
+/// No pause. This is also safe after a conflict, because the next request is then a read.
 const RETRY_AT_ONCE: Duration = Duration::ZERO;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -35,20 +33,20 @@ pub enum LeaseRequest {
         expected: Version,
         lease: Lease,
     },
-    /// The Lease was deleted: a blank one, into which it is then written as it was (rule 7).
+    /// Creates a blank Lease in place of a deleted one. A later compare-and-swap restores the content (rule 7).
     Create,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum LeaseAnswer {
     Read(Stored),
-    /// The swap or creation took effect.
+    /// The update or creation succeeded.
     Written(Version),
-    /// Another write came first; ours has no effect and never will.
+    /// Another write came first. This request has no effect and never will.
     Conflict,
-    /// Not applied, and the API server says why.
+    /// The API server rejected the request, for this reason.
     Refused(String),
-    /// No answer: it may have taken effect, or do so yet.
+    /// No response arrived. The request may have taken effect, or may do so later.
     Unknown(String),
 }
 
@@ -56,41 +54,41 @@ pub enum LeaseAnswer {
 pub enum KeeperOutput {
     /// For [`Primary::handle_outcome`](crate::Primary::handle_outcome).
     Outcome(SwapOutcome),
-    /// Another primary, or another epoch (rule 5).
+    /// The Lease has another epoch or holder, so this primary must step down (rule 5).
     Demoted { epoch: Epoch, holder: Option<Identity> },
-    /// A write of this primary's own has taken effect: it was elected, and after that the Lease was still there (rule 7).
+    /// The first write succeeded. For [`Primary::handle_lease_held`](crate::Primary::handle_lease_held) (rule 7).
     Held,
-    /// The API server did not do it; worth a line in the log.
+    /// A request failed. The caller logs this text.
     Trouble(String),
 }
 
-/// The set, or the hand-over, that this primary wants would make no Lease that anybody could read.
+/// The requested update would produce an invalid Lease.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the requested Lease update is invalid: {0}")]
 pub struct NoLease(String);
 
-/// What is there in place of the Lease that was deleted.
+/// What the store holds after the Lease was deleted.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Gone {
     Absent,
     Blank(Version),
 }
 
+/// The primary's Lease writer. The caller alternates [`Self::poll_request`] and [`Self::handle_answer`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct LeaseKeeper {
     me: Identity,
     epoch: Epoch,
     duration: Duration,
-    /// The newest state known to have been in the store.
+    /// The newest Lease known to have been stored. Every update is derived from it and expects `version`.
     known: Lease,
     version: Version,
-    /// A write of this primary's own has taken effect.
+    /// One of this primary's own writes has succeeded (rule 7).
     held: bool,
-    /// The Lease was deleted.
     gone: Option<Gone>,
-    /// The set whose outcome is open.
+    /// The proposed set. It is written again and again until the Lease is known to hold it.
     wanted: Option<InSyncSet>,
-    /// The successor, once this primary wants to leave.
+    /// During a switchover: the successor, and the members that stay in the set.
     successor: Option<(Identity, BTreeSet<Identity>)>,
     /// The version to raise the cluster to.
     raise_to: Option<ClusterVersion>,
@@ -98,16 +96,16 @@ pub struct LeaseKeeper {
     log_id: Option<LogId>,
     committed: Position,
     in_flight: Option<LeaseRequest>,
-    /// A write of ours may be on its way still, though no answer came.
+    /// The next request must be a read: after a conflict, or while the Lease is missing or blank.
     must_read: bool,
     next_renewal: Duration,
     not_before: Duration,
-    /// Since when requests have led to no answer, or to a refusal; `None` while they are answered.
+    /// When the first request since the last success or conflict was sent.
     silent_since: Option<Duration>,
 }
 
 impl LeaseKeeper {
-    /// `known`: the Lease by which this process was elected.
+    /// `known` is the Lease that elected this process. The first renewal is due at once.
     pub fn new(now: Duration, me: Identity, known: Lease, version: Version, duration: Duration) -> Self {
         Self {
             me,
@@ -130,12 +128,12 @@ impl LeaseKeeper {
         }
     }
 
-    /// Whether a change of the set can be expected to come into force soon.
+    /// Whether the Lease exists and its store responds, so that a change of the set can be expected to succeed soon.
     pub fn answers(&self, now: Duration) -> bool {
         self.gone.is_none() && self.silent_since.is_none_or(|since| now.saturating_sub(since) < ANSWERS_WITHIN)
     }
 
-    /// The set to write, from [`PrimaryOutput::ProposeSet`](crate::PrimaryOutput::ProposeSet).
+    /// Writes the set of a [`PrimaryOutput::ProposeSet`](crate::PrimaryOutput::ProposeSet) to the Lease (rule 4).
     pub fn propose(&mut self, set: InSyncSet) {
         self.wanted = Some(set);
         self.not_before = RETRY_AT_ONCE;
@@ -146,43 +144,43 @@ impl LeaseKeeper {
         (self.log_id, self.committed) = (log_id, committed);
     }
 
-    /// Raises the cluster's version, once nothing else is to be written: nobody waits for it.
+    /// Raises the cluster version. No client waits for this, so every other update goes first.
     pub fn raise(&mut self, version: ClusterVersion) {
         self.raise_to = Some(version).filter(|version| *version > self.known.cluster_version());
     }
 
-    /// The cluster's version by the newest Lease that is known to have been in the store.
+    /// The cluster version in the newest Lease known to have been stored.
     pub fn cluster_version(&self) -> ClusterVersion {
         self.known.cluster_version()
     }
 
-    /// Gives the role to `successor` by one swap: it and the `reachable` members of the set stay.
+    /// Starts a switchover: one update elects `successor`, and keeps it and the `reachable` members in the set.
     pub fn hand_over(&mut self, successor: Identity, reachable: BTreeSet<Identity>) {
         self.successor = Some((successor, reachable));
         self.not_before = RETRY_AT_ONCE;
     }
 
-    /// Whom this primary wants to be followed by, until the swap that elects it.
+    /// The successor of the switchover in progress.
     pub fn successor(&self) -> Option<&Identity> {
         self.successor.as_ref().map(|(successor, _)| successor)
     }
 
-    /// The successor is gone. A swap that is on its way may elect it all the same; its outcome is seen like any other.
+    /// Cancels the switchover. An update that was already sent may still elect the successor, and demote this primary.
     pub fn give_up_hand_over(&mut self) {
         self.successor = None;
     }
 
-    /// The set on its way to the Lease, whose outcome is open.
+    /// The proposed set, while its outcome is unknown.
     pub fn proposed(&self) -> Option<&InSyncSet> {
         self.wanted.as_ref()
     }
 
-    /// The Lease was deleted, and nothing stands in one that may be there instead.
+    /// Whether the Lease is missing or blank.
     pub fn is_deleted(&self) -> bool {
         self.gone.is_some()
     }
 
-    /// The blank Lease into which this primary may write (rule 7).
+    /// Identifies the blank Lease that this primary has seen and may restore (rule 7).
     pub fn blank(&self) -> Option<&Incarnation> {
         match &self.gone {
             Some(Gone::Blank(version)) => Some(version.incarnation()),
@@ -190,12 +188,14 @@ impl LeaseKeeper {
         }
     }
 
-    /// The next request, if one is due and none is on its way. `may_renew`: the journal makes progress (a primary that
-    /// cannot write must not look alive). `hears_all`: every member acknowledges at this epoch, and since there is
-    /// [`Self::blank`] has acknowledged something that was written after it was seen (rule 7).
+    /// Returns the next request, if one is due and none is in flight.
+    ///
+    /// `may_renew` says that the journal makes progress: a primary that cannot write must not look alive. `hears_all`
+    /// permits restoring a deleted Lease (rule 7). It says that every member is connected in this epoch and, if there
+    /// is a [`Self::blank`] Lease, has acknowledged a record that was appended after that Lease was seen.
     ///
     /// # Errors
-    /// If what should be written would be no Lease. Tried again after a pause.
+    /// If the update would produce an invalid Lease. It is tried again after a pause.
     pub fn poll_request(
         &mut self,
         now: Duration,
@@ -212,7 +212,7 @@ impl LeaseKeeper {
             _ if self.must_read => LeaseRequest::Read,
             Some(_) if !hears_all => {
                 self.not_before = now + RETRY;
-                self.must_read = true; // somebody else may write it
+                self.must_read = true; // an elector may recover the Lease meanwhile
                 return Ok(None);
             }
             Some(Gone::Absent) => LeaseRequest::Create,
@@ -240,7 +240,7 @@ impl LeaseKeeper {
         })
     }
 
-    /// The answer to the request on its way.
+    /// Handles the result of the request in flight.
     pub fn handle_answer(&mut self, now: Duration, answer: LeaseAnswer) -> Vec<KeeperOutput> {
         let request = self.in_flight.take();
         self.not_before = RETRY_AT_ONCE;
@@ -271,8 +271,8 @@ impl LeaseKeeper {
                 self.silent_since = None;
                 self.must_read = true;
             }
-            // What an unanswered request did is settled by the next write: the same version is expected again, so either
-            // that one succeeds, and the unanswered one never will, or the version has moved and is read (rule 3).
+            // Rule 3: the next write settles the outcome, because it expects the same version. Either it succeeds, and
+            // the unanswered request never can, or it conflicts, and a read shows what happened.
             LeaseAnswer::Unknown(reason) => {
                 self.not_before = now + RETRY;
                 if is_broken(Variant::UnknownIsRefused) && self.wanted.take().is_some() {
@@ -288,8 +288,8 @@ impl LeaseKeeper {
         out
     }
 
-    /// What a watch shows, `None` for no Lease and for a blank one. It may be old: only another primary, or a Lease that is
-    /// gone, means anything here.
+    /// Handles a Lease from a watch; `None` if it is missing or blank. A watch may be stale, so it can only demote this
+    /// primary (rule 5) or cause a read.
     pub fn handle_seen(&mut self, seen: Option<&Lease>) -> Vec<KeeperOutput> {
         match seen {
             None => self.must_read = true,
@@ -306,17 +306,17 @@ impl LeaseKeeper {
             Stored::Blank(version) => return self.gone = Some(Gone::Blank(version)),
         };
         if self.is_deposed_by(&lease) || lease.epoch() < self.epoch {
-            // A lower epoch than this primary's own means that the Lease was set back by hand: it is no primary's any more.
+            // Rule 5. A lower epoch means that the Lease was reset manually, which also ends this primary's role.
             out.push(Self::demoted(&lease));
             return;
         }
         if version == self.version {
-            return; // proves nothing about what may still be on its way (rule 3)
+            return; // rule 3: an unanswered update may still arrive
         }
         if self.gone.take().is_some() {
             self.next_renewal = now;
         }
-        // One that somebody has put back by hand is raised again.
+        // A cluster version that was lowered manually is raised again.
         let raise_to = self.raise_to.max(Some(self.known.cluster_version()));
         self.raise_to = raise_to.filter(|version| *version > lease.cluster_version());
         (self.known, self.version) = (lease, version);
@@ -334,7 +334,7 @@ impl LeaseKeeper {
         KeeperOutput::Demoted { epoch: lease.epoch(), holder: lease.holder().cloned() }
     }
 
-    /// A set on its way comes before the hand-over, since its outcome must be known first; the version comes last.
+    /// A proposed set goes first, because a switchover elects from its outcome. Then come a raise and a renewal.
     fn next_lease(&mut self) -> Result<Lease, NotHolder> {
         if let Some(set) = &self.wanted {
             return self.known.with_set(&self.me, set.clone());
@@ -343,7 +343,7 @@ impl LeaseKeeper {
             if let Ok(lease) = self.known.elect(successor, reachable) {
                 return Ok(lease);
             }
-            self.successor = None; // it has left the set meanwhile
+            self.successor = None; // the successor has left the set
         }
         if let Some(version) = self.raise_to {
             return self.known.raised(&self.me, version);
@@ -381,7 +381,7 @@ mod tests {
         Duration::from_millis(millis)
     }
 
-    /// Replica 1 has been elected from the set of 1, 2 and 3; the Lease's version is 10.
+    /// Replica 1 was elected with the set 1, 2 and 3. Its first renewal has moved the Lease from version 10 to 11.
     fn keeper() -> LeaseKeeper {
         let lease = Lease::bootstrap(&replica(1), set(&[1, 2, 3]), LEASE).unwrap();
         let mut keeper = LeaseKeeper::new(at(0), replica(1), lease, version(10), LEASE);
@@ -481,7 +481,7 @@ mod tests {
         assert_eq!(swap_of(&mut k, at(3000)).0, version(21));
     }
 
-    /// Rule 7: what was decided for one blank Lease is of no use in the next.
+    /// Rule 7: a decision made for one blank Lease is not valid for the next.
     #[test]
     fn a_blank_lease_that_was_deleted_too_is_not_written_into() {
         let mut k = keeper();
@@ -498,7 +498,7 @@ mod tests {
         k.handle_answer(at(450), LeaseAnswer::Read(Stored::Blank(blank(8, 30))));
         assert_eq!(k.blank(), Some(&Incarnation::new("8")), "for which every member is to be heard anew");
         assert_eq!(k.poll_request(at(460), true, false), Ok(None));
-        // What somebody else has written into it meanwhile is what counts.
+        // An elector has recovered the Lease meanwhile.
         let recovered = k.known.elect(&replica(2), &[].into()).unwrap();
         assert_eq!(k.poll_request(at(800), true, true), Ok(Some(LeaseRequest::Read)));
         let out = k.handle_answer(at(810), LeaseAnswer::Read(Stored::Held(recovered, version(31))));

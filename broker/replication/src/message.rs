@@ -1,4 +1,4 @@
-//! What primary and backup say to each other, as domain values. Their gRPC form is the shell's business.
+//! The messages between a primary and its backups, as domain values. The broker converts them to and from gRPC.
 
 use std::time::Duration;
 
@@ -7,33 +7,33 @@ use understudy_record::{BacklogCursor, Epoch, Frame, Identity, Index, LogId, Pos
 
 use crate::history::History;
 
-/// A backup's first word.
+/// A backup's first message on a connection.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Hello {
     pub follower: Identity,
-    /// The highest epoch it has made durable (rule 2).
+    /// The highest epoch that the backup knows (rule 2).
     pub epoch: Epoch,
     pub history: History,
-    /// First index its log holds as records; what came before is in its base.
+    /// The first index that its log holds as a record. A snapshot or checkpoint covers the earlier ones.
     pub first: Index,
-    /// How far it has applied, or its base's floor: its log cannot be cut below this.
+    /// The log cannot be truncated below this index, because the state or a snapshot reflects the records up to it.
     pub floor: Index,
-    /// False while its log is a base that is not whole.
+    /// False if its log is damaged or is an incomplete snapshot.
     pub clean: bool,
-    /// The cluster's versions that its build knows.
+    /// The cluster versions that its build supports.
     pub knows: VersionRange,
-    /// The base that is not whole, if it may go on: `history` and `first` are then of the log that is being filled.
+    /// An incomplete snapshot that it can resume. `history` and `first` then describe the new log.
     pub half_base: Option<HalfBase>,
 }
 
-/// A base that a break of the connection has left unfinished. An epoch has one primary, one process: the two numbers name it.
+/// Identifies an incomplete snapshot. The two numbers suffice, because an epoch has only one primary process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct HalfBase {
     pub epoch: Epoch,
     pub sync_id: SyncId,
 }
 
-/// From the backup, as its journal goes on.
+/// A backup's progress: the last record on its disk, and the last one that it has received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Acknowledge {
     pub epoch: Epoch,
@@ -47,7 +47,7 @@ pub enum PrimaryMessage {
     Records(Records),
     Refusal(Refusal),
     Base(Base),
-    /// The cluster's version is this from here on: records that it brought may follow.
+    /// The cluster version was raised. Records of the new version may follow.
     Version(ClusterVersion),
     Waiting(Waiting),
     /// The ID of the primary's log. It precedes a welcome, and the refusal of a follower that holds another log.
@@ -66,35 +66,36 @@ pub struct Lag {
     pub age: Duration,
 }
 
+/// The primary's acceptance of a [`Hello`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Welcome {
     pub epoch: Epoch,
     pub primary: Identity,
-    /// The cluster's.
     pub version: ClusterVersion,
     pub resume: Resume,
 }
 
+/// How a backup gets the records that it lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Resume {
-    /// Cut the log after this index; the records that follow come next.
+    /// Truncate the log after this index. The later records follow.
     After(Index),
-    /// A base comes next, at once or after those of others.
+    /// Do a full resync. The snapshot follows, possibly after those of other backups.
     Base,
-    /// The base that the hello named goes on: the records after the hello's last one come next, and the backlog is to be
-    /// fetched from where it was left.
+    /// Resume the snapshot that the hello named. The stream continues after the hello's last record, and each backlog
+    /// continues where it stopped.
     SameBase(SyncId),
 }
 
-/// Others' bases come first: a heartbeat for who waits.
+/// The heartbeat for a backup that is waiting for its snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Waiting {
     pub epoch: Epoch,
-    /// 1: the next.
+    /// The place in the waiting list, from 1.
     pub place: u64,
 }
 
-/// The log from one index on. No frames: a heartbeat.
+/// Consecutive records and the primary's commit index. Without frames, it is a heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Records {
     pub epoch: Epoch,
@@ -104,26 +105,26 @@ pub struct Records {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Refusal {
-    /// The answerer's own epoch.
+    /// The epoch of the replica that refuses.
     pub epoch: Epoch,
     pub reason: String,
 }
 
-/// One catch-up, numbered by the primary's process.
+/// Identifies a full resync within one primary process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SyncId(pub u64);
 
 impl SyncId {
-    /// Set in the number of an observer's catch-up.
+    /// Set in the ID of an observer's resync.
     pub(crate) const OBSERVER_BIT: u64 = 1 << 63;
 
-    /// Lets the caller keep observers away from a backup's catch-up, and give them a bandwidth of their own.
+    /// Lets the caller keep observers away from a backup's resync, and give them their own bandwidth limit.
     pub fn is_for_observer(self) -> bool {
         self.0 & Self::OBSERVER_BIT != 0
     }
 }
 
-/// The topology as of the sync point, and what backlog there is to fetch.
+/// The first part of a snapshot: the topology at the snapshot position (`sync_point`), and the queues to fetch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Base {
     pub epoch: Epoch,
@@ -140,20 +141,20 @@ pub struct BacklogQueue {
     pub bytes: u64,
 }
 
-/// A part of one queue's backlog, newest message first.
+/// A chunk of one queue's backlog, newest message first.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Backlog {
     pub sync_id: SyncId,
     pub queue: QueueId,
-    /// Where it goes on, and where the next one will.
+    /// Where this chunk starts. The following one starts at `next`.
     pub from: BacklogCursor,
     pub next: BacklogCursor,
-    /// It shows effects of records up to there.
+    /// The chunk reflects the effects of the records up to this index.
     pub as_of: Index,
     pub frames: Vec<Frame>,
-    /// What it holds, counted as [`BacklogQueue`] counts.
+    /// The chunk's size, counted as in [`BacklogQueue`].
     pub messages: u64,
     pub bytes: u64,
-    /// Nothing of the queue is left.
+    /// This is the queue's last chunk.
     pub done: bool,
 }

@@ -1,29 +1,27 @@
-//! The newest part of the log, in memory, for followers that keep pace. Who falls behind it reads the journal.
+//! The newest records, kept in memory for backups that keep pace. A backup that is further behind reads the journal.
 
 use std::collections::VecDeque;
 
 use understudy_record::{Frame, Index};
 
-/// What is kept at most, in bytes, of records that are durable here. Enough for a backup that hesitates for a moment; one
-/// further behind is fed from the journal, which the page cache still has. A large message passes through without being here
-/// as a whole.
+/// The size above which durable, committed records are dropped. It covers a backup's short pause; after a longer one,
+/// the page cache still has the journal. A large message passes through without being held as a whole.
 const MAX_DURABLE_BYTES: usize = 8 << 20;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Recent {
     frames: VecDeque<Frame>,
     bytes: usize,
-    /// Index of the first frame held; the next to come when none is.
+    /// The index of the first frame held, or of the next record if there is none.
     first: Index,
 }
 
 impl Recent {
-    /// Empty; the next record is `next`.
     pub(crate) fn starting_at(next: Index) -> Self {
         Self { first: next, ..Self::default() }
     }
 
-    /// The next to come.
+    /// The index of the next record to be appended.
     pub(crate) fn next(&self) -> Index {
         Index(self.first.0 + self.frames.len() as u64)
     }
@@ -34,8 +32,8 @@ impl Recent {
         self.frames.push_back(frame.clone());
     }
 
-    /// Drops the oldest over the bound, but nothing after `settled`, which is durable here and committed: the rest could not
-    /// be read back from the journal, or is counted back by its length once it is committed.
+    /// Drops the oldest records above the size limit, but none after `settled`, the last locally durable and committed
+    /// one. Later records cannot be read from the journal yet, or their sizes are needed when they are committed.
     pub(crate) fn trim(&mut self, settled: Index) {
         while self.bytes > MAX_DURABLE_BYTES && self.first <= settled {
             let Some(frame) = self.frames.pop_front() else { break };
@@ -48,7 +46,7 @@ impl Recent {
         index >= self.first
     }
 
-    /// Frames from `from` on and before `end`, up to about `max_bytes`, at least one if there is one. Only where [`Self::holds`].
+    /// The frames in `from..end`: about `max_bytes`, and at least one if any exists. Requires [`Self::holds`].
     pub(crate) fn from(&self, from: Index, end: Index, max_bytes: usize) -> Vec<Frame> {
         let skip = usize::try_from(from.0.saturating_sub(self.first.0)).unwrap_or(usize::MAX);
         let mut room = max_bytes;
@@ -60,7 +58,7 @@ impl Recent {
         self.frames.range(skip.min(self.frames.len())..).take_while(fits).cloned().collect()
     }
 
-    /// Bytes of the records after `from`, up to and including `to`, as far as they are held.
+    /// The size of the held records after `from`, up to and including `to`.
     pub(crate) fn bytes_between(&self, from: Index, to: Index) -> usize {
         let place = |index: Index| usize::try_from(index.next().0.saturating_sub(self.first.0)).unwrap_or(usize::MAX);
         let end = place(to).min(self.frames.len());

@@ -1,4 +1,4 @@
-//! A base on its way into this replica: its place in the line, the topology, the queues' backlogs, and when it is whole.
+//! The backup's side of a full resync: waiting for the snapshot, receiving its topology and backlogs, completing it.
 
 use std::time::Duration;
 
@@ -13,16 +13,16 @@ use crate::history::History;
 use crate::message::{Acknowledge, Backlog, Base, SyncId, Waiting};
 use crate::primary::KEPT_TIMEOUTS;
 
-/// A catch-up that has brought nothing for so many times the backup timeout, or for so long, is begun anew: the longer of the
-/// two, since a limited bandwidth may make a part of it take some seconds.
+/// A resync that receives no chunk for this many backup timeouts is restarted. The lower bound is there because a chunk
+/// can take several seconds under a bandwidth limit.
 const STUCK_TIMEOUTS: u32 = 5;
 const STUCK_AT_LEAST: Duration = Duration::from_secs(10);
 
-/// From this version on every primary answers a request for several queues.
+/// From this cluster version on, every primary answers a request for several queues.
 const BATCHES_SINCE: ClusterVersion = ClusterVersion(4);
 
 impl Backup {
-    /// Others' bases come first.
+    /// Handles the heartbeat that the primary sends until the snapshot is ready.
     pub fn handle_waiting(
         &mut self,
         now: Duration,
@@ -35,14 +35,14 @@ impl Backup {
         };
         (*last_heard, *place) = (now, waiting.place);
         if self.epoch_is_durable {
-            // It says that this replica lives, and nothing of its log, which the base will replace.
+            // This only shows that the backup is alive. It claims no records, because the snapshot replaces the log.
             let (durable, received) = (Index(0), Index(0));
             out.push(BackupOutput::Acknowledge(Acknowledge { epoch: self.known_epoch, durable, received }));
         }
         Ok(())
     }
 
-    /// The topology as of the sync point: from here on the old log is kept, unused, until the new one is whole.
+    /// Starts a new log from the snapshot's topology. The old log stays on disk, unused, until the new one is complete.
     pub fn handle_base(&mut self, now: Duration, base: Base, out: &mut Vec<BackupOutput>) -> Result<(), FollowError> {
         let Link::AwaitingBase { primary, .. } = &self.link else {
             return Err(FollowError::OutOfPlace { what: "snapshot" });
@@ -75,6 +75,7 @@ impl Backup {
         Ok(())
     }
 
+    /// Stores and applies a chunk of a queue's backlog.
     pub fn handle_backlog(
         &mut self,
         now: Duration,
@@ -83,7 +84,7 @@ impl Backup {
     ) -> Result<(), FollowError> {
         let Building::Base(catch_up) = &mut self.building else { return Ok(()) };
         if catch_up.name().sync_id != backlog.sync_id {
-            return Ok(()); // of a catch-up that was given up
+            return Ok(()); // from an abandoned resync
         }
         if !catch_up.take(now, &backlog) {
             return Err(FollowError::OutOfPlace { what: "chunk of queue contents" });
@@ -100,7 +101,7 @@ impl Backup {
         Ok(())
     }
 
-    /// The new log has taken the old one's place.
+    /// The journal has replaced the old log with the new one.
     pub fn handle_base_completed(&mut self, session: Session, out: &mut Vec<BackupOutput>) {
         let Building::Base(catch_up) = &self.building else { return };
         if catch_up.completing() != Some(session) {
@@ -114,7 +115,7 @@ impl Backup {
         }
     }
 
-    /// One that stands still is begun anew; one whose primary does not come back is given up.
+    /// Restarts a stalled resync, and abandons one whose primary has not returned in time.
     pub(super) fn watch_base(&mut self, now: Duration, out: &mut Vec<BackupOutput>) {
         let timeout = self.config.backup_timeout;
         let Building::Base(catch_up) = &self.building else { return };
@@ -130,13 +131,14 @@ impl Backup {
         }
     }
 
+    /// Requests more backlogs, and completes the snapshot once everything has arrived.
     pub(super) fn fetch_next(&mut self, out: &mut Vec<BackupOutput>) {
         let Building::Base(catch_up) = &mut self.building else { return };
         let (epoch, sync_id) = (self.known_epoch, catch_up.name().sync_id);
         while let Some(request) = catch_up.next_request(self.cluster_version >= BATCHES_SINCE) {
             out.push(fetch(epoch, sync_id, request));
         }
-        let reached = self.history.last().index >= self.floor; // what the base shows effects of
+        let reached = self.history.last().index >= self.floor; // the log has every record that the chunks reflect
         let reached = reached || is_broken(Variant::CompleteSnapshotEarly);
         if catch_up.has_all() && catch_up.completing().is_none() && reached {
             catch_up.complete_under(self.session);
@@ -145,7 +147,7 @@ impl Backup {
             out.push(BackupOutput::Append(self.session, end.clone()));
             out.push(BackupOutput::ApplyBase(end));
             out.push(BackupOutput::CompleteBase(self.session));
-            // The snapshot's pieces lie between the records written so far, so the journal cannot cut any of those.
+            // The snapshot's pieces lie between the records written so far, so the journal cannot truncate those.
             if !is_broken(Variant::TruncateIntoSnapshot) {
                 self.floor = self.floor.max(self.history.last().index);
             }

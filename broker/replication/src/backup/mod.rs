@@ -1,10 +1,9 @@
-//! The backup's side: whose records it takes, what it has of the log, what of it may be applied, and how it catches up.
+//! The backup's side of replication: which primary it accepts, which records it holds, and which it may apply. Its
+//! outputs tell the caller what to write to the journal, apply to the state and send to the primary.
 //!
-//! It keeps no state behind the records and no file: it says what to journal, what to apply and what to answer.
-//!
-//! Invariants: a record is taken only from the highest epoch known, and nothing is acknowledged under an epoch before
-//! that epoch is durable (rule 2: the journal carries out its orders in order, and an acknowledgement follows from the
-//! completion of an order given after the epoch's). Only committed records are applied.
+//! A backup applies only committed records. It accepts records only from the highest epoch that it knows, and
+//! acknowledges nothing before that epoch is durable (rule 2). The journal executes commands in order, so the
+//! completion of any command issued after [`BackupOutput::PersistEpoch`] proves that.
 
 mod base;
 
@@ -23,79 +22,72 @@ use crate::primary::OBSERVER_TIMEOUTS;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct BackupConfig {
     pub me: Identity,
-    /// `durability: Replicated`: what has been received counts, so it is acknowledged at once.
+    /// `durability: Replicated`: receipt counts for a commit, so records are acknowledged when they arrive.
     pub replicated_only: bool,
     pub backup_timeout: Duration,
-    /// The cluster's versions that this build knows.
+    /// The cluster versions that this build supports.
     pub knows: VersionRange,
 }
 
-/// What was found on disk: all of it durable.
+/// The log as it was read from disk. All of it is durable.
 #[derive(Clone, Debug)]
 pub struct RecoveredLog {
     pub known_epoch: Epoch,
-    /// The highest version of the cluster that this store has heard of.
+    /// The highest cluster version that this store has seen.
     pub cluster_version: ClusterVersion,
     pub history: History,
-    /// First index held as a record.
+    /// The first index that the journal holds as a record.
     pub first: Index,
-    /// The log may not be cut below this: a base shows effects up to there.
+    /// The log cannot be truncated below this index, because a snapshot or checkpoint reflects the records up to it.
     pub floor: Index,
     pub applied: Index,
     /// The records after `applied`, to the log's end.
     pub pending: VecDeque<Frame>,
-    /// It is not to be counted on: something in it cannot be read back, or what it led to was not what the primary had.
+    /// Part of the log is unreadable, or the state built from it has diverged from the primary's.
     pub damaged: bool,
 }
 
-/// One connection to a primary, counted by the backup. Completions of an earlier one are void: the log may have been cut since.
+/// Tags journal commands, and changes with each connection, snapshot and election; unrelated to client sessions. A
+/// completion from an earlier session is not acknowledged, because the log may have been truncated since.
 pub type Session = u64;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BackupOutput {
     /// Journal: make the epoch durable.
     PersistEpoch(Epoch),
-    /// Journal: remember the cluster's version before anything that it brought is written.
+    /// Journal: store the cluster version, before any record of that version is written.
     PersistVersion(ClusterVersion),
     /// Journal: record which log this store holds, before any record of it is written.
     PersistLogId(LogId),
-    /// Journal: cut the log after this index.
+    /// Journal: truncate the log after this index.
     Truncate(Index),
     /// Journal: append, and report the session and last index once durable.
     Append(Session, Vec<Frame>),
     /// Journal: report the session and the last index once everything so far is durable.
     Barrier(Session),
-    /// Journal: a new log beside the old one, for the base and what follows it. State: begin from nothing.
+    /// Journal: start a new log beside the old one, for the snapshot and the later records. State: reset to empty.
     BeginBase,
-    /// Journal: the new log is whole; it takes the old one's place. Report the session when that is durable.
+    /// Journal: replace the old log with the complete new one, and report the session once that is durable.
     CompleteBase(Session),
-    /// State: these records are committed.
+    /// State: apply these records. They are committed, or this replica has been elected.
     Apply(Vec<Frame>),
-    /// State: pieces of the base.
+    /// State: apply these pieces of the snapshot.
     ApplyBase(Vec<Frame>),
-    /// To the primary.
+    /// Send this to the primary.
     Acknowledge(Acknowledge),
+    /// Tell the primary that the snapshot is complete, and its floor: the index that this backup must reach to join.
     CaughtUp(Index),
-    /// Ask the primary for a queue's backlog, from where `from` says on.
-    Fetch {
-        epoch: Epoch,
-        sync_id: SyncId,
-        queue: QueueId,
-        from: BacklogCursor,
-    },
+    /// Ask the primary for a queue's backlog, starting at `from`.
+    Fetch { epoch: Epoch, sync_id: SyncId, queue: QueueId, from: BacklogCursor },
     /// Ask the primary for the backlogs of several small queues in one request. Requires cluster version 4.
-    FetchBatch {
-        epoch: Epoch,
-        sync_id: SyncId,
-        queues: Vec<(QueueId, BacklogCursor)>,
-    },
-    /// End the connection; dial again.
+    FetchBatch { epoch: Epoch, sync_id: SyncId, queues: Vec<(QueueId, BacklogCursor)> },
+    /// Close the connection and dial again.
     Close(String),
-    /// The half base is of no use: read the old log again, as at a start.
+    /// Discard the incomplete snapshot and read the old log again, as at startup.
     Recover,
 }
 
-/// Why the backup does not follow. The connection is to be closed.
+/// Why the backup cannot follow this primary. The caller must close the connection.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FollowError {
     #[error("the primary's epoch {theirs} is stale: this replica knows epoch {known}")]
@@ -121,23 +113,23 @@ pub enum FollowError {
     ForeignLog { own: LogId, primary: LogId },
 }
 
+/// The state of the connection to the primary.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Link {
-    /// Not connected since then.
     Down {
         since: Duration,
         reset: bool,
     },
-    /// Hello sent at `asked`; no primary heard since `since`.
+    /// The hello was sent at `asked`. The backup has had no primary since `since`.
     Greeting {
         since: Duration,
         asked: Duration,
     },
-    /// Welcomed; a base must come first.
+    /// The primary has accepted the hello, and a snapshot comes next.
     AwaitingBase {
         primary: Identity,
         last_heard: Duration,
-        /// In the line of those that wait, from 1; 0: not told of any.
+        /// The place in the waiting list, from 1; 0 until the primary reports one.
         place: u64,
     },
     Following {
@@ -146,28 +138,28 @@ enum Link {
     },
 }
 
-/// What is written beside the log in force.
+/// The new log that a full resync writes beside the current one.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Building {
     Nothing,
     Base(Box<CatchUp>),
-    /// Part of a base that nobody will go on with. The next one takes its place.
+    /// An incomplete snapshot that will not be resumed. The next snapshot replaces it.
     Remains,
 }
 
+/// The replication state of a replica that is not the primary.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Backup {
     config: BackupConfig,
     /// Records are acknowledged when they arrive, and again when they are durable.
     acknowledges_receipt: bool,
     is_observer: bool,
-    /// The highest epoch known, durable before anything is acknowledged under it.
+    /// The highest epoch known. It is durable before anything is acknowledged under it (rule 2).
     known_epoch: Epoch,
-    /// The highest version of the cluster that this store has heard of.
     cluster_version: ClusterVersion,
     history: History,
     first: Index,
-    /// What the primary has said is committed.
+    /// Records up to this index may be applied: the primary's commit index, or the snapshot position.
     committed: Index,
     /// Unlike `committed`, this never counts a snapshot position, which may be ahead of the commit.
     known_committed: Index,
@@ -178,17 +170,16 @@ pub struct Backup {
     pending: VecDeque<Frame>,
     durable: Index,
     session: Session,
-    /// Since the log was last cut or replaced: what the journal reports of an earlier one says nothing of this log.
+    /// The session that last truncated or replaced the log. Completions from earlier sessions describe another log.
     log_session: Session,
-    /// The journal has reported under this session, so the epoch that came before it is on disk (rule 2).
+    /// The journal has reported on this connection, so the primary's epoch is on disk (rule 2).
     epoch_is_durable: bool,
     link: Link,
     building: Building,
-    /// The last base that became whole: its primary may not know yet.
+    /// The last completed snapshot. The primary may not know yet that it is complete.
     completed: Option<HalfBase>,
-    /// The log is not to be counted on: only a base, which begins another, makes this store whole.
+    /// The log cannot be trusted. Only a full resync clears this.
     damaged: bool,
-    /// A primary has welcomed this process.
     has_followed: bool,
 }
 
@@ -220,14 +211,14 @@ impl Backup {
         }
     }
 
-    /// Lets the primary confirm from memory without waiting for this replica's disk, at the cost of one more acknowledgement
-    /// per batch.
+    /// Lets the primary confirm from memory without waiting for this replica's disk, at the cost of one more
+    /// acknowledgement per batch.
     pub fn enable_confirms_from_memory(&mut self) {
         self.acknowledges_receipt = true;
     }
 
-    /// Follows as an observer (rule 10): with longer timeouts, and without ever discarding a record. Call it once, before the
-    /// first connection.
+    /// Follows as an observer (rule 10): with longer timeouts, and without ever discarding a record. Call it once,
+    /// before the first connection.
     pub fn make_observer(&mut self) {
         (self.is_observer, self.acknowledges_receipt) = (true, false);
         self.config.backup_timeout *= OBSERVER_TIMEOUTS;
@@ -239,7 +230,7 @@ impl Backup {
         self.known_epoch
     }
 
-    /// The highest version of the cluster that this store has heard of.
+    /// The highest cluster version that this store has seen.
     pub fn cluster_version(&self) -> ClusterVersion {
         self.cluster_version
     }
@@ -265,7 +256,7 @@ impl Backup {
         self.known_committed.min(self.history.last().index)
     }
 
-    /// The last record that no loss of power takes from this log.
+    /// The last record of this log that is on disk.
     pub fn durable(&self) -> Index {
         self.durable
     }
@@ -278,7 +269,7 @@ impl Backup {
         !matches!(self.link, Link::Down { .. })
     }
 
-    /// Of a base that is under way or waited for.
+    /// The progress of the full resync that is running or waiting to start.
     pub fn catch_up(&self, now: Duration) -> Option<CatchUpProgress> {
         match (&self.building, &self.link) {
             (Building::Base(catch_up), _) => Some(catch_up.progress(now)),
@@ -289,12 +280,12 @@ impl Backup {
         }
     }
 
-    /// A primary has been heard since this process began: only then has it lost one.
+    /// Whether any primary has accepted this process. Until then, it cannot have lost one.
     pub fn has_followed(&self) -> bool {
         self.has_followed
     }
 
-    /// The primary that is heard.
+    /// The primary that has accepted the current connection.
     pub fn primary(&self) -> Option<&Identity> {
         match &self.link {
             Link::AwaitingBase { primary, .. } | Link::Following { primary, .. } => Some(primary),
@@ -302,7 +293,7 @@ impl Backup {
         }
     }
 
-    /// Since when no primary is heard, and whether by a reset; `None` while one is.
+    /// Since when the backup has had no primary, and whether the connection was reset; `None` while it has one.
     pub fn lost(&self) -> Option<(Duration, bool)> {
         match self.link {
             Link::Down { since, reset } => Some((since, reset)),
@@ -313,7 +304,7 @@ impl Backup {
 
     // Inputs.
 
-    /// A connection to a primary stands; the answer is the first word on it.
+    /// A connection to a primary is open. Returns the first message to send on it.
     pub fn handle_connected(&mut self, now: Duration) -> Hello {
         self.session += 1;
         self.epoch_is_durable = false;
@@ -337,7 +328,7 @@ impl Backup {
         }
     }
 
-    /// The connection is gone. A base that was under way stays, for a while: its primary may come back and go on with it.
+    /// The connection has ended. An incomplete snapshot is kept for a while, in case its primary returns.
     pub fn handle_disconnected(&mut self, now: Duration, reset: bool, out: &mut Vec<BackupOutput>) {
         self.session += 1;
         let since = match self.link {
@@ -352,8 +343,8 @@ impl Backup {
         }
     }
 
-    /// An epoch became known from the Lease or from a peer: the fence (rule 2). Every comparison of epochs on this side
-    /// happens here. `Ok` if records of `epoch` may be taken; it is being made durable if it is new.
+    /// The fence of rule 2, for the epoch of a welcome or an election. Rejects an epoch below the highest known one,
+    /// and has the journal store a higher one. Later messages on the connection must carry the same epoch.
     fn admit_epoch(&mut self, epoch: Epoch, out: &mut Vec<BackupOutput>) -> Result<(), FollowError> {
         if epoch < self.known_epoch {
             return Err(FollowError::OldEpoch { theirs: epoch, known: self.known_epoch });
@@ -365,7 +356,7 @@ impl Backup {
         Ok(())
     }
 
-    /// Passes any message of the primary to its handler. A refusal needs none, because the primary then ends the stream.
+    /// Passes a message of the primary to its handler. A refusal needs none, because the primary then ends the stream.
     pub fn handle_message(
         &mut self,
         now: Duration,
@@ -396,6 +387,7 @@ impl Backup {
         Ok(())
     }
 
+    /// Accepts the primary unless its epoch is stale (rule 2), and prepares the log as the welcome instructs.
     pub fn handle_welcome(
         &mut self,
         now: Duration,
@@ -408,7 +400,7 @@ impl Backup {
         self.has_followed = true;
         let primary = welcome.primary;
         match welcome.resume {
-            // The primary has seen only the unfinished log. It must check the complete one before that is replaced.
+            // Rule 10: the primary has seen only the incomplete log, and must check the complete one first.
             Resume::Base if self.is_observer && !matches!(self.building, Building::Nothing) => {
                 self.building = Building::Remains;
                 out.push(BackupOutput::Close("the snapshot cannot be resumed".into()));
@@ -422,7 +414,7 @@ impl Backup {
                     self.building = Building::Remains;
                 }
                 self.link = Link::AwaitingBase { primary, last_heard: now, place: 0 };
-                out.push(BackupOutput::Barrier(self.session)); // who waits for its base acknowledges heartbeats
+                out.push(BackupOutput::Barrier(self.session)); // rule 2: heartbeats are acknowledged only after it
             }
             Resume::SameBase(sync_id) => {
                 let named = HalfBase { epoch: self.known_epoch, sync_id };
@@ -431,7 +423,7 @@ impl Backup {
                         out.push(BackupOutput::Barrier(self.session));
                         out.extend(catch_up.resume(now).map(|request| base::fetch(named.epoch, sync_id, request)));
                     }
-                    // It has become whole since the hello.
+                    // The snapshot was completed after the hello was sent.
                     Building::Nothing if self.completed == Some(named) => {
                         out.push(BackupOutput::Barrier(self.session));
                         out.push(BackupOutput::CaughtUp(self.floor));
@@ -469,7 +461,7 @@ impl Backup {
         Ok(())
     }
 
-    /// The primary has raised the cluster's version.
+    /// The primary has raised the cluster version.
     pub fn handle_version(&mut self, version: ClusterVersion, out: &mut Vec<BackupOutput>) -> Result<(), FollowError> {
         if self.primary().is_none() {
             return Err(FollowError::OutOfPlace { what: "cluster version" });
@@ -486,6 +478,7 @@ impl Backup {
         Ok(())
     }
 
+    /// Appends records, and applies those that are now committed. Heartbeats are acknowledged at once.
     pub fn handle_records(
         &mut self,
         now: Duration,
@@ -507,7 +500,7 @@ impl Backup {
             }
             last = frame.position;
         }
-        // All or nothing: the history never names a record that was not given to the journal.
+        // The whole batch is checked first, so that the history never names a record that the journal did not get.
         records.frames.iter().for_each(|frame| self.history.extend(frame.position));
         self.committed = self.committed.max(records.committed);
         self.known_committed = self.known_committed.max(records.committed);
@@ -523,11 +516,11 @@ impl Backup {
             out.push(BackupOutput::Append(self.session, records.frames));
         }
         self.apply(out);
-        self.fetch_next(out); // the base may have waited for these only
+        self.fetch_next(out); // these may be the last records that a snapshot needed
         Ok(())
     }
 
-    /// The journal has made everything up to `index` durable, and what that session ordered before.
+    /// The journal has made the log durable up to `index`, and the session's earlier commands too. Acknowledges that.
     pub fn handle_durable(&mut self, session: Session, index: Index, out: &mut Vec<BackupOutput>) {
         if session >= self.log_session {
             self.durable = self.durable.max(index).min(self.history.last().index);
@@ -537,7 +530,7 @@ impl Backup {
         }
         match self.link {
             Link::Following { .. } => self.epoch_is_durable = true,
-            // Of the log that the base will replace: its own end is of no interest any more.
+            // The index refers to the log that the snapshot will replace, so it is not acknowledged.
             Link::AwaitingBase { .. } => return self.epoch_is_durable = true,
             Link::Down { .. } | Link::Greeting { .. } => return,
         }
@@ -545,21 +538,21 @@ impl Backup {
         out.push(BackupOutput::Acknowledge(Acknowledge { epoch: self.known_epoch, durable, received }));
     }
 
-    /// What this replica has made of the log is not what the primary has: from here on it is no member that could be elected.
+    /// This replica's state has diverged from the primary's. It is not electable until it has done a full resync.
     pub fn handle_inconsistent(&mut self) {
         self.damaged = true;
     }
 
-    /// A checkpoint has come into force: the log begins with `first` now, and cannot be cut below `floor`.
+    /// A checkpoint was installed: the log now starts at `first`, and cannot be truncated below `floor`.
     pub fn handle_log_start(&mut self, first: Index, floor: Index) {
         if !matches!(self.building, Building::Nothing) {
-            return; // it is the old log's, which the one that is being filled will replace
+            return; // the checkpoint belongs to the old log, which the snapshot will replace
         }
         self.first = first;
         self.floor = self.floor.max(floor);
     }
 
-    /// To be called every few milliseconds: a silent primary, a catch-up that stands still.
+    /// Call every few milliseconds. Detects a silent primary and a stalled resync.
     pub fn handle_timeout(&mut self, now: Duration, out: &mut Vec<BackupOutput>) {
         let timeout = self.config.backup_timeout;
         if let Link::Following { last_heard, .. }
@@ -568,18 +561,19 @@ impl Backup {
             && now.saturating_sub(last_heard) >= timeout
         {
             out.push(BackupOutput::Close(format!("no response from the primary for {} ms", timeout.as_millis())));
-            self.handle_disconnected(last_heard, false, out); // lost since it was last heard, not since it was missed
+            self.handle_disconnected(last_heard, false, out); // the loss dates from the last message
             return;
         }
         self.watch_base(now, out);
     }
 
-    /// This process has been elected: it takes no records from now on, its whole log stays, and the epoch is made
-    /// durable before anything is written under it.
+    /// Ends the backup role after an election. The whole log is kept and applied, because the old primary may have
+    /// confirmed any of it. The epoch is stored before anything is written under it (rule 2). A damaged log is
+    /// accepted, because only a forced election chooses one (rule 1).
     ///
     /// # Errors
-    /// If the epoch is over already, the log is not whole (such a store is in no in-sync set), or this build does not know
-    /// the cluster's version. One that is marked as damaged is elected by a person's word alone, who takes what it has.
+    /// If the epoch is stale, a snapshot is incomplete (such a store is in no in-sync set), or this build does not
+    /// support the cluster version.
     pub fn handle_elected(
         &mut self,
         epoch: Epoch,

@@ -1,5 +1,5 @@
-//! Rule 9: checks a follower's log against this one before it is accepted. Detects a log of another cluster, a follower that was
-//! rolled back, and a rollback of the primary's own store.
+//! Rule 9: checks a backup's log against the primary's before the backup is accepted. Detects a log of another cluster,
+//! and a rollback of the backup's or the primary's store.
 
 use understudy_election::Continuity;
 use understudy_record::variant::{Variant, is_broken};
@@ -24,7 +24,7 @@ impl Primary {
         }
     }
 
-    /// Why the follower's log is not a copy of this one, if it is not.
+    /// Why the backup's log is not a copy of this one, if it is not.
     pub(super) fn foreign_log(&self, hello: &Hello) -> Option<String> {
         let own = self.history.log_id()?;
         let theirs = hello.history.foreign_id(own)?;
@@ -34,8 +34,8 @@ impl Primary {
         ))
     }
 
-    /// Why this primary must not continue, if the follower holds committed records beyond `common` that no forced election has
-    /// given up.
+    /// Why this primary must step down, if the backup has committed records beyond `common` that no forced election or
+    /// Lease recovery has given up.
     pub(super) fn own_rollback(&self, hello: &Hello, common: Index) -> Option<String> {
         let committed = hello.history.position_at(hello.history.committed());
         // A log without an ID may be another cluster's, and must not bring this one down.

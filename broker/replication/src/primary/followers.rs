@@ -1,5 +1,4 @@
-//! What followers say, from the first word to the last: who is welcome and from where, what is durable there, how the end of a
-//! stream is taken. What they are sent is in `streams`.
+//! Handles what backups send: hellos, acknowledgements and the end of a stream. `streams` has the other direction.
 
 use std::time::Duration;
 
@@ -10,7 +9,8 @@ use super::{Follower, LogReadError, Primary, PrimaryOutput, StreamId};
 use crate::message::{Acknowledge, Hello, PrimaryMessage, Resume, Welcome};
 
 impl Primary {
-    /// A follower's first word. `live_messages`: what a base would carry, to weigh it against the log.
+    /// Accepts or refuses a backup, and chooses between resuming its log and a full resync. `live_messages`, the number
+    /// of messages that a snapshot would carry, is used to compare the cost of the two.
     pub fn handle_hello(
         &mut self,
         now: Duration,
@@ -34,8 +34,8 @@ impl Primary {
             self.refuse(stream, "the backup has the same name as the primary", out);
             return;
         }
-        // Rule 2: nothing leaves under an epoch that a crash would make this store forget. An epoch that only others knew of
-        // could be given out again, once the Lease is gone.
+        // Rule 2: send nothing until the epoch is on the local disk. An epoch that only other replicas know could be
+        // assigned again after the Lease is deleted.
         if !self.epoch_is_durable {
             self.early.insert(stream, (hello.clone(), live_messages));
             return;
@@ -74,7 +74,7 @@ impl Primary {
             return out.push(PrimaryOutput::GiveWay(why));
         }
         if !possible && counted {
-            // Its store does not hold what a member's must: it leaves the set before it starts anew.
+            // The member needs a full resync. It must not be electable meanwhile, so it leaves the set first (rule 4).
             self.mark_lost(now, member, Duration::ZERO);
             let parted = "the backup's log has diverged from the primary's";
             let damaged = "the primary cannot read its log at the position that the backup needs";
@@ -102,6 +102,7 @@ impl Primary {
         }
     }
 
+    /// Records a backup's progress, which may advance the commit (rule 3). A higher epoch demotes the primary (rule 5).
     pub fn handle_acknowledge(
         &mut self,
         now: Duration,
@@ -117,8 +118,8 @@ impl Primary {
         if let Err(reason) = follower.note_acknowledged(now, ack) {
             return self.close(now, stream, &reason, out);
         }
-        // While its base is not whole the follower writes a log that a restart of the catch-up throws away: what it
-        // acknowledges frees its window, and says nothing of what its store holds (rule 3).
+        // Rule 3: during a full resync, an acknowledgement only frees the send window. It does not count for the
+        // commit, because restarting the resync discards the acknowledged log.
         if follower.floor.is_some() {
             let safe = if self.config.replicated_only { ack.received } else { ack.durable };
             self.commit.handle_durable(ack.epoch, &follower.member, safe);
@@ -131,7 +132,7 @@ impl Primary {
         self.advance(now, out);
     }
 
-    /// The follower's base is whole; it may join once it holds everything up to `floor`.
+    /// The backup's snapshot is complete. It may join the set once it has every record up to `floor`.
     pub fn handle_caught_up(&mut self, now: Duration, stream: StreamId, floor: Index, out: &mut Vec<PrimaryOutput>) {
         if let Some(follower) = self.followers.get_mut(&stream).filter(|follower| !follower.awaits_base) {
             follower.last_heard = now;
@@ -142,7 +143,7 @@ impl Primary {
         self.advance(now, out);
     }
 
-    /// The follower leaves in good order: out of the set without a stall.
+    /// The backup is stopping gracefully. Its removal is proposed at once, so that confirms wait for no timeout.
     pub fn handle_leaving(&mut self, now: Duration, stream: StreamId, out: &mut Vec<PrimaryOutput>) {
         if let Some(follower) = self.followers.remove(&stream) {
             self.mark_lost(now, follower.member, Duration::ZERO);
@@ -161,8 +162,8 @@ impl Primary {
         self.advance(now, out);
     }
 
-    /// Frames from `from` on, as [`PrimaryOutput::ReadLog`] asked; none if the journal does not have them yet. Damage is
-    /// told once all before it has been given.
+    /// Handles the result of [`PrimaryOutput::ReadLog`]: the frames starting at `from`, or none if the journal does not
+    /// have them yet. The caller reports damage only after it has returned all frames before it.
     pub fn handle_log_read(
         &mut self,
         now: Duration,
@@ -171,7 +172,7 @@ impl Primary {
         frames: Result<Vec<Frame>, LogReadError>,
         out: &mut Vec<PrimaryOutput>,
     ) {
-        // Of an earlier role perhaps, whose log was another: that says nothing of this one.
+        // The read may belong to an earlier term as primary, whose log was different.
         let Some(follower) = self.receiver_mut(stream) else { return };
         follower.reading = false;
         match frames {
@@ -186,7 +187,7 @@ impl Primary {
                 }
                 self.close(now, stream, &format!("the log cannot be read: {error}"), out);
             }
-            Ok(frames) if frames.is_empty() || follower.next != from => {} // asked again by the next pump
+            Ok(frames) if frames.is_empty() || follower.next != from => {} // the next `pump` reads again
             Ok(frames) => {
                 self.send_records(now, stream, frames, out);
                 self.pump(now, stream, out);
@@ -194,8 +195,8 @@ impl Primary {
         }
     }
 
-    /// The follower, whose log goes so far, has all that was confirmed and will be elected. One that lacks what it has acknowledged
-    /// is not what a member must be.
+    /// Whether `member`, whose log ends at `log_end`, has every confirmed record and would be elected automatically. A
+    /// member that lacks records which it has acknowledged does not qualify (rule 9).
     fn could_take_over(&self, member: &Member, log_end: Index) -> bool {
         self.config.automatic_promotion && self.commit.is_settled(member) && log_end >= self.commit.durable_on(member)
     }

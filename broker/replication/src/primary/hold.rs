@@ -1,4 +1,4 @@
-//! Why publishers get no confirms, in words for a log line, a metric and a condition.
+//! The reasons why confirms are held, as text for logs, metrics and status conditions.
 
 use std::fmt;
 
@@ -11,14 +11,14 @@ pub enum Hold {
         have: usize,
         need: usize,
     },
-    /// A member has not acknowledged, and is in the set until the Lease says otherwise.
+    /// A member has not acknowledged. Commits wait for it until a Lease update removes it (rule 4).
     WaitingFor {
         member: Member,
         lost: bool,
     },
-    /// It has not yet brought its own log to every member.
+    /// The new primary has not yet replicated its log to every member.
     EpochStart,
-    /// It has not written the Lease itself since it was elected (rule 7).
+    /// No Lease write of the new primary has succeeded yet (rule 7).
     LeaseNotWritten,
     /// A member keeps delaying commits and is still in the set.
     Slow {

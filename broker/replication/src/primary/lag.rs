@@ -9,7 +9,7 @@ use crate::message::Lag;
 /// Records that become confirmable within this time share a sample.
 const RESOLUTION: Duration = Duration::from_millis(10);
 
-/// Beyond this many, the older half of the samples is merged in pairs. Old lags become coarser, and are never understated.
+/// Beyond this many samples, the older half is merged in pairs. Old lags become coarser, but are never understated.
 const MAX_SAMPLES: usize = 2048;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -1,5 +1,5 @@
-//! Who is in the set: members leave it before a confirm goes out without them, newcomers hold everything before they
-//! join (rule 4), and a primary that can do neither closes its clients (rule 6).
+//! Changes the in-sync set (rule 4). A member leaves before anything is confirmed without it, and a backup joins only
+//! with every confirmed record. A primary that cannot remove a lost member closes its clients (rule 6).
 
 use std::time::Duration;
 
@@ -10,18 +10,18 @@ use super::{JOIN_LAG_BYTES, Lost, Primary, PrimaryOutput};
 use crate::commit::{InSyncSet, ProposeError};
 
 impl Primary {
-    /// Rule 4: the set loses its lost members by a swap, before any confirm goes out without them.
+    /// Proposes the set without the lost members whose grace period has ended (rule 4), and tracks isolation (rule 6).
     pub(super) fn shrink(&mut self, now: Duration, out: &mut Vec<PrimaryOutput>) {
         let overdue = self.lost.iter().filter(|(_, lost)| now.saturating_sub(lost.since) >= lost.grace);
         let overdue: InSyncSet = overdue.map(|(member, _)| member.clone()).collect();
         let leavers: InSyncSet = self.commit.in_force().intersection(&overdue).cloned().collect();
-        // Before this epoch is on the own disk nobody is answered (rule 2), and while this disk hangs a confirm would rest on the others
-        // alone: who has come is not lost, and who is to take over has to be in the set.
+        // Rule 4: no member is removed while this primary may need a successor from the set: during a switchover, while
+        // its disk hangs, or before its epoch is on disk. In the last case it has not answered any backup yet (rule 2).
         let all_stay = self.leaving || !self.epoch_is_durable || self.own_journal_hangs(now);
         let is_overdue = self.commit.counted().any(|member| overdue.contains(member));
         match is_overdue && !(all_stay && self.lease_answers) {
             true => _ = self.isolated_since.get_or_insert(now),
-            // Every member of every set that may be in force acknowledges, or the Lease is still this primary's: nobody else was elected.
+            // Not isolated: no member is overdue, or members are kept on purpose while the Lease is reachable.
             false => self.isolated_since = None,
         }
         if is_broken(Variant::ShrinkWithoutLease) && self.isolated_since.is_some() {
@@ -39,13 +39,14 @@ impl Primary {
         }
     }
 
-    /// It makes no progress, though it has what to write.
+    /// Whether the local journal has records to write and has made no progress for one backup timeout.
     pub(super) fn own_journal_hangs(&self, now: Duration) -> bool {
         let is_behind = self.own_durable < self.last().index;
         is_behind && now.saturating_sub(self.own_progress) >= self.config.backup_timeout
     }
 
-    /// Rule 6: a member is lost and the Lease cannot be changed. Another primary may have been elected with that member.
+    /// Rule 6: closes the clients when a lost member could not be removed for one lease duration, because that member
+    /// may have been elected. Serves them again when the member returns or is removed.
     fn judge_isolation(&mut self, now: Duration, out: &mut Vec<PrimaryOutput>) {
         let isolated = self.isolated_since.is_some_and(|since| now.saturating_sub(since) >= self.config.lease_duration);
         if isolated && self.serving {
@@ -60,11 +61,11 @@ impl Primary {
         }
     }
 
-    /// Rule 4's other half: a newcomer is awaited first, then proposed.
+    /// Adds a backup in two steps (rule 4): commits start to wait for it, and it is proposed once it has caught up.
     pub(super) fn admit(&mut self, now: Duration, out: &mut Vec<PrimaryOutput>) {
         // A stopping primary that is the only member needs a newcomer as its successor.
         if self.leaving && self.commit.in_force().len() > 1 || !self.lease_answers {
-            return self.commit.forget_newcomer(); // no swap has named it, and the next would not come into force soon
+            return self.commit.forget_newcomer(); // safe, because no Lease update has named it
         }
         if let Some(newcomer) = self.commit.awaited().cloned() {
             let stream = self.followers.iter().find(|(_, follower)| follower.member == newcomer);
@@ -84,13 +85,13 @@ impl Primary {
         let end = self.recent.next();
         let ready = self.followers.values().find(|follower| {
             let durable = self.commit.durable_on(&follower.member);
-            // One whose journal has not answered since it came hangs perhaps, whatever it acknowledged on an earlier stream: the
-            // confirms that its leaving has set free would wait for it again.
+            // Rule 4: the backup must have acknowledged on this stream. Otherwise its disk may still hang, and it would
+            // block the confirms that its removal has just released.
             let current =
                 follower.has_acknowledged && follower.next == end && follower.in_flight_bytes <= JOIN_LAG_BYTES;
             let whole = follower.floor.is_some_and(|floor| durable >= floor) && durable >= self.commit.epoch_start()
                 || is_broken(Variant::AdmitTooEarly);
-            // A name stands once in a set: its earlier store has to leave before this one joins.
+            // A set lists a name only once, so the replica's previous store must leave before this one joins.
             let is_new = !self.commit.counted().any(|member| member.name == follower.member.name);
             current && whole && is_new && !self.is_too_slow_to_join(&follower.identity)
         });
@@ -101,8 +102,8 @@ impl Primary {
         }
     }
 
-    /// A follower that comes again has lost its earlier stream; one that comes with another store, or another process
-    /// where the process counts, has lost its place in the set for good.
+    /// Closes the earlier streams of a reconnecting replica. If it returns with another store, or with another process
+    /// where the set lists processes, its old member is lost without a grace period (rules 3 and 8).
     pub(super) fn drop_streams_of(&mut self, now: Duration, identity: &Identity, out: &mut Vec<PrimaryOutput>) {
         let earlier = self.followers.iter().filter(|(_, follower)| follower.identity.name == identity.name);
         for stream in earlier.map(|(stream, _)| *stream).collect::<Vec<_>>() {
@@ -114,7 +115,7 @@ impl Primary {
         }
     }
 
-    /// Only of members: of others it makes no difference. The shorter grace counts.
+    /// Starts a member's grace period, or shortens one that is running. Does nothing for a backup outside the set.
     pub(super) fn mark_lost(&mut self, now: Duration, member: Member, grace: Duration) {
         if self.commit.counted().any(|counted| *counted == member) {
             let lost = self.lost.entry(member).or_insert(Lost { since: now, grace });
@@ -122,8 +123,8 @@ impl Primary {
         }
     }
 
-    /// Nobody could leave the set before this moment: whoever is lost has as long to come as after a reset, if not longer. Without the
-    /// Lease's store nobody leaves now either, and how long they have been away counts (rule 6).
+    /// Called when members can be removed again. Gives each lost member at least the grace period of a reset, from now.
+    /// Does nothing while the Lease store is unavailable, because the whole absence then counts as isolation (rule 6).
     pub(super) fn prolong_grace(&mut self, now: Duration) {
         if !self.lease_answers {
             return;
@@ -134,7 +135,7 @@ impl Primary {
         }
     }
 
-    /// A reset is an ended process or a moment's break: long enough to tell them apart, no longer.
+    /// The grace period after a connection reset: just long enough to tell a brief interruption from an ended process.
     pub(super) fn reset_grace(&self) -> Duration {
         self.config.backup_timeout / 4
     }

@@ -1,7 +1,7 @@
-//! The primary's side: followers and what each is sent, who is in the set, how far clients may be told.
+//! The primary's side of replication: what each backup is sent, which backups are in sync, and what may be confirmed.
 //!
-//! It does not talk to the Lease: it proposes a set and is told the outcome. It does not know the state behind the
-//! records: where a follower needs a base, the caller makes one.
+//! It does not access the Lease: it proposes a set and is told the outcome. It does not know the broker's state either,
+//! so the caller builds the snapshots.
 
 mod continuity;
 mod followers;
@@ -34,20 +34,20 @@ pub use streams::LogReadError;
 pub use syncs::FollowerCatchUp;
 pub(crate) use syncs::KEPT_TIMEOUTS;
 
-/// One message of records, in bytes: large enough that its overhead is nothing, small enough to leave at once.
+/// The size of one `Records` message: large enough that its overhead is negligible, small enough to be sent at once.
 const BATCH_BYTES: usize = 512 << 10;
 
-/// What a follower may have in flight, in bytes, before it has made it durable. Bounds the memory of both ends; what
-/// comes after waits in the journal.
+/// The send window: how much a backup may have been sent and not yet made durable. It bounds the memory of both sides.
+/// Further records wait in the journal.
 const WINDOW_BYTES: usize = 16 << 20;
 
-/// A newcomer further behind than this, in bytes, is not awaited yet: commits would wait for it too long.
+/// A backup that is further behind than this does not start to join, because commits would wait too long for it.
 const JOIN_LAG_BYTES: usize = 1 << 20;
 
-/// A member that has made nothing durable for so long, though it has what to, holds confirms up. Less is a disk's everyday flush.
+/// A member without progress for this long is reported as holding confirms. A shorter pause is an ordinary flush.
 const SLOW_AFTER: Duration = Duration::from_secs(1);
 
-/// One connection of a follower, numbered by the caller, never reused.
+/// Identifies one connection of a backup or an observer. The caller assigns the numbers and never reuses one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StreamId(pub u64);
 
@@ -55,56 +55,56 @@ pub struct StreamId(pub u64);
 pub struct PrimaryConfig {
     pub me: Identity,
     pub min_in_sync: usize,
-    /// `durability: Replicated`: a member is a process, and what it has received counts.
+    /// `durability: Replicated`: the set lists processes, and receipt counts for a commit.
     pub replicated_only: bool,
-    /// Silence after which a member is taken out of the set.
+    /// A member that is silent for this long is removed from the set.
     pub backup_timeout: Duration,
-    /// A member that makes nothing durable for so long, though it has been sent something, is taken out of the set.
+    /// A member that has records to write and makes none durable for this long is removed from the set.
     pub stall_timeout: Duration,
     /// How long an isolated primary keeps its clients (rule 6).
     pub lease_duration: Duration,
-    /// Who can take over does so by itself when this primary ends. Where a person has to say so, it serves as long as it can.
+    /// Elections need no administrator. Without this, a primary that cannot read its log serves as long as it can.
     pub automatic_promotion: bool,
-    /// A resume of more records than this, and of more than twice the live messages, is dearer than a base.
+    /// A backup outside the set gets a snapshot if it lacks more records than this and than twice the live messages.
     pub resume_records: u64,
-    /// The cluster's versions that this build knows.
+    /// The cluster versions that this build supports.
     pub knows: VersionRange,
-    /// The cluster's, by the Lease that elected it, or by its own store if that has heard of a higher one.
+    /// The cluster version: that of the electing Lease, or the highest that the local store has seen if that is higher.
     pub version: ClusterVersion,
-    /// Followers that fill a base at the same time, at most; one that goes on after a break does not wait. At least 1.
+    /// The limit on concurrent full resyncs of backups, at least 1. A resumed resync does not wait for a slot.
     pub max_catch_ups: usize,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PrimaryOutput {
     Send(StreamId, PrimaryMessage),
-    /// End the stream; the follower may come again.
+    /// End the stream. The backup may reconnect.
     Close(StreamId, String),
-    /// Read the journal from this index for the follower; [`Primary::handle_log_read`] takes the answer.
+    /// Read the journal from this index for the stream, and pass the result to [`Primary::handle_log_read`].
     ReadLog(StreamId, Index),
-    /// Take the topology as it is at this very moment and answer with [`Primary::send_base`], or first with [`Primary::begin_base`].
+    /// Pass the current topology to [`Primary::send_base`]. To read it in slices, call [`Primary::begin_base`] first.
     TakeBase(StreamId, SyncId),
-    /// Nothing more of this catch-up's backlog will be fetched: what was kept for it may go.
+    /// No more backlog will be fetched for this resync. Release what was kept for it.
     EndSync(SyncId),
-    /// Write this set to the Lease; [`Primary::handle_outcome`] takes the outcome, once it is known.
+    /// Write this set to the Lease, and pass the outcome to [`Primary::handle_outcome`] once it is known.
     ProposeSet(InSyncSet),
-    /// A new set is in force: record it in the log (rule 7).
+    /// The Lease now holds this set. Append it to the log, so that it survives a deletion of the Lease (rule 7).
     SetInForce(InSyncSet),
-    /// Committed up to the first; publishers may be told up to the second.
+    /// Publishes up to `confirmable` may be confirmed. It equals `committed`, but stops while below `minInSync`.
     Committed {
         committed: Index,
         confirmable: Index,
     },
     /// Transient messages may be confirmed up to this index. Only after [`Primary::enable_confirms_from_memory`].
     Received(Index),
-    /// Another primary of a higher epoch exists (rule 5).
+    /// A backup knows a higher epoch, so this primary must step down (rule 5).
     Demote {
         epoch: Epoch,
     },
-    /// A follower has a better log: it holds committed records that this primary lacks or cannot read. This process must end,
-    /// with its store marked as damaged.
+    /// A backup has committed records that this primary lacks (rule 9), or a member needs records that it cannot read.
+    /// The process must mark its store as damaged and exit.
     GiveWay(String),
-    /// A new primary may exist by now: no client may go on here (rule 6).
+    /// Close all clients and accept none until `ServeClients`, because another primary may exist (rule 6).
     CloseClients(String),
     ServeClients,
 }
@@ -113,14 +113,15 @@ pub enum PrimaryOutput {
 pub struct FollowerStatus {
     pub identity: Identity,
     pub durable: Index,
-    /// Whatever becomes of a change of the set that is on its way.
+    /// It is in the set, whatever the outcome of a proposed change.
     pub in_sync: bool,
-    /// Its log is not whole yet.
+    /// Its snapshot is not complete yet.
     pub catching_up: bool,
-    /// From a sync point.
+    /// The progress of its full resync, if it has one.
     pub catch_up: Option<FollowerCatchUp>,
 }
 
+/// The stream of one connected backup or observer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Follower {
     identity: Identity,
@@ -128,23 +129,23 @@ struct Follower {
     knows: VersionRange,
     /// The next record to send.
     next: Index,
-    /// A read of the journal is under way.
+    /// A journal read is in progress.
     reading: bool,
-    /// Its base has not been sent: no record goes to it before.
+    /// Its snapshot has not been sent yet. No record is sent before it.
     awaits_base: bool,
-    /// The log's end when it came: up to there it lacks what has accumulated, from there on it follows live traffic.
+    /// The log's end when it connected, or its snapshot position. Records up to here are catch-up traffic.
     backlog_to: Index,
-    /// How far it must have come to join; unknown while its base is not whole.
+    /// The index that it must reach to join the set; `None` while its snapshot is incomplete.
     floor: Option<Index>,
     last_heard: Duration,
-    /// When it last made something durable, or had nothing to.
+    /// When it last made a record durable, or had none to write.
     last_progress: Duration,
     last_sent: Duration,
-    /// On this stream: its journal has answered since it came.
+    /// It has acknowledged on this stream, which shows that its journal responds.
     has_acknowledged: bool,
     /// The last record that it has acknowledged as received on this stream, with a complete log.
     received: Index,
-    /// Sent and not yet durable there: last index and bytes of each message.
+    /// The last index and the size of each message that was sent and is not yet durable on the backup.
     in_flight: VecDeque<(Index, usize)>,
     in_flight_bytes: usize,
 }
@@ -185,7 +186,7 @@ impl Follower {
         Ok(())
     }
 
-    /// How long it has made nothing durable, though it has been sent something.
+    /// How long it has had records to write without making any durable.
     fn still_for(&self, now: Duration) -> Duration {
         if self.in_flight.is_empty() { Duration::ZERO } else { now.saturating_sub(self.last_progress) }
     }
@@ -194,10 +195,11 @@ impl Follower {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Lost {
     since: Duration,
-    /// What it is given to come back.
+    /// How long the member has to reconnect before its removal is proposed.
     grace: Duration,
 }
 
+/// The replication state of the primary, for one epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Primary {
     config: PrimaryConfig,
@@ -210,42 +212,41 @@ pub struct Primary {
     history: History,
     /// From the Lease that elected this primary. Without it, followers are not checked against earlier epochs.
     continuity: Option<Continuity>,
-    /// First index the own journal holds as records.
     log_first: Index,
-    /// The last record found that the own journal holds and does not give back: who lacks it needs a base.
+    /// The last record that the local journal has failed to read back. A backup that lacks it needs a snapshot.
     unreadable: Index,
     own_durable: Index,
-    /// When the own journal last made something durable, or had nothing to.
+    /// When the local journal last made a record durable, or had none to write.
     own_progress: Duration,
     recent: Recent,
     uncommitted_bytes: usize,
-    /// Appended, and not on the own disk yet.
+    /// The size of the records that are appended and not yet on the local disk.
     undurable_bytes: usize,
     followers: BTreeMap<StreamId, Follower>,
     /// Kept apart from `followers`, so that no rule about backups can count an observer.
     observers: observers::Observers,
-    /// The own journal has reported under this epoch, so that it will be known here after any crash (rule 2).
+    /// The local journal has reported in this epoch, so the epoch survives a crash (rule 2).
     epoch_is_durable: bool,
-    /// Who came before that.
+    /// Hellos that arrived before the epoch was durable, each with its `live_messages`.
     early: BTreeMap<StreamId, (Hello, u64)>,
     /// Members without a live stream.
     lost: BTreeMap<Member, Lost>,
     syncs: syncs::Syncs,
     paces: pace::Paces,
     awaiting_since: Duration,
-    /// A member should have left the set since then, and the Lease has not been changed.
+    /// Since when a member has been overdue for removal without a successful Lease update (rule 6).
     isolated_since: Option<Duration>,
     serving: bool,
-    /// On its way out: the set stays as it is, or nobody would be left to elect.
+    /// A switchover or shutdown is in progress. The set does not shrink, because the successor must come from it.
     leaving: bool,
-    /// A change of the set can be expected to come into force soon.
+    /// The Lease store responds, so a change of the set can be expected to succeed soon.
     lease_answers: bool,
-    /// The cluster's.
     version: ClusterVersion,
 }
 
 impl Primary {
-    /// `log` ends before this epoch's first record, which is the next one appended. `in_force`: the set that elected it.
+    /// The caller must append the epoch's first record next. `in_force` is the set in the Lease that elected this
+    /// primary. Its other members start as lost, and have one backup timeout to connect.
     pub fn new(now: Duration, config: PrimaryConfig, epoch: Epoch, log: OwnLog, in_force: InSyncSet) -> Self {
         let OwnLog { history, first: log_first, durable: own_durable } = log;
         let member = config.me.member(config.replicated_only);
@@ -303,7 +304,7 @@ impl Primary {
         self.commit.in_force()
     }
 
-    /// What is confirmable stays so; for what is not yet, the new number counts.
+    /// Changes `minInSync`. Records that are already confirmable remain so.
     pub fn set_min_in_sync(&mut self, now: Duration, min_in_sync: usize, out: &mut Vec<PrimaryOutput>) {
         self.config.min_in_sync = min_in_sync;
         self.advance(now, out);
@@ -313,13 +314,13 @@ impl Primary {
         self.in_force().len() < self.config.min_in_sync
     }
 
-    /// First index the own journal holds as records.
+    /// The first index that the local journal holds as a record.
     pub fn log_first(&self) -> Index {
         self.log_first
     }
 
-    /// The first record that a follower that is here may still ask the log for; `absent`: or one that is away for a moment, or an
-    /// observer.
+    /// The first record that a connected backup may still need from the journal. With `absent`, this also covers
+    /// observers, interrupted resyncs, and what any backup of this epoch has not acknowledged.
     pub fn retain_from(&self, absent: bool) -> Index {
         let streams = self.followers.values().filter(|follower| !follower.awaits_base).map(|follower| follower.next);
         let replaced = |member: &Member| {
@@ -332,7 +333,7 @@ impl Primary {
         streams.chain(known.map(|(_, durable)| durable.next())).chain(catch_ups).min().unwrap_or(Index(u64::MAX))
     }
 
-    /// A checkpoint has come into force: the own journal begins with `first` now.
+    /// A checkpoint was installed: the local journal now starts at `first`.
     pub fn handle_log_start(&mut self, first: Index) {
         self.log_first = first;
     }
@@ -345,18 +346,18 @@ impl Primary {
         &self.history
     }
 
-    /// Every member of every set that may be in force is connected (rule 7).
+    /// Whether every member that commits wait for is connected (rule 7).
     pub fn hears_all(&self) -> bool {
         !self.commit.counted().any(|member| self.lost.contains_key(member))
     }
 
-    /// What every member of every set that may be in force has made durable. The proof of rule 7: a member that has
-    /// acknowledged a record was this primary's when it did.
+    /// The highest index that is durable on every member that commits wait for. It serves as proof for rule 7: each
+    /// member still followed this primary after that record was appended.
     pub fn held_by_all(&self) -> Index {
         self.commit.held_by_all()
     }
 
-    /// Bytes of records that are not committed, or not on the own disk: what publishers are slowed down by.
+    /// The size of the uncommitted or the locally unsynced records, whichever is larger. Used to pause publishers.
     pub fn unsettled_bytes(&self) -> usize {
         self.uncommitted_bytes.max(self.undurable_bytes)
     }
@@ -379,7 +380,7 @@ impl Primary {
         if self.commit.committed() < self.commit.epoch_start() {
             return Some(Hold::EpochStart);
         }
-        // Under load there are always records on their way to some disk.
+        // Under load some records are always uncommitted, so only a member without progress is reported.
         let slowest = self.commit.counted().min_by_key(|member| self.commit.durable_on(member))?;
         let still_for = match self.followers.values().find(|follower| follower.member == *slowest) {
             Some(follower) => follower.still_for(now),
@@ -391,8 +392,8 @@ impl Primary {
         })
     }
 
-    /// What the follower is about to read from the log is what it lacked when it came, and nobody's confirm waits for it: the
-    /// bandwidth of catch-ups is what it may take.
+    /// Whether the catch-up bandwidth limit applies to the stream's next journal read: the backup lacked those records
+    /// when it connected, and no commit waits for it.
     pub fn reads_backlog(&self, stream: StreamId) -> bool {
         self.followers.get(&stream).is_some_and(|follower| {
             follower.next <= follower.backlog_to && !self.commit.counted().any(|member| *member == follower.member)
@@ -409,7 +410,7 @@ impl Primary {
         })
     }
 
-    /// The follower's journal has answered on its present stream, and does not stand still.
+    /// Whether the backup has acknowledged on its current stream, and its journal makes progress.
     pub fn writes(&self, now: Duration, follower: &Identity) -> bool {
         let timeout = self.config.backup_timeout;
         let mut streams = self.followers.values().filter(|other| other.identity == *follower);
@@ -418,8 +419,8 @@ impl Primary {
 
     // Inputs.
 
-    /// Frames this primary has just made, in order, the epoch's first record before all others. They go to the
-    /// followers at once, beside the own journal.
+    /// Takes newly appended records in order, starting with the epoch's first. They are sent to the backups at once, in
+    /// parallel with the local write.
     pub fn handle_appended(&mut self, now: Duration, frames: &[Frame], out: &mut Vec<PrimaryOutput>) {
         if self.own_durable == self.last().index {
             self.own_progress = now;
@@ -440,7 +441,7 @@ impl Primary {
         self.advance(now, out);
     }
 
-    /// The own journal has made everything up to `index` durable.
+    /// The local journal has made everything up to `index` durable.
     pub fn handle_durable(&mut self, now: Duration, epoch: Epoch, index: Index, out: &mut Vec<PrimaryOutput>) {
         if epoch != self.epoch {
             return;
@@ -461,13 +462,13 @@ impl Primary {
         self.advance(now, out);
     }
 
-    /// A write of this primary's own to the Lease has taken effect (rule 7): from here on it may commit.
+    /// One of this primary's own Lease writes has succeeded, so it may commit from now on (rule 7).
     pub fn handle_lease_held(&mut self, now: Duration, out: &mut Vec<PrimaryOutput>) {
         self.commit.handle_lease_held();
         self.advance(now, out);
     }
 
-    /// The outcome of the last proposed set has become known (rule 3).
+    /// Handles the outcome of the proposed set. Commits stop waiting for a removed member only now (rules 3 and 4).
     pub fn handle_outcome(&mut self, now: Duration, outcome: SwapOutcome, out: &mut Vec<PrimaryOutput>) {
         if !self.commit.handle_outcome(outcome) {
             return;
@@ -488,23 +489,23 @@ impl Primary {
         self.handle_timeout(now, out);
     }
 
-    /// This process is on its way out: from here on the set does not shrink.
+    /// A switchover or shutdown has begun. From now on the set does not shrink.
     pub fn handle_own_leaving(&mut self) {
         self.leaving = true;
     }
 
-    /// The hand-over came to nothing, and this process stays.
+    /// The switchover was cancelled, and this process remains the primary.
     pub fn handle_staying(&mut self) {
         self.leaving = false;
     }
 
-    /// Whether the Lease's store answers ([`LeaseKeeper::answers`](crate::LeaseKeeper::answers)). While it does not, nobody joins:
-    /// a swap whose outcome is unknown makes commits wait for the newcomer until it is known (rule 3).
+    /// Sets whether the Lease store responds ([`LeaseKeeper::answers`](crate::LeaseKeeper::answers)). While it does
+    /// not, no backup joins (rule 4): the outcome would stay unknown, and losing that backup would then block commits.
     pub fn handle_lease_contact(&mut self, answers: bool) {
         self.lease_answers = answers;
     }
 
-    /// To be called every few milliseconds: heartbeats, silence, members that should leave the set.
+    /// Call every few milliseconds. Enforces timeouts, sends heartbeats and proposes the removal of lost members.
     pub fn handle_timeout(&mut self, now: Duration, out: &mut Vec<PrimaryOutput>) {
         self.close_silent(now, out);
         self.watch_observers(now, out);
@@ -515,8 +516,8 @@ impl Primary {
         self.advance(now, out);
     }
 
-    /// Whatever may have become possible: the commit moves, a newcomer joins. In this order: what the set has made durable waits
-    /// for nobody who is not in it.
+    /// Advances the commit, then lets a backup join. In this order, records that the set already has do not wait for
+    /// the joining backup.
     fn advance(&mut self, now: Duration, out: &mut Vec<PrimaryOutput>) {
         let before = self.commit.committed();
         if let Some(committed) = self.commit.poll_committed() {
@@ -525,7 +526,7 @@ impl Primary {
             self.uncommitted_bytes = self.uncommitted_bytes.saturating_sub(settled);
             self.observers.note_committed(settled);
         }
-        // What is not committed stays: it is counted back by its length, and a follower lacks it.
+        // Uncommitted records stay in memory: a backup may lack them, and their sizes are needed above.
         self.recent.trim(self.own_durable.min(self.commit.committed()));
         let committed = self.commit.committed();
         let mut confirmable = if self.is_below_min_in_sync() { self.confirmable } else { committed };

@@ -1,7 +1,7 @@
 //! Observers: remote standbys, and backup files that are being written (rule 10).
 //!
-//! An observer receives the log like a backup, but only confirmable records. Nothing that it says affects the commit, the in-sync
-//! set, the cluster version or the primary's role. It is identified by its store, because its name may be that of a replica.
+//! An observer receives the log like a backup, but only confirmable records. It never affects the commit, the in-sync
+//! set, the cluster version or the primary's role. Its store identifies it, because a replica may have the same name.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use super::syncs::Receiver;
 use super::{Follower, Primary, PrimaryOutput, StreamId};
 use crate::message::{Acknowledge, Base, Hello, Lag, PrimaryMessage, Resume, Welcome};
 
-/// An observer's timeouts are this many times those of a backup, on both sides. Its network is slower, and nothing waits for it.
+/// An observer's timeouts are this many times a backup's, on both sides: it is more distant, and nothing waits for it.
 pub const OBSERVER_TIMEOUTS: u32 = 5;
 
 /// An observer that answers but writes nothing is disconnected after this many of its timeouts.
@@ -25,7 +25,7 @@ const MAX_OBSERVERS: usize = 8;
 /// How long a disconnected observer is reported, and the log is kept for it.
 const REMEMBERED_FOR: Duration = Duration::from_secs(3600);
 
-/// Rule 6. An observer that stayed would report no lag while that primary confirms messages.
+/// Rule 6. An observer that stayed would report no lag while another primary confirms messages.
 const ISOLATED: &str = "the primary is isolated, and another one may have been elected";
 
 const STARTING: &str =

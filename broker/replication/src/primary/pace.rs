@@ -1,9 +1,9 @@
-//! Slow backups: those that answer in time to stay connected, but keep commits waiting again and again.
+//! Detects slow backups: those that respond in time to stay connected, but repeatedly delay commits.
 //!
-//! A backup *waits* while it makes no progress although the primary and the fastest other backup in the set are ahead. Measured this
-//! way, a slow primary disk, a fault that all backups share and a steady lag under full load count against nobody.
-//! Long waits add to the backup's *delay*, and all
-//! other time reduces it. All limits are fractions of the stall timeout; `docs/failover.md` has them in seconds.
+//! A backup *waits* while it makes no progress although the primary and the fastest other member are ahead. A slow
+//! primary disk, a fault that all backups share and a steady lag under full load therefore count against no backup.
+//! Long waits add to the backup's *delay*, and all other time reduces it. The backup is slow once its delay reaches the
+//! stall timeout. All limits are fractions of that timeout; `docs/failover.md` has them in seconds.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::commit::InSyncSet;
 const LONG_WAIT_DIVISOR: u32 = 20;
 /// One wait adds at most this much of the stall timeout, so it takes three to make a backup slow.
 const LONGEST_WAIT_PERCENT: u32 = 40;
-/// A backup stays slow for this many stall timeouts after its delay was last at the limit, so that it does not rejoin at once.
+/// A backup stays slow for this many stall timeouts after its delay was last at the limit, so it cannot rejoin at once.
 const SLOW_FOR_STALL_TIMEOUTS: u32 = 3;
 /// At most this much time counts between two checks. A longer gap means that the primary itself did not run.
 const LONGEST_STEP: Duration = Duration::from_millis(100);
@@ -72,7 +72,7 @@ impl Primary {
         self.paces.backups.iter().filter(|(_, pace)| pace.slow_until.is_some()).map(|(backup, _)| backup)
     }
 
-    /// Call every few milliseconds. Measures the backups, and proposes the set without a slow one if `minInSync` allows.
+    /// Call every few milliseconds. Measures the backups, and proposes to remove a slow one if `minInSync` allows.
     pub fn check_pace(&mut self, now: Duration, out: &mut Vec<PrimaryOutput>) {
         let elapsed = now.saturating_sub(std::mem::replace(&mut self.paces.checked, now)).min(LONGEST_STEP);
         let mut backups = std::mem::take(&mut self.paces.backups);
@@ -87,7 +87,7 @@ impl Primary {
             }
             let member = backup.member(self.config.replicated_only);
             let is_connected = self.followers.values().any(|follower| follower.identity == *backup);
-            // A newcomer is behind by nature. A backup that was removed must show that it keeps pace.
+            // A joining backup is expected to be behind. One that was removed as slow must show that it keeps pace.
             let is_measured = is_connected && (self.in_force().contains(&member) || pace.slow_until.is_some());
             let expected = is_measured.then(|| self.held_without(&member));
             pace.step(now, elapsed, self.commit.durable_on(&member), expected, self.config.stall_timeout);

@@ -1,9 +1,9 @@
-//! Confirms from memory: how far every member of the in-sync set has received the log, whether or not it is on disk there.
+//! Confirms from memory: how far every member of the in-sync set has received the log, whether or not it is on disk.
 //!
-//! This position only releases the confirms of transient messages. The commit, elections and the checks of rule 9 do not use it,
-//! so a member that restarts and lacks such records is still a valid member.
+//! This position only releases the confirms of transient messages. The commit, elections and the checks of rule 9 do
+//! not use it, so a member that restarts and lacks such records is still a valid member.
 //!
-//! A receipt belongs to the stream that carried it, because the next stream may come from a process that has lost its memory.
+//! A receipt counts only while its stream is open, because the next stream may come from a restarted process (rule 3).
 //! Every acknowledgement carries a receipt, so a backup that acknowledges only after its sync is merely slower.
 
 use understudy_record::variant::{Variant, is_broken};
@@ -17,8 +17,8 @@ impl Primary {
         self.received.get_or_insert_default();
     }
 
-    /// Whether a member may lack a message that this primary or an earlier one has confirmed from memory. That happens only after
-    /// the member has restarted, or has not acknowledged on its current stream.
+    /// Whether a member may lack a message that this primary or an earlier one has confirmed from memory. That happens
+    /// only after the member has restarted, or has not acknowledged on its current stream.
     pub fn may_lack_confirmed(&self, member: &Identity) -> bool {
         let member = member.member(self.config.replicated_only);
         let inherited = self.commit.epoch_start().previous();
@@ -32,8 +32,8 @@ impl Primary {
 
     pub(super) fn advance_received(&mut self, out: &mut Vec<PrimaryOutput>) {
         let Some(before) = self.received else { return };
-        // The first commit shows that every member has stored this epoch (rule 2), and that this primary has written the Lease
-        // (rule 7).
+        // The first commit shows that every member has stored this epoch (rule 2), and that this primary has written
+        // the Lease (rule 7).
         if self.commit.committed() < self.commit.epoch_start() || self.is_below_min_in_sync() {
             return;
         }

@@ -1,4 +1,4 @@
-//! What each follower is sent, and when a stream ends: records from memory or by way of the journal, heartbeats, refusals.
+//! Sends records, heartbeats and refusals to backups and observers, and closes their streams.
 
 use std::time::Duration;
 
@@ -8,13 +8,13 @@ use understudy_record::{Frame, Index};
 use super::{BATCH_BYTES, Follower, Primary, PrimaryOutput, StreamId, WINDOW_BYTES};
 use crate::message::{PrimaryMessage, Records, Refusal};
 
-/// Why the own journal gave nothing for a follower.
+/// Why the local journal could not be read for a backup.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LogReadError {
-    /// It is damaged there, and will not be better the next time.
+    /// The log is damaged at this position. A retry would fail too.
     #[error("{0}")]
     Damaged(String),
-    /// It has changed meanwhile, or the system lacked something: the next time it may.
+    /// The log changed during the read, or the system lacked a resource. A retry may succeed.
     #[error("{0}")]
     Passing(String),
 }
@@ -29,7 +29,7 @@ impl Primary {
         self.followers.get_mut(&stream).or_else(|| self.observers.stream_mut(stream))
     }
 
-    /// The first record that may not be sent on the stream yet.
+    /// The first record that may not be sent on the stream yet. An observer gets only confirmable records (rule 10).
     fn send_limit(&self, stream: StreamId) -> Index {
         match self.observers.stream(stream) {
             Some(_) if !is_broken(Variant::ObserveUnconfirmable) => self.confirmable.next(),
@@ -37,7 +37,7 @@ impl Primary {
         }
     }
 
-    /// The own journal has this record, and all after it, for who lacks them.
+    /// Whether the local journal can supply the records from `next` on.
     pub(super) fn gives_back(&self, next: Index) -> bool {
         next >= self.log_first && next > self.unreadable
     }
@@ -79,7 +79,7 @@ impl Primary {
         }
     }
 
-    /// Sends what the follower lacks and its window takes: from memory, or by way of the journal.
+    /// Sends the records that the stream lacks, as far as its window allows: from memory, or else from the journal.
     pub(super) fn pump(&mut self, now: Duration, stream: StreamId, out: &mut Vec<PrimaryOutput>) {
         let end = self.send_limit(stream);
         loop {
@@ -107,7 +107,7 @@ impl Primary {
         frames: Vec<Frame>,
         out: &mut Vec<PrimaryOutput>,
     ) {
-        // The one place where frames leave for a follower, from memory or from the log.
+        // All records leave through this function, so unreplicated content is removed only here.
         let end = self.send_limit(stream);
         let frames = frames.into_iter().take_while(|frame| frame.position.index < end);
         let frames: Vec<Frame> = match frames.map(Frame::for_followers).collect() {
@@ -127,7 +127,7 @@ impl Primary {
             follower.in_flight_bytes += bytes;
         }
         if is_observer {
-            // Its log may be forked at its end, and must not call the indexes beyond that committed.
+            // Rule 10: its log may be forked at its end, and must not mark the indexes beyond that as committed.
             committed = committed.min(follower.next.previous());
         }
         let records = Records { epoch: self.epoch, committed, frames };

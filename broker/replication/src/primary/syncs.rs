@@ -1,5 +1,5 @@
-//! Catch-ups from a sync point, on the primary: who waits for one, how many run at once, which of them may go on after a break,
-//! and when one that stands still is ended. What a base and a backlog are is the caller's business.
+//! Schedules full resyncs on the primary: the waiting list, the limit on concurrent resyncs, resuming after a broken
+//! connection, and timeouts. The caller builds the snapshots and serves the backlogs.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -10,19 +10,19 @@ use understudy_record::{Frame, Identity, Index, Position, QueueId};
 use super::{Follower, OBSERVER_TIMEOUTS, Primary, PrimaryOutput, StreamId};
 use crate::message::{BacklogQueue, Base, HalfBase, Hello, PrimaryMessage, SyncId, Waiting};
 
-/// A catch-up whose connection broke may go on for so many times the backup timeout: long enough for a link to be mended or a
-/// frozen process to wake. It holds up nobody else meanwhile, but records that it lacks stay in the log.
+/// An interrupted resync can be resumed for this many backup timeouts: enough for a network to recover or a frozen
+/// process to wake. It occupies no slot meanwhile, but the records that it lacks stay in the log.
 pub(crate) const KEPT_TIMEOUTS: u32 = 30;
 
-/// A catch-up that has fetched nothing for so many times the backup timeout, or for so long, is ended, and goes to the end of
-/// the line: the longer of the two. Twice what a backup itself waits, so that this is for those that do not look after it.
+/// A resync without progress for this many backup timeouts, and at least the time below, is ended; the backup must
+/// queue again. These are twice the backup's own limits, so they affect only a backup that fails to enforce those.
 const STILL_TIMEOUTS: u32 = 10;
 const STILL_AT_LEAST: Duration = Duration::from_secs(20);
 
 /// Observers that receive a snapshot at the same time: a standby and a backup file.
 const MAX_OBSERVER_CATCH_UPS: usize = 2;
 
-/// Each kind has its own line and its own limit, so an observer never delays a backup's resync.
+/// Each kind has its own waiting list and its own limit, so an observer never delays a backup's resync (rule 10).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Receiver {
     Backup,
@@ -32,12 +32,11 @@ pub(super) enum Receiver {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Syncs {
     syncs: BTreeMap<SyncId, Sync>,
-    /// Who needs a base and has to wait, in order.
+    /// The streams that are waiting for a snapshot, in order.
     line: VecDeque<(StreamId, Receiver)>,
     last: u64,
 }
 
-/// One catch-up from a sync point.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Sync {
     follower: Identity,
@@ -46,7 +45,7 @@ struct Sync {
     /// Queues whose backlog has not been fetched to its end.
     left: BTreeSet<QueueId>,
     queues: usize,
-    /// The first record that the follower may not have received.
+    /// The first record that the backup may not have received.
     missing_from: Index,
     last_progress: Duration,
     link: Link,
@@ -54,10 +53,10 @@ struct Sync {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Link {
-    /// The base is being made for this stream, as of this position if it takes several turns.
+    /// The snapshot is being built for this stream. The position is set once [`Primary::begin_base`] has fixed it.
     Taking(StreamId, Option<Position>),
     Running(StreamId),
-    /// Without a stream since then.
+    /// The connection broke at this time.
     Parted(Duration),
 }
 
@@ -70,10 +69,10 @@ impl Link {
     }
 }
 
-/// How far a follower's catch-up is, as its primary sees it.
+/// The progress of a backup's full resync, as the primary sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum FollowerCatchUp {
-    /// Its place in the line, from 1.
+    /// Its place in the waiting list, from 1.
     Waiting {
         place: u64,
     },
@@ -99,7 +98,7 @@ impl Syncs {
         line.position(|(waiting, _)| *waiting == stream).map(|place| place as u64 + 1)
     }
 
-    /// The streams whose base is between [`Primary::begin_base`] and [`Primary::send_base`].
+    /// The streams whose snapshot is between [`Primary::begin_base`] and [`Primary::send_base`].
     fn being_prepared(&self) -> impl Iterator<Item = StreamId> {
         self.syncs.values().filter_map(|sync| match sync.link {
             Link::Taking(stream, Some(_)) => Some(stream),
@@ -116,7 +115,7 @@ impl Syncs {
         Some(FollowerCatchUp::Running { queues_done: queues.saturating_sub(left), queues })
     }
 
-    /// The first record that a catch-up may ask the log for. `parted`: those without a stream and those of observers, too.
+    /// The first record that a resync may still need. `parted` includes interrupted resyncs and those of observers.
     pub(super) fn missing_from(&self, parted: bool) -> Option<Index> {
         let wanted = self.syncs.values().filter(|sync| match sync.link {
             _ if sync.receiver == Receiver::Observer && !parted => false,
@@ -129,7 +128,7 @@ impl Syncs {
 }
 
 impl Primary {
-    /// A part of a catch-up's backlog is about to be read for the follower; `done`: the last one of its queue.
+    /// Records progress of a resync, such as reading a backlog chunk. `done` marks a queue's last chunk.
     pub fn handle_fetch(&mut self, now: Duration, sync_id: SyncId, queue: QueueId, done: bool) {
         if let Some(sync) = self.syncs.syncs.get_mut(&sync_id) {
             sync.last_progress = now;
@@ -139,7 +138,7 @@ impl Primary {
         }
     }
 
-    /// Whether the half base of this hello goes on; it is given up if not.
+    /// Resumes the incomplete snapshot that the hello names, if possible. Ends every other resync of the same replica.
     pub(super) fn resume_sync(
         &mut self,
         now: Duration,
@@ -173,7 +172,7 @@ impl Primary {
         resumed
     }
 
-    /// The follower needs a base, and has been welcomed: it gets one at once, or waits for its turn.
+    /// Starts the snapshot of an accepted backup or observer, or puts it on the waiting list.
     pub(super) fn enter_line(
         &mut self,
         now: Duration,
@@ -214,8 +213,8 @@ impl Primary {
         }
     }
 
-    /// Fixes the sync point at the last record, so that records may be appended before [`Self::send_base`]. The follower gets
-    /// heartbeats until then. `None` if it no longer waits for this base.
+    /// Fixes the snapshot position at the last record, so that records may be appended before [`Self::send_base`]. The
+    /// backup gets heartbeats until then. `None` if it no longer waits for this snapshot.
     pub fn begin_base(&mut self, stream: StreamId, sync_id: SyncId) -> Option<Position> {
         let position = self.last();
         let sync = self.syncs.syncs.get_mut(&sync_id).filter(|sync| sync.link == Link::Taking(stream, None))?;
@@ -223,8 +222,9 @@ impl Primary {
         Some(position)
     }
 
-    /// The answer to `TakeBase`. The sync point is the one that [`Self::begin_base`] returned, or else the last record. Every
-    /// later record follows. An observer's snapshot is held back until its sync point is confirmable.
+    /// Answers [`PrimaryOutput::TakeBase`]: sends the snapshot's topology, then every later record. The position is the
+    /// one that [`Self::begin_base`] returned, or else the last record. An observer's snapshot is held back until that
+    /// position is confirmable (rule 10).
     pub fn send_base(
         &mut self,
         now: Duration,
@@ -255,7 +255,7 @@ impl Primary {
         self.pump(now, stream, out);
     }
 
-    /// The base has been made. Returns its sync point, or `None` if nobody waits for it any more.
+    /// Marks the resync as running. Returns the snapshot position, or `None` if the stream no longer waits for it.
     fn begin_sync(
         &mut self,
         now: Duration,
@@ -276,7 +276,7 @@ impl Primary {
         Some(sync_point)
     }
 
-    /// The follower has received everything up to `received`. Once no backlog is left, this is what progress there is.
+    /// The backup has received the log up to `received`. This counts as progress once all backlogs have been fetched.
     pub(super) fn note_received(&mut self, now: Duration, stream: StreamId, received: Index) {
         if let Some((_, sync)) = self.syncs.of_stream(stream)
             && received >= sync.missing_from
@@ -288,7 +288,7 @@ impl Primary {
         }
     }
 
-    /// A follower's stream is gone. Its catch-up, if it has a base, may go on later.
+    /// The stream has ended. Its resync can be resumed if the topology was already sent.
     pub(super) fn part_sync(&mut self, now: Duration, stream: StreamId, out: &mut Vec<PrimaryOutput>) {
         self.syncs.line.retain(|(waiting, _)| *waiting != stream);
         if let Some((id, sync)) = self.syncs.of_stream(stream) {
@@ -299,7 +299,7 @@ impl Primary {
         }
     }
 
-    /// The follower's base is whole, or it will not go on with it.
+    /// Ends the stream's resync, whether it is complete or abandoned.
     pub(super) fn end_sync_of(&mut self, stream: StreamId, out: &mut Vec<PrimaryOutput>) {
         self.syncs.line.retain(|(waiting, _)| *waiting != stream);
         self.end_syncs(out, |_, sync| sync.link.stream() == Some(stream));
@@ -310,7 +310,7 @@ impl Primary {
         out.extend(ended.map(|(id, _)| PrimaryOutput::EndSync(id)));
     }
 
-    /// Ends what was kept for too long and what stands still; who waits gets its turn, and hears that it waits.
+    /// Ends expired and stalled resyncs, starts waiting ones, and sends heartbeats to the streams that still wait.
     pub(super) fn watch_syncs(&mut self, now: Duration, out: &mut Vec<PrimaryOutput>) {
         let timeout = self.config.backup_timeout;
         let (kept, still) = (timeout * KEPT_TIMEOUTS, (timeout * STILL_TIMEOUTS).max(STILL_AT_LEAST));

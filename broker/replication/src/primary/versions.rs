@@ -1,4 +1,4 @@
-//! The cluster's version: who may follow in it, when the next one may be written to the Lease, and how followers hear of it.
+//! The cluster version on the primary: when it may be raised, and how backups learn of a raise.
 
 use std::time::Duration;
 
@@ -10,13 +10,13 @@ use super::{Primary, PrimaryOutput, StreamId};
 use crate::message::PrimaryMessage;
 
 impl Primary {
-    /// Only what came with the versions up to this one is written and said.
+    /// Records and messages may use only the formats of this version and earlier ones.
     pub fn cluster_version(&self) -> ClusterVersion {
         self.version
     }
 
-    /// A higher version that may be written to the Lease now: this replica, each of `replicas` and each member of every set
-    /// that may be in force is connected and knows it.
+    /// A higher version that may be written to the Lease now. This replica must support it, and each of `replicas` and
+    /// every member that commits wait for must be connected and support it.
     pub fn next_version(&self, replicas: &[ReplicaName]) -> Option<ClusterVersion> {
         let members = self.commit.counted().map(|member| &member.name);
         let mut known = self.config.knows;
@@ -30,8 +30,8 @@ impl Primary {
         Some(known.newest).filter(|newest| *newest > self.version)
     }
 
-    /// The Lease has this version. Every follower hears of it before the first record that it brought; one that does not know
-    /// it, and came after the others had been asked, goes.
+    /// The Lease now holds `version`. Every stream is told before the first record of that version. A stream whose
+    /// build does not support it, such as one that connected after [`Self::next_version`], is closed.
     pub fn handle_version(&mut self, now: Duration, version: ClusterVersion, out: &mut Vec<PrimaryOutput>) {
         if version <= self.version {
             return;

@@ -23,7 +23,7 @@ struct CatchUp {
 }
 
 impl CatchUp {
-    /// `queues`: the messages and bytes of each.
+    /// `queues` gives each queue's number of messages and bytes.
     fn begin(version: u32, queues: impl IntoIterator<Item = (u64, u64)>) -> Self {
         let config =
             BackupConfig { knows: VersionRange::OWN, me: id(2, 2), replicated_only: false, backup_timeout: at(2000) };

@@ -1,5 +1,5 @@
-//! A catch-up whose connection breaks over and over, with the real state on both sides: messages are published, taken, given
-//! back and purged, queues come and go, and in the end the backup has exactly what its primary has.
+//! A full resync over a connection that keeps breaking, with a real core on both sides, while clients change messages
+//! and queues at random. The backup must end with exactly the primary's state.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::store::{Order, Report, Store};
 const EPOCH: Epoch = Epoch(1);
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Of the backlog, in one chunk: few, so that much happens between two.
+/// The most messages in a backlog chunk: few, so that much happens between chunks.
 const CHUNK: usize = 4;
 
 #[derive(Debug)]
@@ -35,7 +35,7 @@ struct Fetch {
     from: BacklogCursor,
 }
 
-/// One connection. The backup's end may be gone while the primary still sends.
+/// One connection. The backup may have closed it while the primary still sends.
 #[derive(Default)]
 struct Link {
     id: u64,
@@ -45,7 +45,7 @@ struct Link {
     backlogs: Vec<Backlog>,
 }
 
-/// What a run came to.
+/// How often the interesting events occurred.
 #[derive(Debug, Default)]
 struct Sum {
     bases: usize,
@@ -61,7 +61,7 @@ struct World {
     core: Core,
     out: Outputs,
     log: Vec<Frame>,
-    /// By queue, what is in it, as the primary's clients know.
+    /// The messages in each queue, as the primary's clients see them.
     queues: Vec<(QueueId, BTreeSet<Index>)>,
     syncs: Vec<(SyncId, Index)>,
     backup: Backup,
@@ -200,7 +200,7 @@ impl World {
                     let place = self.syncs.iter().position(|(id, _)| *id == sync_id).expect("it was begun");
                     self.core.end_sync(self.syncs.remove(place).1);
                 }
-                // It is enough for it to have caught up; and the set's record would be written at each.
+                // The backup only has to catch up. It never joins the set, which would append a record.
                 PrimaryOutput::ProposeSet(_) | PrimaryOutput::SetInForce(_) | PrimaryOutput::Committed { .. } => {}
                 output => panic!("{output:?}"),
             }
@@ -378,7 +378,7 @@ impl World {
         }
     }
 
-    // What is between them.
+    // The network.
 
     fn dial(&mut self) {
         if self.link.is_none() && !self.backup.is_connected() {
@@ -456,7 +456,7 @@ impl World {
         }
     }
 
-    /// In fair weather, until it has all.
+    /// Runs without faults or clients until the backup has caught up.
     fn finish(&mut self) {
         for _ in 0..40_000 {
             let whole = self.backup.is_clean() && self.copy.base_complete() && self.copy.last_index() > Index(0);

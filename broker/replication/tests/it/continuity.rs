@@ -1,4 +1,4 @@
-//! Rule 9: what a primary does with a follower whose log is foreign, rolled back, or ahead of its own.
+//! Rule 9: how a primary treats a backup whose log is foreign, rolled back, or ahead of its own.
 
 use understudy_election::Continuity;
 use understudy_record::version::{ClusterVersion, VersionRange};
@@ -13,7 +13,7 @@ fn log_to(last: u64) -> History {
     History::new(vec![Position::new(Epoch(1), Index(1))], Index(last)).unwrap()
 }
 
-/// What the primary of epoch 3, elected with 10 records, answers to a follower.
+/// The response to `hello` from the primary of epoch 3, which was elected with 10 records.
 fn answer(since: u64, hello: &Hello) -> Vec<PrimaryOutput> {
     let log = OwnLog { history: log_to(10).with_log_id(Some(OURS)), first: Index(1), durable: Index(10) };
     let mut primary = Primary::new(at(0), config(false), Epoch(3), log, set(&[1], false));

@@ -1,4 +1,4 @@
-//! How far a backup's log outlives a loss of power, as it says itself: a recovery goes by that (rule 7).
+//! The durable index that a backup reports. The recovery of a deleted Lease relies on it (rule 7).
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -43,7 +43,7 @@ fn backup() -> Backup {
     Backup::new(NOW, config, log)
 }
 
-/// Returns the session.
+/// Connects to a primary that resumes the log after `after`, and returns the session.
 fn follow(backup: &mut Backup, epoch: u64, after: u64) -> Session {
     let mut out = Vec::new();
     backup.handle_connected(NOW);

@@ -1,4 +1,4 @@
-//! A person's word gives the role to a store that no election would take.
+//! A forced election can choose a store that is otherwise not electable (rule 1).
 
 use std::collections::VecDeque;
 use std::time::Duration;

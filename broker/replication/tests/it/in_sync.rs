@@ -1,4 +1,4 @@
-//! Who is in the set: nobody leaves it for a primary that can confirm nothing, and nobody joins it who could hold confirms up.
+//! Rule 4: a primary that cannot confirm removes no member, and no backup joins if it could block confirms.
 
 use understudy_record::*;
 use understudy_replication::*;
@@ -21,12 +21,12 @@ fn empty_log() -> OwnLog {
     OwnLog { history: History::default(), first: Index(1), durable: Index(0) }
 }
 
-/// Of a log of this primary's epoch that ends there.
+/// A log of epoch 1 that ends at `last`.
 fn log_to(last: u64) -> History {
     History::new(vec![Position::new(Epoch(1), Index(1))], Index(last)).expect("a log")
 }
 
-/// It was elected while its disk hung: those who wait for its answer are to take over, and have to be in the set for that.
+/// The primary was elected while its disk hung. The waiting backups must stay in the set, so that one can take over.
 #[test]
 fn nobody_leaves_the_set_before_the_epoch_is_on_the_primarys_disk() {
     let mut p = Primary::new(at(0), config(false), Epoch(1), empty_log(), set(&[1, 2, 3], false));
@@ -38,7 +38,7 @@ fn nobody_leaves_the_set_before_the_epoch_is_on_the_primarys_disk() {
         p.handle_timeout(at(now), &mut out);
     }
     assert_eq!(proposed(&out), []);
-    // It is well again: who has come is answered; who has gone meanwhile, or has not come yet, is given a moment for it.
+    // The disk recovers. Waiting backups are answered, and disconnected ones get a grace period.
     p.handle_hello(at(29_990), StreamId(3), &hello(3, 3, History::default()), 0, &mut out);
     p.handle_stream_closed(at(29_995), StreamId(2), &mut out);
     p.handle_durable(at(30_000), Epoch(1), Index(1), &mut out);
@@ -48,14 +48,14 @@ fn nobody_leaves_the_set_before_the_epoch_is_on_the_primarys_disk() {
     assert_eq!(proposed(&out), [set(&[1, 3], false)]);
 }
 
-/// Nothing would be confirmed without them either, and whoever writes again first is to be the next primary.
+/// Removing them would release no confirm, and the first replica that can write again should become the primary.
 #[test]
 fn nobody_leaves_the_set_while_the_primarys_own_disk_hangs() {
     let (mut p, mut out) = pair();
     p.handle_appended(at(10), &[frame(2, 10, 1)], &mut out);
     let mut streams = [2, 3];
     for now in (1_000..30_000).step_by(1_000) {
-        // They answer every heartbeat; on a new stream not before their journals have answered.
+        // The backups acknowledge every heartbeat, but nothing on a new stream, because their journals hang too.
         streams.iter().filter(|n| **n < 10).for_each(|n| ack(&mut p, now, *n, 1, &mut out));
         p.handle_timeout(at(now), &mut out);
         for n in &mut streams {
@@ -68,13 +68,13 @@ fn nobody_leaves_the_set_while_the_primarys_own_disk_hangs() {
     }
     assert_eq!(proposed(&out), []);
     assert!(p.followers().all(|follower| !p.writes(at(30_000), &follower.identity)), "none of them could take over");
-    // One of the others is well again, and one is gone.
+    // One backup recovers, and the other disconnects.
     ack(&mut p, 30_000, streams[1], 2, &mut out);
     assert!(p.writes(at(30_000), &id(3, 3)));
     p.handle_stream_closed(at(30_000), StreamId(streams[0]), &mut out);
     p.handle_timeout(at(31_000), &mut out);
     assert_eq!(proposed(&out), []);
-    // The disks hang by turns: who has just been let go for its hanging, and comes again, is not put out for that.
+    // The primary's disk recovers. The disconnected backup gets a new grace period before it is removed.
     p.handle_durable(at(31_001), Epoch(1), Index(2), &mut out);
     p.handle_timeout(at(31_002), &mut out);
     assert_eq!(proposed(&out), []);
@@ -82,7 +82,7 @@ fn nobody_leaves_the_set_while_the_primarys_own_disk_hangs() {
     assert_eq!(proposed(&out), [set(&[1, 3], false)]);
 }
 
-/// Memory is what counts there, and the only one left would be the one whose disk hangs.
+/// Commits need no disk here, but the only remaining member would be the one whose disk hangs.
 #[test]
 fn nobody_leaves_the_set_for_a_hanging_disk_with_replicated_durability_either() {
     let mut p = Primary::new(at(0), config(true), Epoch(1), empty_log(), set(&[1, 2, 3], true));
@@ -102,7 +102,7 @@ fn nobody_leaves_the_set_for_a_hanging_disk_with_replicated_durability_either() 
     assert_eq!((p.committed(), proposed(&out)), (Index(2), vec![]));
 }
 
-/// Who could be elected meanwhile would have changed the Lease.
+/// An election would have changed the Lease, so no other primary exists.
 #[test]
 fn a_primary_whose_disk_hangs_keeps_its_clients_while_it_has_the_lease() {
     let (mut p, mut out) = pair();
@@ -117,15 +117,14 @@ fn a_primary_whose_disk_hangs_keeps_its_clients_while_it_has_the_lease() {
         p.handle_timeout(at(now), &mut out);
     }
     assert!(closes(&out), "another primary may exist: {out:?}");
-    // That its own disk is well again says nothing of that.
+    // The recovery of its own disk does not rule that out.
     out.clear();
     p.handle_durable(at(36_000), Epoch(1), Index(2), &mut out);
     p.handle_timeout(at(36_100), &mut out);
     assert!(!out.contains(&PrimaryOutput::ServeClients), "{out:?}");
 }
 
-/// While the Lease's store is away a swap's outcome would stay unknown, and its loss would hold confirms that nobody in the set
-/// holds up.
+/// The outcome of the Lease update would stay unknown, so losing the new member would block confirms.
 #[test]
 fn nobody_joins_while_the_lease_is_out_of_reach() {
     let (mut p, mut out) = pair();
@@ -149,7 +148,7 @@ fn nobody_joins_while_the_lease_is_out_of_reach() {
     assert!(out.iter().any(|o| matches!(o, PrimaryOutput::ProposeSet(set) if set.len() == 3)), "{out:?}");
 }
 
-/// The same, if it goes away while confirms wait for the newcomer already.
+/// The same holds if commits already wait for the joining backup, and for a primary that starts to leave.
 #[test]
 fn nobody_is_awaited_any_longer_once_the_lease_is_out_of_reach() {
     for leaves in [false, true] {
@@ -179,7 +178,7 @@ fn nobody_is_awaited_any_longer_once_the_lease_is_out_of_reach() {
     }
 }
 
-/// Who counts on it to take over would find nobody once the change has come into force.
+/// It could not take over once the proposed change succeeds.
 #[test]
 fn who_is_about_to_leave_the_set_is_not_in_sync() {
     let (mut p, mut out) = pair();
@@ -196,7 +195,7 @@ fn who_is_about_to_leave_the_set_is_not_in_sync() {
     assert_eq!(in_sync(&p), [id(3, 3), id(2, 2)]);
 }
 
-/// Elected with a log whose end no other has, and which it does not read back.
+/// A primary that was elected with nine records. The tests make the last ones, which the backups lack, unreadable.
 fn damaged(automatic_promotion: bool) -> (Primary, Vec<PrimaryOutput>) {
     let log = OwnLog { history: log_to(9), first: Index(1), durable: Index(9) };
     let config = PrimaryConfig { automatic_promotion, ..config(false) };
@@ -211,7 +210,7 @@ fn damage() -> Result<Vec<Frame>, LogReadError> {
     Err(LogReadError::Damaged("a bad sector".into()))
 }
 
-/// It has all that was confirmed. To put it out of the set would leave the one whose log is damaged.
+/// The member has every confirmed record. Removing it would leave only the damaged log.
 #[test]
 fn a_primary_whose_log_is_damaged_gives_way_to_the_member_that_needs_it() {
     let (mut p, mut out) = damaged(true);
@@ -220,7 +219,7 @@ fn a_primary_whose_log_is_damaged_gives_way_to_the_member_that_needs_it() {
     p.handle_log_read(at(3), StreamId(2), Index(8), damage(), &mut out);
     assert!(gives_way(&out) && proposed(&out).is_empty(), "{out:?}");
 
-    // Somebody else has met the damage before.
+    // A backup outside the set runs into the damage first.
     let (mut p, mut out) = damaged(true);
     p.handle_hello(at(2), StreamId(3), &hello(3, 3, log_to(7)), 0, &mut out);
     p.handle_log_read(at(3), StreamId(3), Index(8), damage(), &mut out);
@@ -230,7 +229,7 @@ fn a_primary_whose_log_is_damaged_gives_way_to_the_member_that_needs_it() {
     assert!(gives_way(&out) && proposed(&out).is_empty(), "{out:?}");
 }
 
-/// Nobody would take over before a person says so.
+/// No replica would take over until an administrator acts.
 #[test]
 fn it_serves_on_where_promotion_is_manual() {
     let (mut p, mut out) = damaged(false);
@@ -242,7 +241,7 @@ fn it_serves_on_where_promotion_is_manual() {
     assert_eq!(proposed(&out), [set(&[1], false)], "2 has to fetch everything anew");
 }
 
-/// Its log may have been another's by then.
+/// The read may belong to an earlier term as primary, whose log was different.
 #[test]
 fn a_read_for_a_stream_that_is_gone_says_nothing_of_the_log() {
     let (mut p, mut out) = damaged(true);

@@ -1,4 +1,4 @@
-//! Interleavings that once lost something or stood still, each as one short story.
+//! Regression tests for interleavings that could lose data or stall replication.
 
 use bytes::BytesMut;
 use understudy_election::{Incarnation, Lease, Version};
@@ -19,7 +19,7 @@ fn welcome(resume: Resume) -> Welcome {
     Welcome { epoch: Epoch(1), primary: id(1, 1), version: ClusterVersion::FIRST, resume }
 }
 
-/// What a new store's journal gives.
+/// The log of a new store.
 fn empty_log(known_epoch: u64) -> RecoveredLog {
     RecoveredLog {
         known_epoch: Epoch(known_epoch),
@@ -38,7 +38,7 @@ fn a_large_message_durable_here_first_is_counted_back() {
     let (mut p, mut out) = pair();
     assert_eq!(p.unsettled_bytes(), 0);
     p.handle_appended(at(3), &[frame(2, 70 << 20, 1)], &mut out);
-    p.handle_durable(at(4), Epoch(1), Index(2), &mut out); // the own disk is first
+    p.handle_durable(at(4), Epoch(1), Index(2), &mut out); // durable locally first
     ack(&mut p, 5, 2, 2, &mut out);
     ack(&mut p, 5, 3, 2, &mut out);
     assert_eq!(p.committed(), Index(2));
@@ -49,7 +49,7 @@ fn a_large_message_durable_here_first_is_counted_back() {
 fn a_member_that_came_back_ends_the_isolation_though_the_lease_is_away() {
     let (mut p, mut out) = pair();
     p.handle_stream_closed(at(10), StreamId(2), &mut out);
-    p.handle_timeout(at(700), &mut out); // overdue: proposed, the API server does not answer
+    p.handle_timeout(at(700), &mut out); // the removal is proposed, and the API server does not answer
     assert!(out.iter().any(|o| matches!(o, PrimaryOutput::ProposeSet(_))));
     let mut history = History::default();
     history.extend(Position::new(Epoch(1), Index(1)));
@@ -68,11 +68,11 @@ fn a_member_that_came_back_ends_the_isolation_though_the_lease_is_away() {
 fn no_record_goes_to_a_follower_that_awaits_its_base() {
     let (mut p, mut out) = pair();
     out.clear();
-    // 4 has another cluster's log: a base.
+    // Backup 4 is not clean, so it needs a snapshot.
     let mut h = hello(4, 4, History::default());
     h.clean = false;
     p.handle_hello(at(10), StreamId(4), &h, 0, &mut out);
-    p.handle_appended(at(10), &[frame(2, 10, 1)], &mut out); // what `settle` writes before it carries out `TakeBase`
+    p.handle_appended(at(10), &[frame(2, 10, 1)], &mut out); // the node may append before it carries out `TakeBase`
     let to4: Vec<_> = out
         .iter()
         .filter_map(|o| match o {
@@ -91,7 +91,7 @@ fn a_backup_whose_disk_hangs_leaves_the_set() {
     ack(&mut p, 12, 3, 2, &mut out);
     out.clear();
     for now in (100..60_000).step_by(100) {
-        // it answers every heartbeat, and its journal stands still
+        // Backup 2 acknowledges every heartbeat, but its journal makes no progress.
         ack(&mut p, now, 2, 1, &mut out);
         ack(&mut p, now, 3, 2, &mut out);
         p.handle_timeout(at(now), &mut out);
@@ -103,7 +103,7 @@ fn a_backup_whose_disk_hangs_leaves_the_set() {
     );
 }
 
-/// Or a status would say thirty times a second that nothing is confirmed, and that all is well.
+/// Otherwise the status would alternate between "held" and "healthy" many times a second.
 #[test]
 fn records_on_their_way_hold_nothing_up_and_a_member_that_stands_still_does() {
     let (mut p, mut out) = pair();
@@ -121,8 +121,7 @@ fn records_on_their_way_hold_nothing_up_and_a_member_that_stands_still_does() {
     assert_eq!(hold.as_deref(), Some("waiting for r2 to make records durable"));
 }
 
-/// It leaves, comes again at once, and says nothing of its disk: to let it join before it has would hold the confirms that its
-/// leaving has set free.
+/// The backup reconnects at once after its removal. If it joined now, it would block the confirms just released.
 #[test]
 fn a_backup_whose_disk_hangs_does_not_join_again_before_its_journal_answers() {
     let (mut p, mut out) = pair();
@@ -142,7 +141,7 @@ fn a_backup_whose_disk_hangs_does_not_join_again_before_its_journal_answers() {
     p.handle_timeout(at(1_740), &mut out);
     assert_eq!(p.committed(), Index(2));
     assert!(!out.iter().any(|o| matches!(o, PrimaryOutput::ProposeSet(_))), "{out:?}");
-    // Its disk is well again.
+    // Its disk recovers.
     ack(&mut p, 1_750, 20, 2, &mut out);
     assert!(out.iter().any(|o| matches!(o, PrimaryOutput::ProposeSet(set) if set.len() == 3)), "{out:?}");
 }
@@ -165,7 +164,7 @@ fn a_hand_over_that_came_to_nothing_does_not_keep_the_set_from_shrinking() {
         .unwrap();
     k.propose(proposed);
     k.poll_request(at(700), true, true).unwrap().unwrap();
-    // 2 is back before the answer, and is to be the next primary.
+    // Backup 2 reconnects before the response arrives, and is chosen as the successor.
     let mut history = History::default();
     history.extend(Position::new(Epoch(1), Index(1)));
     p.handle_hello(at(800), StreamId(20), &hello(2, 2, history), 0, &mut out);
@@ -179,7 +178,7 @@ fn a_hand_over_that_came_to_nothing_does_not_keep_the_set_from_shrinking() {
         "2 is not in the set"
     );
     assert!(k.successor().is_none());
-    p.handle_staying(); // what the node does then
+    p.handle_staying(); // as the node does
     out.clear();
     p.handle_stream_closed(at(1000), StreamId(3), &mut out);
     for now in (1100..20_000).step_by(100) {
@@ -193,13 +192,13 @@ fn a_newcomer_given_up_does_not_keep_a_deleted_lease_from_coming_back() {
     let (mut p, mut out) = pair();
     let mut history = History::default();
     history.extend(Position::new(Epoch(1), Index(1)));
-    // keep the commit ahead so that the newcomer stays awaited
+    // The commit stays ahead of backup 4, so that it is awaited but not proposed.
     p.handle_hello(at(10), StreamId(4), &hello(4, 4, history), 0, &mut out);
     p.handle_appended(at(10), &[frame(2, 10, 1)], &mut out);
     p.handle_durable(at(11), Epoch(1), Index(2), &mut out);
     ack(&mut p, 11, 2, 2, &mut out);
     ack(&mut p, 11, 3, 2, &mut out);
-    ack(&mut p, 12, 4, 1, &mut out); // awaited, lacks 2
+    ack(&mut p, 12, 4, 1, &mut out); // awaited; lacks record 2
     p.handle_stream_closed(at(13), StreamId(4), &mut out);
     assert!(p.hears_all(), "4 was never a member");
 }
@@ -235,7 +234,7 @@ fn a_base_is_completed_only_when_the_log_reaches_what_it_shows() {
     b.handle_base(at(1), Base { epoch: Epoch(1), sync_id: SyncId(1), sync_point: s, frames, queues }, &mut out)
         .unwrap();
     out.clear();
-    // The chunk shows record 9's effect; the live stream has not brought 6 to 9 yet.
+    // The chunk reflects record 9, but records 6 to 9 have not arrived yet.
     b.handle_backlog(
         at(2),
         Backlog {
@@ -279,7 +278,7 @@ fn nothing_is_acknowledged_before_its_epoch_is_on_disk() {
     }
 }
 
-/// The journal had put a checkpoint of the old log in force just before it began the new one, and says so now.
+/// The journal installed a checkpoint of the old log just before it started the new one, and reports that late.
 #[test]
 fn where_the_old_log_begins_says_nothing_of_the_one_that_is_filled() {
     let config = backup_config(false);
@@ -299,7 +298,7 @@ fn where_the_old_log_begins_says_nothing_of_the_one_that_is_filled() {
     assert_eq!(b.first(), Index(51), "as primary it would offer a follower records that its log does not have");
 }
 
-/// On a small volume a member that does not come back would otherwise hold publishers up: its share of the log is a gigabyte.
+/// Otherwise up to 1 GiB of log kept for an absent member could fill a small volume and block publishers.
 #[test]
 fn a_disk_with_little_room_keeps_records_only_for_who_is_here() {
     let (mut p, mut out) = pair();
@@ -320,7 +319,7 @@ fn here(index: u64, bytes: usize) -> Frame {
     Frame::record(Position { epoch: Epoch(1), index: Index(index) }, Index(0), &record, &mut BytesMut::new())
 }
 
-/// From memory and from the log alike; and the publisher waits for its bytes on the own disk as for others.
+/// This holds for records from memory and from the journal. Their full size still counts towards pausing publishers.
 #[test]
 fn what_is_not_replicated_reaches_no_follower_and_counts_here() {
     let (mut p, mut out) = pair();
@@ -344,7 +343,7 @@ fn what_is_not_replicated_reaches_no_follower_and_counts_here() {
     assert_eq!((p.committed(), p.unsettled_bytes()), (Index(3), 0));
 }
 
-/// The follower would come back and ask for the same record for ever.
+/// Otherwise the backup would reconnect and ask for the same record forever.
 #[test]
 fn who_lacks_what_the_log_does_not_give_back_gets_a_base() {
     let resumed = |out: &[PrimaryOutput]| {
@@ -366,7 +365,7 @@ fn who_lacks_what_the_log_does_not_give_back_gets_a_base() {
         out.contains(&PrimaryOutput::ReadLog(StreamId(stream), Index(from)))
     };
 
-    // What only was not to be had at that moment is asked for again.
+    // After a transient error, the record is read again.
     let out = come(&mut p, 4, hello(4, 4, History::default()));
     assert!(resumed(&out) == Some(Resume::After(Index(0))) && asked(&out, 4, 1));
     let mut out = Vec::new();
@@ -375,7 +374,7 @@ fn who_lacks_what_the_log_does_not_give_back_gets_a_base() {
     let out = come(&mut p, 5, hello(4, 4, History::default()));
     assert!(resumed(&out) == Some(Resume::After(Index(0))) && asked(&out, 5, 1));
 
-    // The first record is whole, the second is not.
+    // The first record is readable, and the second is damaged.
     let mut out = Vec::new();
     p.handle_log_read(at(5), StreamId(5), Index(1), Ok(vec![frame(1, 10, 0)]), &mut out);
     assert!(asked(&out, 5, 2), "{out:?}");
@@ -386,12 +385,12 @@ fn who_lacks_what_the_log_does_not_give_back_gets_a_base() {
     history.extend(Position { epoch: Epoch(1), index: Index(1) });
     let out = come(&mut p, 6, hello(4, 4, history.clone()));
     assert_eq!(resumed(&out), Some(Resume::Base));
-    // Who has it needs none.
+    // A backup that has the damaged record needs no snapshot.
     history.extend(Position { epoch: Epoch(1), index: Index(2) });
     let out = come(&mut p, 7, hello(5, 5, history));
     assert!(resumed(&out) == Some(Resume::After(Index(2))) && asked(&out, 7, 3));
 
-    // A member leaves the set before it gets one.
+    // A member must leave the set before it gets a snapshot.
     let mut out = come(&mut p, 8, hello(2, 2, History::default()));
     assert_eq!(resumed(&out), None, "refused");
     p.handle_timeout(at(6), &mut out);

@@ -7,7 +7,7 @@ use crate::pair::{ack, at, frame, hello, id, pair, set};
 
 const OBSERVER: StreamId = StreamId(9);
 
-/// It has the name of the backup `r2`, and the records up to `last`.
+/// The hello of an observer that has the same name as the backup `r2`, and the records up to `last`.
 fn observer(store: u128, last: u64) -> Hello {
     let starts = (last > 0).then(|| Position::new(Epoch(1), Index(1))).into_iter().collect();
     let history = History::new(starts, Index(last)).unwrap();

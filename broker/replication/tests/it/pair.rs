@@ -1,4 +1,4 @@
-//! A primary and its two backups, which have acknowledged its first record.
+//! Shared fixtures, chiefly a primary whose two in-sync backups have acknowledged its first record.
 
 use std::time::Duration;
 

@@ -37,7 +37,7 @@ fn every_member_must_have_received_it_and_no_disk_is_needed() {
     assert_eq!(reported(&mut out), []);
     acknowledge(&mut p, 3, 1, 2, &mut out);
     assert_eq!(reported(&mut out), [2]);
-    // Like a backup of the last release, which acknowledges only after its sync.
+    // Like a backup of version 0.1.0, which acknowledges only after its sync.
     acknowledge(&mut p, 3, 3, 3, &mut out);
     assert_eq!((reported(&mut out), p.committed()), (vec![3], Index(1)));
 }

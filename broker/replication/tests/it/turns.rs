@@ -1,4 +1,4 @@
-//! Who gets a base when, which base goes on after a break, and what a backup that was away is sent: each as one short story.
+//! Full resyncs: the waiting list, resuming after a broken connection, and when the log is sent instead of a snapshot.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -36,7 +36,7 @@ fn history(starts: &[(u64, u64)], last: u64) -> History {
     History::new(starts, Index(last)).unwrap()
 }
 
-/// Alone in its set, with ten records, all committed.
+/// A primary that is the only member, and has appended and committed ten records after `before`.
 fn primary(epoch: u64, before: History) -> Primary {
     let config = PrimaryConfig {
         knows: VersionRange::OWN,
@@ -65,7 +65,7 @@ fn primary(epoch: u64, before: History) -> Primary {
     primary
 }
 
-/// Of a store whose log is of no use.
+/// The hello of a backup that needs a snapshot.
 fn dirty_hello(n: u64, process: u64) -> Hello {
     Hello {
         knows: VersionRange::OWN,
@@ -79,13 +79,13 @@ fn dirty_hello(n: u64, process: u64) -> Hello {
     }
 }
 
-/// Of a log that is being filled from the sync point 10 under the number `sync_id`, and has nothing after it.
+/// The hello of a backup with the incomplete snapshot `sync_id`, at position 10 and without later records.
 fn half_hello(n: u64, process: u64, sync_id: u64) -> Hello {
     let half_base = Some(HalfBase { epoch: Epoch(1), sync_id: SyncId(sync_id) });
     Hello { history: history(&[(1, 1)], 10), first: Index(11), floor: Index(10), half_base, ..dirty_hello(n, process) }
 }
 
-/// What the shell does: a base with one queue.
+/// Answers each `TakeBase` with a snapshot of one queue, as the node would. Returns the streams served.
 fn serve_bases(primary: &mut Primary, now: Duration, out: &mut Vec<PrimaryOutput>) -> Vec<u64> {
     let taken = out.extract_if(.., |output| matches!(output, PrimaryOutput::TakeBase(..))).collect::<Vec<_>>();
     let taken = taken.into_iter().map(|output| match output {
@@ -162,7 +162,7 @@ fn who_needs_a_base_waits_for_its_turn_and_hears_that_it_does() {
     ];
     assert_eq!(status, expected.map(Some));
 
-    p.handle_stream_closed(at(10_000), StreamId(3), &mut out); // goes away, and loses its place
+    p.handle_stream_closed(at(10_000), StreamId(3), &mut out); // disconnects and loses its place
     p.handle_caught_up(at(10_001), StreamId(2), Index(10), &mut out);
     assert_eq!((serve_bases(&mut p, at(10_001), &mut out), ends(&out)), (vec![4], vec![1]));
 }
@@ -200,7 +200,7 @@ fn a_catch_up_that_stands_still_does_not_block_the_line() {
     serve_bases(&mut p, at(1), &mut out);
     let mut turned = None;
     for now in (100..60_000).step_by(100) {
-        // It is alive, and fetches nothing.
+        // Backup 2 is alive but fetches nothing.
         ack(&mut p, at(now), 2, 10, &mut out);
         ack(&mut p, at(now), 3, 0, &mut out);
         p.handle_timeout(at(now), &mut out);
@@ -216,7 +216,7 @@ fn a_catch_up_that_stands_still_does_not_block_the_line() {
     assert_eq!((resumes(&out), places(&out, 20)), (vec![Resume::Base], vec![1]), "it starts over, and waits");
 }
 
-/// The backlog is here and the disk takes its time: what arrives of the log is progress, too.
+/// Once the backlogs have been fetched, receiving records counts as progress.
 #[test]
 fn a_catch_up_without_a_backlog_left_is_not_stuck_while_the_log_arrives() {
     let (mut p, mut out) = (primary(1, History::default()), Vec::new());
@@ -250,7 +250,7 @@ fn a_base_goes_on_after_a_break_of_the_connection() {
     });
     assert_eq!(sent.collect::<Vec<_>>(), [1], "the record of the time between");
     assert_eq!(p.retain_from(true), Index(11), "it is on its way, and may not arrive");
-    // Rule 3: what it acknowledges still says nothing.
+    // Rule 3: its acknowledgements do not count until the snapshot is complete.
     ack(&mut p, at(30_001), 20, 11, &mut out);
     assert!(p.followers().all(|follower| follower.durable == Index(0) && follower.catching_up));
     p.handle_caught_up(at(30_002), StreamId(20), Index(11), &mut out);
@@ -261,8 +261,8 @@ fn a_base_goes_on_after_a_break_of_the_connection() {
 fn a_base_goes_on_for_nobody_else_and_not_for_ever() {
     for (hello, waits_ms) in [
         (half_hello(2, 3, 1), 1),                                              // another process
-        (Hello { half_base: None, ..half_hello(2, 2, 1) }, 1),                 // it knows of none
-        (half_hello(2, 2, 7), 1),                                              // another base
+        (Hello { half_base: None, ..half_hello(2, 2, 1) }, 1),                 // no snapshot named
+        (half_hello(2, 2, 7), 1),                                              // another snapshot
         (Hello { history: history(&[(1, 1)], 12), ..half_hello(2, 2, 1) }, 1), // another log
         (half_hello(2, 2, 1), 61_000),                                         // too late
     ] {
@@ -298,7 +298,7 @@ fn welcome(epoch: u64, resume: Resume) -> Welcome {
     Welcome { epoch: Epoch(epoch), primary: id(1, epoch), version: ClusterVersion::FIRST, resume }
 }
 
-/// Up to the fetch of its one queue.
+/// Starts a snapshot, up to the request for its only queue.
 fn half_base(b: &mut Backup, out: &mut Vec<BackupOutput>) {
     b.handle_connected(at(1));
     b.handle_welcome(at(1), welcome(1, Resume::Base), out).unwrap();
@@ -368,14 +368,14 @@ fn a_base_that_became_whole_during_the_break_is_not_begun_anew() {
     b.handle_disconnected(at(3), true, &mut out);
     b.handle_connected(at(4));
     out.clear();
-    b.handle_base_completed(session.unwrap(), &mut out); // the hello said that it is half
+    b.handle_base_completed(session.unwrap(), &mut out); // the hello called it incomplete
     assert!(b.is_clean());
     assert_eq!(count(&out, |output| matches!(output, BackupOutput::CaughtUp(_))), 0, "nobody has welcomed it");
     b.handle_welcome(at(5), welcome(1, Resume::SameBase(SyncId(1))), &mut out).unwrap();
     assert_eq!(count(&out, |output| *output == BackupOutput::CaughtUp(Index(10))), 1);
 }
 
-/// The journal cannot cut records that precede a snapshot's last piece, even if they are uncommitted.
+/// The journal cannot truncate records that precede a snapshot's last piece, even if they are uncommitted.
 #[test]
 fn a_backup_refuses_to_truncate_records_that_arrived_during_its_snapshot() {
     let (mut b, mut out) = (backup(), Vec::new());
@@ -434,7 +434,7 @@ fn half_a_base_is_kept_for_a_while_only() {
     assert_eq!(out, [BackupOutput::Recover]);
 }
 
-/// Away during two failovers, with a tail that reached nobody: it is cut, and the log alone brings the rest.
+/// The backup's unreplicated tail is truncated, and it catches up from the log without a snapshot.
 #[test]
 fn a_backup_that_missed_two_failovers_gets_what_it_missed_and_no_more() {
     let config =
@@ -450,7 +450,7 @@ fn a_backup_that_missed_two_failovers_gets_what_it_missed_and_no_more() {
         damaged: false,
     };
     let (mut b, mut out) = (Backup::new(at(0), config, log), Vec::new());
-    // The second epoch began after 100, the third after 150; its primary's ten records are in memory, the rest in its log.
+    // Epoch 2 starts after record 100 and epoch 3 after 150. Only the ten records of epoch 3 are in memory.
     let mut p = primary(3, history(&[(1, 1), (2, 101)], 150));
     let hello = b.handle_connected(at(1));
     let mut sent = Vec::new();

@@ -1,4 +1,4 @@
-//! The cluster's version between a primary and its followers: when it may be raised, who is refused, who hears of it and when.
+//! The cluster version: when it may be raised, which backups are refused, and when backups learn of a raise.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ fn knows(newest: u32) -> VersionRange {
 
 const REPLICAS: [u64; 3] = [1, 2, 3];
 
-/// Replica 1 of a cluster at version 2, with a build that knows version 3; nobody follows yet.
+/// The primary of a cluster at version 2. Its build supports version 3, and no backup is connected yet.
 fn primary() -> Primary {
     let config = PrimaryConfig {
         max_catch_ups: 1,
@@ -107,7 +107,7 @@ fn the_next_version_is_due_when_every_replica_is_here_and_knows_it() {
     assert_eq!((next(&p), p.cluster_version()), (None, ClusterVersion(3)));
 }
 
-/// A replica that the spec has no more counts for as long as the set does.
+/// A replica that was removed from the spec counts for as long as it is in the set.
 #[test]
 fn a_member_that_is_no_replica_any_more_counts_too() {
     let mut p = primary();
@@ -150,7 +150,7 @@ fn a_build_that_does_not_know_the_version_is_refused_with_the_cure() {
     assert!(out.contains(&PrimaryOutput::ProposeSet(without)), "confirms do not wait for it: {out:?}");
 }
 
-/// It came between the asking and the raise.
+/// The backup connected between the check and the Lease update.
 #[test]
 fn a_follower_that_does_not_know_the_version_goes_when_the_lease_has_it() {
     let mut p = primary();

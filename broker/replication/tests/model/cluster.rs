@@ -1,5 +1,4 @@
-//! The states of a small cluster and the steps between them: what the broker's core thread, its network and the Lease's
-//! store may do next, in any order.
+//! The state of a small cluster, and the actions that its brokers, network and Lease store can take in any order.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -36,22 +35,22 @@ pub(crate) struct Link {
     pub(crate) backup: usize,
     pub(crate) primary: usize,
     pub(crate) stream: StreamId,
-    /// The backup has not ended it; the primary may not know.
+    /// The backup has not closed it. The primary may not have noticed a close yet.
     pub(crate) open: bool,
     pub(crate) down: VecDeque<PrimaryMessage>,
-    /// The newest acknowledgement under way; an older one that comes first is one that came before this was given.
+    /// The newest acknowledgement in flight. Older ones are covered by the interleavings that deliver them earlier.
     pub(crate) up: Option<Acknowledge>,
 }
 
-/// What has happened, for the properties.
+/// What has happened so far, for checking the properties.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Ledger {
-    /// The longest log that a primary has found committed, and so told publishers.
+    /// The longest log that a primary has committed, and therefore confirmed.
     pub(crate) committed: Vec<Frame>,
     pub(crate) committers: BTreeMap<Epoch, Identity>,
     pub(crate) two_committed: bool,
     pub(crate) parted: bool,
-    /// An epoch was given, or taken, a second time, or a lower one than was known, or in which something was committed.
+    /// An epoch was assigned or taken twice, or is lower than one that a replica knew or committed in.
     pub(crate) epoch_lowered: bool,
     pub(crate) confirmed_after_failover: bool,
     pub(crate) joined: bool,
@@ -72,7 +71,7 @@ pub(crate) struct Used {
     pub(crate) recoveries: u8,
 }
 
-/// Replicas by number, requests and links by their place.
+/// Replicas are identified by number, requests and links by their index in the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     Publish {
@@ -116,7 +115,7 @@ pub(crate) enum Action {
         replica: usize,
         elected: usize,
     },
-    /// The backup that the Lease names finds out whether it is the present one.
+    /// The backup that the Lease names reads it, to learn whether it is the current Lease.
     ReadLease {
         replica: usize,
     },
@@ -140,7 +139,7 @@ pub(crate) enum Action {
         replica: usize,
     },
     DeleteLease,
-    /// By anybody, late or not.
+    /// Any process creates a blank Lease, possibly with a delayed request.
     CreateLease,
     ElectorFindsNone {
         knowing: bool,
@@ -160,7 +159,7 @@ impl Cluster {
         self.broken == Some(rule)
     }
 
-    /// The set's entries name processes.
+    /// Whether the in-sync set lists processes as well as stores.
     pub(crate) fn names_processes(&self) -> bool {
         self.bounds.in_memory && !self.is_broken(Broken::ProcessesNotInSet)
     }
@@ -171,7 +170,7 @@ impl State {
         self.store.in_force().map(|lease| lease.in_sync())
     }
 
-    /// For each member of the set whose store (and memory, where it counts) lives: whether it holds all that is committed.
+    /// For each member whose store (and process, if memory counts) survives: whether it has all committed records.
     pub(crate) fn living_members(&self, cluster: &Cluster) -> impl Iterator<Item = bool> {
         let set = self.set_of();
         (0..REPLICAS).filter_map(move |number| {

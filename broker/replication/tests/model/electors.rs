@@ -1,5 +1,5 @@
-//! What electors do: elections from the Lease as it is, and the recovery of one that is gone. Whether either is wise is not
-//! asked.
+//! The electors' actions: elections, and the recovery of a deleted Lease. Any permitted election may happen at any
+//! time.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ impl Step<'_> {
         }
         let reached = (0..REPLICAS).filter(|number| reaching & (1 << number) != 0);
         let reachable: BTreeSet<Identity> = reached.map(|number| self.state.replicas[number].identity()).collect();
-        // A replica that is no member makes no difference: the step without it is the same.
+        // Reaching a replica outside the set changes nothing, so that action is a duplicate.
         let member = |identity: &Identity| lease.entry_of(identity).is_some();
         let chosen = self.state.replicas[candidate].identity();
         if reachable.iter().any(|identity| *identity != chosen && !member(identity)) {
@@ -60,7 +60,7 @@ impl Step<'_> {
         let Some(lease) = lease else { return false };
         let living = self.state.living_members(self.cluster).count();
         if living == 0 {
-            self.state.ledger.committed.clear(); // no disk that was in sync lives: what it held is gone
+            self.state.ledger.committed.clear(); // every in-sync store is lost, so the loss is permitted
         }
         self.state.ledger.recovered = true;
         self.give_epoch(lease.epoch());
@@ -68,8 +68,8 @@ impl Step<'_> {
         true
     }
 
-    /// A Lease gives an epoch to somebody. One that was given in another Lease does not count once its holder has seen
-    /// the next, or is no more: nobody acts by it.
+    /// Checks that `epoch` is new. An epoch from another Lease no longer counts once its holder has ended or has seen a
+    /// later Lease, because no replica can act on it.
     fn give_epoch(&mut self, epoch: Epoch) {
         let may_be_taken = |lease: &Lease, version| {
             let mut replicas = self.state.replicas.iter();

@@ -1,4 +1,4 @@
-//! What each step does.
+//! The effect of each action on the state.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,14 +17,14 @@ use crate::lease_store::{Elector, Request, report};
 use crate::replica::{LATER, LEASE, Leader, NOW, Order, Replica, Role, frame};
 use crate::rules::Broken;
 
-/// A step under way.
+/// One transition in progress.
 pub(crate) struct Step<'a> {
     pub(crate) cluster: &'a Cluster,
     pub(crate) state: State,
 }
 
 impl Step<'_> {
-    /// `false` if nothing happens.
+    /// Returns `false` if the action has no effect.
     pub(crate) fn take(&mut self, action: Action) -> bool {
         match action {
             Action::Publish { primary } => self.publish(primary),
@@ -90,7 +90,7 @@ impl Step<'_> {
         true
     }
 
-    /// Journals that take no time have carried out everything.
+    /// Completes all journal commands, unless journals are slow, and normalises the state.
     pub(crate) fn finish(mut self) -> State {
         if !self.cluster.bounds.slow_journals {
             while let Some(busy) = (0..REPLICAS).find(|number| !self.state.replicas[*number].orders.is_empty()) {
@@ -195,7 +195,7 @@ impl Step<'_> {
 
     fn send(&mut self, primary: usize, stream: StreamId, message: PrimaryMessage) {
         if matches!(&message, PrimaryMessage::Records(records) if records.frames.is_empty()) {
-            return; // a heartbeat
+            return; // heartbeats are not modelled
         }
         let mut links = self.state.links.iter_mut();
         if let Some(link) = links.find(|link| link.primary == primary && link.stream == stream && link.open) {
@@ -203,7 +203,7 @@ impl Step<'_> {
         }
     }
 
-    /// The primary has ended a stream. What it had sent may still arrive, so had it been sooner.
+    /// The primary closes a stream. Messages in flight are dropped; other interleavings deliver them first.
     fn cut(&mut self, primary: usize, stream: StreamId) {
         let Some(place) = self.state.links.iter().position(|it| it.primary == primary && it.stream == stream) else {
             return;
@@ -230,7 +230,7 @@ impl Step<'_> {
         }
     }
 
-    /// The log is read again, and what waits for this primary learns that it is none.
+    /// Closes the primary's streams, and makes it a backup that reads its log again (rule 5).
     fn demote(&mut self, number: usize) {
         let in_memory = self.cluster.names_processes();
         self.end_role(number);
@@ -319,7 +319,7 @@ impl Step<'_> {
         });
     }
 
-    /// The backup ends its connection; what it had said may still arrive.
+    /// The backup closes its connection. An acknowledgement in flight may still arrive.
     fn hang_up(&mut self, number: usize) {
         for link in self.state.links.iter_mut().filter(|link| link.backup == number && link.open) {
             (link.open, link.down) = (false, VecDeque::new());
@@ -374,7 +374,7 @@ impl Step<'_> {
             PrimaryMessage::Waiting(waiting) => self.backup(number, |it, out| it.handle_waiting(NOW, waiting, out)),
             PrimaryMessage::LogId(_) => unreachable!("the model's logs have no ID"),
             PrimaryMessage::Lag(_) => unreachable!("the model has no observers"),
-            PrimaryMessage::Version(_) => {} // all are of one build
+            PrimaryMessage::Version(_) => {} // all replicas run the same build
         }
     }
 
@@ -385,8 +385,8 @@ impl Step<'_> {
         self.primary(primary, |it, out| it.handle_acknowledge(NOW, stream, ack, out));
     }
 
-    /// Broken rules: followers outside the set in force are taken to have all that they were sent. `at_once`: before they are
-    /// proposed.
+    /// For broken rules: fakes acknowledgements of the whole log from backups outside the current set. With `at_once`,
+    /// this happens even before they are proposed.
     fn feign_newcomers(&mut self, at_once: bool) {
         for link in self.state.links.clone().iter().filter(|link| link.open) {
             let member = self.state.replicas[link.backup].identity().member(self.cluster.names_processes());
@@ -459,7 +459,7 @@ impl Step<'_> {
         }
     }
 
-    /// The caller hears nothing. What was not served yet stays under way.
+    /// The request times out. A write that was not served yet stays in flight.
     fn lose_answer(&mut self, place: usize) {
         self.state.used.lost_answers += 1;
         let mut request = self.state.requests.remove(place);
@@ -501,7 +501,7 @@ impl Step<'_> {
         deposed
     }
 
-    /// A watch shows the replica that it was elected, however late.
+    /// A watch, however delayed, shows the replica that it was elected.
     fn take_role(&mut self, number: usize, elected: usize) -> bool {
         let (lease, written) = self.state.store.elected[elected].clone();
         let in_memory = self.cluster.names_processes();
@@ -535,7 +535,7 @@ impl Step<'_> {
         }
     }
 
-    /// Broken rule 8.
+    /// Breaks rule 8: a restarted process resumes as the primary.
     fn resume(&mut self, number: usize, elected: usize) {
         let (lease, written) = self.state.store.elected[elected].clone();
         self.hang_up(number);
@@ -544,7 +544,7 @@ impl Step<'_> {
         self.begin(number, log, lease, written);
     }
 
-    // What fails.
+    // Failures.
 
     fn crash(&mut self, number: usize) {
         self.state.used.crashes += 1;
@@ -588,12 +588,12 @@ impl Step<'_> {
         replica.start(in_memory);
     }
 
-    /// States that differ only in what no step looks at are one.
+    /// Merges states that differ only in what no action reads.
     fn forget_what_cannot_matter(&mut self) {
         let deletions_left = self.state.used.deletions < self.cluster.bounds.deletions;
         let store = &self.state.store;
         self.state.requests.retain(|request| {
-            // One that makes a blank Lease late does what anybody may do at any time.
+            // A delayed creation of a blank Lease adds nothing, because any process may create one at any time.
             let makes_something = request.request != LeaseRequest::Create || request.carries.is_some();
             let may_take = store.may_take(&request.request) || (deletions_left && request.carries.is_some());
             !request.given_up || (request.answer.is_none() && may_take && makes_something)

@@ -1,5 +1,5 @@
-//! The Lease's store: one register with compare-and-swap, requests that take effect late or never, answers that are lost,
-//! watches that show what was, and the elector that makes a new Lease when there is none.
+//! The Lease store: one compare-and-swap register, with requests that take effect late or never, lost responses and
+//! stale watches. Also the elector that recovers a deleted Lease.
 
 use std::collections::BTreeMap;
 
@@ -17,11 +17,11 @@ use crate::rules::Broken;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct LeaseStore {
     pub(crate) current: Stored,
-    /// Revisions, and the incarnations named after them, are never given twice.
+    /// Revisions, and the incarnations named after them, are never reused.
     last_revision: u8,
-    /// As it was when it was deleted.
+    /// The content of the last deleted Lease.
     pub(crate) deleted: Option<Lease>,
-    /// The Lease as each election or recovery wrote it: what a late watch may still show.
+    /// The Lease as each election or recovery wrote it. A stale watch may still show any of these.
     pub(crate) elected: Vec<(Lease, Version)>,
 }
 
@@ -30,22 +30,22 @@ pub(crate) struct Request {
     pub(crate) replica: usize,
     pub(crate) request: LeaseRequest,
     pub(crate) answer: Option<LeaseAnswer>,
-    /// Nobody waits for the answer.
+    /// The sender no longer waits for the response.
     pub(crate) given_up: bool,
-    /// Broken rule 7: what a creation makes.
+    /// For breaking rule 7: the content with which the Lease is created.
     pub(crate) carries: Option<Lease>,
 }
 
-/// Somebody who found that nothing stands in the Lease, and what it has heard since.
+/// An elector that has found the Lease blank, and the reports that it has collected since.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Elector {
-    /// The Lease as it saw it before it went.
+    /// The Lease before its deletion, if this elector saw it.
     pub(crate) last: Option<Lease>,
     pub(crate) reports: [Option<Report>; 3],
 }
 
 impl Request {
-    /// Broken rule 7: a Lease written anew says nothing of the epochs that others may have been given.
+    /// Breaks rule 7: a restored Lease omits the epochs that may already have been assigned.
     pub(crate) fn forget_given(&mut self) {
         let LeaseRequest::Swap { lease, .. } = &mut self.request else { return };
         let parts = LeaseParts {
@@ -70,12 +70,12 @@ impl LeaseStore {
         Self { current: Stored::Held(first, version), last_revision: 1, deleted: None, elected }
     }
 
-    /// The set that says who is electable; of the deleted Lease while nothing stands in another.
+    /// The Lease whose set decides who is electable: the current one, or the deleted one until it is replaced.
     pub(crate) fn in_force(&self) -> Option<&Lease> {
         self.current.lease().or(self.deleted.as_ref())
     }
 
-    /// Into the Lease that is there.
+    /// Stores `lease` unconditionally, under a new version.
     pub(crate) fn write(&mut self, lease: Lease) -> Version {
         self.last_revision += 1;
         let incarnation = self.current.version().map(Version::incarnation).cloned();
@@ -112,7 +112,7 @@ impl LeaseStore {
                 None => LeaseAnswer::Written(self.create()),
                 Some(lease) => {
                     self.write(lease.clone());
-                    LeaseAnswer::Conflict // so that it is read
+                    LeaseAnswer::Conflict // makes the sender read the Lease
                 }
             },
         }
@@ -128,7 +128,7 @@ impl LeaseStore {
     }
 }
 
-/// What a replica says of itself to an elector.
+/// The replica's report to an elector.
 pub(crate) fn report(replica: &Replica) -> Option<Report> {
     let (known_epoch, last, durable, role) = match &replica.role {
         Role::Down => return None,
@@ -160,7 +160,7 @@ pub(crate) fn report(replica: &Replica) -> Option<Report> {
 }
 
 impl Elector {
-    /// What this elector writes into the blank Lease of that version, if what it has heard allows it.
+    /// The content that this elector writes into the blank Lease, if its reports allow a recovery.
     pub(crate) fn decide(&self, blank: &Version, in_memory: bool, broken: Option<Broken>) -> Option<Lease> {
         let names: Vec<_> = NAMES.iter().map(|name| ReplicaName::new(name)).collect();
         let replicas: BTreeMap<_, _> = names
@@ -186,7 +186,7 @@ impl Elector {
             spec: Spec {
                 replicas: names.into_iter().collect(),
                 processes_in_set: in_memory,
-                preferred: Some(ReplicaName::new(NAMES[2])), // the one that may not have been in the set
+                preferred: Some(ReplicaName::new(NAMES[2])), // the replica that may have been outside the set
                 forced: Force::No,
                 ..Spec::default()
             },

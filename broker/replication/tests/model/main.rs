@@ -1,13 +1,13 @@
-//! Every interleaving of a small cluster, within bounds, explored with `stateright`: three replicas and one Lease; elections
-//! by anybody at any moment, heard of late; crashes, lost disks, broken streams, acknowledgements that arrive late; swaps whose
-//! answer is lost, and which take effect late or never; a Lease that is deleted, created blank by anybody, written anew by a primary, or recovered.
+//! Explores every interleaving of three replicas and one Lease with `stateright`, within bounds. It covers elections at
+//! any moment that are noticed late, crashes, lost disks, broken streams, late acknowledgements, unanswered Lease
+//! updates that take effect late or never, and a Lease that is deleted, created blank, and restored or recovered.
 //!
-//! The parts are the real ones: `Primary`, `Backup`, `LeaseKeeper`, `Lease`, and for a Lease that is gone `decide`. What the
-//! broker's core thread does between them is done here the same way: one journal, one connection to follow, one request to
-//! the Lease's store at a time. Not explored: time (every election, silence and retry may happen at any moment), who would
-//! be wise to elect, bases and checkpoints (every follower resumes from the log), heartbeats, forced elections.
+//! It runs the real `Primary`, `Backup`, `LeaseKeeper` and `Lease`, and `decide` for a recovery. It connects them as
+//! the broker does: one journal, one connection to a primary, and one Lease request at a time. It does not cover timing
+//! (elections, timeouts and retries may happen at any moment), the choice among candidates, snapshots, checkpoints,
+//! heartbeats or forced elections.
 //!
-//! Each test says how many states there are. With other bounds, by name:
+//! Each test prints its number of states. To explore other bounds:
 //!
 //! ```text
 //! MODEL=elections=2,silences=1 cargo test -p understudy-replication --test model -- --ignored --nocapture
@@ -90,7 +90,7 @@ const RECREATED: &str = "a deleted Lease is written anew";
 const RECOVERED: &str = "a deleted Lease is recovered";
 
 impl Cluster {
-    /// A cluster at rest: a is the primary of epoch 1, the members of the set follow it, and its epoch's start is committed.
+    /// The initial state: `a` is the primary of epoch 1, the members follow it, and its first record is committed.
     fn settled(&self) -> State {
         let replicas = std::array::from_fn(|number| Arc::new(Replica::new(number, self.names_processes())));
         let members = replicas[..self.bounds.in_sync].iter();
@@ -128,8 +128,7 @@ impl Cluster {
     }
 }
 
-/// What the checker has found: how many states there are, how many steps lead to the last of them, and the shortest way that
-/// it saw to break a property.
+/// The number and depth of the states, the `sometimes` properties that occurred, and the shortest violation found.
 struct Outcome {
     states: usize,
     depth: usize,
@@ -138,7 +137,7 @@ struct Outcome {
 }
 
 fn explore(bounds: Bounds, broken: Option<Broken>) -> Outcome {
-    let threads = if broken.is_some() { 1 } else { 2 }; // one finds the shortest, or nearly so
+    let threads = if broken.is_some() { 1 } else { 2 }; // one thread finds a near-shortest violation
     let checker = Cluster { bounds, broken }.checker().threads(threads).finish_when(HasDiscoveries::AnyFailures);
     let checker = checker.spawn_bfs().join();
     let found: Vec<_> = checker.discoveries().into_iter().map(|(name, path)| (name, path.into_actions())).collect();
@@ -152,7 +151,7 @@ fn explore(bounds: Bounds, broken: Option<Broken>) -> Outcome {
     }
 }
 
-/// Nothing breaks a property within `bounds`, and `expected` is among what happens.
+/// Asserts that no property is violated within `bounds`, and that every `expected` event occurs.
 fn holds(bounds: Bounds, expected: &[&str]) {
     let Outcome { states, depth, seen, violation } = explore(bounds, None);
     if let Some((property, actions)) = violation {
@@ -233,7 +232,7 @@ fn the_lease_is_deleted_three_times() {
     holds(bounds, &[FAILOVER, CONFIRM_AFTER, RECREATED, RECOVERED]);
 }
 
-/// `BROKEN=TakesLowerEpochs` breaks that rule too, and tells the story of what comes of it.
+/// `BROKEN=TakesLowerEpochs` also breaks that rule, and prints the actions that lead to a violation.
 #[test]
 #[ignore = "bounds come from MODEL"]
 fn within_other_bounds() {

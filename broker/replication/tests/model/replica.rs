@@ -12,8 +12,8 @@ use understudy_replication::{
 
 pub(crate) const NAMES: [&str; 3] = ["a", "b", "c"];
 
-/// Time decides nothing here: each input comes at one of three moments. A primary begins at the first, hears at the second,
-/// and at the third finds silent whom it does not hear; a keeper asks at the third.
+/// The model has only three moments. Roles start at `BEGIN`, and inputs arrive at `NOW`. At `LATER`, a primary times
+/// out its disconnected members and sends Lease requests.
 pub(crate) const BEGIN: Duration = Duration::ZERO;
 pub(crate) const NOW: Duration = Duration::from_secs(1);
 pub(crate) const LATER: Duration = Duration::from_secs(2);
@@ -25,11 +25,11 @@ pub(crate) struct Replica {
     pub(crate) store: u8,
     pub(crate) process: u8,
     pub(crate) disk: Disk,
-    /// Given to the journal and not carried out.
+    /// Journal commands that have not been executed yet.
     pub(crate) orders: Vec<Order>,
     pub(crate) role: Role,
     pub(crate) connects: u8,
-    /// Blank Leases that this process has seen, in their order, since it knew which is the present one.
+    /// The blank Leases that this process has seen, in order, since it last learned which Lease is the current one.
     pub(crate) blanks_seen: Vec<Incarnation>,
 }
 
@@ -50,7 +50,7 @@ pub(crate) enum Order {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Role {
     Down,
-    /// With the session of the last order that is to be reported.
+    /// With the session of the last journal command that needs a report.
     Backup(Box<Backup>, Session),
     Primary(Box<Leader>),
 }
@@ -59,7 +59,7 @@ pub(crate) enum Role {
 pub(crate) struct Leader {
     pub(crate) primary: Primary,
     pub(crate) keeper: LeaseKeeper,
-    /// What every member must acknowledge before that blank Lease is written as the deleted one was (rule 7).
+    /// A blank Lease, and the record that every member must acknowledge before the primary restores it (rule 7).
     pub(crate) proof: Option<(Option<Incarnation>, Index)>,
 }
 
@@ -85,7 +85,7 @@ impl Disk {
 }
 
 impl Replica {
-    /// With an empty disk, and running.
+    /// A running backup with an empty disk.
     pub(crate) fn new(number: usize, in_memory: bool) -> Self {
         let (disk, orders) = (Disk::default(), Vec::new());
         let mut replica =
@@ -121,27 +121,26 @@ impl Replica {
         }
     }
 
-    /// It looks at the Lease, which is blank.
     pub(crate) fn see_blank(&mut self, incarnation: &Incarnation) {
         self.blanks_seen.retain(|seen| seen != incarnation);
         self.blanks_seen.push(incarnation.clone());
     }
 
-    /// Its log as it will be once the journal has carried out its orders.
+    /// The log as it will be once the journal has executed its commands.
     pub(crate) fn received(&self) -> Vec<Frame> {
         let mut disk = self.disk.clone();
         self.orders.iter().cloned().for_each(|order| disk.carry_out(order));
         disk.log
     }
 
-    /// The journal carries out all its orders; what it reports is up to the caller.
+    /// Executes all journal commands. The caller reports their completion.
     pub(crate) fn sync(&mut self) {
         for order in std::mem::take(&mut self.orders) {
             self.disk.carry_out(order);
         }
     }
 
-    /// A backup begins from what is on disk: at a start, and when a primary gives up its role.
+    /// Becomes a backup with the log on disk: at startup, and after a demotion.
     pub(crate) fn start(&mut self, in_memory: bool) {
         let log = RecoveredLog {
             cluster_version: ClusterVersion::FIRST,
@@ -162,7 +161,7 @@ impl Replica {
         self.role = Role::Backup(Box::new(Backup::new(BEGIN, config, log)), 0);
     }
 
-    /// The log at `epoch`'s beginning becomes a primary's.
+    /// Becomes the primary that `lease` names.
     pub(crate) fn lead(&mut self, log: OwnLog, lease: Lease, version: Version, in_memory: bool) {
         let config = PrimaryConfig {
             max_catch_ups: 1,
@@ -184,7 +183,7 @@ impl Replica {
     }
 }
 
-/// Frames say nothing of what was committed when they were made: a backup then knows less, and cuts more readily.
+/// Frames carry no commit index. A backup therefore knows less, and accepts more truncations.
 pub(crate) fn frame(epoch: Epoch, index: Index, record: &Record) -> Frame {
     Frame::record(Position { epoch, index }, Index(0), record, &mut BytesMut::new())
 }

@@ -1,83 +1,83 @@
-//! How much may happen in one exploration, and which rule it breaks: by its number in docs/replication.md, "Safety rules".
+//! The bounds of an exploration, and ways to break the safety rules of `docs/replication.md`.
 
-/// How often each thing may happen, and what a crash costs.
+/// How often each event may happen, and what a crash loses.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
-    /// How many of the three replicas are in sync at first; the others hold nothing.
+    /// How many of the three replicas start in the set. The others start empty.
     pub(crate) in_sync: usize,
-    /// So many replicas outside the set follow too, and join.
+    /// How many replicas outside the set follow the primary and join.
     pub(crate) newcomers: usize,
     pub(crate) publishes: u8,
     pub(crate) elections: u8,
-    /// A primary finds that the members without a stream have been silent for too long.
+    /// A primary times out its disconnected members.
     pub(crate) silences: u8,
-    /// A backup's connections, of one process; sessions are counted, so this keeps the states finite.
+    /// Connections per backup process. Sessions are numbered, so this keeps the state space finite.
     pub(crate) connects: u8,
-    /// A backup's connection breaks for no reason.
+    /// A backup's connection breaks spontaneously.
     pub(crate) breaks: u8,
     pub(crate) crashes: u8,
     pub(crate) lost_disks: u8,
-    /// A write of the Lease whose answer is lost; it has taken effect, or does so later, or never.
+    /// The response to a Lease request is lost. A write has taken effect, does so later, or never does.
     pub(crate) lost_answers: u8,
     pub(crate) deletions: u8,
-    /// Somebody finds a blank Lease, asks every replica, and writes into it.
+    /// An elector finds a blank Lease, asks every replica, and recovers it.
     pub(crate) recoveries: u8,
-    /// Such an elector may also have seen the Lease before it went; it is then the more careful.
+    /// That elector may also have seen the Lease before its deletion, which makes it stricter.
     pub(crate) knowing_electors: bool,
-    /// The Lease's store has served a request for a while before its answer comes; otherwise it comes at once.
+    /// Serving a Lease request and delivering its response are separate actions.
     pub(crate) slow_answers: bool,
-    /// Journals take their time; otherwise what is appended is on disk at once.
+    /// Journal completions are separate actions. Otherwise an append is durable at once.
     pub(crate) slow_journals: bool,
     /// `durability: Replicated`: a crash loses the log, and the set names processes.
     pub(crate) in_memory: bool,
 }
 
-/// Which rule is broken, and how.
+/// A deliberate violation of a safety rule. Each comment starts with the rule's number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Broken {
-    /// 1: anybody is elected who is there.
+    /// 1: any running replica can be elected.
     ElectsOutsiders,
-    /// 1 and 8: a new disk passes for the old one.
+    /// 1 and 8: a new store has the identity of the old one.
     NewStoreIsOldStore,
-    /// 2: a backup takes records of an epoch that is over.
+    /// 2: a backup accepts records from a stale epoch.
     TakesLowerEpochs,
     /// 2: a backup acknowledges what is not on its disk.
     AcknowledgesBeforeDurable,
-    /// 3: while a change of the set is on its way only the old set counts.
+    /// 3: while a change of the set is outstanding, only the old set counts.
     CountsOldSetOnly,
-    /// 3 and 6: a change of the set that nobody has answered is taken for done.
+    /// 3 and 6: an unanswered change of the set counts as applied.
     TakesSilenceForSuccess,
-    /// 3: a read that shows the old version is taken for an answer.
+    /// 3: an unanswered change counts as refused if the Lease still has the old version.
     ReadsSettle,
-    /// 3: an acknowledgement counts for whoever has the name.
+    /// 3: an acknowledgement counts for any store with the sender's name.
     AcknowledgementsByName,
-    /// 3: the set does not name processes where a crash loses what they hold.
+    /// 3: the set omits processes although a crash loses the log.
     ProcessesNotInSet,
-    /// 4: members leave the set once they are lost, before the Lease says so.
+    /// 4: commits stop waiting for a lost member before the Lease is updated.
     ShrinksBeforeSwap,
-    /// 4: a newcomer joins when it has been sent what it lacks.
+    /// 4: a backup joins when the missing records have been sent, not acknowledged.
     AdmitsTooEarly,
-    /// 5: a primary that is demoted goes on with the log it has.
+    /// 5: a backup, such as a demoted primary, keeps the records that diverge from the primary's log.
     KeepsItsTail,
     /// 7: a primary commits before it has written the Lease itself.
     CommitsBeforeOwnWrite,
-    /// 7: a Lease written anew gives the epoch after its own next.
+    /// 7: a restored Lease leaves no gap in the epochs.
     RecreatesWithoutGap,
-    /// 7: the Lease is written anew whoever is heard.
+    /// 7: the primary restores the Lease without having heard from every member.
     RecreatesWithoutProof,
-    /// 7: a request to create the Lease carries what is to stand in it.
+    /// 7: a request to create the Lease includes its content.
     CreationsCarryAState,
-    /// 7: a role is taken by a Lease after a blank one was seen that has taken its place.
+    /// 7: a replica takes a role from a Lease although it has seen a later blank one.
     ActsByALeaseThatIsGone,
-    /// 7: recovery believes what replicas said before the blank Lease was there.
+    /// 7: recovery trusts reports from before the blank Lease existed.
     RecoversFromOldReports,
-    /// 7: recovery counts what a replica has in memory.
+    /// 7: recovery counts records that a replica has only in memory.
     RecoversByMemory,
     /// 8: a restarted process resumes as the primary it was.
     ResumesAfterRestart,
 }
 
-/// A cluster of three in sync in which nothing happens but one message and one election.
+/// Three in-sync replicas, one publish, one election and no faults.
 pub(crate) const CALM: Bounds = Bounds {
     in_sync: 3,
     newcomers: 0,
@@ -97,18 +97,18 @@ pub(crate) const CALM: Bounds = Bounds {
     in_memory: false,
 };
 
-/// Two are in sync, and nobody else is there.
+/// Two replicas are in sync, and the third does not follow.
 pub(crate) const PAIR: Bounds = Bounds { in_sync: 2, ..CALM };
 
 /// Two are in sync, and the third follows and joins.
 pub(crate) const JOINING: Bounds = Bounds { newcomers: 1, elections: 0, ..PAIR };
 
-/// One is in sync, another follows whose journal takes its time; the Lease goes, and the primary.
+/// One replica is in sync and another follows, with slow journals. The Lease is deleted and a process crashes.
 pub(crate) const LAGGING: Bounds =
     Bounds { in_sync: 1, deletions: 1, recoveries: 1, crashes: 1, slow_journals: true, ..JOINING };
 
 impl Broken {
-    /// Each with its rule and with bounds that are wide enough to find it out.
+    /// Each violation, with its rule and bounds that are wide enough to detect it.
     pub(crate) const ALL: [(u8, Self, Bounds); 20] = [
         (1, Self::ElectsOutsiders, PAIR),
         (1, Self::NewStoreIsOldStore, Bounds { elections: 0, lost_disks: 1, ..CALM }),
@@ -134,7 +134,7 @@ impl Broken {
 }
 
 impl Bounds {
-    /// With what `text` says, like `elections=2,silences=1`; flags are 0 or 1.
+    /// Applies settings such as `elections=2,silences=1`. Flags are 0 or 1.
     pub(crate) fn with(mut self, text: &str) -> Self {
         for setting in text.split(',').filter(|setting| !setting.is_empty()) {
             let (name, value) = setting.split_once('=').expect("a setting reads name=number");

@@ -1,4 +1,4 @@
-//! Which steps a state allows, within the bounds.
+//! The actions that are possible in a state, within the bounds.
 
 use crate::cluster::{Action, Cluster, REPLICAS, State};
 use understudy_election::{Lease, Report, Role as Says, Stored, Version};
@@ -109,14 +109,14 @@ impl Cluster {
         leader.keeper.clone().poll_request(LATER, true, hears_all).is_ok_and(|request| request.is_some())
     }
 
-    /// Whether the replica may take a role by that Lease, however late: it has seen no blank one that may be the next (rule 7).
+    /// Rule 7: a replica takes a role from a Lease only if it has seen no blank one that may have replaced it.
     pub(crate) fn may_act_by(&self, replica: &Replica, version: &Version) -> bool {
         self.is_broken(Broken::ActsByALeaseThatIsGone)
             || replica.blanks_seen.iter().all(|seen| seen == version.incarnation())
     }
 
-    /// Whether a primary whose Lease was deleted may write; `None`: it has a proof to write first, to its log (rule 7). To
-    /// create a blank Lease it may at any time, as anybody may.
+    /// Whether the primary may restore a deleted Lease; `None` if it must first append a record as proof (rule 7).
+    /// Creating a blank Lease needs no proof.
     pub(crate) fn hears_all(&self, leader: &Leader) -> Option<bool> {
         let blank = leader.keeper.blank();
         let needs_none =
@@ -154,7 +154,7 @@ impl Cluster {
                 let unheard = (0..REPLICAS).filter(|replica| {
                     may_hear && elector.reports[*replica].as_ref().is_none_or(|it| !early && is_old(it))
                 });
-                // A report that knows of a living primary makes the elector wait for another: as if it came only then.
+                // A report that names a live primary only makes the elector ask again, so it is left out.
                 let heard =
                     unheard.filter(|replica| report(&state.replicas[*replica]).is_some_and(|it| it.role == Says::Idle));
                 out.extend(heard.map(|replica| Action::ElectorHears { replica }));
