@@ -1,20 +1,17 @@
-//! The effect of each action on the state.
+//! The effect of each action on the state. Those that involve the Lease are in `lease_actions` and `electors`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use understudy_election::{Lease, Version};
-use understudy_record::version::ClusterVersion;
 use understudy_record::{Body, Epoch, Index, Message, QueueId, Record, ShortStr};
 use understudy_replication::{
-    Acknowledge, BackupOutput, FollowError, KeeperOutput, LeaseAnswer, LeaseRequest, OwnLog, PrimaryMessage,
-    PrimaryOutput, StreamId, SwapOutcome,
+    Acknowledge, BackupOutput, FollowError, LeaseRequest, PrimaryMessage, PrimaryOutput, StreamId, SwapOutcome,
 };
 
 use crate::cluster::{Action, Cluster, Link, REPLICAS, State};
-use crate::lease_store::{Elector, Request, report};
-use crate::replica::{LATER, LEASE, Leader, NOW, Order, Replica, Role, frame};
+use crate::lease_store::{Elector, report};
+use crate::replica::{LATER, Leader, NOW, Order, Replica, Role, frame};
 use crate::rules::Broken;
 
 /// One transition in progress.
@@ -104,11 +101,11 @@ impl Step<'_> {
         self.state
     }
 
-    fn replica(&mut self, number: usize) -> &mut Replica {
+    pub(crate) fn replica(&mut self, number: usize) -> &mut Replica {
         Arc::make_mut(&mut self.state.replicas[number])
     }
 
-    fn leader(&mut self, number: usize) -> Option<&mut Leader> {
+    pub(crate) fn leader(&mut self, number: usize) -> Option<&mut Leader> {
         match &mut self.replica(number).role {
             Role::Primary(leader) => Some(leader),
             _ => None,
@@ -144,14 +141,14 @@ impl Step<'_> {
         self.write(primary, Record::Publish { targets: vec![QueueId(Index(1))], message });
     }
 
-    fn write(&mut self, number: usize, record: Record) {
+    pub(crate) fn write(&mut self, number: usize, record: Record) {
         let Some(leader) = self.leader(number) else { return };
         let frames = vec![frame(leader.primary.epoch(), leader.primary.last().index.next(), &record)];
         self.replica(number).orders.push(Order::Append(frames.clone()));
         self.primary(number, |it, out| it.handle_appended(NOW, &frames, out));
     }
 
-    fn primary(
+    pub(crate) fn primary(
         &mut self,
         number: usize,
         input: impl FnOnce(&mut understudy_replication::Primary, &mut Vec<PrimaryOutput>),
@@ -231,7 +228,7 @@ impl Step<'_> {
     }
 
     /// Closes the primary's streams, and makes it a backup that reads its log again (rule 5).
-    fn demote(&mut self, number: usize) {
+    pub(crate) fn demote(&mut self, number: usize) {
         let in_memory = self.cluster.names_processes();
         self.end_role(number);
         let replica = self.replica(number);
@@ -267,7 +264,7 @@ impl Step<'_> {
         }
     }
 
-    fn carry_out_backup(&mut self, number: usize, outputs: Vec<BackupOutput>) {
+    pub(crate) fn carry_out_backup(&mut self, number: usize, outputs: Vec<BackupOutput>) {
         for output in outputs {
             let replica = self.replica(number);
             let reported = match &mut replica.role {
@@ -320,7 +317,7 @@ impl Step<'_> {
     }
 
     /// The backup closes its connection. An acknowledgement in flight may still arrive.
-    fn hang_up(&mut self, number: usize) {
+    pub(crate) fn hang_up(&mut self, number: usize) {
         for link in self.state.links.iter_mut().filter(|link| link.backup == number && link.open) {
             (link.open, link.down) = (false, VecDeque::new());
         }
@@ -400,148 +397,6 @@ impl Step<'_> {
                 self.primary(link.primary, |it, out| it.handle_acknowledge(NOW, link.stream, ack, out));
             }
         }
-    }
-
-    // The Lease.
-
-    fn ask_lease(&mut self, number: usize) -> bool {
-        let cluster = self.cluster;
-        let Some(leader) = self.leader(number) else { return false };
-        let blank = leader.keeper.blank().cloned();
-        let Some(hears_all) = cluster.hears_all(leader) else {
-            leader.proof = Some((blank, leader.primary.last().index.next()));
-            let members = leader.primary.in_force().iter().cloned().collect();
-            self.write(number, Record::InSyncSet { members });
-            return true;
-        };
-        if !leader.keeper.is_deleted() {
-            leader.proof = None;
-        }
-        let mut keeper = leader.keeper.clone();
-        let Ok(Some(request)) = keeper.poll_request(LATER, true, hears_all) else { return false };
-        leader.keeper = keeper;
-        let (me, store) = (self.state.replicas[number].identity(), &self.state.store);
-        let as_it_was = || store.in_force().and_then(|lease| lease.as_it_was(&me, LEASE).ok());
-        let carries = cluster.is_broken(Broken::CreationsCarryAState) && request == LeaseRequest::Create;
-        let carries = carries.then(as_it_was).flatten();
-        self.state.requests.push(Request { replica: number, request, answer: None, given_up: false, carries });
-        true
-    }
-
-    fn serve(&mut self, place: usize) {
-        let mut request = self.state.requests.remove(place);
-        let before = self.state.set_of().cloned().unwrap_or_default();
-        if self.cluster.is_broken(Broken::RecreatesWithoutGap) {
-            request.forget_given();
-        }
-        let was_blank = self.state.store.current.blank().is_some();
-        let answer = self.state.store.serve(&request);
-        let ledger = &mut self.state.ledger;
-        if let (Some(lease), Some(newest)) = (self.state.store.current.lease(), ledger.committers.keys().next_back()) {
-            ledger.epoch_lowered |= lease.epoch() < *newest;
-        }
-        if matches!(answer, LeaseAnswer::Written(_)) {
-            self.state.ledger.joined |= self.state.set_of().is_some_and(|set| !set.is_subset(&before));
-            self.state.ledger.recreated |= was_blank;
-        }
-        if !request.given_up && self.cluster.bounds.slow_answers {
-            request.answer = Some(answer);
-            self.state.requests.push(request);
-        } else if !request.given_up {
-            self.keeper(request.replica, answer);
-        }
-    }
-
-    fn answer(&mut self, place: usize) {
-        let request = self.state.requests.remove(place);
-        if let Some(answer) = request.answer {
-            self.keeper(request.replica, answer);
-        }
-    }
-
-    /// The request times out. A write that was not served yet stays in flight.
-    fn lose_answer(&mut self, place: usize) {
-        self.state.used.lost_answers += 1;
-        let mut request = self.state.requests.remove(place);
-        let number = request.replica;
-        let is_write = !matches!(request.request, LeaseRequest::Read);
-        let old_version = is_write && self.state.store.may_take(&request.request);
-        if request.answer.is_none() && is_write {
-            request.given_up = true;
-            self.state.requests.push(request);
-        }
-        self.keeper(number, LeaseAnswer::Unknown(String::new()));
-        if old_version && self.cluster.is_broken(Broken::ReadsSettle) {
-            self.primary(number, |it, out| it.handle_outcome(NOW, SwapOutcome::Refused, out));
-        }
-        if is_write && self.cluster.is_broken(Broken::TakesSilenceForSuccess) {
-            self.primary(number, |it, out| it.handle_outcome(NOW, SwapOutcome::Applied, out));
-        }
-    }
-
-    fn keeper(&mut self, number: usize, answer: LeaseAnswer) {
-        let Some(leader) = self.leader(number) else { return };
-        for output in leader.keeper.handle_answer(NOW, answer) {
-            match output {
-                KeeperOutput::Outcome(outcome) => self.primary(number, |it, out| it.handle_outcome(NOW, outcome, out)),
-                KeeperOutput::Held => self.primary(number, |it, out| it.handle_lease_held(NOW, out)),
-                KeeperOutput::Demoted { .. } => return self.demote(number),
-                KeeperOutput::Trouble(_) => {}
-            }
-        }
-    }
-
-    fn see_deposed(&mut self, number: usize) -> bool {
-        let elected: Vec<Lease> = self.state.store.elected.iter().map(|(lease, _)| lease.clone()).collect();
-        let Some(leader) = self.leader(number) else { return false };
-        let deposed = elected.iter().any(|lease| !leader.keeper.handle_seen(Some(lease)).is_empty());
-        if deposed {
-            self.demote(number);
-        }
-        deposed
-    }
-
-    /// A watch, however delayed, shows the replica that it was elected.
-    fn take_role(&mut self, number: usize, elected: usize) -> bool {
-        let (lease, written) = self.state.store.elected[elected].clone();
-        let in_memory = self.cluster.names_processes();
-        let replica = self.replica(number);
-        let me = replica.identity();
-        let Role::Backup(backup, _) = &mut replica.role else { return false };
-        if !lease.in_sync().contains(&me.member(in_memory)) {
-            return false;
-        }
-        let mut out = Vec::new();
-        let Ok(log) = backup.handle_elected(lease.epoch(), ClusterVersion::FIRST, &mut out) else {
-            return false;
-        };
-        self.carry_out_backup(number, out);
-        self.hang_up(number);
-        let of_this_epoch = |it: &Arc<Replica>| it.received().iter().any(|frame| frame.position.epoch == lease.epoch());
-        self.state.ledger.epoch_lowered |= self.state.replicas.iter().any(of_this_epoch);
-        self.begin(number, log, lease, written);
-        true
-    }
-
-    fn begin(&mut self, number: usize, log: OwnLog, lease: Lease, written: Version) {
-        let in_memory = self.cluster.names_processes();
-        let in_sync = lease.in_sync().iter().cloned().collect();
-        let replica = self.replica(number);
-        replica.lead(log, lease, written, in_memory);
-        let primary = replica.identity();
-        self.write(number, Record::EpochStart { primary, in_sync });
-        if self.cluster.is_broken(Broken::CommitsBeforeOwnWrite) {
-            self.primary(number, |it, out| it.handle_lease_held(NOW, out));
-        }
-    }
-
-    /// Breaks rule 8: a restarted process resumes as the primary.
-    fn resume(&mut self, number: usize, elected: usize) {
-        let (lease, written) = self.state.store.elected[elected].clone();
-        self.hang_up(number);
-        let Some(backup) = self.state.replicas[number].backup() else { return };
-        let log = OwnLog { history: backup.history().clone(), first: backup.first(), durable: backup.durable() };
-        self.begin(number, log, lease, written);
     }
 
     // Failures.

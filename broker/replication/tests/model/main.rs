@@ -18,6 +18,7 @@
 mod cluster;
 mod electors;
 mod happen;
+mod lease_actions;
 mod lease_store;
 mod replica;
 mod rules;
