@@ -72,7 +72,7 @@ pub(crate) struct CatchUp {
     samples: VecDeque<(Duration, u64)>,
     last_progress: Duration,
     /// When the connection broke; `None` while connected.
-    parted: Option<Duration>,
+    interrupted_at: Option<Duration>,
     /// Set once everything has arrived: the session in which the journal was told to replace the old log.
     completing: Option<Session>,
 }
@@ -99,12 +99,12 @@ impl CatchUp {
             fetched_bytes: 0,
             samples: [(now, 0)].into(),
             last_progress: now,
-            parted: None,
+            interrupted_at: None,
             completing: None,
         }
     }
 
-    pub(crate) fn name(&self) -> HalfBase {
+    pub(crate) fn id(&self) -> HalfBase {
         HalfBase { epoch: self.epoch, sync_id: self.sync_id }
     }
 
@@ -113,16 +113,16 @@ impl CatchUp {
     }
 
     /// Whether every backlog has been fetched.
-    pub(crate) fn has_all(&self) -> bool {
+    pub(crate) fn has_all_backlogs(&self) -> bool {
         self.waiting.is_empty() && self.fetching.is_empty()
     }
 
-    pub(crate) fn parted(&self) -> Option<Duration> {
-        self.parted
+    pub(crate) fn interrupted_at(&self) -> Option<Duration> {
+        self.interrupted_at
     }
 
-    pub(crate) fn is_stuck(&self, now: Duration, deadline: Duration) -> bool {
-        self.parted.is_none() && !self.fetching.is_empty() && now.saturating_sub(self.last_progress) >= deadline
+    pub(crate) fn is_stalled(&self, now: Duration, deadline: Duration) -> bool {
+        self.interrupted_at.is_none() && !self.fetching.is_empty() && now.saturating_sub(self.last_progress) >= deadline
     }
 
     pub(crate) fn completing(&self) -> Option<Session> {
@@ -133,13 +133,13 @@ impl CatchUp {
         self.completing = Some(session);
     }
 
-    pub(crate) fn part(&mut self, now: Duration) {
-        self.parted.get_or_insert(now);
+    pub(crate) fn interrupt(&mut self, now: Duration) {
+        self.interrupted_at.get_or_insert(now);
     }
 
     /// Resumes with the same primary. Returns the unfinished requests, to be sent again from their current cursors.
     pub(crate) fn resume(&mut self, now: Duration) -> impl Iterator<Item = Request> + use<> {
-        self.parted = None;
+        self.interrupted_at = None;
         self.last_progress = now;
         self.totals.resumed = true;
         self.samples = [(now, self.fetched_bytes)].into();
@@ -173,7 +173,7 @@ impl CatchUp {
     }
 
     /// Records a chunk of a backlog. Returns `false` if it is not the next expected chunk of a requested queue.
-    pub(crate) fn take(&mut self, now: Duration, backlog: &Backlog) -> bool {
+    pub(crate) fn record_chunk(&mut self, now: Duration, backlog: &Backlog) -> bool {
         let Some(fetch) = self.fetching.get_mut(&backlog.queue) else { return false };
         if fetch.cursor != backlog.from {
             return false;
@@ -254,34 +254,34 @@ mod tests {
     }
 
     #[test]
-    fn what_has_left_a_queue_counts_as_done_with_it() {
+    fn removed_messages_count_as_done_when_their_queue_is() {
         let mut catch_up = catch_up(vec![queue(1, 50, 500), queue(2, 50, 500)]);
         assert_eq!(std::iter::from_fn(|| catch_up.next_request(false)).count(), 2);
-        assert!(catch_up.take(at(5), &chunk(1, BacklogCursor::START, 70, 20, false)));
+        assert!(catch_up.record_chunk(at(5), &chunk(1, BacklogCursor::START, 70, 20, false)));
         let progress = catch_up.progress(at(10));
         assert_eq!((progress.messages_done, progress.bytes_done, progress.bytes_per_second), (20, 200, 20));
         assert_eq!(progress.remaining, Some(at(40)));
-        assert!(catch_up.take(at(10), &chunk(1, Index(70).into(), 60, 1, true)));
+        assert!(catch_up.record_chunk(at(10), &chunk(1, Index(70).into(), 60, 1, true)));
         let progress = catch_up.progress(at(10));
         assert_eq!((progress.queues_done, progress.messages_done, progress.bytes_done), (1, 50, 500));
-        assert!(!catch_up.has_all());
+        assert!(!catch_up.has_all_backlogs());
     }
 
     #[test]
-    fn a_part_is_taken_once_and_in_its_place() {
+    fn a_chunk_is_accepted_once_and_in_order() {
         let mut catch_up = catch_up(vec![queue(1, 50, 500)]);
         catch_up.next_request(false);
-        assert!(catch_up.take(at(1), &chunk(1, BacklogCursor::START, 70, 20, false)));
-        assert!(!catch_up.take(at(1), &chunk(1, BacklogCursor::START, 70, 20, false)), "twice");
-        assert!(!catch_up.take(at(1), &chunk(1, Index(60).into(), 50, 5, false)), "one is missing");
-        assert!(!catch_up.take(at(1), &chunk(2, BacklogCursor::START, 70, 20, false)), "nobody asked for it");
-        catch_up.part(at(2));
+        assert!(catch_up.record_chunk(at(1), &chunk(1, BacklogCursor::START, 70, 20, false)));
+        assert!(!catch_up.record_chunk(at(1), &chunk(1, BacklogCursor::START, 70, 20, false)), "twice");
+        assert!(!catch_up.record_chunk(at(1), &chunk(1, Index(60).into(), 50, 5, false)), "one is missing");
+        assert!(!catch_up.record_chunk(at(1), &chunk(2, BacklogCursor::START, 70, 20, false)), "nobody asked for it");
+        catch_up.interrupt(at(2));
         assert_eq!(catch_up.resume(at(3)).collect::<Vec<_>>(), [[(QueueId(Index(1)), Index(70).into())]]);
         assert!(catch_up.progress(at(3)).resumed);
     }
 
     #[test]
-    fn a_rate_is_that_of_the_last_seconds() {
+    fn the_rate_covers_only_recent_samples() {
         let mut catch_up = catch_up(vec![queue(1, 1 << 40, 1 << 40)]);
         catch_up.next_request(false);
         assert_eq!(catch_up.progress(at(0)).remaining, None);
@@ -289,7 +289,7 @@ mod tests {
         for second in 1..=100 {
             let messages = if second <= 50 { 1000 } else { 10 };
             let next = 10_000 - second;
-            assert!(catch_up.take(at(second), &chunk(1, from, next, messages, false)));
+            assert!(catch_up.record_chunk(at(second), &chunk(1, from, next, messages, false)));
             from = Index(next).into();
         }
         assert_eq!(catch_up.progress(at(100)).bytes_per_second, 100);

@@ -181,7 +181,7 @@ impl Commit {
     }
 
     /// For broken variants only: shrinks the set without a Lease update.
-    pub(crate) fn pretend_without(&mut self, leavers: &InSyncSet) {
+    pub(crate) fn shrink_without_lease(&mut self, leavers: &InSyncSet) {
         self.in_force.retain(|member| !leavers.contains(member));
         self.proposed = None;
     }
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_nothing_before_its_own_first_record() {
+    fn commits_nothing_before_its_own_first_record() {
         let mut c = pair();
         assert_eq!(durable(&mut c, PRIMARY, 10), None);
         assert_eq!(durable(&mut c, BACKUP, 9), None);
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_nothing_before_its_own_write_of_the_lease() {
+    fn commits_nothing_before_its_own_lease_write() {
         let mut c = Commit::new(EPOCH, member(PRIMARY), Index(10), [member(PRIMARY), member(BACKUP)].into());
         assert_eq!(durable(&mut c, PRIMARY, 12), None);
         assert_eq!(durable(&mut c, BACKUP, 11), None);
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_for_the_leaver_until_the_smaller_set_is_in_force() {
+    fn waits_for_a_removed_member_until_the_lease_is_updated() {
         let mut c = pair();
         durable(&mut c, PRIMARY, 12);
         c.propose_without(&[member(BACKUP)].into()).unwrap();
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_shrink_leaves_the_old_set_in_force() {
+    fn a_refused_shrink_keeps_the_old_set() {
         let mut c = pair();
         durable(&mut c, PRIMARY, 12);
         c.propose_without(&[member(BACKUP)].into()).unwrap();
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_for_the_newcomer_from_before_the_swap() {
+    fn waits_for_a_joining_backup_from_before_the_lease_update() {
         let mut c = pair();
         durable(&mut c, PRIMARY, 12);
         durable(&mut c, BACKUP, 12);
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn an_awaited_newcomer_that_goes_away_is_waited_for_no_longer() {
+    fn stops_waiting_for_a_joining_backup_that_disconnects() {
         let mut c = pair();
         durable(&mut c, PRIMARY, 12);
         durable(&mut c, BACKUP, 12);

@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn finds_where_two_logs_part() {
+    fn finds_where_two_logs_diverge() {
         let primary = history(&[(1, 1), (3, 11), (4, 15)], 20);
         type Starts = &'static [(u64, u64)];
         let cases: [(Starts, u64, u64); 8] = [
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn grows_and_is_cut() {
+    fn extends_and_truncates() {
         let mut log = History::default();
         log.extend(Position::new(Epoch(2), Index(1)));
         log.extend(Position::new(Epoch(2), Index(4)));
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_log_looks_like_is_refused() {
+    fn an_invalid_history_is_rejected() {
         let p = |epoch, index| Position::new(Epoch(epoch), Index(index));
         assert_eq!(History::new(vec![p(2, 1), p(1, 5)], Index(9)), None);
         assert_eq!(History::new(vec![p(1, 1), p(2, 5)], Index(4)), None);

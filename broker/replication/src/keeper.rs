@@ -16,7 +16,7 @@ use crate::commit::{InSyncSet, SwapOutcome};
 const RETRY: Duration = Duration::from_millis(250);
 
 /// The Lease store counts as unavailable once requests have failed or gone unanswered for this long.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(1);
+const UNAVAILABLE_AFTER: Duration = Duration::from_secs(1);
 
 /// Renewals per lease duration. Half a duration leaves time for an unanswered request, which takes two seconds or more.
 /// A late renewal is harmless too: a backup that reaches the primary starts no election.
@@ -65,11 +65,11 @@ pub enum KeeperOutput {
 /// The requested update would produce an invalid Lease.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the requested Lease update is invalid: {0}")]
-pub struct NoLease(String);
+pub struct InvalidUpdate(String);
 
 /// What the store holds after the Lease was deleted.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-enum Gone {
+enum Deleted {
     Absent,
     Blank(Version),
 }
@@ -84,10 +84,10 @@ pub struct LeaseKeeper {
     known: Lease,
     version: Version,
     /// One of this primary's own writes has succeeded (rule 7).
-    held: bool,
-    gone: Option<Gone>,
+    has_written: bool,
+    deleted: Option<Deleted>,
     /// The proposed set. It is written again and again until the Lease is known to hold it.
-    wanted: Option<InSyncSet>,
+    proposed: Option<InSyncSet>,
     /// During a switchover: the successor, and the members that stay in the set.
     successor: Option<(Identity, BTreeSet<Identity>)>,
     /// The version to raise the cluster to.
@@ -101,7 +101,7 @@ pub struct LeaseKeeper {
     next_renewal: Duration,
     not_before: Duration,
     /// When the first request since the last success or conflict was sent.
-    silent_since: Option<Duration>,
+    unanswered_since: Option<Duration>,
 }
 
 impl LeaseKeeper {
@@ -113,9 +113,9 @@ impl LeaseKeeper {
             duration,
             known,
             version,
-            held: false,
-            gone: None,
-            wanted: None,
+            has_written: false,
+            deleted: None,
+            proposed: None,
             successor: None,
             raise_to: None,
             log_id: None,
@@ -124,18 +124,19 @@ impl LeaseKeeper {
             must_read: false,
             next_renewal: now,
             not_before: now,
-            silent_since: None,
+            unanswered_since: None,
         }
     }
 
     /// Whether the Lease exists and its store responds, so that a change of the set can be expected to succeed soon.
     pub fn answers(&self, now: Duration) -> bool {
-        self.gone.is_none() && self.silent_since.is_none_or(|since| now.saturating_sub(since) < ANSWERS_WITHIN)
+        self.deleted.is_none()
+            && self.unanswered_since.is_none_or(|since| now.saturating_sub(since) < UNAVAILABLE_AFTER)
     }
 
     /// Writes the set of a [`PrimaryOutput::ProposeSet`](crate::PrimaryOutput::ProposeSet) to the Lease (rule 4).
     pub fn propose(&mut self, set: InSyncSet) {
-        self.wanted = Some(set);
+        self.proposed = Some(set);
         self.not_before = RETRY_AT_ONCE;
     }
 
@@ -172,19 +173,19 @@ impl LeaseKeeper {
 
     /// The proposed set, while its outcome is unknown.
     pub fn proposed(&self) -> Option<&InSyncSet> {
-        self.wanted.as_ref()
+        self.proposed.as_ref()
     }
 
     /// Whether the Lease is missing or blank.
     pub fn is_deleted(&self) -> bool {
-        self.gone.is_some()
+        self.deleted.is_some()
     }
 
     /// Identifies the blank Lease that this primary has seen and may restore (rule 7).
     pub fn blank(&self) -> Option<&Incarnation> {
-        match &self.gone {
-            Some(Gone::Blank(version)) => Some(version.incarnation()),
-            Some(Gone::Absent) | None => None,
+        match &self.deleted {
+            Some(Deleted::Blank(version)) => Some(version.incarnation()),
+            Some(Deleted::Absent) | None => None,
         }
     }
 
@@ -201,42 +202,52 @@ impl LeaseKeeper {
         now: Duration,
         may_renew: bool,
         hears_all: bool,
-    ) -> Result<Option<LeaseRequest>, NoLease> {
+    ) -> Result<Option<LeaseRequest>, InvalidUpdate> {
         let renewal_due = may_renew && (now >= self.next_renewal || self.raise_to.is_some());
-        let due =
-            self.must_read || self.gone.is_some() || self.wanted.is_some() || self.successor.is_some() || renewal_due;
+        let due = self.must_read
+            || self.deleted.is_some()
+            || self.proposed.is_some()
+            || self.successor.is_some()
+            || renewal_due;
         if self.in_flight.is_some() || !due || now < self.not_before {
             return Ok(None);
         }
-        let request = match self.gone.clone() {
+        let request = match self.deleted.clone() {
             _ if self.must_read => LeaseRequest::Read,
             Some(_) if !hears_all => {
                 self.not_before = now + RETRY;
                 self.must_read = true; // an elector may recover the Lease meanwhile
                 return Ok(None);
             }
-            Some(Gone::Absent) => LeaseRequest::Create,
-            Some(Gone::Blank(expected)) => {
+            Some(Deleted::Absent) => LeaseRequest::Create,
+            Some(Deleted::Blank(expected)) => {
                 let lease = self.known.as_it_was(&self.me, self.duration);
-                LeaseRequest::Swap { expected, lease: self.or_pause(now, lease)?.with_log(self.log_id, self.committed) }
+                LeaseRequest::Swap {
+                    expected,
+                    lease: self.or_back_off(now, lease)?.with_log(self.log_id, self.committed),
+                }
             }
             None => {
                 let lease = self.next_lease();
                 LeaseRequest::Swap {
                     expected: self.version.clone(),
-                    lease: self.or_pause(now, lease)?.with_log(self.log_id, self.committed),
+                    lease: self.or_back_off(now, lease)?.with_log(self.log_id, self.committed),
                 }
             }
         };
         self.in_flight = Some(request.clone());
-        self.silent_since.get_or_insert(now);
+        self.unanswered_since.get_or_insert(now);
         Ok(Some(request))
     }
 
-    fn or_pause<E: std::fmt::Display>(&mut self, now: Duration, lease: Result<Lease, E>) -> Result<Lease, NoLease> {
+    fn or_back_off<E: std::fmt::Display>(
+        &mut self,
+        now: Duration,
+        lease: Result<Lease, E>,
+    ) -> Result<Lease, InvalidUpdate> {
         lease.map_err(|error| {
             self.not_before = now + RETRY;
-            NoLease(error.to_string())
+            InvalidUpdate(error.to_string())
         })
     }
 
@@ -247,35 +258,35 @@ impl LeaseKeeper {
         let mut out = Vec::new();
         match answer {
             LeaseAnswer::Read(seen) => {
-                self.silent_since = None;
+                self.unanswered_since = None;
                 self.must_read = false;
-                self.take(now, seen, &mut out);
+                self.handle_stored(now, seen, &mut out);
             }
             LeaseAnswer::Written(version) => {
-                self.silent_since = None;
+                self.unanswered_since = None;
                 match request {
                     Some(LeaseRequest::Swap { lease, .. }) => {
                         self.next_renewal = now + self.duration / RENEWALS;
-                        self.gone = None;
-                        if !self.held && !self.is_deposed_by(&lease) {
-                            self.held = true;
+                        self.deleted = None;
+                        if !self.has_written && !self.is_deposed_by(&lease) {
+                            self.has_written = true;
                             out.push(KeeperOutput::Held);
                         }
-                        self.take(now, Stored::Held(lease, version), &mut out);
+                        self.handle_stored(now, Stored::Held(lease, version), &mut out);
                     }
-                    Some(LeaseRequest::Create) => self.take(now, Stored::Blank(version), &mut out),
+                    Some(LeaseRequest::Create) => self.handle_stored(now, Stored::Blank(version), &mut out),
                     Some(LeaseRequest::Read) | None => {}
                 }
             }
             LeaseAnswer::Conflict => {
-                self.silent_since = None;
+                self.unanswered_since = None;
                 self.must_read = true;
             }
             // Rule 3: the next write settles the outcome, because it expects the same version. Either it succeeds, and
             // the unanswered request never can, or it conflicts, and a read shows what happened.
             LeaseAnswer::Unknown(reason) => {
                 self.not_before = now + RETRY;
-                if is_broken(Variant::UnknownIsRefused) && self.wanted.take().is_some() {
+                if is_broken(Variant::UnknownIsRefused) && self.proposed.take().is_some() {
                     out.push(KeeperOutput::Outcome(SwapOutcome::Refused));
                 }
                 out.push(KeeperOutput::Trouble(format!("the Lease could not be read or written: {reason}")));
@@ -299,11 +310,11 @@ impl LeaseKeeper {
         Vec::new()
     }
 
-    fn take(&mut self, now: Duration, seen: Stored, out: &mut Vec<KeeperOutput>) {
+    fn handle_stored(&mut self, now: Duration, seen: Stored, out: &mut Vec<KeeperOutput>) {
         let (lease, version) = match seen {
             Stored::Held(lease, version) => (lease, version),
-            Stored::Absent => return self.gone = Some(Gone::Absent),
-            Stored::Blank(version) => return self.gone = Some(Gone::Blank(version)),
+            Stored::Absent => return self.deleted = Some(Deleted::Absent),
+            Stored::Blank(version) => return self.deleted = Some(Deleted::Blank(version)),
         };
         if self.is_deposed_by(&lease) || lease.epoch() < self.epoch {
             // Rule 5. A lower epoch means that the Lease was reset manually, which also ends this primary's role.
@@ -313,15 +324,15 @@ impl LeaseKeeper {
         if version == self.version {
             return; // rule 3: an unanswered update may still arrive
         }
-        if self.gone.take().is_some() {
+        if self.deleted.take().is_some() {
             self.next_renewal = now;
         }
         // A cluster version that was lowered manually is raised again.
         let raise_to = self.raise_to.max(Some(self.known.cluster_version()));
         self.raise_to = raise_to.filter(|version| *version > lease.cluster_version());
         (self.known, self.version) = (lease, version);
-        if self.wanted.as_ref().is_some_and(|wanted| wanted == self.known.in_sync()) {
-            self.wanted = None;
+        if self.proposed.as_ref().is_some_and(|proposed| proposed == self.known.in_sync()) {
+            self.proposed = None;
             out.push(KeeperOutput::Outcome(SwapOutcome::Applied));
         }
     }
@@ -336,7 +347,7 @@ impl LeaseKeeper {
 
     /// A proposed set goes first, because a switchover elects from its outcome. Then come a raise and a renewal.
     fn next_lease(&mut self) -> Result<Lease, NotHolder> {
-        if let Some(set) = &self.wanted {
+        if let Some(set) = &self.proposed {
             return self.known.with_set(&self.me, set.clone());
         }
         if let Some((successor, reachable)) = &self.successor {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use understudy_record::LogId;
 
-use super::{Backup, BackupOutput, Building, FollowError, Link, base};
+use super::{Backup, BackupOutput, Building, Connection, FollowError, snapshot};
 use crate::message::{HalfBase, Hello, Resume, Welcome};
 
 impl Backup {
@@ -12,11 +12,11 @@ impl Backup {
     pub fn handle_connected(&mut self, now: Duration) -> Hello {
         self.session += 1;
         self.epoch_is_durable = false;
-        let since = match self.link {
-            Link::Down { since, .. } => since,
+        let since = match self.connection {
+            Connection::Down { since, .. } => since,
             _ => now,
         };
-        self.link = Link::Greeting { since, asked: now };
+        self.connection = Connection::Handshaking { since, sent_at: now };
         Hello {
             follower: self.config.me.clone(),
             epoch: self.known_epoch,
@@ -26,8 +26,8 @@ impl Backup {
             clean: self.is_clean(),
             knows: self.config.knows,
             half_base: match &self.building {
-                Building::Base(catch_up) => Some(catch_up.name()),
-                Building::Nothing | Building::Remains => None,
+                Building::Snapshot(catch_up) => Some(catch_up.id()),
+                Building::Nothing | Building::Abandoned => None,
             },
         }
     }
@@ -35,21 +35,23 @@ impl Backup {
     /// The connection has ended. An incomplete snapshot is kept for a while, in case its primary returns.
     pub fn handle_disconnected(&mut self, now: Duration, reset: bool, out: &mut Vec<BackupOutput>) {
         self.session += 1;
-        let since = match self.link {
-            Link::Down { since, .. } | Link::Greeting { since, .. } => since,
+        let since = match self.connection {
+            Connection::Down { since, .. } | Connection::Handshaking { since, .. } => since,
             _ => now,
         };
-        self.link = Link::Down { since, reset };
+        self.connection = Connection::Down { since, reset };
         match &mut self.building {
             Building::Nothing => {}
-            Building::Base(catch_up) => catch_up.part(now),
-            Building::Remains => out.push(BackupOutput::Recover),
+            Building::Snapshot(catch_up) => catch_up.interrupt(now),
+            Building::Abandoned => out.push(BackupOutput::Recover),
         }
     }
 
     /// Adopts the primary's log ID, unless this store has records of another log (rule 9).
     pub fn handle_log_id(&mut self, primary: LogId, out: &mut Vec<BackupOutput>) -> Result<(), FollowError> {
-        let Link::Greeting { .. } = self.link else { return Err(FollowError::OutOfPlace { what: "log ID" }) };
+        let Connection::Handshaking { .. } = self.connection else {
+            return Err(FollowError::OutOfPlace { what: "log ID" });
+        };
         if let Some(own) = self.history.foreign_id(primary) {
             return Err(FollowError::ForeignLog { own, primary });
         }
@@ -67,7 +69,9 @@ impl Backup {
         welcome: Welcome,
         out: &mut Vec<BackupOutput>,
     ) -> Result<(), FollowError> {
-        let Link::Greeting { .. } = self.link else { return Err(FollowError::OutOfPlace { what: "welcome message" }) };
+        let Connection::Handshaking { .. } = self.connection else {
+            return Err(FollowError::OutOfPlace { what: "welcome message" });
+        };
         self.admit_epoch(welcome.epoch, out)?;
         self.admit_version(welcome.version, out)?;
         self.has_followed = true;
@@ -75,7 +79,7 @@ impl Backup {
         match welcome.resume {
             // Rule 10: the primary has seen only the incomplete log, and must check the complete one first.
             Resume::Base if self.is_observer && !matches!(self.building, Building::Nothing) => {
-                self.building = Building::Remains;
+                self.building = Building::Abandoned;
                 out.push(BackupOutput::Close("the snapshot cannot be resumed".into()));
                 self.handle_disconnected(now, true, out);
             }
@@ -83,18 +87,18 @@ impl Backup {
                 return Err(FollowError::OutOfPlace { what: "request to truncate the log of a standby" });
             }
             Resume::Base => {
-                if let Building::Base(_) = self.building {
-                    self.building = Building::Remains;
+                if let Building::Snapshot(_) = self.building {
+                    self.building = Building::Abandoned;
                 }
-                self.link = Link::AwaitingBase { primary, last_heard: now, place: 0 };
+                self.connection = Connection::AwaitingSnapshot { primary, last_contact: now, place: 0 };
                 out.push(BackupOutput::Barrier(self.session)); // rule 2: heartbeats are acknowledged only after it
             }
             Resume::SameBase(sync_id) => {
                 let named = HalfBase { epoch: self.known_epoch, sync_id };
                 match &mut self.building {
-                    Building::Base(catch_up) if catch_up.name() == named => {
+                    Building::Snapshot(catch_up) if catch_up.id() == named => {
                         out.push(BackupOutput::Barrier(self.session));
-                        out.extend(catch_up.resume(now).map(|request| base::fetch(named.epoch, sync_id, request)));
+                        out.extend(catch_up.resume(now).map(|request| snapshot::fetch(named.epoch, sync_id, request)));
                     }
                     // The snapshot was completed after the hello was sent.
                     Building::Nothing if self.completed == Some(named) => {
@@ -103,7 +107,7 @@ impl Backup {
                     }
                     _ => return Err(FollowError::OutOfPlace { what: "continuation of an unknown snapshot" }),
                 }
-                self.link = Link::Following { primary, last_heard: now };
+                self.connection = Connection::Following { primary, last_contact: now };
             }
             Resume::After(after) => {
                 if !matches!(self.building, Building::Nothing) {
@@ -127,7 +131,7 @@ impl Backup {
                     out.push(BackupOutput::Truncate(after));
                     (self.durable, self.log_session) = (self.durable.min(after), self.session);
                 }
-                self.link = Link::Following { primary, last_heard: now };
+                self.connection = Connection::Following { primary, last_contact: now };
                 out.push(BackupOutput::Barrier(self.session));
             }
         }

@@ -5,8 +5,8 @@
 //! acknowledges nothing before that epoch is durable (rule 2). The journal executes commands in order, so the
 //! completion of any command issued after [`BackupOutput::PersistEpoch`] proves that.
 
-mod base;
 mod handshake;
+mod snapshot;
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -116,26 +116,26 @@ pub enum FollowError {
 
 /// The state of the connection to the primary.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-enum Link {
+enum Connection {
     Down {
         since: Duration,
         reset: bool,
     },
-    /// The hello was sent at `asked`. The backup has had no primary since `since`.
-    Greeting {
+    /// The hello was sent at `sent_at`. The backup has had no primary since `since`.
+    Handshaking {
         since: Duration,
-        asked: Duration,
+        sent_at: Duration,
     },
     /// The primary has accepted the hello, and a snapshot comes next.
-    AwaitingBase {
+    AwaitingSnapshot {
         primary: Identity,
-        last_heard: Duration,
+        last_contact: Duration,
         /// The place in the waiting list, from 1; 0 until the primary reports one.
         place: u64,
     },
     Following {
         primary: Identity,
-        last_heard: Duration,
+        last_contact: Duration,
     },
 }
 
@@ -143,9 +143,9 @@ enum Link {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Building {
     Nothing,
-    Base(Box<CatchUp>),
+    Snapshot(Box<CatchUp>),
     /// An incomplete snapshot that will not be resumed. The next snapshot replaces it.
-    Remains,
+    Abandoned,
 }
 
 /// The replication state of a replica that is not the primary.
@@ -175,7 +175,7 @@ pub struct Backup {
     log_session: Session,
     /// The journal has reported on this connection, so the primary's epoch is on disk (rule 2).
     epoch_is_durable: bool,
-    link: Link,
+    connection: Connection,
     building: Building,
     /// The last completed snapshot. The primary may not know yet that it is complete.
     completed: Option<HalfBase>,
@@ -204,7 +204,7 @@ impl Backup {
             session: 0,
             log_session: 0,
             epoch_is_durable: false,
-            link: Link::Down { since: now, reset: false },
+            connection: Connection::Down { since: now, reset: false },
             building: Building::Nothing,
             completed: None,
             damaged,
@@ -267,14 +267,14 @@ impl Backup {
     }
 
     pub fn is_connected(&self) -> bool {
-        !matches!(self.link, Link::Down { .. })
+        !matches!(self.connection, Connection::Down { .. })
     }
 
     /// The progress of the full resync that is running or waiting to start.
     pub fn catch_up(&self, now: Duration) -> Option<CatchUpProgress> {
-        match (&self.building, &self.link) {
-            (Building::Base(catch_up), _) => Some(catch_up.progress(now)),
-            (_, Link::AwaitingBase { place, .. }) if *place > 0 => {
+        match (&self.building, &self.connection) {
+            (Building::Snapshot(catch_up), _) => Some(catch_up.progress(now)),
+            (_, Connection::AwaitingSnapshot { place, .. }) if *place > 0 => {
                 Some(CatchUpProgress { place: *place, ..CatchUpProgress::default() })
             }
             _ => None,
@@ -288,18 +288,18 @@ impl Backup {
 
     /// The primary that has accepted the current connection.
     pub fn primary(&self) -> Option<&Identity> {
-        match &self.link {
-            Link::AwaitingBase { primary, .. } | Link::Following { primary, .. } => Some(primary),
-            Link::Down { .. } | Link::Greeting { .. } => None,
+        match &self.connection {
+            Connection::AwaitingSnapshot { primary, .. } | Connection::Following { primary, .. } => Some(primary),
+            Connection::Down { .. } | Connection::Handshaking { .. } => None,
         }
     }
 
     /// Since when the backup has had no primary, and whether the connection was reset; `None` while it has one.
     pub fn lost(&self) -> Option<(Duration, bool)> {
-        match self.link {
-            Link::Down { since, reset } => Some((since, reset)),
-            Link::Greeting { since, .. } => Some((since, false)),
-            Link::AwaitingBase { .. } | Link::Following { .. } => None,
+        match self.connection {
+            Connection::Down { since, reset } => Some((since, reset)),
+            Connection::Handshaking { since, .. } => Some((since, false)),
+            Connection::AwaitingSnapshot { .. } | Connection::Following { .. } => None,
         }
     }
 
@@ -360,10 +360,10 @@ impl Backup {
         records: Records,
         out: &mut Vec<BackupOutput>,
     ) -> Result<(), FollowError> {
-        let Link::Following { last_heard, .. } = &mut self.link else {
+        let Connection::Following { last_contact, .. } = &mut self.connection else {
             return Err(FollowError::OutOfPlace { what: "record" });
         };
-        *last_heard = now;
+        *last_contact = now;
         self.check_epoch(records.epoch)?;
         let mut last = self.history.last();
         for frame in &records.frames {
@@ -403,11 +403,11 @@ impl Backup {
         if session != self.session {
             return;
         }
-        match self.link {
-            Link::Following { .. } => self.epoch_is_durable = true,
+        match self.connection {
+            Connection::Following { .. } => self.epoch_is_durable = true,
             // The index refers to the log that the snapshot will replace, so it is not acknowledged.
-            Link::AwaitingBase { .. } => return self.epoch_is_durable = true,
-            Link::Down { .. } | Link::Greeting { .. } => return,
+            Connection::AwaitingSnapshot { .. } => return self.epoch_is_durable = true,
+            Connection::Down { .. } | Connection::Handshaking { .. } => return,
         }
         let (durable, received) = (self.durable, self.history.last().index);
         out.push(BackupOutput::Acknowledge(Acknowledge { epoch: self.known_epoch, durable, received }));
@@ -430,16 +430,16 @@ impl Backup {
     /// Call every few milliseconds. Detects a silent primary and a stalled resync.
     pub fn handle_timeout(&mut self, now: Duration, out: &mut Vec<BackupOutput>) {
         let timeout = self.config.backup_timeout;
-        if let Link::Following { last_heard, .. }
-        | Link::AwaitingBase { last_heard, .. }
-        | Link::Greeting { asked: last_heard, .. } = self.link
-            && now.saturating_sub(last_heard) >= timeout
+        if let Connection::Following { last_contact, .. }
+        | Connection::AwaitingSnapshot { last_contact, .. }
+        | Connection::Handshaking { sent_at: last_contact, .. } = self.connection
+            && now.saturating_sub(last_contact) >= timeout
         {
             out.push(BackupOutput::Close(format!("no response from the primary for {} ms", timeout.as_millis())));
-            self.handle_disconnected(last_heard, false, out); // the loss dates from the last message
+            self.handle_disconnected(last_contact, false, out); // the loss dates from the last message
             return;
         }
-        self.watch_base(now, out);
+        self.check_resync(now, out);
     }
 
     /// Ends the backup role after an election. The whole log is kept and applied, because the old primary may have

@@ -51,7 +51,7 @@ fn renews_in_time_and_only_while_the_journal_makes_progress() {
 }
 
 #[test]
-fn an_unanswered_swap_is_settled_by_the_next_that_succeeds() {
+fn an_unanswered_update_is_settled_by_a_successful_retry() {
     let mut k = keeper();
     k.propose(set(&[1, 2]));
     assert_eq!(swap_of(&mut k, at(10)), (version(11), set(&[1, 2])));
@@ -63,7 +63,7 @@ fn an_unanswered_swap_is_settled_by_the_next_that_succeeds() {
 }
 
 #[test]
-fn an_unanswered_swap_that_did_land_is_seen_by_the_moved_version() {
+fn an_unanswered_update_that_succeeded_is_found_by_a_read() {
     let mut k = keeper();
     k.propose(set(&[1, 2]));
     let Ok(Some(LeaseRequest::Swap { lease, .. })) = k.poll_request(at(10), true, true) else { panic!() };
@@ -102,7 +102,7 @@ fn a_conflict_alone_does_not_demote_but_another_holder_does() {
 }
 
 #[test]
-fn a_deleted_lease_is_written_as_it_was_only_while_every_member_is_heard() {
+fn a_deleted_lease_is_restored_only_while_every_member_is_reachable() {
     let mut k = keeper();
     assert_eq!(k.handle_seen(None), []);
     assert_eq!(k.poll_request(at(100), true, false), Ok(Some(LeaseRequest::Read)));
@@ -125,7 +125,7 @@ fn a_deleted_lease_is_written_as_it_was_only_while_every_member_is_heard() {
 
 /// Rule 7: a decision made for one blank Lease is not valid for the next.
 #[test]
-fn a_blank_lease_that_was_deleted_too_is_not_written_into() {
+fn a_second_blank_lease_needs_new_proof() {
     let mut k = keeper();
     k.handle_seen(None);
     assert_eq!(k.poll_request(at(100), true, true), Ok(Some(LeaseRequest::Read)));
@@ -148,7 +148,7 @@ fn a_blank_lease_that_was_deleted_too_is_not_written_into() {
 }
 
 #[test]
-fn a_write_into_a_blank_lease_whose_answer_was_lost_is_seen_by_the_moved_version() {
+fn an_unanswered_restore_that_succeeded_is_found_by_a_read() {
     let mut k = keeper();
     k.handle_seen(None);
     assert_eq!(k.poll_request(at(100), true, true), Ok(Some(LeaseRequest::Read)));
@@ -164,7 +164,7 @@ fn a_write_into_a_blank_lease_whose_answer_was_lost_is_seen_by_the_moved_version
 }
 
 #[test]
-fn a_lease_gone_before_its_first_write_is_not_held() {
+fn a_lease_deleted_before_the_first_write_is_held_only_once_restored() {
     let lease = Lease::bootstrap(&replica(1), set(&[1, 2, 3]), LEASE).unwrap();
     let mut k = LeaseKeeper::new(at(0), replica(1), lease, version(10), LEASE);
     swap_of(&mut k, at(0));
@@ -178,7 +178,7 @@ fn a_lease_gone_before_its_first_write_is_not_held() {
 }
 
 #[test]
-fn a_hand_over_waits_for_the_outcome_of_a_set_on_its_way() {
+fn a_switchover_waits_for_the_outcome_of_a_proposed_set() {
     let mut k = keeper();
     k.propose(set(&[1, 2]));
     k.hand_over(replica(2), [replica(1), replica(2)].into());
@@ -191,7 +191,7 @@ fn a_hand_over_waits_for_the_outcome_of_a_set_on_its_way() {
 }
 
 #[test]
-fn the_version_is_raised_by_one_swap_and_stays_raised() {
+fn the_version_is_raised_by_one_update_and_stays_raised() {
     let mut k = keeper();
     k.propose(set(&[1, 2]));
     k.raise(ClusterVersion(3));
@@ -210,7 +210,7 @@ fn the_version_is_raised_by_one_swap_and_stays_raised() {
 }
 
 #[test]
-fn a_raise_whose_answer_was_lost_is_seen_by_the_moved_version() {
+fn an_unanswered_raise_that_succeeded_is_found_by_a_read() {
     let mut k = keeper();
     k.raise(ClusterVersion(3));
     let Ok(Some(LeaseRequest::Swap { lease, .. })) = k.poll_request(at(10), true, true) else { panic!() };
@@ -225,7 +225,7 @@ fn a_raise_whose_answer_was_lost_is_seen_by_the_moved_version() {
 }
 
 #[test]
-fn a_version_that_was_put_back_by_hand_is_raised_again_and_a_deleted_lease_has_it_too() {
+fn the_version_survives_a_manual_reset_and_a_deletion_of_the_lease() {
     let mut k = keeper();
     let old = k.known.clone();
     k.raise(ClusterVersion(3));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use understudy_record::{Frame, Index, Member};
 
-use super::syncs::Receiver;
+use super::resyncs::Receiver;
 use super::{Follower, LogReadError, Primary, PrimaryOutput, StreamId};
 use crate::message::{Acknowledge, Hello, PrimaryMessage, Resume, Welcome};
 
@@ -37,7 +37,7 @@ impl Primary {
         // Rule 2: send nothing until the epoch is on the local disk. An epoch that only other replicas know could be
         // assigned again after the Lease is deleted.
         if !self.epoch_is_durable {
-            self.early.insert(stream, (hello.clone(), live_messages));
+            self.deferred_hellos.insert(stream, (hello.clone(), live_messages));
             return;
         }
         self.drop_streams_of(now, &hello.follower, out);
@@ -66,7 +66,7 @@ impl Primary {
         }
         let missing = self.last().index.0 - common.0;
         let cheap = counted || missing <= self.config.resume_records.max(live_messages.saturating_mul(2));
-        let possible = hello.clean && common >= hello.floor && self.gives_back(common.next());
+        let possible = hello.clean && common >= hello.floor && self.can_read_from(common.next());
         let unreadable = common.next() >= self.log_first && common.next() <= self.unreadable;
         if hello.clean && common >= hello.floor && unreadable && self.could_take_over(&member, common) {
             let why = format!("the primary cannot read its log at the position that {} needs", hello.follower.name);
@@ -76,15 +76,15 @@ impl Primary {
         if !possible && counted {
             // The member needs a full resync. It must not be electable meanwhile, so it leaves the set first (rule 4).
             self.mark_lost(now, member, Duration::ZERO);
-            let parted = "the backup's log has diverged from the primary's";
+            let diverged = "the backup's log has diverged from the primary's";
             let damaged = "the primary cannot read its log at the position that the backup needs";
-            let why = if common.next() <= self.unreadable { damaged } else { parted };
+            let why = if common.next() <= self.unreadable { damaged } else { diverged };
             self.refuse(stream, &format!("{why}; it must leave the in-sync set first"), out);
             return;
         }
-        let same_base =
-            if counted { None } else { self.resume_sync(now, stream, Receiver::Backup, hello, common, out) };
-        let resume = match same_base {
+        let resumed_snapshot =
+            if counted { None } else { self.resume_resync(now, stream, Receiver::Backup, hello, common, out) };
+        let resume = match resumed_snapshot {
             Some(sync_id) => Resume::SameBase(sync_id),
             None if possible && cheap => Resume::After(common),
             None => Resume::Base,
@@ -97,7 +97,7 @@ impl Primary {
         let follower = Follower::new(now, hello, member, resume, common, self.last().index);
         self.followers.insert(stream, follower);
         match resume {
-            Resume::Base => self.enter_line(now, stream, Receiver::Backup, out),
+            Resume::Base => self.enqueue_resync(now, stream, Receiver::Backup, out),
             Resume::After(_) | Resume::SameBase(_) => self.pump(now, stream, out),
         }
     }
@@ -134,11 +134,11 @@ impl Primary {
 
     /// The backup's snapshot is complete. It may join the set once it has every record up to `floor`.
     pub fn handle_caught_up(&mut self, now: Duration, stream: StreamId, floor: Index, out: &mut Vec<PrimaryOutput>) {
-        if let Some(follower) = self.followers.get_mut(&stream).filter(|follower| !follower.awaits_base) {
-            follower.last_heard = now;
+        if let Some(follower) = self.followers.get_mut(&stream).filter(|follower| !follower.awaits_snapshot) {
+            follower.last_contact = now;
             follower.floor = Some(floor);
-            self.end_sync_of(stream, out);
-            self.take_next_base(now, out);
+            self.end_resync_of(stream, out);
+            self.start_waiting_resyncs(now, out);
         }
         self.advance(now, out);
     }
@@ -147,16 +147,16 @@ impl Primary {
     pub fn handle_leaving(&mut self, now: Duration, stream: StreamId, out: &mut Vec<PrimaryOutput>) {
         if let Some(follower) = self.followers.remove(&stream) {
             self.mark_lost(now, follower.member, Duration::ZERO);
-            self.end_sync_of(stream, out);
+            self.end_resync_of(stream, out);
         }
         self.handle_timeout(now, out);
     }
 
     pub fn handle_stream_closed(&mut self, now: Duration, stream: StreamId, out: &mut Vec<PrimaryOutput>) {
-        self.early.remove(&stream);
-        self.part_observer(now, stream, out);
+        self.deferred_hellos.remove(&stream);
+        self.disconnect_observer(now, stream, out);
         if let Some(follower) = self.followers.remove(&stream) {
-            self.part_sync(now, stream, out);
+            self.interrupt_resync(now, stream, out);
             self.mark_lost(now, follower.member, self.reset_grace());
         }
         self.advance(now, out);

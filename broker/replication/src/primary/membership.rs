@@ -19,13 +19,13 @@ impl Primary {
         // its disk hangs, or before its epoch is on disk. In the last case it has not answered any backup yet (rule 2).
         let all_stay = self.leaving || !self.epoch_is_durable || self.own_journal_hangs(now);
         let is_overdue = self.commit.counted().any(|member| overdue.contains(member));
-        match is_overdue && !(all_stay && self.lease_answers) {
+        match is_overdue && !(all_stay && self.is_lease_available) {
             true => _ = self.isolated_since.get_or_insert(now),
             // Not isolated: no member is overdue, or members are kept on purpose while the Lease is reachable.
             false => self.isolated_since = None,
         }
         if is_broken(Variant::ShrinkWithoutLease) && self.isolated_since.is_some() {
-            self.commit.pretend_without(&leavers);
+            self.commit.shrink_without_lease(&leavers);
             return;
         }
         self.judge_isolation(now, out);
@@ -64,7 +64,7 @@ impl Primary {
     /// Adds a backup in two steps (rule 4): commits start to wait for it, and it is proposed once it has caught up.
     pub(super) fn admit(&mut self, now: Duration, out: &mut Vec<PrimaryOutput>) {
         // A stopping primary that is the only member needs a newcomer as its successor.
-        if self.leaving && self.commit.in_force().len() > 1 || !self.lease_answers {
+        if self.leaving && self.commit.in_force().len() > 1 || !self.is_lease_available {
             return self.commit.forget_newcomer(); // safe, because no Lease update has named it
         }
         if let Some(newcomer) = self.commit.awaited().cloned() {
@@ -89,11 +89,11 @@ impl Primary {
             // block the confirms that its removal has just released.
             let current =
                 follower.has_acknowledged && follower.next == end && follower.in_flight_bytes <= JOIN_LAG_BYTES;
-            let whole = follower.floor.is_some_and(|floor| durable >= floor) && durable >= self.commit.epoch_start()
+            let complete = follower.floor.is_some_and(|floor| durable >= floor) && durable >= self.commit.epoch_start()
                 || is_broken(Variant::AdmitTooEarly);
             // A set lists a name only once, so the replica's previous store must leave before this one joins.
             let is_new = !self.commit.counted().any(|member| member.name == follower.member.name);
-            current && whole && is_new && !self.is_too_slow_to_join(&follower.identity)
+            current && complete && is_new && !self.is_too_slow_to_join(&follower.identity)
         });
         let Some(newcomer) = ready.map(|follower| follower.member.clone()) else { return };
         if self.commit.await_newcomer(newcomer).is_ok() {
@@ -126,7 +126,7 @@ impl Primary {
     /// Called when members can be removed again. Gives each lost member at least the grace period of a reset, from now.
     /// Does nothing while the Lease store is unavailable, because the whole absence then counts as isolation (rule 6).
     pub(super) fn prolong_grace(&mut self, now: Duration) {
-        if !self.lease_answers {
+        if !self.is_lease_available {
             return;
         }
         let grace = self.reset_grace();

@@ -11,8 +11,8 @@ mod membership;
 mod observers;
 mod pace;
 mod receipts;
+mod resyncs;
 mod streams;
-mod syncs;
 mod versions;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -30,9 +30,9 @@ use crate::recent::Recent;
 
 pub use hold::Hold;
 pub use observers::{OBSERVER_TIMEOUTS, ObserverStatus, is_temporary_refusal};
+pub use resyncs::FollowerCatchUp;
+pub(crate) use resyncs::RESUME_TIMEOUTS;
 pub use streams::LogReadError;
-pub use syncs::FollowerCatchUp;
-pub(crate) use syncs::KEPT_TIMEOUTS;
 
 /// The size of one `Records` message: large enough that its overhead is negligible, small enough to be sent at once.
 const BATCH_BYTES: usize = 512 << 10;
@@ -132,12 +132,12 @@ struct Follower {
     /// A journal read is in progress.
     reading: bool,
     /// Its snapshot has not been sent yet. No record is sent before it.
-    awaits_base: bool,
+    awaits_snapshot: bool,
     /// The log's end when it connected, or its snapshot position. Records up to here are catch-up traffic.
     backlog_to: Index,
     /// The index that it must reach to join the set; `None` while its snapshot is incomplete.
     floor: Option<Index>,
-    last_heard: Duration,
+    last_contact: Duration,
     /// When it last made a record durable, or had none to write.
     last_progress: Duration,
     last_sent: Duration,
@@ -159,10 +159,10 @@ impl Follower {
             knows: hello.knows,
             next: common.next(),
             reading: false,
-            awaits_base: resume == Resume::Base,
+            awaits_snapshot: resume == Resume::Base,
             backlog_to: last,
             floor: matches!(resume, Resume::After(_)).then_some(hello.floor),
-            last_heard: now,
+            last_contact: now,
             last_progress: now,
             last_sent: now,
             has_acknowledged: false,
@@ -177,7 +177,7 @@ impl Follower {
         if ack.durable >= self.next || ack.received >= self.next {
             return Err(format!("the backup acknowledged record {} before it was sent", ack.durable.max(ack.received)));
         }
-        self.last_heard = now;
+        self.last_contact = now;
         self.has_acknowledged = true;
         while let Some((_, bytes)) = self.in_flight.pop_front_if(|(last, _)| *last <= ack.durable) {
             self.last_progress = now;
@@ -187,7 +187,7 @@ impl Follower {
     }
 
     /// How long it has had records to write without making any durable.
-    fn still_for(&self, now: Duration) -> Duration {
+    fn stalled_for(&self, now: Duration) -> Duration {
         if self.in_flight.is_empty() { Duration::ZERO } else { now.saturating_sub(self.last_progress) }
     }
 }
@@ -228,10 +228,10 @@ pub struct Primary {
     /// The local journal has reported in this epoch, so the epoch survives a crash (rule 2).
     epoch_is_durable: bool,
     /// Hellos that arrived before the epoch was durable, each with its `live_messages`.
-    early: BTreeMap<StreamId, (Hello, u64)>,
+    deferred_hellos: BTreeMap<StreamId, (Hello, u64)>,
     /// Members without a live stream.
     lost: BTreeMap<Member, Lost>,
-    syncs: syncs::Syncs,
+    resyncs: resyncs::Resyncs,
     paces: pace::Paces,
     awaiting_since: Duration,
     /// Since when a member has been overdue for removal without a successful Lease update (rule 6).
@@ -240,7 +240,7 @@ pub struct Primary {
     /// A switchover or shutdown is in progress. The set does not shrink, because the successor must come from it.
     leaving: bool,
     /// The Lease store responds, so a change of the set can be expected to succeed soon.
-    lease_answers: bool,
+    is_lease_available: bool,
     version: ClusterVersion,
 }
 
@@ -274,15 +274,15 @@ impl Primary {
             followers: BTreeMap::new(),
             observers: observers::Observers::default(),
             epoch_is_durable: false,
-            early: BTreeMap::new(),
+            deferred_hellos: BTreeMap::new(),
             lost,
-            syncs: syncs::Syncs::default(),
+            resyncs: resyncs::Resyncs::default(),
             paces: pace::Paces::default(),
             awaiting_since: now,
             isolated_since: None,
             serving: true,
             leaving: false,
-            lease_answers: true,
+            is_lease_available: true,
         }
     }
 
@@ -322,14 +322,15 @@ impl Primary {
     /// The first record that a connected backup may still need from the journal. With `absent`, this also covers
     /// observers, interrupted resyncs, and what any backup of this epoch has not acknowledged.
     pub fn retain_from(&self, absent: bool) -> Index {
-        let streams = self.followers.values().filter(|follower| !follower.awaits_base).map(|follower| follower.next);
+        let streams =
+            self.followers.values().filter(|follower| !follower.awaits_snapshot).map(|follower| follower.next);
         let replaced = |member: &Member| {
             let mut streams = self.followers.values();
             streams.any(|other| other.member.name == member.name && other.member != *member)
         };
         let known = self.commit.known().filter(|(member, _)| absent && **member != self.member && !replaced(member));
         let catch_ups =
-            self.syncs.missing_from(absent).into_iter().chain(self.observers.missing_from().filter(|_| absent));
+            self.resyncs.missing_from(absent).into_iter().chain(self.observers.missing_from().filter(|_| absent));
         streams.chain(known.map(|(_, durable)| durable.next())).chain(catch_ups).min().unwrap_or(Index(u64::MAX))
     }
 
@@ -382,11 +383,11 @@ impl Primary {
         }
         // Under load some records are always uncommitted, so only a member without progress is reported.
         let slowest = self.commit.counted().min_by_key(|member| self.commit.durable_on(member))?;
-        let still_for = match self.followers.values().find(|follower| follower.member == *slowest) {
-            Some(follower) => follower.still_for(now),
+        let stalled_for = match self.followers.values().find(|follower| follower.member == *slowest) {
+            Some(follower) => follower.stalled_for(now),
             None => now.saturating_sub(self.own_progress),
         };
-        (still_for >= SLOW_AFTER).then(|| match self.slow_member().filter(|slow| slow == slowest) {
+        (stalled_for >= SLOW_AFTER).then(|| match self.slow_member().filter(|slow| slow == slowest) {
             Some(member) => Hold::Slow { member },
             None => Hold::WaitingFor { member: slowest.clone(), lost: false },
         })
@@ -406,7 +407,7 @@ impl Primary {
             durable: self.commit.durable_on(&follower.member),
             in_sync: self.commit.is_settled(&follower.member),
             catching_up: follower.floor.is_none(),
-            catch_up: self.syncs.status(*stream),
+            catch_up: self.resyncs.status(*stream),
         })
     }
 
@@ -414,7 +415,7 @@ impl Primary {
     pub fn writes(&self, now: Duration, follower: &Identity) -> bool {
         let timeout = self.config.backup_timeout;
         let mut streams = self.followers.values().filter(|other| other.identity == *follower);
-        streams.any(|other| other.has_acknowledged && other.still_for(now) < timeout)
+        streams.any(|other| other.has_acknowledged && other.stalled_for(now) < timeout)
     }
 
     // Inputs.
@@ -450,7 +451,7 @@ impl Primary {
             self.epoch_is_durable = true;
             self.prolong_grace(now);
         }
-        for (stream, (hello, live_messages)) in std::mem::take(&mut self.early) {
+        for (stream, (hello, live_messages)) in std::mem::take(&mut self.deferred_hellos) {
             self.handle_hello(now, stream, &hello, live_messages, out);
         }
         let index = index.max(self.own_durable);
@@ -502,14 +503,14 @@ impl Primary {
     /// Sets whether the Lease store responds ([`LeaseKeeper::answers`](crate::LeaseKeeper::answers)). While it does
     /// not, no backup joins (rule 4): the outcome would stay unknown, and losing that backup would then block commits.
     pub fn handle_lease_contact(&mut self, answers: bool) {
-        self.lease_answers = answers;
+        self.is_lease_available = answers;
     }
 
     /// Call every few milliseconds. Enforces timeouts, sends heartbeats and proposes the removal of lost members.
     pub fn handle_timeout(&mut self, now: Duration, out: &mut Vec<PrimaryOutput>) {
         self.close_silent(now, out);
-        self.watch_observers(now, out);
-        self.watch_syncs(now, out);
+        self.check_observers(now, out);
+        self.check_resyncs(now, out);
         self.pump_all(now, out);
         self.send_heartbeats(now, out);
         self.shrink(now, out);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use understudy_record::{Identity, Index, StoreId};
 
 use super::lag::Timeline;
-use super::syncs::Receiver;
+use super::resyncs::Receiver;
 use super::{Follower, Primary, PrimaryOutput, StreamId};
 use crate::message::{Acknowledge, Base, Hello, Lag, PrimaryMessage, Resume, Welcome};
 
@@ -105,7 +105,7 @@ impl Observers {
     }
 
     fn positions(&self) -> impl Iterator<Item = Index> {
-        let connected = self.connected.values().filter(|observer| !observer.stream.awaits_base);
+        let connected = self.connected.values().filter(|observer| !observer.stream.awaits_snapshot);
         connected.map(Observer::position).chain(self.disconnected().map(|absent| absent.durable))
     }
 
@@ -169,12 +169,12 @@ impl Primary {
             return self.refuse(stream, &why, out);
         }
         // An empty observer gets a snapshot even if the log is complete, so that it never looks like a usable old copy.
-        let can_resume = hello.clean && common > Index(0) && self.gives_back(common.next());
+        let can_resume = hello.clean && common > Index(0) && self.can_read_from(common.next());
         let is_cheap =
             self.last().index.0 - common.0 <= self.config.resume_records.max(live_messages.saturating_mul(2));
         // Under load the primary runs ahead of a distant standby, and recent records cost no read.
         let is_cheap = is_cheap || self.recent.holds(common.next());
-        let resume = match self.resume_sync(now, stream, Receiver::Observer, hello, common, out) {
+        let resume = match self.resume_resync(now, stream, Receiver::Observer, hello, common, out) {
             Some(sync_id) => Resume::SameBase(sync_id),
             None if can_resume && is_cheap => Resume::After(common),
             None => Resume::Base,
@@ -194,7 +194,7 @@ impl Primary {
             .connected
             .insert(stream, Observer { stream: follower, durable: common, held: None, lag_sent: now });
         match resume {
-            Resume::Base => self.enter_line(now, stream, Receiver::Observer, out),
+            Resume::Base => self.enqueue_resync(now, stream, Receiver::Observer, out),
             Resume::After(_) | Resume::SameBase(_) => self.pump(now, stream, out),
         }
     }
@@ -223,22 +223,22 @@ impl Primary {
         floor: Index,
         out: &mut Vec<PrimaryOutput>,
     ) {
-        let Some(observer) = self.observers.connected.get_mut(&stream).filter(|it| !it.stream.awaits_base) else {
+        let Some(observer) = self.observers.connected.get_mut(&stream).filter(|it| !it.stream.awaits_snapshot) else {
             return;
         };
         observer.durable = observer.position();
-        (observer.stream.last_heard, observer.stream.floor) = (now, Some(floor));
+        (observer.stream.last_contact, observer.stream.floor) = (now, Some(floor));
         self.observers.absent.remove(&observer.stream.identity.store);
-        self.end_sync_of(stream, out);
-        self.take_next_base(now, out);
+        self.end_resync_of(stream, out);
+        self.start_waiting_resyncs(now, out);
     }
 
     /// The observer will not return, so nothing is kept for it.
     pub fn handle_observer_leaving(&mut self, now: Duration, stream: StreamId, out: &mut Vec<PrimaryOutput>) {
         if let Some(observer) = self.observers.connected.remove(&stream) {
             self.observers.absent.remove(&observer.stream.identity.store);
-            self.end_sync_of(stream, out);
-            self.take_next_base(now, out);
+            self.end_resync_of(stream, out);
+            self.start_waiting_resyncs(now, out);
         }
     }
 
@@ -256,16 +256,16 @@ impl Primary {
     }
 
     /// Disconnects silent observers, and tells the others their lag.
-    pub(super) fn watch_observers(&mut self, now: Duration, out: &mut Vec<PrimaryOutput>) {
+    pub(super) fn check_observers(&mut self, now: Duration, out: &mut Vec<PrimaryOutput>) {
         let (timeout, interval) = (self.config.backup_timeout * OBSERVER_TIMEOUTS, self.config.backup_timeout / 5);
         self.observers.absent.retain(|_, absent| now.saturating_sub(absent.since) < REMEMBERED_FOR);
         for stream in self.observers.connected.keys().copied().collect::<Vec<_>>() {
             let Some(observer) = self.observers.connected.get_mut(&stream) else { continue };
             if !self.serving {
                 self.close(now, stream, ISOLATED, out);
-            } else if now.saturating_sub(observer.stream.last_heard) >= timeout {
+            } else if now.saturating_sub(observer.stream.last_contact) >= timeout {
                 self.close(now, stream, &format!("no response for {} ms", timeout.as_millis()), out);
-            } else if observer.stream.still_for(now) >= timeout * STALL_TIMEOUTS {
+            } else if observer.stream.stalled_for(now) >= timeout * STALL_TIMEOUTS {
                 self.close(
                     now,
                     stream,
@@ -284,9 +284,9 @@ impl Primary {
     }
 
     /// Does nothing unless the stream is an observer's.
-    pub(super) fn part_observer(&mut self, now: Duration, stream: StreamId, out: &mut Vec<PrimaryOutput>) {
+    pub(super) fn disconnect_observer(&mut self, now: Duration, stream: StreamId, out: &mut Vec<PrimaryOutput>) {
         let Some(Observer { stream: follower, durable, .. }) = self.observers.connected.remove(&stream) else { return };
-        self.part_sync(now, stream, out);
+        self.interrupt_resync(now, stream, out);
         if follower.floor.is_none() {
             return;
         }

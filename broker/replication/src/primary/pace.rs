@@ -121,12 +121,12 @@ impl Primary {
         let Some(slow) = self.slow_member() else { return };
         let remaining = self.in_force().iter().filter(|member| **member != slow && !self.lost.contains_key(*member));
         let is_needed = remaining.count() < self.config.min_in_sync;
-        if is_needed || self.leaving || !self.lease_answers || self.own_journal_hangs(now) {
+        if is_needed || self.leaving || !self.is_lease_available || self.own_journal_hangs(now) {
             return;
         }
         let leavers = InSyncSet::from([slow]);
         if is_broken(Variant::EvictWithoutLease) {
-            return self.commit.pretend_without(&leavers);
+            return self.commit.shrink_without_lease(&leavers);
         }
         // While another change is outstanding this fails, and the next check tries again.
         out.extend(self.commit.propose_without(&leavers).ok().map(PrimaryOutput::ProposeSet));

@@ -38,7 +38,7 @@ impl Primary {
     }
 
     /// Whether the local journal can supply the records from `next` on.
-    pub(super) fn gives_back(&self, next: Index) -> bool {
+    pub(super) fn can_read_from(&self, next: Index) -> bool {
         next >= self.log_first && next > self.unreadable
     }
 
@@ -46,9 +46,9 @@ impl Primary {
         let timeout = self.config.backup_timeout;
         let stall = self.config.stall_timeout;
         let overdue = self.followers.iter().filter_map(|(stream, follower)| {
-            let reason = if now.saturating_sub(follower.last_heard) >= timeout {
+            let reason = if now.saturating_sub(follower.last_contact) >= timeout {
                 format!("no response for {} ms", timeout.as_millis())
-            } else if follower.still_for(now) >= stall {
+            } else if follower.stalled_for(now) >= stall {
                 format!("no write completed for {} ms", stall.as_millis())
             } else {
                 return None;
@@ -63,11 +63,10 @@ impl Primary {
 
     pub(super) fn send_heartbeats(&mut self, now: Duration, out: &mut Vec<PrimaryOutput>) {
         let interval = self.config.backup_timeout / 5;
-        let quiet = self
-            .followers
-            .iter()
-            .chain(self.observers.streams())
-            .filter(|(_, follower)| !follower.awaits_base && now.saturating_sub(follower.last_sent) >= interval);
+        let quiet =
+            self.followers.iter().chain(self.observers.streams()).filter(|(_, follower)| {
+                !follower.awaits_snapshot && now.saturating_sub(follower.last_sent) >= interval
+            });
         for stream in quiet.map(|(stream, _)| *stream).collect::<Vec<_>>() {
             self.send_records(now, stream, Vec::new(), out);
         }
@@ -87,7 +86,7 @@ impl Primary {
                 return;
             };
             let full = follower.in_flight_bytes >= WINDOW_BYTES;
-            if full || follower.reading || follower.awaits_base || follower.next >= end {
+            if full || follower.reading || follower.awaits_snapshot || follower.next >= end {
                 return;
             }
             if !self.recent.holds(follower.next) {
@@ -142,9 +141,9 @@ impl Primary {
 
     pub(super) fn close(&mut self, now: Duration, stream: StreamId, reason: &str, out: &mut Vec<PrimaryOutput>) {
         out.push(PrimaryOutput::Close(stream, reason.into()));
-        self.part_observer(now, stream, out);
+        self.disconnect_observer(now, stream, out);
         if let Some(follower) = self.followers.remove(&stream) {
-            self.part_sync(now, stream, out);
+            self.interrupt_resync(now, stream, out);
             self.mark_lost(now, follower.member, self.reset_grace());
         }
     }

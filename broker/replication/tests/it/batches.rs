@@ -9,7 +9,7 @@ use understudy_replication::{
     Backlog, BacklogQueue, Backup, BackupConfig, BackupOutput, Base, History, RecoveredLog, Resume, SyncId, Welcome,
 };
 
-use crate::pair::{at, id};
+use crate::fixtures::{at, id};
 
 const EPOCH: Epoch = Epoch(1);
 const SYNC_POINT: Position = Position { epoch: EPOCH, index: Index(1_000_000) };
@@ -107,7 +107,7 @@ fn a_request_is_limited_by_queues_messages_and_bytes() {
 }
 
 #[test]
-fn a_primary_of_an_earlier_release_is_asked_for_one_queue_at_a_time() {
+fn below_cluster_version_4_each_request_has_one_queue() {
     assert_eq!(CatchUp::begin(3, [(1, 4); 10]).finish(), [1; 10]);
 }
 

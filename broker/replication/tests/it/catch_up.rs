@@ -13,7 +13,7 @@ use understudy_record::version::{ClusterVersion, VersionRange};
 use understudy_record::*;
 use understudy_replication::*;
 
-use crate::store::{Order, Report, Store};
+use crate::store::{Command, Report, Store};
 
 const EPOCH: Epoch = Epoch(1);
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const CHUNK: usize = 4;
 
 #[derive(Debug)]
-enum Word {
+enum BackupMessage {
     Hello(Hello),
     Acknowledge(Acknowledge),
     CaughtUp(Index),
@@ -39,7 +39,7 @@ struct Fetch {
 #[derive(Default)]
 struct Link {
     id: u64,
-    up: VecDeque<Word>,
+    up: VecDeque<BackupMessage>,
     down: VecDeque<PrimaryMessage>,
     fetches: Vec<Fetch>,
     backlogs: Vec<Backlog>,
@@ -47,7 +47,7 @@ struct Link {
 
 /// How often the interesting events occurred.
 #[derive(Debug, Default)]
-struct Sum {
+struct Counts {
     bases: usize,
     resumed: usize,
     recovered: usize,
@@ -67,10 +67,10 @@ struct World {
     backup: Backup,
     copy: Core,
     store: Store,
-    orders: VecDeque<Order>,
+    commands: VecDeque<Command>,
     link: Option<Link>,
     links: u64,
-    sum: Sum,
+    sum: Counts,
     named: u64,
 }
 
@@ -142,10 +142,10 @@ impl World {
             backup: backup(Duration::ZERO),
             copy: Core::new(seed),
             store: Store::default(),
-            orders: VecDeque::new(),
+            commands: VecDeque::new(),
             link: None,
             links: 0,
-            sum: Sum::default(),
+            sum: Counts::default(),
             named: 0,
         }
     }
@@ -173,10 +173,10 @@ impl World {
     fn primary(&mut self, step: impl FnOnce(&mut Primary, &mut Vec<PrimaryOutput>)) {
         let mut out = Vec::new();
         step(&mut self.primary, &mut out);
-        self.carry_out_primary(out);
+        self.execute_primary(out);
     }
 
-    fn carry_out_primary(&mut self, out: Vec<PrimaryOutput>) {
+    fn execute_primary(&mut self, out: Vec<PrimaryOutput>) {
         for output in out {
             match output {
                 PrimaryOutput::Send(StreamId(stream), message) => {
@@ -195,7 +195,7 @@ impl World {
                     let now = self.now;
                     self.primary(|primary, out| primary.handle_log_read(now, stream, from, Ok(frames), out));
                 }
-                PrimaryOutput::TakeBase(stream, sync_id) => self.take_base(stream, sync_id),
+                PrimaryOutput::TakeBase(stream, sync_id) => self.send_snapshot(stream, sync_id),
                 PrimaryOutput::EndSync(sync_id) => {
                     let place = self.syncs.iter().position(|(id, _)| *id == sync_id).expect("it was begun");
                     self.core.end_sync(self.syncs.remove(place).1);
@@ -207,7 +207,7 @@ impl World {
         }
     }
 
-    fn take_base(&mut self, stream: StreamId, sync_id: SyncId) {
+    fn send_snapshot(&mut self, stream: StreamId, sync_id: SyncId) {
         let (sync_point, now) = (self.primary.last(), self.now);
         let start = BasePiece::Start { sync_point, epochs: self.primary.history().starts().to_vec(), in_sync: vec![] };
         let pieces = [start].into_iter().chain(self.core.snapshot_topology()).chain([BasePiece::TopologyEnd]);
@@ -312,23 +312,23 @@ impl World {
             match output {
                 BackupOutput::PersistLogId(_) => unreachable!("these logs have no ID"),
                 BackupOutput::PersistEpoch(_) | BackupOutput::PersistVersion(_) => {} // neither changes here
-                BackupOutput::Truncate(after) => self.orders.push_back(Order::Truncate(after)),
-                BackupOutput::Append(session, frames) => self.orders.push_back(Order::Append(session, frames)),
-                BackupOutput::Barrier(session) => self.orders.push_back(Order::Barrier(session)),
+                BackupOutput::Truncate(after) => self.commands.push_back(Command::Truncate(after)),
+                BackupOutput::Append(session, frames) => self.commands.push_back(Command::Append(session, frames)),
+                BackupOutput::Barrier(session) => self.commands.push_back(Command::Barrier(session)),
                 BackupOutput::BeginBase => {
                     self.copy = Core::new(0);
                     self.store.crash();
-                    self.orders.push_back(Order::BeginBase);
+                    self.commands.push_back(Command::BeginBase);
                 }
-                BackupOutput::CompleteBase(session) => self.orders.push_back(Order::CompleteBase(session)),
+                BackupOutput::CompleteBase(session) => self.commands.push_back(Command::CompleteBase(session)),
                 BackupOutput::Apply(frames) => frames.iter().for_each(|frame| {
                     self.copy.apply(frame.position.index, &frame.decode_record().unwrap()).unwrap();
                 }),
                 BackupOutput::ApplyBase(frames) => frames.iter().for_each(|frame| {
                     self.copy.apply_base(frame.decode_base().unwrap()).unwrap();
                 }),
-                BackupOutput::Acknowledge(ack) => self.say(Word::Acknowledge(ack)),
-                BackupOutput::CaughtUp(floor) => self.say(Word::CaughtUp(floor)),
+                BackupOutput::Acknowledge(ack) => self.send_to_primary(BackupMessage::Acknowledge(ack)),
+                BackupOutput::CaughtUp(floor) => self.send_to_primary(BackupMessage::CaughtUp(floor)),
                 BackupOutput::Fetch { epoch, sync_id, queue, from } => {
                     assert_eq!(epoch, EPOCH);
                     self.sum.resumed += usize::from(from != BacklogCursor::START);
@@ -338,7 +338,7 @@ impl World {
                 BackupOutput::Close(_) => self.link = None,
                 BackupOutput::Recover => {
                     self.sum.recovered += 1;
-                    self.orders.clear();
+                    self.commands.clear();
                     self.store.crash();
                     (self.backup, self.copy, self.link) = (backup(self.now), Core::new(0), None);
                 }
@@ -346,9 +346,9 @@ impl World {
         }
     }
 
-    fn say(&mut self, word: Word) {
+    fn send_to_primary(&mut self, message: BackupMessage) {
         if let Some(link) = &mut self.link {
-            link.up.push_back(word);
+            link.up.push_back(message);
         }
     }
 
@@ -365,9 +365,9 @@ impl World {
         }
     }
 
-    fn turn_journal(&mut self) {
-        let orders: Vec<_> = self.orders.drain(..).collect();
-        for report in self.store.carry_out(orders.into_iter()) {
+    fn run_journal(&mut self) {
+        let commands: Vec<_> = self.commands.drain(..).collect();
+        for report in self.store.execute(commands.into_iter()) {
             self.backup(|backup, out| {
                 match report {
                     Report::Durable(session, index) => backup.handle_durable(session, index, out),
@@ -384,7 +384,7 @@ impl World {
         if self.link.is_none() && !self.backup.is_connected() {
             self.links += 1;
             let hello = self.backup.handle_connected(self.now);
-            self.link = Some(Link { id: self.links, up: [Word::Hello(hello)].into(), ..Link::default() });
+            self.link = Some(Link { id: self.links, up: [BackupMessage::Hello(hello)].into(), ..Link::default() });
         }
     }
 
@@ -395,9 +395,13 @@ impl World {
         let stream = StreamId(link.id);
         match choice {
             0 => match link.up.pop_front() {
-                Some(Word::Hello(hello)) => self.primary(|p, out| p.handle_hello(now, stream, &hello, 0, out)),
-                Some(Word::Acknowledge(ack)) => self.primary(|p, out| p.handle_acknowledge(now, stream, ack, out)),
-                Some(Word::CaughtUp(floor)) => self.primary(|p, out| p.handle_caught_up(now, stream, floor, out)),
+                Some(BackupMessage::Hello(hello)) => self.primary(|p, out| p.handle_hello(now, stream, &hello, 0, out)),
+                Some(BackupMessage::Acknowledge(ack)) => {
+                    self.primary(|p, out| p.handle_acknowledge(now, stream, ack, out))
+                }
+                Some(BackupMessage::CaughtUp(floor)) => {
+                    self.primary(|p, out| p.handle_caught_up(now, stream, floor, out))
+                }
                 None => {}
             },
             1 => {
@@ -442,7 +446,7 @@ impl World {
         }
         match self.rng.random_range(0..10) {
             0 => self.client(),
-            1 => self.turn_journal(),
+            1 => self.run_journal(),
             2 => self.dial(),
             3 => {
                 let now = self.now;
@@ -465,7 +469,7 @@ impl World {
             }
             self.now += Duration::from_millis(1);
             match self.rng.random_range(0..6) {
-                0 => self.turn_journal(),
+                0 => self.run_journal(),
                 1 => self.dial(),
                 2 => {
                     let now = self.now;
@@ -478,7 +482,7 @@ impl World {
     }
 }
 
-fn run(seed: u64, sum: &mut Sum) {
+fn run(seed: u64, sum: &mut Counts) {
     let mut world = World::new(seed);
     world.write(Record::EpochStart { primary: id(1), in_sync: vec![id(1).member(false)] });
     (0..300).for_each(|_| world.client());
@@ -487,7 +491,7 @@ fn run(seed: u64, sum: &mut Sum) {
     world.finish();
     assert_eq!(world.copy.replicated_text(), world.core.replicated_text(), "seed {seed}");
     world.copy.assert_consistent();
-    let Sum { bases, resumed, recovered, early } = world.sum;
+    let Counts { bases, resumed, recovered, early } = world.sum;
     sum.bases += bases;
     sum.resumed += resumed;
     sum.recovered += recovered;
@@ -495,8 +499,8 @@ fn run(seed: u64, sum: &mut Sum) {
 }
 
 #[test]
-fn a_catch_up_that_breaks_again_and_again_ends_with_exactly_what_the_primary_has() {
-    let mut sum = Sum::default();
+fn a_repeatedly_interrupted_resync_ends_with_the_primarys_state() {
+    let mut sum = Counts::default();
     match std::env::var("SEED") {
         Ok(seed) => run(seed.parse().expect("SEED is a number"), &mut sum),
         Err(_) => {

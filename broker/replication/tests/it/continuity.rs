@@ -5,7 +5,7 @@ use understudy_record::version::{ClusterVersion, VersionRange};
 use understudy_record::{Epoch, Index, LogId, Position};
 use understudy_replication::{Hello, History, OwnLog, Primary, PrimaryMessage, PrimaryOutput, StreamId};
 
-use crate::pair::{ack, at, config, frame, hello, pair, set};
+use crate::fixtures::{ack, at, config, frame, hello, set, three_in_sync};
 
 const OURS: LogId = LogId(1);
 
@@ -48,7 +48,7 @@ fn the_log_id_is_checked_before_the_epoch() {
 }
 
 #[test]
-fn a_released_build_is_not_sent_the_log_id() {
+fn a_build_without_cluster_version_4_is_not_sent_the_log_id() {
     let knows = VersionRange { oldest: ClusterVersion(1), newest: ClusterVersion(3) };
     assert_eq!(kinds(&answer(1, &Hello { knows, ..hello(2, 2, log_to(5)) })), ["welcome"]);
 }
@@ -65,7 +65,7 @@ fn committed_records_are_given_up_only_after_a_forced_election() {
 
 #[test]
 fn acknowledgements_from_before_a_rollback_do_not_count() {
-    let (mut primary, mut out) = pair();
+    let (mut primary, mut out) = three_in_sync();
     primary.handle_appended(at(3), &[frame(2, 10, 1)], &mut out);
     ack(&mut primary, 4, 2, 2, &mut out);
     ack(&mut primary, 4, 3, 2, &mut out);
@@ -78,7 +78,7 @@ fn acknowledgements_from_before_a_rollback_do_not_count() {
 
 #[test]
 fn a_member_that_lacks_committed_records_is_refused_until_it_has_left_the_set() {
-    let (mut primary, _) = pair();
+    let (mut primary, _) = three_in_sync();
     let mut out = Vec::new();
     for stream in [4, 5] {
         primary.handle_hello(at(5), StreamId(stream), &hello(2, 7, History::default()), 0, &mut out);

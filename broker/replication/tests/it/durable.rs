@@ -58,12 +58,12 @@ fn follow(backup: &mut Backup, epoch: u64, after: u64) -> Session {
 }
 
 #[test]
-fn what_was_found_on_disk_is_durable() {
+fn a_recovered_log_is_durable() {
     assert_eq!(backup().durable(), Index(10));
 }
 
 #[test]
-fn what_becomes_durable_after_the_link_broke_counts() {
+fn records_synced_after_a_disconnect_count_as_durable() {
     let (mut backup, mut out) = (backup(), Vec::new());
     let session = follow(&mut backup, 1, 10);
     backup.handle_records(NOW, records(1, 11..=20), &mut out).unwrap();
@@ -80,7 +80,7 @@ fn what_becomes_durable_after_the_link_broke_counts() {
 }
 
 #[test]
-fn what_was_cut_is_durable_no_more() {
+fn truncated_records_no_longer_count_as_durable() {
     let (mut backup, mut out) = (backup(), Vec::new());
     let before = follow(&mut backup, 1, 10);
     backup.handle_records(NOW, records(1, 11..=20), &mut out).unwrap();

@@ -3,7 +3,7 @@
 use understudy_record::*;
 use understudy_replication::*;
 
-use crate::pair::{ack, at, config, frame, hello, id, pair, set};
+use crate::fixtures::{ack, at, config, frame, hello, id, set, three_in_sync};
 
 fn proposed(out: &[PrimaryOutput]) -> Vec<InSyncSet> {
     let set = |output: &PrimaryOutput| match output {
@@ -13,7 +13,7 @@ fn proposed(out: &[PrimaryOutput]) -> Vec<InSyncSet> {
     out.iter().filter_map(set).collect()
 }
 
-fn gives_way(out: &[PrimaryOutput]) -> bool {
+fn steps_down(out: &[PrimaryOutput]) -> bool {
     out.iter().any(|output| matches!(output, PrimaryOutput::GiveWay(_)))
 }
 
@@ -28,7 +28,7 @@ fn log_to(last: u64) -> History {
 
 /// The primary was elected while its disk hung. The waiting backups must stay in the set, so that one can take over.
 #[test]
-fn nobody_leaves_the_set_before_the_epoch_is_on_the_primarys_disk() {
+fn no_member_is_removed_before_the_epoch_is_on_the_primarys_disk() {
     let mut p = Primary::new(at(0), config(false), Epoch(1), empty_log(), set(&[1, 2, 3], false));
     let mut out = Vec::new();
     p.handle_lease_held(at(0), &mut out);
@@ -50,8 +50,8 @@ fn nobody_leaves_the_set_before_the_epoch_is_on_the_primarys_disk() {
 
 /// Removing them would release no confirm, and the first replica that can write again should become the primary.
 #[test]
-fn nobody_leaves_the_set_while_the_primarys_own_disk_hangs() {
-    let (mut p, mut out) = pair();
+fn no_member_is_removed_while_the_primarys_disk_hangs() {
+    let (mut p, mut out) = three_in_sync();
     p.handle_appended(at(10), &[frame(2, 10, 1)], &mut out);
     let mut streams = [2, 3];
     for now in (1_000..30_000).step_by(1_000) {
@@ -84,7 +84,7 @@ fn nobody_leaves_the_set_while_the_primarys_own_disk_hangs() {
 
 /// Commits need no disk here, but the only remaining member would be the one whose disk hangs.
 #[test]
-fn nobody_leaves_the_set_for_a_hanging_disk_with_replicated_durability_either() {
+fn no_member_is_removed_while_the_primarys_disk_hangs_with_replicated_durability() {
     let mut p = Primary::new(at(0), config(true), Epoch(1), empty_log(), set(&[1, 2, 3], true));
     let mut out = Vec::new();
     p.handle_lease_held(at(0), &mut out);
@@ -105,7 +105,7 @@ fn nobody_leaves_the_set_for_a_hanging_disk_with_replicated_durability_either() 
 /// An election would have changed the Lease, so no other primary exists.
 #[test]
 fn a_primary_whose_disk_hangs_keeps_its_clients_while_it_has_the_lease() {
-    let (mut p, mut out) = pair();
+    let (mut p, mut out) = three_in_sync();
     let closes = |out: &[PrimaryOutput]| out.iter().any(|output| matches!(output, PrimaryOutput::CloseClients(_)));
     p.handle_appended(at(10), &[frame(2, 10, 1)], &mut out);
     for now in (100..30_000).step_by(100) {
@@ -126,8 +126,8 @@ fn a_primary_whose_disk_hangs_keeps_its_clients_while_it_has_the_lease() {
 
 /// The outcome of the Lease update would stay unknown, so losing the new member would block confirms.
 #[test]
-fn nobody_joins_while_the_lease_is_out_of_reach() {
-    let (mut p, mut out) = pair();
+fn no_backup_joins_while_the_lease_is_unavailable() {
+    let (mut p, mut out) = three_in_sync();
     p.handle_stream_closed(at(10), StreamId(2), &mut out);
     p.handle_timeout(at(700), &mut out);
     p.handle_outcome(at(710), SwapOutcome::Applied, &mut out);
@@ -150,9 +150,9 @@ fn nobody_joins_while_the_lease_is_out_of_reach() {
 
 /// The same holds if commits already wait for the joining backup, and for a primary that starts to leave.
 #[test]
-fn nobody_is_awaited_any_longer_once_the_lease_is_out_of_reach() {
+fn commits_stop_waiting_for_a_joining_backup_when_the_lease_is_unavailable() {
     for leaves in [false, true] {
-        let (mut p, mut out) = pair();
+        let (mut p, mut out) = three_in_sync();
         p.handle_appended(at(3), &[frame(2, 10, 1)], &mut out);
         p.handle_durable(at(3), Epoch(1), Index(2), &mut out);
         [2, 3].iter().for_each(|n| ack(&mut p, 4, *n, 2, &mut out));
@@ -180,8 +180,8 @@ fn nobody_is_awaited_any_longer_once_the_lease_is_out_of_reach() {
 
 /// It could not take over once the proposed change succeeds.
 #[test]
-fn who_is_about_to_leave_the_set_is_not_in_sync() {
-    let (mut p, mut out) = pair();
+fn a_member_proposed_for_removal_is_not_reported_as_in_sync() {
+    let (mut p, mut out) = three_in_sync();
     let in_sync = |p: &Primary| {
         let names = p.followers().filter(|follower| follower.in_sync).map(|follower| follower.identity);
         names.collect::<Vec<_>>()
@@ -212,38 +212,38 @@ fn damage() -> Result<Vec<Frame>, LogReadError> {
 
 /// The member has every confirmed record. Removing it would leave only the damaged log.
 #[test]
-fn a_primary_whose_log_is_damaged_gives_way_to_the_member_that_needs_it() {
+fn a_primary_steps_down_if_a_member_needs_its_damaged_records() {
     let (mut p, mut out) = damaged(true);
     p.handle_hello(at(2), StreamId(2), &hello(2, 2, log_to(7)), 0, &mut out);
     assert!(out.contains(&PrimaryOutput::ReadLog(StreamId(2), Index(8))), "{out:?}");
     p.handle_log_read(at(3), StreamId(2), Index(8), damage(), &mut out);
-    assert!(gives_way(&out) && proposed(&out).is_empty(), "{out:?}");
+    assert!(steps_down(&out) && proposed(&out).is_empty(), "{out:?}");
 
     // A backup outside the set runs into the damage first.
     let (mut p, mut out) = damaged(true);
     p.handle_hello(at(2), StreamId(3), &hello(3, 3, log_to(7)), 0, &mut out);
     p.handle_log_read(at(3), StreamId(3), Index(8), damage(), &mut out);
-    assert!(!gives_way(&out), "3 may lack what was confirmed: {out:?}");
+    assert!(!steps_down(&out), "3 may lack what was confirmed: {out:?}");
     p.handle_hello(at(4), StreamId(2), &hello(2, 2, log_to(7)), 0, &mut out);
     p.handle_timeout(at(5), &mut out);
-    assert!(gives_way(&out) && proposed(&out).is_empty(), "{out:?}");
+    assert!(steps_down(&out) && proposed(&out).is_empty(), "{out:?}");
 }
 
 /// No replica would take over until an administrator acts.
 #[test]
-fn it_serves_on_where_promotion_is_manual() {
+fn a_damaged_primary_keeps_serving_if_promotion_is_manual() {
     let (mut p, mut out) = damaged(false);
     p.handle_hello(at(2), StreamId(2), &hello(2, 2, log_to(7)), 0, &mut out);
     p.handle_log_read(at(3), StreamId(2), Index(8), damage(), &mut out);
     p.handle_hello(at(4), StreamId(2), &hello(2, 2, log_to(7)), 0, &mut out);
     p.handle_timeout(at(5), &mut out);
-    assert!(!gives_way(&out), "{out:?}");
+    assert!(!steps_down(&out), "{out:?}");
     assert_eq!(proposed(&out), [set(&[1], false)], "2 has to fetch everything anew");
 }
 
 /// The read may belong to an earlier term as primary, whose log was different.
 #[test]
-fn a_read_for_a_stream_that_is_gone_says_nothing_of_the_log() {
+fn a_failed_read_for_a_closed_stream_is_ignored() {
     let (mut p, mut out) = damaged(true);
     p.handle_log_read(at(2), StreamId(77), Index(8), damage(), &mut out);
     p.handle_hello(at(3), StreamId(2), &hello(2, 2, log_to(7)), 0, &mut out);

@@ -3,7 +3,7 @@
 use understudy_record::*;
 use understudy_replication::*;
 
-use crate::pair::{ack, at, frame, hello, id, pair, set};
+use crate::fixtures::{ack, at, frame, hello, id, set, three_in_sync};
 
 const OBSERVER: StreamId = StreamId(9);
 
@@ -53,7 +53,7 @@ fn snapshot_requests(out: &[PrimaryOutput]) -> Vec<SyncId> {
 
 #[test]
 fn an_observer_gets_only_confirmable_records_and_nothing_waits_for_it() {
-    let (mut primary, _) = pair();
+    let (mut primary, _) = three_in_sync();
     connect(&mut primary, OBSERVER, &observer(90, 1));
     assert_eq!(sent(&[append(&mut primary, 2), append(&mut primary, 3)].concat()), [""; 0]);
     assert_eq!(sent(&commit(&mut primary, 2)), ["records [2]"]);
@@ -69,7 +69,7 @@ fn an_observer_gets_only_confirmable_records_and_nothing_waits_for_it() {
 
 #[test]
 fn a_snapshot_waits_until_its_position_is_confirmable() {
-    let (mut primary, _) = pair();
+    let (mut primary, _) = three_in_sync();
     append(&mut primary, 2);
     let [sync_id] = snapshot_requests(&connect(&mut primary, OBSERVER, &observer(90, 0)))[..] else {
         panic!("no snapshot")
@@ -83,7 +83,7 @@ fn a_snapshot_waits_until_its_position_is_confirmable() {
 
 #[test]
 fn observers_have_their_own_snapshot_slots_and_a_limit() {
-    let (mut primary, _) = pair();
+    let (mut primary, _) = three_in_sync();
     let started =
         (10..18).map(|n| snapshot_requests(&connect(&mut primary, StreamId(n), &observer(n.into(), 0))).len());
     assert_eq!(started.collect::<Vec<_>>(), [1, 1, 0, 0, 0, 0, 0, 0]);
@@ -98,7 +98,7 @@ fn an_observer_that_is_ahead_is_refused_and_demotes_nobody() {
     for hello in
         [observer(90, 5), Hello { clean: false, ..observer(90, 5) }, Hello { epoch: Epoch(2), ..observer(90, 1) }]
     {
-        let out = connect(&mut pair().0, OBSERVER, &hello);
+        let out = connect(&mut three_in_sync().0, OBSERVER, &hello);
         assert!(matches!(out[..], [PrimaryOutput::Send(..), PrimaryOutput::Close(OBSERVER, _)]), "{out:?}");
         assert!(sent(&out)[0].starts_with("the source is behind this standby"), "{out:?}");
     }
@@ -106,7 +106,7 @@ fn an_observer_that_is_ahead_is_refused_and_demotes_nobody() {
 
 #[test]
 fn an_absent_observer_has_a_growing_lag_and_keeps_the_log_except_in_a_disk_alarm() {
-    let (mut primary, _) = pair();
+    let (mut primary, _) = three_in_sync();
     connect(&mut primary, OBSERVER, &observer(90, 1));
     primary.handle_stream_closed(at(3), OBSERVER, &mut Vec::new());
     append(&mut primary, 2);
@@ -131,7 +131,7 @@ fn a_lag_is_reported_only_if_all_of_it_is_known() {
         };
         out.into_iter().filter_map(lag).collect::<Vec<_>>()
     };
-    let (mut primary, _) = pair();
+    let (mut primary, _) = three_in_sync();
     append(&mut primary, 2);
     commit(&mut primary, 2);
     // One lacks a record of unknown age, and the other has no complete log.
@@ -144,8 +144,8 @@ fn a_lag_is_reported_only_if_all_of_it_is_known() {
 }
 
 #[test]
-fn an_isolated_primary_sends_its_observers_away() {
-    let (mut primary, mut out) = pair();
+fn an_isolated_primary_disconnects_its_observers() {
+    let (mut primary, mut out) = three_in_sync();
     connect(&mut primary, OBSERVER, &observer(90, 1));
     // Both backups fall silent, and the Lease update gets no answer.
     [2100, 7200, 7210].into_iter().for_each(|now| primary.handle_timeout(at(now), &mut out));

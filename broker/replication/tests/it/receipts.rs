@@ -4,7 +4,7 @@ use understudy_record::version::{ClusterVersion, VersionRange};
 use understudy_record::*;
 use understudy_replication::*;
 
-use crate::pair::{at, config, frame, hello, id, pair, set};
+use crate::fixtures::{at, config, frame, hello, id, set, three_in_sync};
 
 /// The positions reported since the last call.
 fn reported(out: &mut Vec<PrimaryOutput>) -> Vec<u64> {
@@ -23,7 +23,7 @@ fn log_to(last: u64) -> History {
 
 /// Record 1 is committed. Records 2 and 3 are sent, and on no disk.
 fn sent() -> (Primary, Vec<PrimaryOutput>) {
-    let (mut p, mut out) = pair();
+    let (mut p, mut out) = three_in_sync();
     p.enable_confirms_from_memory();
     p.handle_appended(at(10), &[frame(2, 10, 1), frame(3, 10, 1)], &mut out);
     assert_eq!(reported(&mut out), [1]);
@@ -44,7 +44,7 @@ fn every_member_must_have_received_it_and_no_disk_is_needed() {
 
 #[test]
 fn without_the_option_receipts_cause_no_output() {
-    let (mut p, mut out) = pair();
+    let (mut p, mut out) = three_in_sync();
     p.handle_appended(at(10), &[frame(2, 10, 1)], &mut out);
     out.clear();
     [2, 3].into_iter().for_each(|stream| acknowledge(&mut p, stream, 1, 2, &mut out));

@@ -3,7 +3,7 @@
 use understudy_record::{Epoch, Index, Position};
 use understudy_replication::{History, Hold, InSyncSet, Primary, PrimaryOutput, StreamId, SwapOutcome};
 
-use crate::pair::{ack, at, frame, hello, id, pair, set};
+use crate::fixtures::{ack, at, frame, hello, id, set, three_in_sync};
 
 const TICK_MS: u64 = 20;
 
@@ -23,7 +23,7 @@ struct Run {
 
 impl Run {
     fn new(min_in_sync: usize) -> Self {
-        let (mut primary, mut out) = pair();
+        let (mut primary, mut out) = three_in_sync();
         primary.set_min_in_sync(at(2), min_in_sync, &mut out);
         Self { primary, now: 0, last: 1, sets: Vec::new() }
     }

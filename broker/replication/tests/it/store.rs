@@ -18,7 +18,7 @@ pub(crate) struct Store {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum Order {
+pub(crate) enum Command {
     Append(Session, Vec<Frame>),
     Barrier(Session),
     Truncate(Index),
@@ -54,19 +54,19 @@ impl Store {
         self.building = None;
     }
 
-    pub(crate) fn carry_out(&mut self, orders: impl Iterator<Item = Order>) -> Vec<Report> {
+    pub(crate) fn execute(&mut self, commands: impl Iterator<Item = Command>) -> Vec<Report> {
         let mut reports = Vec::new();
-        for order in orders {
+        for command in commands {
             let log = self.building.as_mut().unwrap_or(&mut self.log);
-            match order {
-                Order::Append(session, frames) => {
+            match command {
+                Command::Append(session, frames) => {
                     frames.iter().for_each(|frame| log.append(frame));
                     reports.push(Report::Durable(session, log.last));
                 }
-                Order::Barrier(session) => reports.push(Report::Durable(session, log.last)),
-                Order::Truncate(after) => log.last = log.last.min(after),
-                Order::BeginBase => self.building = Some(Log::default()),
-                Order::CompleteBase(session) => {
+                Command::Barrier(session) => reports.push(Report::Durable(session, log.last)),
+                Command::Truncate(after) => log.last = log.last.min(after),
+                Command::BeginBase => self.building = Some(Log::default()),
+                Command::CompleteBase(session) => {
                     self.log = self.building.take().expect("a completed snapshot was begun");
                     let Log { last, floor } = self.log;
                     assert!(floor.is_some_and(|floor| last >= floor), "the log ends at {last}, its floor is {floor:?}");

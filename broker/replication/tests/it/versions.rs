@@ -52,7 +52,7 @@ fn primary() -> Primary {
     primary
 }
 
-fn greet(primary: &mut Primary, n: u64, build: VersionRange) -> Vec<PrimaryOutput> {
+fn connect(primary: &mut Primary, n: u64, build: VersionRange) -> Vec<PrimaryOutput> {
     let mut out = Vec::new();
     let hello = Hello {
         half_base: None,
@@ -92,16 +92,16 @@ fn backup() -> Backup {
 }
 
 #[test]
-fn the_next_version_is_due_when_every_replica_is_here_and_knows_it() {
+fn the_next_version_is_due_when_every_replica_is_connected_and_supports_it() {
     let mut p = primary();
     assert_eq!(next(&p), None, "nobody has said what it knows");
-    greet(&mut p, 2, knows(3));
+    connect(&mut p, 2, knows(3));
     assert_eq!(next(&p), None, "one is missing");
-    greet(&mut p, 3, knows(2));
+    connect(&mut p, 3, knows(2));
     assert_eq!(next(&p), None, "one does not know it");
     p.handle_stream_closed(at(2), StreamId(3), &mut Vec::new());
     assert_eq!(next(&p), None, "it is away, and nobody knows what it comes back as");
-    greet(&mut p, 3, knows(5));
+    connect(&mut p, 3, knows(5));
     assert_eq!(next(&p), Some(3));
     p.handle_version(at(3), ClusterVersion(3), &mut Vec::new());
     assert_eq!((next(&p), p.cluster_version()), (None, ClusterVersion(3)));
@@ -109,19 +109,19 @@ fn the_next_version_is_due_when_every_replica_is_here_and_knows_it() {
 
 /// A replica that was removed from the spec counts for as long as it is in the set.
 #[test]
-fn a_member_that_is_no_replica_any_more_counts_too() {
+fn a_member_removed_from_the_spec_still_counts() {
     let mut p = primary();
-    greet(&mut p, 2, knows(3));
+    connect(&mut p, 2, knows(3));
     assert_eq!(p.next_version(&[name(1), name(2)]), None);
-    greet(&mut p, 3, knows(3));
+    connect(&mut p, 3, knows(3));
     assert_eq!(p.next_version(&[name(1), name(2)]), Some(ClusterVersion(3)));
 }
 
 #[test]
-fn followers_hear_of_a_raise_before_the_first_record_that_it_brought() {
+fn backups_are_told_of_a_raise_before_its_first_record() {
     let mut p = primary();
-    greet(&mut p, 2, knows(3));
-    greet(&mut p, 3, knows(3));
+    connect(&mut p, 2, knows(3));
+    connect(&mut p, 3, knows(3));
     let mut out = Vec::new();
     p.handle_version(at(2), ClusterVersion(3), &mut out);
     let told = PrimaryMessage::Version(ClusterVersion(3));
@@ -134,12 +134,12 @@ fn followers_hear_of_a_raise_before_the_first_record_that_it_brought() {
 }
 
 #[test]
-fn a_build_that_does_not_know_the_version_is_refused_with_the_cure() {
+fn a_build_that_lacks_the_version_is_refused_with_the_remedy() {
     let mut p = primary();
-    greet(&mut p, 2, knows(3));
-    greet(&mut p, 3, knows(3));
+    connect(&mut p, 2, knows(3));
+    connect(&mut p, 3, knows(3));
     p.handle_version(at(2), ClusterVersion(3), &mut Vec::new());
-    let out = greet(&mut p, 3, knows(2));
+    let out = connect(&mut p, 3, knows(2));
     let reason = "the build of r3 supports versions 1 to 2, but the cluster is at version 3: upgrade to a build that supports \
                   version 3; the cluster version cannot be lowered";
     let refusal = Refusal { epoch: Epoch(1), reason: reason.into() };
@@ -152,10 +152,10 @@ fn a_build_that_does_not_know_the_version_is_refused_with_the_cure() {
 
 /// The backup connected between the check and the Lease update.
 #[test]
-fn a_follower_that_does_not_know_the_version_goes_when_the_lease_has_it() {
+fn a_raise_disconnects_a_backup_that_lacks_the_version() {
     let mut p = primary();
-    greet(&mut p, 2, knows(3));
-    greet(&mut p, 3, knows(2));
+    connect(&mut p, 2, knows(3));
+    connect(&mut p, 3, knows(2));
     let mut out = Vec::new();
     p.handle_version(at(2), ClusterVersion(3), &mut out);
     let closed = |n| out.iter().any(|o| matches!(o, PrimaryOutput::Close(StreamId(of), _) if *of == n));
@@ -163,7 +163,7 @@ fn a_follower_that_does_not_know_the_version_goes_when_the_lease_has_it() {
 }
 
 #[test]
-fn a_backup_remembers_the_version_before_it_takes_a_record() {
+fn a_backup_stores_the_version_before_it_accepts_a_record() {
     let mut b = backup();
     assert_eq!(b.handle_connected(at(0)).knows, knows(3));
     let mut out = Vec::new();
@@ -193,7 +193,7 @@ fn a_backup_follows_no_cluster_of_a_version_that_it_does_not_know() {
 }
 
 #[test]
-fn nobody_becomes_primary_of_a_cluster_whose_version_it_does_not_know() {
+fn a_build_that_lacks_the_version_does_not_become_primary() {
     let mut out = Vec::new();
     let refused = backup().handle_elected(Epoch(2), ClusterVersion(4), &mut out);
     assert!(matches!(refused, Err(FollowError::Version(_))), "{refused:?}");

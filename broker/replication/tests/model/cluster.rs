@@ -49,7 +49,7 @@ pub(crate) struct Ledger {
     pub(crate) committed: Vec<Frame>,
     pub(crate) committers: BTreeMap<Epoch, Identity>,
     pub(crate) two_committed: bool,
-    pub(crate) parted: bool,
+    pub(crate) diverged: bool,
     /// An epoch was assigned or taken twice, or is lower than one that a replica knew or committed in.
     pub(crate) epoch_lowered: bool,
     pub(crate) confirmed_after_failover: bool,
@@ -96,7 +96,7 @@ pub(crate) enum Action {
     Break {
         link: usize,
     },
-    FindSilent {
+    TimeOutMembers {
         primary: usize,
     },
     AskLease {
@@ -141,10 +141,10 @@ pub(crate) enum Action {
     DeleteLease,
     /// Any process creates a blank Lease, possibly with a delayed request.
     CreateLease,
-    ElectorFindsNone {
+    ElectorStartsRecovery {
         knowing: bool,
     },
-    ElectorHears {
+    ElectorGetsReport {
         replica: usize,
     },
     ElectorRecovers,

@@ -7,9 +7,9 @@ use understudy_election::{Lease, LeaseParts, Stored};
 use understudy_record::{Epoch, Identity};
 
 use crate::cluster::REPLICAS;
-use crate::happen::Step;
 use crate::replica::LEASE;
 use crate::rules::Broken;
+use crate::transitions::Step;
 
 impl Step<'_> {
     pub(crate) fn elect(&mut self, candidate: usize, reaching: u8) -> bool {
@@ -73,7 +73,7 @@ impl Step<'_> {
     fn give_epoch(&mut self, epoch: Epoch) {
         let may_be_taken = |lease: &Lease, version| {
             let mut replicas = self.state.replicas.iter();
-            replicas.any(|it| lease.holder() == Some(&it.identity()) && self.cluster.may_act_by(it, version))
+            replicas.any(|it| lease.holder() == Some(&it.identity()) && self.cluster.may_take_role(it, version))
         };
         let mut elected = self.state.store.elected.iter();
         let given = elected.any(|(lease, version)| lease.epoch() >= epoch && may_be_taken(lease, version));

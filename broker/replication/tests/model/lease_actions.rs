@@ -7,10 +7,10 @@ use understudy_record::Record;
 use understudy_record::version::ClusterVersion;
 use understudy_replication::{KeeperOutput, LeaseAnswer, LeaseRequest, OwnLog, SwapOutcome};
 
-use crate::happen::Step;
 use crate::lease_store::Request;
 use crate::replica::{LATER, LEASE, NOW, Replica, Role};
 use crate::rules::Broken;
+use crate::transitions::Step;
 
 impl Step<'_> {
     pub(crate) fn ask_lease(&mut self, number: usize) -> bool {
@@ -31,9 +31,9 @@ impl Step<'_> {
         leader.keeper = keeper;
         let (me, store) = (self.state.replicas[number].identity(), &self.state.store);
         let as_it_was = || store.in_force().and_then(|lease| lease.as_it_was(&me, LEASE).ok());
-        let carries = cluster.is_broken(Broken::CreationsCarryAState) && request == LeaseRequest::Create;
-        let carries = carries.then(as_it_was).flatten();
-        self.state.requests.push(Request { replica: number, request, answer: None, given_up: false, carries });
+        let content = cluster.is_broken(Broken::CreatesWithContent) && request == LeaseRequest::Create;
+        let content = content.then(as_it_was).flatten();
+        self.state.requests.push(Request { replica: number, request, answer: None, timed_out: false, content });
         true
     }
 
@@ -53,10 +53,10 @@ impl Step<'_> {
             self.state.ledger.joined |= self.state.set_of().is_some_and(|set| !set.is_subset(&before));
             self.state.ledger.recreated |= was_blank;
         }
-        if !request.given_up && self.cluster.bounds.slow_answers {
+        if !request.timed_out && self.cluster.bounds.slow_answers {
             request.answer = Some(answer);
             self.state.requests.push(request);
-        } else if !request.given_up {
+        } else if !request.timed_out {
             self.keeper(request.replica, answer);
         }
     }
@@ -74,9 +74,9 @@ impl Step<'_> {
         let mut request = self.state.requests.remove(place);
         let number = request.replica;
         let is_write = !matches!(request.request, LeaseRequest::Read);
-        let old_version = is_write && self.state.store.may_take(&request.request);
+        let old_version = is_write && self.state.store.would_apply(&request.request);
         if request.answer.is_none() && is_write {
-            request.given_up = true;
+            request.timed_out = true;
             self.state.requests.push(request);
         }
         self.keeper(number, LeaseAnswer::Unknown(String::new()));
@@ -124,7 +124,7 @@ impl Step<'_> {
         let Ok(log) = backup.handle_elected(lease.epoch(), ClusterVersion::FIRST, &mut out) else {
             return false;
         };
-        self.carry_out_backup(number, out);
+        self.execute_backup(number, out);
         self.hang_up(number);
         let of_this_epoch = |it: &Arc<Replica>| it.received().iter().any(|frame| frame.position.epoch == lease.epoch());
         self.state.ledger.epoch_lowered |= self.state.replicas.iter().any(of_this_epoch);

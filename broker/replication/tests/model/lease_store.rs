@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use understudy_election::{
-    Contact, Decision, Elector as Who, Force, Incarnation, Lease, LeaseParts, Register, ReplicaView, Report,
-    Role as Says, Spec, StoreState, Stored, Timings, Version, View, decide,
+    Contact, Decision, Elector as ElectorKind, Force, Incarnation, Lease, LeaseParts, Register, ReplicaView, Report,
+    Role as ReportedRole, Spec, StoreState, Stored, Timings, Version, View, decide,
 };
 use understudy_record::ReplicaName;
 use understudy_record::version::{ClusterVersion, VersionRange};
@@ -31,9 +31,9 @@ pub(crate) struct Request {
     pub(crate) request: LeaseRequest,
     pub(crate) answer: Option<LeaseAnswer>,
     /// The sender no longer waits for the response.
-    pub(crate) given_up: bool,
+    pub(crate) timed_out: bool,
     /// For breaking rule 7: the content with which the Lease is created.
-    pub(crate) carries: Option<Lease>,
+    pub(crate) content: Option<Lease>,
 }
 
 /// An elector that has found the Lease blank, and the reports that it has collected since.
@@ -106,9 +106,9 @@ impl LeaseStore {
     pub(crate) fn serve(&mut self, request: &Request) -> LeaseAnswer {
         match &request.request {
             LeaseRequest::Read => LeaseAnswer::Read(self.current.clone()),
-            _ if !self.may_take(&request.request) => LeaseAnswer::Conflict,
+            _ if !self.would_apply(&request.request) => LeaseAnswer::Conflict,
             LeaseRequest::Swap { lease, .. } => LeaseAnswer::Written(self.write(lease.clone())),
-            LeaseRequest::Create => match &request.carries {
+            LeaseRequest::Create => match &request.content {
                 None => LeaseAnswer::Written(self.create()),
                 Some(lease) => {
                     self.write(lease.clone());
@@ -119,7 +119,7 @@ impl LeaseStore {
     }
 
     /// Whether the request would take effect now.
-    pub(crate) fn may_take(&self, request: &LeaseRequest) -> bool {
+    pub(crate) fn would_apply(&self, request: &LeaseRequest) -> bool {
         match request {
             LeaseRequest::Swap { expected, .. } => self.current.version() == Some(expected),
             LeaseRequest::Create => self.current == Stored::Absent,
@@ -134,13 +134,13 @@ pub(crate) fn report(replica: &Replica) -> Option<Report> {
         Role::Down => return None,
         Role::Backup(backup, _) => {
             let epoch = backup.known_epoch();
-            let role = if backup.primary().is_some() { Says::Hears { epoch } } else { Says::Idle };
+            let role = if backup.primary().is_some() { ReportedRole::Hears { epoch } } else { ReportedRole::Idle };
             (epoch, backup.history().last(), backup.history().position_at(backup.durable()), role)
         }
         Role::Primary(leader) => {
             let epoch = leader.primary.epoch();
             let durable = leader.primary.history().position_at(leader.primary.own_durable());
-            (epoch, leader.primary.last(), durable, Says::Primary { epoch })
+            (epoch, leader.primary.last(), durable, ReportedRole::Primary { epoch })
         }
     };
     let recorded = replica.received().iter().rev().find_map(understudy_record::Frame::in_sync_set);
@@ -180,7 +180,7 @@ impl Elector {
             })
             .collect();
         let view = View {
-            elector: Who::Operator,
+            elector: ElectorKind::Operator,
             register: Register::Blank { version: blank.clone(), last: self.last.clone() },
             replicas,
             spec: Spec {

@@ -17,12 +17,12 @@
 
 mod cluster;
 mod electors;
-mod happen;
 mod lease_actions;
 mod lease_store;
+mod possible_actions;
 mod replica;
 mod rules;
-mod steps;
+mod transitions;
 
 use std::sync::Arc;
 
@@ -30,10 +30,10 @@ use stateright::{Checker, Expectation, HasDiscoveries, Model, Property};
 use understudy_election::Lease;
 
 use cluster::{Action, Cluster, Ledger, State, Used};
-use happen::Step;
 use lease_store::LeaseStore;
 use replica::{LEASE, Replica};
 use rules::{Bounds, Broken, CALM, JOINING, LAGGING, PAIR};
+use transitions::Step;
 
 impl Model for Cluster {
     type State = State;
@@ -68,7 +68,7 @@ impl Model for Cluster {
                 !state.ledger.two_committed
             }),
             Property::always("committed logs are prefixes of each other", |_: &Self, state: &State| {
-                !state.ledger.parted
+                !state.ledger.diverged
             }),
             Property::always("no epoch is given twice, nor a lower one", |_: &Self, state: &State| {
                 !state.ledger.epoch_lowered
@@ -176,7 +176,7 @@ fn members_leave_and_come_back() {
 }
 
 #[test]
-fn answers_are_lost() {
+fn lease_responses_are_lost() {
     holds(Bounds { publishes: 0, silences: 1, lost_answers: 1, ..CALM }, &[FAILOVER, CONFIRM_AFTER, JOINS]);
     holds(Bounds { breaks: 1, lost_answers: 1, ..JOINING }, &[JOINS]);
 }
@@ -193,7 +193,7 @@ fn processes_crash() {
 }
 
 #[test]
-fn processes_crash_whose_memory_counts() {
+fn processes_crash_with_replicated_durability() {
     holds(Bounds { crashes: 1, in_memory: true, ..CALM }, &[FAILOVER, CONFIRM_AFTER]);
 }
 
@@ -209,7 +209,7 @@ fn the_lease_is_deleted_between_two_elections() {
 }
 
 #[test]
-fn the_lease_is_deleted_and_somebody_recovers_it() {
+fn the_lease_is_deleted_and_recovered() {
     let bounds = Bounds { deletions: 1, recoveries: 1, ..PAIR };
     holds(bounds, &[FAILOVER, CONFIRM_AFTER, RECREATED, RECOVERED]);
     holds(Bounds { publishes: 0, knowing_electors: true, ..bounds }, &[RECREATED, RECOVERED]);
@@ -237,16 +237,16 @@ fn the_lease_is_deleted_three_times() {
 #[test]
 #[ignore = "bounds come from MODEL"]
 fn within_other_bounds() {
-    let said = |name| std::env::var(name).unwrap_or_default();
-    let bounds = CALM.with(&said("MODEL"));
-    let broken = Broken::ALL.iter().find(|(_, broken, _)| format!("{broken:?}") == said("BROKEN"));
+    let variable = |name| std::env::var(name).unwrap_or_default();
+    let bounds = CALM.with(&variable("MODEL"));
+    let broken = Broken::ALL.iter().find(|(_, broken, _)| format!("{broken:?}") == variable("BROKEN"));
     let Some((_, broken, _)) = broken else { return holds(bounds, &[]) };
     let Outcome { states, depth, violation, .. } = explore(bounds, Some(*broken));
     println!("{broken:?}: {states} states, {depth} steps deep: {violation:#?}");
 }
 
 #[test]
-fn each_broken_rule_is_found_out() {
+fn each_broken_rule_is_detected() {
     let mut unnoticed = Vec::new();
     for (rule, broken, bounds) in Broken::ALL {
         let Outcome { states, violation, .. } = explore(bounds, Some(broken));

@@ -26,7 +26,7 @@ pub(crate) struct Replica {
     pub(crate) process: u8,
     pub(crate) disk: Disk,
     /// Journal commands that have not been executed yet.
-    pub(crate) orders: Vec<Order>,
+    pub(crate) commands: Vec<Command>,
     pub(crate) role: Role,
     pub(crate) connects: u8,
     /// The blank Leases that this process has seen, in order, since it last learned which Lease is the current one.
@@ -40,7 +40,7 @@ pub(crate) struct Disk {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Order {
+pub(crate) enum Command {
     PersistEpoch(Epoch),
     Truncate(Index),
     Append(Vec<Frame>),
@@ -64,12 +64,12 @@ pub(crate) struct Leader {
 }
 
 impl Disk {
-    fn carry_out(&mut self, order: Order) {
-        match order {
-            Order::PersistEpoch(epoch) => self.epoch = self.epoch.max(epoch),
-            Order::Truncate(after) => self.log.retain(|frame| frame.position.index <= after),
-            Order::Append(frames) => self.log.extend(frames),
-            Order::Barrier => {}
+    fn execute(&mut self, command: Command) {
+        match command {
+            Command::PersistEpoch(epoch) => self.epoch = self.epoch.max(epoch),
+            Command::Truncate(after) => self.log.retain(|frame| frame.position.index <= after),
+            Command::Append(frames) => self.log.extend(frames),
+            Command::Barrier => {}
         }
     }
 
@@ -87,9 +87,17 @@ impl Disk {
 impl Replica {
     /// A running backup with an empty disk.
     pub(crate) fn new(number: usize, in_memory: bool) -> Self {
-        let (disk, orders) = (Disk::default(), Vec::new());
-        let mut replica =
-            Self { number, store: 0, process: 0, disk, orders, role: Role::Down, connects: 0, blanks_seen: Vec::new() };
+        let (disk, commands) = (Disk::default(), Vec::new());
+        let mut replica = Self {
+            number,
+            store: 0,
+            process: 0,
+            disk,
+            commands,
+            role: Role::Down,
+            connects: 0,
+            blanks_seen: Vec::new(),
+        };
         replica.start(in_memory);
         replica
     }
@@ -129,14 +137,14 @@ impl Replica {
     /// The log as it will be once the journal has executed its commands.
     pub(crate) fn received(&self) -> Vec<Frame> {
         let mut disk = self.disk.clone();
-        self.orders.iter().cloned().for_each(|order| disk.carry_out(order));
+        self.commands.iter().cloned().for_each(|command| disk.execute(command));
         disk.log
     }
 
     /// Executes all journal commands. The caller reports their completion.
     pub(crate) fn sync(&mut self) {
-        for order in std::mem::take(&mut self.orders) {
-            self.disk.carry_out(order);
+        for command in std::mem::take(&mut self.commands) {
+            self.disk.execute(command);
         }
     }
 

@@ -66,9 +66,9 @@ pub(crate) enum Broken {
     /// 7: the primary restores the Lease without having heard from every member.
     RecreatesWithoutProof,
     /// 7: a request to create the Lease includes its content.
-    CreationsCarryAState,
+    CreatesWithContent,
     /// 7: a replica takes a role from a Lease although it has seen a later blank one.
-    ActsByALeaseThatIsGone,
+    TakesRoleFromDeletedLease,
     /// 7: recovery trusts reports from before the blank Lease existed.
     RecoversFromOldReports,
     /// 7: recovery counts records that a replica has only in memory.
@@ -125,8 +125,8 @@ impl Broken {
         (7, Self::CommitsBeforeOwnWrite, Bounds { publishes: 0, deletions: 1, recoveries: 1, ..CALM }),
         (7, Self::RecreatesWithoutProof, Bounds { deletions: 1, ..CALM }),
         (7, Self::RecreatesWithoutGap, Bounds { publishes: 0, elections: 2, deletions: 1, ..PAIR }),
-        (7, Self::CreationsCarryAState, Bounds { publishes: 0, deletions: 2, recoveries: 1, ..PAIR }),
-        (7, Self::ActsByALeaseThatIsGone, Bounds { publishes: 0, deletions: 2, recoveries: 2, ..PAIR }),
+        (7, Self::CreatesWithContent, Bounds { publishes: 0, deletions: 2, recoveries: 1, ..PAIR }),
+        (7, Self::TakesRoleFromDeletedLease, Bounds { publishes: 0, deletions: 2, recoveries: 2, ..PAIR }),
         (7, Self::RecoversFromOldReports, Bounds { publishes: 0, deletions: 1, recoveries: 1, ..CALM }),
         (7, Self::RecoversByMemory, LAGGING),
         (8, Self::ResumesAfterRestart, Bounds { crashes: 1, ..JOINING }),

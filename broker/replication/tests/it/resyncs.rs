@@ -80,13 +80,13 @@ fn dirty_hello(n: u64, process: u64) -> Hello {
 }
 
 /// The hello of a backup with the incomplete snapshot `sync_id`, at position 10 and without later records.
-fn half_hello(n: u64, process: u64, sync_id: u64) -> Hello {
+fn resuming_hello(n: u64, process: u64, sync_id: u64) -> Hello {
     let half_base = Some(HalfBase { epoch: Epoch(1), sync_id: SyncId(sync_id) });
     Hello { history: history(&[(1, 1)], 10), first: Index(11), floor: Index(10), half_base, ..dirty_hello(n, process) }
 }
 
 /// Answers each `TakeBase` with a snapshot of one queue, as the node would. Returns the streams served.
-fn serve_bases(primary: &mut Primary, now: Duration, out: &mut Vec<PrimaryOutput>) -> Vec<u64> {
+fn serve_snapshots(primary: &mut Primary, now: Duration, out: &mut Vec<PrimaryOutput>) -> Vec<u64> {
     let taken = out.extract_if(.., |output| matches!(output, PrimaryOutput::TakeBase(..))).collect::<Vec<_>>();
     let taken = taken.into_iter().map(|output| match output {
         PrimaryOutput::TakeBase(stream, sync_id) => {
@@ -137,12 +137,12 @@ fn ack(primary: &mut Primary, now: Duration, stream: u64, index: u64, out: &mut 
 }
 
 #[test]
-fn who_needs_a_base_waits_for_its_turn_and_hears_that_it_does() {
+fn backups_wait_for_a_snapshot_slot_and_are_told_their_place() {
     let (mut p, mut out) = (primary(1, History::default()), Vec::new());
     for n in [2, 3, 4] {
         p.handle_hello(at(1), StreamId(n), &dirty_hello(n, n), 0, &mut out);
     }
-    assert_eq!(serve_bases(&mut p, at(1), &mut out), [2]);
+    assert_eq!(serve_snapshots(&mut p, at(1), &mut out), [2]);
     assert_eq!((places(&out, 3), places(&out, 4)), (vec![1], vec![2]));
     out.clear();
     for now in (100..10_000).step_by(100) {
@@ -164,11 +164,11 @@ fn who_needs_a_base_waits_for_its_turn_and_hears_that_it_does() {
 
     p.handle_stream_closed(at(10_000), StreamId(3), &mut out); // disconnects and loses its place
     p.handle_caught_up(at(10_001), StreamId(2), Index(10), &mut out);
-    assert_eq!((serve_bases(&mut p, at(10_001), &mut out), ends(&out)), (vec![4], vec![1]));
+    assert_eq!((serve_snapshots(&mut p, at(10_001), &mut out), ends(&out)), (vec![4], vec![1]));
 }
 
 #[test]
-fn a_base_that_takes_long_to_make_keeps_its_sync_point_and_its_follower() {
+fn a_slowly_built_snapshot_keeps_its_position_and_its_stream() {
     let (mut p, mut out) = (primary(1, History::default()), Vec::new());
     p.handle_hello(at(1), StreamId(2), &dirty_hello(2, 2), 0, &mut out);
     let sync_point = p.begin_base(StreamId(2), SyncId(1)).unwrap();
@@ -192,19 +192,19 @@ fn a_base_that_takes_long_to_make_keeps_its_sync_point_and_its_follower() {
 }
 
 #[test]
-fn a_catch_up_that_stands_still_does_not_block_the_line() {
+fn a_stalled_resync_does_not_block_the_waiting_list() {
     let (mut p, mut out) = (primary(1, History::default()), Vec::new());
     for n in [2, 3] {
         p.handle_hello(at(1), StreamId(n), &dirty_hello(n, n), 0, &mut out);
     }
-    serve_bases(&mut p, at(1), &mut out);
+    serve_snapshots(&mut p, at(1), &mut out);
     let mut turned = None;
     for now in (100..60_000).step_by(100) {
         // Backup 2 is alive but fetches nothing.
         ack(&mut p, at(now), 2, 10, &mut out);
         ack(&mut p, at(now), 3, 0, &mut out);
         p.handle_timeout(at(now), &mut out);
-        if serve_bases(&mut p, at(now), &mut out) == [3] {
+        if serve_snapshots(&mut p, at(now), &mut out) == [3] {
             turned = Some(now);
             break;
         }
@@ -212,7 +212,7 @@ fn a_catch_up_that_stands_still_does_not_block_the_line() {
     assert_eq!(turned, Some(20_100), "ten times the backup timeout, and one turn of the clock");
     assert_eq!((closed(&out), ends(&out)), (vec![2], vec![1]));
     out.clear();
-    p.handle_hello(at(21_000), StreamId(20), &half_hello(2, 2, 1), 0, &mut out);
+    p.handle_hello(at(21_000), StreamId(20), &resuming_hello(2, 2, 1), 0, &mut out);
     assert_eq!((resumes(&out), places(&out, 20)), (vec![Resume::Base], vec![1]), "it starts over, and waits");
 }
 
@@ -221,7 +221,7 @@ fn a_catch_up_that_stands_still_does_not_block_the_line() {
 fn a_catch_up_without_a_backlog_left_is_not_stuck_while_the_log_arrives() {
     let (mut p, mut out) = (primary(1, History::default()), Vec::new());
     p.handle_hello(at(1), StreamId(2), &dirty_hello(2, 2), 0, &mut out);
-    serve_bases(&mut p, at(1), &mut out);
+    serve_snapshots(&mut p, at(1), &mut out);
     p.handle_fetch(at(1), SyncId(1), QUEUE, true);
     for step in 1..600 {
         p.handle_appended(at(step * 100), &[frame(1, 10 + step, 10)], &mut out);
@@ -233,16 +233,16 @@ fn a_catch_up_without_a_backlog_left_is_not_stuck_while_the_log_arrives() {
 }
 
 #[test]
-fn a_base_goes_on_after_a_break_of_the_connection() {
+fn a_snapshot_resumes_after_a_broken_connection() {
     let (mut p, mut out) = (primary(1, History::default()), Vec::new());
     p.handle_hello(at(1), StreamId(2), &dirty_hello(2, 2), 0, &mut out);
-    serve_bases(&mut p, at(1), &mut out);
+    serve_snapshots(&mut p, at(1), &mut out);
     p.handle_stream_closed(at(2), StreamId(2), &mut out);
     p.handle_appended(at(3), &[frame(1, 11, 10)], &mut out);
     assert_eq!(p.retain_from(true), Index(11), "what it lacks stays in the log");
     assert_eq!(p.retain_from(false), Index(u64::MAX), "unless the disk is full");
     out.clear();
-    p.handle_hello(at(30_000), StreamId(20), &half_hello(2, 2, 1), 0, &mut out);
+    p.handle_hello(at(30_000), StreamId(20), &resuming_hello(2, 2, 1), 0, &mut out);
     assert_eq!((resumes(&out), ends(&out)), (vec![Resume::SameBase(SyncId(1))], vec![]));
     let sent = out.iter().filter_map(|output| match output {
         PrimaryOutput::Send(_, PrimaryMessage::Records(records)) => Some(records.frames.len()),
@@ -258,23 +258,23 @@ fn a_base_goes_on_after_a_break_of_the_connection() {
 }
 
 #[test]
-fn a_base_goes_on_for_nobody_else_and_not_for_ever() {
+fn a_snapshot_resumes_only_for_the_same_backup_and_within_the_timeout() {
     for (hello, waits_ms) in [
-        (half_hello(2, 3, 1), 1),                                              // another process
-        (Hello { half_base: None, ..half_hello(2, 2, 1) }, 1),                 // no snapshot named
-        (half_hello(2, 2, 7), 1),                                              // another snapshot
-        (Hello { history: history(&[(1, 1)], 12), ..half_hello(2, 2, 1) }, 1), // another log
-        (half_hello(2, 2, 1), 61_000),                                         // too late
+        (resuming_hello(2, 3, 1), 1),                                              // another process
+        (Hello { half_base: None, ..resuming_hello(2, 2, 1) }, 1),                 // no snapshot named
+        (resuming_hello(2, 2, 7), 1),                                              // another snapshot
+        (Hello { history: history(&[(1, 1)], 12), ..resuming_hello(2, 2, 1) }, 1), // another log
+        (resuming_hello(2, 2, 1), 61_000),                                         // too late
     ] {
         let (mut p, mut out) = (primary(1, History::default()), Vec::new());
         p.handle_hello(at(1), StreamId(2), &dirty_hello(2, 2), 0, &mut out);
-        serve_bases(&mut p, at(1), &mut out);
+        serve_snapshots(&mut p, at(1), &mut out);
         p.handle_stream_closed(at(2), StreamId(2), &mut out);
         p.handle_timeout(at(2 + waits_ms), &mut out);
         p.handle_hello(at(3 + waits_ms), StreamId(20), &hello, 0, &mut out);
         assert_eq!(resumes(&out), [Resume::Base, Resume::Base], "{hello:?}");
         assert_eq!(ends(&out), [1], "{hello:?}");
-        assert_eq!(serve_bases(&mut p, at(3 + waits_ms), &mut out), [20]);
+        assert_eq!(serve_snapshots(&mut p, at(3 + waits_ms), &mut out), [20]);
     }
 }
 
@@ -299,7 +299,7 @@ fn welcome(epoch: u64, resume: Resume) -> Welcome {
 }
 
 /// Starts a snapshot, up to the request for its only queue.
-fn half_base(b: &mut Backup, out: &mut Vec<BackupOutput>) {
+fn start_snapshot(b: &mut Backup, out: &mut Vec<BackupOutput>) {
     b.handle_connected(at(1));
     b.handle_welcome(at(1), welcome(1, Resume::Base), out).unwrap();
     let sync_point = Position::new(Epoch(1), Index(10));
@@ -337,9 +337,9 @@ fn count(out: &[BackupOutput], which: fn(&BackupOutput) -> bool) -> usize {
 }
 
 #[test]
-fn a_backup_fetches_on_from_where_it_was() {
+fn a_backup_resumes_fetching_at_its_cursor() {
     let (mut b, mut out) = (backup(), Vec::new());
-    half_base(&mut b, &mut out);
+    start_snapshot(&mut b, &mut out);
     b.handle_backlog(at(2), chunk(BacklogCursor::START, 7, false), &mut out).unwrap();
     b.handle_disconnected(at(3), true, &mut out);
     assert_eq!(count(&out, |output| *output == BackupOutput::Recover), 0);
@@ -357,9 +357,9 @@ fn a_backup_fetches_on_from_where_it_was() {
 }
 
 #[test]
-fn a_base_that_became_whole_during_the_break_is_not_begun_anew() {
+fn a_snapshot_completed_while_disconnected_is_not_restarted() {
     let (mut b, mut out) = (backup(), Vec::new());
-    half_base(&mut b, &mut out);
+    start_snapshot(&mut b, &mut out);
     b.handle_backlog(at(2), chunk(BacklogCursor::START, 1, true), &mut out).unwrap();
     let session = out.iter().find_map(|output| match output {
         BackupOutput::CompleteBase(session) => Some(*session),
@@ -379,7 +379,7 @@ fn a_base_that_became_whole_during_the_break_is_not_begun_anew() {
 #[test]
 fn a_backup_refuses_to_truncate_records_that_arrived_during_its_snapshot() {
     let (mut b, mut out) = (backup(), Vec::new());
-    half_base(&mut b, &mut out);
+    start_snapshot(&mut b, &mut out);
     let records = |frames| Records { epoch: Epoch(1), committed: Index(10), frames };
     b.handle_records(at(2), records(vec![frame(1, 11, 10), frame(1, 12, 10)]), &mut out).unwrap();
     b.handle_backlog(at(2), chunk(BacklogCursor::START, 1, true), &mut out).unwrap();
@@ -397,9 +397,9 @@ fn a_backup_refuses_to_truncate_records_that_arrived_during_its_snapshot() {
 }
 
 #[test]
-fn half_a_base_of_another_epoch_is_replaced_and_until_then_counts_for_nothing() {
+fn an_incomplete_snapshot_of_another_epoch_is_abandoned_and_not_acknowledged() {
     let (mut b, mut out) = (backup(), Vec::new());
-    half_base(&mut b, &mut out);
+    start_snapshot(&mut b, &mut out);
     b.handle_disconnected(at(3), true, &mut out);
     b.handle_connected(at(4));
     out.clear();
@@ -423,9 +423,9 @@ fn half_a_base_of_another_epoch_is_replaced_and_until_then_counts_for_nothing() 
 }
 
 #[test]
-fn half_a_base_is_kept_for_a_while_only() {
+fn an_incomplete_snapshot_expires() {
     let (mut b, mut out) = (backup(), Vec::new());
-    half_base(&mut b, &mut out);
+    start_snapshot(&mut b, &mut out);
     b.handle_disconnected(at(10_000), true, &mut out);
     out.clear();
     b.handle_timeout(at(69_000), &mut out);

@@ -65,7 +65,7 @@ pub(crate) fn hello(n: u64, process: u64, history: History) -> Hello {
     }
 }
 
-pub(crate) fn pair() -> (Primary, Vec<PrimaryOutput>) {
+pub(crate) fn three_in_sync() -> (Primary, Vec<PrimaryOutput>) {
     let log = OwnLog { history: History::default(), first: Index(1), durable: Index(0) };
     let mut p = Primary::new(at(0), config(false), Epoch(1), log, set(&[1, 2, 3], false));
     let mut out = Vec::new();

@@ -11,7 +11,7 @@ use understudy_replication::{
 
 use crate::cluster::{Action, Cluster, Link, REPLICAS, State};
 use crate::lease_store::{Elector, report};
-use crate::replica::{LATER, Leader, NOW, Order, Replica, Role, frame};
+use crate::replica::{Command, LATER, Leader, NOW, Replica, Role, frame};
 use crate::rules::Broken;
 
 /// One transition in progress.
@@ -37,7 +37,7 @@ impl Step<'_> {
                 self.state.used.breaks += 1;
                 self.hang_up(self.state.links[link].backup);
             }
-            Action::FindSilent { primary } => {
+            Action::TimeOutMembers { primary } => {
                 self.state.used.silences += 1;
                 self.primary(primary, |it, out| it.handle_timeout(LATER, out));
             }
@@ -67,12 +67,12 @@ impl Step<'_> {
             Action::CreateLease => {
                 self.state.store.create();
             }
-            Action::ElectorFindsNone { knowing } => {
+            Action::ElectorStartsRecovery { knowing } => {
                 self.state.used.recoveries += 1;
                 let last = self.state.store.in_force().filter(|_| knowing).cloned();
                 self.state.elector = Some(Elector { last, reports: Default::default() });
             }
-            Action::ElectorHears { replica } => {
+            Action::ElectorGetsReport { replica } => {
                 if let Some(blank) = self.state.store.current.blank().cloned() {
                     self.replica(replica).see_blank(&blank);
                 }
@@ -90,14 +90,14 @@ impl Step<'_> {
     /// Completes all journal commands, unless journals are slow, and normalises the state.
     pub(crate) fn finish(mut self) -> State {
         if !self.cluster.bounds.slow_journals {
-            while let Some(busy) = (0..REPLICAS).find(|number| !self.state.replicas[*number].orders.is_empty()) {
+            while let Some(busy) = (0..REPLICAS).find(|number| !self.state.replicas[*number].commands.is_empty()) {
                 self.journal_completes(busy);
             }
         }
         if self.cluster.is_broken(Broken::CountsOldSetOnly) {
-            self.feign_newcomers(false);
+            self.fake_newcomer_acks(false);
         }
-        self.forget_what_cannot_matter();
+        self.normalise();
         self.state
     }
 
@@ -144,7 +144,7 @@ impl Step<'_> {
     pub(crate) fn write(&mut self, number: usize, record: Record) {
         let Some(leader) = self.leader(number) else { return };
         let frames = vec![frame(leader.primary.epoch(), leader.primary.last().index.next(), &record)];
-        self.replica(number).orders.push(Order::Append(frames.clone()));
+        self.replica(number).commands.push(Command::Append(frames.clone()));
         self.primary(number, |it, out| it.handle_appended(NOW, &frames, out));
     }
 
@@ -156,14 +156,14 @@ impl Step<'_> {
         let Some(leader) = self.leader(number) else { return };
         let mut out = Vec::new();
         input(&mut leader.primary, &mut out);
-        self.carry_out_primary(number, out);
+        self.execute_primary(number, out);
     }
 
-    fn carry_out_primary(&mut self, number: usize, outputs: Vec<PrimaryOutput>) {
+    fn execute_primary(&mut self, number: usize, outputs: Vec<PrimaryOutput>) {
         for output in outputs {
             match output {
                 PrimaryOutput::Send(stream, message) => self.send(number, stream, message),
-                PrimaryOutput::Close(stream, _) => self.cut(number, stream),
+                PrimaryOutput::Close(stream, _) => self.close_stream(number, stream),
                 PrimaryOutput::ProposeSet(set) => {
                     let Some(leader) = self.leader(number) else { return };
                     let shrinks = set.len() < leader.primary.in_force().len();
@@ -201,7 +201,7 @@ impl Step<'_> {
     }
 
     /// The primary closes a stream. Messages in flight are dropped; other interleavings deliver them first.
-    fn cut(&mut self, primary: usize, stream: StreamId) {
+    fn close_stream(&mut self, primary: usize, stream: StreamId) {
         let Some(place) = self.state.links.iter().position(|it| it.primary == primary && it.stream == stream) else {
             return;
         };
@@ -221,7 +221,7 @@ impl Step<'_> {
         let known = ledger.committers.entry(epoch).or_insert_with(|| me.clone());
         ledger.two_committed |= *known != me;
         ledger.confirmed_after_failover |= epoch > Epoch(1);
-        ledger.parted |= !log.starts_with(&ledger.committed) && !ledger.committed.starts_with(log);
+        ledger.diverged |= !log.starts_with(&ledger.committed) && !ledger.committed.starts_with(log);
         if log.len() > ledger.committed.len() {
             ledger.committed = log.to_vec();
         }
@@ -244,7 +244,7 @@ impl Step<'_> {
             self.disconnected(link.backup);
         }
         for request in self.state.requests.iter_mut().filter(|request| request.replica == number) {
-            request.given_up = true;
+            request.timed_out = true;
         }
     }
 
@@ -258,13 +258,13 @@ impl Step<'_> {
         let Role::Backup(backup, _) = &mut self.replica(number).role else { return };
         let mut out = Vec::new();
         let result = input(backup, &mut out);
-        self.carry_out_backup(number, out);
+        self.execute_backup(number, out);
         if result.is_err() {
             self.hang_up(number);
         }
     }
 
-    pub(crate) fn carry_out_backup(&mut self, number: usize, outputs: Vec<BackupOutput>) {
+    pub(crate) fn execute_backup(&mut self, number: usize, outputs: Vec<BackupOutput>) {
         for output in outputs {
             let replica = self.replica(number);
             let reported = match &mut replica.role {
@@ -272,15 +272,15 @@ impl Step<'_> {
                 _ => return,
             };
             match output {
-                BackupOutput::PersistEpoch(epoch) => replica.orders.push(Order::PersistEpoch(epoch)),
-                BackupOutput::Truncate(after) => replica.orders.push(Order::Truncate(after)),
+                BackupOutput::PersistEpoch(epoch) => replica.commands.push(Command::PersistEpoch(epoch)),
+                BackupOutput::Truncate(after) => replica.commands.push(Command::Truncate(after)),
                 BackupOutput::Append(session, frames) => {
                     *reported = session;
-                    replica.orders.push(Order::Append(frames));
+                    replica.commands.push(Command::Append(frames));
                 }
                 BackupOutput::Barrier(session) => {
                     *reported = session;
-                    replica.orders.push(Order::Barrier);
+                    replica.commands.push(Command::Barrier);
                 }
                 BackupOutput::Acknowledge(ack) => {
                     let mut links = self.state.links.iter_mut();
@@ -355,7 +355,7 @@ impl Step<'_> {
         self.state.links.push(Link { backup: number, primary: to, stream, open: true, down: VecDeque::new(), up });
         self.primary(to, |it, out| it.handle_hello(NOW, stream, &hello, 0, out));
         if self.cluster.is_broken(Broken::AdmitsTooEarly) {
-            self.feign_newcomers(true);
+            self.fake_newcomer_acks(true);
         }
     }
 
@@ -384,7 +384,7 @@ impl Step<'_> {
 
     /// For broken rules: fakes acknowledgements of the whole log from backups outside the current set. With `at_once`,
     /// this happens even before they are proposed.
-    fn feign_newcomers(&mut self, at_once: bool) {
+    fn fake_newcomer_acks(&mut self, at_once: bool) {
         for link in self.state.links.clone().iter().filter(|link| link.open) {
             let member = self.state.replicas[link.backup].identity().member(self.cluster.names_processes());
             let Some(leader) = self.state.replicas[link.primary].leader() else { continue };
@@ -403,19 +403,19 @@ impl Step<'_> {
 
     fn crash(&mut self, number: usize) {
         self.state.used.crashes += 1;
-        self.fall(number);
+        self.stop_process(number);
         if self.cluster.bounds.in_memory {
             self.replica(number).disk.log.clear();
         }
     }
 
-    fn fall(&mut self, number: usize) {
+    fn stop_process(&mut self, number: usize) {
         self.end_role(number);
         for link in self.state.links.iter_mut().filter(|link| link.backup == number && link.open) {
             (link.open, link.down) = (false, VecDeque::new());
         }
         let replica = self.replica(number);
-        replica.orders.clear();
+        replica.commands.clear();
         (replica.role, replica.connects) = (Role::Down, 0);
         replica.blanks_seen.clear();
     }
@@ -432,7 +432,7 @@ impl Step<'_> {
 
     fn lose_disk(&mut self, number: usize) {
         self.state.used.lost_disks += 1;
-        self.fall(number);
+        self.stop_process(number);
         let (in_memory, same) = (self.cluster.names_processes(), self.cluster.is_broken(Broken::NewStoreIsOldStore));
         let replica = self.replica(number);
         replica.disk = Default::default();
@@ -444,14 +444,14 @@ impl Step<'_> {
     }
 
     /// Merges states that differ only in what no action reads.
-    fn forget_what_cannot_matter(&mut self) {
+    fn normalise(&mut self) {
         let deletions_left = self.state.used.deletions < self.cluster.bounds.deletions;
         let store = &self.state.store;
         self.state.requests.retain(|request| {
             // A delayed creation of a blank Lease adds nothing, because any process may create one at any time.
-            let makes_something = request.request != LeaseRequest::Create || request.carries.is_some();
-            let may_take = store.may_take(&request.request) || (deletions_left && request.carries.is_some());
-            !request.given_up || (request.answer.is_none() && may_take && makes_something)
+            let makes_something = request.request != LeaseRequest::Create || request.content.is_some();
+            let would_apply = store.would_apply(&request.request) || (deletions_left && request.content.is_some());
+            !request.timed_out || (request.answer.is_none() && would_apply && makes_something)
         });
         self.state.links.sort_by_key(|link| (link.backup, link.primary, link.stream));
         if store.current.lease().is_some() && !self.cluster.is_broken(Broken::RecoversFromOldReports) {

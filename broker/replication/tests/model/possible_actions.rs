@@ -1,7 +1,7 @@
 //! The actions that are possible in a state, within the bounds.
 
 use crate::cluster::{Action, Cluster, REPLICAS, State};
-use understudy_election::{Lease, Report, Role as Says, Stored, Version};
+use understudy_election::{Lease, Report, Role as ReportedRole, Stored, Version};
 
 use crate::lease_store::report;
 use crate::replica::{LATER, Leader, Replica, Role};
@@ -27,11 +27,13 @@ impl Cluster {
         }
         for (request, it) in state.requests.iter().enumerate() {
             match &it.answer {
-                None if !it.given_up || state.store.may_take(&it.request) => out.push(Action::ServeLease { request }),
+                None if !it.timed_out || state.store.would_apply(&it.request) => {
+                    out.push(Action::ServeLease { request })
+                }
                 Some(_) => out.push(Action::AnswerLease { request }),
                 None => {}
             }
-            if !it.given_up && state.used.lost_answers < self.bounds.lost_answers {
+            if !it.timed_out && state.used.lost_answers < self.bounds.lost_answers {
                 out.push(Action::LoseAnswer { request });
             }
         }
@@ -41,7 +43,7 @@ impl Cluster {
     fn of_replica(&self, state: &State, number: usize, out: &mut Vec<Action>) {
         let replica = &state.replicas[number];
         let (bounds, used) = (&self.bounds, &state.used);
-        if !replica.orders.is_empty() {
+        if !replica.commands.is_empty() {
             out.push(Action::JournalCompletes { replica: number });
         }
         match &replica.role {
@@ -51,14 +53,14 @@ impl Cluster {
             }
             Role::Backup(backup, _) => {
                 for (elected, (lease, version)) in state.store.elected.iter().enumerate() {
-                    let ahead = lease.epoch() > backup.history().last().epoch && self.may_act_by(replica, version);
+                    let ahead = lease.epoch() > backup.history().last().epoch && self.may_take_role(replica, version);
                     if lease.holder() == Some(&replica.identity()) && ahead && lease.epoch() >= backup.known_epoch() {
                         out.push(Action::TakeRole { replica: number, elected });
                     }
                 }
                 if let Stored::Held(lease, version) = &state.store.current
                     && lease.holder() == Some(&replica.identity())
-                    && !self.may_act_by(replica, version)
+                    && !self.may_take_role(replica, version)
                 {
                     out.push(Action::ReadLease { replica: number });
                 }
@@ -80,7 +82,7 @@ impl Cluster {
                     out.push(Action::Publish { primary });
                 }
                 if used.silences < bounds.silences && !leader.primary.hears_all() {
-                    out.push(Action::FindSilent { primary });
+                    out.push(Action::TimeOutMembers { primary });
                 }
                 if self.would_ask(leader) {
                     out.push(Action::AskLease { primary });
@@ -110,8 +112,8 @@ impl Cluster {
     }
 
     /// Rule 7: a replica takes a role from a Lease only if it has seen no blank one that may have replaced it.
-    pub(crate) fn may_act_by(&self, replica: &Replica, version: &Version) -> bool {
-        self.is_broken(Broken::ActsByALeaseThatIsGone)
+    pub(crate) fn may_take_role(&self, replica: &Replica, version: &Version) -> bool {
+        self.is_broken(Broken::TakesRoleFromDeletedLease)
             || replica.blanks_seen.iter().all(|seen| seen == version.incarnation())
     }
 
@@ -119,8 +121,7 @@ impl Cluster {
     /// Creating a blank Lease needs no proof.
     pub(crate) fn hears_all(&self, leader: &Leader) -> Option<bool> {
         let blank = leader.keeper.blank();
-        let needs_none =
-            blank.is_none() && !(self.is_broken(Broken::CreationsCarryAState) && leader.keeper.is_deleted());
+        let needs_none = blank.is_none() && !(self.is_broken(Broken::CreatesWithContent) && leader.keeper.is_deleted());
         if needs_none || self.is_broken(Broken::RecreatesWithoutProof) {
             return Some(true);
         }
@@ -146,18 +147,19 @@ impl Cluster {
         match &state.elector {
             None if (current.blank().is_some() || early) && state.used.recoveries < self.bounds.recoveries => {
                 let knowing: &[bool] = if self.bounds.knowing_electors { &[false, true] } else { &[false] };
-                out.extend(knowing.iter().map(|&knowing| Action::ElectorFindsNone { knowing }));
+                out.extend(knowing.iter().map(|&knowing| Action::ElectorStartsRecovery { knowing }));
             }
             Some(elector) => {
                 let is_old = |report: &Report| report.blank_seen.as_ref() != current.blank();
-                let may_hear = current.blank().is_some() || early;
-                let unheard = (0..REPLICAS).filter(|replica| {
-                    may_hear && elector.reports[*replica].as_ref().is_none_or(|it| !early && is_old(it))
+                let may_ask = current.blank().is_some() || early;
+                let unreported = (0..REPLICAS).filter(|replica| {
+                    may_ask && elector.reports[*replica].as_ref().is_none_or(|it| !early && is_old(it))
                 });
                 // A report that names a live primary only makes the elector ask again, so it is left out.
-                let heard =
-                    unheard.filter(|replica| report(&state.replicas[*replica]).is_some_and(|it| it.role == Says::Idle));
-                out.extend(heard.map(|replica| Action::ElectorHears { replica }));
+                let reporting = unreported.filter(|replica| {
+                    report(&state.replicas[*replica]).is_some_and(|it| it.role == ReportedRole::Idle)
+                });
+                out.extend(reporting.map(|replica| Action::ElectorGetsReport { replica }));
                 if current.blank().is_some() && elector.reports.iter().all(Option::is_some) {
                     out.push(Action::ElectorRecovers);
                 }

@@ -6,7 +6,7 @@ use understudy_record::version::{ClusterVersion, VersionRange};
 use understudy_record::*;
 use understudy_replication::*;
 
-use crate::pair::{ack, at, frame, hello, id, pair, set};
+use crate::fixtures::{ack, at, frame, hello, id, set, three_in_sync};
 
 fn version(number: u64) -> Version {
     Version::new(Incarnation::new("1"), number.to_string())
@@ -34,8 +34,8 @@ fn empty_log(known_epoch: u64) -> RecoveredLog {
 }
 
 #[test]
-fn a_large_message_durable_here_first_is_counted_back() {
-    let (mut p, mut out) = pair();
+fn a_large_message_synced_locally_first_leaves_no_unsettled_bytes() {
+    let (mut p, mut out) = three_in_sync();
     assert_eq!(p.unsettled_bytes(), 0);
     p.handle_appended(at(3), &[frame(2, 70 << 20, 1)], &mut out);
     p.handle_durable(at(4), Epoch(1), Index(2), &mut out); // durable locally first
@@ -46,8 +46,8 @@ fn a_large_message_durable_here_first_is_counted_back() {
 }
 
 #[test]
-fn a_member_that_came_back_ends_the_isolation_though_the_lease_is_away() {
-    let (mut p, mut out) = pair();
+fn a_returning_member_ends_the_isolation_while_the_lease_is_unavailable() {
+    let (mut p, mut out) = three_in_sync();
     p.handle_stream_closed(at(10), StreamId(2), &mut out);
     p.handle_timeout(at(700), &mut out); // the removal is proposed, and the API server does not answer
     assert!(out.iter().any(|o| matches!(o, PrimaryOutput::ProposeSet(_))));
@@ -65,8 +65,8 @@ fn a_member_that_came_back_ends_the_isolation_though_the_lease_is_away() {
 }
 
 #[test]
-fn no_record_goes_to_a_follower_that_awaits_its_base() {
-    let (mut p, mut out) = pair();
+fn no_record_is_sent_before_the_snapshot() {
+    let (mut p, mut out) = three_in_sync();
     out.clear();
     // Backup 4 is not clean, so it needs a snapshot.
     let mut h = hello(4, 4, History::default());
@@ -85,7 +85,7 @@ fn no_record_goes_to_a_follower_that_awaits_its_base() {
 
 #[test]
 fn a_backup_whose_disk_hangs_leaves_the_set() {
-    let (mut p, mut out) = pair();
+    let (mut p, mut out) = three_in_sync();
     p.handle_appended(at(10), &[frame(2, 10, 1)], &mut out);
     p.handle_durable(at(11), Epoch(1), Index(2), &mut out);
     ack(&mut p, 12, 3, 2, &mut out);
@@ -105,8 +105,8 @@ fn a_backup_whose_disk_hangs_leaves_the_set() {
 
 /// Otherwise the status would alternate between "held" and "healthy" many times a second.
 #[test]
-fn records_on_their_way_hold_nothing_up_and_a_member_that_stands_still_does() {
-    let (mut p, mut out) = pair();
+fn a_hold_is_reported_for_a_stalled_member_but_not_for_records_in_flight() {
+    let (mut p, mut out) = three_in_sync();
     for index in 2..100 {
         let now = index * 20;
         p.handle_appended(at(now), &[frame(index, 10, index - 1)], &mut out);
@@ -124,7 +124,7 @@ fn records_on_their_way_hold_nothing_up_and_a_member_that_stands_still_does() {
 /// The backup reconnects at once after its removal. If it joined now, it would block the confirms just released.
 #[test]
 fn a_backup_whose_disk_hangs_does_not_join_again_before_its_journal_answers() {
-    let (mut p, mut out) = pair();
+    let (mut p, mut out) = three_in_sync();
     p.handle_appended(at(10), &[frame(2, 10, 1)], &mut out);
     p.handle_durable(at(11), Epoch(1), Index(2), &mut out);
     ack(&mut p, 12, 3, 2, &mut out);
@@ -147,8 +147,8 @@ fn a_backup_whose_disk_hangs_does_not_join_again_before_its_journal_answers() {
 }
 
 #[test]
-fn a_hand_over_that_came_to_nothing_does_not_keep_the_set_from_shrinking() {
-    let (mut p, mut out) = pair();
+fn the_set_can_shrink_after_a_cancelled_switchover() {
+    let (mut p, mut out) = three_in_sync();
     let lease = Lease::bootstrap(&id(1, 1), set(&[1, 2, 3], false), at(5000)).unwrap();
     let mut k = LeaseKeeper::new(at(0), id(1, 1), lease, version(1), at(5000));
     k.poll_request(at(0), true, true).unwrap().unwrap();
@@ -188,8 +188,8 @@ fn a_hand_over_that_came_to_nothing_does_not_keep_the_set_from_shrinking() {
 }
 
 #[test]
-fn a_newcomer_given_up_does_not_keep_a_deleted_lease_from_coming_back() {
-    let (mut p, mut out) = pair();
+fn an_abandoned_join_does_not_block_restoring_the_lease() {
+    let (mut p, mut out) = three_in_sync();
     let mut history = History::default();
     history.extend(Position::new(Epoch(1), Index(1)));
     // The commit stays ahead of backup 4, so that it is awaited but not proposed.
@@ -204,7 +204,7 @@ fn a_newcomer_given_up_does_not_keep_a_deleted_lease_from_coming_back() {
 }
 
 #[test]
-fn a_refused_batch_leaves_no_phantom_in_the_history() {
+fn a_rejected_batch_leaves_the_history_unchanged() {
     let log = empty_log(1);
     let mut b = Backup::new(at(0), backup_config(false), log);
     let mut out = Vec::new();
@@ -218,7 +218,7 @@ fn a_refused_batch_leaves_no_phantom_in_the_history() {
 }
 
 #[test]
-fn a_base_is_completed_only_when_the_log_reaches_what_it_shows() {
+fn a_snapshot_is_completed_only_when_the_log_reaches_its_floor() {
     let log = empty_log(1);
     let mut b = Backup::new(at(0), backup_config(false), log);
     let mut out = Vec::new();
@@ -280,7 +280,7 @@ fn nothing_is_acknowledged_before_its_epoch_is_on_disk() {
 
 /// The journal installed a checkpoint of the old log just before it started the new one, and reports that late.
 #[test]
-fn where_the_old_log_begins_says_nothing_of_the_one_that_is_filled() {
+fn a_checkpoint_of_the_old_log_is_ignored_during_a_resync() {
     let config = backup_config(false);
     let mut b = Backup::new(at(0), config, empty_log(1));
     let mut out = Vec::new();
@@ -300,8 +300,8 @@ fn where_the_old_log_begins_says_nothing_of_the_one_that_is_filled() {
 
 /// Otherwise up to 1 GiB of log kept for an absent member could fill a small volume and block publishers.
 #[test]
-fn a_disk_with_little_room_keeps_records_only_for_who_is_here() {
-    let (mut p, mut out) = pair();
+fn a_disk_alarm_retains_records_only_for_connected_backups() {
+    let (mut p, mut out) = three_in_sync();
     p.handle_appended(at(3), &[frame(2, 10, 1), frame(3, 10, 1)], &mut out);
     ack(&mut p, 5, 2, 3, &mut out);
     assert_eq!((p.retain_from(true), p.retain_from(false)), (Index(2), Index(4)), "3 has acknowledged the first only");
@@ -311,7 +311,7 @@ fn a_disk_with_little_room_keeps_records_only_for_who_is_here() {
     assert_eq!((p.retain_from(true), p.retain_from(false)), (Index(2), Index(u64::MAX)));
 }
 
-fn here(index: u64, bytes: usize) -> Frame {
+fn unreplicated(index: u64, bytes: usize) -> Frame {
     let Ok(Record::Publish { targets: here, message }) = frame(index, bytes, 0).decode_record() else {
         panic!("it publishes")
     };
@@ -321,13 +321,13 @@ fn here(index: u64, bytes: usize) -> Frame {
 
 /// This holds for records from memory and from the journal. Their full size still counts towards pausing publishers.
 #[test]
-fn what_is_not_replicated_reaches_no_follower_and_counts_here() {
-    let (mut p, mut out) = pair();
+fn unreplicated_messages_are_withheld_but_count_as_unsettled() {
+    let (mut p, mut out) = three_in_sync();
     out.clear();
-    p.handle_appended(at(3), &[here(2, 1 << 20), frame(3, 10, 1)], &mut out);
+    p.handle_appended(at(3), &[unreplicated(2, 1 << 20), frame(3, 10, 1)], &mut out);
     assert!(p.unsettled_bytes() > 1 << 20);
     p.handle_hello(at(4), StreamId(4), &hello(4, 4, History::default()), 0, &mut out);
-    p.handle_log_read(at(5), StreamId(4), Index(1), Ok(vec![frame(1, 10, 0), here(2, 1 << 20)]), &mut out);
+    p.handle_log_read(at(5), StreamId(4), Index(1), Ok(vec![frame(1, 10, 0), unreplicated(2, 1 << 20)]), &mut out);
     let mut seen = 0;
     for output in out {
         let PrimaryOutput::Send(_, PrimaryMessage::Records(records)) = output else { continue };
@@ -345,18 +345,18 @@ fn what_is_not_replicated_reaches_no_follower_and_counts_here() {
 
 /// Otherwise the backup would reconnect and ask for the same record forever.
 #[test]
-fn who_lacks_what_the_log_does_not_give_back_gets_a_base() {
+fn a_backup_that_lacks_an_unreadable_record_gets_a_snapshot() {
     let resumed = |out: &[PrimaryOutput]| {
         out.iter().find_map(|output| match output {
             PrimaryOutput::Send(_, PrimaryMessage::Welcome(welcome)) => Some(welcome.resume),
             _ => None,
         })
     };
-    let (mut p, mut out) = pair();
+    let (mut p, mut out) = three_in_sync();
     p.handle_appended(at(3), &(2..=8).map(|index| frame(index, 2 << 20, 1)).collect::<Vec<_>>(), &mut out);
     p.handle_durable(at(3), Epoch(1), Index(8), &mut out);
     [2, 3].iter().for_each(|n| ack(&mut p, 4, *n, 8, &mut out));
-    let come = |p: &mut Primary, stream: u64, hello: Hello| {
+    let connect = |p: &mut Primary, stream: u64, hello: Hello| {
         let mut out = Vec::new();
         p.handle_hello(at(5), StreamId(stream), &hello, 0, &mut out);
         out
@@ -366,12 +366,12 @@ fn who_lacks_what_the_log_does_not_give_back_gets_a_base() {
     };
 
     // After a transient error, the record is read again.
-    let out = come(&mut p, 4, hello(4, 4, History::default()));
+    let out = connect(&mut p, 4, hello(4, 4, History::default()));
     assert!(resumed(&out) == Some(Resume::After(Index(0))) && asked(&out, 4, 1));
     let mut out = Vec::new();
     p.handle_log_read(at(5), StreamId(4), Index(1), Err(LogReadError::Passing("too many open files".into())), &mut out);
     assert!(matches!(&out[..], [PrimaryOutput::Close(StreamId(4), _)]), "{out:?}");
-    let out = come(&mut p, 5, hello(4, 4, History::default()));
+    let out = connect(&mut p, 5, hello(4, 4, History::default()));
     assert!(resumed(&out) == Some(Resume::After(Index(0))) && asked(&out, 5, 1));
 
     // The first record is readable, and the second is damaged.
@@ -383,15 +383,15 @@ fn who_lacks_what_the_log_does_not_give_back_gets_a_base() {
     assert!(matches!(&out[..], [PrimaryOutput::Close(StreamId(5), _)]), "{out:?}");
     let mut history = History::default();
     history.extend(Position { epoch: Epoch(1), index: Index(1) });
-    let out = come(&mut p, 6, hello(4, 4, history.clone()));
+    let out = connect(&mut p, 6, hello(4, 4, history.clone()));
     assert_eq!(resumed(&out), Some(Resume::Base));
     // A backup that has the damaged record needs no snapshot.
     history.extend(Position { epoch: Epoch(1), index: Index(2) });
-    let out = come(&mut p, 7, hello(5, 5, history));
+    let out = connect(&mut p, 7, hello(5, 5, history));
     assert!(resumed(&out) == Some(Resume::After(Index(2))) && asked(&out, 7, 3));
 
     // A member must leave the set before it gets a snapshot.
-    let mut out = come(&mut p, 8, hello(2, 2, History::default()));
+    let mut out = connect(&mut p, 8, hello(2, 2, History::default()));
     assert_eq!(resumed(&out), None, "refused");
     p.handle_timeout(at(6), &mut out);
     assert!(out.contains(&PrimaryOutput::ProposeSet(set(&[1, 3], false))), "{out:?}");

@@ -7,16 +7,16 @@ use understudy_record::variant::{Variant, is_broken};
 use understudy_record::version::ClusterVersion;
 use understudy_record::{BasePiece, Epoch, Frame, Index};
 
-use super::{Backup, BackupOutput, Building, FollowError, Link, Session};
+use super::{Backup, BackupOutput, Building, Connection, FollowError, Session};
 use crate::catch_up::{CatchUp, Request};
 use crate::history::History;
 use crate::message::{Acknowledge, Backlog, Base, SyncId, Waiting};
-use crate::primary::KEPT_TIMEOUTS;
+use crate::primary::RESUME_TIMEOUTS;
 
 /// A resync that receives no chunk for this many backup timeouts is restarted. The lower bound is there because a chunk
 /// can take several seconds under a bandwidth limit.
-const STUCK_TIMEOUTS: u32 = 5;
-const STUCK_AT_LEAST: Duration = Duration::from_secs(10);
+const STALL_TIMEOUTS: u32 = 5;
+const MIN_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// From this cluster version on, every primary answers a request for several queues.
 const BATCHES_SINCE: ClusterVersion = ClusterVersion(4);
@@ -30,10 +30,10 @@ impl Backup {
         out: &mut Vec<BackupOutput>,
     ) -> Result<(), FollowError> {
         self.check_epoch(waiting.epoch)?;
-        let Link::AwaitingBase { last_heard, place, .. } = &mut self.link else {
+        let Connection::AwaitingSnapshot { last_contact, place, .. } = &mut self.connection else {
             return Err(FollowError::OutOfPlace { what: "catch-up queue position" });
         };
-        (*last_heard, *place) = (now, waiting.place);
+        (*last_contact, *place) = (now, waiting.place);
         if self.epoch_is_durable {
             // This only shows that the backup is alive. It claims no records, because the snapshot replaces the log.
             let (durable, received) = (Index(0), Index(0));
@@ -44,7 +44,7 @@ impl Backup {
 
     /// Starts a new log from the snapshot's topology. The old log stays on disk, unused, until the new one is complete.
     pub fn handle_base(&mut self, now: Duration, base: Base, out: &mut Vec<BackupOutput>) -> Result<(), FollowError> {
-        let Link::AwaitingBase { primary, .. } = &self.link else {
+        let Connection::AwaitingSnapshot { primary, .. } = &self.connection else {
             return Err(FollowError::OutOfPlace { what: "snapshot" });
         };
         let primary = primary.clone();
@@ -65,9 +65,9 @@ impl Backup {
         self.session += 1;
         (self.durable, self.log_session) = (Index(0), self.session);
         self.pending.clear();
-        self.building = Building::Base(Box::new(CatchUp::new(now, self.known_epoch, &base)));
+        self.building = Building::Snapshot(Box::new(CatchUp::new(now, self.known_epoch, &base)));
         self.completed = None;
-        self.link = Link::Following { primary, last_heard: now };
+        self.connection = Connection::Following { primary, last_contact: now };
         out.push(BackupOutput::BeginBase);
         out.push(BackupOutput::Append(self.session, base.frames.clone()));
         out.push(BackupOutput::ApplyBase(base.frames));
@@ -82,11 +82,11 @@ impl Backup {
         backlog: Backlog,
         out: &mut Vec<BackupOutput>,
     ) -> Result<(), FollowError> {
-        let Building::Base(catch_up) = &mut self.building else { return Ok(()) };
-        if catch_up.name().sync_id != backlog.sync_id {
+        let Building::Snapshot(catch_up) = &mut self.building else { return Ok(()) };
+        if catch_up.id().sync_id != backlog.sync_id {
             return Ok(()); // from an abandoned resync
         }
-        if !catch_up.take(now, &backlog) {
+        if !catch_up.record_chunk(now, &backlog) {
             return Err(FollowError::OutOfPlace { what: "chunk of queue contents" });
         }
         let Backlog { queue, as_of, mut frames, done, .. } = backlog;
@@ -103,44 +103,44 @@ impl Backup {
 
     /// The journal has replaced the old log with the new one.
     pub fn handle_base_completed(&mut self, session: Session, out: &mut Vec<BackupOutput>) {
-        let Building::Base(catch_up) = &self.building else { return };
+        let Building::Snapshot(catch_up) = &self.building else { return };
         if catch_up.completing() != Some(session) {
             return;
         }
-        self.completed = Some(catch_up.name());
+        self.completed = Some(catch_up.id());
         self.building = Building::Nothing;
         self.damaged = false;
-        if let Link::Following { .. } = self.link {
+        if let Connection::Following { .. } = self.connection {
             out.push(BackupOutput::CaughtUp(self.floor));
         }
     }
 
     /// Restarts a stalled resync, and abandons one whose primary has not returned in time.
-    pub(super) fn watch_base(&mut self, now: Duration, out: &mut Vec<BackupOutput>) {
+    pub(super) fn check_resync(&mut self, now: Duration, out: &mut Vec<BackupOutput>) {
         let timeout = self.config.backup_timeout;
-        let Building::Base(catch_up) = &self.building else { return };
-        if catch_up.is_stuck(now, (timeout * STUCK_TIMEOUTS).max(STUCK_AT_LEAST)) {
+        let Building::Snapshot(catch_up) = &self.building else { return };
+        if catch_up.is_stalled(now, (timeout * STALL_TIMEOUTS).max(MIN_STALL_TIMEOUT)) {
             out.push(BackupOutput::Close("the catch-up has stalled; restarting it".into()));
-            self.building = Building::Remains;
+            self.building = Building::Abandoned;
             self.handle_disconnected(now, true, out);
-        } else if let Link::Down { .. } = self.link
-            && catch_up.parted().is_some_and(|since| now.saturating_sub(since) >= timeout * KEPT_TIMEOUTS)
+        } else if let Connection::Down { .. } = self.connection
+            && catch_up.interrupted_at().is_some_and(|since| now.saturating_sub(since) >= timeout * RESUME_TIMEOUTS)
         {
-            self.building = Building::Remains;
+            self.building = Building::Abandoned;
             out.push(BackupOutput::Recover);
         }
     }
 
     /// Requests more backlogs, and completes the snapshot once everything has arrived.
     pub(super) fn fetch_next(&mut self, out: &mut Vec<BackupOutput>) {
-        let Building::Base(catch_up) = &mut self.building else { return };
-        let (epoch, sync_id) = (self.known_epoch, catch_up.name().sync_id);
+        let Building::Snapshot(catch_up) = &mut self.building else { return };
+        let (epoch, sync_id) = (self.known_epoch, catch_up.id().sync_id);
         while let Some(request) = catch_up.next_request(self.cluster_version >= BATCHES_SINCE) {
             out.push(fetch(epoch, sync_id, request));
         }
         let reached = self.history.last().index >= self.floor; // the log has every record that the chunks reflect
         let reached = reached || is_broken(Variant::CompleteSnapshotEarly);
-        if catch_up.has_all() && catch_up.completing().is_none() && reached {
+        if catch_up.has_all_backlogs() && catch_up.completing().is_none() && reached {
             catch_up.complete_under(self.session);
             let piece = BasePiece::End { floor: self.floor };
             let end = vec![Frame::base(catch_up.sync_point(), self.committed, &piece, &mut BytesMut::new())];
