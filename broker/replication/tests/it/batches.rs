@@ -6,10 +6,10 @@ use bytes::BytesMut;
 use understudy_record::version::{ClusterVersion, VersionRange};
 use understudy_record::{BacklogCursor, BasePiece, Epoch, Frame, Index, Position, QueueId};
 use understudy_replication::{
-    Backlog, BacklogQueue, Backup, BackupConfig, BackupOutput, Base, History, RecoveredLog, Resume, SyncId, Welcome,
+    Backlog, BacklogQueue, Backup, BackupConfig, BackupOutput, Base, RecoveredLog, Resume, SyncId, Welcome,
 };
 
-use crate::fixtures::{at, id};
+use crate::fixtures::{at, empty_log, id};
 
 const EPOCH: Epoch = Epoch(1);
 const SYNC_POINT: Position = Position { epoch: EPOCH, index: Index(1_000_000) };
@@ -27,16 +27,7 @@ impl CatchUp {
     fn begin(version: u32, queues: impl IntoIterator<Item = (u64, u64)>) -> Self {
         let config =
             BackupConfig { knows: VersionRange::OWN, me: id(2, 2), replicated_only: false, backup_timeout: at(2000) };
-        let log = RecoveredLog {
-            cluster_version: ClusterVersion::FIRST,
-            known_epoch: EPOCH,
-            history: History::default(),
-            first: Index(1),
-            floor: Index(0),
-            applied: Index(0),
-            pending: VecDeque::new(),
-            damaged: false,
-        };
+        let log = RecoveredLog { known_epoch: EPOCH, ..empty_log() };
         let (backup, version) = (Backup::new(at(0), config, log), ClusterVersion(version));
         let mut catch_up = Self { backup, version, requests: VecDeque::new(), is_complete: false };
         catch_up.connect(Resume::Base);

@@ -9,10 +9,11 @@ use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
 use rand::{Rng, SeedableRng};
 use understudy_core::{BacklogItem, Core, Outputs};
-use understudy_record::version::{ClusterVersion, VersionRange};
+use understudy_record::version::VersionRange;
 use understudy_record::*;
 use understudy_replication::*;
 
+use crate::fixtures::{config, empty_log};
 use crate::store::{Command, Report, Store};
 
 const EPOCH: Epoch = Epoch(1);
@@ -91,19 +92,6 @@ fn message(number: u64, bytes: usize) -> Message {
     }
 }
 
-fn empty_log() -> RecoveredLog {
-    RecoveredLog {
-        cluster_version: ClusterVersion::FIRST,
-        known_epoch: Epoch(0),
-        history: History::default(),
-        first: Index(1),
-        floor: Index(0),
-        applied: Index(0),
-        pending: VecDeque::new(),
-        damaged: false,
-    }
-}
-
 fn backup(now: Duration) -> Backup {
     let config = BackupConfig { knows: VersionRange::OWN, me: id(2), replicated_only: false, backup_timeout: TIMEOUT };
     Backup::new(now, config, empty_log())
@@ -112,17 +100,13 @@ fn backup(now: Duration) -> Backup {
 impl World {
     fn new(seed: u64) -> Self {
         let config = PrimaryConfig {
-            knows: VersionRange::OWN,
-            version: ClusterVersion::FIRST,
             me: id(1),
             min_in_sync: 1,
-            replicated_only: false,
             backup_timeout: TIMEOUT,
             stall_timeout: Duration::from_secs(1000),
             lease_duration: Duration::from_secs(1000),
-            automatic_promotion: true,
             resume_records: 0,
-            max_catch_ups: 1,
+            ..config(false)
         };
         let in_force = [id(1).member(false)].into();
         let (mut core, mut out) = (Core::new(seed), Outputs::default());

@@ -1,12 +1,13 @@
 //! The durable index that a backup reports. The recovery of a deleted Lease relies on it (rule 7).
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::BytesMut;
 use understudy_record::version::{ClusterVersion, VersionRange};
 use understudy_record::*;
 use understudy_replication::*;
+
+use crate::fixtures::empty_log;
 
 const NOW: Duration = Duration::ZERO;
 
@@ -31,14 +32,10 @@ fn backup() -> Backup {
         backup_timeout: Duration::from_secs(2),
     };
     let log = RecoveredLog {
-        cluster_version: ClusterVersion::FIRST,
         known_epoch: Epoch(1),
         history: History::new(vec![Position::new(Epoch(1), Index(1))], Index(10)).unwrap(),
-        first: Index(1),
-        floor: Index(0),
         applied: Index(10),
-        pending: VecDeque::new(),
-        damaged: false,
+        ..empty_log()
     };
     Backup::new(NOW, config, log)
 }

@@ -35,6 +35,20 @@ pub(crate) fn config(replicated_only: bool) -> PrimaryConfig {
     }
 }
 
+/// The log of a new store.
+pub(crate) fn empty_log() -> RecoveredLog {
+    RecoveredLog {
+        cluster_version: ClusterVersion::FIRST,
+        known_epoch: Epoch(0),
+        history: History::default(),
+        first: Index(1),
+        floor: Index(0),
+        applied: Index(0),
+        pending: Default::default(),
+        damaged: false,
+    }
+}
+
 pub(crate) fn frame(index: u64, bytes: usize, committed: u64) -> Frame {
     let message = Message {
         exchange: ShortStr::EMPTY,

@@ -1,24 +1,22 @@
 //! A forced election can choose a store that is otherwise not electable (rule 1).
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use understudy_record::version::{ClusterVersion, VersionRange};
 use understudy_record::{Epoch, Identity, Index, Position, ProcessId, ReplicaName, StoreId};
 use understudy_replication::{Backup, BackupConfig, BackupOutput, History, RecoveredLog};
 
+use crate::fixtures::empty_log;
+
 #[test]
 fn a_damaged_store_takes_the_role_with_the_log_it_has() {
     let start = Position { epoch: Epoch(1), index: Index(1) };
     let log = RecoveredLog {
-        cluster_version: ClusterVersion::FIRST,
         known_epoch: Epoch(1),
         history: History::new(vec![start], Index(7)).unwrap(),
-        first: Index(1),
-        floor: Index(0),
         applied: Index(7),
-        pending: VecDeque::new(),
         damaged: true,
+        ..empty_log()
     };
     let me = Identity { name: ReplicaName::new("r1"), store: StoreId(1), process: ProcessId(1) };
     let config =

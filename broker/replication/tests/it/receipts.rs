@@ -4,7 +4,7 @@ use understudy_record::version::{ClusterVersion, VersionRange};
 use understudy_record::*;
 use understudy_replication::*;
 
-use crate::fixtures::{at, config, frame, hello, id, set, three_in_sync};
+use crate::fixtures::{at, config, empty_log, frame, hello, id, set, three_in_sync};
 
 /// The positions reported since the last call.
 fn reported(out: &mut Vec<PrimaryOutput>) -> Vec<u64> {
@@ -118,16 +118,7 @@ fn a_backup_acknowledges_a_receipt_only_on_request_and_once_its_epoch_is_stored(
     for enabled in [false, true] {
         let config =
             BackupConfig { me: id(2, 2), replicated_only: false, backup_timeout: at(2000), knows: VersionRange::OWN };
-        let log = RecoveredLog {
-            known_epoch: Epoch(0),
-            cluster_version: ClusterVersion::FIRST,
-            history: History::default(),
-            first: Index(1),
-            floor: Index(0),
-            applied: Index(0),
-            pending: Default::default(),
-            damaged: false,
-        };
+        let log = empty_log();
         let (mut b, mut out) = (Backup::new(at(0), config, log), Vec::new());
         if enabled {
             b.enable_confirms_from_memory();

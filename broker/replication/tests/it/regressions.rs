@@ -6,7 +6,7 @@ use understudy_record::version::{ClusterVersion, VersionRange};
 use understudy_record::*;
 use understudy_replication::*;
 
-use crate::fixtures::{ack, at, frame, hello, id, set, three_in_sync};
+use crate::fixtures::{ack, at, empty_log, frame, hello, id, set, three_in_sync};
 
 fn version(number: u64) -> Version {
     Version::new(Incarnation::new("1"), number.to_string())
@@ -17,20 +17,6 @@ fn backup_config(replicated_only: bool) -> BackupConfig {
 }
 fn welcome(resume: Resume) -> Welcome {
     Welcome { epoch: Epoch(1), primary: id(1, 1), version: ClusterVersion::FIRST, resume }
-}
-
-/// The log of a new store.
-fn empty_log(known_epoch: u64) -> RecoveredLog {
-    RecoveredLog {
-        known_epoch: Epoch(known_epoch),
-        cluster_version: ClusterVersion::FIRST,
-        history: History::default(),
-        first: Index(1),
-        floor: Index(0),
-        applied: Index(0),
-        pending: Default::default(),
-        damaged: false,
-    }
 }
 
 #[test]
@@ -205,7 +191,7 @@ fn an_abandoned_join_does_not_block_restoring_the_lease() {
 
 #[test]
 fn a_rejected_batch_leaves_the_history_unchanged() {
-    let log = empty_log(1);
+    let log = RecoveredLog { known_epoch: Epoch(1), ..empty_log() };
     let mut b = Backup::new(at(0), backup_config(false), log);
     let mut out = Vec::new();
     b.handle_connected(at(0));
@@ -219,7 +205,7 @@ fn a_rejected_batch_leaves_the_history_unchanged() {
 
 #[test]
 fn a_snapshot_is_completed_only_when_the_log_reaches_its_floor() {
-    let log = empty_log(1);
+    let log = RecoveredLog { known_epoch: Epoch(1), ..empty_log() };
     let mut b = Backup::new(at(0), backup_config(false), log);
     let mut out = Vec::new();
     b.handle_connected(at(0));
@@ -260,7 +246,7 @@ fn a_snapshot_is_completed_only_when_the_log_reaches_its_floor() {
 #[test]
 fn nothing_is_acknowledged_before_its_epoch_is_on_disk() {
     for replicated_only in [false, true] {
-        let log = empty_log(0);
+        let log = empty_log();
         let config = backup_config(replicated_only);
         let mut b = Backup::new(at(0), config, log);
         let mut out = Vec::new();
@@ -282,7 +268,7 @@ fn nothing_is_acknowledged_before_its_epoch_is_on_disk() {
 #[test]
 fn a_checkpoint_of_the_old_log_is_ignored_during_a_resync() {
     let config = backup_config(false);
-    let mut b = Backup::new(at(0), config, empty_log(1));
+    let mut b = Backup::new(at(0), config, RecoveredLog { known_epoch: Epoch(1), ..empty_log() });
     let mut out = Vec::new();
     b.handle_connected(at(0));
     b.handle_welcome(at(0), welcome(Resume::Base), &mut out).unwrap();

@@ -1,6 +1,5 @@
 //! Full resyncs: the waiting list, resuming after a broken connection, and when the log is sent instead of a snapshot.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -8,15 +7,9 @@ use understudy_record::version::{ClusterVersion, VersionRange};
 use understudy_record::*;
 use understudy_replication::*;
 
+use crate::fixtures::{at, config, empty_log, hello, id};
+
 const QUEUE: QueueId = QueueId(Index(1));
-
-fn at(ms: u64) -> Duration {
-    Duration::from_millis(ms)
-}
-
-fn id(n: u64, process: u64) -> Identity {
-    Identity { name: ReplicaName::new(&format!("r{n}")), store: StoreId(n.into()), process: ProcessId(process) }
-}
 
 fn frame(epoch: u64, index: u64, committed: u64) -> Frame {
     let message = Message {
@@ -38,19 +31,7 @@ fn history(starts: &[(u64, u64)], last: u64) -> History {
 
 /// A primary that is the only member, and has appended and committed ten records after `before`.
 fn primary(epoch: u64, before: History) -> Primary {
-    let config = PrimaryConfig {
-        knows: VersionRange::OWN,
-        version: ClusterVersion::FIRST,
-        me: id(1, 1),
-        min_in_sync: 1,
-        replicated_only: false,
-        backup_timeout: at(2000),
-        stall_timeout: at(1_000_000),
-        lease_duration: at(5000),
-        automatic_promotion: true,
-        resume_records: 1000,
-        max_catch_ups: 1,
-    };
+    let config = PrimaryConfig { min_in_sync: 1, stall_timeout: at(1_000_000), resume_records: 1000, ..config(false) };
     let first = before.last().index.0 + 1;
     let in_force = [id(1, 1).member(false)].into();
     let durable = before.last().index;
@@ -67,16 +48,7 @@ fn primary(epoch: u64, before: History) -> Primary {
 
 /// The hello of a backup that needs a snapshot.
 fn dirty_hello(n: u64, process: u64) -> Hello {
-    Hello {
-        knows: VersionRange::OWN,
-        follower: id(n, process),
-        epoch: Epoch(1),
-        history: History::default(),
-        first: Index(1),
-        floor: Index(0),
-        clean: false,
-        half_base: None,
-    }
+    Hello { clean: false, ..hello(n, process, History::default()) }
 }
 
 /// The hello of a backup with the incomplete snapshot `sync_id`, at position 10 and without later records.
@@ -281,16 +253,7 @@ fn a_snapshot_resumes_only_for_the_same_backup_and_within_the_timeout() {
 fn backup() -> Backup {
     let config =
         BackupConfig { knows: VersionRange::OWN, me: id(2, 2), replicated_only: false, backup_timeout: at(2000) };
-    let log = RecoveredLog {
-        cluster_version: ClusterVersion::FIRST,
-        known_epoch: Epoch(1),
-        history: History::default(),
-        first: Index(1),
-        floor: Index(0),
-        applied: Index(0),
-        pending: VecDeque::new(),
-        damaged: false,
-    };
+    let log = RecoveredLog { known_epoch: Epoch(1), ..empty_log() };
     Backup::new(at(0), config, log)
 }
 
@@ -440,14 +403,11 @@ fn a_backup_that_missed_two_failovers_gets_what_it_missed_and_no_more() {
     let config =
         BackupConfig { knows: VersionRange::OWN, me: id(2, 2), replicated_only: false, backup_timeout: at(2000) };
     let log = RecoveredLog {
-        cluster_version: ClusterVersion::FIRST,
         known_epoch: Epoch(1),
         history: history(&[(1, 1)], 110),
-        first: Index(1),
-        floor: Index(0),
         applied: Index(90),
         pending: (91..=110).map(|index| frame(1, index, 90)).collect(),
-        damaged: false,
+        ..empty_log()
     };
     let (mut b, mut out) = (Backup::new(at(0), config, log), Vec::new());
     // Epoch 2 starts after record 100 and epoch 3 after 150. Only the ten records of epoch 3 are in memory.

@@ -1,15 +1,11 @@
 //! The cluster version: when it may be raised, which backups are refused, and when backups learn of a raise.
 
-use std::time::Duration;
-
 use bytes::BytesMut;
 use understudy_record::version::{ClusterVersion, VersionRange};
 use understudy_record::{Epoch, Frame, Identity, Index, Position, ProcessId, Record, ReplicaName, StoreId};
 use understudy_replication::*;
 
-fn at(ms: u64) -> Duration {
-    Duration::from_millis(ms)
-}
+use crate::fixtures::{at, config, empty_log, hello};
 
 fn name(n: u64) -> ReplicaName {
     ReplicaName::new(&format!("r{n}"))
@@ -27,19 +23,7 @@ const REPLICAS: [u64; 3] = [1, 2, 3];
 
 /// The primary of a cluster at version 2. Its build supports version 3, and no backup is connected yet.
 fn primary() -> Primary {
-    let config = PrimaryConfig {
-        max_catch_ups: 1,
-        me: id(1),
-        min_in_sync: 2,
-        replicated_only: false,
-        backup_timeout: at(2000),
-        stall_timeout: at(10_000),
-        lease_duration: at(5000),
-        automatic_promotion: true,
-        resume_records: 50,
-        knows: knows(3),
-        version: ClusterVersion(2),
-    };
+    let config = PrimaryConfig { me: id(1), knows: knows(3), version: ClusterVersion(2), ..config(false) };
     let set = REPLICAS.map(|n| id(n).member(false)).into();
     let log = OwnLog { history: History::default(), first: Index(1), durable: Index(0) };
     let mut primary = Primary::new(at(0), config, Epoch(1), log, set);
@@ -54,16 +38,7 @@ fn primary() -> Primary {
 
 fn connect(primary: &mut Primary, n: u64, build: VersionRange) -> Vec<PrimaryOutput> {
     let mut out = Vec::new();
-    let hello = Hello {
-        half_base: None,
-        follower: id(n),
-        epoch: Epoch(0),
-        history: History::default(),
-        first: Index(1),
-        floor: Index(0),
-        clean: true,
-        knows: build,
-    };
+    let hello = Hello { epoch: Epoch(0), knows: build, ..hello(n, n, History::default()) };
     primary.handle_hello(at(1), StreamId(n), &hello, 0, &mut out);
     out
 }
@@ -77,16 +52,7 @@ fn welcome(version: u32) -> Welcome {
 }
 
 fn backup() -> Backup {
-    let log = RecoveredLog {
-        known_epoch: Epoch(0),
-        cluster_version: ClusterVersion(2),
-        history: History::default(),
-        first: Index(1),
-        floor: Index(0),
-        applied: Index(0),
-        pending: Default::default(),
-        damaged: false,
-    };
+    let log = RecoveredLog { cluster_version: ClusterVersion(2), ..empty_log() };
     let config = BackupConfig { me: id(2), replicated_only: false, backup_timeout: at(2000), knows: knows(3) };
     Backup::new(at(0), config, log)
 }
