@@ -1,6 +1,6 @@
-//! A second store beside the first: what a catch-up from a sync point fills (base pieces and live records, as they come).
-//! The old one stays in force until the new one is complete; one rename of the file `store` decides between them. A crash
-//! on the way leaves the old one, and the half one is removed at the next opening.
+//! Full resync: writes the next *generation* of the log beside the current one. It receives snapshot pieces and new
+//! records as they arrive. Once it is complete, one rename of the `store` file switches to it. A crash before that
+//! leaves the old log in effect, and recovery deletes the partial one.
 
 use understudy_record::Position;
 
@@ -16,7 +16,7 @@ use crate::store::StoreMeta;
 use crate::store_map::StoreMap;
 use crate::tail::Tail;
 
-/// The log in force, put aside while another is filled.
+/// The log that stays in effect during a full resync.
 pub(crate) struct Aside {
     log: Log,
     segments: Vec<Segment>,
@@ -25,8 +25,8 @@ pub(crate) struct Aside {
 }
 
 impl Journal {
-    /// From here on, [`append`](Self::append) fills a new store: first a [`BasePiece::Start`](understudy_record::BasePiece::Start),
-    /// then the base's other pieces and the records after its sync point, mixed as they come.
+    /// Starts a full resync. [`append`](Self::append) then writes to a new log: first the snapshot's `Start` piece,
+    /// then its other pieces and the records after the snapshot position, interleaved in any way.
     pub fn begin_base(&mut self) -> Result<(), JournalError> {
         if self.base_in_progress() {
             return Err(JournalError::BaseInProgress);
@@ -38,7 +38,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Makes the new store, which must be whole, the one in force, and removes the old one. Durable on return.
+    /// Puts the new log into effect, clears any flaw and deletes the old log. Durable on return. Fails unless the log
+    /// has the snapshot's `End` piece and every record up to its floor.
     pub fn complete_base(&mut self) -> Result<Position, JournalError> {
         self.usable()?;
         if !self.base_in_progress() {
@@ -56,12 +57,12 @@ impl Journal {
             }
         }
         let durable = self.sync()?;
-        self.usable()?; // the sync's mark may have failed
+        self.usable()?; // writing the sync mark may have failed
         let meta = StoreMeta { generation: self.log.tail.id().generation, flaw: None, ..self.meta.clone() };
         let written = meta.write(&*self.storage);
         self.or_fail(written)?;
         self.meta = meta;
-        // So that no reader does it while the writer waits for the lock.
+        // Sort the snapshot's message index now. Otherwise a reader would sort it while the writer waits for the lock.
         lock(&self.shared).older.base();
         let Some(old) = self.aside.take() else { return Ok(durable) };
         let ids = old.segments.iter().map(|segment| segment.id).chain(old.older.kept.iter().map(|kept| kept.id));
@@ -71,7 +72,7 @@ impl Journal {
         Ok(durable)
     }
 
-    /// Goes back to the store in force, and removes what was filled of the new one.
+    /// Cancels a full resync: returns to the current log and deletes the partial one.
     pub fn abandon_base(&mut self) -> Result<(), JournalError> {
         self.usable()?;
         let Some(aside) = self.aside.take() else { return Err(JournalError::NoBase) };
@@ -109,7 +110,7 @@ impl Journal {
         self.aside = Some(Aside { log, segments, older, checkpoint });
     }
 
-    /// Newest first and in one go: their generation counts no more, so a hole among them is no matter.
+    /// Removes files of a generation that is not in effect. A gap among them is harmless, so one sync is enough.
     fn remove_files(&self, names: Vec<String>) -> Result<(), Failure> {
         let storage = &*self.storage;
         for name in names.iter().rev() {

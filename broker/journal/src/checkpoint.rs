@@ -1,20 +1,20 @@
-//! The file `checkpoint`: the state as of a sync point, by which recovery starts in the middle of the log, and the list of
-//! the segments that hold the messages it speaks of.
+//! The format of the `checkpoint` file. It holds the state at one log position, so that recovery can start there, and a
+//! *manifest* of the kept segments: those before the log's start that still hold live messages.
 //!
 //! ```text
 //! header, 64 bytes (little-endian)             kept segment in the manifest, 29 bytes
-//!      0   8  magic "undrchkp"                      0   1  kind: 0 a log segment, 1 a kept one
+//!      0   8  magic "undrchkp"                      0   1  kind: 0 log, 1 compacted
 //!      8   4  crc32c of the 52 bytes that follow    1   4  sequence number
-//!     12   4  format                                5   8  the first message that may be in it
-//!     16  16  store id                             13   8  the last
+//!     12   4  format                                5   8  first message index of its range
+//!     16  16  store id                             13   8  last message index of its range
 //!     32   4  generation                           21   8  length
 //!     36  28  zero
-//! frames: base pieces from `Start` to `End`, messages by reference (`Held`)
-//! manifest: sequence number of the log's first segment (4), its first record (8), kept segments' number (4), kept segments
+//! frames: snapshot pieces from `Start` to `End`, messages by reference (`Held`)
+//! manifest: sequence number of the log's first segment (4), its first record (8), entry count (4), entries
 //! footer, 24 bytes: offset of the manifest (8), crc32c of manifest and offset (4), zero (4), magic "undrchkp"
 //! ```
 //!
-//! It is written beside the one in force and takes its place by one rename, so there is always a whole one, or none.
+//! A new checkpoint is written as `checkpoint.new` and then renamed, so `checkpoint` is always complete if it exists.
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -37,7 +37,7 @@ const HEADER_BYTES: u64 = 64;
 const FOOTER_BYTES: u64 = 24;
 const ENTRY_BYTES: usize = 29;
 
-/// A kept segment as a checkpoint names it.
+/// A manifest entry: one kept segment and its range of message indexes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) id: SegmentId,
@@ -50,17 +50,17 @@ pub(crate) struct Entry {
 pub(crate) struct Manifest {
     pub(crate) generation: u32,
     pub(crate) log_start: u32,
-    /// The first record that the log has from that segment on.
+    /// The first record of the log, which starts with segment `log_start`.
     pub(crate) first_record: Index,
     pub(crate) kept: Vec<Entry>,
 }
 
-/// A checkpoint that was found, its frames not read yet.
+/// An open checkpoint file. Its header and manifest are verified, but its frames have not been read.
 pub(crate) struct Found {
     pub(crate) manifest: Manifest,
     file: Arc<dyn StorageFile>,
     store: StoreId,
-    /// Where the frames end.
+    /// The offset at which the frames end.
     end: u64,
 }
 
@@ -90,7 +90,7 @@ pub(crate) fn header(store: StoreId, generation: u32) -> [u8; HEADER_BYTES as us
 }
 
 impl Manifest {
-    /// Manifest and footer, to be written at `offset`.
+    /// Encodes the manifest and the footer, to be written at `offset`.
     pub(crate) fn encode(&self, offset: u64) -> Bytes {
         let mut bytes = BytesMut::new();
         bytes.put_u32_le(self.log_start);
@@ -141,7 +141,7 @@ impl Manifest {
     }
 }
 
-/// Opens the checkpoint and reads what is around its frames.
+/// Opens the checkpoint and verifies its header, footer and manifest.
 pub(crate) fn find(storage: &dyn Storage, store: StoreId) -> Result<Found, FindError> {
     let bad = |offset, reason: &str| FindError::Bad { offset, reason: reason.to_owned() };
     let file = storage.open(CHECKPOINT_NAME)?;
@@ -185,9 +185,8 @@ pub(crate) fn find(storage: &dyn Storage, store: StoreId) -> Result<Found, FindE
 }
 
 impl Found {
-    /// Every frame, in order.
     pub(crate) fn frames(&self) -> Frames {
-        let id = SegmentId::log(self.manifest.generation, 0); // for marks, of which there are none
+        let id = SegmentId::log(self.manifest.generation, 0); // only used to check sync marks
         Frames(Cursor::new(self.file.clone(), self.store, id, HEADER_BYTES, self.end))
     }
 }
@@ -211,7 +210,7 @@ impl Frames {
     }
 }
 
-/// The frames of the checkpoint in force.
+/// Passes each frame of the current checkpoint to `visit`.
 pub(crate) fn replay(storage: &dyn Storage, store: StoreId, visit: Visit<'_>) -> Result<(), ReadError> {
     let damaged = |offset, reason| ReadError::Damaged { segment: CHECKPOINT_NAME.to_owned(), offset, reason };
     let found = find(storage, store).map_err(|error| match error {
@@ -244,7 +243,7 @@ impl FindError {
     }
 }
 
-/// Writes the header of a new draft.
+/// Creates `checkpoint.new` and writes its header. Returns the file and its length.
 pub(crate) fn create_draft(
     storage: &dyn Storage,
     store: StoreId,

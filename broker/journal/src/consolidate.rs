@@ -1,35 +1,35 @@
-//! Which segments go, which stay as they are, and which are rewritten: the plan of a checkpoint's other half. It reads and
-//! writes nothing.
+//! Plans the compaction that is part of each checkpoint. This module does no I/O; `draft` carries out the plan.
 
 use understudy_record::Index;
 
 use crate::segment::SegmentId;
 
-/// What holds messages now, with its range of indexes; sources' ranges ascend and do not overlap.
+/// A segment or snapshot that holds the messages `first..=last`. The ranges of sources ascend and do not overlap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Source {
-    /// `None`: the pieces of a base, scattered over the log's segments.
+    /// `None` for the snapshot of a full resync, whose messages are scattered over the log's segments.
     pub(crate) id: Option<SegmentId>,
     pub(crate) first: Index,
     pub(crate) last: Index,
     pub(crate) len: u64,
-    /// What `live_bytes` would be if all of it lived, as far as that is known.
+    /// The estimated value of `live_bytes` if every message in the source were live.
     pub(crate) weight: u64,
-    /// It cannot stay as it is.
+    /// The source holds snapshot messages. They are not in index order, so it cannot become a kept segment.
     pub(crate) must_move: bool,
     pub(crate) live_messages: u64,
-    /// What they take in it, about.
+    /// The estimated size of the live messages' frames.
     pub(crate) live_bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Stays, and holds the messages of `first..=last`.
+    /// Keep the segment unchanged.
     Keep(Source),
-    /// The live messages of this range are copied to new kept segments.
+    /// Copy the live messages of this range to new compacted segments.
     Rewrite { first: Index, last: Index },
 }
 
+/// Decides what to keep and what to copy. A source that no step keeps becomes obsolete.
 pub(crate) fn plan(sources: &[Source], segment_bytes: u64) -> Vec<Step> {
     let mut steps = Vec::new();
     let mut run: Vec<(Source, Fate)> = Vec::new();
@@ -46,7 +46,7 @@ pub(crate) fn plan(sources: &[Source], segment_bytes: u64) -> Vec<Step> {
     steps
 }
 
-/// Nothing is copied but what cannot stay: what holds no live message goes, all else is as it was.
+/// The plan for a full disk: drops sources without live messages, and copies only those that must move.
 pub(crate) fn plan_without_room(sources: &[Source]) -> Vec<Step> {
     let alive = sources.iter().filter(|source| source.live_messages > 0);
     let step = |source: &Source| match source.must_move {
@@ -59,10 +59,10 @@ pub(crate) fn plan_without_room(sources: &[Source]) -> Vec<Step> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Stay,
-    /// Worth merging with a neighbour, not by itself.
+    /// Under a quarter of the segment size. It is copied only together with a neighbour.
     Small,
     Move,
-    /// Nothing in it lives.
+    /// No live messages.
     Dead,
 }
 
@@ -75,7 +75,7 @@ fn fate(source: &Source, segment_bytes: u64) -> Fate {
     }
 }
 
-/// Neighbours that move become one range.
+/// Plans a run of adjacent sources that are small, dead or must be copied. They merge into one range.
 fn flush(run: &mut Vec<(Source, Fate)>, steps: &mut Vec<Step>) {
     let run = std::mem::take(run);
     let alive: Vec<_> = run.iter().filter(|(_, fate)| *fate != Fate::Dead).collect();
@@ -101,7 +101,7 @@ mod tests {
         Source { id, first, last, len, weight: len, must_move: false, live_messages: 0, live_bytes: 0 }
     }
 
-    /// Every message of the ranges lives and is of 1000 bytes.
+    /// Marks every message in `ranges` as live, at 1,000 bytes each.
     fn alive(sources: &[Source], ranges: &[(u64, u64)]) -> Vec<Source> {
         let alive = |source: &Source| {
             let within = |index: &u64| (source.first.0..=source.last.0).contains(index);
@@ -111,7 +111,7 @@ mod tests {
         sources.iter().map(alive).collect()
     }
 
-    /// `Ok`: the source of this number stays; `Err`: this range is rewritten.
+    /// In `expected`, `Ok` is the number of a source that is kept, and `Err` a range that is rewritten.
     fn check(sources: &[Source], ranges: &[(u64, u64)], expected: &[Result<usize, (u64, u64)>]) {
         let sources = alive(sources, ranges);
         let expected: Vec<Step> = expected

@@ -1,4 +1,4 @@
-//! A real directory, used by one process at a time.
+//! [`Storage`] in a real directory, which one process uses at a time.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, IoSlice, Read, Seek, Write};
@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::{FileLock, Storage, StorageFile};
 
-/// The file whose lock says who uses the directory; it holds the process id for people.
+/// The file that a process locks while it uses the directory. It contains the process ID, for diagnostics.
 pub(crate) const LOCK_NAME: &str = "lock";
 
 /// Blocks until no process has the directory open as a store.
@@ -22,11 +22,11 @@ pub fn wait_until_unused(path: &Path) -> io::Result<()> {
     }
 }
 
-/// A directory with an exclusive lock on it, given back when this is dropped or the process ends, however it ends.
+/// An exclusively locked directory. The lock is released when this is dropped or the process ends for any reason.
 #[derive(Debug)]
 pub struct DirStorage {
     path: PathBuf,
-    /// The directory itself, to sync it.
+    /// A handle for syncing the directory.
     dir: File,
     _lock: FileLock,
 }
@@ -44,7 +44,7 @@ fn holder(pid: Option<u32>) -> String {
 }
 
 impl DirStorage {
-    /// Takes `path`, which is created if it is not there.
+    /// Opens and locks `path`. Creates the directory if necessary.
     pub fn open(path: &Path) -> Result<Self, DirError> {
         let shown = || path.display().to_string();
         let unusable = |action| move |source| DirError::Unusable { path: shown(), action, source };
@@ -62,7 +62,7 @@ impl DirStorage {
             Ok(guard) => guard,
             Err(TryLockError::WouldBlock) => {
                 let mut text = String::new();
-                // A pid has few digits; a lock file of ours has nothing else.
+                // A valid lock file contains only a process ID, which is short.
                 let pid = (&lock).take(16).read_to_string(&mut text).ok().and_then(|_| text.trim().parse().ok());
                 return Err(DirError::InUse { path: shown(), pid });
             }
@@ -73,7 +73,7 @@ impl DirStorage {
             lock.rewind()?;
             writeln!(lock, "{}", std::process::id())
         };
-        // The number is for people only: a full disk must not keep the broker from opening its log.
+        // The process ID is only informative. A full disk must not keep the broker from opening its log.
         if let Err(source) = write_pid(&mut lock)
             && source.kind() != io::ErrorKind::StorageFull
         {
@@ -103,7 +103,7 @@ impl Storage for DirStorage {
     #[cfg(target_os = "linux")]
     fn prefetch(&self, name: &str, ranges: &[std::ops::Range<u64>]) {
         let Ok(file) = File::open(self.path.join(name)) else { return };
-        // Advice costs a system call per range, and gains nothing for cached data. The last range stands for all.
+        // Advice costs a system call per range and gains nothing for cached data. Sample the last range to decide.
         let is_cached = |offset| {
             let flags = rustix::io::ReadWriteFlags::NOWAIT;
             rustix::io::preadv2(&file, &mut [io::IoSliceMut::new(&mut [0])], offset, flags).is_ok()
@@ -152,7 +152,7 @@ impl StorageFile for DirFile {
     }
 
     fn write_at(&self, mut slices: &mut [IoSlice<'_>], mut offset: u64) -> io::Result<()> {
-        IoSlice::advance_slices(&mut slices, 0); // drops leading empty ones: a write of nothing returns 0
+        IoSlice::advance_slices(&mut slices, 0); // skip empty slices: writing nothing would look like `WriteZero`
         while !slices.is_empty() {
             match rustix::io::pwritev(&self.file, slices, offset) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),

@@ -1,8 +1,6 @@
-//! Making a checkpoint, beside the writer: state and messages come in pieces, live messages of mostly dead segments are
-//! copied together, and the result waits to be put in force by the journal's own thread ([`Journal::install`]). Until then
-//! nothing names what is written here; a crash leaves files that the next opening removes.
-//!
-//! [`Journal::install`]: crate::Journal::install
+//! Writes a checkpoint and compacts segments, on a thread other than the journal's. Nothing refers to the new files
+//! until [`Journal::install`](crate::Journal::install) puts the checkpoint into effect. If the process crashes before
+//! that, recovery deletes them.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io::IoSlice;
@@ -22,25 +20,25 @@ use crate::segment::{SegmentId, SegmentKind};
 use crate::store_map::KeptSegment;
 use crate::{Storage, StorageFile};
 
-/// Messages copied at a time, at most.
+/// The most messages that compaction reads in one batch.
 const COPY_MESSAGES: usize = 256;
 
-/// Their bytes, about: what is in memory of the messages that move.
+/// The approximate size of such a batch, which bounds the memory that compaction uses.
 const COPY_BYTES: u64 = 1 << 20;
 
-/// Pieces given to one vectored write: what a kernel takes at once.
+/// The most slices that the kernel accepts in one vectored write.
 const SLICES_PER_WRITE: usize = 1024;
 
 /// Compaction gathers about this many bytes for one write.
 const WRITE_BYTES: u64 = 64 << 10;
 
-/// Space given back in one step, in bytes.
+/// Bytes freed per step when a file is deleted.
 const SHRINK_BYTES: u64 = 4 << 20;
 
-/// Written between two syncs, in bytes: small enough that the writer's own sync beside it does not wait long.
+/// Bytes written between two syncs. Small enough that a concurrent sync of the journal does not wait long.
 const SYNC_BYTES: u64 = 4 << 20;
 
-/// Why there is no checkpoint this time. The log is what it was.
+/// The reason why a checkpoint was not written. The log is unaffected.
 #[derive(Debug, thiserror::Error)]
 pub enum CheckpointError {
     #[error(transparent)]
@@ -53,10 +51,10 @@ pub enum CheckpointError {
     Order { what: &'static str },
 }
 
-/// Told after each write how many bytes it was, so that the caller may pause; `false` gives the checkpoint up.
+/// Called after each write with its size in bytes, and may pause to limit the rate. `false` cancels the checkpoint.
 pub type Pace<'a> = &'a mut dyn FnMut(u64) -> bool;
 
-/// Makes checkpoints, one after the other. For a thread of its own; every call blocks.
+/// Writes checkpoints, one at a time. Every call blocks, so it needs its own thread.
 #[derive(Clone)]
 pub struct Checkpointer {
     storage: Arc<dyn Storage>,
@@ -75,32 +73,32 @@ pub struct Draft {
     unsynced: u64,
     sync_point: Option<Position>,
     live: LiveSet,
-    /// Of each large message, the bytes that its parts hold.
+    /// The total size of each large message's parts, in bytes.
     in_parts: HashMap<Index, u64>,
     arena: BytesMut,
 }
 
-/// A checkpoint that is whole and durable, and not in force.
+/// A checkpoint that is complete and synced, but not yet in effect.
 #[derive(Debug)]
 pub struct Finished {
-    /// Which draft it was.
+    /// The draft's number; see [`Shared::drafts`].
     number: u64,
     pub(crate) generation: u32,
-    /// Of the log whose segments it names: one that was cut since has others in their place.
+    /// [`Shared::version`] when compaction was planned. A later truncation invalidates the segment list.
     pub(crate) version: u64,
     pub(crate) sync_point: Position,
-    /// The log must be committed and durable up to here before it comes into force.
+    /// The log must be committed and durable up to this index before the checkpoint is installed.
     pub(crate) floor: Index,
     pub(crate) log_start: u32,
     pub(crate) first_record: Index,
     pub(crate) kept: Vec<KeptSegment>,
-    /// Those of `kept` that were written for it.
+    /// The segments in `kept` that were written for this checkpoint.
     created: Vec<SegmentId>,
-    /// Segments that nothing needs once it is in force.
+    /// The segments that become unnecessary once it is installed.
     pub(crate) obsolete: Vec<SegmentId>,
-    /// Of the file, in bytes.
+    /// The size of the checkpoint file.
     pub bytes: u64,
-    /// Live messages that were moved, in bytes.
+    /// The size of the live messages that compaction copied.
     pub moved_bytes: u64,
 }
 
@@ -114,7 +112,7 @@ impl Finished {
     }
 }
 
-/// Files that the checkpoint in force no longer needs; see [`Checkpointer::remove`].
+/// Segments that the installed checkpoint no longer needs. Pass them to [`Checkpointer::remove`].
 #[derive(Debug, Default)]
 pub struct Obsolete(pub(crate) Vec<SegmentId>);
 
@@ -123,7 +121,7 @@ impl Checkpointer {
         Self { storage, store, options, shared }
     }
 
-    /// Starts a draft. One that was given up before is removed.
+    /// Starts a checkpoint. Deletes the file of any earlier draft.
     pub fn begin(&self) -> Result<Draft, CheckpointError> {
         let storage = &*self.storage;
         self.remove_draft()?;
@@ -149,21 +147,21 @@ impl Checkpointer {
         })
     }
 
-    /// Removes files that [`Journal::install`](crate::Journal::install) named. What a crash leaves goes at the next opening.
-    /// `pause` is called between two steps, so that the writer's syncs get their turn.
+    /// Deletes the segments that [`Journal::install`](crate::Journal::install) returned. Calls `pause` between steps,
+    /// so that the journal's syncs are not starved.
     pub fn remove(&self, obsolete: Obsolete, pause: &mut dyn FnMut()) -> Result<(), CheckpointError> {
         for id in obsolete.0 {
             let name = id.name();
             self.shrink(&name, pause)?;
             self.remove_file(&name)?;
         }
-        // Not synced: one that comes back after a power loss is left over, and goes at the next opening.
+        // The directory is not synced. If a file reappears after a power loss, recovery deletes it.
         Ok(())
     }
 
-    /// Gives a file's space back in steps: as one, it would hold up the writer's next sync.
+    /// Frees a file's space in steps. Freeing it at once would delay the journal's next sync.
     fn shrink(&self, name: &str, pause: &mut dyn FnMut()) -> Result<(), Failure> {
-        // Too many open files, say, do not keep it from going as a whole, and removing it tells what is wrong otherwise.
+        // The file can still be removed if opening fails, as with too many open files. Removal reports other faults.
         let Ok(file) = self.storage.open(name) else { return Ok(()) };
         let mut len = file.len().map_err(Failure::of(&*self.storage, "measure", name))?;
         while len > SHRINK_BYTES {
@@ -174,7 +172,7 @@ impl Checkpointer {
         Ok(())
     }
 
-    /// Removes what a checkpoint that does not come into force has written, and nothing else: another may have been begun.
+    /// Deletes the files of a checkpoint that will not be installed. Leaves the files of a newer draft alone.
     pub fn discard(&self, finished: Finished) -> Result<(), CheckpointError> {
         if self.is_latest(finished.number) {
             self.remove_draft()?;
@@ -185,7 +183,7 @@ impl Checkpointer {
         Ok(())
     }
 
-    /// Whether the draft's name in the directory is this one's.
+    /// Whether `checkpoint.new` belongs to draft `number`.
     fn is_latest(&self, number: u64) -> bool {
         lock(&self.shared).drafts == number
     }
@@ -204,7 +202,7 @@ impl Checkpointer {
     }
 }
 
-/// A draft's file, as long as nobody has the whole checkpoint: dropped before, it leaves nothing behind.
+/// Deletes `checkpoint.new` when dropped, unless the draft was finished or a newer one has started.
 struct DraftName {
     maker: Checkpointer,
     number: u64,
@@ -214,12 +212,12 @@ struct DraftName {
 impl Drop for DraftName {
     fn drop(&mut self) {
         if !self.is_wanted && self.maker.is_latest(self.number) {
-            _ = self.maker.remove_draft(); // the next one, or the next opening, tries again
+            _ = self.maker.remove_draft(); // the next draft or recovery tries again
         }
     }
 }
 
-/// Segments that were written for a checkpoint, as long as nobody has the whole of it.
+/// Deletes newly written compacted segments when dropped. [`Draft::finish`] takes the IDs out on success.
 struct Created {
     maker: Checkpointer,
     ids: Vec<SegmentId>,
@@ -228,12 +226,12 @@ struct Created {
 impl Drop for Created {
     fn drop(&mut self) {
         for id in &self.ids {
-            _ = self.maker.remove_file(&id.name()); // the next opening tries again
+            _ = self.maker.remove_file(&id.name()); // recovery tries again
         }
     }
 }
 
-/// What a checkpoint will name, and what was written for it.
+/// The result of compaction: the segments that the manifest will list, and which of them are new.
 struct Arranged {
     kept: Vec<KeptSegment>,
     created: Created,
@@ -241,8 +239,8 @@ struct Arranged {
 }
 
 impl Draft {
-    /// Takes pieces in the order in which they are applied: the `Start` first, without the `End`. Messages by reference only.
-    /// `committed`: how far the log is known to be committed.
+    /// Writes `pieces` in the order in which recovery applies them, and notes the messages that they refer to as live.
+    /// The first piece must be `Start`. `End` and message bodies are refused. `committed` is the current commit index.
     pub fn add(&mut self, committed: Index, pieces: &[BasePiece], pace: Pace<'_>) -> Result<(), CheckpointError> {
         let mut frames = Vec::with_capacity(pieces.len());
         for piece in pieces {
@@ -275,13 +273,15 @@ impl Draft {
         self.write(&frames, pace)
     }
 
-    /// These parts are read by somebody still, whatever the state says: they stay where they can be found.
+    /// Treats `parts` as live even if the state no longer refers to them, because they are still being read.
     pub fn pin(&mut self, parts: &[PartRef]) {
         parts.iter().for_each(|part| self.live.insert(part.index, part.bytes.into()));
     }
 
-    /// Moves what has to move and makes everything durable. `floor`: the last index whose effects the pieces may show.
-    /// `retain_from`: records from there on stay in the log, as far as `retain_bytes` allow, for followers that lack them.
+    /// Ends the checkpoint, compacts the older segments, writes the manifest and syncs everything.
+    ///
+    /// `floor` is the last record whose effects the pieces may show. `retain_from` is the first record that a backup
+    /// still lacks. The log keeps the records from there on, within [`Options::retain_for_followers_bytes`].
     pub fn finish(mut self, floor: Index, retain_from: Index, pace: Pace<'_>) -> Result<Finished, CheckpointError> {
         let sync_point =
             self.sync_point.ok_or(CheckpointError::Order { what: "an end marker without a start marker" })?;
@@ -290,14 +290,14 @@ impl Draft {
         let version = lock(&self.maker.shared).version;
         let (sources, log_start, first_record) = self.sources(sync_point.index, retain_from)?;
         let arranged = match self.arrange(plan(&sources, self.maker.options.segment_bytes), pace) {
-            // Without room to move messages there is still what goes as a whole.
+            // A disk without room for copies can still drop the segments that have no live messages.
             Err(CheckpointError::Failed(failure)) if failure.is_full() => {
                 self.arrange(plan_without_room(&sources), pace)?
             }
             arranged => arranged?,
         };
         let Arranged { kept, mut created, moved_bytes } = arranged;
-        // Messages are found by these ranges: a list that is wrong must never come into force.
+        // Readers locate messages by these ranges, so an invalid list must never be installed.
         if !kept.is_sorted_by(|one, next| one.last < next.first) || kept.iter().any(|kept| kept.first > kept.last) {
             return Err(CheckpointError::Order { what: "overlapping segment ranges" });
         }
@@ -312,7 +312,7 @@ impl Draft {
         let storage = &*self.maker.storage;
         self.file.sync_data().map_err(Failure::of(storage, "sync", CHECKPOINT_DRAFT_NAME))?;
         if kept.iter().any(|kept| kept.id.kind == SegmentKind::Kept && !self.is_in_force(kept.id)) {
-            // Before the rename: it must not be durable without what it names.
+            // The new segments' names must be durable before the rename that makes the checkpoint refer to them.
             storage.sync_dir().map_err(Failure::of(storage, "sync", "the directory"))?;
         }
         self.name.is_wanted = true;
@@ -346,7 +346,7 @@ impl Draft {
         Ok(arranged)
     }
 
-    /// Where the ranges of all that holds messages begin.
+    /// The first index of every log segment, kept segment and snapshot that can hold messages.
     fn range_starts(&self) -> Vec<Index> {
         let shared = &mut *lock(&self.maker.shared);
         let log = shared.segments.iter().map(|segment| segment.first.max(shared.first));
@@ -360,8 +360,7 @@ impl Draft {
         Source { id, first, last, len, weight: len, must_move, live_messages, live_bytes }
     }
 
-    /// What holds messages up to the sync point and is not to stay in the log; the log's first segment from then on, and the
-    /// first record in it.
+    /// Returns the candidates for compaction, and the first segment and first record of the log that remains.
     fn sources(&self, sync_point: Index, retain_from: Index) -> Result<(Vec<Source>, u32, Index), CheckpointError> {
         let shared = &mut *lock(&self.maker.shared);
         if shared.generation() != self.generation {
@@ -377,7 +376,7 @@ impl Draft {
         if let (Some((first, ..)), Some((last, ..))) = (base.first(), base.last()) {
             sources.push(self.source(None, *first, *last, 0, true));
         }
-        // Whole segments up to the sync point, but for the newest that are retained.
+        // Segments that end at or before the snapshot position leave the log. The newest of them are retained.
         let ends = shared.segments.iter().skip(1).map(|next| next.first.previous());
         let aged: Vec<(&Segment, Index)> =
             shared.segments.iter().zip(ends).take_while(|(_, last)| *last <= sync_point).collect();
@@ -393,7 +392,7 @@ impl Draft {
             log_start -= 1;
         }
         for (segment, last) in &aged[..log_start] {
-            // One that holds nothing but pieces of a base has no range of its own.
+            // A segment that holds only snapshot pieces has no index range of its own.
             let first = segment.first.max(shared.first);
             if first <= *last {
                 let must_move = with_base.contains(&segment.id);
@@ -404,7 +403,7 @@ impl Draft {
         Ok((sources, start.id.sequence, start.first.max(shared.first)))
     }
 
-    /// A source that goes on as it is.
+    /// Describes a source that stays unchanged as a kept segment.
     fn stays(&self, source: Source) -> Result<KeptSegment, CheckpointError> {
         let shared = lock(&self.maker.shared);
         let kept = shared.older.kept.iter().find(|kept| Some(kept.id) == source.id).cloned();
@@ -415,19 +414,19 @@ impl Draft {
         kept.or_else(of_log).ok_or(CheckpointError::GivenUp)
     }
 
-    /// The checkpoint in force names it.
+    /// Whether the current checkpoint lists this segment.
     fn is_in_force(&self, id: SegmentId) -> bool {
         lock(&self.maker.shared).older.kept.iter().any(|kept| kept.id == id)
     }
 
-    /// What counts now and will not unless the new checkpoint names it.
+    /// The segments in use now that become obsolete unless the new checkpoint lists them.
     fn superseded(&self, log_start: u32) -> Vec<SegmentId> {
         let shared = lock(&self.maker.shared);
         let log = shared.segments.iter().map(|segment| segment.id).filter(|id| id.sequence < log_start);
         log.chain(shared.older.kept.iter().map(|kept| kept.id)).collect()
     }
 
-    /// Copies the live messages of `first..=last` to new segments.
+    /// Copies the live messages of `first..=last` to new compacted segments.
     fn rewrite(
         &self,
         first: Index,
@@ -446,7 +445,8 @@ impl Draft {
             copies.add(&indexes, &reader.messages(&indexes)?, pace)?;
         }
         let (mut moved, moved_bytes) = copies.finish(last)?;
-        // The estimate may be far off, if messages name many queues: what is whole must not look as if half of it had died.
+        // Size estimates are far too low for frames that name many queues. Use the estimate as the weight, so that a
+        // fully live segment does not look half dead and get copied by every checkpoint.
         for kept in &mut moved {
             let share = u128::from(bytes) * u128::from(kept.len) / u128::from(moved_bytes.max(1));
             kept.weight = u64::try_from(share).map_or(kept.len, |share| share.min(kept.len));
@@ -480,13 +480,13 @@ impl Draft {
     }
 }
 
-/// Kept segments as they are filled.
+/// Writes a series of compacted segments.
 struct Copies<'a> {
     maker: &'a Checkpointer,
     generation: u32,
-    /// Every segment that was begun.
+    /// Every segment that was started, for cleanup after a failure.
     created: &'a mut Vec<SegmentId>,
-    /// The next segment's range begins here.
+    /// The first index of the next segment's range.
     next: Index,
     done: Vec<KeptSegment>,
     open: Option<(Arc<dyn StorageFile>, Segment, Index)>,
@@ -511,7 +511,7 @@ impl<'a> Copies<'a> {
                 None => {
                     let id = SegmentId::kept(self.generation, lock(&self.maker.shared).take_kept_sequence());
                     let before = Position { index: self.next.previous(), ..Position::default() };
-                    self.created.push(id); // also if this fails half way
+                    self.created.push(id); // first, so that a partly created file is deleted too
                     let file = create_segment(storage, self.maker.store, id, before)?;
                     self.open.insert((file, Segment::new(id, self.next), self.next))
                 }
@@ -544,7 +544,7 @@ impl<'a> Copies<'a> {
         Ok(())
     }
 
-    /// `range_end`: of the last one; others end with their last message.
+    /// Syncs and closes the open segment. Its range ends at `range_end`, or by default at its last message.
     fn close(&mut self, range_end: Option<Index>) -> Result<(), CheckpointError> {
         let Some((file, segment, last)) = self.open.take() else { return Ok(()) };
         let storage = &*self.maker.storage;
@@ -563,7 +563,7 @@ impl<'a> Copies<'a> {
     }
 }
 
-/// What its own frame holds of it, in bytes.
+/// The bytes of a message that are in its own frame rather than in its parts.
 fn weight(message: &HeldMessage, in_parts: &HashMap<Index, u64>) -> u64 {
     let elsewhere = if in_parts.is_empty() { None } else { in_parts.get(&message.index) };
     u64::from(message.bytes).saturating_sub(elsewhere.copied().unwrap_or(0))

@@ -1,4 +1,4 @@
-//! What may go wrong, with its cause and its cure.
+//! The journal's errors. Their messages name the cause and, where there is one, the remedy.
 
 use std::io;
 
@@ -8,8 +8,8 @@ use understudy_record::version::UnknownVersion;
 
 use crate::{OrderError, Storage, VisitError};
 
-/// A disk that did not do what it was asked. The journal that met it is done: what a failed write or fsync left behind is
-/// unknown, so nothing is reported durable any more, and no retry pretends otherwise. A restart reads what is there.
+/// A failed I/O operation. After a failed write or sync, the state of the disk is unknown. The journal therefore does
+/// not retry, and reports nothing more as durable. A restart recovers what reached the disk.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("cannot {action} {name} in {place}: {text}{}", cure(*.kind))]
 pub struct Failure {
@@ -17,24 +17,24 @@ pub struct Failure {
     pub name: String,
     pub place: String,
     pub kind: io::ErrorKind,
-    /// The system's number for it, if it came from there.
+    /// The operating system's error number, if there is one.
     pub code: Option<i32>,
     pub text: String,
 }
 
 impl Failure {
-    /// There was no room: nothing is wrong with what is there.
+    /// Whether the volume or its quota is full. The stored data is intact.
     pub fn is_full(&self) -> bool {
         matches!(self.kind, io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
     }
 
-    /// The process or the machine had too many open files, or too little memory: this says nothing of the disk, and passes.
+    /// Whether the error is transient and unrelated to the disk, such as too many open files or too little memory.
     pub fn is_passing(&self) -> bool {
         let passing = [Errno::MFILE, Errno::NFILE, Errno::NOMEM, Errno::AGAIN];
         passing.iter().any(|errno| self.code == Some(errno.raw_os_error()))
     }
 
-    /// Makes an [`io::Error`] tell where it happened.
+    /// Returns a function that adds the action and the file's location to an [`io::Error`].
     pub(crate) fn of(storage: &dyn Storage, action: &'static str, name: &str) -> impl FnOnce(io::Error) -> Self {
         move |error| Self {
             action,
@@ -57,7 +57,7 @@ fn cure(kind: io::ErrorKind) -> &'static str {
     }
 }
 
-/// Why the journal did not take what it was given. All but [`Failed`](JournalError::Failed) are refusals that changed nothing.
+/// The reason why a journal command failed. Every variant but [`Failed`](Self::Failed) leaves the journal unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JournalError {
     #[error(transparent)]
@@ -77,7 +77,7 @@ pub enum JournalError {
     BaseIncomplete { missing: &'static str },
 }
 
-/// Why a data directory was not opened. Nothing in it was changed.
+/// The reason why a data directory could not be opened. Every variant but `Failed` leaves the directory unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     #[error(transparent)]
@@ -99,7 +99,7 @@ pub enum OpenError {
          or a newer one"
     )]
     Newer { place: String, name: String, found: u32, known: u32 },
-    /// The store remembers a version of the cluster that this build does not know.
+    /// The store records a cluster version that this build does not support.
     #[error("{place}/{name}: this build {why}")]
     Version { place: String, name: String, why: UnknownVersion },
     #[error("{place}/{segment} at byte {offset}: unknown record kind, written by a newer build; upgrade this broker")]
@@ -120,7 +120,7 @@ impl OpenError {
         matches!(self, Self::Damaged { .. } | Self::MetaDamaged { .. })
     }
 
-    /// Nothing is wrong with the directory: a newer build opens it, and the present one never will.
+    /// Whether a newer build is needed to open the store, which is otherwise intact.
     pub fn needs_upgrade(&self) -> bool {
         matches!(self, Self::Version { .. } | Self::UnknownKind { .. })
     }

@@ -1,5 +1,5 @@
-//! What in a directory is what: which files are a broker's by their names, which of them count for its store, what is left
-//! over, and what has to be there and is not. It reads no frame and changes nothing.
+//! Classifies the files of a data directory: which belong to the store, which are leftovers, and which are missing.
+//! This module reads no frames and changes nothing.
 
 use crate::Storage;
 use crate::checkpoint::{self, CHECKPOINT_DRAFT_NAME, CHECKPOINT_NAME, Entry, FindError, Found};
@@ -9,7 +9,7 @@ use crate::quarantine::QUARANTINE_NAME;
 use crate::segment::{SEGMENT_HEADER_BYTES, SegmentId, SegmentKind};
 use crate::store::{STORE_DRAFT_NAME, STORE_NAME, StoreMeta};
 
-/// What a file is by its name alone.
+/// The kind of a file, judged by its name alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FileName {
     Lock,
@@ -18,11 +18,11 @@ pub(crate) enum FileName {
     Checkpoint,
     CheckpointDraft,
     Segment(SegmentId),
-    /// A file system's own: `lost+found`, or a hidden name such as a filer's `.snapshot`.
+    /// Belongs to the file system: `lost+found`, or a hidden name such as a file server's `.snapshot`.
     FileSystem,
     /// The directory that holds a damaged log until the replica is in sync again.
     Quarantine,
-    /// Not a broker's.
+    /// Not part of the log.
     Foreign,
 }
 
@@ -46,22 +46,22 @@ impl FileName {
     }
 }
 
-/// What a store's checkpoint says.
+/// The state of a store's checkpoint.
 pub(crate) enum Checkpoint {
     None,
-    /// There is one, and nobody knows what it says.
+    /// The file exists but cannot be read.
     Damaged,
     InForce(Found),
 }
 
 impl Checkpoint {
-    /// Never `Damaged`: that it is one is for the caller to make of the error.
+    /// Opens the checkpoint, if there is one. Never returns `Damaged`: a caller may derive that from the error.
     pub(crate) fn find(storage: &dyn Storage, meta: &StoreMeta, names: &[String]) -> Result<Self, FindError> {
         if !FileName::Checkpoint.is_in(names) {
             return Ok(Self::None);
         }
         let found = checkpoint::find(storage, meta.id)?;
-        // One of another generation was left by a catch-up that put a new log in force.
+        // A checkpoint of another generation is a leftover from before a full resync.
         Ok(if found.manifest.generation == meta.generation { Self::InForce(found) } else { Self::None })
     }
 
@@ -73,28 +73,28 @@ impl Checkpoint {
     }
 }
 
-/// The files of a store's directory, by what they are to it.
+/// The files of a data directory, grouped by their role in the store.
 pub(crate) struct Files {
     /// The log's segments, in order.
     pub(crate) log: Vec<SegmentId>,
-    /// Segments that are there for their messages, in the order of these, as the checkpoint names them, there or not; all
-    /// that may be such without an entry if the checkpoint is damaged.
+    /// The kept segments that the checkpoint lists, in index order, whether or not their files exist. If the checkpoint
+    /// is damaged, all compacted segments of this generation, without entries.
     pub(crate) kept: Vec<(SegmentId, Option<Entry>)>,
-    /// Of earlier generations, of a checkpoint that never came into force, of one that did and left them.
+    /// Files of other generations, unfinished replacements, and segments that the checkpoint does not need.
     pub(crate) leftovers: Vec<Leftover>,
-    /// Names of what is not a broker's: it is left alone.
+    /// Files that are not part of the log. They are left alone.
     pub(crate) foreign: Vec<String>,
-    /// The number of the next kept segment.
+    /// The sequence number of the next compacted segment.
     pub(crate) next_kept: u32,
     generation: u32,
-    /// The number of the log's first segment; `None` if a damaged checkpoint hides it.
+    /// The sequence number of the log's first segment. `None` if the checkpoint is damaged.
     log_start: Option<u32>,
 }
 
-/// A broker's file that does not count: an opening removes it.
+/// A file that the store no longer needs. Recovery deletes it.
 pub(crate) struct Leftover {
     pub(crate) name: String,
-    /// For people.
+    /// A description for the administrator.
     pub(crate) what: &'static str,
 }
 
@@ -106,7 +106,7 @@ impl Files {
         let log_start = manifest.map_or(0, |manifest| manifest.log_start);
         let mut files = Self {
             log: Vec::new(),
-            // By name, not as listed: one that is missing is missed.
+            // Taken from the manifest rather than the directory listing, so that a missing file is detected.
             kept: entries.iter().map(|entry| (entry.id, Some(*entry))).collect(),
             leftovers: Vec::new(),
             foreign: Vec::new(),
@@ -154,7 +154,7 @@ impl Files {
         files
     }
 
-    /// What the log lacks, in order. A hole of any size is one place: its first segment is named.
+    /// The gaps in the sequence of log segments, in order. Each gap is reported once, by its first missing segment.
     pub(crate) fn lacks(&self) -> impl Iterator<Item = Lack> + '_ {
         let mut expected = self.log_start;
         let holes = self.log.iter().filter_map(move |id| {
@@ -167,7 +167,7 @@ impl Files {
     }
 }
 
-/// A segment, or the end of one, that has to be there and is not.
+/// A required segment that is missing or too short.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Lack {
     pub(crate) id: SegmentId,
@@ -180,7 +180,7 @@ impl Lack {
         Self { id, offset: 0, reason: format!("this segment is missing, but {why}") }
     }
 
-    /// Of a log without a segment.
+    /// The error for a log that has no segment at all.
     pub(crate) fn tail(id: SegmentId) -> Self {
         Self::segment(id, "a store needs at least one")
     }
@@ -189,7 +189,7 @@ impl Lack {
         Self::segment(id, "the checkpoint refers to it")
     }
 
-    /// Of a kept segment whose file has `len` bytes.
+    /// The error for a kept segment whose file, of `len` bytes, is shorter than the manifest says.
     pub(crate) fn end_of(entry: &Entry, len: u64) -> Option<Self> {
         let reason = || format!("the file is truncated: the checkpoint expects {} bytes", entry.len);
         (len < entry.len).then(|| Self { id: entry.id, offset: len, reason: reason() })
@@ -201,7 +201,7 @@ impl Lack {
     }
 }
 
-/// Whether there is more in a segment than its header: a first start that was interrupted leaves one without a record.
+/// Whether a segment has data after its header. An interrupted first start leaves a segment without any.
 pub(crate) fn has_frames(storage: &dyn Storage, name: &str) -> Result<bool, Failure> {
     Ok(len_of(storage, name)? > SEGMENT_HEADER_BYTES)
 }
@@ -234,8 +234,7 @@ mod tests {
         standby_filter: None,
     };
 
-    /// As found on a disk that has a checkpoint of `generation`, for a log from segment 3 on, with one kept segment of each
-    /// kind, 100 bytes long.
+    /// A checkpoint of `generation` whose log starts at segment 3. It lists one segment of each kind, of 100 bytes.
     fn checkpoint(generation: u32) -> Checkpoint {
         let storage = SimStorage::new();
         let (file, offset) = create_draft(&storage, META.id, generation).expect("a draft");
@@ -247,7 +246,7 @@ mod tests {
         Checkpoint::find(&storage, &META, &[CHECKPOINT_NAME.to_owned()]).expect("found")
     }
 
-    /// A directory with all that may be in one.
+    /// A directory listing with current, leftover and foreign files.
     fn names() -> Vec<String> {
         let log = |generation, sequences: &[u32]| -> Vec<SegmentId> {
             sequences.iter().map(|sequence| SegmentId::log(generation, *sequence)).collect()

@@ -1,11 +1,9 @@
-//! Looking at a data directory without touching it: what is in it, what a broker would do with it, and what is damaged, each
-//! place with its file, offset and reason. It works beside a running broker, takes no lock and writes nothing.
+//! Examines a data directory, and reports its contents, what recovery would do, and all damage with file and offset.
+//! Inspection takes no lock and writes nothing, so it works while a broker is running.
 //!
-//! It judges as `recovery` does, by the same `files` and `order`; but that stops at the first thing that is wrong, and here
-//! everything that is wrong is listed. It does not repair, and does not apply records: a log whose bytes are right and whose
-//! contents make no sense passes.
-//!
-//! Beside a writer a reading can catch files between two states. So damage counts only when two readings in a row find it.
+//! It uses the same checks as recovery, but continues after the first error. It does not apply records, so it does not
+//! detect a log that is well formed but makes no sense. A running broker can make files look inconsistent for a moment,
+//! so damage other than an I/O error is reported only if two consecutive passes find it.
 
 mod directory;
 mod live;
@@ -27,42 +25,41 @@ use crate::{OrderError, Storage};
 
 pub use read_only::{ReadOnlyDir, User};
 
-/// Readings until two agree on what is damaged. A broker changes its files a few times a second at most, and a reading of
-/// headers takes milliseconds, so more than a few in vain mean that no verdict is to be had.
+/// The most passes before [`inspect`] gives up. A broker changes its files a few times a second at most, and reading
+/// the headers takes milliseconds, so more passes are unlikely to agree.
 const MAX_READINGS: usize = 8;
 
-/// Places listed of one file; what comes after them in it is not read. Nobody repairs so many by hand.
+/// The most errors listed per file, after which the rest is skipped. So many cannot be repaired manually anyway.
 const MAX_PLACES_PER_FILE: usize = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Depth {
-    /// What a broker reads to open the store: every header, the checkpoint, and the log after its sync point. All of the log
-    /// if there is no checkpoint.
+    /// Reads all headers and what recovery reads: the checkpoint and the log after it, or else the whole log.
     Opening,
-    /// Every frame of every file that counts. At most one frame is in memory at a time, and a few bits a live message.
+    /// Reads every frame of every file in use. Memory holds one frame at a time, and a few bits per live message.
     Everything,
 }
 
-/// What was found.
+/// The result of an inspection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inspection {
     pub place: String,
     pub depth: Depth,
-    /// `None` if the file `store` is missing or damaged.
+    /// `None` if the `store` file is missing or damaged.
     pub store: Option<StoreSeen>,
     /// `None` if there is none, or it is damaged.
     pub checkpoint: Option<CheckpointSeen>,
-    /// Those that count, in the order of their messages.
+    /// The segments in use, in index order.
     pub segments: Vec<SegmentSeen>,
-    /// The last record; `None` if damage hides it.
+    /// The last record. `None` if damage makes it unknown.
     pub last: Option<Position>,
-    /// The highest `committed` stamp on what was read.
+    /// The highest commit index in the frames that were read.
     pub committed: Index,
-    /// A tail that was never reported durable: the next opening cuts it off, or it is being written right now. No damage.
+    /// A torn tail, which recovery will truncate, or a write in progress. This is not damage.
     pub cut: Option<TornTail>,
     pub leftovers: Vec<Leftover>,
     pub damage: Vec<Damage>,
-    /// Of segments and checkpoint.
+    /// Bytes read from segments and the checkpoint.
     pub bytes_read: u64,
 }
 
@@ -71,7 +68,7 @@ pub struct StoreSeen {
     pub id: StoreId,
     pub known_epoch: Epoch,
     pub generation: u32,
-    /// The highest version of the cluster that it knows.
+    /// The highest cluster version that the store has persisted.
     pub version: ClusterVersion,
 }
 
@@ -79,7 +76,7 @@ pub struct StoreSeen {
 pub struct CheckpointSeen {
     pub bytes: u64,
     pub sync_point: Position,
-    /// The log may not be cut below this.
+    /// The lowest index that the log can be truncated to.
     pub floor: Index,
     /// The sequence number of the log's first segment, and the first record in it.
     pub log_start: u32,
@@ -87,11 +84,11 @@ pub struct CheckpointSeen {
     pub queues: u64,
     pub exchanges: u64,
     pub bindings: u64,
-    /// Messages that it names, each once however many queues hold it.
+    /// The number of live messages. Each counts once, however many queues hold it.
     pub messages: u64,
-    /// What they weigh: bodies and properties, in bytes.
+    /// The total size of their bodies and properties.
     pub message_bytes: u64,
-    /// Places in queues.
+    /// The number of queue entries.
     pub held: u64,
 }
 
@@ -99,9 +96,9 @@ pub struct CheckpointSeen {
 pub enum SegmentRole {
     /// Part of the log.
     Log,
-    /// Copies of messages that outlived their log segments.
+    /// A compacted segment, with copies of live messages.
     Kept,
-    /// A log segment that is no longer part of the log and goes on for the messages in it.
+    /// A former log segment that is kept for its live messages.
     KeptLog,
 }
 
@@ -109,44 +106,44 @@ pub enum SegmentRole {
 pub struct SegmentSeen {
     pub name: String,
     pub role: SegmentRole,
-    /// The indexes that it answers for; `None` if it has none, or damage hides it.
+    /// The range of indexes that it covers. `None` if the range is empty or unknown.
     pub range: Option<(Index, Index)>,
     /// The file's length.
     pub bytes: u64,
     /// `None` if its frames were not read.
     pub counts: Option<Counts>,
-    /// Which of its messages the checkpoint names; `None` if it tells nothing about this segment.
+    /// Its messages that the checkpoint refers to. `None` if the checkpoint does not cover this segment.
     pub live: Option<Live>,
-    /// Messages that the checkpoint names, and that reading this segment did not find.
+    /// The number of messages that the checkpoint refers to but that were not found in this segment.
     pub lost: u64,
-    /// It was removed while it was waiting to be read, as a broker at work does.
+    /// A running broker removed the segment before it could be read.
     pub gone: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     pub records: u64,
-    /// Pieces of a base.
+    /// Snapshot pieces.
     pub pieces: u64,
     pub marks: u64,
-    /// Among records and pieces: those that carry a message.
+    /// The records and pieces that carry a message.
     pub messages: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Live {
     pub messages: u64,
-    /// What they take in the segment. If it was not read: bodies, properties and frame headers, so a little less.
+    /// The size of their frames. If the segment was not read, a slightly low estimate: bodies, properties and headers.
     pub bytes: u64,
 }
 
-/// A file that does not count.
+/// A file that the store does not use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leftover {
     pub name: String,
     pub bytes: u64,
     pub what: &'static str,
-    /// The next opening removes it; else nobody touches it.
+    /// Whether recovery deletes it. Otherwise it is left alone.
     pub is_removed_at_opening: bool,
 }
 
@@ -155,23 +152,23 @@ pub struct Damage {
     pub file: String,
     pub offset: u64,
     pub kind: DamageKind,
-    /// For people.
+    /// A description for the administrator.
     pub reason: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DamageKind {
-    /// Bytes that are not what was written, or not where they belong.
+    /// Data is corrupt or misplaced.
     Bytes,
-    /// A file, or a part of one, that has to be there.
+    /// A required file, or a part of one, is missing.
     Missing,
-    /// Nothing is wrong with it but that a newer version wrote it.
+    /// The data is intact, but needs a newer build.
     Newer,
-    /// The disk did not give it.
+    /// Reading failed with an I/O error.
     Unreadable,
 }
 
-/// Why there is no verdict.
+/// The reason why an inspection has no result.
 #[derive(Debug, thiserror::Error)]
 pub enum InspectError {
     #[error(transparent)]
@@ -182,11 +179,11 @@ pub enum InspectError {
     Restless { place: String },
 }
 
-/// Looks at the store in `storage`, of which nothing is changed. `pause`: between two readings, where somebody may be using it: who
-/// was amid a change when the first one found damage has gone on by the second, also if it had to wait for a processor.
+/// Inspects the store in `storage`. If a pass finds damage, sleeps for `pause` and reads again. The pause must let a
+/// running broker finish a change, even if it has to wait for a processor.
 ///
 /// # Errors
-/// If there is no store in it, or it cannot be listed; whatever is wrong with a store is no error but what was asked for.
+/// If there is no store, or the directory cannot be read or changes too fast. Damage is a result, not an error.
 pub fn inspect(storage: &dyn Storage, depth: Depth, pause: Duration) -> Result<Inspection, InspectError> {
     let mut before: Vec<Damage> = Vec::new();
     for _ in 0..MAX_READINGS {
@@ -195,7 +192,7 @@ pub fn inspect(storage: &dyn Storage, depth: Depth, pause: Duration) -> Result<I
             Err(Stopped::Changed) => continue,
             Err(Stopped::Error(error)) => return Err(error),
         };
-        // A disk that fails once in a while is damage enough.
+        // An I/O error counts even if it does not recur.
         let is_certain = found.damage.iter().any(|damage| damage.kind == DamageKind::Unreadable);
         if found.damage.is_empty() || is_certain {
             return Ok(found);
@@ -212,20 +209,20 @@ pub fn inspect(storage: &dyn Storage, depth: Depth, pause: Duration) -> Result<I
 }
 
 impl Inspection {
-    /// Segments and checkpoint.
+    /// The total size of the segments and the checkpoint.
     pub fn bytes(&self) -> u64 {
         let checkpoint = self.checkpoint.map_or(0, |checkpoint| checkpoint.bytes);
         checkpoint + self.segments.iter().map(|segment| segment.bytes).sum::<u64>()
     }
 
-    /// Messages that lived when the checkpoint was begun; `None` without a checkpoint.
+    /// The number of live messages in the checkpoint. `None` without a checkpoint.
     pub fn live_messages(&self) -> Option<u64> {
         self.checkpoint.map(|checkpoint| checkpoint.messages)
     }
 }
 
 impl SegmentSeen {
-    /// Of the file's bytes, between 0 and 1.
+    /// The live fraction of the file's bytes, from 0 to 1.
     pub fn share_live(&self) -> Option<f64> {
         let live = self.live?;
         (self.bytes > 0).then(|| (live.bytes as f64 / self.bytes as f64).min(1.0))
@@ -238,9 +235,9 @@ impl Counts {
     }
 }
 
-/// Why a reading came to no end.
+/// The reason why a pass ended early.
 enum Stopped {
-    /// Somebody changed the files meanwhile.
+    /// The files changed during the pass.
     Changed,
     Error(InspectError),
 }
@@ -255,7 +252,7 @@ impl From<Failure> for Stopped {
 }
 
 impl Damage {
-    /// What is said of a place may change with what is written after it.
+    /// Ignores `reason`, whose text can change as the file grows.
     fn is_same_place(&self, other: &Self) -> bool {
         (&self.file, self.offset, self.kind) == (&other.file, other.offset, other.kind)
     }
@@ -280,7 +277,7 @@ impl Damage {
         Self { kind: DamageKind::Newer, ..Self::bytes(file, offset, reason) }
     }
 
-    /// Of a frame whose checksum is right.
+    /// The damage for a frame that has a valid checksum but cannot be decoded.
     fn undecodable(file: impl Into<String>, offset: u64, error: &RecordError) -> Self {
         let kind = match error {
             RecordError::UnknownTag { .. } => DamageKind::Newer,
@@ -308,7 +305,7 @@ impl Damage {
         }
     }
 
-    /// A read that failed, unless that is because the file was removed or cut meanwhile.
+    /// The damage for a failed read, unless the file was removed or truncated meanwhile.
     fn unreadable(file: &str, offset: u64, error: &io::Error) -> Result<Self, Stopped> {
         match error.kind() {
             io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof => Err(Stopped::Changed),
@@ -319,7 +316,7 @@ impl Damage {
         }
     }
 
-    /// As an opening would tell it.
+    /// Converts an error of recovery.
     fn of_opening(file: &str, error: OpenError) -> Result<Self, Stopped> {
         match error {
             OpenError::Newer { found, .. } => Ok(Self::newer(file, 0, found)),

@@ -1,4 +1,4 @@
-//! Writing the log. One owner, one thread; every call blocks until the disk has answered.
+//! The write side of the log. One thread owns the [`Journal`], and every call blocks until its I/O is done.
 
 use std::io::IoSlice;
 use std::sync::{Arc, Mutex};
@@ -20,25 +20,25 @@ use crate::store::{Flaw, StandbyFilter, StandbyState, Stopped, StoreMeta};
 use crate::store_map::StoreMap;
 use crate::tail::Tail;
 
-/// Frames given to one vectored write: two pieces each is what a kernel takes at once (1024).
+/// Frames per vectored write. A frame usually has two slices, and the kernel accepts 1,024 per call.
 const FRAMES_PER_WRITE: usize = 512;
 
-/// Below this a segment would have no room beside its header.
+/// The smallest segment size. It leaves room for frames after the header.
 const MIN_SEGMENT_BYTES: u64 = 256;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// A segment is closed by the frame that makes it at least this long, in bytes. A frame is never split.
+    /// A segment is closed once it has at least this many bytes. A frame is never split.
     pub segment_bytes: u64,
-    /// What a checkpoint leaves of the log before its sync point, in bytes: a follower that was away for a moment resumes.
+    /// Bytes of log that a checkpoint retains before its position, so that a backup can resume after a short absence.
     pub retain_bytes: u64,
-    /// The same while a follower lacks it.
+    /// The limit that replaces `retain_bytes` for records that a backup still lacks.
     pub retain_for_followers_bytes: u64,
 }
 
 impl Default for Options {
-    /// Segments of 64 MiB: a few seconds of a busy broker, so that space comes back in small steps; one more is retained. A
-    /// follower that lacks more than 1 GiB fetches the live messages instead.
+    /// A segment of 64 MiB holds a few seconds of heavy traffic, so space is freed in small steps. One extra segment is
+    /// retained. A backup that lags by more than 1 GiB needs a snapshot.
     fn default() -> Self {
         Self { segment_bytes: 64 << 20, retain_bytes: 64 << 20, retain_for_followers_bytes: 1 << 30 }
     }
@@ -46,23 +46,22 @@ impl Default for Options {
 
 /// The log, open for writing.
 ///
-/// Getters, then commands in the order of a life: [`append`](Self::append) and [`sync`](Self::sync) in turn;
-/// [`persist_epoch`](Self::persist_epoch), [`truncate_after`](Self::truncate_after) when a primary is followed;
-/// [`begin_base`](Self::begin_base), [`complete_base`](Self::complete_base) when it no longer has what this store lacks.
-/// The first command the disk refuses is the last: all later ones return the same error.
+/// Normal operation alternates [`append`](Self::append) and [`sync`](Self::sync). A backup that follows a new primary
+/// calls [`persist_epoch`](Self::persist_epoch) and [`truncate_after`](Self::truncate_after), or starts a full resync
+/// with [`begin_base`](Self::begin_base). After an I/O error, every later command returns that same error.
 pub struct Journal {
     pub(crate) storage: Arc<dyn Storage>,
     options: Options,
     preallocation_bytes: u64,
     pub(crate) meta: StoreMeta,
     pub(crate) log: Log,
-    /// The store that stays in force while a new one is filled.
+    /// The current log, while a full resync writes its replacement to `log`.
     pub(crate) aside: Option<Aside>,
     pub(crate) shared: Arc<Mutex<Shared>>,
     failure: Option<Failure>,
 }
 
-/// The log that is being written, but for its list of segments, which readers see.
+/// The writer's state for one generation of the log. Its segment list is in [`Shared`], where readers see it.
 pub(crate) struct Log {
     pub(crate) state: LogState,
     pub(crate) durable: Position,
@@ -71,7 +70,8 @@ pub(crate) struct Log {
 }
 
 impl Journal {
-    /// Opens the log in `storage`, or begins one under the id `fresh` if there is none. Every frame goes to `visit`.
+    /// Recovers the log in `storage`, or creates a store with the ID `fresh` if there is none. Passes the checkpoint's
+    /// frames and all later frames to `visit`.
     pub fn open(
         storage: Arc<dyn Storage>,
         options: Options,
@@ -81,7 +81,7 @@ impl Journal {
         Self::open_watched(storage, options, fresh, &Progress::default(), visit)
     }
 
-    /// The same, with somebody who watches `progress`.
+    /// Like [`Self::open`], and updates `progress` as it reads.
     pub fn open_watched(
         storage: Arc<dyn Storage>,
         options: Options,
@@ -126,8 +126,8 @@ impl Journal {
         Ok((Self { storage, options, preallocation_bytes: 0, meta, log, aside: None, shared, failure: None }, recovery))
     }
 
-    /// While batches are small, extends the log with this many zeros at a time, which makes syncs faster. The default is 0. The
-    /// storage must implement [`write_at`](crate::StorageFile::write_at).
+    /// Extends the last segment by this many zero bytes at a time while batches are small, which makes syncs faster.
+    /// The default is 0. The storage must implement [`write_at`](crate::StorageFile::write_at).
     pub fn set_preallocation(&mut self, bytes: u64) {
         self.preallocation_bytes = bytes;
     }
@@ -136,42 +136,42 @@ impl Journal {
         self.meta.id
     }
 
-    /// The log that this store holds; `None` until a primary has assigned one.
+    /// The ID of the log that this store holds (rule 9). `None` until a primary has assigned one.
     pub fn log_id(&self) -> Option<LogId> {
         self.meta.log_id
     }
 
-    /// The highest version of the cluster that this store has heard of and will remember.
+    /// The highest cluster version that this store has persisted.
     pub fn cluster_version(&self) -> ClusterVersion {
         self.meta.version
     }
 
-    /// The highest epoch this store has heard of and will remember.
+    /// The highest epoch that this store has persisted (rule 2).
     pub fn known_epoch(&self) -> Epoch {
         self.meta.epoch
     }
 
-    /// The first record the log has, or would have.
+    /// The index of the log's first record, or of the next record if the log is empty.
     pub fn first(&self) -> Index {
         self.log.state.first()
     }
 
-    /// The last record written.
+    /// The last record written. It may not be durable yet.
     pub fn last(&self) -> Position {
         self.log.state.head.last
     }
 
-    /// The last record that any crash leaves in place.
+    /// The last record that survives any crash.
     pub fn durable(&self) -> Position {
         self.log.durable
     }
 
-    /// The highest `committed` stamp on a frame.
+    /// The highest commit index found in a frame header.
     pub fn committed(&self) -> Index {
         self.log.state.committed
     }
 
-    /// The log may not be cut below this.
+    /// The lowest index that the log can be truncated to. The checkpoint or snapshot depends on the records up to it.
     pub fn floor(&self) -> Index {
         self.log.state.floor()
     }
@@ -181,39 +181,42 @@ impl Journal {
         &self.log.state.epochs
     }
 
-    /// Which epoch wrote `index`; `None` for what the log does not reach.
+    /// The epoch of record `index`. `None` if `index` is 0 or beyond the end of the log.
     pub fn epoch_at(&self, index: Index) -> Option<Epoch> {
         self.log.state.epoch_at(index)
     }
 
-    /// Why the log is not to be counted on, if so; see [`Self::mark_flawed`].
+    /// The reason why the log cannot be trusted, if [`Self::mark_flawed`] has recorded one.
     pub fn flaw(&self) -> Option<Flaw> {
         self.meta.flaw
     }
 
-    /// A new store is being filled: this one is dirty. What [`sync`](Self::sync) reports meanwhile concerns the new store,
-    /// which a crash still undoes as a whole.
+    /// Whether a full resync is in progress. Meanwhile [`sync`](Self::sync) reports positions of the new log, which a
+    /// crash discards entirely. They must not count towards a commit (rule 3).
     pub fn base_in_progress(&self) -> bool {
         self.aside.is_some()
     }
 
-    /// What the log's segments hold, in bytes: what a checkpoint could give back.
+    /// The total size of the log's segments in bytes, without kept segments. A checkpoint can free up to this much.
     pub fn log_bytes(&self) -> u64 {
         lock(&self.shared).segments.iter().map(|segment| segment.len).sum()
     }
 
-    /// What may still be written, in bytes.
+    /// The free space of the volume, in bytes.
     pub fn free_space(&self) -> Result<u64, JournalError> {
         Ok(self.storage.free_space().map_err(Failure::of(&*self.storage, "measure", "the free space"))?)
     }
 
-    /// What makes checkpoints, on another thread.
+    /// Returns a handle with which another thread writes checkpoints.
     pub fn checkpointer(&self) -> Checkpointer {
         Checkpointer::new(self.storage.clone(), self.meta.id, self.options, self.shared.clone())
     }
 
-    /// Puts a checkpoint in force. `None` if it is of a log that was replaced meanwhile, or shows what is not durable here, or
-    /// there is no room for its name: it is to be discarded. Durable on return; what is obsolete then may be removed at leisure.
+    /// Puts a checkpoint into effect, and returns the segments that can now be removed. Durable on return. The caller
+    /// must know that the checkpoint's floor is committed.
+    ///
+    /// Returns `None` if the log was truncated or replaced meanwhile, the floor is not durable here or is below the
+    /// current floor, or the disk has no room for the rename. Pass the checkpoint to [`Checkpointer::discard`] then.
     pub fn install(&mut self, finished: &Finished) -> Result<Option<Obsolete>, JournalError> {
         self.usable()?;
         let sync_point = finished.sync_point;
@@ -231,7 +234,7 @@ impl Journal {
             CHECKPOINT_NAME,
         ));
         if renamed.as_ref().is_err_and(Failure::is_full) {
-            return Ok(None); // some file systems want room for a name too: the one before stays in force
+            return Ok(None); // a rename needs space on some file systems; the previous checkpoint stays in effect
         }
         let renamed = renamed.and_then(|()| storage.sync_dir().map_err(Failure::of(storage, "sync", "the directory")));
         self.or_fail(renamed)?;
@@ -245,13 +248,13 @@ impl Journal {
         Ok(Some(Obsolete(finished.obsolete.clone())))
     }
 
-    /// A reader for another thread.
+    /// Returns a reader for use on another thread.
     pub fn reader(&self) -> LogReader {
         LogReader::new(self.storage.clone(), self.meta.id, self.shared.clone())
     }
 
-    /// Writes `frames` at the end. Readers see them at once; a crash may take them until [`sync`](Self::sync) returns.
-    /// Frames out of order are refused as a whole. A higher epoch is persisted first (rule 2).
+    /// Appends `frames`. Readers see them at once, but a crash can lose them until [`sync`](Self::sync) returns. If any
+    /// frame is out of order, none is written. A higher epoch is persisted before its first record (rule 2).
     pub fn append(&mut self, frames: &[Frame]) -> Result<(), JournalError> {
         self.usable()?;
         let advance = self.log.state.admit(frames)?;
@@ -265,7 +268,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Returns once everything appended is durable: the last record.
+    /// Makes everything appended durable, and returns the position of the last record.
     pub fn sync(&mut self) -> Result<Position, JournalError> {
         self.sync_and_report(|_| ())
     }
@@ -287,13 +290,13 @@ impl Journal {
         self.or_fail(synced)?;
         self.log.durable = self.log.state.head.last;
         report(self.log.durable);
-        // What was synced stays so, whatever becomes of the mark: a failure here is for the next call to tell.
+        // The records are durable even if the mark cannot be written. The next call reports that failure.
         let marked = self.mark();
         _ = self.or_fail(marked);
         Ok(self.log.durable)
     }
 
-    /// Cuts everything after `index`: a tail that the primary does not have. Durable on return.
+    /// Removes all records after `index`, such as a tail that the new primary does not have. Durable on return.
     pub fn truncate_after(&mut self, index: Index) -> Result<(), JournalError> {
         self.usable()?;
         if self.base_in_progress() {
@@ -309,7 +312,7 @@ impl Journal {
         self.or_fail(cut)
     }
 
-    /// Remembers `epoch` if it is higher than what is known. Durable on return.
+    /// Persists `epoch` if it is higher than the known epoch (rule 2). Durable on return.
     pub fn persist_epoch(&mut self, epoch: Epoch) -> Result<(), JournalError> {
         self.usable()?;
         if epoch <= self.meta.epoch {
@@ -318,8 +321,8 @@ impl Journal {
         self.replace_meta(StoreMeta { epoch, ..self.meta.clone() })
     }
 
-    /// Remembers the cluster's version if it is higher than what is known: from here on the log may hold what it brought.
-    /// Durable on return.
+    /// Persists `version` if it is higher than the known cluster version. Call this before appending a frame that needs
+    /// it, so that older builds refuse the store. Durable on return.
     pub fn persist_version(&mut self, version: ClusterVersion) -> Result<(), JournalError> {
         self.usable()?;
         if version <= self.meta.version {
@@ -328,14 +331,13 @@ impl Journal {
         self.replace_meta(StoreMeta { version, ..self.meta.clone() })
     }
 
-    /// Records which log this store holds. Durable on return.
+    /// Records which log this store holds (rule 9). Durable on return.
     pub fn persist_log_id(&mut self, log_id: LogId) -> Result<(), JournalError> {
         self.usable()?;
         self.replace_meta(StoreMeta { log_id: Some(log_id), ..self.meta.clone() })
     }
 
-    /// Remembers that the log is not to be counted on, until another one has taken its place; the first reason stays. Durable
-    /// on return.
+    /// Marks the log as untrusted until a full resync replaces it. The first flaw is kept. Durable on return.
     pub fn mark_flawed(&mut self, flaw: Flaw) -> Result<(), JournalError> {
         self.usable()?;
         if self.meta.flaw.is_some() {
@@ -349,15 +351,15 @@ impl Journal {
         self.meta.stopped.iter().collect()
     }
 
-    /// Syncs the log, then records that it holds everything that `process` has acknowledged. That process must append and
-    /// acknowledge nothing more. Durable on return.
+    /// Syncs the log, then records that it holds everything that `process` has acknowledged, so that the next process
+    /// can inherit its membership (rule 8). `process` must append and acknowledge nothing more. Durable on return.
     pub fn mark_stopped(&mut self, process: ProcessId) -> Result<(), JournalError> {
         self.sync()?;
-        self.usable()?; // the sync's mark may have failed
+        self.usable()?; // writing the sync mark may have failed
         self.replace_meta(StoreMeta { stopped: self.meta.stopped.with(process), ..self.meta.clone() })
     }
 
-    /// Durable on return.
+    /// Clears the list of [stopped](Self::stopped) processes. Durable on return.
     pub fn clear_stopped(&mut self) -> Result<(), JournalError> {
         self.usable()?;
         self.replace_meta(StoreMeta { stopped: Stopped::NONE, ..self.meta.clone() })
@@ -371,7 +373,7 @@ impl Journal {
     /// Syncs the log, then records the state. Durable on return.
     pub fn persist_standby_state(&mut self, standby: Option<StandbyState>) -> Result<(), JournalError> {
         self.sync()?;
-        self.usable()?; // the sync's mark may have failed
+        self.usable()?; // writing the sync mark may have failed
         let standby_filter = standby.and(self.meta.standby_filter.clone());
         self.replace_meta(StoreMeta { standby, standby_filter, ..self.meta.clone() })
     }
@@ -398,7 +400,7 @@ impl Journal {
         self.failure.clone().map_or(Ok(()), |failure| Err(failure.into()))
     }
 
-    /// The first failure is kept, for every later call.
+    /// Records the first I/O failure, which every later command returns.
     pub(crate) fn or_fail<T>(&mut self, done: Result<T, Failure>) -> Result<T, JournalError> {
         done.map_err(|failure| self.failure.get_or_insert(failure).clone().into())
     }
@@ -439,7 +441,7 @@ impl Journal {
                 older.note_base_message(index, log.tail.id(), offset);
             }
             offset += frame.len() as u64;
-            // A base piece has its sync point's position, which no record after it falls behind.
+            // A snapshot piece carries the snapshot position, which can be behind the records already written.
             *before = frame.position.max(*before);
         }
         assert_eq!(segment.len + len, log.tail.len(), "the tail's length as readers and as the writer know it");
@@ -447,9 +449,9 @@ impl Journal {
         Ok(())
     }
 
-    /// Closes the tail segment, durably, and begins the next.
+    /// Syncs the tail segment and creates the next one. `before` is the last record written.
     fn roll(&mut self, before: Position) -> Result<(), Failure> {
-        self.log.tail.require_sync(); // its last mark is not durable, and a closed segment has no torn tail
+        self.log.tail.require_sync(); // sync its last mark too: a torn write in a closed segment counts as damage
         self.log.make_durable(&*self.storage)?;
         let id = SegmentId { sequence: self.log.tail.id().sequence + 1, ..self.log.tail.id() };
         let file = create_segment(&*self.storage, self.meta.id, id, before)?;
@@ -460,7 +462,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Notes in the log that all before this place is durable.
+    /// Appends a sync mark, which states that everything before it is durable. Call it only after a sync.
     fn mark(&mut self) -> Result<(), Failure> {
         let log = &mut self.log;
         let mark = encode_mark(self.meta.id, log.tail.id(), log.tail.len());
@@ -469,7 +471,7 @@ impl Journal {
         Ok(())
     }
 
-    /// From the newest segment backwards, so that a crash on the way leaves a shorter log, never one with a hole.
+    /// Truncates the log. Segments are removed newest first, so that a crash cannot leave a gap.
     fn cut_after(&mut self, index: Index) -> Result<(), Failure> {
         let storage = &*self.storage;
         let (kept, offset) = self.end_of(index)?;
@@ -499,7 +501,7 @@ impl Journal {
         self.mark()
     }
 
-    /// Where the record after `index` begins.
+    /// Finds the segment and offset at which the record after `index` begins.
     fn end_of(&self, index: Index) -> Result<(SegmentId, u64), Failure> {
         let next = index.next();
         let (id, signpost, len) = {
@@ -528,13 +530,13 @@ impl Journal {
 }
 
 impl Log {
-    /// For a tail whose content and name may both be new.
+    /// Makes the next sync cover both the tail segment and the directory.
     pub(crate) fn require_sync(&mut self) {
         self.tail.require_sync();
         self.names_unsynced = true;
     }
 
-    /// Formats the file's name only if there is an error.
+    /// Converts an I/O error on the tail segment. The file name is formatted only if there is an error.
     fn failed<'a>(
         &self,
         storage: &'a dyn Storage,
@@ -544,7 +546,7 @@ impl Log {
         move |error| Failure::of(storage, action, &id.name())(error)
     }
 
-    /// Syncs what the tail segment and the directory have not got yet.
+    /// Syncs the tail segment, and the directory if it has changed.
     pub(crate) fn make_durable(&mut self, storage: &dyn Storage) -> Result<(), Failure> {
         self.tail.sync().map_err(self.failed(storage, "sync"))?;
         if self.names_unsynced {

@@ -1,19 +1,42 @@
-//! The log on disk: one append-only sequence of [`Frame`](understudy_record::Frame)s in segment files, which is the
-//! journal, the message store and what replication sends, byte for byte.
+//! A replica's log on disk: an append-only sequence of [`Frame`](understudy_record::Frame)s in segment files. It is the
+//! write-ahead log, the message store and, byte for byte, the replication stream. This crate makes no decisions about
+//! roles, commits or confirms, holds no broker state and starts no thread. Its calls block on a [`Storage`].
 //!
-//! What it promises: what [`Journal::sync`] reported is there after any crash; what was cut is gone for good; a record
-//! damaged in the middle is an error that names its place, never skipped; after a failed write or fsync nothing is
-//! reported durable any more. What it does not do: it decides nothing about roles, commits or confirms, holds no broker
-//! state, starts no thread and knows no clock. Its calls block; the shell gives it a thread.
+//! `docs/storage-format.md` has the file formats, and `docs/replication.md` the numbered safety rules. Identifiers call
+//! a snapshot a *base*, the position of a snapshot or checkpoint its *sync point*, and a backup a *follower*.
 //!
-//! So that disk and restart follow what is live: a *checkpoint* holds the state as of a sync point, messages by reference;
-//! what the log had before it goes, and the few live messages of mostly dead segments are copied together first.
+//! # Durability
 //!
-//! Reading order: [`Storage`] (what is asked of a disk), `segment` (the bytes of a file), `state` (which frame may follow
-//! which), `order` (the same, from where a checkpoint allows), `files` (what in a directory is what), `scan` (reading it all
-//! once), `recovery` (opening), `journal` (writing), `base` (the second store of a catch-up), `reader`, `store_map` (where
-//! messages are), `checkpoint` (the bytes of that file), `draft` and `consolidate` (making one), [`inspect`] (all of it from
-//! outside).
+//! [`Journal::append`] writes frames to the last segment. Readers see them at once, but a crash can lose them. They are
+//! durable once [`Journal::sync`] has synced that segment and, if it is new, the directory. The journal then appends a
+//! *sync mark*, which records that everything before it was synced. A full segment is synced before the next one is
+//! created. After a failed write or sync, nothing more is reported as durable.
+//!
+//! # Recovery
+//!
+//! 1. [`Journal::open`] reads the `store` file, and checks that every required segment exists.
+//! 2. It passes the checkpoint, and then each record after the checkpoint's position, to a [`Visit`] callback.
+//! 3. Invalid data in the last segment with no sync mark after it is a [`TornTail`], an interrupted write, and is
+//!    truncated. Other invalid data is never skipped: it is [`OpenError::Damaged`], and the directory stays unchanged.
+//! 4. It writes everything after the last sync mark again and syncs it, so that the whole recovered log is durable.
+//! 5. It deletes the leftovers of checkpoints and full resyncs.
+//!
+//! # Checkpoints and compaction
+//!
+//! A checkpoint keeps disk use and restart time proportional to the *live* messages, those that are still queued. It
+//! holds the broker's state at one log position, and refers to messages by their log index.
+//!
+//! 1. [`Checkpointer::begin`] creates `checkpoint.new`, and [`Draft::add`] writes the state to it in slices. The state
+//!    changes meanwhile, so the slices may show the effects of later records, up to the checkpoint's *floor*.
+//! 2. [`Draft::finish`] compacts the segments before the position, except the newest, which stay for lagging backups. A
+//!    segment without live messages is dropped. If less than half is live, those messages are copied to a new
+//!    *compacted segment*. The others stay as *kept segments*, a term that includes the compacted ones.
+//! 3. Once the floor is committed and durable, [`Journal::install`] renames the file to `checkpoint`. A crash before
+//!    that leaves the previous checkpoint in effect. The log can no longer be truncated below the floor.
+//! 4. [`Checkpointer::remove`] deletes the segments that the new checkpoint does not need.
+//!
+//! A full resync writes a new log beside the current one, from [`Journal::begin_base`] to [`Journal::complete_base`].
+//! [`LogReader`] reads from other threads, and [`inspect`] examines a directory without changing it.
 
 mod base;
 mod checkpoint;

@@ -1,20 +1,20 @@
-//! Which messages a checkpoint found alive, and how much of each segment that is. A few bytes a message, however many queues
-//! hold it.
+//! The set of live messages that a checkpoint refers to, and their size per segment. It takes a few bytes per message,
+//! however many queues hold the message.
 
 use roaring::RoaringTreemap;
 use understudy_record::{FRAME_HEADER_BYTES, Index};
 
-/// What a message takes in a segment beside body and properties, in bytes, about: header, names, targets.
+/// The estimated size of a message's frame without body and properties: the header, names and target queues.
 const OVERHEAD_BYTES: u64 = FRAME_HEADER_BYTES as u64 + 48;
 
 #[derive(Debug, Default)]
 pub(crate) struct LiveSet {
     indexes: RoaringTreemap,
-    /// In order of `first`; each reaches to the next.
+    /// Sorted by `first`.
     cells: Vec<Cell>,
 }
 
-/// Live messages from `first` on, up to the next cell's.
+/// The size of the live messages from `first` up to the next cell.
 #[derive(Clone, Copy, Debug)]
 struct Cell {
     first: Index,
@@ -22,7 +22,7 @@ struct Cell {
 }
 
 impl LiveSet {
-    /// Empty. `firsts`: where the ranges begin whose bytes are asked for later, in any order.
+    /// Creates an empty set. `firsts` has the starts of the ranges that [`Self::within`] can sum, in any order.
     pub(crate) fn of_ranges(firsts: impl IntoIterator<Item = Index>) -> Self {
         let mut cells: Vec<_> = firsts.into_iter().map(|first| Cell { first, bytes: 0 }).collect();
         cells.sort_unstable_by_key(|cell| cell.first);
@@ -30,7 +30,7 @@ impl LiveSet {
         Self { indexes: RoaringTreemap::new(), cells }
     }
 
-    /// A message, or part of one, of so many bytes. Once is enough.
+    /// Adds a message, or a part of a large message, of `bytes` bytes. Repeated indexes are ignored.
     pub(crate) fn insert(&mut self, index: Index, bytes: u64) {
         if self.indexes.insert(index.0) {
             let begun = self.cells.partition_point(|cell| cell.first <= index);
@@ -40,14 +40,14 @@ impl LiveSet {
         }
     }
 
-    /// Live messages of this range, and about how many bytes they take; the range is one or more of those named at first.
+    /// The number and estimated size of the live messages in a range, which must consist of whole cells.
     pub(crate) fn within(&self, first: Index, last: Index) -> (u64, u64) {
         let from = self.cells.partition_point(|cell| cell.first < first);
         let cells = self.cells.get(from..).unwrap_or_default().iter().take_while(|cell| cell.first <= last);
         (self.indexes.range_cardinality(first.0..=last.0), cells.map(|cell| cell.bytes).sum())
     }
 
-    /// In order.
+    /// The live indexes in `first..=last`, ascending.
     pub(crate) fn range(&self, first: Index, last: Index) -> impl Iterator<Item = Index> + '_ {
         let mut indexes = self.indexes.iter();
         indexes.advance_to(first.0);

@@ -1,5 +1,5 @@
-//! An administrator's requests that outlive the process and the pod. Each is an empty file beside the log, which is neither read
-//! nor changed.
+//! Administrators' requests that outlive the process and the pod. Each is an empty file in the data directory, and is
+//! set without opening the log. They are unrelated to sync marks.
 
 use std::fs::{self, File};
 use std::io;
@@ -26,7 +26,7 @@ impl Mark {
         data_dir.join(self.file_name()).exists()
     }
 
-    /// Durable on return, even if nothing changed: an earlier call may have been interrupted before its sync.
+    /// Sets or clears the mark. Syncs even if nothing changed, because an earlier call may have been interrupted.
     ///
     /// # Errors
     /// If the directory cannot be written.

@@ -1,5 +1,5 @@
-//! The log's order from where an opening begins: from its first frame, or from a checkpoint, which covers the records up to
-//! its sync point. Which frame may follow which is for `state` to say; here is what need not be read or applied again.
+//! Checks the sequence of frames as recovery and inspection read them, from the log's start or from a checkpoint.
+//! `state` has the ordering rules. This module also identifies the frames that a checkpoint already *covers*.
 
 use understudy_record::{Frame, FrameKind, Index, Position};
 
@@ -14,43 +14,43 @@ pub(crate) struct Order {
     covered: Option<Covered>,
 }
 
-/// The part of the log before a checkpoint's sync point.
+/// Progress through the records up to a checkpoint's position.
 #[derive(Clone, Copy)]
 struct Covered {
     sync_point: Position,
-    /// The last record passed.
+    /// The last covered record that was read or skipped.
     passed: Position,
 }
 
-/// What a frame that stands where it should is to a reader.
+/// Whether a frame that is in sequence must be applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Taken {
-    /// A record that the checkpoint covers, or a piece of the base that it has replaced.
+    /// The checkpoint already includes this record, or has replaced the snapshot that this piece belongs to.
     Covered,
     New,
 }
 
-/// Why a checkpoint's pieces were not read to their end.
+/// The reason why a checkpoint's pieces were not read to the end.
 pub(crate) enum Unread<E> {
-    /// What stands at `offset` cannot be read.
+    /// The frame at `offset` cannot be read.
     Scan { offset: u64, error: ScanError },
-    /// It can, and may not stand there.
+    /// The frame at `offset` is out of sequence.
     Order { offset: u64, error: OrderError },
-    /// They end before the base does.
+    /// The frames end before the `End` piece.
     NotWhole { offset: u64, reason: &'static str },
-    /// Whoever looked at them wanted no more.
+    /// The callback returned an error.
     Refused(E),
 }
 
 impl Order {
-    /// Of a log without a checkpoint, from its beginning.
+    /// Starts at the beginning of a log that has no checkpoint.
     pub(crate) fn of_log(generation: u32) -> Self {
-        // Every generation but the first begins with the base of a catch-up.
+        // Every generation but the first begins with the snapshot of a full resync.
         let state = if generation == 0 { LogState::default() } else { LogState::awaiting_base() };
         Self { state, covered: None }
     }
 
-    /// Of a log that goes on from a checkpoint, whose pieces are its beginning; `each` gets their offsets and them.
+    /// Starts from a checkpoint. Passes each of its frames to `each`, with the frame's offset.
     pub(crate) fn of_checkpoint<E>(
         found: &Found,
         each: &mut dyn FnMut(u64, Frame) -> Result<(), E>,
@@ -70,7 +70,7 @@ impl Order {
         Ok(Self { state, covered: Some(Covered { sync_point, passed: Position::default() }) })
     }
 
-    /// The checkpoint's.
+    /// The checkpoint's position, if there is a checkpoint.
     pub(crate) fn sync_point(&self) -> Option<Position> {
         self.covered.map(|covered| covered.sync_point)
     }
@@ -83,14 +83,14 @@ impl Order {
         }
     }
 
-    /// Goes on after `before` without having read it; `false` if the checkpoint does not cover it.
+    /// Skips the records up to `before`. Returns `false` if the checkpoint does not cover them.
     pub(crate) fn jump(&mut self, before: Position) -> bool {
         let Some(covered) = &mut self.covered else { return false };
         covered.passed = before;
         before.index <= covered.sync_point.index
     }
 
-    /// Whether a segment that follows `before` comes next.
+    /// Checks that a segment continues the log. `before` is the preceding record according to its header.
     pub(crate) fn check_segment(&self, before: Position) -> Result<(), String> {
         let last = self.last();
         if before != last {
@@ -99,11 +99,11 @@ impl Order {
         Ok(())
     }
 
-    /// The next frame. If it may not stand there, nothing is certain of what comes after it.
+    /// Checks the next frame and advances past it. After an error, the order of later frames cannot be checked.
     pub(crate) fn take(&mut self, frame: &Frame) -> Result<Taken, String> {
         if let Some(Covered { sync_point, passed }) = &mut self.covered {
             if frame.kind == FrameKind::Base {
-                // The base that began this log: its records follow the base's sync point.
+                // A piece of the snapshot that began this log. The log's records follow that snapshot's position.
                 *passed = frame.position.max(*passed);
                 return Ok(Taken::Covered);
             }
@@ -121,7 +121,7 @@ impl Order {
         Ok(Taken::New)
     }
 
-    /// What a log lacks that ends here.
+    /// The reason why the log would be incomplete if it ended here, if any.
     pub(crate) fn lack(&self) -> Option<String> {
         if !matches!(self.state.head.base, Base::None | Base::Whole { .. }) {
             return Some("the snapshot is incomplete".to_owned());
@@ -136,7 +136,7 @@ impl Order {
     }
 }
 
-/// Of a record that is not applied: whether it may follow `before`.
+/// Checks that a record that will not be applied may follow `before`.
 pub(crate) fn check_record(before: Position, found: Position) -> Result<(), String> {
     let expected = before.index.next();
     if found.index != expected || found.epoch < before.epoch {
@@ -145,8 +145,8 @@ pub(crate) fn check_record(before: Position, found: Position) -> Result<(), Stri
     Ok(())
 }
 
-/// How many of the log's segments end at the sync point or before it, so that a reader of the state need not read them.
-/// `befores`: the last record before each, as far as that is known.
+/// Counts the leading segments that end at or before `sync_point`, which recovery need not read. `befores` yields the
+/// index of the record before each segment, for as many segments as it is known.
 pub(crate) fn passed_over(befores: impl Iterator<Item = Index>, sync_point: Index) -> usize {
     befores.skip(1).take_while(|before| *before <= sync_point).count()
 }

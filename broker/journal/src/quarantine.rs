@@ -1,5 +1,5 @@
-//! Moves a log that cannot be opened into a subdirectory, so that a new store can begin in its place. The caller decides whether
-//! that is safe.
+//! Moves a log that cannot be opened into a subdirectory, so that a new store can be created in its place. The caller
+//! decides whether that is safe.
 
 use std::fs::{self, File};
 use std::io;
@@ -12,7 +12,7 @@ use crate::{DirStorage, Storage};
 pub(crate) const QUARANTINE_NAME: &str = "damaged";
 const KEEP_NAME: &str = "keep";
 
-/// The place for one damaged log in a data directory.
+/// The `damaged` subdirectory of a data directory. It holds at most one log.
 #[derive(Debug)]
 pub struct Quarantine {
     data_dir: PathBuf,
@@ -28,19 +28,19 @@ impl Quarantine {
         &self.path
     }
 
-    /// Whether there is something to delete that is not marked to be kept.
+    /// Whether the subdirectory exists and has no `keep` file.
     pub fn is_removable(&self) -> bool {
         self.path.exists() && !self.path.join(KEEP_NAME).exists()
     }
 
-    /// Leaves the deletion to an administrator. Durable on return.
+    /// Creates the `keep` file, which leaves the deletion to an administrator. Durable on return.
     pub fn keep(&self) -> io::Result<()> {
         File::create(self.path.join(KEEP_NAME))?;
         File::open(&self.path)?.sync_all()
     }
 
-    /// Moves the log's files, holding the data directory's lock. Durable on return. The file `store` goes last: after a crash
-    /// the remaining files are the same store, and if it still cannot be opened, the next call moves them.
+    /// Moves the log's files while holding the data directory's lock. Durable on return. `store` moves last, so after a
+    /// crash the remaining files are still the same store. If it cannot be opened, the next call moves them.
     ///
     /// # Errors
     /// If the directory is in use, a damaged log is there already, or a file cannot be moved.

@@ -1,6 +1,6 @@
-//! Reading the log beside its writer, from any thread: a follower that fell behind, a body that left memory, a state that
-//! is built anew. A reader sees what is written, durable or not. A cut or a replaced log while it reads is an error, never
-//! wrong data: the log's version is compared after each read.
+//! Reads the log from any thread while it is being written: for a lagging backup, to load a message body, or to rebuild
+//! the state. Readers also see frames that are not yet durable. They compare [`Shared::version`] to detect that the log
+//! was truncated or replaced during a read, and return [`ReadError::Changed`] then.
 
 use std::io;
 use std::ops::Range;
@@ -16,37 +16,37 @@ use crate::segment::{Cursor, Item, SEGMENT_HEADER_BYTES, ScanError, SegmentId, S
 use crate::store_map::StoreMap;
 use crate::{Storage, StorageFile};
 
-/// How far apart a segment's signposts stand: a read from an arbitrary index passes over that much at most, and a segment
-/// of 64 MiB has a few thousand of them.
+/// The spacing of a segment's sparse index. A lookup scans about this many bytes at most, and a segment of 64 MiB has a
+/// few thousand entries.
 pub(crate) const SIGNPOST_BYTES: u64 = 16 << 10;
 
-/// Times a read of messages begins anew because a checkpoint moved them meanwhile. Each is a whole checkpoint's work, so
-/// more than one in a row is a fault.
+/// The most attempts to read messages that checkpoints keep moving. Each retry means that a whole checkpoint completed
+/// during the read, so more than one indicates a fault.
 const MOVES_BORNE: usize = 8;
 
-/// What is known of a segment without reading it.
+/// The in-memory description of a segment.
 #[derive(Clone, Debug)]
 pub(crate) struct Segment {
     pub(crate) id: SegmentId,
-    /// The first record in it or after it.
+    /// The index of the first record in this segment, or of the next record if it has none.
     pub(crate) first: Index,
     pub(crate) len: u64,
-    /// Offsets where an item begins, with the record that comes next there.
+    /// The sparse index: pairs of the next record's index and the offset from which to scan for it.
     pub(crate) signposts: Vec<(Index, u64)>,
 }
 
 impl Segment {
-    /// One that has its header only.
+    /// A segment that has only its header.
     pub(crate) fn new(id: SegmentId, first: Index) -> Self {
         Self { id, first, len: SEGMENT_HEADER_BYTES, signposts: vec![(first, SEGMENT_HEADER_BYTES)] }
     }
 
-    /// One that is whole and was not read: it has no signposts until somebody looks for something in it.
+    /// A closed segment that recovery skipped. Its sparse index is built on the first message lookup.
     pub(crate) fn unread(id: SegmentId, first: Index, len: u64) -> Self {
         Self { id, first, len, signposts: Vec::new() }
     }
 
-    /// A frame begins at `offset`, and no record before `next` comes after it.
+    /// Adds a sparse index entry if one is due. A frame begins at `offset`, and the next record is `next`.
     pub(crate) fn note(&mut self, next: Index, offset: u64) {
         let last = self.signposts.last().map_or(0, |(_, offset)| *offset);
         if offset >= last + SIGNPOST_BYTES {
@@ -54,7 +54,7 @@ impl Segment {
         }
     }
 
-    /// An offset at or before record `index`, which is in this segment.
+    /// The offset from which to scan for record `index`, which must be in this segment.
     pub(crate) fn signpost(&self, index: Index) -> u64 {
         signpost(&self.signposts, index).0
     }
@@ -65,35 +65,35 @@ impl Segment {
     }
 }
 
-/// Between which offsets `index` is; no second one if it is after the last signpost.
+/// Returns the offsets between which `index` lies. The second is `None` after the last entry of the sparse index.
 pub(crate) fn signpost(signposts: &[(Index, u64)], index: Index) -> (u64, Option<u64>) {
     let after = signposts.partition_point(|(next, _)| *next <= index);
     let begin = after.checked_sub(1).map_or(SEGMENT_HEADER_BYTES, |at| signposts[at].1);
     (begin, signposts.get(after).map(|(_, offset)| *offset))
 }
 
-/// What the writer tells its readers.
+/// The state that the writer shares with readers and the checkpointer.
 #[derive(Debug)]
 pub(crate) struct Shared {
-    /// Counts cuts and replacements of the log.
+    /// Incremented whenever the log is truncated or replaced.
     pub(crate) version: u64,
-    /// Counts checkpoints that came into force: each may have moved messages.
+    /// Incremented whenever a checkpoint is installed, which may move messages.
     pub(crate) moves: u64,
     pub(crate) segments: Vec<Segment>,
-    /// Messages that stand elsewhere than as records of the log.
+    /// The locations of messages that are not records of the log.
     pub(crate) older: StoreMap,
-    /// The sync point of the checkpoint in force.
+    /// The position of the current checkpoint.
     pub(crate) checkpoint: Option<Position>,
-    /// The next kept segment's number.
+    /// The sequence number of the next compacted segment.
     pub(crate) next_kept: u32,
-    /// Counts drafts of checkpoints: the last one has the draft's name in the directory.
+    /// The number of checkpoint drafts started. The latest owns `checkpoint.new`.
     pub(crate) drafts: u64,
     pub(crate) first: Index,
     pub(crate) last: Position,
 }
 
 impl Shared {
-    /// Of the log in front: the one that is being written.
+    /// The generation that is being written. During a full resync, that is the new one.
     pub(crate) fn generation(&self) -> u32 {
         self.segments.last().map_or(0, |segment| segment.id.generation)
     }
@@ -115,14 +115,14 @@ impl Shared {
         if index < self.first || index > self.last.index {
             return None;
         }
-        // Several may begin with the same record, if base pieces fill them; the last one has it.
+        // Segments that hold only snapshot pieces have the same `first` as the next. The last of them has the record.
         let after = self.segments.partition_point(|segment| segment.first <= index);
         after.checked_sub(1).map(|at| &self.segments[at])
     }
 }
 
 pub(crate) fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
-    // No code panics between two changes that belong together.
+    // Poisoning can be ignored, because no code panics between two updates that belong together.
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -140,31 +140,31 @@ pub enum ReadError {
     Refused(VisitError),
 }
 
-/// A place in the log, and a handle on its segment.
+/// A read position in an open segment.
 struct Place {
     version: u64,
     id: SegmentId,
     file: Arc<dyn StorageFile>,
-    /// The record that comes next at `offset`.
+    /// The next record at or after `offset`.
     next: Index,
     offset: u64,
 }
 
-/// Where a message is to be looked for.
+/// The result of looking up a message's location.
 struct Located {
     version: u64,
     id: SegmentId,
     /// The segment's length.
     end: u64,
-    /// Where the message begins if `exact`, else at or before it.
+    /// The message's offset if `exact`, otherwise the offset from which to scan.
     offset: u64,
     exact: bool,
-    /// Where it ends at the latest, if a signpost tells.
+    /// An upper bound for the message's end, if the sparse index has one.
     until: Option<u64>,
 }
 
 impl Located {
-    /// The distance from `offset` to the message's latest end, or 0 if that is unknown.
+    /// The distance from `offset` to `until`, or 0 if that is unknown.
     fn reach(&self) -> u64 {
         self.until.map_or(0, |until| until.saturating_sub(self.offset))
     }
@@ -174,7 +174,7 @@ pub struct LogReader {
     storage: Arc<dyn Storage>,
     store: StoreId,
     shared: Arc<Mutex<Shared>>,
-    /// Where the last read ended: most readers go on from there.
+    /// Where the last read ended. Most reads continue from there.
     place: Option<Place>,
 }
 
@@ -189,7 +189,7 @@ impl LogReader {
         Self { storage, store, shared, place: None }
     }
 
-    /// The first record the log has, or would have.
+    /// The index of the log's first record, or of the next record if the log is empty.
     pub fn first(&self) -> Index {
         lock(&self.shared).first
     }
@@ -199,11 +199,11 @@ impl LogReader {
         lock(&self.shared).last
     }
 
-    /// The records from `index` on, in order and without a gap: about `max_bytes` of them, at least one if there is one.
-    /// None if the log ends before `index`.
+    /// Reads consecutive records from `index` on: about `max_bytes`, but at least one. Returns none if the log ends
+    /// before `index`. If a later record is unreadable, returns the records before it.
     ///
     /// # Errors
-    /// If record `index` cannot be given. What stands before a place that cannot be read is given first.
+    /// If record `index` is unreadable or no longer in the log, or the log changed during the read.
     pub fn read_from(&mut self, index: Index, max_bytes: usize) -> Result<Vec<Frame>, ReadError> {
         let mut frames = Vec::new();
         match self.read_into(&mut frames, index, max_bytes) {
@@ -247,8 +247,8 @@ impl LogReader {
         Ok(())
     }
 
-    /// The checkpoint, if there is one, and every frame after it as the log was when this began, in the order in which they
-    /// stand there, as at opening. Not beside a checkpoint's coming into force.
+    /// Passes the checkpoint's frames and all later frames to `visit`, as recovery does, up to the end that the log had
+    /// when this call began. Must not run concurrently with [`Journal::install`](crate::Journal::install).
     pub fn replay(&mut self, visit: Visit<'_>) -> Result<(), ReadError> {
         let (version, segments, checkpoint) = {
             let shared = lock(&self.shared);
@@ -282,26 +282,26 @@ impl LogReader {
         self.unchanged_since(version)
     }
 
-    /// The frames that carry the messages `indexes`, which ascend; in that order, checked against their checksums.
+    /// Reads the frames of the messages `indexes`, which must ascend, and verifies their checksums.
     ///
     /// # Errors
-    /// As [`Self::messages_if_there`]; and if one is not there.
+    /// As [`Self::messages_if_there`], or if a message is missing.
     pub fn messages(&mut self, indexes: &[Index]) -> Result<Vec<Frame>, ReadError> {
         let first = self.first();
         let found = self.messages_if_there(indexes)?.into_iter().zip(indexes);
         found.map(|(frame, index)| frame.ok_or(ReadError::Gone { index: *index, first })).collect()
     }
 
-    /// The same, with `None` for a message that is in no segment: no checkpoint needed it any more, or something is wrong.
+    /// Like [`Self::messages`], but yields `None` for a missing message. It was compacted away, or the store is faulty.
     ///
     /// # Errors
-    /// If what is read is damaged, or cannot be read.
+    /// If a segment is damaged or unreadable, or the log changed during the read.
     pub fn messages_if_there(&mut self, indexes: &[Index]) -> Result<Vec<Option<Frame>>, ReadError> {
         debug_assert!(indexes.is_sorted(), "indexes ascend");
         for _ in 0..MOVES_BORNE {
             let moves = lock(&self.shared).moves;
             let found = self.find_messages(indexes);
-            // What a checkpoint moved meanwhile is looked for where it is now.
+            // Retry if a checkpoint may have moved messages during the read.
             let whole = found.as_ref().is_ok_and(|frames| frames.iter().all(Option::is_some));
             if whole || lock(&self.shared).moves == moves {
                 return found;
@@ -313,7 +313,7 @@ impl LogReader {
     fn find_messages(&self, indexes: &[Index]) -> Result<Vec<Option<Frame>>, ReadError> {
         self.prefetch(indexes)?;
         let mut frames = Vec::with_capacity(indexes.len());
-        // Where the last one was, and whether it was a piece of a base.
+        // The segment and cursor of the previous message, and whether it was a snapshot piece.
         let mut at: Option<(SegmentId, Cursor, bool)> = None;
         let mut since = None;
         for &index in indexes {
@@ -322,10 +322,11 @@ impl LogReader {
                 continue;
             };
             if *since.get_or_insert(version) != version {
-                return Err(ReadError::Changed); // the cursor may stand where the log was cut since
+                return Err(ReadError::Changed); // the cursor may be in a part that has since been truncated
             }
             let near = |cursor: &Cursor, was_exact: bool| {
-                // What is near enough is passed over: a jump would read its surroundings anew. A base has no order.
+                // Scan on to a nearby message rather than read the same bytes again. Snapshot pieces are not in index
+                // order, so the message may lie behind the cursor.
                 let behind = (exact || was_exact) && offset < cursor.offset();
                 !behind && offset <= cursor.offset() + SIGNPOST_BYTES
             };
@@ -342,12 +343,12 @@ impl LogReader {
                 let Item::Frame(frame) = item else { continue };
                 match frame.message_index() {
                     Some(other) if other == index => {
-                        // Its surroundings' memory is free for the next read: new memory costs more than the copy.
+                        // Copying a small frame frees the read buffer for reuse, which is cheaper than new memory.
                         let is_small = (frame.len() as u64) < SIGNPOST_BYTES;
                         found = Some(if is_small { frame.detached() } else { frame });
                         break;
                     }
-                    // Nothing that comes later in such a segment has a lower index.
+                    // Indexes ascend within the segment, so the message is not here.
                     Some(other) if other > index && !exact => {
                         cursor = from(self.open(id, version)?);
                         break;
@@ -361,8 +362,8 @@ impl LogReader {
         Ok(frames)
     }
 
-    /// Lets the disk read scattered messages in parallel. One queue's messages lie between those of other queues, and reading
-    /// them in turn would wait for the disk once per message.
+    /// Lets the disk read scattered messages in parallel. One queue's messages lie between those of other queues, and
+    /// reading them in turn would wait for the disk once per message.
     fn prefetch(&self, indexes: &[Index]) -> Result<(), ReadError> {
         let mut segments: Vec<(SegmentId, Vec<Range<u64>>)> = Vec::new();
         for &index in indexes {
@@ -386,7 +387,7 @@ impl LogReader {
         Ok(())
     }
 
-    /// Where to look for a message; `None` if no segment's range has it.
+    /// Locates a message, building the segment's sparse index if necessary. `None` if no segment covers `index`.
     fn locate(&self, index: Index) -> Result<Option<Located>, ReadError> {
         loop {
             let unknown = {
@@ -419,7 +420,7 @@ impl LogReader {
         }
     }
 
-    /// Reads a segment that nobody has looked into since the start.
+    /// Builds the sparse index of a segment that recovery did not read.
     fn survey(&self, id: SegmentId, len: u64, version: u64) -> Result<Vec<(Index, u64)>, ReadError> {
         let mut segment = Segment { len, ..Segment::new(id, Index(0)) };
         let mut cursor = Cursor::new(self.open(id, version)?, self.store, id, SEGMENT_HEADER_BYTES, len);
@@ -429,7 +430,7 @@ impl LogReader {
                 None => return Ok(segment.signposts),
                 Some(Item::Mark) => {}
                 Some(Item::Frame(frame)) => {
-                    // Pieces of a base in a log segment are not in order, and not what it is looked into for.
+                    // Snapshot pieces in a log segment are unordered, and are located through `StoreMap` instead.
                     let counts = frame.kind == FrameKind::Record || id.kind == SegmentKind::Kept;
                     if let Some(index) = frame.message_index().filter(|_| counts) {
                         segment.note(index, offset);
@@ -439,7 +440,7 @@ impl LogReader {
         }
     }
 
-    /// Where record `index` is to be looked for, and how far its segment is written; `None` if the log ends before it.
+    /// Returns where to scan for record `index`, and its segment's length. `None` if the log ends before `index`.
     fn seek(&mut self, index: Index) -> Result<Option<(Place, u64)>, ReadError> {
         let (version, id, end, signpost) = {
             let shared = lock(&self.shared);
@@ -465,13 +466,13 @@ impl LogReader {
         self.storage.open(&id.name()).map_err(|error| self.scan_error(ScanError::Io(error), version, id))
     }
 
-    /// An error while the log changed is no news about the disk.
+    /// Converts a read error. If the log changed during the read, the error does not indicate damage.
     fn scan_error(&self, error: ScanError, version: u64, id: SegmentId) -> ReadError {
         if let Err(changed) = self.unchanged_since(version) {
             return changed;
         }
         if !lock(&self.shared).counts(id) {
-            return ReadError::Changed; // a checkpoint has come into force, and the segment may be gone
+            return ReadError::Changed; // a new checkpoint has made the segment obsolete
         }
         match error {
             ScanError::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof => ReadError::Damaged {

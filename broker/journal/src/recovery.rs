@@ -1,5 +1,5 @@
-//! Opening a directory: whose it is, whether all of its log is right, and what to do about a tail that is not. It cuts what
-//! was never durable, and refuses what is damaged. What counts in a directory is for `files` to say, the reading is `scan`'s.
+//! Opens a data directory, following the steps in the crate documentation. `files` classifies the directory and `scan`
+//! reads the log. This module then repairs the tail and deletes leftovers, or creates a new store.
 
 use std::error::Error;
 use std::io::{self, IoSlice};
@@ -20,38 +20,38 @@ use crate::store::{STORE_NAME, Stopped, StoreMeta};
 use crate::store_map::StoreMap;
 use crate::{Storage, StorageFile};
 
-/// Written again at a time, in bytes.
+/// The buffer size for [`rewrite`].
 const REWRITE_BYTES: usize = 1 << 20;
 
 pub type VisitError = Box<dyn Error + Send + Sync>;
 
-/// Is given every frame of the log as it stands there. A frame shares the memory of the 256 KiB it was read with: copy
-/// what is to be kept for long.
+/// Receives the frames to apply, in order. A frame shares its read buffer of up to 256 KiB, so copy long-lived data.
 pub type Visit<'a> = &'a mut dyn FnMut(Frame) -> Result<(), VisitError>;
 
-/// What was found in the directory.
+/// The result of recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovery {
     pub store: StoreId,
-    /// The directory was empty: this store has never held anything.
+    /// Whether the store was just created.
     pub fresh: bool,
-    /// The highest epoch this store has heard of (rule 2).
+    /// The highest epoch that this store has persisted (rule 2).
     pub known_epoch: Epoch,
-    /// The first record in the log; one more than the last if there is none.
+    /// The index of the log's first record, or of the next record if the log is empty.
     pub first: Index,
     pub last: Position,
-    /// The highest `committed` stamp on a frame. It may exceed `last`.
+    /// The highest commit index found in a frame header. It may exceed `last`.
     pub committed: Index,
-    /// The log may not be cut below this.
+    /// The lowest index that the log can be truncated to.
     pub floor: Index,
     /// The first position of each epoch, oldest first.
     pub epochs: Vec<Position>,
-    /// The sync point, if the log begins with a base.
+    /// The position of the checkpoint or snapshot that the log begins with, if any.
     pub base: Option<Position>,
-    /// What was cut off the end, which was never reported durable.
+    /// The torn tail that was truncated, if any.
     pub cut: Option<TornTail>,
 }
 
+/// Invalid data at the end of the log that no sync mark follows. Recovery treats it as an interrupted write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TornTail {
     pub segment: String,
@@ -60,7 +60,7 @@ pub struct TornTail {
     pub reason: String,
 }
 
-/// How far an opening is, for people who wait for it.
+/// Counters with which another thread can report the progress of recovery.
 #[derive(Debug, Default)]
 pub struct Progress {
     /// Segments to read.
@@ -70,7 +70,7 @@ pub struct Progress {
     pub records_done: AtomicU64,
 }
 
-/// An opened log, on its way to a [`Journal`](crate::Journal).
+/// A recovered log, from which a [`Journal`](crate::Journal) is built.
 pub(crate) struct Opened {
     pub(crate) meta: StoreMeta,
     pub(crate) fresh: bool,
@@ -79,9 +79,9 @@ pub(crate) struct Opened {
     pub(crate) tail: Arc<dyn StorageFile>,
     pub(crate) cut: Option<TornTail>,
     pub(crate) older: StoreMap,
-    /// The sync point of the checkpoint in force.
+    /// The position of the current checkpoint.
     pub(crate) checkpoint: Option<Position>,
-    /// The number of the next kept segment.
+    /// The sequence number of the next compacted segment.
     pub(crate) next_kept: u32,
 }
 
@@ -100,7 +100,7 @@ pub(crate) fn open(
     let checkpoint = Checkpoint::find(storage, &meta, &names).map_err(|error| error.into_open_error(storage))?;
     let files = Files::sort(&names, &meta, &checkpoint);
     check(storage, &files)?;
-    // Nothing is changed before all of the log is known to be right.
+    // Nothing is changed until the scan has succeeded.
     let mut counted = |frame| {
         progress.records_done.fetch_add(1, Ordering::Relaxed);
         visit(frame)
@@ -119,13 +119,13 @@ pub(crate) fn open(
     Ok(Opened { meta, fresh: false, state, segments, tail, cut, older, checkpoint, next_kept })
 }
 
-/// The present build must know everything that may stand in the log.
+/// Checks that this build supports the store's cluster version, and so every record that the log may hold.
 pub(crate) fn check_version(storage: &dyn Storage, meta: &StoreMeta) -> Result<(), OpenError> {
     let unknown = |why| OpenError::Version { place: storage.place(), name: STORE_NAME.to_owned(), why };
     VersionRange::OWN.check(meta.version).map_err(unknown)
 }
 
-/// Begins a store in a directory that has none.
+/// Creates a store. The `store` file is written last, so its presence implies that the first segment exists.
 fn begin(storage: &dyn Storage, id: StoreId, names: &[String]) -> Result<Opened, OpenError> {
     remove_all(storage, left_by_first_start(storage, names)?.into_iter())?;
     let meta = StoreMeta {
@@ -149,14 +149,14 @@ fn begin(storage: &dyn Storage, id: StoreId, names: &[String]) -> Result<Opened,
     Ok(Opened { meta, fresh: true, state, segments, tail, cut: None, older, checkpoint: None, next_kept: 0 })
 }
 
-/// A directory without a `store` file is taken only if nothing in it can matter to anybody: what a first start that was
-/// interrupted has left, which is returned.
+/// Checks that a directory without a `store` file holds nothing of value. Returns the leftovers of an interrupted first
+/// start.
 fn left_by_first_start<'a>(storage: &dyn Storage, names: &'a [String]) -> Result<Vec<&'a str>, OpenError> {
     let mut left = Vec::new();
     for name in names {
         match FileName::of(name) {
             FileName::Lock | FileName::FileSystem | FileName::Quarantine => {}
-            // The directory was a store before, and a store tolerates other files.
+            // The directory held a store before, and an existing store tolerates foreign files.
             FileName::Foreign if FileName::Quarantine.is_in(names) => {}
             FileName::StoreDraft | FileName::CheckpointDraft => left.push(&**name),
             FileName::Segment(_) if files::has_frames(storage, name)? => {
@@ -171,7 +171,7 @@ fn left_by_first_start<'a>(storage: &dyn Storage, names: &'a [String]) -> Result
     Ok(left)
 }
 
-/// Every segment that has to be there is, in its whole length.
+/// Checks that no segment is missing, and that every kept segment has its full length.
 fn check(storage: &dyn Storage, files: &Files) -> Result<(), OpenError> {
     let refused = |lack: Lack| Err(lack.into_open_error(storage));
     if let Some(lack) = files.lacks().next() {
@@ -187,7 +187,8 @@ fn check(storage: &dyn Storage, files: &Files) -> Result<(), OpenError> {
     Ok(())
 }
 
-/// Cuts what has to go and makes durable what stays: the process that wrote it may have died before its fsync.
+/// Truncates a torn tail, makes the rest durable and appends a sync mark. The previous process may have died before it
+/// synced.
 fn settle(storage: &dyn Storage, meta: &StoreMeta, scanned: &mut Scanned) -> Result<(), OpenError> {
     let before = scanned.order.last();
     let Scanned { segments, tail, cut, vouched_to, .. } = scanned;
@@ -207,7 +208,7 @@ fn settle(storage: &dyn Storage, meta: &StoreMeta, scanned: &mut Scanned) -> Res
     let mark = encode_mark(meta.id, id, segment.len);
     match tail.append(&mut [IoSlice::new(&mark)]) {
         Ok(()) => segment.len += mark.len() as u64,
-        // A full disk must not keep a broker from serving what it has; the next sync marks its place.
+        // A full disk must not keep a broker from serving its messages. The next sync writes a mark.
         Err(error) if error.kind() == io::ErrorKind::StorageFull => {
             tail.truncate(segment.len).map_err(Failure::of(storage, "cut", &name))?;
         }
@@ -225,7 +226,7 @@ fn remove_all<'a>(storage: &dyn Storage, names: impl Iterator<Item = &'a str>) -
     if removed { storage.sync_dir().map_err(Failure::of(storage, "sync", "the directory")) } else { Ok(()) }
 }
 
-/// A new segment with its header, neither durable yet.
+/// Creates a segment and writes its header. Syncs neither the file nor the directory.
 pub(crate) fn create_segment(
     storage: &dyn Storage,
     store: StoreId,
@@ -239,8 +240,8 @@ pub(crate) fn create_segment(
     Ok(file)
 }
 
-/// Writes `from..to` of a file once more. The process before may have ended because a sync had failed; the system then
-/// counts as written what stands in its cache alone, and a sync that succeeds now would prove nothing.
+/// Writes `from..to` of a file again. The previous process may have exited after a failed sync. The kernel then marks
+/// pages as clean that never reached the disk, and a new sync would succeed without writing them.
 fn rewrite(file: &dyn StorageFile, from: u64, to: u64) -> io::Result<()> {
     let mut buffer = vec![0; REWRITE_BYTES];
     let mut offset = from;

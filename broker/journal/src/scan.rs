@@ -1,5 +1,5 @@
-//! One pass over the checkpoint and the segments after it, as an opening needs them: every byte is checked, and what is new
-//! is visited. It changes nothing on disk; what to do about a tail that is not right is for `recovery`.
+//! Recovery's single pass over the checkpoint and the segments after it. It verifies each frame, passes on those that
+//! must be applied, and tells a torn tail from damage. It changes nothing on disk.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,21 +20,21 @@ use crate::store_map::{KeptSegment, StoreMap};
 use crate::tail::is_unused;
 use crate::{OrderError, Storage, StorageFile};
 
-/// What all of the log is, which is right up to `cut`.
+/// The result of a scan. The log is valid up to `cut`.
 pub(crate) struct Scanned {
     pub(crate) order: Order,
     pub(crate) segments: Vec<Segment>,
-    /// The last of them.
+    /// The last segment's file.
     pub(crate) tail: Arc<dyn StorageFile>,
     pub(crate) cut: Option<TornTail>,
     /// `cut` consists of preallocated zeros, so it is not reported.
     pub(crate) is_cut_unused: bool,
     pub(crate) older: StoreMap,
-    /// Everything in the tail before this place was synced without an error.
+    /// The offset of the tail's last sync mark, or 0. Everything before it was synced successfully.
     pub(crate) vouched_to: u64,
 }
 
-/// How a segment's readable part ended.
+/// How the scan of a segment ended.
 enum End {
     Whole,
     Bad { offset: u64, reason: String },
@@ -46,11 +46,11 @@ struct Scan<'a> {
     order: Order,
     segments: Vec<Segment>,
     older: StoreMap,
-    /// Of the segment that is read.
+    /// The offset of the last sync mark in the current segment.
     vouched_to: u64,
 }
 
-/// Reads all that counts; the checkpoint that is `found` is the one in force.
+/// Reads the checkpoint `found`, if there is one, and the log after it.
 pub(crate) fn scan(
     storage: &dyn Storage,
     meta: &StoreMeta,
@@ -95,7 +95,7 @@ pub(crate) fn scan(
     Ok(Scanned { order, segments, tail, cut, is_cut_unused, older, vouched_to })
 }
 
-/// The checkpoint's pieces are the log's beginning.
+/// Passes the checkpoint's pieces to `visit`.
 fn read_checkpoint(storage: &dyn Storage, found: &Found, visit: Visit<'_>) -> Result<Order, OpenError> {
     let (place, segment) = (|| storage.place(), || CHECKPOINT_NAME.to_owned());
     let damaged = |offset, reason| OpenError::Damaged { place: place(), segment: segment(), offset, reason };
@@ -120,7 +120,7 @@ fn kept_segment(entry: Entry) -> KeptSegment {
 }
 
 impl Scan<'_> {
-    /// Segments that end before the sync point are not read, but for their headers; returns how many.
+    /// Skips the segments that the checkpoint covers, reading only their headers. Returns their number.
     fn pass_over(&mut self, ids: &[SegmentId]) -> Result<usize, OpenError> {
         let Some(sync_point) = self.order.sync_point() else { return Ok(0) };
         let mut headers = Vec::new();
@@ -131,7 +131,7 @@ impl Scan<'_> {
             let len = file.len().map_err(failed)?;
             match SegmentHeader::read(&*file, self.meta.id, id).map_err(failed)? {
                 Ok(header) => headers.push((header.before, len)),
-                // It is read in full, which says what is wrong with it.
+                // The full scan of this segment reports the error.
                 Err(_) => break,
             }
         }
@@ -140,13 +140,13 @@ impl Scan<'_> {
             self.segments.push(Segment::unread(*id, before.index.next(), *len));
         }
         if let Some((before, _)) = headers.get(unread) {
-            // If the checkpoint does not cover it, that segment is found not to follow.
+            // If the checkpoint does not cover `before`, `check_segment` reports the gap.
             _ = self.order.jump(*before);
         }
         Ok(unread)
     }
 
-    /// Reads one segment as far as it is right.
+    /// Reads one segment up to its end or its first invalid item.
     fn segment(
         &mut self,
         id: SegmentId,
@@ -173,7 +173,7 @@ impl Scan<'_> {
             match cursor.next() {
                 Ok(None) => return Ok(End::Whole),
                 Ok(Some(Item::Mark)) => self.vouched_to = offset,
-                // Its checksum is right, so nothing is torn or damaged.
+                // The checksum is valid, so a newer build wrote this frame. It is neither torn nor damaged.
                 Ok(Some(Item::Frame(frame))) if frame.since().is_none() => {
                     return Err(OpenError::UnknownKind { place: self.storage.place(), segment: name, offset });
                 }

@@ -1,4 +1,4 @@
-//! The bytes of a segment file: a header, then frames, with a *mark* after each batch that was made durable.
+//! The format of a segment file: a header, then frames, with a *sync mark* after each synced batch.
 //!
 //! ```text
 //! header, 64 bytes (little-endian)            mark, 40 bytes
@@ -10,17 +10,17 @@
 //!     36   4  sequence number, from 0             32   4  generation
 //!     40   8  index of the next record            36   4  sequence number
 //!     48   8  epoch of the record before
-//!     56   4  kind: 0 log, 1 kept
+//!     56   4  kind: 0 log, 1 compacted
 //!     60   4  zero
 //! ```
 //!
-//! A *log* segment holds every record of its range, and what a catch-up's base is made of. A *kept* segment holds copies of
-//! the frames whose messages outlived mostly dead log segments, in the order of their messages' indexes, and no mark: it is
-//! whole before anything names it.
+//! A *log* segment holds every record of its range, and any snapshot pieces of a full resync. A *compacted* segment
+//! (`kept-*.seg`) holds copies of live messages in index order. It has no marks, because it is complete and synced
+//! before a checkpoint refers to it.
 //!
-//! A mark says: everything in this segment before me was fsynced. It is written after the fsync, rides on the next one,
-//! and lets recovery tell a tail that was never durable (cut it) from damage to what was (refuse). It names its own
-//! place, so that a message's body cannot pass for one. A segment is created only when the one before it is durable.
+//! A mark states that everything before it in the segment was synced. It is written after a sync, and becomes durable
+//! with the next one. Invalid data that a mark follows was once durable, and is therefore damage rather than a torn
+//! tail. A mark contains its own location, so a message body cannot be mistaken for one.
 
 use std::io;
 use std::sync::Arc;
@@ -38,11 +38,11 @@ pub(crate) const MARK_BYTES: usize = 40;
 const MAGIC: &[u8; 8] = b"undrstdy";
 const MARK_KIND: u8 = 0x4d;
 
-/// One read: large enough for a disk to be quick at, small enough that a record kept from it holds on to little else.
+/// The largest read. Large enough to be efficient, and small enough that one retained record pins little memory.
 const READ_BYTES: usize = 256 << 10;
 
-/// The first read of a cursor, in bytes; each further one is twice as much, up to [`READ_BYTES`]. Who looks for one message begins
-/// at a signpost near it and stops there: messages of one queue stand far apart where many queues take turns.
+/// The size of a cursor's first read. Each further read doubles, up to [`READ_BYTES`]. It starts small because a lookup
+/// often needs only one message: a queue's messages lie far apart when many queues are active.
 const FIRST_READ_BYTES: usize = 16 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,7 +51,7 @@ pub(crate) enum SegmentKind {
     Kept,
 }
 
-/// Which segment: the log's life (a catch-up starts another), what it is, and the place among its kind.
+/// Identifies a segment. Each full resync starts a new generation, within which each kind is numbered separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SegmentId {
     pub(crate) generation: u32,
@@ -98,12 +98,12 @@ pub(crate) struct SegmentHeader {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum HeaderError {
-    /// It may be of a segment that was being begun when the power failed.
+    /// The header is invalid. A power loss while the segment was being created can cause this.
     Bad(&'static str),
     Newer {
         found: u32,
     },
-    /// Right, and not the one that belongs here; for people.
+    /// The header is valid but belongs to another store or segment. The text says which.
     Another(String),
 }
 
@@ -151,7 +151,7 @@ impl SegmentHeader {
         Ok(Self { store, id: SegmentId { generation, kind, sequence }, before })
     }
 
-    /// Of the file that is segment `id` of this store, by its name and place.
+    /// Reads a header, and checks that it belongs to segment `id` of `store`.
     pub(crate) fn read(file: &dyn StorageFile, store: StoreId, id: SegmentId) -> io::Result<Result<Self, HeaderError>> {
         let mut bytes = [0; SEGMENT_HEADER_BYTES as usize];
         if (read_full(file, &mut bytes, 0)? as u64) < SEGMENT_HEADER_BYTES {
@@ -172,7 +172,7 @@ impl SegmentHeader {
     }
 }
 
-/// The mark that stands at `offset` and vouches for everything before it.
+/// Encodes the sync mark to be written at `offset`.
 pub(crate) fn encode_mark(store: StoreId, id: SegmentId, offset: u64) -> [u8; MARK_BYTES] {
     let mut bytes = [0; MARK_BYTES];
     let mut fields = &mut bytes[4..];
@@ -187,7 +187,6 @@ pub(crate) fn encode_mark(store: StoreId, id: SegmentId, offset: u64) -> [u8; MA
     bytes
 }
 
-/// What stands next in a segment.
 pub(crate) enum Item {
     Frame(Frame),
     Mark,
@@ -196,7 +195,7 @@ pub(crate) enum Item {
 #[derive(Debug)]
 pub(crate) enum ScanError {
     Io(io::Error),
-    /// No frame and no mark; `reason` for people.
+    /// The data at `offset` is neither a frame nor a sync mark.
     Bad {
         offset: u64,
         reason: String,
@@ -217,7 +216,7 @@ pub(crate) struct Cursor {
     file: Arc<dyn StorageFile>,
     store: StoreId,
     id: SegmentId,
-    /// Read from the file and not yet taken.
+    /// Bytes that have been read from the file but not yet parsed.
     ahead: Rope,
     offset: u64,
     end: u64,
@@ -225,7 +224,7 @@ pub(crate) struct Cursor {
 }
 
 impl Cursor {
-    /// Of the bytes from `offset`, where an item begins, to `end`.
+    /// Reads from `offset`, where an item must begin, up to `end`.
     pub(crate) fn new(file: Arc<dyn StorageFile>, store: StoreId, id: SegmentId, offset: u64, end: u64) -> Self {
         Self { file, store, id, ahead: Rope::default(), offset, end, read_bytes: FIRST_READ_BYTES }
     }
@@ -235,7 +234,7 @@ impl Cursor {
         self.offset
     }
 
-    /// The first read takes `bytes`, up to [`READ_BYTES`]: what is looked for reaches so far at most, and comes with one read.
+    /// Sizes the first read to cover `bytes`, up to [`READ_BYTES`], so that one read fetches the wanted frame.
     pub(crate) fn reading_first(self, bytes: u64) -> Self {
         Self { read_bytes: Self::first_read_bytes(bytes), ..self }
     }
@@ -282,7 +281,7 @@ impl Cursor {
         }
     }
 
-    /// Reads ahead until `len` bytes are there; `false` if the segment has not so many.
+    /// Reads until `len` bytes are buffered. Returns `false` if the segment has fewer left.
     fn fetch(&mut self, len: usize) -> Result<bool, ScanError> {
         if self.offset + len as u64 > self.end {
             return Ok(false);
@@ -306,7 +305,8 @@ impl Cursor {
     }
 }
 
-/// Looks for a mark after `from`: whether what stands at `from` was durable once.
+/// Whether a sync mark follows `from`, which proves that the data there was durable. Frame boundaries are unknown after
+/// invalid data, so this tries every offset.
 pub(crate) fn vouched(file: &dyn StorageFile, store: StoreId, id: SegmentId, from: u64, end: u64) -> io::Result<bool> {
     let mut window = vec![0; READ_BYTES];
     let mut start = from;

@@ -1,10 +1,8 @@
-//! A disk in memory that loses power, fails and rots on demand, by a seed. Nothing here is used outside of tests and
-//! simulations.
+//! An in-memory disk with injected faults and seeded power loss, for tests and simulations only.
 //!
-//! What a power loss may do is as bad as a real file system allows: of the changes a file saw since its last sync any
-//! number survive, the last of them torn at any byte and with sectors of zeros in it, and any
-//! subset of the sectors that were overwritten; of the changes to the directory
-//! since its last sync any subset survives, each whole.
+//! A power loss is as harsh as a real file system allows. Any prefix of a file's unsynced appends and truncations
+//! survives. The last surviving append can be torn at any byte, and appended sectors can be zero. Any subset of the
+//! overwritten sectors survives, as does any subset of the unsynced directory changes, each atomically.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -18,28 +16,28 @@ use crate::{Storage, StorageFile};
 
 const SECTOR_BYTES: usize = 512;
 
-/// A directory; clones are the same one.
+/// A simulated directory. Clones share the same disk.
 #[derive(Clone, Default)]
 pub struct SimStorage {
     disk: Arc<Mutex<Disk>>,
-    /// Told when the faults change.
+    /// Notified when the faults change.
     changed: Arc<Condvar>,
 }
 
-/// What goes wrong next.
+/// The faults to inject.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Faults {
-    /// Power fails during the change (write, sync, create, rename, remove, truncate) that is the n-th from now, from 0.
+    /// Power fails after this many more changes, during the next. A change is any operation that writes or syncs.
     pub power_loss_at: Option<u64>,
-    /// So many writes from now succeed, then one fails with EIO.
+    /// This many more writes succeed, then one fails with EIO.
     pub write_error_after: Option<u64>,
-    /// So many syncs of files or the directory from now succeed, then one fails with EIO.
+    /// This many more file or directory syncs succeed, then one fails with EIO.
     pub sync_error_after: Option<u64>,
-    /// So many reads from now succeed, then one fails with EIO.
+    /// This many more reads succeed, then one fails with EIO.
     pub read_error_after: Option<u64>,
-    /// What may still be written, in bytes; then ENOSPC. A file that is removed gives its room back.
+    /// The free space in bytes. Writes beyond it fail with ENOSPC. Removing or truncating a file frees space.
     pub space: Option<u64>,
-    /// Syncs of files do not return until this is false again: a disk that hangs.
+    /// File syncs block while this is true.
     pub hang_syncs: bool,
 }
 
@@ -49,7 +47,7 @@ struct Disk {
     names: Names,
     durable_names: Names,
     unsynced_names: Vec<NameChange>,
-    /// Files that have lost their name. They are emptied once no power loss can restore it and nobody has them open.
+    /// Removed or replaced files. Each is emptied once it is closed and no power loss can restore its name.
     unnamed: Vec<usize>,
     faults: Faults,
     changes: u64,
@@ -63,7 +61,7 @@ struct File {
     data: Vec<u8>,
     durable: Vec<u8>,
     unsynced: Vec<Change>,
-    /// What a failed sync left in the cache alone, marked as written: later syncs do not write it.
+    /// Ranges that a failed sync left only in the cache, marked as clean. Later syncs do not write them.
     cached_only: Vec<Range<usize>>,
     /// Each handle has a clone.
     handles: Arc<()>,
@@ -93,12 +91,12 @@ impl SimStorage {
         self.changed.notify_all();
     }
 
-    /// Whether anything is to go wrong still, or a place is short.
+    /// Whether a fault is pending or the space is limited.
     pub fn has_faults(&self) -> bool {
         self.disk().faults != Faults::default()
     }
 
-    /// How many changes (writes, syncs, creations …) there have been: the points at which power may fail.
+    /// The number of changes so far. Each is a point at which power can fail.
     pub fn changes(&self) -> u64 {
         self.disk().changes
     }
@@ -108,7 +106,7 @@ impl SimStorage {
         self.disk().dead
     }
 
-    /// Power is lost and comes back. Open files are useless afterwards, and all faults are forgotten.
+    /// Simulates a power loss and a reboot, and clears all faults. Open files must not be used afterwards.
     pub fn crash(&self, seed: u64) {
         let mut rng = StdRng::seed_from_u64(seed);
         let disk = &mut *self.disk();
@@ -126,13 +124,13 @@ impl SimStorage {
         (disk.faults, disk.dead) = (Faults::default(), false);
     }
 
-    /// The bytes of a file, as a process sees them.
+    /// A file's contents, including unsynced data.
     pub fn read(&self, name: &str) -> Option<Vec<u8>> {
         let disk = self.disk();
         disk.names.get(name).map(|&id| disk.files[id].data.clone())
     }
 
-    /// Puts `bytes` in the place of a file's own, durably: rot, or somebody's hand.
+    /// Replaces or creates a file durably, to simulate corruption or a manual edit.
     pub fn overwrite(&self, name: &str, bytes: &[u8]) {
         let disk = &mut *self.disk();
         let id = disk.names.get(name).copied().unwrap_or(disk.files.len());
@@ -144,12 +142,12 @@ impl SimStorage {
         disk.durable_names.insert(name.to_owned(), id);
     }
 
-    /// Another disk in the same state, what is not synced included.
+    /// Copies the disk, keeping the distinction between synced and unsynced data.
     pub fn fork_unsynced(&self) -> Self {
         Self { disk: Arc::new(Mutex::new(self.disk().clone())), changed: Arc::default() }
     }
 
-    /// Another disk with the same durable and visible content.
+    /// Copies the visible files to a new disk, on which they are all durable.
     pub fn fork(&self) -> Self {
         let disk = self.disk();
         let fork = Self::new();
@@ -165,7 +163,7 @@ impl SimStorage {
 }
 
 impl Disk {
-    /// Counts a change. `Err` if there is no power; `Ok(true)` if power fails while this one is under way.
+    /// Counts a change. Returns `Err` if the power is off, and `Ok(true)` if it fails during this change.
     fn change(&mut self) -> io::Result<bool> {
         self.alive()?;
         self.changes += 1;
@@ -189,7 +187,7 @@ impl Disk {
         if dies { Err(no_power()) } else { Ok(()) }
     }
 
-    /// After a sync of the directory. Long simulations would otherwise keep every file that they ever wrote.
+    /// Call this after a directory sync. Long simulations would otherwise keep every file that they ever wrote.
     fn empty_unnamed_files(&mut self) {
         self.unnamed.retain(|id| {
             let is_named = self.names.values().any(|named| named == id);
@@ -245,7 +243,7 @@ impl File {
                     if at + 1 == survive {
                         bytes.truncate(rng.random_range(0..=bytes.len()));
                     }
-                    // The file's length got there, some of its data did not.
+                    // The new file length reached the disk, but some of the data did not.
                     for sector in bytes.chunks_mut(SECTOR_BYTES) {
                         if rng.random_ratio(1, 8) {
                             sector.fill(0);
@@ -407,7 +405,7 @@ impl StorageFile for SimFile {
             file.cached_only.push(file.durable.len().min(file.data.len())..file.data.len());
             for change in file.unsynced.drain(..) {
                 if let Change::Overwrite(offset, bytes) = change {
-                    // Bytes that a rewrite found on the disk stay there.
+                    // Rewritten bytes that were already on the disk stay there.
                     let on_disk =
                         file.durable.iter().skip(offset).zip(&bytes).take_while(|(old, new)| old == new).count();
                     file.cached_only.push(offset + on_disk..offset + bytes.len());

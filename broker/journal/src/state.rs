@@ -1,46 +1,46 @@
-//! Which frame may follow which: the log's order, checked by one piece of code when frames are appended and when they are
-//! read back. It knows nothing of files.
+//! The ordering rules for frames. The same code checks them on append and on recovery. This module does no I/O.
 
 use understudy_record::{BasePiece, Epoch, Frame, FrameKind, Index, Position, RecordError};
 
-/// What the log's frames say, taken together.
+/// A summary of the log's frames so far.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LogState {
     pub(crate) head: Head,
-    /// The highest `committed` stamp seen.
+    /// The highest commit index found in a frame header.
     pub(crate) committed: Index,
     /// The first position of each epoch, oldest first.
     pub(crate) epochs: Vec<Position>,
-    /// The log's first record, where a checkpoint says so; it may be before the sync point.
+    /// The log's first record according to the checkpoint, if there is one. It may precede the checkpoint's position.
     pub(crate) first_record: Option<Index>,
 }
 
-/// Where the log stands.
+/// The end of the log, and the state of its snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Head {
     pub(crate) last: Position,
     pub(crate) base: Base,
 }
 
-/// Whether the log begins with a base (a sync point's state) instead of record 1.
+/// Whether the log begins with a snapshot or checkpoint instead of record 1, and whether that is complete.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Base {
-    /// It begins with record 1.
+    /// The log begins with record 1.
     #[default]
     None,
-    /// A catch-up was begun, and its first piece is to come.
+    /// The next frame must be the snapshot's `Start` piece.
     Awaited,
     Open {
         sync_point: Position,
     },
-    /// `floor`: the log may not end before it, since the base shows effects up to it or has pieces between the records.
+    /// The snapshot is complete. The log must reach `floor`, because the snapshot shows the effects of records up to
+    /// it, or has pieces between those records.
     Whole {
         sync_point: Position,
         floor: Index,
     },
 }
 
-/// A frame that may not stand where it is.
+/// A frame that is out of sequence.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OrderError {
     #[error("found record {found}, expected {expected}")]
@@ -55,12 +55,12 @@ pub enum OrderError {
     BasePiece(#[from] RecordError),
 }
 
-/// Frames that were found in order, and what they change.
+/// The effect of a checked batch of frames on the [`LogState`].
 #[derive(Debug)]
 pub(crate) struct Advance {
     pub(crate) head: Head,
     committed: Index,
-    /// A base's own epoch table, which replaces what was known.
+    /// A snapshot's epoch table, which replaces the current one.
     base_epochs: Option<Vec<Position>>,
     starts: Vec<Position>,
 }
@@ -70,7 +70,7 @@ impl LogState {
         Self { head: Head { base: Base::Awaited, ..Head::default() }, ..Self::default() }
     }
 
-    /// Checks that `frames` continue the log, and says what follows from it. Changes nothing.
+    /// Checks that `frames` continue the log, and returns their effect for [`Self::apply`].
     pub(crate) fn admit(&self, frames: &[Frame]) -> Result<Advance, OrderError> {
         let mut to = Advance { head: self.head, committed: self.committed, base_epochs: None, starts: Vec::new() };
         for frame in frames {
@@ -98,7 +98,7 @@ impl LogState {
         self.epochs.retain(|start| start.index <= index);
     }
 
-    /// The first record that stands in the log itself, or would.
+    /// The index of the log's first record, or of the next record if the log is empty.
     pub(crate) fn first(&self) -> Index {
         let by_base = match self.head.base {
             Base::None | Base::Awaited => Index(1),
@@ -107,7 +107,7 @@ impl LogState {
         self.first_record.unwrap_or(by_base)
     }
 
-    /// A checkpoint has come into force: the log begins with `first_record` and cannot be cut below `floor`.
+    /// Records a newly installed checkpoint. The log begins with `first_record` and cannot be truncated below `floor`.
     pub(crate) fn rest_on(&mut self, sync_point: Position, floor: Index, first_record: Index) {
         self.head.base = Base::Whole { sync_point, floor: floor.max(self.floor()) };
         self.first_record = Some(first_record);
@@ -120,7 +120,7 @@ impl LogState {
         }
     }
 
-    /// Which epoch wrote `index`; `None` for what the log does not reach.
+    /// The epoch of record `index`. `None` if `index` is 0 or beyond the end of the log.
     pub(crate) fn epoch_at(&self, index: Index) -> Option<Epoch> {
         if index == Index(0) || index > self.head.last.index {
             return None;
@@ -166,7 +166,7 @@ impl Advance {
                 BasePiece::Start { .. } => {
                     Err(OrderError::Base { found, expected: "the snapshot has already started" })
                 }
-                // What was written before the last piece cannot be cut without it.
+                // Truncating a record that precedes the `End` piece would remove that piece too.
                 BasePiece::End { floor } => {
                     let floor = floor.max(self.head.last.index);
                     self.head.base = Base::Whole { sync_point, floor };

@@ -1,7 +1,5 @@
-//! The file `store`: whose directory this is, the highest epoch it knows (rule 2), which generation of the log is the
-//! current one, whether that one is not to be counted on, the highest version of the cluster that it knows, the log's ID, and
-//! which processes stopped gracefully. A few lines of text with a checksum, replaced as a whole and durably. It is written only when the current generation's first segment exists,
-//! so a store without it has lost something.
+//! The `store` file: the store's identity and persistent state, as a few lines of text with a checksum. It is replaced
+//! atomically. It is written only after its generation's first segment exists, so a store without a segment is damaged.
 
 use std::io::IoSlice;
 
@@ -18,22 +16,22 @@ pub(crate) const STORE_DRAFT_NAME: &str = "store.new";
 const FORMAT: u32 = 1;
 const TITLE: &str = "understudy store";
 
-/// Far above what the lines need.
+/// The most bytes read from the file. Its lines always fit.
 const MAX_BYTES: usize = 4096;
 
-/// Why the log of a store's generation is not to be counted on: the store is whole again with the next generation.
+/// The reason why a store's log cannot be trusted. A full resync clears it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flaw {
-    /// Something in it cannot be read back.
+    /// A record or message cannot be read back.
     Unreadable,
-    /// What the replica had made of it was not what the primary had, as this record showed. Its checkpoint may be wrong.
+    /// The replica's state diverged from the primary's, as this record revealed. Its checkpoint may be wrong too.
     Inconsistent(Index),
 }
 
 /// The state of a store that holds a copy of another cluster's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StandbyState {
-    /// It follows its source, and must not take part in elections.
+    /// It follows its source, and must not take part in elections (rule 10).
     Following,
     /// It was promoted, or restored from a backup file. The next process gives the log a new identity.
     Promoted,
@@ -43,13 +41,13 @@ impl StandbyState {
     /// Reads the state without opening the log. `None` for the store of an ordinary replica.
     ///
     /// # Errors
-    /// If there is no store, or its file `store` is damaged.
+    /// If the `store` file is missing or damaged.
     pub fn read(storage: &dyn Storage) -> Result<Option<Self>, OpenError> {
         StoreMeta::read(storage).map(|meta| meta.standby)
     }
 }
 
-/// The patterns that choose the queues whose messages a standby has. An empty one matches every name.
+/// The patterns that select the queues whose messages a standby copies. An empty pattern matches every name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StandbyFilter {
     queues: String,
@@ -57,7 +55,7 @@ pub struct StandbyFilter {
 }
 
 impl StandbyFilter {
-    /// Both patterns must fit into the file `store`.
+    /// Small enough that both patterns fit into the `store` file.
     pub const MAX_PATTERN_BYTES: usize = 1024;
 
     /// `None` if a pattern is too long or has a control character, and so cannot be stored as a line.
@@ -78,28 +76,29 @@ impl StandbyFilter {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct StoreMeta {
     pub(crate) id: StoreId,
-    /// No record of a lower epoch's primary is taken any more.
+    /// The highest known epoch. The replica refuses primaries of lower epochs (rule 2).
     pub(crate) epoch: Epoch,
     pub(crate) generation: u32,
     pub(crate) flaw: Option<Flaw>,
-    /// What it brought may stand in the log.
+    /// The highest known cluster version. The log may hold records that need it.
     pub(crate) version: ClusterVersion,
-    /// `None` until a primary assigns one. Builds that predate log IDs ignore this line and drop it when they rewrite the file.
+    /// `None` until a primary assigns one. Older builds ignore this line, and drop it when they rewrite the file.
     pub(crate) log_id: Option<LogId>,
-    /// Earlier builds treat this line in the same way.
+    /// Older builds ignore and drop these lines too.
     pub(crate) stopped: Stopped,
     pub(crate) standby: Option<StandbyState>,
     pub(crate) standby_filter: Option<StandbyFilter>,
 }
 
-/// Processes that stopped gracefully, oldest first. There are several if some stopped before their Lease update was answered.
+/// Processes that stopped gracefully, oldest first (rule 8). There are several if some stopped before their Lease
+/// update was answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stopped([Option<ProcessId>; 16]);
 
 impl Stopped {
     pub(crate) const NONE: Self = Self([None; 16]);
 
-    /// When full, replaces the newest entry: the Lease most likely names the oldest.
+    /// Adds a process. If the list is full, replaces the newest entry, because the Lease most likely names the oldest.
     pub(crate) fn with(mut self, process: ProcessId) -> Self {
         self.0[self.iter().count().min(self.0.len() - 1)] = Some(process);
         self
@@ -113,7 +112,7 @@ impl Stopped {
 impl StoreMeta {
     fn encode(&self) -> String {
         let Self { id, epoch, generation, flaw, version, log_id, stopped, standby, standby_filter } = self;
-        // The last line is not there without need: a build that does not know it takes the one before for its own.
+        // `inconsistent-at` is written only when needed. A build that does not know it still sees `damaged yes`.
         let damaged = match flaw {
             None => "no".to_owned(),
             Some(Flaw::Unreadable) => "yes".to_owned(),
@@ -136,7 +135,7 @@ impl StoreMeta {
         format!("{lines}checksum {:08x}\n", crc32c::crc32c(lines.as_bytes()))
     }
 
-    /// Replaces the file; durable on return.
+    /// Replaces the file by write, sync and rename. Durable on return.
     pub(crate) fn write(&self, storage: &dyn Storage) -> Result<(), Failure> {
         let failed = |action| Failure::of(storage, action, STORE_NAME);
         let file = storage.create(STORE_DRAFT_NAME).map_err(failed("create"))?;
@@ -199,7 +198,7 @@ fn decode(bytes: &[u8]) -> Result<StoreMeta, DecodeError> {
     }
     let parsed = (field("id")?.parse(), field("epoch")?.parse(), field("generation")?.parse());
     let damaged = field("damaged")?;
-    // What came later is not in every file.
+    // The remaining lines are optional.
     let rest: Vec<&str> = lines.collect();
     let optional = |name: &str| rest.iter().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     let inconsistent_at = optional("inconsistent-at").map(str::parse).transpose();
@@ -212,7 +211,7 @@ fn decode(bytes: &[u8]) -> Result<StoreMeta, DecodeError> {
     let version = match optional("version").map(str::parse) {
         Some(Ok(number)) => ClusterVersion(number),
         Some(Err(_)) => return Err(bad),
-        None => ClusterVersion::FIRST, // a store of before there were versions
+        None => ClusterVersion::FIRST, // the file predates cluster versions
     };
     let Ok(log_id) = optional("log").map(str::parse).transpose() else { return Err(bad) };
     let mut processes = rest.iter().filter_map(|line| line.strip_prefix("stopped "));

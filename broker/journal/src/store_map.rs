@@ -1,30 +1,27 @@
-//! Where messages stand that are not records of the log: in kept segments, and in the pieces of a base that a catch-up
-//! wrote. Records of the log are found by their index alone, see `reader`.
-//!
-//! A message's index is all that a queue remembers of its place, so no queue is touched when messages move.
+//! Locates the messages that are not records of the log: those in kept segments, and those in the snapshot of a full
+//! resync. Queues refer to a message only by its index, so moving a message changes no queue.
 
 use understudy_record::Index;
 
 use crate::reader::Segment;
 use crate::segment::SegmentId;
 
-/// A segment that holds the messages of a range which the log no longer covers.
+/// A segment that holds the messages of a range before the log's start: a compacted segment or a former log segment.
 #[derive(Clone, Debug)]
 pub(crate) struct KeptSegment {
     pub(crate) id: SegmentId,
-    /// No message outside of `first..=last` is in it, and none of these is elsewhere.
+    /// Every live message in `first..=last` is in this segment, and no other message is looked up in it.
     pub(crate) first: Index,
     pub(crate) last: Index,
     pub(crate) len: u64,
-    /// What its messages were estimated at, in bytes, when all of them lived; its length until it has been written anew.
+    /// The estimated size of its messages when compaction wrote it. Otherwise, and after a restart, `len`.
     pub(crate) weight: u64,
-    /// As in [`Segment`]; `None` until somebody has looked into it.
+    /// The sparse index, as in [`Segment`]. `None` until the first lookup builds it.
     pub(crate) signposts: Option<Vec<(Index, u64)>>,
 }
 
 impl KeptSegment {
-    /// A log segment that goes on as what it is, for the records of a range. What else is in it, pieces of a base, is elsewhere
-    /// by now.
+    /// Turns a log segment into a kept segment for the records `first..=last`. It must hold no snapshot messages.
     pub(crate) fn of_log(segment: &Segment, first: Index, last: Index) -> Self {
         let Segment { id, len, ref signposts, .. } = *segment;
         Self {
@@ -40,16 +37,15 @@ impl KeptSegment {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StoreMap {
-    /// Their ranges ascend and do not overlap.
+    /// The ranges ascend and do not overlap.
     pub(crate) kept: Vec<KeptSegment>,
-    /// The messages of the base that stands in the log, each with its place: 24 bytes a message, until the first checkpoint
-    /// after the catch-up has moved them to kept segments.
+    /// The segment and offset of each message in the log's snapshot, at 24 bytes each. The entries exist until the
+    /// first checkpoint after the full resync has copied the messages to compacted segments.
     base: Vec<(Index, SegmentId, u64)>,
     base_sorted: bool,
 }
 
 impl StoreMap {
-    /// As a checkpoint leaves it.
     pub(crate) fn of_kept(kept: Vec<KeptSegment>) -> Self {
         Self { kept, ..Self::default() }
     }
@@ -65,7 +61,7 @@ impl StoreMap {
         }
     }
 
-    /// A piece of the base with this message begins there.
+    /// Records the location of the snapshot piece that holds message `index`.
     pub(crate) fn note_base_message(&mut self, index: Index, id: SegmentId, offset: u64) {
         self.base.push((index, id, offset));
         self.base_sorted = false;
@@ -77,7 +73,7 @@ impl StoreMap {
         base.get(at).filter(|(other, ..)| *other == index).map(|(_, id, offset)| (*id, *offset))
     }
 
-    /// In the order of their indexes; a message that several queues hold is there for each.
+    /// The snapshot's messages, sorted by index. A message appears once for each queue that holds it.
     pub(crate) fn base(&mut self) -> &[(Index, SegmentId, u64)] {
         if !self.base_sorted {
             self.base.sort_unstable();

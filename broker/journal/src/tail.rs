@@ -1,8 +1,8 @@
 //! The segment that is being written.
 //!
-//! Syncing a file that has grown also commits the file system's metadata, which about doubles the time of a small sync. While
-//! batches are small, the tail is therefore extended with zeros, and later batches overwrite them. Zeros are neither a frame
-//! nor a mark, so recovery removes them like a torn tail. They never reach beyond the size at which the segment is closed.
+//! Syncing a file that has grown also commits file system metadata, which about doubles the time of a small sync. While
+//! batches are small, the tail is therefore extended with zeros, which later batches overwrite. Recovery removes the
+//! zeros like a torn tail. They never extend beyond the segment size, so a closed segment has none.
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::storage::read_full;
 
 static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
 
-/// Zeros are written only if they have room for this many batches. For larger batches, writing twice costs more than it saves.
+/// Zeros are written only if one step holds this many batches. For larger ones, writing twice costs more than it saves.
 const BATCHES_PER_STEP: u64 = 8;
 
 pub(crate) struct Tail {
@@ -46,7 +46,7 @@ impl Tail {
         self.len
     }
 
-    /// Whether anything but a mark waits for a sync.
+    /// Whether anything but a sync mark is unsynced.
     pub(crate) fn is_unsynced(&self) -> bool {
         self.is_unsynced
     }
@@ -76,7 +76,7 @@ impl Tail {
         self.file.truncate(len)
     }
 
-    /// Call it before a sync. Adds up to `step` zeros if batches are small and another like this one would not fit.
+    /// Call this before a sync. Appends up to `step` zeros if batches are small and a similar batch would not fit.
     pub(crate) fn preallocate(&mut self, step: u64, segment_bytes: u64) -> io::Result<()> {
         let batch = self.len - self.synced_len;
         self.usual_batch = (self.usual_batch * 7 + batch) / 8;

@@ -1,5 +1,5 @@
-//! One reading: the files of a directory, the headers of segments, the checkpoint; then `walk` goes through the frames.
-//! Nothing is kept open between two files, so that a directory of many segments is no matter.
+//! One pass of an inspection. It reads the directory, the segment headers and the checkpoint, and then `walk` reads the
+//! frames. Segments are opened one at a time, so their number is not limited by file descriptors.
 
 use std::io;
 
@@ -19,11 +19,11 @@ use crate::recovery;
 use crate::segment::{HeaderError, SegmentHeader, SegmentId, SegmentKind};
 use crate::store::{STORE_NAME, StoreMeta};
 
-/// A segment that counts, its header read.
+/// A segment in use, with its header.
 pub(super) struct Segment {
     pub(super) id: SegmentId,
     pub(super) role: SegmentRole,
-    /// As the checkpoint names it.
+    /// Its manifest entry, if it is a kept segment.
     pub(super) entry: Option<Entry>,
     /// The file's length.
     pub(super) len: u64,
@@ -99,7 +99,7 @@ fn list(storage: &dyn Storage) -> Result<Vec<String>, Stopped> {
     })
 }
 
-/// A log without the file `store` is damaged; a directory without either is something else.
+/// Handles a missing `store` file. That is damage if the directory holds a log, and otherwise it is not a store.
 fn store_missing(storage: &dyn Storage, names: &[String]) -> Result<Damage, Stopped> {
     let is_segment = |name: &&String| matches!(FileName::of(name), FileName::Segment(_));
     let mut holds_log = FileName::Checkpoint.is_in(names);
@@ -123,7 +123,7 @@ fn store_missing(storage: &dyn Storage, names: &[String]) -> Result<Damage, Stop
     Err(Stopped::Error(InspectError::NotAStore { place: storage.place(), why }))
 }
 
-/// Segments of which nobody knows whether they count.
+/// Lists all segments without reading them. Without a valid `store` file, it is unknown which are in use.
 fn strangers(storage: &dyn Storage, names: &[String], found: &mut Inspection) -> Result<(), Stopped> {
     for name in names {
         let FileName::Segment(id) = FileName::of(name) else { continue };
@@ -152,14 +152,14 @@ fn find_checkpoint(
     Ok(Checkpoint::Damaged)
 }
 
-/// In the order of their names.
+/// Lists leftovers and foreign files, sorted by name.
 fn leftovers(storage: &dyn Storage, files: Files) -> Vec<Leftover> {
     let ours = files.leftovers.into_iter().filter_map(|leftover| {
-        // What is gone by now is no leftover.
+        // Skip a file that has been removed since the listing.
         let bytes = len_of(storage, &leftover.name).ok()?;
         Some(Leftover { name: leftover.name, bytes, what: leftover.what, is_removed_at_opening: true })
     });
-    // What is not a broker's may be anything, a directory for one.
+    // A foreign entry is not opened: it may be a directory, for example.
     let foreign = files.foreign.into_iter();
     let foreign =
         foreign.map(|name| Leftover { name, bytes: 0, what: "not an Understudy file", is_removed_at_opening: false });
@@ -168,7 +168,7 @@ fn leftovers(storage: &dyn Storage, files: Files) -> Vec<Leftover> {
     seen
 }
 
-/// Reads the headers of all segments that count; what is missing or wrong with them is damage.
+/// Reads the headers of all segments in use, and records missing segments and invalid headers as damage.
 fn open_segments(
     storage: &dyn Storage,
     meta: &StoreMeta,
@@ -196,7 +196,7 @@ fn open_segments(
         segments.push(open_segment(storage, meta, *id, SegmentRole::Log)?);
     }
     for (at, segment) in segments.iter().enumerate() {
-        // What is wrong with the last one's may be a torn tail: that is seen when it is read.
+        // An invalid header in the last log segment may be a torn tail. `walk` decides that.
         if at + 1 < segments.len() || segment.role != SegmentRole::Log {
             found.damage.extend(segment.header_damage());
         }
@@ -229,16 +229,16 @@ impl Segment {
         }
     }
 
-    /// The last record before it, if its header is right.
+    /// The last record before this segment, if its header is valid.
     pub(super) fn before(&self) -> Option<Position> {
         self.header.as_ref().ok().map(|header| header.before)
     }
 }
 
-/// Which indexes each segment answers for, as far as headers and checkpoint tell.
+/// The range of indexes that each segment covers, according to the headers and the manifest.
 fn ranges(segments: &[Segment], manifest: &Manifest) -> Vec<Range> {
     let mut ranges = Vec::new();
-    // From the end: a log segment's range ends where the next begins.
+    // Iterate backwards, because a log segment's range ends where the next one's begins.
     let mut last = Index(u64::MAX);
     for (at, segment) in segments.iter().enumerate().rev() {
         match (segment.entry, segment.before()) {
@@ -254,7 +254,7 @@ fn ranges(segments: &[Segment], manifest: &Manifest) -> Vec<Range> {
     ranges
 }
 
-/// Reads the checkpoint's pieces; `None`, and damage, if it is not whole.
+/// Reads the checkpoint's pieces. If they are invalid or incomplete, records the damage and returns `None`.
 fn read_checkpoint(
     storage: &dyn Storage,
     checkpoint: &Found,
@@ -281,13 +281,13 @@ fn read_checkpoint(
             return Ok(None);
         }
     };
-    // What is already missing or misread would be told twice.
+    // Earlier damage would explain the missing messages, so do not report them again.
     if let Some(offset) = homeless_at.filter(|_| found.damage.is_empty()) {
         let reason = format!("{} of the messages referenced from this offset on are in no segment", census.homeless);
         found.damage.push(Damage::missing(CHECKPOINT_NAME, offset, reason));
     }
     let Census { messages, message_bytes, held, .. } = census;
-    // After its last piece the log stands at the sync point.
+    // After the checkpoint's last piece, `head.last` is the checkpoint's position.
     let (sync_point, floor) = (order.state.head.last, order.state.floor());
     found.checkpoint = Some(CheckpointSeen { sync_point, floor, messages, message_bytes, held, ..seen });
     Ok(Some((order, census)))

@@ -1,4 +1,4 @@
-//! Which messages live, by the word of a checkpoint, and in which segment each has to be.
+//! Counts the live messages that a checkpoint refers to, and assigns each to the segment that must hold it.
 
 use std::collections::BTreeMap;
 
@@ -7,21 +7,21 @@ use understudy_record::{FRAME_HEADER_BYTES, HeldMessage, Index, PartRef};
 
 use super::Live;
 
-/// The indexes that a segment answers for.
+/// The indexes that a segment covers.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Range {
     pub(super) first: Index,
     pub(super) last: Index,
-    /// Which of the segments.
+    /// The segment's position in the list of segments.
     pub(super) segment: usize,
 }
 
 /// Live messages, counted by segment.
 #[derive(Debug)]
 pub(super) struct Census {
-    /// A few bits a message where they stand close together.
+    /// Takes a few bits per message if the indexes are dense.
     set: RoaringTreemap,
-    /// Ascending by `first`; where several begin with the same index, the last has it.
+    /// Sorted by `first`. If several ranges begin at the same index, the last one covers it.
     ranges: Vec<Range>,
     by_segment: Vec<Live>,
     pub(super) messages: u64,
@@ -29,7 +29,7 @@ pub(super) struct Census {
     pub(super) held: u64,
     /// Messages that are in no range.
     pub(super) homeless: u64,
-    /// Of each large message, the bytes that its parts hold.
+    /// The total size of each large message's parts, in bytes.
     in_parts: BTreeMap<Index, u64>,
 }
 
@@ -55,12 +55,12 @@ impl Census {
         }
         self.messages += 1;
         self.message_bytes += u64::from(message.bytes);
-        // The rest of a large one is in its parts, which stand elsewhere.
+        // The parts of a large message are counted in their own segments.
         let elsewhere = self.in_parts.get(&message.index).copied().unwrap_or(0);
         self.settle(message.index, u64::from(message.bytes).saturating_sub(elsewhere));
     }
 
-    /// The parts of `message`, or those that no message has claimed. Each lives as a message does, without being one.
+    /// Counts the parts of `message`, or unclaimed parts if it is 0. Parts count only in the per-segment figures.
     pub(super) fn count_parts(&mut self, message: Index, parts: &[PartRef]) {
         self.in_parts.insert(message, parts.iter().map(|part| u64::from(part.bytes)).sum());
         for part in parts {
@@ -70,7 +70,7 @@ impl Census {
         }
     }
 
-    /// In the segment that answers for it.
+    /// Adds a message or part to the segment that covers `index`.
     fn settle(&mut self, index: Index, bytes: u64) {
         let after = self.ranges.partition_point(|range| range.first <= index);
         let range = after.checked_sub(1).map(|at| self.ranges[at]).filter(|range| index <= range.last);
@@ -99,7 +99,7 @@ mod tests {
     #[test]
     fn a_message_counts_once_in_the_segment_that_answers_for_it() {
         let range = |first, last, segment| Range { first: Index(first), last: Index(last), segment };
-        // Segments 1 and 2 begin with the same record: the first of them holds pieces of a base only.
+        // Segments 1 and 2 begin with the same record, because segment 1 holds only snapshot pieces.
         let mut census = Census::new(vec![range(100, u64::MAX, 2), range(1, 60, 0), range(100, 99, 1)], 3);
         for index in [60, 1, 60, 99, 61, 100, 1_000_000] {
             census.count(&HeldMessage { index: Index(index), bytes: 10, ..HeldMessage::default() });

@@ -1,4 +1,4 @@
-//! A data directory that is looked at: it takes no lock, makes no file and changes none.
+//! Read-only [`Storage`] for inspection. It takes no lock, and creates and changes no file.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice};
@@ -11,7 +11,7 @@ use rustix::fs::{major, minor};
 use crate::dir::LOCK_NAME;
 use crate::{Storage, StorageFile};
 
-/// A lock file of ours holds a process id; a pid has few digits.
+/// A valid lock file contains only a process ID, which is short.
 const MAX_LOCK_TEXT: usize = 16;
 
 #[derive(Clone, Debug)]
@@ -19,12 +19,12 @@ pub struct ReadOnlyDir {
     path: PathBuf,
 }
 
-/// Whether a broker has the directory.
+/// Whether a broker is using the directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum User {
     Nobody,
     Process(u32),
-    /// The process that took it last is there, and whether it still has it is hidden from this one.
+    /// The process that last took the lock exists, but permissions hide whether it still holds the lock.
     Perhaps(u32),
 }
 
@@ -33,8 +33,8 @@ impl ReadOnlyDir {
         Self { path: path.to_owned() }
     }
 
-    /// Who has it now. Asking the lock itself would take it for a moment, and could turn a starting broker away; so this asks
-    /// the system who holds it. A process in another pid namespace is not seen.
+    /// Finds the process that holds the lock, from `/proc`. Testing the lock would take it briefly, and could make a
+    /// starting broker fail. A process in another PID namespace is not detected.
     pub fn user(&self) -> User {
         let path = self.path.join(LOCK_NAME);
         let Ok(lock) = std::fs::metadata(&path) else { return User::Nobody };
@@ -42,7 +42,7 @@ impl ReadOnlyDir {
         if let Some(pid) = holder(&std::fs::read_to_string("/proc/locks").unwrap_or_default(), &lock, named) {
             return User::Process(pid);
         }
-        // Where the list is not to be had: a process that has the file open holds its lock.
+        // Fall back to the process that the file names: if it has the file open, it holds the lock.
         let Some(pid) = named else { return User::Nobody };
         match std::fs::read_dir(format!("/proc/{pid}/fd")) {
             Ok(open) => {
@@ -62,8 +62,8 @@ impl ReadOnlyDir {
     }
 }
 
-/// Who holds the lock on this file, by the system's list of locks. Some file systems have another device number there than
-/// they show, so a holder whose number the file names is taken without it.
+/// Finds the holder of `lock` in the text of `/proc/locks`. Some file systems list another device number there than
+/// `stat` reports, so the device is ignored for the process that the lock file names.
 fn holder(locks: &str, lock: &std::fs::Metadata, named: Option<u32>) -> Option<u32> {
     let device = format!("{:02x}:{:02x}", major(lock.dev()), minor(lock.dev()));
     locks.lines().find_map(|line| {

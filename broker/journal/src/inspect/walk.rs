@@ -1,5 +1,5 @@
-//! Going through the frames of segments: checksums, order, and which live messages are there. After a damaged frame it goes
-//! on with the next one where the frame's length can be believed, without minding the order any more.
+//! Reads the frames of segments, checks their checksums and order, and counts live messages. After a damaged frame it
+//! continues with the next if the frame's length is plausible, but no longer checks the order across the damage.
 
 use std::sync::Arc;
 
@@ -17,19 +17,19 @@ use crate::store::StoreMeta;
 use crate::tail::is_unused;
 use crate::{Storage, StorageFile};
 
-/// What stands next in a segment.
+/// The next item in a segment.
 enum Seen<'a> {
     Frame(&'a Frame),
     Mark,
-    /// Something that is damaged.
+    /// Damaged data.
     Hole,
 }
 
-/// What reading one segment gave.
+/// The result of reading one segment.
 #[derive(Default)]
 struct Reading {
     counts: Counts,
-    /// Messages found that the checkpoint names, and their frames' bytes.
+    /// The live messages that were found, and the size of their frames.
     live: Live,
     /// The first and last record.
     records: Option<(Index, Index)>,
@@ -38,13 +38,13 @@ struct Reading {
     end: u64,
     /// Preallocated zeros after `end`.
     unused_bytes: u64,
-    /// The file was removed before it was its turn.
+    /// The file was removed before it could be read.
     gone: bool,
     cut: Option<TornTail>,
     damage: Vec<Damage>,
 }
 
-/// Reads what `found.depth` asks for; `order` is `None` if it is not known where the log begins.
+/// Reads the segments that `found.depth` requires. `order` is `None` if the log's start is unknown.
 pub(super) fn all(
     storage: &dyn Storage,
     meta: &StoreMeta,
@@ -72,7 +72,7 @@ pub(super) fn all(
             order::passed_over(befores.map(|before| before.index), sync_point.index)
         }
         (Depth::Opening, None) if order.is_some() => 0,
-        // An opening would not get beyond the checkpoint.
+        // Recovery would stop at the damaged checkpoint, so read only the last segment.
         (Depth::Opening, None) => (segments.len() - log).saturating_sub(1),
     };
     readings.resize_with(log + unread, || None);
@@ -82,7 +82,7 @@ pub(super) fn all(
     for (at, segment) in segments.iter().enumerate().skip(from) {
         readings.push(Some(walk.segment(segment, at + 1 == segments.len())?));
     }
-    // Where the log ends is not known if the broker has removed the end that was listed.
+    // The log's end is unknown if a running broker has removed the last listed segment.
     let order = walk.order.filter(|_| walk.jump != Some(Jump::OverRemoved));
     if let Some(order) = &order {
         found.last = Some(order.last());
@@ -95,7 +95,7 @@ pub(super) fn all(
         let seen = &mut found.segments[at];
         if segments[at].role == SegmentRole::Log {
             seen.range = log_range(segments, at);
-            // Beyond the sync point the checkpoint tells nothing.
+            // The checkpoint says nothing about segments after its position.
             let is_told =
                 |sync_point: Position| segments[at].before().is_some_and(|before| before.index < sync_point.index);
             seen.live = census.filter(|_| sync_point.is_some_and(is_told)).map(|census| census.of_segment(at));
@@ -130,7 +130,7 @@ pub(super) fn all(
     Ok(())
 }
 
-/// By headers alone: up to where the next one begins.
+/// A log segment's range according to the headers: it ends where the next segment begins.
 fn log_range(segments: &[Segment], at: usize) -> Option<(Index, Index)> {
     let first = segments[at].before()?.index.next();
     let last = segments.get(at + 1)?.before()?.index;
@@ -145,7 +145,7 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// A segment that is there for its messages.
+    /// Reads a kept segment.
     fn kept(&self, segment: &Segment) -> Result<Reading, Stopped> {
         let range = segment.entry.map(|entry| (entry.first, entry.last));
         let end = segment.entry.map_or(segment.len, |entry| entry.len.min(segment.len));
@@ -173,8 +173,8 @@ impl Reader<'_> {
         })
     }
 
-    /// Reads frame after frame to `end`; `check` says what is wrong with one whose checksum is right, and is told of holes.
-    /// Of a `tail` it is asked whether what is wrong was ever durable.
+    /// Reads items up to `end`. `check` validates each intact item, and is notified of damage. If `tail` is true,
+    /// invalid data that no sync mark follows is a torn tail.
     fn frames(
         &self,
         id: SegmentId,
@@ -241,7 +241,8 @@ impl Reader<'_> {
         Ok(reading)
     }
 
-    /// `None`: a broker at work has removed it, which is no matter if everything is to be read: that takes a while.
+    /// Opens a segment. Returns `None` if a running broker removed it during a full inspection, which takes long enough
+    /// for that to be normal.
     fn open(&self, name: &str) -> Result<Option<Arc<dyn StorageFile>>, Stopped> {
         match self.storage.open(name).map_err(Failure::of(self.storage, "open", name)).map_err(Stopped::from) {
             Ok(file) => Ok(Some(file)),
@@ -254,10 +255,10 @@ impl Reader<'_> {
         Ok(vouched(file, self.store, id, from, end).map_err(Failure::of(self.storage, "read", &id.name()))?)
     }
 
-    /// Where reading may go on after what is bad at `offset`: after as many bytes as it says it has, if the segment ends
-    /// there, or what stands there looks like a frame or is a mark.
+    /// Finds the next item after the invalid one at `offset`, from the length in its header. The length is trusted only
+    /// if the segment ends there, or a plausible frame or a sync mark follows.
     fn after_bad(&self, file: &Arc<dyn StorageFile>, id: SegmentId, offset: u64, end: u64) -> Option<u64> {
-        // What is no frame's header may be that of a mark, which is as long.
+        // Without a valid frame header, assume a sync mark, which is as long as a header.
         let next = offset + length_at(file, offset)?.unwrap_or(FRAME_HEADER_BYTES as u64);
         let looks_like_a_frame = || {
             length_at(file, next).flatten().is_some_and(|len| next.checked_add(len).is_some_and(|after| after <= end))
@@ -267,7 +268,7 @@ impl Reader<'_> {
     }
 }
 
-/// How long the frame there is by its header, in bytes; `Some(None)` if that is no frame's header.
+/// The length of the frame at `offset`. `Some(None)` if its header is invalid, and `None` if it cannot be read.
 fn length_at(file: &Arc<dyn StorageFile>, offset: u64) -> Option<Option<u64>> {
     let mut fixed = [0; FRAME_HEADER_BYTES];
     let is_whole = read_full(&**file, &mut fixed, offset).ok()? == FRAME_HEADER_BYTES;
@@ -286,7 +287,7 @@ fn undecodable(name: &str, offset: u64, frame: &Frame) -> Option<Damage> {
     error.map(|error| Damage::undecodable(name, offset, &error))
 }
 
-/// A record follows the last one, if that is known; nothing is asked of pieces of a base.
+/// Checks only that a record follows `passed`, if that is known. Snapshot pieces are not checked.
 fn loosely(passed: &mut Option<Position>, frame: &Frame) -> Result<(), String> {
     let Some(before) = passed else { return Ok(()) };
     match frame.kind {
@@ -311,7 +312,7 @@ impl Reading {
         }
         if let Some(message) = frame.message_index() {
             self.counts.messages += 1;
-            // A base's pieces in the log do not count: a checkpoint has moved what lives of them.
+            // Snapshot pieces in a log segment do not count, because a checkpoint has copied the live ones.
             let counts = frame.kind == FrameKind::Record || segment == SegmentKind::Kept;
             if counts && census.is_some_and(|census| census.contains(message)) {
                 self.live.messages += 1;
@@ -322,19 +323,19 @@ impl Reading {
     }
 }
 
-/// Why the segment to come need not follow the last record read.
+/// The reason why the next segment need not follow the last record read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Jump {
-    /// What comes before it is not in the log, or was passed over.
+    /// The earlier records are no longer in the log, or were skipped.
     ToTheStart,
-    /// The one before it was removed while this went on.
+    /// The previous segment was removed during the inspection.
     OverRemoved,
 }
 
-/// The log, segment by segment.
+/// Reads the log's segments in order.
 struct LogWalk<'a> {
     reader: &'a Reader<'a>,
-    /// `None` once something was wrong. Then each segment is checked by itself.
+    /// `None` after the first error. From then on, each segment is checked on its own.
     order: Option<Order>,
     jump: Option<Jump>,
 }
@@ -350,7 +351,7 @@ impl LogWalk<'_> {
                 return Ok(Reading { cut: Some(cut), ..Reading::default() });
             }
             Err(_) => {
-                // Those of the others were told when headers were read.
+                // Errors in other segments' headers were reported when the headers were read.
                 damage.extend(segment.header_damage().filter(|_| last));
                 self.order = None;
             }
@@ -375,7 +376,7 @@ impl LogWalk<'_> {
         Ok(reading)
     }
 
-    /// Whether a segment that follows `before` comes next.
+    /// Checks that a segment continues the log. `before` is the preceding record according to its header.
     fn check_place(&mut self, name: &str, before: Position) -> Option<Damage> {
         let order = self.order.as_mut()?;
         if let Some(jump) = self.jump.take()

@@ -1,6 +1,5 @@
-//! Checkpoints and the consolidator under load, under power loss at every change they make, and again during recovery. The
-//! broker here is a toy: queues of indexes. What counts is that the state which recovery gives is the one that the log's
-//! records give, and that every message a queue still holds can be read, whole.
+//! Checkpoints and compaction under load, with a power loss at every disk change and again during recovery. A model
+//! broker keeps queues of indexes. Recovery must yield the state that the records define, and every live message.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +16,7 @@ use understudy_record::{
 
 use crate::story::*;
 
-/// Messages of a queue in one piece of a checkpoint: few, so that much happens between two pieces.
+/// Messages per checkpoint piece. A small number lets many changes happen between pieces.
 const SLICE: usize = 3;
 
 fn queue_ids() -> impl Iterator<Item = QueueId> {
@@ -29,7 +28,7 @@ struct Broker {
     queues: BTreeMap<QueueId, BTreeSet<Index>>,
     /// Parts that no message has claimed.
     unclaimed: BTreeMap<Index, u32>,
-    /// Of the messages that have some, and that a queue holds.
+    /// The parts of each large message that is still queued.
     parts: BTreeMap<Index, Vec<PartRef>>,
 }
 
@@ -89,7 +88,7 @@ impl Broker {
         }
     }
 
-    /// Messages and parts.
+    /// The indexes of all live messages and parts.
     fn live(&self) -> Vec<Index> {
         let messages = self.queues.values().flatten().copied();
         let claimed = self.parts.values().flatten().map(|part| part.index);
@@ -102,7 +101,7 @@ impl Broker {
     }
 }
 
-/// All records ever written, by index from 1, and what of them is promised.
+/// Every record written, starting at index 1, and how many of them were reported durable.
 #[derive(Default)]
 struct History {
     records: Vec<Record>,
@@ -150,14 +149,14 @@ fn publish(index: Index, targets: Vec<QueueId>, size: u64) -> Record {
     }
 }
 
-/// A checkpoint under way: what is still to be read of the queues.
+/// A checkpoint in progress. `left` has the queues still to read, each with the index below which to continue.
 struct UnderWay {
     draft: Draft,
     sync_point: Position,
     left: Vec<(QueueId, Index)>,
 }
 
-/// What a run was, for the counts at the end.
+/// Counts what the runs exercised, so that the test can assert its coverage.
 #[derive(Default)]
 struct Counts {
     installed: u32,
@@ -214,7 +213,7 @@ impl Run<'_> {
         }
     }
 
-    /// A publish, or acknowledgements.
+    /// Writes a random publish, part, discard or dequeue.
     fn traffic(&mut self, rng: &mut StdRng) -> Result<(), Failed> {
         match rng.random_range(0..14_u64) {
             0..=6 => {
@@ -225,7 +224,7 @@ impl Run<'_> {
                 };
                 let (index, size) = (self.last().next(), rng.random_range(0..700_u64));
                 let mut record = publish(index, targets, size);
-                // It claims what has come before it, mostly.
+                // Most publishes claim the preceding parts.
                 if let Record::Publish { message, .. } = &mut record
                     && rng.random_range(0..3_u64) > 0
                 {
@@ -249,14 +248,14 @@ impl Run<'_> {
             _ => {
                 let id = QueueId(Index(rng.random_range(1..=2)));
                 let queue = &self.broker.queues[&id];
-                // Old ones mostly stay: they are what has to be moved.
+                // Dequeue the newest messages, so that old ones remain for compaction to copy.
                 let messages: Vec<Index> = queue.iter().rev().take(3).skip(rng.random_range(0..2)).copied().collect();
                 if messages.is_empty() { Ok(()) } else { self.write(vec![Record::Dequeue { queue: id, messages }]) }
             }
         }
     }
 
-    /// One step of a checkpoint: a beginning, a slice, the end, the coming into force.
+    /// Performs the next step of a checkpoint: begin, add a slice, finish or install.
     fn checkpoint(&mut self) -> Result<(), Failed> {
         if let Some(finished) = self.finished.take() {
             if finished.floor().0 as usize > self.history.durable {
@@ -306,7 +305,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// A new log that begins with the state, whole messages in it, newest first, and live records between them.
+    /// Performs a full resync: writes a snapshot with its messages, newest first, and new records between them.
     fn catch_up(&mut self, rng: &mut StdRng) -> Result<(), Failed> {
         self.sync()?;
         self.journal.begin_base()?;
@@ -319,7 +318,7 @@ impl Run<'_> {
         for id in queue_ids() {
             let mut before = sync_point.index.next();
             loop {
-                // Sometimes more than a segment of them before the first message.
+                // Sometimes more than a segment of records precedes the first message.
                 for _ in 0..rng.random_range(0..8_u64) {
                     self.traffic(rng)?;
                 }
@@ -431,7 +430,7 @@ fn check(recovered: &Recovered, history: &History, at: &str) {
     assert_eq!(replayed, recovered.broker, "{at}: the log read again");
 }
 
-/// Runs `steps` steps, or until power fails: `true` if it did not.
+/// Runs `steps` steps or until power fails. Returns `true` if power did not fail.
 fn run(storage: &SimStorage, seed: u64, steps: u64, history: &mut History, counts: &mut Counts) -> bool {
     let opened = Journal::open(Arc::new(storage.clone()), SMALL, STORE, &mut |_| Ok(()));
     let Ok((journal, _)) = opened else {
@@ -477,7 +476,7 @@ fn every_message_is_there_whenever_power_fails() {
                 storage.crash(seed);
                 crashes += 1;
                 let at = format!("story {story}, power loss at change {point}, seed {seed}");
-                // It fails again while it recovers, at a change that differs from run to run.
+                // Fail again during recovery, at a change that varies between runs.
                 let copy = storage.fork();
                 copy.set_faults(Faults { power_loss_at: Some((point + seed) % 7), ..Faults::default() });
                 let opened = Journal::open(Arc::new(copy.clone()), SMALL, STORE, &mut |_| Ok(()));
@@ -503,8 +502,8 @@ fn every_message_is_there_whenever_power_fails() {
     );
 }
 
-/// The first segment of a log that a catch-up began may hold nothing but live records after its topology: its range does not
-/// begin with the log's first record then.
+/// After a full resync, the first segment may hold the topology and new records but no snapshot message. Its range must
+/// not extend back over the snapshot's messages.
 #[test]
 fn a_segment_of_live_records_before_the_first_message_of_a_base_keeps_its_own_range() {
     let storage = SimStorage::new();
@@ -553,7 +552,7 @@ fn a_segment_of_live_records_before_the_first_message_of_a_base_keeps_its_own_ra
     check(&recover(&storage), &history, "after two checkpoints");
 }
 
-/// What the checkpoint's files hold may rot like any others: it is noticed when it is read.
+/// Corruption in the checkpoint or a segment is detected when it is read, and the error names the file.
 #[test]
 fn damage_is_told_with_its_place() {
     let ended_on_a_checkpoint = |seed| {
@@ -579,7 +578,7 @@ fn damage_is_told_with_its_place() {
             let opened = Journal::open(Arc::new(copy), SMALL, StoreId(1), &mut |_| Ok(()));
             let said = match opened {
                 Err(error) => error.to_string(),
-                // A torn tail is cut; anything else that opened must show itself, or hold no live message.
+                // A torn tail is truncated. Other damage must fail a read, or affect no live message.
                 Ok((journal, recovery)) => match (recovery.cut, journal.reader().messages(&live)) {
                     (Some(cut), _) => cut.segment,
                     (None, Err(error)) => error.to_string(),
@@ -600,7 +599,6 @@ fn damage_is_told_with_its_place() {
     assert!(noticed > 1000, "{noticed}");
 }
 
-/// A full disk keeps a checkpoint from being made, and nothing else.
 #[test]
 fn a_full_disk_stops_a_checkpoint_and_not_the_log() {
     let storage = SimStorage::new();

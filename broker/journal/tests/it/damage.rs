@@ -1,4 +1,4 @@
-//! Torn tails are cut, damage is refused with its place (D2, D4); a disk that fails is never trusted again (D6).
+//! Recovery truncates torn tails and reports damage with its location. After an I/O error, the journal stays failed.
 
 use proptest::prelude::*;
 use understudy_journal::sim::{Faults, SimStorage};
@@ -9,7 +9,7 @@ use crate::story::*;
 
 const FIRST: &str = "log-00000000-00000000.seg";
 
-/// A log of records 1 to `last`, each durable on its own, and the frames' bytes in its first segment.
+/// A log of records 1 to `last`, each synced separately.
 fn synced_one_by_one(last: u64) -> SimStorage {
     let storage = SimStorage::new();
     let mut journal = open(storage.clone()).journal;
@@ -20,7 +20,7 @@ fn synced_one_by_one(last: u64) -> SimStorage {
     storage
 }
 
-/// One segment, whose last record was written and never synced.
+/// A log of one segment whose last record is unsynced, and the offset of that record.
 fn with_an_unsynced_end() -> (SimStorage, usize) {
     let storage = SimStorage::new();
     let mut journal = open(storage.clone()).journal;
@@ -69,7 +69,7 @@ fn a_hole_in_a_batch_that_was_never_durable_is_a_torn_tail() {
     journal.sync().unwrap();
     let end = storage.read(FIRST).unwrap().len();
     journal.append(&records(1, 3..=5)).unwrap();
-    // Sectors reach a disk in any order: the first one did not, the later records did.
+    // Sectors reach a disk in any order. Here the first was lost and the later ones were written.
     let mut bytes = storage.read(FIRST).unwrap();
     bytes[end..end + 50].fill(0);
     storage.overwrite(FIRST, &bytes);
@@ -78,7 +78,7 @@ fn a_hole_in_a_batch_that_was_never_durable_is_a_torn_tail() {
 
 #[test]
 fn a_message_that_looks_like_a_log_is_only_a_message() {
-    // What a durable log looks like from inside, as the body of a message that was torn.
+    // The torn message's body is a copy of a segment, including its sync marks.
     let inner = synced_one_by_one(2).read(FIRST).unwrap();
     let (storage, end) = with_an_unsynced_end();
     let durable = storage.read(FIRST).unwrap()[..end].to_vec();
@@ -95,7 +95,7 @@ fn every_flipped_bit_of_what_was_durable_is_noticed() {
     for name in &names {
         let whole = storage.read(name).unwrap();
         let last = *name == names[2];
-        // The very last mark has nothing behind it that vouches for it; no record is lost with it.
+        // No mark follows the last mark, so damage to it looks like a torn tail. No record is lost.
         let end = if last { whole.len() - 40 } else { whole.len() };
         for at in 0..end {
             let disk = storage.fork();
@@ -118,7 +118,7 @@ fn every_flipped_bit_of_what_was_durable_is_noticed() {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(300) })]
 
-    /// Whatever becomes of the bytes: no panic, and never a frame that was not written.
+    /// Arbitrary corruption causes no panic, and never yields a frame that was not written.
     #[test]
     fn rot_never_yields_what_was_not_written(at in 0usize..1500, junk in prop::collection::vec(any::<u8>(), 1..80), cut in any::<bool>()) {
         let storage = synced_one_by_one(7);
@@ -157,7 +157,7 @@ fn a_failed_sync_ends_all_trust() {
     storage.set_faults(Faults { sync_error_after: Some(0), ..Faults::default() });
     let error = journal.sync().unwrap_err();
     assert!(matches!(error, JournalError::Failed(_)), "{error}");
-    // The next sync of that disk would succeed: it must not be asked.
+    // The disk's next sync would succeed, so the journal must not retry.
     assert_eq!(journal.sync(), Err(error.clone()));
     assert_eq!(journal.append(&records(1, [4])), Err(error.clone()));
     assert_eq!(journal.truncate_after(Index(1)), Err(error.clone()));
@@ -165,8 +165,8 @@ fn a_failed_sync_ends_all_trust() {
     assert_eq!(journal.durable(), durable);
 }
 
-/// After a failed sync the system counts as written what may stand in its cache alone, and the next sync succeeds without
-/// writing it (D6). A process that starts anew finds it there, and must not take it for durable.
+/// After a failed sync, the kernel marks pages as clean that may exist only in its cache, and the next sync skips them.
+/// A new process can read that data, but must write it again before it counts as durable.
 #[test]
 fn what_a_failed_sync_left_in_the_cache_is_written_again() {
     for before in 0..4 {
@@ -192,7 +192,6 @@ fn what_a_failed_sync_left_in_the_cache_is_written_again() {
     }
 }
 
-/// A disk that hangs keeps the report back, and nobody from reading what is there.
 #[test]
 fn a_disk_that_hangs_holds_the_report_and_not_the_readers() {
     let storage = SimStorage::new();
@@ -235,7 +234,7 @@ fn a_disk_that_cannot_be_read_is_told_and_nothing_is_changed() {
     }
     assert!(failed > 5, "{failed} reads");
     let now: Vec<_> = names.iter().map(|name| storage.read(name)).collect();
-    // The last opening, which succeeded, has written its mark.
+    // The final, successful recovery appended a sync mark to the last segment.
     let last = names.len() - 1;
     assert_eq!(now[..last], bytes[..last]);
     let mut reader = open(storage.clone()).journal.reader();
@@ -284,7 +283,7 @@ fn a_write_that_fails_is_told_once_and_for_all() {
     }
 }
 
-/// A follower gets what is whole, and its primary hears exactly where that ends.
+/// A backup receives every intact record, and its primary learns exactly which record is damaged.
 #[test]
 fn records_before_a_damaged_one_are_given_and_the_damage_is_told_at_its_own() {
     const LAST: u64 = 9;

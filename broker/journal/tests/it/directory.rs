@@ -1,4 +1,4 @@
-//! A real directory: one broker at a time, and a clear word about what is wrong with it.
+//! A real directory: exclusive use by one broker, and a specific error for each reason why it cannot be opened.
 
 use std::path::Path;
 
@@ -72,7 +72,7 @@ fn the_root_of_a_volume_is_an_empty_directory() {
     assert!(own.iter().all(|path| path.exists()));
 }
 
-/// A store with a few records, with `change` done to the text of its file `store`.
+/// Creates a store, applies `change` to the text of its `store` file, and returns the error from opening it.
 fn with_store_file(change: impl FnOnce(String) -> Option<String>) -> OpenError {
     let dir = tempfile::tempdir().expect("a directory that may be used");
     let mut journal = open(take(dir.path())).journal;
@@ -103,7 +103,7 @@ fn a_lost_damaged_or_newer_store_file_is_told_apart() {
     assert!(matches!(newer, OpenError::Newer { found: 2, known: 1, .. }), "{newer}");
 }
 
-/// A directory whose log holds three records, after `change`; why it cannot be opened.
+/// Writes three records, applies `change`, and returns the error from opening the store, which must stay unchanged.
 fn refused(change: impl FnOnce(&mut Journal)) -> OpenError {
     let dir = tempfile::tempdir().expect("a directory that may be used");
     let mut journal = open(take(dir.path())).journal;
@@ -145,7 +145,7 @@ fn a_store_of_a_version_that_this_build_does_not_know_is_left_to_a_newer_one() {
     assert!(error.needs_upgrade());
 }
 
-/// At the log's end it would pass for a torn tail, but for its checksum.
+/// At the end of the log, only its valid checksum distinguishes such a record from a torn tail.
 #[test]
 fn a_record_of_an_unknown_kind_is_no_damage_and_is_not_cut() {
     for at_the_end in [true, false] {
@@ -160,7 +160,7 @@ fn a_record_of_an_unknown_kind_is_no_damage_and_is_not_cut() {
     }
 }
 
-/// The same frame with another tag, and the checksum that goes with it.
+/// Gives a frame an unknown record tag and a matching checksum.
 fn of_unknown_kind(frame: Frame) -> Frame {
     let mut bytes = frame.pieces().fold(Vec::new(), |all, piece| [&all[..], piece].concat());
     bytes[FRAME_HEADER_BYTES] = 254;

@@ -1,4 +1,4 @@
-//! Checkpoints that come to nothing, beside others that do: what they wrote goes, and nothing else does.
+//! Checkpoints that fail or are cancelled must delete their own files and no others.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ fn write(journal: &mut Journal, indexes: std::ops::RangeInclusive<u64>) {
     journal.sync().expect("a disk that works");
 }
 
-/// As of the log's end, in which these messages live.
+/// Drafts a checkpoint at the log's end, with the messages `live`.
 fn draft(journal: &Journal, maker: &Checkpointer, live: &[u64]) -> Draft {
     let sync_point = journal.last();
     let mut draft = maker.begin().expect("room enough");
@@ -64,7 +64,7 @@ fn assert_readable(journal: &Journal, live: &[u64]) {
     journal.reader().messages(&live).expect("every live message");
 }
 
-/// The word that an earlier one is not wanted may come when its successor is already being written, or waits.
+/// A checkpoint may be discarded while its successor is being written or waits to be installed.
 #[test]
 fn discarding_one_leaves_its_successor_alone() {
     for whole in [false, true] {
@@ -87,8 +87,8 @@ fn discarding_one_leaves_its_successor_alone() {
     }
 }
 
-/// A backup applies what is committed as soon as it comes, so a checkpoint may be made of records that the log does not have
-/// yet, while another epoch's stand in their place. Once those are cut off, other messages stand where it says.
+/// A backup applies committed records as they arrive, so a checkpoint may include records that its log does not have
+/// yet, while an older epoch's records still hold those indexes. Truncating them invalidates its segment list.
 #[test]
 fn one_that_was_made_before_a_cut_does_not_come_into_force_after_it() {
     let (storage, mut journal) = opened();
@@ -118,7 +118,6 @@ fn one_that_was_made_before_a_cut_does_not_come_into_force_after_it() {
     assert_readable(&open(storage).journal, &live);
 }
 
-/// A draft that is put away when its successor has begun.
 #[test]
 fn dropping_a_draft_leaves_its_successor_alone() {
     let (_storage, mut journal) = opened();
@@ -131,7 +130,7 @@ fn dropping_a_draft_leaves_its_successor_alone() {
     install(&mut journal, &maker, &later);
 }
 
-/// A catch-up has begun when the word comes: the log that it may still go back to keeps its segments.
+/// A full resync can be abandoned, so discarding a checkpoint during one must leave the old log's segments intact.
 #[test]
 fn discarding_one_while_a_base_is_filled_leaves_the_log_in_force_whole() {
     let (storage, mut journal) = opened();
@@ -150,7 +149,7 @@ fn discarding_one_while_a_base_is_filled_leaves_the_log_in_force_whole() {
     assert_readable(&open(storage).journal, &[2, 3, 5, 7, 9, 25]);
 }
 
-/// Nor does the catch-up's end stumble over what is gone.
+/// Completing a full resync must not fail on files that a discarded checkpoint has deleted.
 #[test]
 fn a_base_is_completed_after_one_was_discarded() {
     let (storage, mut journal) = opened();
@@ -168,7 +167,7 @@ fn a_base_is_completed_after_one_was_discarded() {
     open(storage);
 }
 
-/// Copies of live messages included: a disk that is nearly full is not filled by tries that fail.
+/// This includes compacted segments, so that failed attempts do not fill a nearly full disk.
 #[test]
 fn one_that_fails_or_is_given_up_leaves_no_file() {
     let (storage, mut journal) = opened();
@@ -210,7 +209,7 @@ fn one_that_fails_or_is_given_up_leaves_no_file() {
     assert_eq!(names(&storage), before, "after one that never ended");
 }
 
-/// Segments without a live message go though there is no room to move the others' messages.
+/// Segments without live messages are deleted even if there is no room to compact the others.
 #[test]
 fn a_full_disk_gets_back_what_needs_no_room() {
     let (storage, mut journal) = opened();
@@ -219,7 +218,7 @@ fn a_full_disk_gets_back_what_needs_no_room() {
     let before = storage.list().expect("listing").len();
     let live = [2, 30, 60];
     let draft = draft(&journal, &maker, &live);
-    // Enough for the end of the list, not for the messages.
+    // Enough for the manifest, but not for the messages.
     storage.set_faults(Faults { space: Some(600), ..Faults::default() });
     let finished = finish(&journal, draft).expect("nothing need be moved");
     install(&mut journal, &maker, &finished);
@@ -231,7 +230,7 @@ fn a_full_disk_gets_back_what_needs_no_room() {
     assert_readable(&open(storage).journal, &live);
 }
 
-/// A frame that names many queues is much longer than what its message weighs. It is moved once, not with each checkpoint.
+/// A frame that names many queues is much longer than its estimated size. It must not be copied by every checkpoint.
 #[test]
 fn what_is_whole_is_not_moved_again_and_again() {
     let (_storage, mut journal) = opened();
@@ -265,7 +264,7 @@ fn what_is_whole_is_not_moved_again_and_again() {
         install(&mut journal, &maker, &finished);
         let next = journal.last().index.0 + 1;
         if round < 3 {
-            write(&mut journal, next..=next + 9); // dead at once: more segments of the log
+            write(&mut journal, next..=next + 9); // adds log segments without live messages
         }
     }
     assert_readable(&journal, &live);

@@ -1,5 +1,4 @@
-//! Looking at a store from outside: what is right is described, what is wrong is found with its place, what a broker would do
-//! is foretold, and nothing is changed.
+//! Inspection describes a store, locates its damage and predicts what recovery will do, without changing anything.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,15 +15,15 @@ use understudy_record::{BasePiece, Frame, HeldMessage, Index, QueueId, Record, S
 
 use crate::story::*;
 
-/// Between two readings of what nobody changes.
+/// The pause between passes over a store that is not in use.
 const UNUSED: Duration = Duration::ZERO;
 
-/// And of what somebody may be changing, who is waiting for a processor.
+/// The pause between passes over a store whose writer may be waiting for a processor.
 const AT_WORK: Duration = Duration::from_millis(20);
 
 const QUEUE: QueueId = QueueId(Index(1));
 
-/// As [`SMALL`], with a part of the log before a checkpoint left.
+/// Like [`SMALL`], but retains some of the log before a checkpoint.
 const RETAINING: Options = Options { segment_bytes: 1500, retain_bytes: 3500, retain_for_followers_bytes: 0 };
 
 type Failed = Box<dyn std::error::Error + Send + Sync>;
@@ -33,7 +32,7 @@ fn held(index: u64) -> HeldMessage {
     HeldMessage { index: Index(index), bytes: (index * 37 % 700) as u32, ..HeldMessage::default() }
 }
 
-/// A checkpoint as of the last record, in which `live`, ascending, are what the one queue holds.
+/// Installs a checkpoint at the last record. Its only queue holds `live`, which must ascend.
 fn checkpoint(journal: &mut Journal, live: &[u64]) -> Result<(), Failed> {
     let sync_point = journal.sync()?;
     let maker = journal.checkpointer();
@@ -53,7 +52,7 @@ fn checkpoint(journal: &mut Journal, live: &[u64]) -> Result<(), Failed> {
     Ok(())
 }
 
-/// What the checkpoint of [`rich`] names: a few of the oldest, all of a run after them, two of the retained log.
+/// The live messages of [`rich`]: two of the oldest, a consecutive run, and two in the retained log.
 fn live() -> Vec<u64> {
     [3, 9].into_iter().chain(13..=24).chain([38, 40]).collect()
 }
@@ -84,7 +83,7 @@ fn contents(storage: &SimStorage) -> BTreeMap<String, Vec<u8>> {
     names.into_iter().map(|name| (name.clone(), storage.read(&name).expect("listed"))).collect()
 }
 
-/// Inspects, and sees to it that nothing was changed.
+/// Inspects a store, and asserts that nothing was changed.
 #[track_caller]
 fn look(storage: &SimStorage, depth: Depth) -> Inspection {
     let (before, changes) = (contents(storage), storage.changes());
@@ -163,7 +162,7 @@ fn frames_are_counted_and_the_share_that_lives() {
     assert!(log.iter().filter_map(|segment| segment.counts).map(|counts| counts.marks).sum::<u64>() > 5);
 }
 
-/// Says where it is, and no later than at `at`; a tail that is cut counts as told.
+/// Asserts that damage or a torn tail is reported in file `name`, at or before offset `at`.
 #[track_caller]
 fn assert_told(found: &Inspection, name: &str, at: usize) {
     let places = found.damage.iter().map(|damage| (damage.file.as_str(), damage.offset));
@@ -191,7 +190,7 @@ fn a_flipped_bit_is_found_in_every_file_and_a_broker_judges_alike() {
 
             let found = inspect(&disk, Depth::Opening, UNUSED).unwrap_or_else(|error| panic!("{error}"));
             let is_refused = opening(&disk).is_err();
-            // A broker does not look at the headers of what it does not read yet.
+            // Recovery does not check the headers of segments that it does not read.
             let is_unread = found.segments.iter().any(|segment| segment.name == name && segment.counts.is_none());
             assert!(
                 is_refused != found.damage.is_empty() || (is_unread && !is_refused && at < 64),
@@ -206,7 +205,7 @@ fn a_flipped_bit_is_found_in_every_file_and_a_broker_judges_alike() {
     assert!(flips > 3000 && refused > 500, "{flips} flips, {refused} refused");
 }
 
-/// Damage in the middle of a segment hides what is damaged, and nothing after it.
+/// Damage in the middle of a segment does not hide later damage.
 #[test]
 fn every_place_of_several_is_listed() {
     let storage = rich();
@@ -217,7 +216,7 @@ fn every_place_of_several_is_listed() {
     let body = bytes.len() - 1;
     bytes[body] ^= 1;
     storage.overwrite(&kept, &bytes);
-    // Two messages' bodies in a log segment: each begins with its place, `1:N `.
+    // Corrupt two bodies in a log segment. Each body begins with its position, `1:N `.
     let range = found.segments.iter().find(|segment| segment.name == log).and_then(|segment| segment.range);
     let (first, last) = range.expect("it has records");
     let there: Vec<u64> = live().into_iter().filter(|index| (first.0..=last.0).contains(index)).collect();
@@ -237,7 +236,7 @@ fn every_place_of_several_is_listed() {
     assert_eq!(look(&storage, Depth::Opening).damage, [], "a broker would not read them yet");
 }
 
-/// Gives the file another format number, and a right checksum.
+/// Gives the file a newer format number and a matching checksum.
 fn make_newer(storage: &SimStorage, name: &str) {
     let mut bytes = storage.read(name).expect("there");
     if name == "store" {
@@ -314,7 +313,7 @@ fn each_kind_of_damage_has_its_name() {
 fn a_segment_that_ends_early_is_missed_at_the_next() {
     let storage = rich();
     let log = of_role(&look(&storage, Depth::Opening), SegmentRole::Log)[0].to_owned();
-    // All of it but its header: what is left is right in itself.
+    // Keep only the header, which is a valid segment on its own.
     let bytes = storage.read(&log).expect("there");
     storage.overwrite(&log, &bytes[..64]);
     let found = look(&storage, Depth::Everything);
@@ -426,8 +425,7 @@ fn what_is_no_store_is_told_apart() {
     assert_eq!(why(&ReadOnlyDir::new(&file)), "it is not a directory");
 }
 
-/// Power fails at every change that is made to a store's disk: what is left is never damage, and what the next opening does
-/// about it is foretold.
+/// Power fails at every disk change. Inspection must report no damage, and must predict the result of recovery.
 #[test]
 fn after_every_power_loss_the_opening_is_foretold() {
     let (mut points, mut cuts, mut fresh) = (0, 0, 0);
@@ -463,7 +461,7 @@ fn after_every_power_loss_the_opening_is_foretold() {
     assert!(points > 100 && cuts > 20 && fresh > 2, "{points} points, {cuts} cuts, {fresh} fresh");
 }
 
-/// A disk that fails at any read is told as such, or there is no verdict; never a store that looks well.
+/// A failed read is reported as damage or as an error. The store never appears healthy.
 #[test]
 fn a_disk_that_cannot_be_read_is_not_called_healthy() {
     let storage = rich();
@@ -475,7 +473,7 @@ fn a_disk_that_cannot_be_read_is_not_called_healthy() {
         storage.set_faults(Faults::default());
         match found {
             Ok(found) if found.damage.is_empty() => {
-                // It came through: the fault is still to come.
+                // The inspection must have finished before the injected fault.
                 let mut byte = [0];
                 let later = (0..=read).find(|_| was_met.open("store").unwrap().read_at(&mut byte, 0).is_err());
                 assert!(later.is_some(), "read {read} failed, and nobody said so");
@@ -495,7 +493,7 @@ fn a_disk_that_cannot_be_read_is_not_called_healthy() {
     assert!(told > 20, "{told}");
 }
 
-/// Writes, checkpoints and cuts as fast as it can until it is told to stop.
+/// Appends, truncates and writes checkpoints continuously until `stop` is set.
 fn be_busy(storage: &SimStorage, stop: &AtomicBool) -> Result<u64, Failed> {
     let (mut journal, _) = Journal::open(Arc::new(storage.clone()), SMALL, STORE, &mut |_| Ok(()))?;
     let mut rounds = 0;
@@ -537,7 +535,7 @@ fn a_broker_at_work_is_never_taken_for_damage() {
                     verdicts += 1;
                     looks += 1;
                 }
-                // The file `store` is still to be written.
+                // The `store` file has not been written yet.
                 Err(InspectError::NotAStore { .. }) => {}
                 Err(InspectError::Restless { .. }) => {
                     restless += 1;

@@ -1,4 +1,4 @@
-//! The log's ordinary life: order, epochs, cuts, bases, readers.
+//! Normal operation of the log: ordering, epochs, truncation, full resyncs and readers.
 
 use std::io::{self, IoSlice};
 use std::ops::Range;
@@ -194,7 +194,7 @@ fn a_reader_sees_no_base_piece_and_nothing_before_it_but_replay_does() {
     assert_eq!(replayed.len(), 13);
 }
 
-/// The writer appends, rolls and cuts on a real disk while a reader follows: what it reads is always a log that was.
+/// The writer appends, starts new segments and truncates on a real disk. A concurrent reader sees only valid records.
 #[test]
 fn a_reader_beside_a_busy_writer_reads_what_was_written_or_an_error() {
     let dir = tempfile::tempdir().unwrap();
@@ -221,7 +221,7 @@ fn a_reader_beside_a_busy_writer_reads_what_was_written_or_an_error() {
                     next = next.next();
                     read += 1;
                 }
-                // What it stood in may have been cut.
+                // The log may have been truncated below the reader's position.
                 next = next.min(reader.last().index.next());
             }
             Err(ReadError::Changed) => changed += 1,
@@ -238,7 +238,7 @@ fn what_opening_reports_is_durable_even_if_its_writer_died_before_the_sync() {
         let storage = SimStorage::new();
         let mut journal = open(storage.clone()).journal;
         journal.append(&records(1, 1..=4)).unwrap();
-        drop(journal); // killed: the system still has what was written
+        drop(journal); // the process dies, but the kernel keeps the unsynced writes
         assert_eq!(open(storage.clone()).recovery.last, position(1, 4));
         storage.crash(seed);
         assert_eq!(open(storage).recovery.last, position(1, 4), "seed {seed}");
@@ -257,7 +257,7 @@ fn a_reader_that_stood_in_a_cut_tail_reads_the_new_one() {
     assert_eq!(positions(&reader.read_from(Index(18), usize::MAX).unwrap()), "2:18 2:19 2:20");
 }
 
-/// A disk on which something happens during the next read.
+/// A disk that runs a callback during the next read, and records reads and prefetches.
 #[derive(Default)]
 struct Interrupted {
     disk: SimStorage,
@@ -323,7 +323,7 @@ impl StorageFile for InterruptedFile {
     }
 }
 
-/// Reads a log of five records while `change` is done to it.
+/// Reads a log of five records, and applies `change` during the read.
 fn read_interrupted_by(
     change: impl FnOnce(&mut Journal) + Send + 'static,
     replay: bool,
@@ -364,7 +364,7 @@ fn a_log_that_changes_under_a_reader_is_told() {
     }
 }
 
-/// As a catch-up finds a queue's messages where many queues take turns.
+/// A full resync reads a queue's messages in this pattern when many queues are interleaved.
 #[test]
 fn a_message_far_from_the_others_comes_with_one_read_and_holds_on_to_no_more_than_itself() {
     let reads = Arc::<AtomicUsize>::default();
@@ -405,7 +405,7 @@ fn scattered_messages_are_prefetched_and_adjacent_ones_are_not() {
     }
 }
 
-/// In a base's log a message of the backlog may stand behind live records, which have higher indexes.
+/// After a full resync, a snapshot message may be stored after records with higher indexes.
 #[test]
 fn messages_of_a_base_and_records_between_them_are_read_in_one_go() {
     let Found { mut journal, .. } = open(SimStorage::new());

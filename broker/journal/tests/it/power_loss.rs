@@ -1,5 +1,5 @@
-//! Power fails at every write, sync, creation, renaming, removal and cut of a workload, and again during each recovery.
-//! What was reported durable must be there; what was cut must be gone; nothing may be there that was never written.
+//! Power fails at every disk change of a workload, and again during each recovery. Records reported as durable must
+//! survive, truncated records must stay gone, and nothing may appear that was never written.
 
 use understudy_journal::sim::{Faults, SimStorage};
 use understudy_journal::{Journal, JournalError};
@@ -7,7 +7,7 @@ use understudy_record::{Epoch, Frame, Index, Position};
 
 use crate::story::*;
 
-/// Disks per point of failure, each of which forgets something else.
+/// Crashes per failure point. Each seed loses different unsynced data.
 const SEEDS: u64 = 12;
 
 enum Step {
@@ -20,7 +20,7 @@ enum Step {
     CompleteBase,
 }
 
-/// A log that may be there after a crash: `frames`, of which the first `kept` must be.
+/// The allowed results of a crash: any prefix of `frames` with at least `kept` frames.
 #[derive(Clone, Default)]
 struct Log {
     frames: Vec<Frame>,
@@ -31,11 +31,11 @@ struct Log {
 #[derive(Default)]
 struct Promises {
     current: Log,
-    /// The log a base replaces, while it is in progress.
+    /// The log that stays in effect during a full resync.
     aside: Option<Log>,
-    /// The log that may be there instead of the one in force, while a call is under way.
+    /// The new log, which a crash during `complete_base` may leave instead of the old one.
     either: Option<Log>,
-    /// The highest epoch that was persisted, and that was tried.
+    /// The highest epoch that was persisted, and the highest that was attempted.
     epoch: (u64, u64),
 }
 
@@ -80,7 +80,7 @@ impl Promises {
         }
     }
 
-    /// How many frames a log that ends with record `index` has.
+    /// The number of frames that remain after truncating to record `index`.
     fn len_of(&self, index: u64) -> usize {
         let later =
             |frame: &Frame| frame.kind == understudy_record::FrameKind::Record && frame.position.index.0 > index;
@@ -152,7 +152,7 @@ fn carry_out(journal: &mut Journal, step: &Step) -> Result<(), JournalError> {
     }
 }
 
-/// Runs the workload until power fails; `None` if it did not.
+/// Runs the workload until power fails. The flag is `true` if power did not fail.
 fn run(storage: &SimStorage, preallocation: u64) -> (Promises, bool) {
     let mut promises = Promises::default();
     let Ok(mut found) = try_open(storage.clone()) else {
@@ -171,7 +171,7 @@ fn run(storage: &SimStorage, preallocation: u64) -> (Promises, bool) {
             }
         }
         if storage.is_dead() {
-            return (promises, false); // a mark after a successful sync was lost
+            return (promises, false); // power failed while the sync mark was written
         }
     }
     (promises, true)
@@ -209,7 +209,7 @@ fn lose_power_everywhere(preallocation: u64) {
             let mut found = open(storage.clone());
             promises.check(&found, &at);
             torn += u32::from(found.recovery.cut.is_some());
-            // It goes on from there, and what opening found is durable by now.
+            // The recovered log accepts new records, and everything that recovery found is now durable.
             let next = follow_up(found.recovery.last);
             found.journal.append(std::slice::from_ref(&next)).expect("the disk works");
             let mut expected = found.frames;
@@ -233,7 +233,7 @@ fn lose_power_everywhere(preallocation: u64) {
     assert!(points > 80 && torn > 100, "the workload met {points} points of failure and {torn} torn tails");
 }
 
-/// Lets power fail at each change that opening makes, on copies of the disk; returns how many.
+/// Fails the power at each change that recovery makes, on copies of the disk. Returns the number of crashes.
 fn recover_with_failures(storage: &SimStorage, promises: &Promises, seed: u64, at: &str) -> u32 {
     for point in 0.. {
         let copy = storage.fork();

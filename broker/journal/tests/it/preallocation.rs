@@ -1,4 +1,4 @@
-//! Zeros ahead of the log's end: when they are written, and what recovery and inspection make of them.
+//! Preallocated zeros after the log's end: when they are written, and how recovery and inspection treat them.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The mark of a graceful stop is never durable without the log that it vouches for.
+//! The record of a graceful stop is never durable unless the whole log is (rule 8).
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Frames with contents that tell where they belong, and short ways to open a log and look at it.
+//! Test fixtures: frames whose bodies name their own position, and shortcuts to open and list a log.
 
 use std::sync::Arc;
 
@@ -8,7 +8,6 @@ use understudy_record::{
     BasePiece, Epoch, Frame, FrameKind, Index, Message, Position, QueueId, Record, ShortStr, StoreId,
 };
 
-/// The id of a store that is begun in a test.
 pub(crate) const STORE: StoreId = StoreId(0x5707e);
 
 /// Small, so that a few records fill a segment.
@@ -31,13 +30,13 @@ fn message(epoch: u64, index: u64, body_bytes: usize) -> Message {
     }
 }
 
-/// A message at `epoch:index`, stamped as if all before it were committed.
+/// A publish at `epoch:index` whose commit index is `index - 1`.
 pub(crate) fn sized(epoch: u64, index: u64, body_bytes: usize) -> Frame {
     let record = Record::Publish { targets: vec![QueueId(Index(1))], message: message(epoch, index, body_bytes) };
     Frame::record(position(epoch, index), Index(index - 1), &record, &mut BytesMut::new())
 }
 
-/// One of about 100 to 800 bytes.
+/// A publish of about 100 to 800 bytes.
 pub(crate) fn record(epoch: u64, index: u64) -> Frame {
     sized(epoch, index, (index as usize * 37) % 700)
 }
@@ -50,7 +49,7 @@ fn base(sync_point: Position, piece: &BasePiece) -> Frame {
     Frame::base(sync_point, sync_point.index, piece, &mut BytesMut::new())
 }
 
-/// Opens a base; its epochs are 1, from record 1, and that of the sync point, from its record.
+/// A snapshot's `Start` piece. Epoch 1 begins at record 1, and a later epoch begins at `sync_point`.
 pub(crate) fn base_start(sync_point: Position) -> Frame {
     let mut epochs = vec![position(1, 1)];
     if sync_point.epoch > Epoch(1) {
@@ -100,7 +99,7 @@ pub(crate) fn open(storage: impl Storage + 'static) -> Found {
     }
 }
 
-/// The records among `frames`, for people: `1:1 1:2`.
+/// Formats the frames' positions, such as `base@1:5 1:6 1:7`.
 pub(crate) fn positions(frames: &[Frame]) -> String {
     let shown = frames.iter().map(|frame| match frame.kind {
         FrameKind::Record => frame.position.to_string(),
@@ -109,7 +108,7 @@ pub(crate) fn positions(frames: &[Frame]) -> String {
     shown.collect::<Vec<_>>().join(" ")
 }
 
-/// The names of the segments in `storage`, oldest first.
+/// The names of the segments in `storage`, sorted.
 pub(crate) fn segments(storage: &dyn Storage) -> Vec<String> {
     let mut names: Vec<String> =
         storage.list().expect("listing with the power on").into_iter().filter(|name| name.ends_with(".seg")).collect();
