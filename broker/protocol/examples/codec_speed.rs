@@ -1,5 +1,5 @@
-//! How long the codec takes for a message, in nanoseconds: `cargo run --release -p understudy-protocol --example
-//! codec_speed`. No sockets: the octets are in memory already.
+//! Measures the codec's time per message in nanoseconds, in memory and without sockets. Run it with
+//! `cargo run --release -p understudy-protocol --example codec_speed`.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};

@@ -10,7 +10,7 @@ use crate::ids::DeliveryTag;
 pub struct DeliveryId {
     pub queue: QueueId,
     pub index: Index,
-    /// How often the message had been requeued.
+    /// The number of times that the message had been requeued.
     pub requeues: u32,
 }
 
@@ -24,7 +24,7 @@ pub struct Claim {
 const CLAIM_BYTES: usize = 28;
 
 impl Claim {
-    /// So many fit the smallest frame, together with the longest consumer tag.
+    /// This many claims fit into the smallest frame, together with the longest consumer tag.
     pub const PER_METHOD: usize = 128;
 
     pub fn encode_all(claims: impl IntoIterator<Item = Self>) -> Bytes {
@@ -38,7 +38,7 @@ impl Claim {
         bytes.into()
     }
 
-    /// `None` if the length is not a multiple of a claim's.
+    /// Returns `None` if the length is not a multiple of the claim size.
     pub fn decode_all(bytes: &[u8]) -> Option<Vec<Self>> {
         let decode = |mut bytes: &[u8]| Self {
             tag: DeliveryTag(bytes.get_u64()),

@@ -1,7 +1,5 @@
-//! A client's side of one connection, for load generators and tests: the same four kinds of methods as `server`. It trusts
-//! its server more than the server trusts it: what is out of order ends the connection, with a text for people.
-//!
-//! It knows no reconnecting, no failover, no consumers: that is a client library's part.
+//! The client side of one connection. Unlike the server side, it sends no reply codes for protocol violations: it ends
+//! the connection with a description. Reconnecting, failover and consumer state belong to its callers.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -20,24 +18,24 @@ use crate::sasl;
 use crate::table::FieldTable;
 use crate::wire::Reader;
 
-/// How long `connection.close-ok` may take.
+/// How long to wait for `connection.close-ok`.
 const CLOSE_OK_TIMEOUT: Duration = Duration::from_secs(10);
-/// Largest frame payload before one is negotiated: a server may list many hosts in its properties.
+/// The largest frame payload before negotiation. A server may list many hosts in its properties.
 const HANDSHAKE_FRAME_MAX: usize = 131_072;
 
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
     pub user: String,
     pub password: String,
-    /// Who we are is said by what carries the connection: log in by EXTERNAL instead.
+    /// Log in with EXTERNAL instead of a password: the transport identifies the client.
     pub external: bool,
     pub virtual_host: String,
     pub client_properties: FieldTable,
-    /// What we ask for; the server's offer bounds it. 0: what the server offers.
+    /// The requested highest channel number, capped by the server's offer. 0 accepts the offer.
     pub channel_max: u16,
-    /// In octets, likewise.
+    /// The requested frame size in bytes, capped by the server's offer. 0 accepts the offer.
     pub frame_max: u32,
-    /// 0: none.
+    /// 0 disables heartbeats.
     pub heartbeat_seconds: u16,
 }
 
@@ -63,7 +61,7 @@ impl Default for ClientConfig {
     }
 }
 
-/// What the server did, in the order it did it.
+/// The server's actions, in the order in which they arrived.
 #[derive(Debug, PartialEq)]
 pub enum ClientEvent {
     /// Channels may be opened.
@@ -71,12 +69,12 @@ pub enum ClientEvent {
         server_properties: FieldTable,
     },
     ChannelOpened(ChannelId),
-    /// Any other method: the `…-ok`s, confirms ([`Method::BasicAck`]), `basic.cancel`, `basic.get-empty`.
+    /// Any other method, such as an `-ok` reply, a confirm ([`Method::BasicAck`]), `basic.cancel` or `basic.get-empty`.
     Method(ChannelId, Method),
     Delivery(ChannelId, Delivery),
     Return(ChannelId, Return),
     GotMessage(ChannelId, GotMessage),
-    /// By the server, or 200 as the answer to [`ClientConnection::close_channel`].
+    /// The server closed the channel, or answered [`ClientConnection::close_channel`], in which case `code` is 200.
     ChannelClosed {
         channel: ChannelId,
         code: u16,
@@ -86,7 +84,7 @@ pub enum ClientEvent {
         reason: ShortStr,
     },
     Unblocked,
-    /// The last event, exactly once.
+    /// The last event. It is emitted exactly once.
     Ended(ClientEnd),
 }
 
@@ -120,7 +118,7 @@ enum Phase {
     Closed,
 }
 
-/// The methods that bring content to a client.
+/// The methods that carry content to a client.
 #[derive(Debug)]
 enum Head {
     Deliver(basic::Deliver),
@@ -137,7 +135,7 @@ enum Channel {
     Closing,
 }
 
-/// See the module's documentation.
+/// The client side of one connection. It is driven like a server connection; see the [crate documentation](crate).
 #[derive(Debug)]
 pub struct ClientConnection {
     config: ClientConfig,
@@ -157,12 +155,12 @@ pub struct ClientConnection {
 }
 
 impl ClientConnection {
-    /// The protocol header is in [`Self::output`] at once.
+    /// Creates a connection with the protocol header already in [`Self::output`].
     pub fn new(now: Duration, config: ClientConfig) -> Self {
         let mut output = Output::default();
         output.push_raw(&PROTOCOL_HEADER);
         let mut heartbeat = Heartbeat::default();
-        // Until the server says otherwise; bounds the handshake too.
+        // Started now, so that the heartbeat timeout also bounds the handshake.
         heartbeat.start(now, config.heartbeat_seconds);
         Self {
             config,
@@ -220,26 +218,26 @@ impl ClientConnection {
         self.close_cause
     }
 
-    /// The caller has chosen not to read the socket until now, so the server's silence does not count.
+    /// Resets the heartbeat timeout. Call this while deliberately not reading the socket.
     pub fn handle_unread(&mut self, now: Duration) {
         self.heartbeat.handle_received(now);
     }
 
-    /// Frees the memory that a burst has left unused.
+    /// Frees the spare capacity left by a burst.
     pub fn shrink_to_fit(&mut self) {
         self.events.shrink_to_fit();
         self.output.shrink_to_fit();
     }
 
-    /// Sends a heartbeat unless other output is waiting. A caller that does not read learns only from a failed write that
-    /// the socket is closed.
+    /// Sends a heartbeat unless other output is waiting. A caller that is not reading can detect a closed socket only
+    /// by a failed write.
     pub fn probe(&mut self) {
         if self.phase == Phase::Open && self.output.is_empty() {
             self.output.push_heartbeat();
         }
     }
 
-    /// Bytes of messages that are not whole yet.
+    /// The bytes held for partly received messages.
     pub fn assembling_bytes(&self) -> usize {
         let held = |channel: &Channel| if let Channel::Open(assembly) = channel { assembly.held_bytes() } else { 0 };
         self.channels.iter().map(held).sum()
@@ -249,22 +247,22 @@ impl ClientConnection {
         self.phase == Phase::Open
     }
 
-    /// Whether the socket is to be dropped once [`Self::output`] is written out.
+    /// Whether to close the socket once [`Self::output`] has been written.
     pub fn is_closed(&self) -> bool {
         self.phase == Phase::Closed
     }
 
-    /// Agreed on; 0: no limit.
+    /// The negotiated frame size in bytes. 0 means no limit.
     pub fn frame_max(&self) -> u32 {
         self.frame_max
     }
 
-    /// Agreed on; 0: no limit.
+    /// The negotiated highest channel number. 0 means no limit.
     pub fn channel_max(&self) -> u16 {
         self.channel_max
     }
 
-    /// Takes all whole frames from `buffer` and leaves what follows. Call after each read, with the same buffer.
+    /// Consumes all complete frames in `buffer` and leaves the rest. Call this after each read, with the same buffer.
     pub fn handle_bytes(&mut self, now: Duration, buffer: &mut BytesMut) {
         if buffer.is_empty() {
             return;
@@ -290,7 +288,7 @@ impl ClientConnection {
         }
     }
 
-    /// How many octets `buffer`, as `handle_bytes` left it, lacks to hold a whole frame.
+    /// The number of bytes that `buffer`, as `handle_bytes` left it, needs to complete a frame.
     pub fn wanted_bytes(&self, buffer: &BytesMut) -> usize {
         frame::missing(buffer, self.max_payload())
     }
@@ -328,7 +326,7 @@ impl ClientConnection {
         self.events.pop_front()
     }
 
-    /// What is to be written to the socket.
+    /// The bytes to write to the socket.
     pub fn output(&mut self) -> &mut Output {
         &mut self.output
     }
@@ -355,14 +353,14 @@ impl ClientConnection {
         }
     }
 
-    /// Any method without content; nothing happens if the channel is not open.
+    /// Sends a method without content. Does nothing if the channel is not open.
     pub fn send_method(&mut self, channel: ChannelId, method: &Method) {
         if self.is_channel_open(channel) || (channel == ChannelId::CONNECTION && self.phase == Phase::Open) {
             self.output.push_method(channel, method);
         }
     }
 
-    /// Nothing happens if the channel is not open.
+    /// Publishes a message. Does nothing if the channel is not open.
     ///
     /// # Errors
     /// If the properties do not fit in a frame.
@@ -384,7 +382,7 @@ impl ClientConnection {
         self.close_with(now, ReplyCode::ReplySuccess, text);
     }
 
-    /// Like [`Self::close`], with another reply code than 200.
+    /// Like [`Self::close`], with a reply code other than 200.
     pub fn close_with(&mut self, now: Duration, code: ReplyCode, text: &str) {
         if matches!(self.phase, Phase::Closing { .. } | Phase::Closed) {
             return;
@@ -410,7 +408,7 @@ impl ClientConnection {
             }
             FrameKind::Header | FrameKind::Body => match self.channel(frame.channel) {
                 Some(Channel::Open(assembly)) => {
-                    // What a server sends is as large as what we let others publish.
+                    // The server already limits the size of messages, so the client does not.
                     let content = assembly
                         .take(bytes, frame, &BodyLimits::NONE, &mut Vec::new())
                         .map_err(|error| error.to_string())?;
@@ -480,7 +478,7 @@ impl ClientConnection {
     }
 
     fn answer_tune(&mut self, now: Duration, tune: &connection::Tune) {
-        /// The lower of two limits of which 0 is none.
+        /// The lower of two limits, where 0 means no limit.
         fn lower<T: Ord + Default>(ours: T, theirs: T) -> T {
             let none = T::default();
             if ours == none || (theirs != none && theirs < ours) { theirs } else { ours }
@@ -513,7 +511,7 @@ impl ClientConnection {
                 let code = ReplyCode::ReplySuccess.number();
                 self.events.push_back(ClientEvent::ChannelClosed { channel, code, text: ShortStr::EMPTY });
             }
-            // After closes that crossed, the number may be in use again before the server's answer arrives.
+            // If both sides closed at once, the number may be reused before the server's `close-ok` arrives.
             (Channel::Closing, _) | (Channel::Free | Channel::Opening, Method::ChannelCloseOk(_)) => {}
             (Channel::Opening, Method::ChannelOpenOk(_)) => {
                 self.set_channel(channel, Channel::Open(Assembly::Idle));

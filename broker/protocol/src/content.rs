@@ -1,6 +1,5 @@
-//! Messages on the wire: a method that carries content, then a header frame, then body frames. Here are the messages as
-//! both sides see them, and the assembly of one from its frames, channel by channel. No frame is copied, except body
-//! frames so small that holding on to each would cost more than the octets.
+//! Message types, and the assembly of a message from its method, header and body frames on one channel. Bodies share
+//! the read buffer. Only very small body frames are copied, because a reference to each would cost more.
 
 use bytes::{Bytes, BytesMut};
 use understudy_record::{Body, ShortStr};
@@ -12,8 +11,8 @@ use crate::properties::Properties;
 use crate::reply::{ReplyCode, short_str_cut};
 use crate::wire::{DecodeError, Field, Reader, Writer};
 
-/// A message as a publisher sent it. All parts are slices of the read buffer: `ShortStr::detached` what is kept long. Of a
-/// long body, what stood before `body` has come as parts.
+/// A message as a publisher sent it. Its fields share the read buffer, so use `ShortStr::detached` for long-lived
+/// names. If the body arrived in parts, `body` is only the last part.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Publish {
     pub exchange: ShortStr,
@@ -36,7 +35,7 @@ pub struct Delivery {
     pub body: Body,
 }
 
-/// A message that came back to its publisher.
+/// A message that was returned to its publisher.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Return {
     pub code: u16,
@@ -47,7 +46,7 @@ pub struct Return {
     pub body: Body,
 }
 
-/// A message that `basic.get` got.
+/// A message received in answer to `basic.get`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct GotMessage {
     pub delivery_tag: DeliveryTag,
@@ -59,7 +58,7 @@ pub struct GotMessage {
     pub body: Body,
 }
 
-/// A message to publish. `properties` are raw; empty stands for none.
+/// A message to publish. `properties` are encoded, or empty if there are none.
 #[derive(Clone, Copy, Debug)]
 pub struct PublishRef<'a> {
     pub exchange: &'a [u8],
@@ -81,7 +80,7 @@ pub struct DeliverRef<'a> {
     pub body: &'a Body,
 }
 
-/// A message to send back to its publisher. The text is sent as it is: RabbitMQ says `NO_ROUTE`.
+/// A message to return to its publisher. `text` is sent unchanged; RabbitMQ sends `NO_ROUTE`.
 #[derive(Clone, Copy, Debug)]
 pub struct ReturnRef<'a> {
     pub code: ReplyCode,
@@ -104,7 +103,7 @@ pub struct GetOkRef<'a> {
     pub body: &'a Body,
 }
 
-/// The method before the content, written without building it first.
+/// Encodes the method that precedes a message's content, without building a `Method` first.
 pub(crate) trait ContentHead {
     fn write_method(&self, writer: &mut Writer<'_>);
 }
@@ -154,16 +153,16 @@ impl ContentHead for GetOkRef<'_> {
     }
 }
 
-/// Body frames smaller than this are gathered by copying: a message sent an octet a frame must not cost forty octets of
-/// bookkeeping for each.
+/// Body frames smaller than this are copied into one buffer. Otherwise a message sent one byte per frame would cost 40
+/// bytes of bookkeeping per byte.
 const GATHER_BYTES: usize = 1024;
 
-/// Where one channel stands between a content method and the last octet of its body.
+/// A channel's progress in receiving a message.
 #[derive(Debug, Default)]
 pub(crate) enum Assembly<M> {
     #[default]
     Idle,
-    /// The method came, the header is next.
+    /// The method has arrived, and the content header is next.
     Header(M),
     Body(Box<PartialContent<M>>),
 }
@@ -173,33 +172,33 @@ pub(crate) struct PartialContent<M> {
     head: M,
     properties: Properties,
     body: Body,
-    /// Small pieces, after `body`.
+    /// Copies of the small frames that follow `body`.
     gathered: BytesMut,
-    /// Octets in these two.
+    /// The bytes in `body` and `gathered`.
     held: usize,
-    /// Octets at which what is held is a part, unless it is the last.
+    /// A part is emitted when `held` reaches this size, unless it ends the body.
     part_bytes: usize,
-    /// Octets the header announced.
+    /// The body size that the header announced.
     size: u64,
-    /// Octets of body still to come, at least 1.
+    /// The bytes of body still to come, at least 1.
     left: u64,
 }
 
-/// What a body may be, in octets.
+/// Limits on body sizes, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BodyLimits {
     pub(crate) max: u64,
-    /// A longer body comes in parts.
+    /// A longer body is emitted in parts of `part` bytes.
     pub(crate) whole: u64,
     pub(crate) part: usize,
 }
 
 impl BodyLimits {
-    /// Whatever comes, in one piece.
+    /// Accepts any size, and never splits a body.
     pub(crate) const NONE: Self = Self { max: u64::MAX, whole: u64::MAX, part: usize::MAX };
 }
 
-/// A whole message: its method, properties and body.
+/// A complete message: its method, properties and body.
 pub(crate) type Content<M> = (M, Properties, Body);
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -229,7 +228,7 @@ impl<M> Assembly<M> {
         matches!(self, Self::Idle)
     }
 
-    /// Octets of body held for a message that is not whole yet.
+    /// The bytes of body held for a partly received message.
     pub(crate) fn held_bytes(&self) -> usize {
         match self {
             Self::Idle | Self::Header(_) => 0,
@@ -237,13 +236,13 @@ impl<M> Assembly<M> {
         }
     }
 
-    /// Something of a body has come, and not all of it.
+    /// Whether some but not all of a body has arrived.
     pub(crate) fn is_amid_body(&self) -> bool {
         matches!(self, Self::Body(partial) if partial.left < partial.size)
     }
 
-    /// Takes a header or body frame. Parts of a long body go to `parts` as they become full, and what follows the last of
-    /// them is the content's body; without any, the body is whole. After an error the assembly is idle.
+    /// Consumes a header or body frame, and returns the message once it is complete. Full parts of a long body go to
+    /// `parts`, and the returned body is the remainder. After an error the assembly is idle.
     pub(crate) fn take(
         &mut self,
         bytes: &Bytes,
@@ -321,11 +320,11 @@ impl<M> PartialContent<M> {
     }
 }
 
-/// A content header's body size and properties.
+/// Decodes a content header into the body size and the properties.
 #[inline]
 pub(crate) fn read_header(bytes: &Bytes, frame: Frame, max_size: u64) -> Result<(u64, Properties), ContentError> {
     let mut reader = Reader::part(bytes, frame.start, frame.end);
-    let id = MethodId::new(reader.u16()?, reader.u16()?); // class and weight, which is always 0 and never looked at
+    let id = MethodId::new(reader.u16()?, reader.u16()?); // class and weight; the weight is ignored
     if id.class != basic::Publish::ID.class {
         return Err(ContentError::WrongClass(id.class));
     }
@@ -338,7 +337,7 @@ pub(crate) fn read_header(bytes: &Bytes, frame: Frame, max_size: u64) -> Result<
 }
 
 impl Assembly<basic::Publish> {
-    /// The publish being assembled, without its body, if the body comes in parts.
+    /// The publish being assembled, without its body. `None` unless the body is emitted in parts.
     pub(crate) fn head_of_parts(&self) -> Option<Publish> {
         let Self::Body(partial) = self else { return None };
         let head = || Publish::from_content((partial.head.clone(), partial.properties.clone(), Body::default()));

@@ -1,8 +1,8 @@
-//! The watch protocol, by which a client learns where the primary is. It needs no login and does not involve the primary.
+//! The watch protocol, by which a client finds the primary. It needs no login and does not involve the primary.
 //!
-//! The client sends [`WATCH_HEADER`] instead of the AMQP header, and nothing after it. The broker answers with a stream of field
-//! tables, each with its four octets of length: an [`Announcement`] at once and after every change, and an empty table as a
-//! keep-alive. Unknown fields are ignored. A broker without this protocol answers with the AMQP header and closes the socket.
+//! The client sends [`WATCH_HEADER`] instead of the AMQP header, and nothing after it. The broker answers with a stream
+//! of field tables, each with a four-byte length: an [`Announcement`] at once and after every change, and an empty
+//! table as a keep-alive. Unknown fields are ignored. A broker without this protocol sends the AMQP header and closes.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::frame::PROTOCOL_HEADER;
 use crate::table::{FieldTable, FieldValue};
 use crate::wire::DecodeError;
 
-/// Starts a watch. The last octet is the version of this protocol.
+/// Starts a watch. The last byte is the version of this protocol.
 pub const WATCH_HEADER: [u8; 8] = *b"AMQPUSW\x01";
 
 /// An empty field table.
@@ -21,12 +21,12 @@ pub const KEEP_ALIVE: [u8; 4] = [0; 4];
 /// A broker sends something at least this often.
 pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The client capability that every connection of a shovel or a federation link announces. It lets a broker treat the link's
-/// requeues as no failed deliveries.
+/// The client capability that shovels and federation links announce. The broker does not count their requeues as failed
+/// deliveries.
 pub const LINK_CAPABILITY: &str = "understudy.link";
 
-/// The header of a message that a federated queue has pulled from another federated queue. It may be returning to a queue that
-/// remembers its deduplication key, and is then its only copy.
+/// Marks a message that a federated queue has pulled from another federated queue. It may be returning to a queue that
+/// remembers its deduplication key, although it is the only copy.
 pub const PULLED_AGAIN_HEADER: &str = "x-understudy-pulled-again";
 
 /// The server capability that is true once the cluster version supports client sessions.
@@ -35,8 +35,8 @@ pub const SESSIONS_CAPABILITY: &str = "understudy.sessions";
 /// The client property that is true on the sessions that a gateway carries.
 pub const GATEWAY_PROPERTY: &str = "understudy.gateway";
 
-/// The cause with which a set of a group refuses a virtual host that `set` serves. The set comes first, because a reply text is
-/// cut at 255 bytes.
+/// The reply text with which a set of a group refuses a virtual host that `set` serves. The set's name comes first,
+/// because reply texts are truncated to 255 bytes.
 pub fn redirect(set: &str, vhost: &str) -> String {
     format!("set '{set}' serves vhost '{vhost}'; connect through the group's gateway")
 }
@@ -141,10 +141,10 @@ impl Announcement {
 }
 
 impl Update {
-    /// Takes the first update out of `buffer`; `None` if it is incomplete.
+    /// Takes the first update out of `buffer`. Returns `None` if it is incomplete.
     ///
     /// # Errors
-    /// If the octets are not an update. The stream cannot continue then.
+    /// If the bytes are not an update. The stream cannot continue then.
     pub fn decode(buffer: &mut BytesMut) -> Result<Option<Self>, WatchError> {
         let Some(&head) = buffer.first_chunk::<4>() else { return Ok(None) };
         if PROTOCOL_HEADER.starts_with(&head) {
@@ -165,7 +165,7 @@ impl Update {
     }
 }
 
-/// The known-hosts string of `connection.open-ok`: the hosts that fit into 255 octets, separated by commas.
+/// The known-hosts string of `connection.open-ok`: the hosts that fit into 255 bytes, separated by commas.
 pub(crate) fn short_host_list(hosts: &[String]) -> String {
     let mut list = String::new();
     for host in hosts {

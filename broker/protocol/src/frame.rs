@@ -1,21 +1,20 @@
-//! Frames in a read buffer: where each starts and ends, and what is wrong with one that cannot be passed over. What is in
-//! them is not looked at here, and nothing is copied.
+//! Finds frame boundaries in a read buffer, without decoding or copying payloads.
 //!
-//! A frame is: kind (1 octet), channel (2), payload size (4), payload, end octet 0xCE.
+//! A frame consists of its kind (1 byte), channel (2), payload size (4), payload, and the end byte 0xCE.
 
 use bytes::Bytes;
 
 use crate::ids::ChannelId;
 
-/// What a client says first, and what a server answers to anything else.
+/// The first bytes that a client sends. A server also sends them to reject any other header.
 pub const PROTOCOL_HEADER: [u8; 8] = *b"AMQP\0\0\x09\x01";
 
 pub(crate) const HEADER_BYTES: usize = 7;
-/// What a frame takes beside its payload. The negotiated `frame_max` includes it.
+/// The size of a frame without its payload. The negotiated `frame_max` includes it.
 pub const FRAME_OVERHEAD_BYTES: usize = HEADER_BYTES + 1;
 pub(crate) const END_OCTET: u8 = 0xce;
 
-/// No peer may ask for less (AMQP 4.2.3).
+/// The smallest `frame_max` that a peer may negotiate (AMQP 4.2.3).
 pub const FRAME_MIN_SIZE: u32 = 4096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +37,7 @@ impl FrameKind {
     }
 }
 
-/// A frame that cannot be passed over: where the next one starts is no longer known, or not to be trusted.
+/// A framing error. The start of the next frame is unknown or cannot be trusted, so the stream cannot continue.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     #[error("frame type {0} does not exist")]
@@ -49,7 +48,7 @@ pub enum FrameError {
     BadEnd { channel: ChannelId, octet: u8 },
 }
 
-/// One frame's place in a buffer: its payload is `start..end`, the next frame starts at `end + 1`.
+/// A frame's location in a buffer. Its payload is `start..end`, and the next frame starts at `end + 1`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Frame {
     pub(crate) kind: FrameKind,
@@ -58,19 +57,19 @@ pub(crate) struct Frame {
     pub(crate) end: usize,
 }
 
-/// What a buffer begins with.
+/// The result of [`scan`].
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Scan {
-    /// Octets of whole, well-formed frames.
+    /// The total length of the complete, well-formed frames at the start of the buffer.
     pub(crate) whole: usize,
-    /// What comes after them, if it is no frame.
+    /// The framing error that follows them, if any.
     pub(crate) error: Option<FrameError>,
 }
 
-/// Finds the end of the first `frames` frames of `buffer`, or of as many as are whole.
+/// Finds the end of the first `frames` frames of `buffer`, or of as many as are complete.
 ///
-/// `max_payload` is the negotiated `frame_max` itself: like RabbitMQ, we let pass a peer that forgets to count the eight
-/// octets around the payload. We never forget them in what we send.
+/// `max_payload` is the negotiated `frame_max` itself. Like RabbitMQ, this tolerates a peer that does not count the
+/// eight bytes around the payload. Outgoing frames always count them.
 pub(crate) fn scan(buffer: &[u8], max_payload: usize, frames: usize) -> Scan {
     let mut whole = 0;
     for _ in 0..frames {
@@ -83,7 +82,7 @@ pub(crate) fn scan(buffer: &[u8], max_payload: usize, frames: usize) -> Scan {
     Scan { whole, error: None }
 }
 
-/// The first frame's length, or `None` if it is not all there.
+/// The first frame's length, or `None` if it is incomplete.
 #[inline]
 fn first_frame(buffer: &[u8], max_payload: usize) -> Result<Option<usize>, FrameError> {
     let Some(&[kind, channel_high, channel_low, a, b, c, d]) = buffer.first_chunk::<HEADER_BYTES>() else {
@@ -105,7 +104,7 @@ fn first_frame(buffer: &[u8], max_payload: usize) -> Result<Option<usize>, Frame
     }
 }
 
-/// How many octets `buffer`, which begins with a partial frame, lacks to be a whole one; at least 1.
+/// The number of bytes needed to complete the partial frame at the start of `buffer`, at least 1.
 pub(crate) fn missing(buffer: &[u8], max_payload: usize) -> usize {
     let length = match buffer.first_chunk::<HEADER_BYTES>() {
         Some(&[.., a, b, c, d]) => {
@@ -117,7 +116,7 @@ pub(crate) fn missing(buffer: &[u8], max_payload: usize) -> usize {
     length.saturating_sub(buffer.len()).max(1)
 }
 
-/// The frame at `at` in bytes that [`scan`] found whole.
+/// The frame at offset `at`, in bytes that [`scan`] has validated.
 #[inline]
 pub(crate) fn frame_at(bytes: &Bytes, at: usize) -> Option<Frame> {
     let &[kind, channel_high, channel_low, a, b, c, d] = bytes.get(at..)?.first_chunk::<HEADER_BYTES>()?;
@@ -163,7 +162,7 @@ mod tests {
         };
         check(&[4, 0, 0, 0, 0, 0, 0, 0xce], FrameError::UnknownKind(4));
         check(&[3, 0, 1, 0, 0, 0, 0, 0xcf], FrameError::BadEnd { channel: ChannelId(1), octet: 0xcf });
-        // Refused by its header alone: nobody waits for 4 GiB.
+        // The header alone causes the error, without waiting for 4 GiB of payload.
         let max = FrameError::TooLarge { channel: ChannelId(1), size: u32::MAX, max: 4096 };
         check(&[3, 0, 1, 255, 255, 255, 255], max);
         let one_more = FrameError::TooLarge { channel: ChannelId(1), size: 4097, max: 4096 };

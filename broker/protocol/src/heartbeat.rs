@@ -1,24 +1,23 @@
-//! When to say that we are still here, and when to give up on the peer. Any octet counts as a sign of life, both ways, so a
-//! slow upload needs no heartbeats.
+//! Decides when to send a heartbeat and when the peer has timed out. Any traffic counts as a heartbeat in both
+//! directions, so a slow upload needs no heartbeat frames.
 
 use std::time::Duration;
 
-/// The two clocks of one connection; none runs when the negotiated interval is 0.
+/// The send and receive timers of one connection. Both are off if the negotiated interval is 0.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Heartbeat {
     interval: Option<Duration>,
     last_received: Duration,
     next_check: Duration,
-    /// Octets put out when last checked.
+    /// The total bytes of output at the last check.
     seen_total: u64,
 }
 
-/// What a timeout asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HeartbeatAction {
     None,
     Send,
-    /// Two intervals without an octet (AMQP 4.2.7).
+    /// Nothing was received for two intervals (AMQP 4.2.7).
     PeerIsGone,
 }
 
@@ -41,8 +40,8 @@ impl Heartbeat {
         self.interval.map(|interval| self.next_check.min(self.last_received + interval * 2))
     }
 
-    /// `total`: octets ever put out; `waiting`: whether some are still to be written, in which case a heartbeat would only
-    /// join the queue.
+    /// `total` is the number of bytes ever queued for output. `waiting` says whether some are still unwritten, in which
+    /// case a heartbeat would only queue behind them.
     pub(crate) fn handle_timeout(&mut self, now: Duration, total: u64, waiting: bool) -> HeartbeatAction {
         let Some(interval) = self.interval else { return HeartbeatAction::None };
         if now >= self.last_received + interval * 2 {
@@ -57,7 +56,7 @@ impl Heartbeat {
         if quiet && !waiting { HeartbeatAction::Send } else { HeartbeatAction::None }
     }
 
-    /// Counts the heartbeat just sent as seen: it is no reason to leave out the next one.
+    /// Records a heartbeat that was just sent, so that it does not count as traffic and suppress the next one.
     pub(crate) fn sent(&mut self, total: u64) {
         self.seen_total = total;
     }

@@ -1,4 +1,4 @@
-//! The numbers of the wire, each a type of its own.
+//! Newtypes for the protocol's identifiers.
 
 use std::fmt;
 
@@ -10,11 +10,11 @@ impl ChannelId {
     pub const CONNECTION: Self = Self(0);
 }
 
-/// Counts deliveries, or publishes in confirm mode, on one channel, from 1.
+/// Numbers the deliveries, or the publishes in confirm mode, of one channel. It starts at 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DeliveryTag(pub u64);
 
-/// Which method: its class's number and its own.
+/// A method's class ID and method ID.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MethodId {
     pub class: u16,

@@ -1,11 +1,14 @@
-//! AMQP 0-9-1 without sockets and clocks: octets become frames, frames become methods and messages, and back; both sides'
-//! rules of connections and channels. Whoever owns the socket moves octets in and out and says what time it is.
+//! AMQP 0-9-1 without I/O: the codec, and the connection and channel state machines of server and client. Queues,
+//! exchanges, users, TLS and timers belong to other crates. `now` is a [`std::time::Duration`] since any fixed origin.
 //!
-//! It does not contain: queues, exchanges, users (those are `core` and the shell's), TLS, any I/O, any timer. `now` is
-//! always a [`std::time::Duration`] since an origin of the caller's choice.
+//! The caller owns the socket and the clock, and drives a [`ServerConnection`] or [`ClientConnection`] in a loop:
 //!
-//! Where to start: [`ServerConnection`] is the broker's side, [`ClientConnection`] a client's. [`Method`] lists all methods.
-//! A publish comes in and a delivery goes out as reference-counted slices: [`Publish`], [`DeliverRef`], [`Output`].
+//! 1. Pass received bytes to [`ServerConnection::handle_bytes`], and call [`ServerConnection::handle_timeout`] when
+//!    [`ServerConnection::poll_timeout`] is due. Frames are decoded into [`Method`]s and assembled into messages.
+//! 2. Take [`Event`]s from [`ServerConnection::poll_event`] until there are none. A [`Publish`] shares the read buffer.
+//! 3. Answer events and send messages with commands such as [`ServerConnection::send_deliver`]. A command on a closed
+//!    channel or connection does nothing, so one that was decided before the close may safely arrive after it.
+//! 4. Write the [`Output`] to the socket, then close the socket if [`ServerConnection::is_closed`].
 
 mod claim;
 mod client;

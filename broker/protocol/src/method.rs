@@ -1,6 +1,6 @@
-//! Every method of AMQP 0-9-1 with RabbitMQ's additions (`confirm`, `basic.nack`, `exchange.bind`, `connection.blocked`,
-//! `connection.update-secret`), as plain structs with the specification's field names. Reserved fields are read over and
-//! written as zero. Which method is allowed when is the business of `server` and `client`.
+//! Every method of AMQP 0-9-1, RabbitMQ's extensions (`confirm`, `basic.nack`, `exchange.bind`, `connection.blocked`,
+//! `connection.update-secret`) and Understudy's `session` class, as structs with the specification's field names.
+//! Reserved fields are skipped when read and written as zero. `server` and `client` decide when a method is allowed.
 
 use bytes::Bytes;
 use understudy_record::ShortStr;
@@ -9,7 +9,7 @@ use crate::ids::{DeliveryTag, MethodId};
 use crate::table::FieldTable;
 use crate::wire::{DecodeError, Field, Reader, Writer};
 
-/// Who may send a method.
+/// The side that may send a method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sender {
     Client,
@@ -69,7 +69,7 @@ macro_rules! methods {
                 }
             }
 
-            /// As the specification writes it: `queue.declare`.
+            /// The name as the specification writes it, such as `queue.declare`.
             pub const fn name(&self) -> &'static str {
                 match self {
                     $($(Self::$variant(_) => $text,)*)*
@@ -95,7 +95,7 @@ macro_rules! methods {
                 }
             }
 
-            /// One of each, with arguments drawn from `random`.
+            /// One instance of each method, with arguments drawn from `random`.
             #[cfg(test)]
             fn samples(random: &mut tests::Random) -> Vec<Self> {
                 vec![$($(Self::$variant($class::$name { $($field: <$type as tests::Sample>::sample(random)),* }),)*)*]
@@ -110,7 +110,7 @@ macro_rules! methods {
     };
 }
 
-// Variant, struct, name, number, who sends it, (reserved before), {fields}, (reserved after).
+// Columns: variant, struct, name, method ID, sender, (leading reserved fields), {fields}, (trailing reserved fields).
 methods! {
     connection 10 {
         ConnectionStart Start "connection.start" 10 Server ()
@@ -239,17 +239,17 @@ methods! {
 }
 
 impl Method {
-    /// A method frame's payload, all of it.
+    /// Decodes the whole payload of a method frame.
     ///
     /// # Errors
-    /// If the method is unknown or its arguments are not exactly those it has.
+    /// If the method is unknown, or its arguments are malformed or followed by other bytes.
     pub fn decode(payload: &Bytes) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(payload);
         let id = read_id(&mut reader)?;
         Self::read_arguments(id, &mut reader)
     }
 
-    /// A method frame's payload.
+    /// Appends the payload of a method frame to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let mut writer = Writer::new(out);
         write_id(&mut writer, self.id());

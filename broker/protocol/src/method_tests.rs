@@ -1,4 +1,4 @@
-//! Every method there and back, cut, damaged, and as another implementation sees it.
+//! Round trips, truncation and corruption of every method, and a comparison with another implementation.
 
 use amq_protocol::frame::{AMQPFrame, WriteContext, gen_frame, parse_frame};
 use expect_test::expect;
@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::table::FieldValue;
 
-/// Draws sample arguments; the same seed draws the same ones.
+/// A seeded generator of sample arguments.
 pub(super) struct Random(pub(super) u64);
 
 impl Random {
@@ -23,7 +23,7 @@ impl Random {
         (self.next() % bound as u64) as usize
     }
 
-    /// ASCII, so that the oracle, which insists on UTF-8, can read it.
+    /// Uses ASCII, because `amq-protocol` requires UTF-8.
     fn text(&mut self, longest: usize) -> Bytes {
         let length = self.below(longest + 1);
         (0..length).map(|_| b' ' + self.below(95) as u8).collect::<Vec<u8>>().into()
@@ -52,7 +52,7 @@ impl Random {
         }
     }
 
-    /// With its names in order, since the oracle sorts them.
+    /// The names are in order, because `amq-protocol` sorts them.
     fn table(&mut self, depth: usize) -> FieldTable {
         let names = (0..self.below(4)).map(|place| format!("{place}{}", String::from_utf8_lossy(&self.text(8))));
         let names: Vec<_> = names.collect();
@@ -99,13 +99,13 @@ proptest! {
         }
     }
 
-    /// The crate `amq-protocol` reads our frames, and writes what it read as the same octets.
+    /// The `amq-protocol` crate decodes these frames and encodes them to the same bytes.
     #[test]
     fn another_implementation_agrees_octet_for_octet(seed: u64) {
         for mut method in Method::samples(&mut Random(seed)) {
             match &mut method {
                 private if private.id().class == session::Attach::ID.class => continue,
-                // It knows one value only of these.
+                // `amq-protocol` supports only one value for these fields.
                 Method::AccessRequestOk(request_ok) => request_ok.ticket = 1,
                 Method::BasicQos(qos) => qos.prefetch_size = 0,
                 _ => {}
@@ -137,7 +137,7 @@ proptest! {
     fn random_octets_do_no_harm(class in prop::sample::select(vec![10u16, 20, 40, 50, 60]), method in 0u16..130,
                                 arguments: Vec<u8>) {
         let payload = [&class.to_be_bytes(), &method.to_be_bytes(), &arguments[..]].concat();
-        // Whatever it is taken for, it is written back as the same, or refused.
+        // A damaged payload is either refused, or decodes to a method that survives a round trip.
         if let Ok(method) = Method::decode(&payload.into()) {
             prop_assert_eq!(Method::decode(&encoded(&method)).map(|again| again.id()), Ok(method.id()));
         }
@@ -154,7 +154,6 @@ fn unknown_methods_are_503_and_malformed_ones_502() {
     assert_eq!(Method::decode(&Bytes::from_static(&[0, 60, 0])), Err(DecodeError::Truncated));
 }
 
-/// A name as long as it may be, of characters longer than an octet, is a name like any other (P5).
 #[test]
 fn a_multibyte_name_of_255_octets_is_carried_unchanged() {
     let name = ShortStr::try_from(format!("{}a", "é".repeat(127)).as_str()).unwrap();

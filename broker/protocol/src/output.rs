@@ -1,5 +1,5 @@
-//! What waits to be written to a socket: small things gathered in one buffer, large bodies by reference between them, read
-//! out as a list of slices for a vectored write. It does not bound itself: see [`Output::len`].
+//! The write queue of a connection. Small items are copied into one buffer, and large bodies are held by reference
+//! between them, for a vectored write.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -13,31 +13,30 @@ use crate::ids::ChannelId;
 use crate::method::Method;
 use crate::wire::Writer;
 
-/// Bodies up to this size are copied behind their header: cheaper than a reference count and a slice of a vectored write.
+/// Pieces of a body up to this size are copied, which is cheaper than a reference count and an extra slice.
 const COPY_BYTES: usize = 1024;
-/// Capacity that an idle connection keeps; thousands of connections are idle most of the time.
+/// The capacity that an empty buffer keeps. It is small because thousands of connections are mostly idle.
 const KEEP_BYTES: usize = 16 * 1024;
-/// Octets already written out that may stay in front of the buffer before the rest is moved down.
+/// The written bytes that may remain at the front of the buffer before the rest is moved down.
 const SLACK_BYTES: usize = 64 * 1024;
 
-/// Implements [`Buf`], so that `AsyncWriteExt::write_buf` writes it out, vectored, and takes off what was written.
+/// The bytes waiting to be written to a socket. It implements [`Buf`], for use with `AsyncWriteExt::write_buf`.
 ///
-/// Whoever fills it watches [`Self::len`] and stops delivering above a bound of its own: a peer that does not read leaves
-/// everything here.
+/// It is unbounded, and grows if the peer does not read. The caller must limit deliveries by [`Self::len`].
 #[derive(Debug, Default)]
 pub struct Output {
     small: Vec<u8>,
-    /// How much of `small` is written out.
+    /// The number of bytes of `small` that have been written.
     at: usize,
-    /// Bodies, each with the place in `small` before which it goes.
+    /// Large bodies, each with the offset in `small` at which it belongs.
     large: VecDeque<(usize, Bytes)>,
     large_bytes: usize,
-    /// Octets ever put in; heartbeats look whether it grew.
+    /// The number of bytes ever queued. The heartbeat timer uses it to detect traffic.
     total: u64,
 }
 
-/// A content header (the properties) that does not fit into one frame of the size this peer agreed to; AMQP cannot split
-/// it. Nothing of the message was written.
+/// A message's properties do not fit into one frame of the negotiated size, and AMQP cannot split a content header. No
+/// part of the message was written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("properties of {size} octets do not fit in a frame of {frame_max}")]
 pub struct HeaderTooLarge {
@@ -46,7 +45,7 @@ pub struct HeaderTooLarge {
 }
 
 impl Output {
-    /// Octets not written out yet.
+    /// The number of bytes not yet written.
     pub fn len(&self) -> usize {
         self.small.len() - self.at + self.large_bytes
     }
@@ -55,7 +54,7 @@ impl Output {
         self.len() == 0
     }
 
-    /// Frees the spare capacity if nothing waits. For connections that have become idle.
+    /// Frees the spare capacity if the queue is empty. Call this when a connection has become idle.
     pub fn shrink_to_fit(&mut self) {
         if self.is_empty() {
             *self = Self { total: self.total, ..Self::default() };
@@ -81,7 +80,7 @@ impl Output {
         self.frame(FrameKind::Method, channel, |small| method.encode(small));
     }
 
-    /// `connection.open-ok` with its reserved field filled. `known_hosts` is cut at 255 octets.
+    /// Queues `connection.open-ok` with `known_hosts`, truncated to 255 bytes, in its reserved field.
     pub(crate) fn push_open_ok(&mut self, known_hosts: &str) {
         let id = crate::connection::OpenOk::ID;
         let length = u8::try_from(known_hosts.len()).unwrap_or(u8::MAX);
@@ -97,8 +96,7 @@ impl Output {
         self.frame(FrameKind::Heartbeat, ChannelId::CONNECTION, |_| ());
     }
 
-    /// A method with content: its frame, the header's, and as many body frames as `frame_max` asks for, none for an empty
-    /// body.
+    /// Queues a message: its method, its header, and body frames within `frame_max`. An empty body has no frame.
     pub(crate) fn push_content(
         &mut self,
         channel: ChannelId,
@@ -112,7 +110,7 @@ impl Output {
         Ok(())
     }
 
-    /// The same without the body, whose `size` octets follow.
+    /// Queues a message's method and header. A body of `size` bytes must follow.
     #[inline]
     pub(crate) fn push_content_head(
         &mut self,
@@ -135,11 +133,11 @@ impl Output {
         Ok(())
     }
 
-    /// A body, or a piece of one, in frames of its own.
+    /// Queues a body, or a piece of one, as complete body frames.
     pub(crate) fn push_body(&mut self, channel: ChannelId, frame_max: u32, body: &Body) {
         let max_payload = max_payload(frame_max);
         let mut left = body.len();
-        let mut room = 0; // in the frame begun
+        let mut room = 0; // bytes left in the current frame
         for piece in body.pieces() {
             let mut from = 0;
             while from < piece.len() {
@@ -181,10 +179,10 @@ impl Output {
         let size = u32::try_from(self.small.len() - start).expect("a payload under 4 GiB");
         self.small[start - 4..start].copy_from_slice(&size.to_be_bytes());
         self.small.push(END_OCTET);
-        self.total += (self.small.len() - before) as u64 - crate::frame::HEADER_BYTES as u64; // begin_frame counted those
+        self.total += (self.small.len() - before) as u64 - crate::frame::HEADER_BYTES as u64; // counted already
     }
 
-    /// Gives back or moves what is written out, so that memory follows what still waits.
+    /// Releases the space of written bytes, so that memory use follows the amount still queued.
     fn tidy(&mut self) {
         if self.at == self.small.len() && self.large.is_empty() {
             self.small.clear();

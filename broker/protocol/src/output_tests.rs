@@ -1,4 +1,4 @@
-//! What is put in comes out, in frames of the right size, however a socket takes it.
+//! Queued output arrives intact and in frames of the right size, however the socket splits the writes.
 
 use proptest::prelude::*;
 use understudy_record::ShortStr;
@@ -31,7 +31,7 @@ fn push(output: &mut Output, frame_max: u32, properties: &[u8], body: &Body) -> 
     output.push_content(ChannelId(3), frame_max, &message, properties, body)
 }
 
-/// Writes it all out the way a socket does: some octets of some slices at a time.
+/// Drains the output like a socket that accepts only a few slices and bytes per write.
 fn drain(output: &mut Output, step: usize) -> Vec<u8> {
     let mut drained = Vec::new();
     while output.has_remaining() {
@@ -49,8 +49,8 @@ fn drain(output: &mut Output, step: usize) -> Vec<u8> {
 }
 
 proptest! {
-    /// F3: no frame above the negotiated size, the eight octets around the payload included; nothing lost or doubled,
-    /// however the body came in and however the socket takes it.
+    /// No frame exceeds the negotiated size, including its eight bytes of overhead. Nothing is lost or duplicated,
+    /// however the body and the writes are split.
     #[test]
     fn a_message_is_written_in_frames_of_the_negotiated_size(
         pieces in prop::collection::vec(0usize..9000, 0..5), frame_max in 4096u32..9000, step in 1usize..5000,
@@ -114,7 +114,7 @@ fn properties_that_do_not_fit_a_frame_leave_nothing_behind() {
     let refused = push(&mut output, 4096, too_large.as_bytes(), &Body::default());
     assert_eq!(refused, Err(HeaderTooLarge { size, frame_max: 4096 }));
     assert!(output.is_empty());
-    // Flags 2, table length 4, name 2, tag 1, length 4: 13 octets around the value; 12 + 8 around the properties.
+    // The value has 13 bytes of overhead (flags 2, table length 4, name 2, tag 1, length 4), the properties 12 + 8.
     assert!(push(&mut output, 4096, headers(4096 - 33).as_bytes(), &Body::default()).is_ok());
     assert!(push(&mut output, 4096, headers(4096 - 32).as_bytes(), &Body::default()).is_err());
 }

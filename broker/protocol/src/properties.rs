@@ -1,7 +1,7 @@
-//! A message's properties: kept as the bytes they came in, looked at one by one when needed. Most messages are routed and
-//! delivered without anything but `delivery_mode` being read.
+//! Message properties. They stay encoded and are decoded individually on demand, because most messages are routed and
+//! delivered after reading only `delivery_mode`.
 //!
-//! The bytes are a content header's flags and property list (AMQP 4.2.6.1), without class, weight and body size.
+//! The encoding is a content header's flags and property list (AMQP 4.2.6.1), without class, weight and body size.
 
 use bytes::Bytes;
 use understudy_record::ShortStr;
@@ -9,11 +9,11 @@ use understudy_record::ShortStr;
 use crate::table::{FieldTable, FieldValue, check_table};
 use crate::wire::{DecodeError, Field, Reader, Writer};
 
-/// Raw properties, without a copy. Cloning counts a reference.
+/// Encoded properties. A clone shares the bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Properties(Bytes);
 
-/// The same, decoded: for who changes them.
+/// Decoded properties, for building or changing them.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct BasicProperties {
     pub content_type: Option<ShortStr>,
@@ -36,7 +36,7 @@ pub struct BasicProperties {
     pub cluster_id: Option<ShortStr>,
 }
 
-/// Each property's flag; they are listed from the highest down.
+/// The flag of each property. Properties are encoded in this order, from the highest bit down.
 mod flag {
     pub(super) const CONTENT_TYPE: u16 = 1 << 15;
     pub(super) const CONTENT_ENCODING: u16 = 1 << 14;
@@ -52,20 +52,20 @@ mod flag {
     pub(super) const USER_ID: u16 = 1 << 4;
     pub(super) const APP_ID: u16 = 1 << 3;
     pub(super) const CLUSTER_ID: u16 = 1 << 2;
-    /// "More flags follow" and one that nobody has: there are no more than fourteen properties.
+    /// The continuation bit and one unassigned bit. Both must be zero, because there are only fourteen properties.
     pub(super) const UNKNOWN: u16 = 0b11;
 }
 
 const PERSISTENT: u8 = 2;
 
 impl Properties {
-    /// None set.
+    /// No properties.
     pub const EMPTY: Self = Self(Bytes::from_static(&[0, 0]));
 
-    /// Checks every octet, so that no later reader finds a malformed one; allocates nothing.
+    /// Validates the whole encoding without allocating, so that later reads cannot fail.
     ///
     /// # Errors
-    /// If a property runs past the end, a header's type is unknown, or something follows the last property.
+    /// If a flag or a header's type is unknown, a property runs past the end, or something follows the last property.
     #[inline]
     pub fn parse(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(&bytes);
@@ -88,12 +88,12 @@ impl Properties {
         Ok(Self(bytes))
     }
 
-    /// For bytes that were parsed before, like those of a record. What is malformed in them reads as absent.
+    /// Wraps bytes that were validated earlier, such as those of a record. A malformed property reads as absent.
     pub const fn from_raw(bytes: Bytes) -> Self {
         Self(bytes)
     }
 
-    /// Whether it is worth looking for these two: cheap, and nothing is copied.
+    /// Whether the flags in `bytes` announce a priority or an expiration. This is cheap and copies nothing.
     #[inline]
     pub fn may_have_priority_or_expiration(bytes: &[u8]) -> bool {
         const HIGH: u8 = ((flag::PRIORITY | flag::EXPIRATION) >> 8) as u8;
@@ -124,7 +124,7 @@ impl Properties {
         self.flags() & flag::HEADERS != 0
     }
 
-    /// Decodes them: allocates.
+    /// Decodes the headers, which allocates.
     pub fn headers(&self) -> Option<FieldTable> {
         FieldTable::read(&mut self.find(flag::HEADERS)?).ok()
     }
@@ -189,7 +189,7 @@ impl Properties {
         }
     }
 
-    /// A copy with this header, in place of one of that name.
+    /// Returns a copy with this header, which replaces any header of the same name.
     #[must_use]
     pub fn with_header(&self, name: &'static str, value: impl Into<FieldValue>) -> Self {
         let mut properties = self.decode();
@@ -259,7 +259,7 @@ impl BasicProperties {
     }
 }
 
-/// The writing half of [`Field`], which a trait object can have.
+/// The writing half of [`Field`], usable as a trait object.
 trait WriteField {
     fn write_to(&self, writer: &mut Writer<'_>);
 }
@@ -276,7 +276,7 @@ fn present<F: Field>(field: &Option<F>) -> Option<&dyn WriteField> {
 
 type Step = fn(&mut Reader<'_>) -> Result<(), DecodeError>;
 
-/// Passes over one property; `table` says how thoroughly a table.
+/// Skips one property. `table` skips the headers table, with or without validating it.
 #[inline]
 fn skip_property(reader: &mut Reader<'_>, property: u16, table: Step) -> Result<(), DecodeError> {
     match property {
@@ -327,7 +327,7 @@ mod tests {
         assert_eq!(properties.user_id().unwrap().as_bytes(), b"guest");
     }
 
-    /// The crate `amq-protocol` reads each of our properties, and writes what it read as the same octets.
+    /// The `amq-protocol` crate decodes these properties and encodes them to the same bytes.
     #[test]
     fn another_implementation_agrees_octet_for_octet() {
         use amq_protocol::frame::{AMQPFrame, WriteContext, gen_frame, parse_frame};

@@ -1,11 +1,11 @@
-//! Reply codes: the number and name of every way to say no, and whether it costs the channel or the connection. Which
-//! mistake gets which code is decided where the mistake is seen, not here.
+//! Reply codes: their numbers and names, and whether they close the channel or the connection. The code that detects an
+//! error chooses its reply code.
 
 use understudy_record::ShortStr;
 
 macro_rules! reply_codes {
     ($($variant:ident = $number:literal $name:literal,)*) => {
-        /// AMQP 0-9-1, section 1.2 (constants) and its class and method chapters.
+        /// A reply code from AMQP 0-9-1, section 1.2 (constants) and the class and method chapters.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         #[repr(u16)]
         pub enum ReplyCode {
@@ -13,10 +13,10 @@ macro_rules! reply_codes {
         }
 
         impl ReplyCode {
-            /// Every code, in the order of the numbers.
+            /// Every code, in numerical order.
             pub const ALL: &'static [Self] = &[$(Self::$variant),*];
 
-            /// As the specification writes it: `NOT_FOUND`.
+            /// The name as the specification writes it, such as `NOT_FOUND`.
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$variant => $name,)*
@@ -60,25 +60,25 @@ impl ReplyCode {
         self as u16
     }
 
-    /// A reply text without this code's name in front.
+    /// Strips this code's name from the start of a reply text.
     pub fn without_name(self, text: &str) -> &str {
         text.strip_prefix(self.name()).and_then(|rest| rest.strip_prefix(" - ")).unwrap_or(text)
     }
 
-    /// Whether it closes the connection; a soft one closes the channel (311 and 312 come in `basic.return` and close
-    /// nothing).
+    /// Whether this error closes the connection. Other errors close the channel, except that 311 and 312 are sent in
+    /// `basic.return` and close nothing.
     pub const fn is_hard(self) -> bool {
         matches!(self.number(), 320 | 402 | 501..)
     }
 
-    /// The text of a close, as RabbitMQ's clients expect it: the name, a dash, the cause; cut to what a short string holds.
+    /// Formats a reply text as RabbitMQ's clients expect it, `NAME - cause`, truncated to fit a short string.
     pub fn text(self, cause: &str) -> ShortStr {
         let whole = if cause.is_empty() { self.name().to_owned() } else { format!("{} - {cause}", self.name()) };
         short_str_cut(&whole)
     }
 }
 
-/// As much of `text` as fits in a short string, cut between characters; three dots show that it was.
+/// Truncates `text` at a character boundary to fit a short string. Three dots mark a truncation.
 pub(crate) fn short_str_cut(text: &str) -> ShortStr {
     const DOTS: &str = "...";
     ShortStr::try_from(text).unwrap_or_else(|_| {

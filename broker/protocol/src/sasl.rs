@@ -1,5 +1,5 @@
-//! What clients answer to `connection.start`: names and passwords in PLAIN or AMQPLAIN. Whether they are right is not known
-//! here. With EXTERNAL a client says nothing that counts: who it is was found out by what carries the connection.
+//! Encodes and decodes the PLAIN and AMQPLAIN responses to `connection.start`. It does not verify credentials. With
+//! EXTERNAL, the response is ignored and the transport identifies the client.
 
 use bytes::Bytes;
 use understudy_record::ShortStr;
@@ -15,7 +15,7 @@ pub const MAX_TOKEN_BYTES: usize = 16 << 10;
 /// The encoded length of `{"alg":"none"}`, the shortest header of a token.
 const MIN_HEADER_BYTES: usize = 19;
 
-/// Not checked yet. `Debug` does not show the password.
+/// Unverified credentials. `Debug` does not show the password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Credentials {
     pub user: Bytes,
@@ -25,10 +25,10 @@ pub struct Credentials {
 /// The server capability that says that a response may begin with a [`SessionLogin`].
 pub const SESSION_LOGIN_CAPABILITY: &str = "understudy.session-login";
 
-/// Starts a [`SessionLogin`]. No valid PLAIN response does.
+/// The prefix of a [`SessionLogin`]. No PLAIN response that this broker accepts starts with it.
 const SESSION_LOGIN_PREFIX: &[u8] = b"understudy-session";
 
-/// Names the session that a client is about to resume. It precedes the client's PLAIN response. `Debug` does not show the secret.
+/// Names the session that a client will resume. It precedes the PLAIN response. `Debug` does not show the secret.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SessionLogin {
     secret: [u8; 32],
@@ -83,10 +83,10 @@ pub enum SaslError {
     Malformed(&'static str),
 }
 
-/// Reads the response of `connection.start-ok`.
+/// Decodes the response in `connection.start-ok`.
 ///
 /// # Errors
-/// If the mechanism is another one, or the response is not of its form.
+/// If the mechanism is neither PLAIN nor AMQPLAIN, or the response is malformed.
 pub fn parse(mechanism: &[u8], response: &Bytes) -> Result<Credentials, SaslError> {
     match mechanism {
         b"PLAIN" => parse_plain(response).ok_or(SaslError::Malformed("PLAIN")),
@@ -100,8 +100,8 @@ pub fn plain(user: &str, password: &str) -> Bytes {
     Bytes::from(format!("\0{user}\0{password}"))
 }
 
-/// Whether a password has the form of a JSON Web Token: three Base64url parts, of which the first encodes a JSON object.
-/// White space around it is ignored.
+/// Whether a password has the form of a JSON Web Token: three Base64url parts, the first a JSON object. White space
+/// around it is ignored.
 pub fn is_token(password: &[u8]) -> bool {
     let password = password.trim_ascii();
     // The encodings of `{` before a quote or a space, and before a tab or a line break.
@@ -111,7 +111,7 @@ pub fn is_token(password: &[u8]) -> bool {
         && password.iter().position(|byte| *byte == b'.').is_some_and(|header| header >= MIN_HEADER_BYTES)
 }
 
-/// `[authorization identity] NUL user NUL password`. Nobody acts for another here, so the first must be empty.
+/// Parses `[authorization identity] NUL user NUL password`. The identity must be empty: there is no impersonation.
 fn parse_plain(response: &Bytes) -> Option<Credentials> {
     let mut parts = response.split(|octet| *octet == 0);
     match (parts.next(), parts.next(), parts.next(), parts.next()) {
@@ -122,7 +122,7 @@ fn parse_plain(response: &Bytes) -> Option<Credentials> {
     }
 }
 
-/// The entries of a field table, without the length in front.
+/// Parses the entries of a field table that has no length prefix.
 fn parse_amqplain(response: &Bytes) -> Option<Credentials> {
     let length = u32::try_from(response.len()).ok()?;
     let with_length = Bytes::from([&length.to_be_bytes(), response.as_ref()].concat());

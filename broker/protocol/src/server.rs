@@ -1,15 +1,6 @@
-//! The broker's side of one connection: octets in, [`Event`]s out; commands in, octets out. It checks everything that can be
-//! checked without knowing what a queue is: framing, the order of frames, the life of channels, heartbeats, limits. It does
-//! not know users, virtual hosts, exchanges or queues; those questions are events, answered by commands.
-//!
-//! Methods come in four kinds, used in this order:
-//!
-//! 1. `handle_*` when something happened: [`ServerConnection::handle_bytes`] after each read, `handle_timeout` when
-//!    [`ServerConnection::poll_timeout`] has come, `handle_eof`;
-//! 2. `poll_event` until there is none;
-//! 3. commands: answers to events, and what the broker sends by itself. On a channel or connection that is not open they do
-//!    nothing, so what was decided before a close may arrive after it;
-//! 4. [`ServerConnection::output`] to be written out, then the socket dropped if [`ServerConnection::is_closed`].
+//! The server side of one connection. It enforces everything that needs no broker state: framing, frame order, channel
+//! lifecycle, heartbeats and limits. Decisions about users, virtual hosts, exchanges and queues go to the caller as
+//! [`Event`]s, which it answers with commands.
 
 mod channels;
 mod commands;
@@ -33,42 +24,41 @@ use crate::wire::Reader;
 
 use channels::Channel;
 
-/// How long the answer to our `connection.close` may take before the socket is dropped all the same.
+/// How long to wait for `connection.close-ok` before closing the socket anyway.
 const CLOSE_OK_TIMEOUT: Duration = Duration::from_secs(10);
-/// The same when framing is lost, so that no answer can be read: time for the close frame to arrive.
+/// The same timeout after a framing error. No answer can be read, so it only lets the close frame reach the client.
 const FRAMING_LOST_GRACE: Duration = Duration::from_secs(1);
-/// A refused login is dropped only after a moment: a slow guesser is a smaller problem.
+/// The delay before closing the socket when a login fails without a close frame. It slows down password guessing.
 const REFUSAL_DELAY: Duration = Duration::from_secs(1);
-/// Largest frame payload before one is negotiated: the specification's 4096 bytes, and a token in place of the password.
+/// The largest frame payload before negotiation: the specification's 4,096 bytes, plus a token as the password.
 const HANDSHAKE_FRAME_MAX: usize = 4096 + crate::sasl::MAX_TOKEN_BYTES;
-/// What an impatient client may send ahead while the caller decides on its login or virtual host.
+/// The most bytes that a client may send ahead while the caller decides on its login or virtual host.
 const MAX_STASHED_BYTES: usize = 1 << 20;
-/// Room for events that a connection keeps between reads: some 40 KiB, so that thousands of connections that were busy once
-/// cost little.
+/// The event capacity kept between reads. It is about 40 KiB, so thousands of formerly busy connections cost little.
 const KEEP_EVENTS: usize = 256;
 
-/// What a server offers and insists on.
+/// The server's offers and limits.
 #[derive(Clone, Debug)]
 pub struct ServerConfig {
     pub server_properties: FieldTable,
     pub mechanisms: Vec<&'static str>,
-    /// Highest channel number; 0: no limit.
+    /// The highest channel number. 0 means no limit.
     pub channel_max: u16,
-    /// In octets; 0: no limit.
+    /// The largest frame in bytes. 0 means no limit.
     pub frame_max: u32,
-    /// What we suggest; the client decides.
+    /// The suggested heartbeat interval. The client decides.
     pub heartbeat_seconds: u16,
     pub max_message_bytes: u64,
-    /// Bodies above this size come in parts, so that a long one is nowhere held as a whole.
+    /// Larger bodies are emitted in parts, so that they are never held in memory as a whole.
     pub whole_body_bytes: u64,
-    /// Of each part but the last, which is what is left.
+    /// The size of each part but the last.
     pub part_bytes: usize,
-    /// From the connection's start to `connection.open`.
+    /// The time allowed from the start of the connection to `connection.open-ok`.
     pub handshake_timeout: Duration,
 }
 
 impl Default for ServerConfig {
-    /// RabbitMQ's defaults, except for `server_properties`, which are empty.
+    /// RabbitMQ's defaults, except for the empty `server_properties` and the two settings for parts.
     fn default() -> Self {
         Self {
             server_properties: FieldTable::new(),
@@ -84,35 +74,35 @@ impl Default for ServerConfig {
     }
 }
 
-/// What the peer did, in the order it did it.
+/// The client's actions, in the order in which they arrived.
 #[derive(Debug, PartialEq)]
 pub enum Event {
-    /// Answer [`ServerConnection::accept_authentication`] or [`ServerConnection::refuse_authentication`]; `sasl` reads the
-    /// response.
+    /// Answer with [`ServerConnection::accept_authentication`] or [`ServerConnection::refuse_authentication`].
+    /// [`sasl::parse`](crate::sasl::parse) decodes the response.
     Authenticate {
         mechanism: ShortStr,
         response: Bytes,
         client_properties: FieldTable,
         locale: ShortStr,
     },
-    /// Answer [`ServerConnection::open_connection`] or [`ServerConnection::close_connection`].
+    /// Answer with [`ServerConnection::open_connection`] or [`ServerConnection::close_connection`].
     Open {
         virtual_host: ShortStr,
     },
-    /// Answer [`ServerConnection::open_channel`], exactly once for each, even if the channel is closed meanwhile.
+    /// Answer with [`ServerConnection::open_channel`] exactly once, even if the channel has been closed meanwhile.
     ChannelOpen(ChannelId),
-    /// Of the classes exchange, queue, basic (never publish), confirm, tx and session. Only the last uses channel 0.
+    /// A method of class exchange, queue, basic (except publish), confirm, tx or session. Only session uses channel 0.
     Method(ChannelId, Method),
     /// The method and properties of a publish whose body follows in parts; `body` is empty. Emitted only after
     /// [`ServerConnection::announce_parts`].
     PublishBegin(ChannelId, Publish),
-    /// The next part of a long body, as soon as it has come. They precede the [`Event::Publish`] that has the last, on the
-    /// same channel; if the channel or the connection closes before that they come to nothing.
+    /// The next part of a long body. The [`Event::Publish`] on the same channel has the last part. If the channel or
+    /// the connection closes before that, discard the parts.
     PublishPart(ChannelId, Body),
     Publish(ChannelId, Publish),
-    /// The peer closes the channel: answer [`ServerConnection::channel_closed`].
+    /// The client is closing the channel. Answer with [`ServerConnection::channel_closed`].
     ChannelClose(ChannelId),
-    /// The channel was closed here, for a mistake that only this crate sees. Nothing to answer.
+    /// This crate closed the channel because a message was too large. No answer is needed.
     ChannelFailed {
         channel: ChannelId,
         code: ReplyCode,
@@ -123,8 +113,8 @@ pub enum Event {
         secret: Bytes,
         reason: ShortStr,
     },
-    /// The last event, exactly once: the connection's state can be freed. If it ended [`End::ByPeer`], answer
-    /// [`ServerConnection::connection_closed`] then.
+    /// The last event, emitted exactly once. Free the connection's state. After [`End::ByPeer`], then call
+    /// [`ServerConnection::connection_closed`].
     Ended(End),
 }
 
@@ -153,37 +143,37 @@ enum Phase {
     Header,
     /// Waits for start-ok.
     Start,
-    /// Waits for the caller's word on the login.
+    /// Waits for the caller to accept or refuse the login.
     Authenticating,
     /// Waits for tune-ok.
     Tune,
     /// Waits for `connection.open`.
     AwaitingOpen,
-    /// Waits for the caller's word on the virtual host.
+    /// Waits for the caller to accept or refuse the virtual host.
     Opening,
     Open,
-    /// The peer sent `connection.close`: waits for the caller to have freed its state.
+    /// The client sent `connection.close`. Waits for the caller to free its state.
     PeerClosing,
-    /// We sent `connection.close`.
+    /// The server sent `connection.close`.
     Closing {
         deadline: Duration,
         framing_lost: bool,
     },
-    /// Nothing more is said; the socket is dropped at the deadline.
+    /// Nothing more is sent. The socket is closed at the deadline.
     Dropping {
         deadline: Duration,
     },
     Closed,
 }
 
-/// See the module's documentation.
+/// The server side of one connection. The [crate documentation](crate) describes how to drive it.
 #[derive(Debug)]
 pub struct ServerConnection {
     config: ServerConfig,
     phase: Phase,
     is_closed_by_peer: bool,
     handshake_deadline: Duration,
-    /// By channel number; grown to the highest number seen, which the negotiated `channel_max` bounds.
+    /// Indexed by channel number. It grows to the highest number opened, which the negotiated `channel_max` bounds.
     channels: Vec<Channel>,
     events: VecDeque<Event>,
     ended: bool,
@@ -193,13 +183,13 @@ pub struct ServerConnection {
     channel_max: u16,
     frame_max: u32,
     client_properties: FieldTable,
-    /// What came in while waiting for the caller's word.
+    /// Input that arrived while the caller was deciding on the login or virtual host.
     stash: BytesMut,
     blocked: bool,
     announces_parts: bool,
 }
 
-/// A mistake that costs the connection.
+/// An error that closes the connection.
 #[derive(Debug)]
 struct Fault {
     code: ReplyCode,
@@ -245,7 +235,7 @@ impl ServerConnection {
         &mut self.config
     }
 
-    /// What the client said about itself in start-ok.
+    /// The properties that the client sent in `connection.start-ok`.
     pub fn client_properties(&self) -> &FieldTable {
         &self.client_properties
     }
@@ -256,12 +246,12 @@ impl ServerConnection {
         capabilities.and_then(|table| table.get(name)?.as_bool()).unwrap_or(false)
     }
 
-    /// Highest channel number agreed on; 0: no limit.
+    /// The negotiated highest channel number. 0 means no limit.
     pub fn channel_max(&self) -> u16 {
         self.channel_max
     }
 
-    /// Largest frame agreed on, in octets; 0: no limit.
+    /// The negotiated frame size in bytes. 0 means no limit.
     pub fn frame_max(&self) -> u32 {
         self.frame_max
     }
@@ -270,29 +260,28 @@ impl ServerConnection {
         self.heartbeat_seconds
     }
 
-    /// Octets of messages that are not whole yet: memory that belongs to no queue so far.
+    /// The bytes held for partly received messages. No queue accounts for this memory yet.
     pub fn assembling_bytes(&self) -> usize {
         self.channels.iter().map(Channel::held_bytes).sum()
     }
 
-    /// Memory of answers on a channel that wait behind the content which is being sent on it, and are not in
-    /// [`Self::output`] yet.
+    /// The memory of the methods that wait behind a partly sent body on `channel`. [`Self::output`] excludes it.
     pub fn deferred_bytes(&self, channel: ChannelId) -> usize {
         let sending = self.channels.get(usize::from(channel.0)).and_then(|channel| channel.sending.as_ref());
         sending.map_or(0, |sending| sending.deferred.len() * size_of::<Method>())
     }
 
-    /// Whether some message's body has begun to come and is not whole: memory, or parts that the caller has been given.
+    /// Whether any channel has received some but not all of a body, including parts that were already emitted.
     pub fn is_amid_publish(&self) -> bool {
         self.channels.iter().any(Channel::is_amid_body)
     }
 
-    /// Whether the socket is to be dropped once [`Self::output`] is written out.
+    /// Whether to close the socket once [`Self::output`] has been written.
     pub fn is_closed(&self) -> bool {
         self.phase == Phase::Closed
     }
 
-    /// Whether it has ended with a `close-ok` to the peer, who then closes the socket.
+    /// Whether the connection ended with a `close-ok` to the client, which then closes the socket.
     pub fn is_closed_by_peer(&self) -> bool {
         self.is_closed_by_peer
     }
@@ -301,7 +290,7 @@ impl ServerConnection {
         self.phase == Phase::Open
     }
 
-    /// Takes all whole frames from `buffer` and leaves what follows. Call after each read, with the same buffer.
+    /// Consumes all complete frames in `buffer` and leaves the rest. Call this after each read, with the same buffer.
     pub fn handle_bytes(&mut self, now: Duration, buffer: &mut BytesMut) {
         if buffer.is_empty() {
             return;
@@ -315,24 +304,24 @@ impl ServerConnection {
         self.consume(now, buffer);
     }
 
-    /// Frees the memory that a burst has left unused. For connections that have become idle.
+    /// Frees the spare capacity left by a burst. Call this when a connection has become idle.
     pub fn shrink_to_fit(&mut self) {
         self.events.shrink_to_fit();
         self.stash = BytesMut::from(&self.stash[..]);
     }
 
-    /// The caller has not read the socket up to now, by its own choice: the peer's silence meant nothing.
+    /// Resets the heartbeat timeout. Call this while deliberately not reading the socket.
     pub fn handle_unread(&mut self, now: Duration) {
         self.heartbeat.handle_received(now);
     }
 
-    /// How many octets `buffer`, as `handle_bytes` left it, lacks to hold a whole frame: reserve at least as many before
-    /// the next read.
+    /// The number of bytes that `buffer`, as `handle_bytes` left it, needs to complete a frame. Reserve at least this
+    /// many before the next read.
     pub fn wanted_bytes(&self, buffer: &BytesMut) -> usize {
         frame::missing(buffer, self.max_payload())
     }
 
-    /// The socket ended, or failed.
+    /// Reports that the socket was closed or has failed.
     pub fn handle_eof(&mut self) {
         self.finish(End::SocketEnded);
     }
@@ -383,7 +372,7 @@ impl ServerConnection {
         event
     }
 
-    /// What is to be written to the socket.
+    /// The bytes to write to the socket.
     pub fn output(&mut self) -> &mut Output {
         &mut self.output
     }
@@ -403,7 +392,7 @@ impl ServerConnection {
                     true => continue,
                     false => return,
                 },
-                // The limits change from one frame to the next.
+                // One frame at a time, because each handshake step can change the frame size limit.
                 Phase::Start | Phase::Tune | Phase::AwaitingOpen => self.consume_frames(now, buffer, 1),
                 Phase::Open | Phase::Closing { .. } => self.consume_frames(now, buffer, usize::MAX),
             };
@@ -415,7 +404,7 @@ impl ServerConnection {
         }
     }
 
-    /// Keeps what an impatient client sent, until the caller has decided.
+    /// Buffers input until the caller has decided on the login or virtual host.
     fn stash(&mut self, now: Duration, buffer: &mut BytesMut) {
         if self.stash.len() + buffer.len() > MAX_STASHED_BYTES {
             let text = format!("more than {MAX_STASHED_BYTES} octets sent ahead of the handshake");
@@ -426,7 +415,7 @@ impl ServerConnection {
         }
     }
 
-    /// Goes on after the caller's word.
+    /// Processes the buffered input after the caller's decision.
     fn resume(&mut self, now: Duration) {
         let mut buffer = std::mem::take(&mut self.stash);
         if !buffer.is_empty() {
@@ -435,7 +424,7 @@ impl ServerConnection {
         }
     }
 
-    /// Takes up to `frames` frames and says how many octets they were. An error says whether framing is lost with it.
+    /// Consumes up to `frames` frames and returns their length. The flag in an error says whether framing was lost.
     fn consume_frames(&mut self, now: Duration, buffer: &mut BytesMut, frames: usize) -> Result<usize, (Fault, bool)> {
         let scan = frame::scan(buffer, self.max_payload(), frames);
         if scan.whole > 0 {
@@ -465,7 +454,7 @@ impl ServerConnection {
         }
     }
 
-    /// After our `connection.close` nothing counts but its answer, and a close of the client's own that crossed it.
+    /// After the server's `connection.close`, only `close-ok` and the client's own simultaneous close are processed.
     fn handle_frame_while_closing(&mut self, bytes: &Bytes, frame: frame::Frame) {
         if frame.kind != FrameKind::Method || frame.channel != ChannelId::CONNECTION {
             return;
@@ -477,10 +466,10 @@ impl ServerConnection {
         }
     }
 
-    /// Closes the connection for a mistake, in the way that fits how far it has come.
+    /// Closes the connection after an error, in the way that its phase requires.
     fn fail(&mut self, now: Duration, fault: Fault, framing_lost: bool) {
         match self.phase {
-            // A stranger gets no answer.
+            // An unauthenticated client gets no answer.
             Phase::Header | Phase::Start | Phase::Authenticating => {
                 self.drop_at(now + REFUSAL_DELAY, End::ByServer { code: fault.code, text: fault.text });
             }
@@ -517,7 +506,7 @@ impl ServerConnection {
         self.end(end);
     }
 
-    /// Nothing happens on an ended connection, and its end is told once.
+    /// Releases the connection's state, and emits [`Event::Ended`] the first time.
     fn end(&mut self, end: End) {
         self.heartbeat.stop();
         self.channels = Vec::new();

@@ -1,6 +1,6 @@
-//! Field tables, with the types RabbitMQ's errata list rather than those of the specification's grammar: `s` is a signed
-//! 16-bit integer (not a short string), `b`, `l` and `L` are signed, `B` is unsigned. A decoded table writes the same bytes
-//! again, except that a boolean is written as 0 or 1. What a table's entries mean is not known here.
+//! Field tables, with the type tags of RabbitMQ's errata rather than the specification's grammar: `s` is a signed
+//! 16-bit integer (not a short string), `b`, `l` and `L` are signed, and `B` is unsigned. A decoded table encodes to
+//! the same bytes, except that booleans become 0 or 1. This module does not interpret entries.
 
 use std::fmt;
 
@@ -9,11 +9,11 @@ use understudy_record::ShortStr;
 
 use crate::wire::{DecodeError, Field, Reader, Writer};
 
-/// Tables and arrays inside tables. Real ones nest three or four deep (`x-death` holds tables in an array); the bound keeps
-/// a hostile one from the stack's end.
+/// The deepest nesting of tables and arrays. Real tables nest three or four deep (`x-death` holds tables in an array).
+/// The limit keeps a hostile table from overflowing the stack.
 pub const MAX_TABLE_DEPTH: usize = 32;
 
-/// Named values in the order they were written; a name may occur twice, the first one counts.
+/// Named values in their original order. If a name occurs twice, lookups find the first.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct FieldTable(Vec<(ShortStr, FieldValue)>);
 
@@ -52,7 +52,7 @@ impl FieldTable {
         Self(Vec::new())
     }
 
-    /// Reads a table with its four octets of length in front, all of `bytes`.
+    /// Decodes a table with its four-byte length prefix.
     ///
     /// # Errors
     /// If it is malformed or something follows it.
@@ -63,14 +63,14 @@ impl FieldTable {
         Ok(table)
     }
 
-    /// With its four octets of length in front.
+    /// Encodes the table with its four-byte length prefix.
     pub fn to_bytes(&self) -> Bytes {
         let mut out = Vec::new();
         self.write(&mut Writer::new(&mut out));
         Bytes::from(out)
     }
 
-    /// A copy that no longer holds on to the buffer it was read from: for what is kept long.
+    /// Returns a copy that does not keep the read buffer alive. Use it for long-lived tables.
     #[must_use]
     pub fn detached(&self) -> Self {
         Self::from_bytes(&self.to_bytes()).unwrap_or_else(|_| self.clone())
@@ -84,7 +84,7 @@ impl FieldTable {
         self.get(name).is_some()
     }
 
-    /// Sets `name` to `value`, in the place it had or at the end.
+    /// Replaces the value of `name`, or appends a new entry.
     pub fn insert(&mut self, name: ShortStr, value: impl Into<FieldValue>) {
         let value = value.into();
         match self.0.iter_mut().find(|(key, _)| *key == name) {
@@ -93,7 +93,7 @@ impl FieldTable {
         }
     }
 
-    /// [`Self::insert`] for names known at compile time, to be chained.
+    /// A chainable [`Self::insert`] for names known at compile time.
     #[must_use]
     pub fn with(mut self, name: &'static str, value: impl Into<FieldValue>) -> Self {
         self.insert(ShortStr::from_static(name), value);
@@ -171,7 +171,7 @@ impl FieldValue {
         }
     }
 
-    /// Of a long string or a byte array.
+    /// The contents of a long string or a byte array.
     pub fn as_bytes(&self) -> Option<&Bytes> {
         match self {
             Self::Text(bytes) | Self::Binary(bytes) => Some(bytes),
@@ -179,7 +179,7 @@ impl FieldValue {
         }
     }
 
-    /// Of a long string that is UTF-8.
+    /// The contents of a long string, if they are valid UTF-8.
     pub fn as_str(&self) -> Option<&str> {
         match self {
             Self::Text(bytes) => std::str::from_utf8(bytes).ok(),
@@ -201,7 +201,7 @@ impl FieldValue {
         }
     }
 
-    /// As RabbitMQ's error texts name it: "received '1' of type 'signedint'".
+    /// The type's name in RabbitMQ's error texts, as in "received '1' of type 'signedint'".
     pub fn type_name(&self) -> &'static str {
         match self {
             Self::Bool(_) => "bool",
@@ -294,7 +294,7 @@ impl FieldValue {
     }
 }
 
-/// Passes over a table, checking all of it, building nothing.
+/// Validates and skips a table without allocating.
 pub(crate) fn check_table(reader: &mut Reader<'_>) -> Result<(), DecodeError> {
     check_entries(reader, 1)
 }
@@ -331,7 +331,7 @@ fn check_value(reader: &mut Reader<'_>, depth: usize) -> Result<(), DecodeError>
     reader.skip(size).map(drop)
 }
 
-/// What is inside the next table or array.
+/// Returns a reader for the contents of the next table or array.
 fn nested<'a>(reader: &mut Reader<'a>, depth: usize) -> Result<Reader<'a>, DecodeError> {
     if depth > MAX_TABLE_DEPTH {
         return Err(DecodeError::TooDeep);

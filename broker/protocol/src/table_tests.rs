@@ -1,4 +1,4 @@
-//! Tables of every type there and back, pinned octet by octet, and damaged.
+//! Round trips, golden bytes and corruption of tables with every value type.
 
 use proptest::prelude::*;
 
@@ -55,7 +55,7 @@ proptest! {
         prop_assert_eq!(FieldTable::from_bytes(&bytes), Ok(table));
     }
 
-    /// What passes the check can be decoded and nothing else can, so later readers cannot fail.
+    /// Validation accepts exactly the tables that decode, so later reads cannot fail.
     #[test]
     fn the_check_says_what_decoding_says(table in table_strategy(), place: prop::sample::Index, octet: u8) {
         let mut bytes = table.to_bytes().to_vec();
@@ -80,7 +80,7 @@ proptest! {
     }
 }
 
-/// Each type of the errata with its octets (P4): tag, value, and the integer it stands for.
+/// Each type of RabbitMQ's errata: its encoding, its value, and its value as an integer.
 #[test]
 fn every_tag_is_pinned() {
     let cases: &[(&[u8], FieldValue, Option<i64>)] = &[

@@ -1,9 +1,9 @@
-//! What a session reports about a consumer on a queue with `x-single-active-consumer`, so that it keeps its turn.
+//! Tickets keep a session's consumer in its place on a queue with `x-single-active-consumer` when the session resumes.
 
 /// The argument of `session.restore-consumer` that carries [`ConsumerTicket::encode`].
 pub const TICKET_ARGUMENT: &str = "x-understudy-ticket";
 
-/// A consumer's place in line. The broker issues it with `basic.consume-ok`.
+/// A consumer's place in the waiting order. The broker issues it with `basic.consume-ok`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ConsumerTicket {
     number: u32,
@@ -15,12 +15,12 @@ impl ConsumerTicket {
         Self { number, active }
     }
 
-    /// Rises with each consumer of the queue, from 1.
+    /// Increases with each consumer of the queue, starting at 1.
     pub fn number(self) -> u32 {
         self.number
     }
 
-    /// The number of the consumer that was active once this one had subscribed. 0: none. `u32::MAX`: one without a ticket.
+    /// The number of the consumer that was active after this one subscribed: 0 if none, `u32::MAX` if it had no ticket.
     pub fn active(self) -> u32 {
         self.active
     }

@@ -1,5 +1,5 @@
-//! The primitive fields of a frame's payload, read as slices of the buffer they came in and written to a `Vec`. Knows
-//! integers, bits, short and long strings; tables are built on it in `table`, methods in `method`.
+//! Reads and writes the primitive fields of a frame's payload: integers, bits, and short and long strings. Decoded
+//! strings share the read buffer. `table` and `method` build on this module.
 
 use bytes::Bytes;
 use understudy_record::ShortStr;
@@ -7,7 +7,7 @@ use understudy_record::ShortStr;
 use crate::ids::{DeliveryTag, MethodId};
 use crate::reply::ReplyCode;
 
-/// What is wrong with the payload of a frame that was itself well formed.
+/// An error in the payload of a well-formed frame.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     #[error("a field runs past the end of its frame")]
@@ -40,7 +40,7 @@ pub(crate) struct Reader<'a> {
     at: usize,
     end: usize,
     bits: u8,
-    /// How many of `bits` are still to be read.
+    /// The number of unread bits in `bits`.
     bits_left: u8,
 }
 
@@ -59,7 +59,7 @@ impl<'a> Reader<'a> {
         self.end - self.at
     }
 
-    /// Passes over `count` bytes and says where they started.
+    /// Skips `count` bytes and returns the offset at which they start.
     #[inline]
     pub(crate) fn skip(&mut self, count: usize) -> Result<usize, DecodeError> {
         if count > self.remaining() {
@@ -79,7 +79,7 @@ impl<'a> Reader<'a> {
     #[inline]
     pub(crate) fn slice(&mut self, count: usize) -> Result<Bytes, DecodeError> {
         let start = self.skip(count)?;
-        // An empty slice would still hold on to the buffer.
+        // An empty slice would still keep the buffer alive.
         Ok(if count == 0 { Bytes::new() } else { self.bytes.slice(start..start + count) })
     }
 
@@ -103,7 +103,7 @@ impl<'a> Reader<'a> {
         self.array().map(u64::from_be_bytes)
     }
 
-    /// Consecutive bits share an octet, the first in its lowest bit (AMQP 4.2.5.2).
+    /// Consecutive bits share a byte, starting with its lowest bit (AMQP 4.2.5.2).
     #[inline]
     fn bit(&mut self) -> Result<bool, DecodeError> {
         if self.bits_left == 0 {
@@ -129,7 +129,7 @@ impl<'a> Reader<'a> {
         self.slice(usize::try_from(length).map_err(|_| DecodeError::Truncated)?)
     }
 
-    /// The next `count` bytes as a reader of their own.
+    /// Consumes the next `count` bytes and returns a reader for them.
     pub(crate) fn split(&mut self, count: usize) -> Result<Self, DecodeError> {
         let start = self.skip(count)?;
         Ok(Self::part(self.bytes, start, start + count))
@@ -147,7 +147,7 @@ impl<'a> Reader<'a> {
 #[derive(Debug)]
 pub(crate) struct Writer<'a> {
     pub(crate) out: &'a mut Vec<u8>,
-    /// Bits written into the last octet; 0 or 8: the next bit starts an octet.
+    /// The number of bits written to the last byte. At 0, the next bit starts a new byte.
     bits: u8,
 }
 
@@ -178,7 +178,7 @@ impl<'a> Writer<'a> {
         self.short_bytes(text.as_bytes());
     }
 
-    /// At most 255 of `bytes`: callers hold short strings, the cut only keeps the frame well formed.
+    /// Writes a short string. Callers pass at most 255 bytes; the truncation only keeps the frame well formed.
     #[inline]
     pub(crate) fn short_bytes(&mut self, bytes: &[u8]) {
         let cut = &bytes[..bytes.len().min(ShortStr::MAX_BYTES)];
@@ -188,14 +188,14 @@ impl<'a> Writer<'a> {
     }
 
     /// # Panics
-    /// If `bytes` are 4 GiB or more: whoever made them broke the bounds on messages and tables.
+    /// If `bytes` is 4 GiB or longer, which the limits on messages and tables rule out.
     pub(crate) fn long_bytes(&mut self, bytes: &[u8]) {
         let length = u32::try_from(bytes.len()).expect("a long string under 4 GiB");
         self.bytes(&length.to_be_bytes());
         self.out.extend_from_slice(bytes);
     }
 
-    /// Writes a length before what `write` writes.
+    /// Calls `write`, and prefixes its output with a four-byte length.
     ///
     /// # Panics
     /// As [`Writer::long_bytes`].

@@ -1,4 +1,4 @@
-//! The life of channels and the order of frames on them.
+//! The lifecycle of channels, and the order of frames on them.
 
 use bytes::Bytes;
 
@@ -10,23 +10,22 @@ use crate::method::{self, Method, Sender, access, basic, channel};
 use crate::reply::ReplyCode;
 use crate::wire::{DecodeError, Reader};
 
-/// One channel number.
+/// The state of one channel number.
 #[derive(Debug, Default)]
 pub(super) struct Channel {
     pub(super) state: State,
-    /// `channel.open`s that the caller has not answered yet. While there are any, commands still speak of an earlier
-    /// channel of the same number, and are dropped.
+    /// The number of `channel.open`s that the caller has not answered. While there are any, commands refer to an
+    /// earlier channel with the same number, and are dropped.
     pub(super) unanswered: u32,
-    /// A content whose body is still being sent.
     pub(super) sending: Option<Box<Sending>>,
 }
 
-/// A content on its way out, of which the caller gives the body piece by piece. Nothing else may stand between.
+/// An outgoing message whose body the caller supplies in pieces. No other frame of the channel may come between them.
 #[derive(Debug)]
 pub(super) struct Sending {
-    /// Octets of body still to come, at least 1.
+    /// The bytes of body still to come, at least 1.
     pub(super) left: u64,
-    /// What was to be said meanwhile, to be said after it. Each answers something that the peer sent.
+    /// The methods to send once the body is complete.
     pub(super) deferred: Vec<Method>,
 }
 
@@ -35,11 +34,11 @@ pub(super) enum State {
     #[default]
     Free,
     Open(Assembly<basic::Publish>),
-    /// The peer sent `channel.close`: waits for the caller to have freed its state. `error` precedes the answer.
+    /// The client sent `channel.close`. Waits for the caller to free its state. `error` is sent before `close-ok`.
     PeerClosing {
         error: Option<Box<channel::Close>>,
     },
-    /// We sent `channel.close`: everything is dropped until the peer's close-ok. `peer_closed`: its own close crossed ours.
+    /// The server sent `channel.close`, and drops frames until `close-ok`. `peer_closed`: the client sent a close too.
     Closing {
         peer_closed: bool,
     },
@@ -59,8 +58,8 @@ impl Channel {
 }
 
 impl ServerConnection {
-    /// A method, header or body frame of a channel other than 0. `next` is where the following frame starts; a message
-    /// whose frames are all there is taken at once, and `next` moved behind it.
+    /// Handles a method, header or body frame on a channel other than 0. `next` is the offset of the following frame.
+    /// If a whole message is in the buffer, it is consumed at once and `next` is advanced past it.
     #[inline]
     pub(super) fn handle_channel_frame(&mut self, bytes: &Bytes, frame: Frame, next: &mut usize) -> Result<(), Fault> {
         match self.channels.get_mut(usize::from(frame.channel.0)).map(|channel| &mut channel.state) {
@@ -68,7 +67,7 @@ impl ServerConnection {
                 if frame.kind == FrameKind::Method && assembly.is_idle() {
                     return self.handle_channel_method(bytes, frame, next);
                 }
-                // No method began this content, so none is to blame.
+                // Content that no method preceded has no method to name in the error.
                 let cause = if assembly.is_idle() { MethodId::NONE } else { basic::Publish::ID };
                 let limits = BodyLimits {
                     max: self.config.max_message_bytes,
@@ -91,8 +90,8 @@ impl ServerConnection {
                 Ok(())
             }
             Some(State::Closing { .. }) => self.handle_frame_of_closing(bytes, frame),
-            // Other threads of the client may use the channel until `close-ok`, which can take a commit, so their frames are
-            // discarded. Discarding a `channel.open` would leave the client waiting.
+            // The client's other threads may use the channel until `close-ok`, which can wait for a commit, so their
+            // frames are discarded. Discarding a `channel.open` would leave the client waiting.
             Some(State::PeerClosing { .. }) => {
                 let id = method::read_id(&mut Reader::part(bytes, frame.start, frame.end));
                 if frame.kind == FrameKind::Method && id.is_ok_and(|id| id == channel::Open::ID) {
@@ -146,7 +145,7 @@ impl ServerConnection {
         }
     }
 
-    /// The hot path: most messages come as three frames in a row, in one read.
+    /// The hot path: most messages arrive as three consecutive frames in one read.
     #[inline]
     fn handle_publish(
         &mut self,
@@ -187,7 +186,7 @@ impl ServerConnection {
         Ok(())
     }
 
-    /// Too large a message costs the channel, everything else the connection.
+    /// An oversized message closes the channel. Any other content error closes the connection.
     fn handle_content_error(&mut self, channel: ChannelId, error: &ContentError, cause: MethodId) -> Result<(), Fault> {
         let (code, text) = (error.reply_code(), error.to_string());
         if code.is_hard() {
@@ -231,7 +230,7 @@ impl ServerConnection {
                 *peer_closed = true;
                 self.say(number, &channel::CloseOk {}.into());
             }
-            // Having closed it too, the client owes us a close-ok, but some never send it.
+            // A client that also sent a close still owes a `close-ok`, but some clients never send it.
             Ok(channel::Open::ID) if *peer_closed => self.begin_channel(number),
             _ => {}
         }
@@ -255,7 +254,7 @@ impl ServerConnection {
         self.set_state(channel, State::Closing { peer_closed: false });
     }
 
-    /// Says something on a channel: at once, or after the content that is being sent on it.
+    /// Sends a method on a channel, or defers it if a body is being sent there.
     #[inline]
     pub(super) fn say(&mut self, channel: ChannelId, method: &Method) {
         match self.channels.get_mut(usize::from(channel.0)).and_then(|channel| channel.sending.as_mut()) {

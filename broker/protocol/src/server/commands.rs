@@ -1,5 +1,5 @@
-//! What the caller tells a connection to do, once it is open. On a channel that is not open, or whose `channel.open` the
-//! caller has yet to answer, commands do nothing: they speak of an earlier channel of that number.
+//! The commands of an open connection. Commands do nothing on a channel that is not open, or whose `channel.open` the
+//! caller has not answered yet, because they refer to an earlier channel with that number.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ impl ServerConnection {
         self.say(channel, &channel::CloseOk {}.into());
     }
 
-    /// Any method without content. On channel 0 only `connection.update-secret-ok`.
+    /// Sends a method without content. Channel 0 is for `connection.update-secret-ok` and session methods.
     pub fn send_method(&mut self, channel: ChannelId, method: &Method) {
         if self.may_send(channel) || (channel == ChannelId::CONNECTION && self.phase == Phase::Open) {
             self.say(channel, method);
@@ -41,7 +41,7 @@ impl ServerConnection {
     }
 
     /// # Errors
-    /// If the properties do not fit this client's frames: nothing is sent, and the message stays the caller's.
+    /// If the properties do not fit into this client's frames. Nothing is sent, and the caller keeps the message.
     pub fn send_deliver(&mut self, channel: ChannelId, message: &DeliverRef<'_>) -> Result<(), HeaderTooLarge> {
         self.send_content(channel, message, message.properties, message.body)
     }
@@ -58,9 +58,9 @@ impl ServerConnection {
         self.send_content(channel, message, message.properties, message.body)
     }
 
-    /// Begins a delivery whose body of `size` octets follows by [`Self::send_body`]; `message.body` is not looked at. What
-    /// is said on the channel before the body is complete goes out after it, and no other content may be begun on it.
-    /// `false`: the channel is not open, and there is nothing to follow.
+    /// Begins a delivery whose body of `size` bytes follows through [`Self::send_body`]. `message.body` is ignored.
+    /// Until the body is complete, methods on the channel are deferred and no other message may be sent on it. Returns
+    /// `false` if no body must follow, because the channel is not open or `size` is 0.
     ///
     /// # Errors
     /// As [`Self::send_deliver`].
@@ -73,7 +73,7 @@ impl ServerConnection {
         self.begin_content(channel, message, message.properties, size)
     }
 
-    /// Begins a return, as [`Self::begin_deliver`] does a delivery.
+    /// Like [`Self::begin_deliver`], for `basic.return`.
     ///
     /// # Errors
     /// As [`Self::send_deliver`].
@@ -86,7 +86,7 @@ impl ServerConnection {
         self.begin_content(channel, message, message.properties, size)
     }
 
-    /// Begins the answer to a get, as [`Self::begin_deliver`] does a delivery.
+    /// Like [`Self::begin_deliver`], for `basic.get-ok`.
     ///
     /// # Errors
     /// As [`Self::send_deliver`].
@@ -99,11 +99,11 @@ impl ServerConnection {
         self.begin_content(channel, message, message.properties, size)
     }
 
-    /// The next piece of the body that was begun on this channel. It goes out even if the channel is being closed, since a
-    /// client that got its header awaits all of it; nothing happens once the connection is.
+    /// Sends the next piece of the body begun on this channel. It is sent even if the channel is closing, because the
+    /// client expects the whole body after its header. Does nothing once the connection has ended.
     ///
     /// # Panics
-    /// If it is more than was announced.
+    /// If the body exceeds the announced size.
     pub fn send_body(&mut self, channel: ChannelId, body: &Body) {
         let frame_max = self.sent_frame_max();
         let Some(slot) = self.channels.get_mut(usize::from(channel.0)) else { return };
@@ -116,22 +116,22 @@ impl ServerConnection {
         deferred.into_iter().flatten().for_each(|method| self.output.push_method(channel, &method));
     }
 
-    /// Confirms publishes: the one with this tag or, with `multiple`, all up to it.
+    /// Confirms the publish with this tag or, with `multiple`, all publishes up to it.
     pub fn send_ack(&mut self, channel: ChannelId, delivery_tag: DeliveryTag, multiple: bool) {
         if self.may_send(channel) {
             self.say(channel, &basic::Ack { delivery_tag, multiple }.into());
         }
     }
 
-    /// Says that publishes were not taken.
+    /// Tells the client that publishes were rejected.
     pub fn send_nack(&mut self, channel: ChannelId, delivery_tag: DeliveryTag, multiple: bool) {
         if self.may_send(channel) {
             self.say(channel, &basic::Nack { delivery_tag, multiple, requeue: false }.into());
         }
     }
 
-    /// Closes the channel for a mistake of the peer's; `text` without the code's name, `cause` the method that made it. If
-    /// the peer is closing it as well, that is answered instead.
+    /// Closes the channel with an error. `text` omits the code's name, and `cause` is the method that failed. If the
+    /// client is already closing the channel, answers its close instead.
     pub fn close_channel(&mut self, channel: ChannelId, code: ReplyCode, text: &str, cause: MethodId) {
         if self.may_send(channel) {
             self.close_channel_unasked(channel, code, text, cause);
@@ -140,8 +140,8 @@ impl ServerConnection {
         }
     }
 
-    /// Like [`Self::close_channel`], but a peer that is closing the channel learns of the error too: [`Self::channel_closed`]
-    /// sends it directly before `close-ok`, as if the two closes had crossed.
+    /// Like [`Self::close_channel`], but a client that is closing the channel also learns of the error.
+    /// [`Self::channel_closed`] sends it directly before `close-ok`, as if both sides had closed at once.
     pub fn fail_channel(&mut self, channel: ChannelId, code: ReplyCode, text: &str, cause: MethodId) {
         let slot = self.channels.get_mut(usize::from(channel.0)).filter(|slot| slot.unanswered == 0);
         match slot.map(|slot| &mut slot.state) {
@@ -151,12 +151,12 @@ impl ServerConnection {
         }
     }
 
-    /// Closes the connection; `text` without the code's name.
+    /// Closes the connection. `text` omits the code's name.
     pub fn close_connection(&mut self, now: Duration, code: ReplyCode, text: &str, cause: MethodId) {
         self.fail(now, super::Fault::new(code, cause, text), false);
     }
 
-    /// Answers [`super::End::ByPeer`]: everything the connection had is freed.
+    /// Answers [`super::End::ByPeer`], once the caller has freed the connection's state.
     pub fn connection_closed(&mut self) {
         if self.phase == Phase::PeerClosing {
             self.output.push_method(ChannelId::CONNECTION, &connection::CloseOk {}.into());
@@ -164,8 +164,8 @@ impl ServerConnection {
         }
     }
 
-    /// Answers [`super::End::ByPeer`] with a `connection.close` of our own in place of `close-ok`, and ends the connection.
-    /// `text` is without the code's name. Does nothing unless the peer waits for that answer.
+    /// Answers [`super::End::ByPeer`] with `connection.close` instead of `close-ok`, and ends the connection. `text`
+    /// omits the code's name. Does nothing unless the client is waiting for that answer.
     pub fn refuse_close(&mut self, code: ReplyCode, text: &str) {
         if self.phase == Phase::PeerClosing {
             let close =
@@ -175,12 +175,12 @@ impl ServerConnection {
         }
     }
 
-    /// Whether the peer has sent `channel.close` and waits for [`Self::channel_closed`].
+    /// Whether the client has sent `channel.close` and waits for [`Self::channel_closed`].
     pub fn is_channel_closing(&self, channel: ChannelId) -> bool {
         self.channels.get(usize::from(channel.0)).is_some_and(|slot| matches!(slot.state, State::PeerClosing { .. }))
     }
 
-    /// Tells the client that its publishes will not be read for now, if it wants to be told.
+    /// Sends `connection.blocked`, if the client has that capability.
     pub fn block(&mut self, reason: &str) {
         if self.phase == Phase::Open && !self.blocked && self.client_capability("connection.blocked") {
             self.blocked = true;
@@ -189,15 +189,15 @@ impl ServerConnection {
         }
     }
 
-    /// Sends a heartbeat, even if none were negotiated, unless other output is waiting. A caller that does not read learns
-    /// that the peer has closed its socket only from a failed write.
+    /// Sends a heartbeat, even if none were negotiated, unless other output is waiting. A caller that is not reading
+    /// can detect a closed socket only by a failed write.
     pub fn probe(&mut self) {
         if matches!(self.phase, Phase::Open | Phase::PeerClosing) && self.output.is_empty() {
             self.output.push_heartbeat();
         }
     }
 
-    /// Takes back [`Self::block`].
+    /// Sends `connection.unblocked`, if [`Self::block`] notified the client.
     pub fn unblock(&mut self) {
         if self.phase == Phase::Open && self.blocked {
             self.blocked = false;

@@ -1,4 +1,4 @@
-//! From the protocol header to `connection.open-ok`, and the other methods of channel 0.
+//! The handshake, from the protocol header to `connection.open-ok`, and the other methods of channel 0.
 
 use std::time::Duration;
 
@@ -11,12 +11,11 @@ use crate::method::{self, Method, connection};
 use crate::reply::ReplyCode;
 use crate::wire::Reader;
 
-/// The class of `connection.start` and its kin.
 const CONNECTION_CLASS: u16 = connection::Start::ID.class;
 
 impl ServerConnection {
-    /// Whether there was a whole one and it was right. A wrong one is answered with the right one (AMQP 4.2.2), as soon as
-    /// its first wrong octet is there.
+    /// Consumes the protocol header, and returns whether it was complete and valid. At the first wrong byte, the server
+    /// answers with its own header and closes (AMQP 4.2.2).
     pub(super) fn take_protocol_header(&mut self, buffer: &mut BytesMut) -> bool {
         let length = buffer.len().min(PROTOCOL_HEADER.len());
         if buffer[..length] != PROTOCOL_HEADER[..length] {
@@ -41,7 +40,7 @@ impl ServerConnection {
         true
     }
 
-    /// Any frame of channel 0, and any of another channel that comes too early or is no part of it.
+    /// Handles the frames of channel 0, all heartbeats, and frames of other channels that arrive during the handshake.
     pub(super) fn handle_connection_frame(&mut self, now: Duration, bytes: &Bytes, frame: Frame) -> Result<(), Fault> {
         let mut reader = Reader::part(bytes, frame.start, frame.end);
         match frame.kind {
@@ -115,8 +114,8 @@ impl ServerConnection {
         }
     }
 
-    /// The client may ask for less than we offered, never for more, nor for "no limit" where we have one. The heartbeat is
-    /// the client's to choose (RabbitMQ; the specification lets the lower value win).
+    /// The client may lower the offered limits, but not raise or remove them. It chooses the heartbeat interval freely,
+    /// as in RabbitMQ; in the specification the lower value wins.
     fn tune(&mut self, now: Duration, tune_ok: &connection::TuneOk) -> Result<(), Fault> {
         let refused = |text| Err(Fault::new(ReplyCode::NotAllowed, connection::TuneOk::ID, text));
         let check = |name, value: u32, min: u32, max: u32| {
@@ -157,8 +156,8 @@ impl ServerConnection {
         self.resume(now);
     }
 
-    /// Answers [`Event::Authenticate`]. A client that does not expect a close frame at this point sees its socket dropped,
-    /// after a moment (RabbitMQ's `authentication_failure_close`).
+    /// Answers [`Event::Authenticate`]. As in RabbitMQ, only a client with the `authentication_failure_close`
+    /// capability gets a close frame. For other clients, the socket is closed after a delay.
     pub fn refuse_authentication(&mut self, now: Duration, text: &str) {
         if self.phase != Phase::Authenticating {
             return;

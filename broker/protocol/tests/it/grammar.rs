@@ -1,5 +1,4 @@
-//! What a server answers to frames in the wrong order, of the wrong size or form: each mistake, its code and text, and what
-//! lives on afterwards.
+//! The server's response to frames of the wrong order, size or form: the reply code and text, and what stays open.
 
 use std::time::Duration;
 
@@ -14,7 +13,7 @@ use crate::harness::{Raw, frame, header_frame, method_frame, publish_frames, sta
 
 const ONE: ChannelId = ChannelId(1);
 
-/// Sends `octets` to a server with channels 1 and 2 open, which must close the connection with `code`, and say `text`.
+/// Sends `octets` to a server with channels 1 and 2 open, and expects a connection close with `code` and `text`.
 fn check_hard(octets: &[u8], code: u16, text: &str) {
     let mut raw = Raw::with_channels(2);
     raw.send(octets);
@@ -23,7 +22,7 @@ fn check_hard(octets: &[u8], code: u16, text: &str) {
     let name = ReplyCode::from_number(code).unwrap().name();
     assert_eq!(said, format!("{name} - {text}"));
     assert!(matches!(raw.end(), Some(End::ByServer { code: ended, .. }) if ended.number() == code));
-    // From here on nothing counts but the answer.
+    // From now on, the server ignores everything but the answer to its close.
     let events = raw.events.len();
     raw.send_method(1, queue::Purge::default());
     raw.send(&publish_frames(2, "", "q", b"late"));
@@ -74,7 +73,7 @@ fn a_client_that_stops_in_the_handshake_is_dropped_in_time() {
     assert!(raw.server.is_closed());
 }
 
-/// What the client sends before the caller has decided waits, in order.
+/// Input that arrives before the caller has decided is buffered, and processed in order.
 #[test]
 fn a_client_may_send_ahead_of_the_answers() {
     let mut raw = Raw::new(ServerConfig::default());
@@ -84,7 +83,7 @@ fn a_client_may_send_ahead_of_the_answers() {
     raw.send(&method_frame(0, connection::TuneOk { channel_max: 10, frame_max: 65_536, heartbeat: 0 }));
     raw.send(&method_frame(0, connection::Open { virtual_host: ShortStr::from_static("/") }));
     let declare = queue::Declare { queue: ShortStr::from_static("q"), ..Default::default() };
-    // A frame larger than any of the handshake, in two parts.
+    // A frame above the handshake's size limit, sent in two pieces.
     let rest = [method_frame(1, channel::Open {}), publish_frames(1, "", "q", &[7; 60_000]), method_frame(1, declare)]
         .concat();
     raw.send(&rest[..30_000]);
@@ -131,7 +130,7 @@ fn a_refused_login_is_told_to_those_who_can_hear_it() {
     }
 }
 
-/// P2: more than was offered, or "no limit" where there is one, is 530 and no open-ok.
+/// Exceeding an offered limit, or asking for no limit where there is one, results in 530 instead of `open-ok`.
 #[test]
 fn tune_ok_out_of_range_is_530() {
     let cases = [
@@ -175,7 +174,7 @@ fn malformed_frames_are_501() {
     *bad_end.last_mut().unwrap() = 0xcd;
     check_hard(&bad_end, 501, "a frame on channel 1 ends with 0xcd instead of 0xce");
     check_hard(&frame(8, 0, &[1]), 501, "heartbeat with a payload");
-    // F3. The octets around the payload are forgiven, as RabbitMQ does; one more is not. The header alone decides.
+    // Like RabbitMQ, the server tolerates the frame overhead, but not one byte more. The header alone causes the error.
     let text = "frame payload of 131073 octets on channel 1 exceeds the negotiated maximum of 131072";
     check_hard(&frame(3, 1, &[0; 131_073])[..7], 501, text);
 }
@@ -199,7 +198,7 @@ fn malformed_fields_are_502() {
     let publish = method_frame(1, basic::Publish::default());
     let cut = [publish.clone(), header_frame(1, 0, &[0x10, 0])].concat();
     check_hard(&cut, 502, "a field runs past the end of its frame");
-    // P4: an unknown tag in a header hurts this connection only, and at once.
+    // An unknown type tag in the headers closes the publisher's connection at once.
     let tag = [publish, header_frame(1, 0, b"\x20\0\0\0\0\x03\x01aU")].concat();
     check_hard(&tag, 502, "unknown table field type 0x55");
 }
@@ -286,13 +285,13 @@ fn a_close_without_an_answer_is_over_at_the_deadline() {
     raw.server.close_connection(raw.now, ReplyCode::ConnectionForced, "", MethodId::NONE);
     assert_eq!(raw.refusal(), (0, 320, "CONNECTION_FORCED".into(), (0, 0)));
     let start = raw.now;
-    raw.send_method(0, connection::Close::default()); // crossed ours
+    raw.send_method(0, connection::Close::default()); // sent at the same time as the server's
     assert_eq!(raw.answered(), [(0, connection::CloseOk {}.into())]);
     raw.wait();
     assert_eq!((raw.server.is_closed(), raw.now - start), (true, Duration::from_secs(10)));
 }
 
-/// F3: the message costs its channel, whose further frames are passed over, and nothing else.
+/// Only the message's channel is closed, and its further frames are ignored.
 #[test]
 fn a_message_over_the_maximum_is_406_on_its_channel() {
     let config = ServerConfig { max_message_bytes: 10, ..Default::default() };
@@ -348,7 +347,7 @@ fn channel_closes_that_cross_are_both_answered() {
     raw.send_method(1, channel::Open {});
     assert_eq!(raw.answered(), [(1, channel::OpenOk {}.into())]);
 
-    // The other order: the client's close first, and the server's mistake found later.
+    // The opposite order: the client closes first, and the server finds an error later.
     raw.answers = false;
     raw.send_method(1, channel::Close::default());
     raw.server.close_channel(ONE, ReplyCode::NotFound, "x", MethodId::NONE);
@@ -384,7 +383,7 @@ fn frames_between_a_client_s_close_and_close_ok_are_discarded() {
     assert_eq!(raw.answered(), [(1, channel::CloseOk {}.into())]);
 }
 
-/// What the broker decided for a channel's earlier life never reaches the next channel of that number.
+/// Commands for a closed channel never reach a later channel with the same number.
 #[test]
 fn a_reopened_number_hears_nothing_from_its_earlier_life() {
     let mut raw = Raw::with_channels(1);
@@ -433,7 +432,6 @@ fn channels_assemble_side_by_side() {
     assert_eq!(raw.server.assembling_bytes(), 0);
 }
 
-/// P5: a message without a body is whole with its header.
 #[test]
 fn an_empty_message_is_whole_with_its_header() {
     let mut raw = Raw::with_channels(1);
@@ -443,7 +441,7 @@ fn an_empty_message_is_whole_with_its_header() {
     assert_eq!((publish.exchange.as_bytes(), publish.routing_key.as_bytes()), (&b"e"[..], &b"k"[..]));
 }
 
-/// No copy: the body is the read buffer's own memory.
+/// The body is not copied out of the read buffer.
 #[test]
 fn a_body_stays_where_it_was_read() {
     let mut raw = Raw::with_channels(1);
@@ -455,7 +453,7 @@ fn a_body_stays_where_it_was_read() {
     assert!(range.contains(&publish.exchange.as_bytes().as_ptr()));
 }
 
-/// What is kept for the connection's life must not keep the buffer of its first read.
+/// Client properties live as long as the connection, so they must not keep the read buffer alive.
 #[test]
 fn what_the_client_said_about_itself_is_a_copy() {
     let mut raw = Raw::new(ServerConfig::default());
@@ -469,7 +467,7 @@ fn what_the_client_said_about_itself_is_a_copy() {
     assert!(!range.contains(&product.as_ptr()));
 }
 
-/// P3: any octet counts, so a slow upload needs no heartbeats; 0 disables both ways.
+/// Any byte counts as a heartbeat, so a slow upload needs none. An interval of 0 disables them in both directions.
 #[test]
 fn a_slow_upload_lives_and_zero_means_no_heartbeats() {
     let tune_ok = connection::TuneOk { channel_max: 1, frame_max: 131_072, heartbeat: 2 };
@@ -490,7 +488,7 @@ fn a_slow_upload_lives_and_zero_means_no_heartbeats() {
     assert_eq!(quiet.server.poll_timeout(), None);
 }
 
-/// Who is not listened to is not dead.
+/// A client does not time out while the server is deliberately not reading from it.
 #[test]
 fn a_client_that_is_not_read_lives() {
     let tune_ok = connection::TuneOk { channel_max: 1, frame_max: 4096, heartbeat: 2 };
@@ -558,7 +556,7 @@ fn a_new_secret_is_the_callers_to_judge() {
     assert_eq!(raw.answered(), [(0, connection::UpdateSecretOk {}.into())]);
 }
 
-/// Whether a channel is in a transaction is not the grammar's to know.
+/// This crate does not track whether a channel is transactional.
 #[test]
 fn transactions_are_methods_like_others() {
     let mut raw = Raw::with_channels(1);

@@ -1,4 +1,4 @@
-//! Octets that no client would send: nothing panics, memory stays bounded, and a connection that ends says why once.
+//! Malformed input causes no panic, memory stays bounded, and a connection that ends reports the reason once.
 
 use proptest::prelude::*;
 use understudy_protocol::{Event, FieldTable, PROTOCOL_HEADER, basic, channel, connection, queue};
@@ -6,7 +6,7 @@ use understudy_record::ShortStr;
 
 use crate::harness::{Raw, frame, header_frame, method_frame, publish_frames, start_ok};
 
-/// A client's ordinary hour: handshake, two channels, a declaration, messages of several shapes, an ack.
+/// A typical session: the handshake, two channels, a declaration, messages of several shapes, and an ack.
 fn ordinary_session() -> Vec<u8> {
     let arguments = FieldTable::new().with("x-max-length", 10i32).with("t", FieldTable::new().with("deep", true));
     let declare = queue::Declare { queue: ShortStr::from_static("q"), arguments, ..Default::default() };
@@ -32,7 +32,7 @@ fn ordinary_session() -> Vec<u8> {
     .concat()
 }
 
-/// Sends it in reads of `step` octets, and lets the connection come to its end. Returns how many events there were.
+/// Sends `octets` in reads of `step` bytes, then runs all timeouts. Returns the number of events.
 fn survive(octets: &[u8], step: usize) -> usize {
     let mut raw = Raw::new(understudy_protocol::ServerConfig::default());
     octets.chunks(step.max(1)).for_each(|chunk| raw.send(chunk));
@@ -43,7 +43,7 @@ fn survive(octets: &[u8], step: usize) -> usize {
         assert!(waits < 100, "a connection that waits without end");
         raw.wait();
     }
-    // Ended once, at the end, and silent from then on.
+    // `Ended` is emitted once, as the last event.
     if raw.end().is_some() {
         assert!(matches!(raw.events.last(), Some(Event::Ended(_))));
         assert!(raw.server.is_closed());
@@ -82,7 +82,7 @@ fn every_single_wrong_octet_is_survived() {
     }
 }
 
-/// An octet a frame: pieces are gathered, so that memory follows the octets and not the frames.
+/// With one byte per frame, memory must grow with the number of bytes, not of frames.
 #[test]
 fn a_message_in_tiny_frames_is_gathered() {
     let mut raw = Raw::with_channels(1);
@@ -113,7 +113,7 @@ proptest! {
         survive(&[&session[..prefix.min(session.len())], &octets].concat(), step);
     }
 
-    /// Frames that are whole, of random kinds on random channels, with random payloads.
+    /// Well-formed frames of random kinds on random channels, with random payloads.
     #[test]
     fn random_frames_are_survived(
         frames in prop::collection::vec(

@@ -1,4 +1,4 @@
-//! Our client and our server, end to end, on a virtual wire and in virtual time.
+//! This crate's client and server, connected in memory and running in virtual time.
 
 use std::time::Duration;
 
@@ -162,7 +162,7 @@ fn closing_from_the_servers_side_is_answered() {
     assert!(pair.server.is_closed());
 }
 
-/// P3: heartbeats keep an idle connection up in both directions.
+/// Heartbeats keep an idle connection open in both directions.
 #[test]
 fn an_idle_connection_lives() {
     let mut pair = Pair::connected();
@@ -173,7 +173,7 @@ fn an_idle_connection_lives() {
     assert_eq!((&pair.client_events[..], &pair.server_events[..]), (&[][..], &[][..]));
 }
 
-/// H9: a peer that says nothing is given up after two intervals of the heartbeat it chose.
+/// The timeout uses the heartbeat interval that the client chose.
 #[test]
 fn a_silent_client_is_given_up_after_two_intervals() {
     let mut pair = Pair::connected();
@@ -218,7 +218,7 @@ fn wrong_passwords_are_refused() {
 }
 
 proptest! {
-    /// However the octets are cut on their way, the same messages arrive.
+    /// The same messages arrive however the stream is split into reads.
     #[test]
     fn messages_arrive_whatever_the_reads(
         step in 1usize..300, sizes in prop::collection::vec(0usize..10_000, 1..8), frame_max in 4096u32..6000,

@@ -1,4 +1,4 @@
-//! Long bodies: in parts on their way in, piece by piece on their way out, and nothing else between on their channel.
+//! Long bodies are received in parts and sent in pieces, with no other frames of their channel in between.
 
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ fn publish(channel: u16) -> Vec<u8> {
     method_frame(channel, basic::Publish { routing_key, ..Default::default() })
 }
 
-/// What came on each channel, in order: the sizes of the parts and of the last, and all of it in one run.
+/// The sizes of the body parts received on a channel, and their concatenation.
 fn received(events: &[Event], on: ChannelId) -> (Vec<usize>, Vec<u8>) {
     let bodies = events.iter().filter_map(|event| match event {
         Event::PublishPart(channel, body) if *channel == on => Some(body),
@@ -59,7 +59,7 @@ fn a_body_is_whole_up_to_the_bound_and_in_full_parts_beyond() {
         (192, vec![64, 64, 64]),
         (200, vec![64, 64, 64, 8]),
     ] {
-        // One frame, and one octet a frame.
+        // As a single frame, and as one byte per frame.
         for step in [size, 1] {
             let mut raw = raw();
             raw.send(&[publish(1), header_frame(1, size as u64, &[0, 0])].concat());
@@ -99,7 +99,6 @@ fn a_part_is_handed_over_as_soon_as_it_has_come() {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(200) })]
 
-    /// Whatever the frames, whatever the reads, however two channels' frames are mixed.
     #[test]
     fn parts_do_not_depend_on_frames_reads_or_other_channels(
         sizes in (1usize..400, 1usize..400),
@@ -152,7 +151,7 @@ fn mistakes_in_the_middle_of_a_long_body_are_what_they_always_were() {
     raw.send(&[&begun[..], &method_frame(1, channel::Close::default())].concat());
     let expected = "UNEXPECTED_FRAME - expected content body, got another frame".to_owned();
     assert_eq!(raw.refusal(), (0, 505, expected, (60, 40)));
-    // Larger than allowed: refused by its header, before any part of it.
+    // Too large: the header causes the refusal, before any part is emitted.
     let mut raw = self::raw();
     raw.send(&[publish(1), header_frame(1, 5001, &[0, 0]), frame(3, 1, &text(70))].concat());
     let expected = "PRECONDITION_FAILED - message size 5001 is larger than configured max size 5000".to_owned();
@@ -264,7 +263,7 @@ fn returns_and_gets_go_out_piece_by_piece_too() {
     assert_eq!((&returned.body, &got.body), (&body(b"hello"), &body(b"ho")));
 }
 
-/// Begun on channel 1, with five octets to come.
+/// A pair whose server has begun a delivery on channel 1, with five bytes of body to come.
 fn sending() -> Pair {
     let (empty, none) = (ShortStr::EMPTY, Body::default());
     let deliver = DeliverRef {
@@ -296,7 +295,7 @@ fn a_channel_that_is_closed_here_closes_after_its_content() {
         panic!("{:?}", pair.client_events)
     };
     assert_eq!(delivery.body, body(b"hello"));
-    pair.server.send_body(ONE, &body(b"more")); // nothing is awaited any more
+    pair.server.send_body(ONE, &body(b"more")); // ignored: no body is in progress
     pair.drive();
     assert_eq!(pair.client_events.len(), 2);
 }

@@ -1,5 +1,5 @@
-//! Two ways to test a server connection: [`Raw`] writes frames by hand and reads the answers, [`Pair`] lets our own client
-//! talk to it. Time is virtual: it moves when a test says so.
+//! Two harnesses for a server connection. [`Raw`] sends handwritten frames and reads the answers, and [`Pair`] connects
+//! this crate's client to it. Time is virtual, and advances only when a test advances it.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use understudy_protocol::{
 };
 use understudy_record::ShortStr;
 
-/// A frame as it is on the wire.
+/// Encodes a frame.
 pub(crate) fn frame(kind: u8, channel: u16, payload: &[u8]) -> Vec<u8> {
     let size = u32::try_from(payload.len()).unwrap().to_be_bytes();
     [&[kind][..], &channel.to_be_bytes(), &size, payload, &[0xce]].concat()
@@ -26,7 +26,7 @@ pub(crate) fn header_frame(channel: u16, body_size: u64, properties: &[u8]) -> V
     frame(2, channel, &[&[0, 60, 0, 0], &body_size.to_be_bytes()[..], properties].concat())
 }
 
-/// Publish method, header and one body frame.
+/// Encodes a publish: the method, the header, and one body frame unless the body is empty.
 pub(crate) fn publish_frames(channel: u16, exchange: &str, key: &str, body: &[u8]) -> Vec<u8> {
     let exchange = ShortStr::try_from(exchange).unwrap();
     let routing_key = ShortStr::try_from(key).unwrap();
@@ -39,7 +39,7 @@ pub(crate) fn publish_frames(channel: u16, exchange: &str, key: &str, body: &[u8
     frames
 }
 
-/// A server connection with a hand on its socket. Answers what a broker would answer to anyone named guest.
+/// A server connection that a test feeds with raw bytes. By default it accepts the user `guest`, as a broker would.
 pub(crate) struct Raw {
     pub(crate) now: Duration,
     pub(crate) server: ServerConnection,
@@ -56,7 +56,7 @@ impl Raw {
         Self { now, server, buffer: BytesMut::new(), events: Vec::new(), answers: true }
     }
 
-    /// Past the handshake, with no heartbeats.
+    /// A connection that has completed the handshake, without heartbeats.
     pub(crate) fn open() -> Self {
         Self::open_with(
             ServerConfig::default(),
@@ -77,7 +77,7 @@ impl Raw {
         raw
     }
 
-    /// With channels 1 to `count` open.
+    /// An open connection with channels 1 to `count` open.
     pub(crate) fn with_channels(count: u16) -> Self {
         let mut raw = Self::open();
         (1..=count).for_each(|channel| raw.send(&method_frame(channel, channel::Open {})));
@@ -96,7 +96,7 @@ impl Raw {
         self.send(&method_frame(channel, method));
     }
 
-    /// Lets time pass to the connection's next own step.
+    /// Advances the time to the connection's next timeout.
     pub(crate) fn wait(&mut self) {
         self.now = self.server.poll_timeout().expect("a connection that waits for something");
         self.server.handle_timeout(self.now);
@@ -119,12 +119,12 @@ impl Raw {
         output.copy_to_bytes(length)
     }
 
-    /// The same as methods; heartbeats are left out.
+    /// The methods that the server wrote since the last call, with their channels.
     pub(crate) fn answered(&mut self) -> Vec<(u16, Method)> {
         methods(&self.octets())
     }
 
-    /// The connection.close or channel.close the server answered with, alone: channel, code, text, (class, method).
+    /// Expects exactly one connection or channel close, and returns its channel, code, text and (class, method).
     pub(crate) fn refusal(&mut self) -> (u16, u16, String, (u16, u16)) {
         let answered = self.answered();
         match &answered[..] {
@@ -138,7 +138,7 @@ impl Raw {
         }
     }
 
-    /// How it ended, if it did.
+    /// The reason why the connection ended, if it has.
     pub(crate) fn end(&self) -> Option<&End> {
         let ends: Vec<&End> = self
             .events
@@ -159,7 +159,7 @@ pub(crate) fn start_ok(client_properties: &FieldTable) -> connection::StartOk {
     }
 }
 
-/// The method frames in `octets`, which hold nothing else but heartbeats and content.
+/// Decodes the method frames in `octets`, and skips heartbeats and content.
 pub(crate) fn methods(octets: &[u8]) -> Vec<(u16, Method)> {
     let mut methods = Vec::new();
     let mut rest = octets;
@@ -195,7 +195,7 @@ fn answer(server: &mut ServerConnection, now: Duration, event: &Event) {
     }
 }
 
-/// Our client against our server.
+/// This crate's client, connected to its server.
 pub(crate) struct Pair {
     pub(crate) now: Duration,
     pub(crate) server: ServerConnection,
@@ -204,9 +204,9 @@ pub(crate) struct Pair {
     to_client: BytesMut,
     pub(crate) server_events: Vec<Event>,
     pub(crate) client_events: Vec<ClientEvent>,
-    /// How many octets arrive at a time.
+    /// The most bytes transferred at a time.
     pub(crate) step: usize,
-    /// Cuts the wire from client to server.
+    /// Drops everything that the client sends.
     pub(crate) client_is_mute: bool,
 }
 
@@ -226,7 +226,7 @@ impl Pair {
         }
     }
 
-    /// Connected, with channel 1 open.
+    /// A connected pair with channel 1 open.
     pub(crate) fn connected() -> Self {
         let mut pair = Self::new(ServerConfig::default(), ClientConfig::default());
         pair.connect();
@@ -242,7 +242,7 @@ impl Pair {
         self.server_events.clear();
     }
 
-    /// Moves octets both ways until nothing moves.
+    /// Transfers bytes in both directions until neither side has output.
     pub(crate) fn drive(&mut self) {
         loop {
             let step = self.step;
@@ -272,7 +272,7 @@ impl Pair {
         }
     }
 
-    /// Jumps to the next moment either side waits for; `false` if there is none.
+    /// Advances the time to the next timeout of either side. Returns `false` if there is none.
     pub(crate) fn wait(&mut self) -> bool {
         let Some(next) = self.server.poll_timeout().into_iter().chain(self.client.poll_timeout()).min() else {
             return false;
