@@ -6,6 +6,7 @@ mod directory;
 mod given_up;
 mod inspect;
 mod log;
+mod model;
 mod power_loss;
 mod preallocation;
 mod stopped;
