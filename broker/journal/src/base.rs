@@ -17,7 +17,7 @@ use crate::store_map::StoreMap;
 use crate::tail::Tail;
 
 /// The log that stays in effect during a full resync.
-pub(crate) struct Aside {
+pub(crate) struct PreviousLog {
     log: Log,
     segments: Vec<Segment>,
     older: StoreMap,
@@ -34,7 +34,7 @@ impl Journal {
         self.sync()?;
         let begun = self.new_log();
         let log = self.or_fail(begun)?;
-        self.put_in_front(log);
+        self.switch_to(log);
         Ok(())
     }
 
@@ -64,7 +64,7 @@ impl Journal {
         self.meta = meta;
         // Sort the snapshot's message index now. Otherwise a reader would sort it while the writer waits for the lock.
         lock(&self.shared).older.base();
-        let Some(old) = self.aside.take() else { return Ok(durable) };
+        let Some(old) = self.previous.take() else { return Ok(durable) };
         let ids = old.segments.iter().map(|segment| segment.id).chain(old.older.kept.iter().map(|kept| kept.id));
         let names = ids.map(SegmentId::name).chain(old.checkpoint.map(|_| CHECKPOINT_NAME.to_owned()));
         let removed = self.remove_files(names.collect());
@@ -75,14 +75,14 @@ impl Journal {
     /// Cancels a full resync: returns to the current log and deletes the partial one.
     pub fn abandon_base(&mut self) -> Result<(), JournalError> {
         self.usable()?;
-        let Some(aside) = self.aside.take() else { return Err(JournalError::NoBase) };
-        self.log = aside.log;
+        let Some(previous) = self.previous.take() else { return Err(JournalError::NoBase) };
+        self.log = previous.log;
         let half = {
             let mut shared = lock(&self.shared);
             shared.version += 1;
             (shared.first, shared.last) = (self.log.state.first(), self.log.state.head.last);
-            (shared.older, shared.checkpoint) = (aside.older, aside.checkpoint);
-            std::mem::replace(&mut shared.segments, aside.segments)
+            (shared.older, shared.checkpoint) = (previous.older, previous.checkpoint);
+            std::mem::replace(&mut shared.segments, previous.segments)
         };
         let removed = self.remove_files(half.iter().map(|segment| segment.id.name()).collect());
         self.or_fail(removed)
@@ -98,7 +98,7 @@ impl Journal {
         Ok(log)
     }
 
-    fn put_in_front(&mut self, log: Log) {
+    fn switch_to(&mut self, log: Log) {
         let segment = Segment::new(log.tail.id(), log.state.first());
         let log = std::mem::replace(&mut self.log, log);
         let mut shared = lock(&self.shared);
@@ -107,7 +107,7 @@ impl Journal {
         let segments = std::mem::replace(&mut shared.segments, vec![segment]);
         let (older, checkpoint) = (std::mem::take(&mut shared.older), shared.checkpoint.take());
         drop(shared);
-        self.aside = Some(Aside { log, segments, older, checkpoint });
+        self.previous = Some(PreviousLog { log, segments, older, checkpoint });
     }
 
     /// Removes files of a generation that is not in effect. A gap among them is harmless, so one sync is enough.

@@ -32,14 +32,14 @@ pub(crate) enum Step {
 /// Decides what to keep and what to copy. A source that no step keeps becomes obsolete.
 pub(crate) fn plan(sources: &[Source], segment_bytes: u64) -> Vec<Step> {
     let mut steps = Vec::new();
-    let mut run: Vec<(Source, Fate)> = Vec::new();
+    let mut run: Vec<(Source, Verdict)> = Vec::new();
     for source in sources {
-        let fate = fate(source, segment_bytes);
-        if fate == Fate::Stay {
+        let verdict = verdict(source, segment_bytes);
+        if verdict == Verdict::Stay {
             flush(&mut run, &mut steps);
             steps.push(Step::Keep(*source));
         } else {
-            run.push((*source, fate));
+            run.push((*source, verdict));
         }
     }
     flush(&mut run, &mut steps);
@@ -57,7 +57,7 @@ pub(crate) fn plan_without_room(sources: &[Source]) -> Vec<Step> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum Verdict {
     Stay,
     /// Under a quarter of the segment size. It is copied only together with a neighbour.
     Small,
@@ -66,22 +66,22 @@ enum Fate {
     Dead,
 }
 
-fn fate(source: &Source, segment_bytes: u64) -> Fate {
+fn verdict(source: &Source, segment_bytes: u64) -> Verdict {
     match () {
-        () if source.live_messages == 0 => Fate::Dead,
-        () if source.must_move || source.live_bytes < source.weight / 2 => Fate::Move,
-        () if source.len < segment_bytes / 4 => Fate::Small,
-        () => Fate::Stay,
+        () if source.live_messages == 0 => Verdict::Dead,
+        () if source.must_move || source.live_bytes < source.weight / 2 => Verdict::Move,
+        () if source.len < segment_bytes / 4 => Verdict::Small,
+        () => Verdict::Stay,
     }
 }
 
 /// Plans a run of adjacent sources that are small, dead or must be copied. They merge into one range.
-fn flush(run: &mut Vec<(Source, Fate)>, steps: &mut Vec<Step>) {
+fn flush(run: &mut Vec<(Source, Verdict)>, steps: &mut Vec<Step>) {
     let run = std::mem::take(run);
-    let alive: Vec<_> = run.iter().filter(|(_, fate)| *fate != Fate::Dead).collect();
+    let alive: Vec<_> = run.iter().filter(|(_, verdict)| *verdict != Verdict::Dead).collect();
     match alive.as_slice() {
         [] => {}
-        [(source, Fate::Small)] => steps.push(Step::Keep(*source)),
+        [(source, Verdict::Small)] => steps.push(Step::Keep(*source)),
         [(first, _), ..] => {
             let last = alive.last().map_or(first.last, |(source, _)| source.last);
             steps.push(Step::Rewrite { first: first.first, last });

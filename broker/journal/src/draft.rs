@@ -66,7 +66,7 @@ pub struct Checkpointer {
 /// A checkpoint that is being written.
 pub struct Draft {
     maker: Checkpointer,
-    name: DraftName,
+    name: DraftGuard,
     generation: u32,
     file: Arc<dyn StorageFile>,
     len: u64,
@@ -130,7 +130,7 @@ impl Checkpointer {
             shared.drafts += 1;
             (shared.drafts, shared.generation())
         };
-        let name = DraftName { maker: self.clone(), number, is_wanted: false };
+        let name = DraftGuard { maker: self.clone(), number, is_wanted: false };
         let (file, len) = checkpoint::create_draft(storage, self.store, generation)?;
         let (live, in_parts, arena) = (LiveSet::default(), HashMap::new(), BytesMut::new());
         Ok(Draft {
@@ -203,13 +203,13 @@ impl Checkpointer {
 }
 
 /// Deletes `checkpoint.new` when dropped, unless the draft was finished or a newer one has started.
-struct DraftName {
+struct DraftGuard {
     maker: Checkpointer,
     number: u64,
     is_wanted: bool,
 }
 
-impl Drop for DraftName {
+impl Drop for DraftGuard {
     fn drop(&mut self) {
         if !self.is_wanted && self.maker.is_latest(self.number) {
             _ = self.maker.remove_draft(); // the next draft or recovery tries again
@@ -311,7 +311,7 @@ impl Draft {
         self.len += manifest.len() as u64;
         let storage = &*self.maker.storage;
         self.file.sync_data().map_err(Failure::of(storage, "sync", CHECKPOINT_DRAFT_NAME))?;
-        if kept.iter().any(|kept| kept.id.kind == SegmentKind::Kept && !self.is_in_force(kept.id)) {
+        if kept.iter().any(|kept| kept.id.kind == SegmentKind::Kept && !self.is_in_manifest(kept.id)) {
             // The new segments' names must be durable before the rename that makes the checkpoint refer to them.
             storage.sync_dir().map_err(Failure::of(storage, "sync", "the directory"))?;
         }
@@ -415,7 +415,7 @@ impl Draft {
     }
 
     /// Whether the current checkpoint lists this segment.
-    fn is_in_force(&self, id: SegmentId) -> bool {
+    fn is_in_manifest(&self, id: SegmentId) -> bool {
         lock(&self.maker.shared).older.kept.iter().any(|kept| kept.id == id)
     }
 
@@ -551,8 +551,8 @@ impl<'a> Copies<'a> {
         file.sync_data().map_err(Failure::of(storage, "sync", &segment.id.name()))?;
         self.unsynced = 0;
         let last = range_end.unwrap_or(last);
-        let Segment { id, len, signposts, .. } = segment;
-        self.done.push(KeptSegment { id, first: self.next, last, len, weight: len, signposts: Some(signposts) });
+        let Segment { id, len, sparse_index, .. } = segment;
+        self.done.push(KeptSegment { id, first: self.next, last, len, weight: len, sparse_index: Some(sparse_index) });
         self.next = last.next();
         Ok(())
     }

@@ -11,7 +11,7 @@ use crate::{OrderError, Storage, VisitError};
 /// A failed I/O operation. After a failed write or sync, the state of the disk is unknown. The journal therefore does
 /// not retry, and reports nothing more as durable. A restart recovers what reached the disk.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("cannot {action} {name} in {place}: {text}{}", cure(*.kind))]
+#[error("cannot {action} {name} in {place}: {text}{}", remedy(*.kind))]
 pub struct Failure {
     pub action: &'static str,
     pub name: String,
@@ -47,7 +47,7 @@ impl Failure {
     }
 }
 
-fn cure(kind: io::ErrorKind) -> &'static str {
+fn remedy(kind: io::ErrorKind) -> &'static str {
     match kind {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
             "; free up space or expand the volume, then restart this broker: its log is intact"

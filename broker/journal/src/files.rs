@@ -51,7 +51,7 @@ pub(crate) enum Checkpoint {
     None,
     /// The file exists but cannot be read.
     Damaged,
-    InForce(Found),
+    Current(Found),
 }
 
 impl Checkpoint {
@@ -62,12 +62,12 @@ impl Checkpoint {
         }
         let found = checkpoint::find(storage, meta.id)?;
         // A checkpoint of another generation is a leftover from before a full resync.
-        Ok(if found.manifest.generation == meta.generation { Self::InForce(found) } else { Self::None })
+        Ok(if found.manifest.generation == meta.generation { Self::Current(found) } else { Self::None })
     }
 
-    pub(crate) fn in_force(&self) -> Option<&Found> {
+    pub(crate) fn current(&self) -> Option<&Found> {
         match self {
-            Self::InForce(found) => Some(found),
+            Self::Current(found) => Some(found),
             Self::None | Self::Damaged => None,
         }
     }
@@ -101,7 +101,7 @@ pub(crate) struct Leftover {
 impl Files {
     pub(crate) fn sort(names: &[String], meta: &StoreMeta, checkpoint: &Checkpoint) -> Self {
         let is_damaged = matches!(checkpoint, Checkpoint::Damaged);
-        let manifest = checkpoint.in_force().map(|found| &found.manifest);
+        let manifest = checkpoint.current().map(|found| &found.manifest);
         let entries: &[Entry] = manifest.map_or(&[], |manifest| &manifest.kept);
         let log_start = manifest.map_or(0, |manifest| manifest.log_start);
         let mut files = Self {
@@ -155,27 +155,27 @@ impl Files {
     }
 
     /// The gaps in the sequence of log segments, in order. Each gap is reported once, by its first missing segment.
-    pub(crate) fn lacks(&self) -> impl Iterator<Item = Lack> + '_ {
+    pub(crate) fn gaps(&self) -> impl Iterator<Item = Missing> + '_ {
         let mut expected = self.log_start;
         let holes = self.log.iter().filter_map(move |id| {
             let hole = expected.filter(|expected| *expected != id.sequence);
             expected = expected.and(Some(id.sequence.saturating_add(1)));
-            hole.map(|hole| Lack::segment(SegmentId::log(self.generation, hole), "a later segment exists"))
+            hole.map(|hole| Missing::segment(SegmentId::log(self.generation, hole), "a later segment exists"))
         });
         let start = SegmentId::log(self.generation, self.log_start.unwrap_or(0));
-        holes.chain(self.log.is_empty().then(|| Lack::tail(start)))
+        holes.chain(self.log.is_empty().then(|| Missing::tail(start)))
     }
 }
 
 /// A required segment that is missing or too short.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Lack {
+pub(crate) struct Missing {
     pub(crate) id: SegmentId,
     pub(crate) offset: u64,
     pub(crate) reason: String,
 }
 
-impl Lack {
+impl Missing {
     fn segment(id: SegmentId, why: &str) -> Self {
         Self { id, offset: 0, reason: format!("this segment is missing, but {why}") }
     }
@@ -278,7 +278,7 @@ mod tests {
         let drafts = ["kept-00000002-00000006.seg", "store.new", "checkpoint.new"];
         assert_eq!(left(&files), [&before[..], &ALWAYS_LEFT, &drafts].concat());
         assert_eq!((files.next_kept, &*files.foreign), (7, &["notes.txt".to_owned()][..]));
-        assert_eq!(files.lacks().next(), None);
+        assert_eq!(files.gaps().next(), None);
     }
 
     #[test]
@@ -290,8 +290,8 @@ mod tests {
         let kept = ["kept-00000002-00000004.seg", "kept-00000002-00000006.seg"];
         let others = ["store.new", "checkpoint", "checkpoint.new"];
         assert_eq!(left(&files), [&ALWAYS_LEFT[..], &kept, &others].concat());
-        let lacks: Vec<_> = files.lacks().map(|lack| lack.id).collect();
-        assert_eq!(lacks, [SegmentId::log(2, 0)]);
+        let gaps: Vec<_> = files.gaps().map(|missing| missing.id).collect();
+        assert_eq!(gaps, [SegmentId::log(2, 0)]);
     }
 
     #[test]
@@ -300,22 +300,22 @@ mod tests {
         assert_eq!(sequences(&files.log), [1, 2, 3, 4, 5]);
         assert_eq!(files.kept, [(SegmentId::kept(2, 4), None), (SegmentId::kept(2, 6), None)]);
         assert_eq!(left(&files), [&ALWAYS_LEFT[..], &["store.new", "checkpoint.new"]].concat());
-        assert_eq!(files.lacks().next(), None, "nobody knows where the log begins");
+        assert_eq!(files.gaps().next(), None, "nobody knows where the log begins");
     }
 
     #[test]
     fn each_hole_in_the_log_is_named_by_its_first_segment() {
         let names: Vec<_> = [2, 5, 6, 9].map(|sequence| SegmentId::log(2, sequence).name()).to_vec();
-        let lacks = |names: &[String], checkpoint| {
+        let gaps = |names: &[String], checkpoint| {
             let files = Files::sort(names, &META, &checkpoint);
-            files.lacks().map(|lack| (lack.id.sequence, lack.reason)).collect::<Vec<_>>()
+            files.gaps().map(|missing| (missing.id.sequence, missing.reason)).collect::<Vec<_>>()
         };
         let hole = |sequence| (sequence, "this segment is missing, but a later segment exists".to_owned());
         let empty = |sequence| (sequence, "this segment is missing, but a store needs at least one".to_owned());
-        assert_eq!(lacks(&names, Checkpoint::None), [hole(0), hole(3), hole(7)]);
-        assert_eq!(lacks(&names, checkpoint(2)), [hole(3), hole(7)]);
-        assert_eq!(lacks(&[], Checkpoint::None), [empty(0)]);
-        assert_eq!(lacks(&[], checkpoint(2)), [empty(3)]);
-        assert_eq!(lacks(&[], Checkpoint::Damaged), [empty(0)]);
+        assert_eq!(gaps(&names, Checkpoint::None), [hole(0), hole(3), hole(7)]);
+        assert_eq!(gaps(&names, checkpoint(2)), [hole(3), hole(7)]);
+        assert_eq!(gaps(&[], Checkpoint::None), [empty(0)]);
+        assert_eq!(gaps(&[], checkpoint(2)), [empty(3)]);
+        assert_eq!(gaps(&[], Checkpoint::Damaged), [empty(0)]);
     }
 }

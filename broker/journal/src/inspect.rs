@@ -17,7 +17,7 @@ use understudy_record::version::ClusterVersion;
 use understudy_record::{Epoch, Index, Position, RecordError, StoreId};
 
 use crate::error::{Failure, OpenError};
-use crate::files::Lack;
+use crate::files::Missing;
 use crate::order::Unread;
 use crate::recovery::TornTail;
 use crate::segment::{FORMAT, ScanError};
@@ -265,8 +265,8 @@ impl Damage {
         Self { kind: DamageKind::Missing, ..Self::bytes(file, offset, reason) }
     }
 
-    fn lack(lack: Lack) -> Self {
-        Self::missing(lack.id.name(), lack.offset, lack.reason)
+    fn of_missing(missing: Missing) -> Self {
+        Self::missing(missing.id.name(), missing.offset, missing.reason)
     }
 
     fn newer(file: impl Into<String>, offset: u64, found: u32) -> Self {

@@ -8,7 +8,7 @@ use understudy_record::version::ClusterVersion;
 use understudy_record::{Epoch, Frame, FrameKind, Index, LogId, Position, ProcessId, StoreId};
 
 use crate::Storage;
-use crate::base::Aside;
+use crate::base::PreviousLog;
 use crate::checkpoint::{CHECKPOINT_DRAFT_NAME, CHECKPOINT_NAME};
 use crate::draft::{Checkpointer, Finished, Obsolete};
 use crate::error::{Failure, JournalError, OpenError};
@@ -56,7 +56,7 @@ pub struct Journal {
     pub(crate) meta: StoreMeta,
     pub(crate) log: Log,
     /// The current log, while a full resync writes its replacement to `log`.
-    pub(crate) aside: Option<Aside>,
+    pub(crate) previous: Option<PreviousLog>,
     pub(crate) shared: Arc<Mutex<Shared>>,
     failure: Option<Failure>,
 }
@@ -123,7 +123,10 @@ impl Journal {
         let log = Log { durable: state.head.last, state, tail, names_unsynced: false };
         let shared = Arc::new(Mutex::new(shared));
         let meta = opened.meta;
-        Ok((Self { storage, options, preallocation_bytes: 0, meta, log, aside: None, shared, failure: None }, recovery))
+        Ok((
+            Self { storage, options, preallocation_bytes: 0, meta, log, previous: None, shared, failure: None },
+            recovery,
+        ))
     }
 
     /// Extends the last segment by this many zero bytes at a time while batches are small, which makes syncs faster.
@@ -194,7 +197,7 @@ impl Journal {
     /// Whether a full resync is in progress. Meanwhile [`sync`](Self::sync) reports positions of the new log, which a
     /// crash discards entirely. They must not count towards a commit (rule 3).
     pub fn base_in_progress(&self) -> bool {
-        self.aside.is_some()
+        self.previous.is_some()
     }
 
     /// The total size of the log's segments in bytes, without kept segments. A checkpoint can free up to this much.
@@ -244,7 +247,7 @@ impl Journal {
         shared.older = StoreMap::of_kept(finished.kept.clone());
         shared.segments.retain(|segment| segment.id.sequence >= finished.log_start);
         shared.first = finished.first_record;
-        self.log.state.rest_on(finished.sync_point, finished.floor, finished.first_record);
+        self.log.state.set_checkpoint(finished.sync_point, finished.floor, finished.first_record);
         Ok(Some(Obsolete(finished.obsolete.clone())))
     }
 
@@ -504,15 +507,15 @@ impl Journal {
     /// Finds the segment and offset at which the record after `index` begins.
     fn end_of(&self, index: Index) -> Result<(SegmentId, u64), Failure> {
         let next = index.next();
-        let (id, signpost, len) = {
+        let (id, scan_start, len) = {
             let shared = lock(&self.shared);
             let segment = shared.segment_of(next).expect("checked against the log's first and last record");
-            (segment.id, segment.signpost(next), segment.len)
+            (segment.id, segment.scan_start(next), segment.len)
         };
         let name = id.name();
         let failed = |error| Failure::of(&*self.storage, "read", &name)(error);
         let file = self.storage.open(&name).map_err(failed)?;
-        let mut cursor = Cursor::new(file, self.meta.id, id, signpost, len);
+        let mut cursor = Cursor::new(file, self.meta.id, id, scan_start, len);
         loop {
             let offset = cursor.offset();
             match cursor.next() {

@@ -9,7 +9,7 @@ use crate::state::{Base, LogState, OrderError};
 
 const NOT_WHOLE: &str = "the checkpoint's state is incomplete";
 
-pub(crate) struct Order {
+pub(crate) struct SequenceCheck {
     pub(crate) state: LogState,
     covered: Option<Covered>,
 }
@@ -42,7 +42,7 @@ pub(crate) enum Unread<E> {
     Refused(E),
 }
 
-impl Order {
+impl SequenceCheck {
     /// Starts at the beginning of a log that has no checkpoint.
     pub(crate) fn of_log(generation: u32) -> Self {
         // Every generation but the first begins with the snapshot of a full resync.
@@ -122,7 +122,7 @@ impl Order {
     }
 
     /// The reason why the log would be incomplete if it ended here, if any.
-    pub(crate) fn lack(&self) -> Option<String> {
+    pub(crate) fn incompleteness(&self) -> Option<String> {
         if !matches!(self.state.head.base, Base::None | Base::Whole { .. }) {
             return Some("the snapshot is incomplete".to_owned());
         }
@@ -147,6 +147,6 @@ pub(crate) fn check_record(before: Position, found: Position) -> Result<(), Stri
 
 /// Counts the leading segments that end at or before `sync_point`, which recovery need not read. `befores` yields the
 /// index of the record before each segment, for as many segments as it is known.
-pub(crate) fn passed_over(befores: impl Iterator<Item = Index>, sync_point: Index) -> usize {
+pub(crate) fn covered_segments(befores: impl Iterator<Item = Index>, sync_point: Index) -> usize {
     befores.skip(1).take_while(|before| *before <= sync_point).count()
 }

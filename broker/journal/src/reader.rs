@@ -18,11 +18,11 @@ use crate::{Storage, StorageFile};
 
 /// The spacing of a segment's sparse index. A lookup scans about this many bytes at most, and a segment of 64 MiB has a
 /// few thousand entries.
-pub(crate) const SIGNPOST_BYTES: u64 = 16 << 10;
+pub(crate) const INDEX_INTERVAL_BYTES: u64 = 16 << 10;
 
 /// The most attempts to read messages that checkpoints keep moving. Each retry means that a whole checkpoint completed
 /// during the read, so more than one indicates a fault.
-const MOVES_BORNE: usize = 8;
+const MAX_READ_ATTEMPTS: usize = 8;
 
 /// The in-memory description of a segment.
 #[derive(Clone, Debug)]
@@ -32,44 +32,44 @@ pub(crate) struct Segment {
     pub(crate) first: Index,
     pub(crate) len: u64,
     /// The sparse index: pairs of the next record's index and the offset from which to scan for it.
-    pub(crate) signposts: Vec<(Index, u64)>,
+    pub(crate) sparse_index: Vec<(Index, u64)>,
 }
 
 impl Segment {
     /// A segment that has only its header.
     pub(crate) fn new(id: SegmentId, first: Index) -> Self {
-        Self { id, first, len: SEGMENT_HEADER_BYTES, signposts: vec![(first, SEGMENT_HEADER_BYTES)] }
+        Self { id, first, len: SEGMENT_HEADER_BYTES, sparse_index: vec![(first, SEGMENT_HEADER_BYTES)] }
     }
 
     /// A closed segment that recovery skipped. Its sparse index is built on the first message lookup.
     pub(crate) fn unread(id: SegmentId, first: Index, len: u64) -> Self {
-        Self { id, first, len, signposts: Vec::new() }
+        Self { id, first, len, sparse_index: Vec::new() }
     }
 
     /// Adds a sparse index entry if one is due. A frame begins at `offset`, and the next record is `next`.
     pub(crate) fn note(&mut self, next: Index, offset: u64) {
-        let last = self.signposts.last().map_or(0, |(_, offset)| *offset);
-        if offset >= last + SIGNPOST_BYTES {
-            self.signposts.push((next, offset));
+        let last = self.sparse_index.last().map_or(0, |(_, offset)| *offset);
+        if offset >= last + INDEX_INTERVAL_BYTES {
+            self.sparse_index.push((next, offset));
         }
     }
 
     /// The offset from which to scan for record `index`, which must be in this segment.
-    pub(crate) fn signpost(&self, index: Index) -> u64 {
-        signpost(&self.signposts, index).0
+    pub(crate) fn scan_start(&self, index: Index) -> u64 {
+        scan_range(&self.sparse_index, index).0
     }
 
     pub(crate) fn cut(&mut self, len: u64) {
         self.len = len;
-        self.signposts.retain(|(_, offset)| *offset <= len);
+        self.sparse_index.retain(|(_, offset)| *offset <= len);
     }
 }
 
 /// Returns the offsets between which `index` lies. The second is `None` after the last entry of the sparse index.
-pub(crate) fn signpost(signposts: &[(Index, u64)], index: Index) -> (u64, Option<u64>) {
-    let after = signposts.partition_point(|(next, _)| *next <= index);
-    let begin = after.checked_sub(1).map_or(SEGMENT_HEADER_BYTES, |at| signposts[at].1);
-    (begin, signposts.get(after).map(|(_, offset)| *offset))
+pub(crate) fn scan_range(sparse_index: &[(Index, u64)], index: Index) -> (u64, Option<u64>) {
+    let after = sparse_index.partition_point(|(next, _)| *next <= index);
+    let begin = after.checked_sub(1).map_or(SEGMENT_HEADER_BYTES, |at| sparse_index[at].1);
+    (begin, sparse_index.get(after).map(|(_, offset)| *offset))
 }
 
 /// The state that the writer shares with readers and the checkpointer.
@@ -254,7 +254,7 @@ impl LogReader {
             let shared = lock(&self.shared);
             let from = shared.checkpoint.map_or(0, |sync_point| {
                 let befores = shared.segments.iter().map(|segment| segment.first.previous());
-                order::passed_over(befores, sync_point.index)
+                order::covered_segments(befores, sync_point.index)
             });
             let segments = shared.segments.get(from..).unwrap_or_default();
             let ends: Vec<_> = segments.iter().map(|segment| (segment.id, segment.len)).collect();
@@ -298,7 +298,7 @@ impl LogReader {
     /// If a segment is damaged or unreadable, or the log changed during the read.
     pub fn messages_if_there(&mut self, indexes: &[Index]) -> Result<Vec<Option<Frame>>, ReadError> {
         debug_assert!(indexes.is_sorted(), "indexes ascend");
-        for _ in 0..MOVES_BORNE {
+        for _ in 0..MAX_READ_ATTEMPTS {
             let moves = lock(&self.shared).moves;
             let found = self.find_messages(indexes);
             // Retry if a checkpoint may have moved messages during the read.
@@ -328,7 +328,7 @@ impl LogReader {
                 // Scan on to a nearby message rather than read the same bytes again. Snapshot pieces are not in index
                 // order, so the message may lie behind the cursor.
                 let behind = (exact || was_exact) && offset < cursor.offset();
-                !behind && offset <= cursor.offset() + SIGNPOST_BYTES
+                !behind && offset <= cursor.offset() + INDEX_INTERVAL_BYTES
             };
             let from = |file: Arc<dyn StorageFile>| {
                 Cursor::new(file, self.store, id, offset, end).reading_first(located.reach())
@@ -344,7 +344,7 @@ impl LogReader {
                 match frame.message_index() {
                     Some(other) if other == index => {
                         // Copying a small frame frees the read buffer for reuse, which is cheaper than new memory.
-                        let is_small = (frame.len() as u64) < SIGNPOST_BYTES;
+                        let is_small = (frame.len() as u64) < INDEX_INTERVAL_BYTES;
                         found = Some(if is_small { frame.detached() } else { frame });
                         break;
                     }
@@ -393,10 +393,10 @@ impl LogReader {
             let unknown = {
                 let shared = &mut *lock(&self.shared);
                 let version = shared.version;
-                let (id, len, signposts) = if let Some(kept) = shared.older.kept_with(index) {
-                    (kept.id, kept.len, kept.signposts.as_deref())
+                let (id, len, sparse_index) = if let Some(kept) = shared.older.kept_with(index) {
+                    (kept.id, kept.len, kept.sparse_index.as_deref())
                 } else if let Some(segment) = shared.segment_of(index) {
-                    let known = Some(segment.signposts.as_slice()).filter(|signposts| !signposts.is_empty());
+                    let known = Some(segment.sparse_index.as_slice()).filter(|sparse_index| !sparse_index.is_empty());
                     (segment.id, segment.len, known)
                 } else if let Some((id, offset)) = shared.older.base_message(index) {
                     let len = shared.segments.iter().find(|segment| segment.id == id).map_or(0, |segment| segment.len);
@@ -404,30 +404,30 @@ impl LogReader {
                 } else {
                     return Ok(None);
                 };
-                if let Some(signposts) = signposts {
-                    let (offset, until) = signpost(signposts, index);
+                if let Some(sparse_index) = sparse_index {
+                    let (offset, until) = scan_range(sparse_index, index);
                     return Ok(Some(Located { version, id, end: len, offset, exact: false, until }));
                 }
                 (version, id, len)
             };
             let (version, id, len) = unknown;
-            let signposts = self.survey(id, len, version)?;
+            let sparse_index = self.build_sparse_index(id, len, version)?;
             let shared = &mut *lock(&self.shared);
             match shared.segments.iter_mut().find(|segment| segment.id == id) {
-                Some(segment) => segment.signposts = signposts,
-                None => shared.older.set_signposts(id, signposts),
+                Some(segment) => segment.sparse_index = sparse_index,
+                None => shared.older.set_sparse_index(id, sparse_index),
             }
         }
     }
 
     /// Builds the sparse index of a segment that recovery did not read.
-    fn survey(&self, id: SegmentId, len: u64, version: u64) -> Result<Vec<(Index, u64)>, ReadError> {
+    fn build_sparse_index(&self, id: SegmentId, len: u64, version: u64) -> Result<Vec<(Index, u64)>, ReadError> {
         let mut segment = Segment { len, ..Segment::new(id, Index(0)) };
         let mut cursor = Cursor::new(self.open(id, version)?, self.store, id, SEGMENT_HEADER_BYTES, len);
         loop {
             let offset = cursor.offset();
             match cursor.next().map_err(|error| self.scan_error(error, version, id))? {
-                None => return Ok(segment.signposts),
+                None => return Ok(segment.sparse_index),
                 Some(Item::Mark) => {}
                 Some(Item::Frame(frame)) => {
                     // Snapshot pieces in a log segment are unordered, and are located through `StoreMap` instead.
@@ -442,22 +442,22 @@ impl LogReader {
 
     /// Returns where to scan for record `index`, and its segment's length. `None` if the log ends before `index`.
     fn seek(&mut self, index: Index) -> Result<Option<(Place, u64)>, ReadError> {
-        let (version, id, end, signpost) = {
+        let (version, id, end, scan_start) = {
             let shared = lock(&self.shared);
             if index < shared.first {
                 return Err(ReadError::Gone { index, first: shared.first });
             }
             match shared.segment_of(index) {
-                Some(segment) => (shared.version, segment.id, segment.len, segment.signpost(index)),
+                Some(segment) => (shared.version, segment.id, segment.len, segment.scan_start(index)),
                 None => return Ok(None),
             }
         };
         let place = match self.place.take() {
             Some(place) if place.version == version && place.id == id => {
-                let offset = if place.next == index { place.offset } else { signpost };
+                let offset = if place.next == index { place.offset } else { scan_start };
                 Place { offset, ..place }
             }
-            _ => Place { version, id, file: self.open(id, version)?, next: index, offset: signpost },
+            _ => Place { version, id, file: self.open(id, version)?, next: index, offset: scan_start },
         };
         Ok(Some((place, end)))
     }

@@ -10,7 +10,7 @@ use understudy_record::version::{ClusterVersion, VersionRange};
 use understudy_record::{Epoch, Frame, Index, Position, StoreId};
 
 use crate::error::{Failure, OpenError};
-use crate::files::{self, Checkpoint, FileName, Files, Lack};
+use crate::files::{self, Checkpoint, FileName, Files, Missing};
 use crate::reader::Segment;
 use crate::scan::{self, Scanned};
 use crate::segment::{SEGMENT_HEADER_BYTES, SegmentHeader, SegmentId, encode_mark};
@@ -105,9 +105,9 @@ pub(crate) fn open(
         progress.records_done.fetch_add(1, Ordering::Relaxed);
         visit(frame)
     };
-    let found = checkpoint.in_force();
+    let found = checkpoint.current();
     let mut scanned = scan::scan(storage, &meta, &files, found, progress, &mut counted)?;
-    settle(storage, &meta, &mut scanned)?;
+    repair_tail(storage, &meta, &mut scanned)?;
     scanned.cut.take_if(|_| scanned.is_cut_unused);
     let Scanned { order, segments, tail, cut, mut older, .. } = scanned;
     let checkpoint = order.sync_point();
@@ -173,14 +173,14 @@ fn left_by_first_start<'a>(storage: &dyn Storage, names: &'a [String]) -> Result
 
 /// Checks that no segment is missing, and that every kept segment has its full length.
 fn check(storage: &dyn Storage, files: &Files) -> Result<(), OpenError> {
-    let refused = |lack: Lack| Err(lack.into_open_error(storage));
-    if let Some(lack) = files.lacks().next() {
-        return refused(lack);
+    let refused = |missing: Missing| Err(missing.into_open_error(storage));
+    if let Some(missing) = files.gaps().next() {
+        return refused(missing);
     }
     for entry in files.kept.iter().filter_map(|(_, entry)| entry.as_ref()) {
         match files::len_of(storage, &entry.id.name()) {
-            Ok(len) => Lack::end_of(entry, len).map_or(Ok(()), refused)?,
-            Err(failure) if failure.kind == io::ErrorKind::NotFound => return refused(Lack::named(entry.id)),
+            Ok(len) => Missing::end_of(entry, len).map_or(Ok(()), refused)?,
+            Err(failure) if failure.kind == io::ErrorKind::NotFound => return refused(Missing::named(entry.id)),
             Err(failure) => return Err(failure.into()),
         }
     }
@@ -189,9 +189,9 @@ fn check(storage: &dyn Storage, files: &Files) -> Result<(), OpenError> {
 
 /// Truncates a torn tail, makes the rest durable and appends a sync mark. The previous process may have died before it
 /// synced.
-fn settle(storage: &dyn Storage, meta: &StoreMeta, scanned: &mut Scanned) -> Result<(), OpenError> {
+fn repair_tail(storage: &dyn Storage, meta: &StoreMeta, scanned: &mut Scanned) -> Result<(), OpenError> {
     let before = scanned.order.last();
-    let Scanned { segments, tail, cut, vouched_to, .. } = scanned;
+    let Scanned { segments, tail, cut, synced_to, .. } = scanned;
     let segment = segments.last_mut().expect("the tail is one of the segments");
     let (id, name) = (segment.id, segment.id.name());
     if let Some(cut) = cut {
@@ -202,7 +202,7 @@ fn settle(storage: &dyn Storage, meta: &StoreMeta, scanned: &mut Scanned) -> Res
             segment.len = SEGMENT_HEADER_BYTES;
         }
     }
-    rewrite(&**tail, *vouched_to, segment.len).map_err(Failure::of(storage, "rewrite", &name))?;
+    rewrite(&**tail, *synced_to, segment.len).map_err(Failure::of(storage, "rewrite", &name))?;
     tail.sync_data().map_err(Failure::of(storage, "sync", &name))?;
     storage.sync_dir().map_err(Failure::of(storage, "sync", "the directory"))?;
     let mark = encode_mark(meta.id, id, segment.len);

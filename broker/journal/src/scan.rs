@@ -8,12 +8,12 @@ use understudy_record::{Frame, FrameKind, RecordError};
 
 use crate::checkpoint::{CHECKPOINT_NAME, Entry, Found};
 use crate::error::{Failure, OpenError};
-use crate::files::{Files, Lack};
-use crate::order::{self, Order, Taken, Unread};
+use crate::files::{Files, Missing};
+use crate::order::{self, SequenceCheck, Taken, Unread};
 use crate::reader::Segment;
 use crate::recovery::{Progress, TornTail, Visit};
 use crate::segment::{
-    Cursor, FORMAT, HeaderError, Item, SEGMENT_HEADER_BYTES, ScanError, SegmentHeader, SegmentId, vouched,
+    Cursor, FORMAT, HeaderError, Item, SEGMENT_HEADER_BYTES, ScanError, SegmentHeader, SegmentId, has_mark_after,
 };
 use crate::store::StoreMeta;
 use crate::store_map::{KeptSegment, StoreMap};
@@ -22,7 +22,7 @@ use crate::{OrderError, Storage, StorageFile};
 
 /// The result of a scan. The log is valid up to `cut`.
 pub(crate) struct Scanned {
-    pub(crate) order: Order,
+    pub(crate) order: SequenceCheck,
     pub(crate) segments: Vec<Segment>,
     /// The last segment's file.
     pub(crate) tail: Arc<dyn StorageFile>,
@@ -31,7 +31,7 @@ pub(crate) struct Scanned {
     pub(crate) is_cut_unused: bool,
     pub(crate) older: StoreMap,
     /// The offset of the tail's last sync mark, or 0. Everything before it was synced successfully.
-    pub(crate) vouched_to: u64,
+    pub(crate) synced_to: u64,
 }
 
 /// How the scan of a segment ended.
@@ -43,11 +43,11 @@ enum End {
 struct Scan<'a> {
     storage: &'a dyn Storage,
     meta: &'a StoreMeta,
-    order: Order,
+    order: SequenceCheck,
     segments: Vec<Segment>,
     older: StoreMap,
     /// The offset of the last sync mark in the current segment.
-    vouched_to: u64,
+    synced_to: u64,
 }
 
 /// Reads the checkpoint `found`, if there is one, and the log after it.
@@ -61,11 +61,11 @@ pub(crate) fn scan(
 ) -> Result<Scanned, OpenError> {
     let order = match found {
         Some(found) => read_checkpoint(storage, found, visit)?,
-        None => Order::of_log(meta.generation),
+        None => SequenceCheck::of_log(meta.generation),
     };
     let older = StoreMap::of_kept(files.kept.iter().filter_map(|(_, entry)| *entry).map(kept_segment).collect());
-    let mut scan = Scan { storage, meta, order, segments: Vec::new(), older, vouched_to: 0 };
-    let unread = scan.pass_over(&files.log)?;
+    let mut scan = Scan { storage, meta, order, segments: Vec::new(), older, synced_to: 0 };
+    let unread = scan.skip_covered(&files.log)?;
     let ids = files.log.get(unread..).unwrap_or_default();
     progress.segments.store(ids.len() as u64, Ordering::Relaxed);
     let (mut cut, mut is_cut_unused, mut tail) = (None, false, None);
@@ -75,8 +75,8 @@ pub(crate) fn scan(
         scan.segments.push(Segment::new(id, scan.order.last().index.next()));
         if let End::Bad { offset, reason } = scan.segment(id, &file, len, visit)? {
             let is_last = ids.last() == Some(&id);
-            let is_vouched = || vouched(&*file, meta.id, id, offset, len);
-            if !is_last || is_vouched().map_err(Failure::of(storage, "read", &id.name()))? {
+            let was_synced = || has_mark_after(&*file, meta.id, id, offset, len);
+            if !is_last || was_synced().map_err(Failure::of(storage, "read", &id.name()))? {
                 return Err(scan.damaged(id, offset, reason));
             }
             is_cut_unused =
@@ -86,23 +86,23 @@ pub(crate) fn scan(
         progress.segments_done.fetch_add(1, Ordering::Relaxed);
         tail = Some((id, file));
     }
-    let (id, tail) = tail.ok_or_else(|| Lack::tail(SegmentId::log(meta.generation, 0)).into_open_error(storage))?;
-    if let Some(reason) = scan.order.lack() {
+    let (id, tail) = tail.ok_or_else(|| Missing::tail(SegmentId::log(meta.generation, 0)).into_open_error(storage))?;
+    if let Some(reason) = scan.order.incompleteness() {
         let end = scan.segments.last().map_or(0, |segment| segment.len);
         return Err(scan.damaged(id, end, reason));
     }
-    let Scan { order, segments, older, vouched_to, .. } = scan;
-    Ok(Scanned { order, segments, tail, cut, is_cut_unused, older, vouched_to })
+    let Scan { order, segments, older, synced_to, .. } = scan;
+    Ok(Scanned { order, segments, tail, cut, is_cut_unused, older, synced_to })
 }
 
 /// Passes the checkpoint's pieces to `visit`.
-fn read_checkpoint(storage: &dyn Storage, found: &Found, visit: Visit<'_>) -> Result<Order, OpenError> {
+fn read_checkpoint(storage: &dyn Storage, found: &Found, visit: Visit<'_>) -> Result<SequenceCheck, OpenError> {
     let (place, segment) = (|| storage.place(), || CHECKPOINT_NAME.to_owned());
     let damaged = |offset, reason| OpenError::Damaged { place: place(), segment: segment(), offset, reason };
     let mut each = |offset, frame| {
         visit(frame).map_err(|source| OpenError::Refused { place: place(), segment: segment(), offset, source })
     };
-    Order::of_checkpoint(found, &mut each).map_err(|unread| match unread {
+    SequenceCheck::of_checkpoint(found, &mut each).map_err(|unread| match unread {
         Unread::Scan { error: ScanError::Io(error), .. } => Failure::of(storage, "read", CHECKPOINT_NAME)(error).into(),
         Unread::Scan { error: ScanError::Bad { offset, reason }, .. } => damaged(offset, reason),
         Unread::Order { offset, error: OrderError::BasePiece(RecordError::UnknownTag { .. }) } => {
@@ -116,12 +116,12 @@ fn read_checkpoint(storage: &dyn Storage, found: &Found, visit: Visit<'_>) -> Re
 
 fn kept_segment(entry: Entry) -> KeptSegment {
     let Entry { id, first, last, len } = entry;
-    KeptSegment { id, first, last, len, weight: len, signposts: None }
+    KeptSegment { id, first, last, len, weight: len, sparse_index: None }
 }
 
 impl Scan<'_> {
     /// Skips the segments that the checkpoint covers, reading only their headers. Returns their number.
-    fn pass_over(&mut self, ids: &[SegmentId]) -> Result<usize, OpenError> {
+    fn skip_covered(&mut self, ids: &[SegmentId]) -> Result<usize, OpenError> {
         let Some(sync_point) = self.order.sync_point() else { return Ok(0) };
         let mut headers = Vec::new();
         for &id in ids {
@@ -135,7 +135,7 @@ impl Scan<'_> {
                 Err(_) => break,
             }
         }
-        let unread = order::passed_over(headers.iter().map(|(before, _)| before.index), sync_point.index);
+        let unread = order::covered_segments(headers.iter().map(|(before, _)| before.index), sync_point.index);
         for ((before, len), id) in headers.iter().zip(ids).take(unread) {
             self.segments.push(Segment::unread(*id, before.index.next(), *len));
         }
@@ -167,12 +167,12 @@ impl Scan<'_> {
             Err(HeaderError::Bad(reason)) => return Ok(End::Bad { offset: 0, reason: reason.to_owned() }),
         }
         let mut cursor = Cursor::new(file.clone(), self.meta.id, id, SEGMENT_HEADER_BYTES, len);
-        self.vouched_to = 0;
+        self.synced_to = 0;
         loop {
             let offset = cursor.offset();
             match cursor.next() {
                 Ok(None) => return Ok(End::Whole),
-                Ok(Some(Item::Mark)) => self.vouched_to = offset,
+                Ok(Some(Item::Mark)) => self.synced_to = offset,
                 // The checksum is valid, so a newer build wrote this frame. It is neither torn nor damaged.
                 Ok(Some(Item::Frame(frame))) if frame.since().is_none() => {
                     return Err(OpenError::UnknownKind { place: self.storage.place(), segment: name, offset });

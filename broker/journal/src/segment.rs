@@ -307,7 +307,13 @@ impl Cursor {
 
 /// Whether a sync mark follows `from`, which proves that the data there was durable. Frame boundaries are unknown after
 /// invalid data, so this tries every offset.
-pub(crate) fn vouched(file: &dyn StorageFile, store: StoreId, id: SegmentId, from: u64, end: u64) -> io::Result<bool> {
+pub(crate) fn has_mark_after(
+    file: &dyn StorageFile,
+    store: StoreId,
+    id: SegmentId,
+    from: u64,
+    end: u64,
+) -> io::Result<bool> {
     let mut window = vec![0; READ_BYTES];
     let mut start = from;
     while start + MARK_BYTES as u64 <= end {

@@ -108,7 +108,7 @@ impl LogState {
     }
 
     /// Records a newly installed checkpoint. The log begins with `first_record` and cannot be truncated below `floor`.
-    pub(crate) fn rest_on(&mut self, sync_point: Position, floor: Index, first_record: Index) {
+    pub(crate) fn set_checkpoint(&mut self, sync_point: Position, floor: Index, first_record: Index) {
         self.head.base = Base::Whole { sync_point, floor: floor.max(self.floor()) };
         self.first_record = Some(first_record);
     }

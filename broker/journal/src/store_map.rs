@@ -17,20 +17,20 @@ pub(crate) struct KeptSegment {
     /// The estimated size of its messages when compaction wrote it. Otherwise, and after a restart, `len`.
     pub(crate) weight: u64,
     /// The sparse index, as in [`Segment`]. `None` until the first lookup builds it.
-    pub(crate) signposts: Option<Vec<(Index, u64)>>,
+    pub(crate) sparse_index: Option<Vec<(Index, u64)>>,
 }
 
 impl KeptSegment {
     /// Turns a log segment into a kept segment for the records `first..=last`. It must hold no snapshot messages.
     pub(crate) fn of_log(segment: &Segment, first: Index, last: Index) -> Self {
-        let Segment { id, len, ref signposts, .. } = *segment;
+        let Segment { id, len, ref sparse_index, .. } = *segment;
         Self {
             id,
             first,
             last,
             len,
             weight: len,
-            signposts: Some(signposts.clone()).filter(|signposts| !signposts.is_empty()),
+            sparse_index: Some(sparse_index.clone()).filter(|sparse_index| !sparse_index.is_empty()),
         }
     }
 }
@@ -55,9 +55,9 @@ impl StoreMap {
         after.checked_sub(1).map(|at| &self.kept[at]).filter(|kept| index <= kept.last)
     }
 
-    pub(crate) fn set_signposts(&mut self, id: SegmentId, signposts: Vec<(Index, u64)>) {
+    pub(crate) fn set_sparse_index(&mut self, id: SegmentId, sparse_index: Vec<(Index, u64)>) {
         if let Some(kept) = self.kept.iter_mut().find(|kept| kept.id == id) {
-            kept.signposts = Some(signposts);
+            kept.sparse_index = Some(sparse_index);
         }
     }
 
@@ -89,7 +89,7 @@ mod tests {
 
     fn kept(sequence: u32, first: u64, last: u64) -> KeptSegment {
         let id = SegmentId::kept(1, sequence);
-        KeptSegment { id, first: Index(first), last: Index(last), len: 0, weight: 0, signposts: None }
+        KeptSegment { id, first: Index(first), last: Index(last), len: 0, weight: 0, sparse_index: None }
     }
 
     #[test]
@@ -101,8 +101,8 @@ mod tests {
         for (index, expected) in cases {
             assert_eq!(found(&map, index), expected, "message {index}");
         }
-        map.set_signposts(SegmentId::kept(1, 3), vec![(Index(20), 64), (Index(24), 5000)]);
-        assert_eq!(map.kept_with(Index(25)).and_then(|kept| kept.signposts.as_ref()).map(Vec::len), Some(2));
+        map.set_sparse_index(SegmentId::kept(1, 3), vec![(Index(20), 64), (Index(24), 5000)]);
+        assert_eq!(map.kept_with(Index(25)).and_then(|kept| kept.sparse_index.as_ref()).map(Vec::len), Some(2));
     }
 
     #[test]

@@ -304,7 +304,7 @@ impl ClientConnection {
             self.finish(ClientEnd::ByUs);
         }
         match self.heartbeat.handle_timeout(now, self.output.total(), !self.output.is_empty()) {
-            HeartbeatAction::PeerIsGone => self.finish(ClientEnd::HeartbeatMissed),
+            HeartbeatAction::TimedOut => self.finish(ClientEnd::HeartbeatMissed),
             HeartbeatAction::Send if self.phase == Phase::Open => {
                 self.output.push_heartbeat();
                 self.heartbeat.sent(self.output.total());

@@ -237,7 +237,7 @@ impl<M> Assembly<M> {
     }
 
     /// Whether some but not all of a body has arrived.
-    pub(crate) fn is_amid_body(&self) -> bool {
+    pub(crate) fn has_partial_body(&self) -> bool {
         matches!(self, Self::Body(partial) if partial.left < partial.size)
     }
 

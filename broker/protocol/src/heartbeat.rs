@@ -18,7 +18,7 @@ pub(crate) enum HeartbeatAction {
     None,
     Send,
     /// Nothing was received for two intervals (AMQP 4.2.7).
-    PeerIsGone,
+    TimedOut,
 }
 
 impl Heartbeat {
@@ -45,7 +45,7 @@ impl Heartbeat {
     pub(crate) fn handle_timeout(&mut self, now: Duration, total: u64, waiting: bool) -> HeartbeatAction {
         let Some(interval) = self.interval else { return HeartbeatAction::None };
         if now >= self.last_received + interval * 2 {
-            return HeartbeatAction::PeerIsGone;
+            return HeartbeatAction::TimedOut;
         }
         if now < self.next_check {
             return HeartbeatAction::None;

@@ -273,7 +273,7 @@ impl ServerConnection {
 
     /// Whether any channel has received some but not all of a body, including parts that were already emitted.
     pub fn is_amid_publish(&self) -> bool {
-        self.channels.iter().any(Channel::is_amid_body)
+        self.channels.iter().any(Channel::has_partial_body)
     }
 
     /// Whether to close the socket once [`Self::output`] has been written.
@@ -349,7 +349,7 @@ impl ServerConnection {
                 self.output.push_heartbeat();
                 self.heartbeat.sent(self.output.total());
             }
-            HeartbeatAction::PeerIsGone => self.finish(End::HeartbeatMissed),
+            HeartbeatAction::TimedOut => self.finish(End::HeartbeatMissed),
         }
     }
 
@@ -491,8 +491,8 @@ impl ServerConnection {
             method_id: cause.method,
         };
         self.output.push_method(ChannelId::CONNECTION, &close.into());
-        let patience = if framing_lost { FRAMING_LOST_GRACE } else { CLOSE_OK_TIMEOUT };
-        self.phase = Phase::Closing { deadline: now + patience, framing_lost };
+        let timeout = if framing_lost { FRAMING_LOST_GRACE } else { CLOSE_OK_TIMEOUT };
+        self.phase = Phase::Closing { deadline: now + timeout, framing_lost };
         self.end(End::ByServer { code, text: text.to_owned() });
     }
 

@@ -13,8 +13,8 @@ use super::{
 use crate::Storage;
 use crate::checkpoint::{CHECKPOINT_NAME, Entry, FindError, Found, Manifest};
 use crate::error::Failure;
-use crate::files::{Checkpoint, FileName, Files, Lack, has_frames, len_of};
-use crate::order::Order;
+use crate::files::{Checkpoint, FileName, Files, Missing, has_frames, len_of};
+use crate::order::SequenceCheck;
 use crate::recovery;
 use crate::segment::{HeaderError, SegmentHeader, SegmentId, SegmentKind};
 use crate::store::{STORE_NAME, StoreMeta};
@@ -53,14 +53,14 @@ pub(super) fn read(storage: &dyn Storage, depth: Depth) -> Result<Inspection, St
     };
     if !FileName::Store.is_in(&names) {
         found.damage.push(store_missing(storage, &names)?);
-        strangers(storage, &names, &mut found)?;
+        list_unclassified(storage, &names, &mut found)?;
         return Ok(found);
     }
     let meta = match StoreMeta::read(storage) {
         Ok(meta) => meta,
         Err(error) => {
             found.damage.push(Damage::of_opening(STORE_NAME, error)?);
-            strangers(storage, &names, &mut found)?;
+            list_unclassified(storage, &names, &mut found)?;
             return Ok(found);
         }
     };
@@ -76,14 +76,14 @@ pub(super) fn read(storage: &dyn Storage, depth: Depth) -> Result<Inspection, St
     let segments = open_segments(storage, meta, &files, &mut found)?;
     found.leftovers = leftovers(storage, files);
     let (order, census) = match &checkpoint {
-        Checkpoint::InForce(checkpoint) => {
+        Checkpoint::Current(checkpoint) => {
             let ranges = ranges(&segments, &checkpoint.manifest);
             match read_checkpoint(storage, checkpoint, Census::new(ranges, segments.len()), &mut found)? {
                 Some((order, census)) => (Some(order), Some(census)),
                 None => (None, None),
             }
         }
-        Checkpoint::None => (Some(Order::of_log(meta.generation)), None),
+        Checkpoint::None => (Some(SequenceCheck::of_log(meta.generation)), None),
         Checkpoint::Damaged => (None, None),
     };
     walk::all(storage, meta, &segments, order, census.as_ref(), &mut found)?;
@@ -124,7 +124,7 @@ fn store_missing(storage: &dyn Storage, names: &[String]) -> Result<Damage, Stop
 }
 
 /// Lists all segments without reading them. Without a valid `store` file, it is unknown which are in use.
-fn strangers(storage: &dyn Storage, names: &[String], found: &mut Inspection) -> Result<(), Stopped> {
+fn list_unclassified(storage: &dyn Storage, names: &[String], found: &mut Inspection) -> Result<(), Stopped> {
     for name in names {
         let FileName::Segment(id) = FileName::of(name) else { continue };
         let role = match id.kind {
@@ -184,14 +184,16 @@ fn open_segments(
         match open_segment(storage, meta, *id, role) {
             Ok(segment) => {
                 let segment = Segment { entry: *entry, ..segment };
-                found.damage.extend(entry.and_then(|entry| Lack::end_of(&entry, segment.len)).map(Damage::lack));
+                found
+                    .damage
+                    .extend(entry.and_then(|entry| Missing::end_of(&entry, segment.len)).map(Damage::of_missing));
                 segments.push(segment);
             }
-            Err(Stopped::Changed) => found.damage.push(Damage::lack(Lack::named(*id))),
+            Err(Stopped::Changed) => found.damage.push(Damage::of_missing(Missing::named(*id))),
             Err(other) => return Err(other),
         }
     }
-    found.damage.extend(files.lacks().map(Damage::lack));
+    found.damage.extend(files.gaps().map(Damage::of_missing));
     for id in &files.log {
         segments.push(open_segment(storage, meta, *id, SegmentRole::Log)?);
     }
@@ -260,17 +262,17 @@ fn read_checkpoint(
     checkpoint: &Found,
     mut census: Census,
     found: &mut Inspection,
-) -> Result<Option<(Order, Census)>, Stopped> {
+) -> Result<Option<(SequenceCheck, Census)>, Stopped> {
     let Manifest { log_start, first_record, .. } = checkpoint.manifest;
     let bytes = len_of(storage, CHECKPOINT_NAME)?;
     found.bytes_read += bytes;
     let mut seen = CheckpointSeen { bytes, log_start, first_record, ..CheckpointSeen::default() };
-    let mut homeless_at = None;
-    let order = Order::of_checkpoint(checkpoint, &mut |offset, frame| {
+    let mut unlocated_at = None;
+    let order = SequenceCheck::of_checkpoint(checkpoint, &mut |offset, frame| {
         let piece = frame.decode_base().map_err(|error| Damage::undecodable(CHECKPOINT_NAME, offset, &error))?;
         seen.count(&piece, &mut census);
-        if census.homeless > 0 {
-            homeless_at.get_or_insert(offset);
+        if census.unlocated > 0 {
+            unlocated_at.get_or_insert(offset);
         }
         Ok(())
     });
@@ -282,8 +284,8 @@ fn read_checkpoint(
         }
     };
     // Earlier damage would explain the missing messages, so do not report them again.
-    if let Some(offset) = homeless_at.filter(|_| found.damage.is_empty()) {
-        let reason = format!("{} of the messages referenced from this offset on are in no segment", census.homeless);
+    if let Some(offset) = unlocated_at.filter(|_| found.damage.is_empty()) {
+        let reason = format!("{} of the messages referenced from this offset on are in no segment", census.unlocated);
         found.damage.push(Damage::missing(CHECKPOINT_NAME, offset, reason));
     }
     let Census { messages, message_bytes, held, .. } = census;

@@ -28,7 +28,7 @@ pub(super) struct Census {
     pub(super) message_bytes: u64,
     pub(super) held: u64,
     /// Messages that are in no range.
-    pub(super) homeless: u64,
+    pub(super) unlocated: u64,
     /// The total size of each large message's parts, in bytes.
     in_parts: BTreeMap<Index, u64>,
 }
@@ -43,7 +43,7 @@ impl Census {
             messages: 0,
             message_bytes: 0,
             held: 0,
-            homeless: 0,
+            unlocated: 0,
             in_parts: BTreeMap::new(),
         }
     }
@@ -57,7 +57,7 @@ impl Census {
         self.message_bytes += u64::from(message.bytes);
         // The parts of a large message are counted in their own segments.
         let elsewhere = self.in_parts.get(&message.index).copied().unwrap_or(0);
-        self.settle(message.index, u64::from(message.bytes).saturating_sub(elsewhere));
+        self.add_to_segment(message.index, u64::from(message.bytes).saturating_sub(elsewhere));
     }
 
     /// Counts the parts of `message`, or unclaimed parts if it is 0. Parts count only in the per-segment figures.
@@ -65,13 +65,13 @@ impl Census {
         self.in_parts.insert(message, parts.iter().map(|part| u64::from(part.bytes)).sum());
         for part in parts {
             if self.set.insert(part.index.0) {
-                self.settle(part.index, part.bytes.into());
+                self.add_to_segment(part.index, part.bytes.into());
             }
         }
     }
 
     /// Adds a message or part to the segment that covers `index`.
-    fn settle(&mut self, index: Index, bytes: u64) {
+    fn add_to_segment(&mut self, index: Index, bytes: u64) {
         let after = self.ranges.partition_point(|range| range.first <= index);
         let range = after.checked_sub(1).map(|at| self.ranges[at]).filter(|range| index <= range.last);
         match range.and_then(|range| self.by_segment.get_mut(range.segment)) {
@@ -79,7 +79,7 @@ impl Census {
                 live.messages += 1;
                 live.bytes += bytes + FRAME_HEADER_BYTES as u64;
             }
-            None => self.homeless += 1,
+            None => self.unlocated += 1,
         }
     }
 
@@ -104,7 +104,7 @@ mod tests {
         for index in [60, 1, 60, 99, 61, 100, 1_000_000] {
             census.count(&HeldMessage { index: Index(index), bytes: 10, ..HeldMessage::default() });
         }
-        assert_eq!((census.held, census.messages, census.message_bytes, census.homeless), (7, 6, 60, 2));
+        assert_eq!((census.held, census.messages, census.message_bytes, census.unlocated), (7, 6, 60, 2));
         let live = |messages| Live { messages, bytes: messages * (10 + FRAME_HEADER_BYTES as u64) };
         assert_eq!([0, 1, 2].map(|segment| census.of_segment(segment)), [live(2), live(0), live(2)]);
         assert!(census.contains(Index(1_000_000)) && !census.contains(Index(999_999)));
@@ -120,7 +120,7 @@ mod tests {
             census.count_parts(Index(70), &[part(59, 100), part(61, 100)]);
             census.count(&HeldMessage { index: Index(70), bytes: 210, ..HeldMessage::default() });
         }
-        assert_eq!((census.held, census.messages, census.message_bytes, census.homeless), (2, 1, 210, 0));
+        assert_eq!((census.held, census.messages, census.message_bytes, census.unlocated), (2, 1, 210, 0));
         let header = FRAME_HEADER_BYTES as u64;
         assert_eq!(census.of_segment(0), Live { messages: 2, bytes: 107 + 2 * header });
         assert_eq!(census.of_segment(1), Live { messages: 2, bytes: 110 + 2 * header });

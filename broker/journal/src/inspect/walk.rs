@@ -9,9 +9,11 @@ use super::directory::{HeaderFault, Segment};
 use super::live::Census;
 use super::{Counts, Damage, Depth, Inspection, Live, MAX_PLACES_PER_FILE, SegmentRole, Stopped};
 use crate::error::Failure;
-use crate::order::{self, Order, check_record};
+use crate::order::{self, SequenceCheck, check_record};
 use crate::recovery::TornTail;
-use crate::segment::{Cursor, HeaderError, Item, SEGMENT_HEADER_BYTES, ScanError, SegmentId, SegmentKind, vouched};
+use crate::segment::{
+    Cursor, HeaderError, Item, SEGMENT_HEADER_BYTES, ScanError, SegmentId, SegmentKind, has_mark_after,
+};
 use crate::storage::read_full;
 use crate::store::StoreMeta;
 use crate::tail::is_unused;
@@ -49,7 +51,7 @@ pub(super) fn all(
     storage: &dyn Storage,
     meta: &StoreMeta,
     segments: &[Segment],
-    order: Option<Order>,
+    order: Option<SequenceCheck>,
     census: Option<&Census>,
     found: &mut Inspection,
 ) -> Result<(), Stopped> {
@@ -69,7 +71,7 @@ pub(super) fn all(
         (Depth::Everything, _) => 0,
         (Depth::Opening, Some(sync_point)) => {
             let befores = segments[log..].iter().map_while(Segment::before);
-            order::passed_over(befores.map(|before| before.index), sync_point.index)
+            order::covered_segments(befores.map(|before| before.index), sync_point.index)
         }
         (Depth::Opening, None) if order.is_some() => 0,
         // Recovery would stop at the damaged checkpoint, so read only the last segment.
@@ -77,7 +79,7 @@ pub(super) fn all(
     };
     readings.resize_with(log + unread, || None);
     let from = (log + unread).min(segments.len());
-    let jump = order.as_ref().and_then(Order::sync_point).map(|_| Jump::ToTheStart);
+    let jump = order.as_ref().and_then(SequenceCheck::sync_point).map(|_| Jump::ToTheStart);
     let mut walk = LogWalk { reader: &reader, order, jump };
     for (at, segment) in segments.iter().enumerate().skip(from) {
         readings.push(Some(walk.segment(segment, at + 1 == segments.len())?));
@@ -87,7 +89,9 @@ pub(super) fn all(
     if let Some(order) = &order {
         found.last = Some(order.last());
         found.committed = order.state.committed;
-        if let (Some(reason), Some(tail), Some(Some(reading))) = (order.lack(), segments.last(), readings.last()) {
+        if let (Some(reason), Some(tail), Some(Some(reading))) =
+            (order.incompleteness(), segments.last(), readings.last())
+        {
             found.damage.push(Damage::missing(tail.id.name(), reading.end, reason));
         }
     }
@@ -159,7 +163,7 @@ impl Reader<'_> {
             }
             Seen::Mark if is_log => Ok(()),
             Seen::Mark => Err("unexpected sync mark in a compacted segment".to_owned()),
-            Seen::Frame(frame) if is_log => loosely(&mut passed, frame),
+            Seen::Frame(frame) if is_log => check_follows(&mut passed, frame),
             Seen::Frame(frame) => {
                 let index = frame.message_index().ok_or("a frame without a message")?;
                 if range.is_some_and(|(first, last)| !(first..=last).contains(&index)) {
@@ -214,7 +218,7 @@ impl Reader<'_> {
                     return Ok(reading);
                 }
             };
-            if wrong.is_some() && tail && !self.is_vouched(&*file, id, offset, end)? {
+            if wrong.is_some() && tail && !self.was_synced(&*file, id, offset, end)? {
                 if is_unused(&*file, offset, end).map_err(Failure::of(self.storage, "read", &name))? {
                     return Ok(Reading { unused_bytes: end - offset, ..reading });
                 }
@@ -251,8 +255,8 @@ impl Reader<'_> {
         }
     }
 
-    fn is_vouched(&self, file: &dyn StorageFile, id: SegmentId, from: u64, end: u64) -> Result<bool, Stopped> {
-        Ok(vouched(file, self.store, id, from, end).map_err(Failure::of(self.storage, "read", &id.name()))?)
+    fn was_synced(&self, file: &dyn StorageFile, id: SegmentId, from: u64, end: u64) -> Result<bool, Stopped> {
+        Ok(has_mark_after(file, self.store, id, from, end).map_err(Failure::of(self.storage, "read", &id.name()))?)
     }
 
     /// Finds the next item after the invalid one at `offset`, from the length in its header. The length is trusted only
@@ -288,7 +292,7 @@ fn undecodable(name: &str, offset: u64, frame: &Frame) -> Option<Damage> {
 }
 
 /// Checks only that a record follows `passed`, if that is known. Snapshot pieces are not checked.
-fn loosely(passed: &mut Option<Position>, frame: &Frame) -> Result<(), String> {
+fn check_follows(passed: &mut Option<Position>, frame: &Frame) -> Result<(), String> {
     let Some(before) = passed else { return Ok(()) };
     match frame.kind {
         FrameKind::Base => *before = frame.position.max(*before),
@@ -336,7 +340,7 @@ enum Jump {
 struct LogWalk<'a> {
     reader: &'a Reader<'a>,
     /// `None` after the first error. From then on, each segment is checked on its own.
-    order: Option<Order>,
+    order: Option<SequenceCheck>,
     jump: Option<Jump>,
 }
 
@@ -346,7 +350,7 @@ impl LogWalk<'_> {
         let mut damage = Vec::new();
         match &segment.header {
             Ok(header) => damage.extend(self.check_place(&name, header.before)),
-            Err(HeaderFault::Wrong(HeaderError::Bad(reason))) if last && !self.is_vouched(segment)? => {
+            Err(HeaderFault::Wrong(HeaderError::Bad(reason))) if last && !self.was_synced(segment)? => {
                 let cut = TornTail { segment: name, offset: 0, bytes: segment.len, reason: (*reason).to_owned() };
                 return Ok(Reading { cut: Some(cut), ..Reading::default() });
             }
@@ -364,7 +368,7 @@ impl LogWalk<'_> {
                 Seen::Hole => (*order, passed) = (None, None),
                 Seen::Frame(frame) => match order {
                     Some(order) => _ = order.take(frame)?,
-                    None => loosely(&mut passed, frame)?,
+                    None => check_follows(&mut passed, frame)?,
                 },
             }
             Ok(())
@@ -391,9 +395,9 @@ impl LogWalk<'_> {
         Some(Damage::bytes(name, 0, reason))
     }
 
-    fn is_vouched(&self, segment: &Segment) -> Result<bool, Stopped> {
+    fn was_synced(&self, segment: &Segment) -> Result<bool, Stopped> {
         match self.reader.open(&segment.id.name())? {
-            Some(file) => self.reader.is_vouched(&*file, segment.id, 0, segment.len),
+            Some(file) => self.reader.was_synced(&*file, segment.id, 0, segment.len),
             None => Ok(true),
         }
     }

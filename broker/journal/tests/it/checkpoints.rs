@@ -47,7 +47,7 @@ fn publish(index: Index, targets: Vec<QueueId>, size: u64) -> Record {
 }
 
 /// A checkpoint in progress. `left` has the queues still to read, each with the index below which to continue.
-struct UnderWay {
+struct InProgress {
     draft: Draft,
     sync_point: Position,
     left: Vec<(QueueId, Index)>,
@@ -69,7 +69,7 @@ struct Run<'a> {
     history: &'a mut History,
     counts: &'a mut Counts,
     broker: Broker,
-    under_way: Option<UnderWay>,
+    in_progress: Option<InProgress>,
     finished: Option<Finished>,
 }
 
@@ -105,7 +105,7 @@ impl Run<'_> {
                 self.write(vec![Record::Purge { queue, up_to, except: Vec::new() }])
             }
             12..=14 => self.sync(),
-            15 if rng.random_ratio(1, 2) && self.under_way.is_none() && self.finished.is_none() => self.catch_up(rng),
+            15 if rng.random_ratio(1, 2) && self.in_progress.is_none() && self.finished.is_none() => self.catch_up(rng),
             _ => self.checkpoint(),
         }
     }
@@ -164,17 +164,17 @@ impl Run<'_> {
             self.counts.moved += u32::from(finished.moved_bytes > 0);
             return Ok(self.maker.remove(obsolete, &mut || ())?);
         }
-        let Some(mut under_way) = self.under_way.take() else {
+        let Some(mut in_progress) = self.in_progress.take() else {
             let mut draft = self.maker.begin()?;
             let sync_point = Position::new(position(1, 1).epoch, self.last());
             draft.add(self.last(), &topology(sync_point, &self.broker), &mut |_| true)?;
             let left = self.broker.queues.keys().map(|id| (*id, sync_point.index.next())).collect();
-            self.under_way = Some(UnderWay { draft, sync_point, left });
+            self.in_progress = Some(InProgress { draft, sync_point, left });
             return Ok(());
         };
-        let Some((queue, before)) = under_way.left.pop() else {
-            let finished = under_way.draft.finish(self.last(), Index(u64::MAX), &mut |_| true)?;
-            assert_eq!(finished.sync_point(), under_way.sync_point);
+        let Some((queue, before)) = in_progress.left.pop() else {
+            let finished = in_progress.draft.finish(self.last(), Index(u64::MAX), &mut |_| true)?;
+            assert_eq!(finished.sync_point(), in_progress.sync_point);
             self.finished = Some(finished);
             return Ok(());
         };
@@ -193,12 +193,12 @@ impl Run<'_> {
         pieces.push(match messages.last() {
             None => BasePiece::QueueDone { queue },
             Some(oldest) => {
-                under_way.left.push((queue, oldest.index));
+                in_progress.left.push((queue, oldest.index));
                 BasePiece::Held { queue, messages }
             }
         });
-        under_way.draft.add(self.last(), &pieces, &mut |_| true)?;
-        self.under_way = Some(under_way);
+        in_progress.draft.add(self.last(), &pieces, &mut |_| true)?;
+        self.in_progress = Some(in_progress);
         Ok(())
     }
 
@@ -285,7 +285,7 @@ fn run(storage: &SimStorage, seed: u64, steps: u64, history: &mut History, count
     let maker = journal.checkpointer();
     let mut rng = StdRng::seed_from_u64(seed);
     let mut run =
-        Run { journal, maker: &maker, history, counts, broker: Broker::default(), under_way: None, finished: None };
+        Run { journal, maker: &maker, history, counts, broker: Broker::default(), in_progress: None, finished: None };
     let declares = queue_ids().map(|id| Record::QueueDeclare(spec(id))).collect();
     let mut outcome = run.write(declares);
     for _ in 0..steps {
@@ -355,9 +355,10 @@ fn a_segment_of_live_records_before_the_first_message_of_a_base_keeps_its_own_ra
     let (mut history, mut counts) = (History::default(), Counts::default());
     let (journal, _) = Journal::open(Arc::new(storage.clone()), SMALL, STORE, &mut |_| Ok(())).expect("opens");
     let maker = journal.checkpointer();
-    let (broker, under_way, finished) = (Broker::default(), None, None);
+    let (broker, in_progress, finished) = (Broker::default(), None, None);
     let (history_ref, counts_ref) = (&mut history, &mut counts);
-    let mut run = Run { journal, maker: &maker, history: history_ref, counts: counts_ref, broker, under_way, finished };
+    let mut run =
+        Run { journal, maker: &maker, history: history_ref, counts: counts_ref, broker, in_progress, finished };
     let story = |run: &mut Run<'_>| -> Result<(), Failed> {
         let queue = QueueId(Index(1));
         run.write(queue_ids().map(|id| Record::QueueDeclare(spec(id))).collect())?;

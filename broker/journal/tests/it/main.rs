@@ -1,9 +1,9 @@
 //! Integration tests of the journal, in one binary so that they are linked once.
 
+mod cancelled_checkpoints;
 mod checkpoints;
 mod damage;
 mod directory;
-mod given_up;
 mod inspect;
 mod log;
 mod model;

@@ -32,7 +32,7 @@ struct Log {
 struct Promises {
     current: Log,
     /// The log that stays in effect during a full resync.
-    aside: Option<Log>,
+    previous: Option<Log>,
     /// The new log, which a crash during `complete_base` may leave instead of the old one.
     either: Option<Log>,
     /// The highest epoch that was persisted, and the highest that was attempted.
@@ -70,12 +70,12 @@ impl Promises {
             Step::Epoch(epoch) => self.epoch.0 = self.epoch.0.max(*epoch),
             Step::BeginBase => {
                 self.current.kept = self.current.frames.len();
-                self.aside = Some(std::mem::take(&mut self.current));
+                self.previous = Some(std::mem::take(&mut self.current));
             }
-            Step::AbandonBase => self.current = self.aside.take().expect("a base was begun"),
+            Step::AbandonBase => self.current = self.previous.take().expect("a base was begun"),
             Step::CompleteBase => {
                 self.current.kept = self.current.frames.len();
-                (self.aside, self.either) = (None, None);
+                (self.previous, self.either) = (None, None);
             }
         }
     }
@@ -89,14 +89,14 @@ impl Promises {
 
     #[track_caller]
     fn check(&self, found: &Found, at: &str) {
-        let in_force = self.aside.as_ref().unwrap_or(&self.current);
+        let current = self.previous.as_ref().unwrap_or(&self.current);
         let kept = |log: &Log| log.frames.starts_with(&found.frames) && found.frames.len() >= log.kept;
         assert!(
-            kept(in_force) || self.either.as_ref().is_some_and(kept),
+            kept(current) || self.either.as_ref().is_some_and(kept),
             "{at}: found {}, of {} at least {} were promised",
             positions(&found.frames),
-            positions(&in_force.frames),
-            in_force.kept
+            positions(&current.frames),
+            current.kept
         );
         let epoch = found.recovery.known_epoch.0;
         assert!((self.epoch.0..=self.epoch.1).contains(&epoch), "{at}: epoch {epoch}, of {:?}", self.epoch);

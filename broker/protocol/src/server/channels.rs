@@ -52,8 +52,8 @@ impl Channel {
         }
     }
 
-    pub(super) fn is_amid_body(&self) -> bool {
-        matches!(&self.state, State::Open(assembly) if assembly.is_amid_body())
+    pub(super) fn has_partial_body(&self) -> bool {
+        matches!(&self.state, State::Open(assembly) if assembly.has_partial_body())
     }
 }
 
@@ -124,14 +124,14 @@ impl ServerConnection {
             }
             Method::ChannelCloseOk(_) | Method::ChannelFlowOk(_) => Ok(()),
             Method::ChannelFlow(channel::Flow { active: true }) => {
-                self.say(frame.channel, &channel::FlowOk { active: true }.into());
+                self.send_or_defer(frame.channel, &channel::FlowOk { active: true }.into());
                 Ok(())
             }
             Method::ChannelFlow(channel::Flow { active: false }) => {
                 Err(Fault::new(ReplyCode::NotImplemented, id, "active=false"))
             }
             Method::AccessRequest(_) => {
-                self.say(frame.channel, &access::RequestOk { ticket: 1 }.into());
+                self.send_or_defer(frame.channel, &access::RequestOk { ticket: 1 }.into());
                 Ok(())
             }
             method if id.class == 10 => {
@@ -192,7 +192,7 @@ impl ServerConnection {
         if code.is_hard() {
             return Err(Fault::new(code, cause, text));
         }
-        self.close_channel_unasked(channel, code, &text, cause);
+        self.begin_channel_close(channel, code, &text, cause);
         self.events.push_back(Event::ChannelFailed { channel, code, text });
         Ok(())
     }
@@ -228,7 +228,7 @@ impl ServerConnection {
             Ok(channel::CloseOk::ID) => self.set_state(number, State::Free),
             Ok(channel::Close::ID) => {
                 *peer_closed = true;
-                self.say(number, &channel::CloseOk {}.into());
+                self.send_or_defer(number, &channel::CloseOk {}.into());
             }
             // A client that also sent a close still owes a `close-ok`, but some clients never send it.
             Ok(channel::Open::ID) if *peer_closed => self.begin_channel(number),
@@ -249,14 +249,14 @@ impl ServerConnection {
         self.events.push_back(Event::ChannelOpen(number));
     }
 
-    pub(super) fn close_channel_unasked(&mut self, channel: ChannelId, code: ReplyCode, text: &str, cause: MethodId) {
-        self.say(channel, &close_for(code, text, cause).into());
+    pub(super) fn begin_channel_close(&mut self, channel: ChannelId, code: ReplyCode, text: &str, cause: MethodId) {
+        self.send_or_defer(channel, &close_for(code, text, cause).into());
         self.set_state(channel, State::Closing { peer_closed: false });
     }
 
     /// Sends a method on a channel, or defers it if a body is being sent there.
     #[inline]
-    pub(super) fn say(&mut self, channel: ChannelId, method: &Method) {
+    pub(super) fn send_or_defer(&mut self, channel: ChannelId, method: &Method) {
         match self.channels.get_mut(usize::from(channel.0)).and_then(|channel| channel.sending.as_mut()) {
             Some(sending) => sending.deferred.push(method.clone()),
             None => self.output.push_method(channel, method),

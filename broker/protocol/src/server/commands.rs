@@ -19,7 +19,7 @@ impl ServerConnection {
         let Some(left) = slot.unanswered.checked_sub(1) else { return };
         slot.unanswered = left;
         if left == 0 && matches!(slot.state, State::Open(_)) {
-            self.say(channel, &channel::OpenOk {}.into());
+            self.send_or_defer(channel, &channel::OpenOk {}.into());
         }
     }
 
@@ -29,14 +29,14 @@ impl ServerConnection {
         let State::PeerClosing { error } = &mut slot.state else { return };
         let error = error.take();
         slot.state = if error.is_some() { State::Closing { peer_closed: true } } else { State::Free };
-        error.into_iter().for_each(|close| self.say(channel, &(*close).into()));
-        self.say(channel, &channel::CloseOk {}.into());
+        error.into_iter().for_each(|close| self.send_or_defer(channel, &(*close).into()));
+        self.send_or_defer(channel, &channel::CloseOk {}.into());
     }
 
     /// Sends a method without content. Channel 0 is for `connection.update-secret-ok` and session methods.
     pub fn send_method(&mut self, channel: ChannelId, method: &Method) {
         if self.may_send(channel) || (channel == ChannelId::CONNECTION && self.phase == Phase::Open) {
-            self.say(channel, method);
+            self.send_or_defer(channel, method);
         }
     }
 
@@ -119,14 +119,14 @@ impl ServerConnection {
     /// Confirms the publish with this tag or, with `multiple`, all publishes up to it.
     pub fn send_ack(&mut self, channel: ChannelId, delivery_tag: DeliveryTag, multiple: bool) {
         if self.may_send(channel) {
-            self.say(channel, &basic::Ack { delivery_tag, multiple }.into());
+            self.send_or_defer(channel, &basic::Ack { delivery_tag, multiple }.into());
         }
     }
 
     /// Tells the client that publishes were rejected.
     pub fn send_nack(&mut self, channel: ChannelId, delivery_tag: DeliveryTag, multiple: bool) {
         if self.may_send(channel) {
-            self.say(channel, &basic::Nack { delivery_tag, multiple, requeue: false }.into());
+            self.send_or_defer(channel, &basic::Nack { delivery_tag, multiple, requeue: false }.into());
         }
     }
 
@@ -134,7 +134,7 @@ impl ServerConnection {
     /// client is already closing the channel, answers its close instead.
     pub fn close_channel(&mut self, channel: ChannelId, code: ReplyCode, text: &str, cause: MethodId) {
         if self.may_send(channel) {
-            self.close_channel_unasked(channel, code, text, cause);
+            self.begin_channel_close(channel, code, text, cause);
         } else {
             self.channel_closed(channel);
         }
@@ -145,7 +145,7 @@ impl ServerConnection {
     pub fn fail_channel(&mut self, channel: ChannelId, code: ReplyCode, text: &str, cause: MethodId) {
         let slot = self.channels.get_mut(usize::from(channel.0)).filter(|slot| slot.unanswered == 0);
         match slot.map(|slot| &mut slot.state) {
-            Some(State::Open(_)) => self.close_channel_unasked(channel, code, text, cause),
+            Some(State::Open(_)) => self.begin_channel_close(channel, code, text, cause),
             Some(State::PeerClosing { error: error @ None }) => *error = Some(Box::new(close_for(code, text, cause))),
             _ => {}
         }
