@@ -75,7 +75,7 @@ impl DirStorage {
         };
         // The process ID is only informative. A full disk must not keep the broker from opening its log.
         if let Err(source) = write_pid(&mut lock)
-            && source.kind() != io::ErrorKind::StorageFull
+            && !crate::error::is_full(source.kind())
         {
             return Err(unusable("writing its lock file")(source));
         }

@@ -25,7 +25,7 @@ pub struct Failure {
 impl Failure {
     /// Whether the volume or its quota is full. The stored data is intact.
     pub fn is_full(&self) -> bool {
-        matches!(self.kind, io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+        is_full(self.kind)
     }
 
     /// Whether the error is transient and unrelated to the disk, such as too many open files or too little memory.
@@ -47,11 +47,13 @@ impl Failure {
     }
 }
 
+pub(crate) fn is_full(kind: io::ErrorKind) -> bool {
+    matches!(kind, io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
 fn remedy(kind: io::ErrorKind) -> &'static str {
     match kind {
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-            "; free up space or expand the volume, then restart this broker: its log is intact"
-        }
+        kind if is_full(kind) => "; free up space or expand the volume, then restart this broker: its log is intact",
         io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => "; the broker's user needs write access",
         _ => "",
     }

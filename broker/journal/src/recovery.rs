@@ -209,7 +209,7 @@ fn repair_tail(storage: &dyn Storage, meta: &StoreMeta, scanned: &mut Scanned) -
     match tail.append(&mut [IoSlice::new(&mark)]) {
         Ok(()) => segment.len += mark.len() as u64,
         // A full disk must not keep a broker from serving its messages. The next sync writes a mark.
-        Err(error) if error.kind() == io::ErrorKind::StorageFull => {
+        Err(error) if crate::error::is_full(error.kind()) => {
             tail.truncate(segment.len).map_err(Failure::of(storage, "cut", &name))?;
         }
         Err(error) => return Err(Failure::of(storage, "write", &name)(error).into()),

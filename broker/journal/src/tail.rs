@@ -91,9 +91,7 @@ impl Tail {
         match self.file.append(&mut zeros) {
             Ok(()) => self.file_len += bytes,
             // The remaining space is better used for records.
-            Err(error) if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {
-                self.file.truncate(self.file_len)?
-            }
+            Err(error) if crate::error::is_full(error.kind()) => self.file.truncate(self.file_len)?,
             Err(error) => return Err(error),
         }
         Ok(())
