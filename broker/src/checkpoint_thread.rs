@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc::Sender;
 use understudy_journal::Checkpointer;
-use understudy_node::{Brakes, CheckpointId, CheckpointOrder, CheckpointWorker, Event};
+use understudy_node::{CheckpointCommand, CheckpointId, CheckpointWorker, Event, Throttles};
 
 /// Orders that may wait: a slice is a few thousand messages, so this is little memory, and enough to be busy all the time.
 const INBOX: usize = 8;
@@ -21,7 +21,7 @@ const REMOVE_PAUSE: Duration = Duration::from_millis(5);
 
 #[derive(Debug)]
 pub(crate) struct CheckpointHandle {
-    orders: mpsc::Sender<(CheckpointId, CheckpointOrder)>,
+    orders: mpsc::Sender<(CheckpointId, CheckpointCommand)>,
     waiting: Arc<AtomicUsize>,
     /// The latest that was given up.
     given_up: Arc<AtomicU64>,
@@ -44,7 +44,7 @@ impl CheckpointHandle {
         self.waiting.load(Ordering::Relaxed) < INBOX
     }
 
-    pub(crate) fn order(&self, id: CheckpointId, order: CheckpointOrder) {
+    pub(crate) fn order(&self, id: CheckpointId, order: CheckpointCommand) {
         self.waiting.fetch_add(1, Ordering::Relaxed);
         _ = self.orders.send((id, order));
     }
@@ -52,13 +52,13 @@ impl CheckpointHandle {
     /// Work on it, and on those before it, ends soon, and what was written goes.
     pub(crate) fn give_up(&self, id: CheckpointId) {
         self.given_up.fetch_max(id.0, Ordering::Relaxed);
-        self.order(id, CheckpointOrder::GiveUp);
+        self.order(id, CheckpointCommand::GiveUp);
     }
 }
 
 struct CheckpointThread {
     worker: CheckpointWorker,
-    inbox: mpsc::Receiver<(CheckpointId, CheckpointOrder)>,
+    inbox: mpsc::Receiver<(CheckpointId, CheckpointCommand)>,
     events: Sender<Event>,
     waiting: Arc<AtomicUsize>,
     pace: Pace,
@@ -69,8 +69,9 @@ impl CheckpointThread {
         let Self { mut worker, inbox, events, waiting, mut pace } = self;
         while let Ok((id, order)) = inbox.recv() {
             waiting.fetch_sub(1, Ordering::Relaxed);
-            let mut brakes = Brakes { keep: |bytes| pace.keep(id, bytes), rest: || std::thread::sleep(REMOVE_PAUSE) };
-            if let Some(event) = worker.carry_out(id, order, &mut brakes)
+            let mut throttles =
+                Throttles { keep: |bytes| pace.keep(id, bytes), rest: || std::thread::sleep(REMOVE_PAUSE) };
+            if let Some(event) = worker.carry_out(id, order, &mut throttles)
                 && events.blocking_send(Event::Checkpoint(event)).is_err()
             {
                 return;

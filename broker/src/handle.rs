@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 use understudy_core::{AdminCommand, Core};
-use understudy_node::{AdminOutcomes, AdminReply, ControlEvent, Door, Event, Flow, Inspection, Shared};
+use understudy_node::{AdminOutcomes, AdminReply, ClientRoute, ControlEvent, Event, Flow, Inspection, Shared};
 
 #[derive(Clone)]
 pub(crate) struct CoreHandle {
@@ -39,7 +39,7 @@ impl CoreHandle {
 
     /// Whether this replica is the primary and accepts clients.
     pub(crate) fn is_serving(&self) -> bool {
-        *self.shared.door.borrow() == Door::Here
+        *self.shared.door.borrow() == ClientRoute::Here
     }
 
     pub(crate) fn blocks_publishers(&self) -> bool {

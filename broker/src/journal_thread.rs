@@ -9,13 +9,13 @@ use std::time::Instant;
 use tokio::sync::Notify;
 use tokio::sync::mpsc::Sender;
 use understudy_journal::Journal;
-use understudy_node::{Event, JournalEvent, JournalWorker, Order};
+use understudy_node::{Event, JournalCommand, JournalEvent, JournalWorker};
 use understudy_record::Frame;
 
 /// The core thread's end.
 #[derive(Debug)]
 pub(crate) struct JournalHandle {
-    orders: mpsc::Sender<Order>,
+    orders: mpsc::Sender<JournalCommand>,
     queued: Arc<Queued>,
     busy_since_ms: Arc<AtomicU64>,
     started: Instant,
@@ -76,8 +76,8 @@ impl JournalHandle {
     }
 
     /// Carried out in order. After a failure orders are dropped: the failure has been reported and the process ends.
-    pub(crate) fn order(&self, order: Order) {
-        if let Order::Append(_, frames) = &order {
+    pub(crate) fn order(&self, order: JournalCommand) {
+        if let JournalCommand::Append(_, frames) = &order {
             self.queued.bytes.fetch_add(frames.iter().map(Frame::len).sum(), Ordering::AcqRel);
         }
         _ = self.orders.send(order);
@@ -95,7 +95,7 @@ impl JournalHandle {
 
 struct JournalThread {
     worker: JournalWorker,
-    inbox: mpsc::Receiver<Order>,
+    inbox: mpsc::Receiver<JournalCommand>,
     events: Sender<Event>,
     queued: Arc<Queued>,
     busy_since_ms: Arc<AtomicU64>,

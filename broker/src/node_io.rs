@@ -10,8 +10,8 @@ use tokio::sync::oneshot;
 use understudy_core::{Load, PartLoad};
 use understudy_journal::{Flaw, LogReader};
 use understudy_node::{
-    BacklogReply, BacklogSender, CheckpointId, CheckpointOrder, ChunkToSend, Event, FollowerEvent, Order, Surroundings,
-    Target, read_log, read_messages, read_part,
+    BacklogReply, BacklogSender, CheckpointCommand, CheckpointId, ChunkToSend, Event, FollowerEvent, JournalCommand,
+    NodeIo, Target, read_log, read_messages, read_part,
 };
 use understudy_record::{Epoch, Frame, Index, ProcessId, ReplicaName};
 use understudy_replication::{LeaseRequest, StreamId};
@@ -35,12 +35,12 @@ pub(crate) struct ProcessIo {
     pub(crate) damage_noted: std::sync::mpsc::Sender<()>,
 }
 
-impl Surroundings for ProcessIo {
+impl NodeIo for ProcessIo {
     fn entropy(&mut self) -> [u8; 32] {
         rand::random()
     }
 
-    fn order(&mut self, order: Order) {
+    fn order(&mut self, order: JournalCommand) {
         self.journal.order(order);
     }
 
@@ -49,7 +49,7 @@ impl Surroundings for ProcessIo {
     }
 
     fn mark_flawed(&mut self, flaw: Flaw) {
-        self.journal.order(Order::MarkFlawed(flaw, self.damage_noted.clone()));
+        self.journal.order(JournalCommand::MarkFlawed(flaw, self.damage_noted.clone()));
     }
 
     fn stopped(&self) -> Vec<ProcessId> {
@@ -57,10 +57,10 @@ impl Surroundings for ProcessIo {
     }
 
     fn mark_stopped(&mut self, process: ProcessId) {
-        self.journal.order(Order::MarkStopped(process, self.damage_noted.clone()));
+        self.journal.order(JournalCommand::MarkStopped(process, self.damage_noted.clone()));
     }
 
-    fn checkpoint(&mut self, id: CheckpointId, order: CheckpointOrder) {
+    fn checkpoint(&mut self, id: CheckpointId, order: CheckpointCommand) {
         self.checkpoints.order(id, order);
     }
 

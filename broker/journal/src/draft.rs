@@ -10,7 +10,7 @@ use bytes::BytesMut;
 use understudy_record::{BasePiece, Frame, HeldMessage, Index, PartRef, Position, StoreId};
 
 use crate::checkpoint::{self, CHECKPOINT_DRAFT_NAME, Entry, Manifest};
-use crate::consolidate::{Source, Step, plan, plan_without_room};
+use crate::compaction::{Source, Step, plan, plan_without_room};
 use crate::error::Failure;
 use crate::journal::Options;
 use crate::live::LiveSet;

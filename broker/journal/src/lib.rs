@@ -40,7 +40,7 @@
 
 mod base;
 mod checkpoint;
-mod consolidate;
+mod compaction;
 mod dir;
 mod draft;
 mod error;

@@ -11,7 +11,7 @@ use understudy_record::{BasePiece, Index, KeyedBy, Position, QueueId};
 
 use crate::context::{Context, Failure};
 use crate::role::Role;
-use crate::{CheckpointEvent, CheckpointId, CheckpointOrder, Installed, Order, RecordedSets};
+use crate::{CheckpointCommand, CheckpointEvent, CheckpointId, Installed, JournalCommand, RecordedSets};
 
 /// The limits of one slice, which takes the core thread some tens of microseconds.
 const SLICE_MESSAGES: usize = 2000;
@@ -108,7 +108,7 @@ impl Checkpoints {
             && finished.floor() <= role.log().map_or(Index(0), |log| log.committed.min(log.durable))
             && let Stage::Ready(finished) = std::mem::replace(&mut self.stage, Stage::Installing)
         {
-            cx.io.order(Order::Install(finished));
+            cx.io.order(JournalCommand::Install(finished));
         }
     }
 
@@ -126,7 +126,7 @@ impl Checkpoints {
                 cx.core.end_sync(position.index);
             }
             Stage::Writing => cx.io.give_up_checkpoint(self.current),
-            Stage::Ready(finished) => cx.io.checkpoint(self.current, CheckpointOrder::Discard(finished)),
+            Stage::Ready(finished) => cx.io.checkpoint(self.current, CheckpointCommand::Discard(finished)),
         }
         self.note_failed();
     }
@@ -136,7 +136,7 @@ impl Checkpoints {
             CheckpointEvent::Finished(id, finished) if id == self.current && matches!(self.stage, Stage::Writing) => {
                 self.stage = Stage::Ready(finished);
             }
-            CheckpointEvent::Finished(id, finished) => cx.io.checkpoint(id, CheckpointOrder::Discard(finished)),
+            CheckpointEvent::Finished(id, finished) => cx.io.checkpoint(id, CheckpointCommand::Discard(finished)),
             CheckpointEvent::Failed(id, error) => {
                 if id == self.current && !matches!(self.stage, Stage::Installing) {
                     self.cancel(cx);
@@ -165,7 +165,7 @@ impl Checkpoints {
         let Some((first, obsolete)) = outcome else {
             self.note_failed();
             self.not_before = cx.now + RETRY;
-            cx.io.checkpoint(id, CheckpointOrder::Discard(finished));
+            cx.io.checkpoint(id, CheckpointCommand::Discard(finished));
             return;
         };
         self.covered = 0;
@@ -181,7 +181,7 @@ impl Checkpoints {
             Role::Backup(backup, _) => backup.handle_log_start(first, finished.floor()),
         }
         cx.shared.checkpoints.add(finished.bytes, finished.moved_bytes);
-        cx.io.checkpoint(id, CheckpointOrder::Remove(obsolete));
+        cx.io.checkpoint(id, CheckpointCommand::Remove(obsolete));
     }
 
     fn is_due(&self, now: Duration) -> bool {
@@ -220,8 +220,8 @@ impl Checkpoints {
         self.current = CheckpointId(self.current.0 + 1);
         self.covered = std::mem::take(&mut self.written);
         self.peak_bytes = cx.core.message_bytes();
-        cx.io.checkpoint(self.current, CheckpointOrder::Begin);
-        cx.io.checkpoint(self.current, CheckpointOrder::Pieces { committed, pieces: vec![start] });
+        cx.io.checkpoint(self.current, CheckpointCommand::Begin);
+        cx.io.checkpoint(self.current, CheckpointCommand::Pieces { committed, pieces: vec![start] });
         self.stage = Stage::Topology { position, committed, reader };
     }
 
@@ -231,7 +231,7 @@ impl Checkpoints {
         let mut pieces = cx.core.read_topology(reader, cx.topology_slice());
         let (position, is_done) = (*position, reader.is_done());
         pieces.extend(is_done.then_some(BasePiece::TopologyEnd));
-        cx.io.checkpoint(*current, CheckpointOrder::Pieces { committed: *committed, pieces });
+        cx.io.checkpoint(*current, CheckpointCommand::Pieces { committed: *committed, pieces });
         if is_done && let Stage::Topology { reader, .. } = std::mem::replace(stage, Stage::Idle) {
             let queues = reader.into_backlogs().into_iter().map(|(queue, ..)| queue).collect();
             *stage = Stage::Reading { position, queues, before: Index(u64::MAX) };
@@ -270,7 +270,7 @@ impl Checkpoints {
         }
         let read = queues.is_empty().then_some(position.index);
         let id = self.current;
-        cx.io.checkpoint(id, CheckpointOrder::Pieces { committed: Index(0), pieces });
+        cx.io.checkpoint(id, CheckpointCommand::Pieces { committed: Index(0), pieces });
         if let Some(position) = read {
             cx.core.end_sync(position);
             let retain_from = match role {
@@ -281,7 +281,7 @@ impl Checkpoints {
             let floor = cx.core.last_index();
             // Parts that are still being sent to clients, although their messages are not in the checkpoint.
             let pinned = cx.core.pinned_parts();
-            cx.io.checkpoint(id, CheckpointOrder::Finish { floor, retain_from, pinned });
+            cx.io.checkpoint(id, CheckpointCommand::Finish { floor, retain_from, pinned });
             self.stage = Stage::Writing;
         }
     }

@@ -7,7 +7,7 @@ use understudy_core::Core;
 use understudy_record::{Alarms, Identity};
 
 use crate::shutdown::Shutdown;
-use crate::{NodeConfig, Shared, Surroundings, TransientOptions};
+use crate::{NodeConfig, NodeIo, Shared, TransientOptions};
 
 /// The cost of encoding one exchange, queue or binding for a snapshot, in units of work.
 const TOPOLOGY_ITEM_WORK: usize = 8;
@@ -18,7 +18,7 @@ pub(crate) struct Context {
     pub(crate) transient: TransientOptions,
     pub(crate) me: Identity,
     pub(crate) core: Core,
-    pub(crate) io: Box<dyn Surroundings>,
+    pub(crate) io: Box<dyn NodeIo>,
     pub(crate) shared: Arc<Shared>,
     pub(crate) shutdown: Shutdown,
     /// This replica's own alarms.

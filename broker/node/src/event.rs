@@ -188,7 +188,7 @@ pub enum CheckpointEvent {
     Failed(CheckpointId, CheckpointError),
 }
 
-/// The journal's answer to [`Order::Install`](crate::Order::Install).
+/// The journal's answer to [`JournalCommand::Install`](crate::JournalCommand::Install).
 #[derive(Debug)]
 pub struct Installed {
     pub finished: Box<Finished>,

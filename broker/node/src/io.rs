@@ -10,7 +10,7 @@ use understudy_record::version::VersionRange;
 use understudy_record::{Epoch, Index, ProcessId, ReplicaName};
 use understudy_replication::{LeaseRequest, StreamId};
 
-use crate::{BacklogReply, BacklogSender, CheckpointId, CheckpointOrder, ChunkToSend, Order};
+use crate::{BacklogReply, BacklogSender, CheckpointCommand, CheckpointId, ChunkToSend, JournalCommand};
 
 /// The primary to connect to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,10 +20,10 @@ pub struct Target {
     pub address: String,
 }
 
-pub trait Surroundings: Send {
+pub trait NodeIo: Send {
     /// Queues a command for the journal, which runs commands in order and reports with [`JournalEvent`](crate::JournalEvent)s.
     /// After reporting a failure it drops them.
-    fn order(&mut self, order: Order);
+    fn order(&mut self, order: JournalCommand);
 
     /// How long the journal has been working on its current batch; zero if it is idle.
     fn journal_stalled_for(&self) -> Duration;
@@ -36,11 +36,11 @@ pub trait Surroundings: Send {
         Vec::new()
     }
 
-    /// Gives the journal [`Order::MarkStopped`]. The process ends after this, and waits for it.
+    /// Gives the journal [`JournalCommand::MarkStopped`]. The process ends after this, and waits for it.
     fn mark_stopped(&mut self, _process: ProcessId) {}
 
     /// Queues a command for the checkpoint writer.
-    fn checkpoint(&mut self, id: CheckpointId, order: CheckpointOrder);
+    fn checkpoint(&mut self, id: CheckpointId, order: CheckpointCommand);
 
     /// Whether the checkpoint writer would process more pieces soon.
     fn has_room_for_pieces(&self) -> bool;

@@ -1,7 +1,7 @@
 //! One replica as a value: the core's state, the replication role, the Lease writer and the checkpoints, driven by events.
 //!
 //! The broker runs it on its core thread, and the simulator runs the same code in simulated time. [`Node`] takes the time as an
-//! argument and does all I/O through [`Surroundings`]: it reads no clock, starts no thread and opens no socket. Tokio channels
+//! argument and does all I/O through [`NodeIo`]: it reads no clock, starts no thread and opens no socket. Tokio channels
 //! serve as plain queues and are never awaited.
 //!
 //! `node` dispatches events and changes roles. Each role owns the state that ends with it (`primary`, `upstream`, `restart`) and
@@ -35,15 +35,21 @@ pub use event::{
     Event, FollowerEvent, Inspection, Installed, JournalEvent, LeaseEvent, ObserverEvent, Outbox, Outgoing, ToPrimary,
     Upload, UpstreamEvent,
 };
-pub use io::{Surroundings, Target};
+pub use io::{NodeIo, Target};
 pub use node::Node;
 pub use primary::{SEAL_SINCE, cost as effect_cost};
 pub use standby::StandbyStatus;
-pub use status::{CheckpointCounts, Door, Flow, NodeStatus, RemoteStatus, RoleStatus, Shared, Usage};
-pub use storage::checkpoint_worker::{Brakes, CheckpointId, CheckpointOrder, CheckpointWorker};
+pub use status::{CheckpointCounts, ClientRoute, Flow, NodeStatus, RemoteStatus, RoleStatus, Shared, Usage};
+pub use storage::checkpoint_worker::{CheckpointCommand, CheckpointId, CheckpointWorker, Throttles};
 pub use storage::fork::fork;
-pub use storage::journal_worker::{JournalWorker, Order, Writer};
+pub use storage::journal_worker::{JournalCommand, JournalWorker, Writer};
 pub use storage::log_reads::{ChunkToSend, read_log, read_messages, read_part};
 pub use storage::recorded_sets::RecordedSets;
 pub use storage::recovery::{Inconsistency, Rebuild, Recovered};
 pub use storage::transfer_reads::TransferReader;
+
+// The names that versions 0.1.0 and 0.1.1 exported.
+pub use self::{
+    CheckpointCommand as CheckpointOrder, ClientRoute as Door, JournalCommand as Order, NodeIo as Surroundings,
+    Throttles as Brakes,
+};

@@ -16,7 +16,7 @@ use understudy_record::{Epoch, LogId, ProcessId};
 use understudy_replication::{LeaseAnswer, LeaseRequest};
 
 use crate::context::Context;
-use crate::{Order, Recovered, Writer};
+use crate::{JournalCommand, Recovered, Writer};
 
 /// No primary has this epoch, so it tells these Lease requests from all others.
 const NO_EPOCH: Epoch = Epoch(0);
@@ -95,9 +95,9 @@ impl Restart {
         self.step = Step::Clearing;
         // A volume of another cluster acknowledges nothing here, and needs the record where it belongs.
         if lease_log_id.and_then(|log_id| self.recovered.log.history.foreign_id(log_id)).is_none() {
-            cx.io.order(Order::ClearStopped);
+            cx.io.order(JournalCommand::ClearStopped);
         }
-        cx.io.order(Order::Barrier(Writer::Backup(0)));
+        cx.io.order(JournalCommand::Barrier(Writer::Backup(0)));
     }
 
     pub(crate) fn into_recovered(self) -> Recovered {

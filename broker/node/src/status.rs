@@ -18,7 +18,7 @@ use crate::config::Settings;
 
 /// The route for new client connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Door {
+pub enum ClientRoute {
     /// No primary is known, or this replica may not serve clients.
     Closed,
     Here,
@@ -216,7 +216,7 @@ pub struct Usage {
 pub struct Shared {
     pub status: watch::Sender<NodeStatus>,
     pub flow: watch::Sender<Flow>,
-    pub door: watch::Sender<Door>,
+    pub door: watch::Sender<ClientRoute>,
     pub usage: watch::Sender<Usage>,
     /// The users in the primary's log. Meaningless on a backup.
     pub login: watch::Sender<Arc<Login>>,
@@ -265,7 +265,7 @@ impl Shared {
         Self {
             status: watch::Sender::new(status),
             flow: watch::Sender::new(Flow::Open),
-            door: watch::Sender::new(Door::Closed),
+            door: watch::Sender::new(ClientRoute::Closed),
             usage: watch::Sender::new(Usage::default()),
             login: watch::Sender::new(Arc::default()),
             links: watch::Sender::new(None),
@@ -421,7 +421,7 @@ impl Shared {
         send_if_changed(&self.flow, flow);
     }
 
-    pub(crate) fn publish(&self, route: Door, status: NodeStatus) {
+    pub(crate) fn publish(&self, route: ClientRoute, status: NodeStatus) {
         // The status goes first, so that a client that the route admits is told the current epoch.
         send_if_changed(&self.status, status);
         send_if_changed(&self.door, route);

@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 use understudy_record::{Epoch, ReplicaName};
 use understudy_replication::FollowError;
 
-use crate::{Surroundings, Target, ToPrimary};
+use crate::{NodeIo, Target, ToPrimary};
 
 /// The pause before a failed connection is retried. It doubles up to the longest.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(20);
@@ -54,7 +54,7 @@ impl Upstream {
         self.redial = Redial::at(now);
     }
 
-    pub(crate) fn dial_if_due(&mut self, now: Duration, io: &mut dyn Surroundings) {
+    pub(crate) fn dial_if_due(&mut self, now: Duration, io: &mut dyn NodeIo) {
         let Some((epoch, name)) = &self.target else { return };
         if self.link.is_some() || now < self.redial.at {
             return;
@@ -73,7 +73,7 @@ impl Upstream {
         self.sender.as_ref().is_some_and(|sender| sender.send(message).is_ok())
     }
 
-    pub(crate) fn close(&mut self, io: &mut dyn Surroundings) {
+    pub(crate) fn close(&mut self, io: &mut dyn NodeIo) {
         io.hang_up();
         self.link = None;
         self.sender = None;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::timeout;
-use understudy_node::{Door, RoleStatus, Shared};
+use understudy_node::{ClientRoute, RoleStatus, Shared};
 use understudy_protocol::discovery::{Announcement, KEEP_ALIVE, KEEP_ALIVE_INTERVAL, SESSIONS_CAPABILITY};
 use understudy_protocol::sasl::SESSION_LOGIN_CAPABILITY;
 use understudy_protocol::{FieldTable, FieldValue};
@@ -141,9 +141,9 @@ impl Discovery {
 
     fn snapshot(&self) -> Snapshot {
         let (is_here, is_elsewhere) = match &*self.shared.door.borrow() {
-            Door::Here => (true, false),
-            Door::At { .. } => (false, true),
-            Door::Elsewhere(_) | Door::Closed => (false, false),
+            ClientRoute::Here => (true, false),
+            ClientRoute::At { .. } => (false, true),
+            ClientRoute::Elsewhere(_) | ClientRoute::Closed => (false, false),
         };
         let log_id = self.shared.log_id();
         let status = self.shared.status.borrow();

@@ -10,7 +10,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use understudy_net::listen::canonical;
 use understudy_net::proxy_protocol::ProxyError;
 use understudy_net::tls::{self, AmqpsMetrics, ClientCertificate};
-use understudy_node::Door;
+use understudy_node::ClientRoute;
 
 use super::header::Peeked;
 use super::{Amqp, refusal};
@@ -130,19 +130,19 @@ impl ClientListener {
         let mut door = self.amqp.core.shared().door.subscribe();
         let deadline = tokio::time::Instant::now() + PRIMARY_TIMEOUT;
         loop {
-            let open = tokio::time::timeout_at(deadline, door.wait_for(|door| *door != Door::Closed)).await;
+            let open = tokio::time::timeout_at(deadline, door.wait_for(|door| *door != ClientRoute::Closed)).await;
             let Ok(Ok(open)) = open.map(|open| open.map(|door| door.clone())) else {
                 tracing::info!(%peer, "closed a client connection: no primary is available");
                 return;
             };
             match (open, self.amqp.config.backup_connections) {
-                (Door::Here, _) => return Box::pin(self.amqp.clone().serve(stream, peer)).await,
-                (Door::At { name, .. }, BackupConnections::Refuse) | (Door::Elsewhere(name), _) => {
+                (ClientRoute::Here, _) => return Box::pin(self.amqp.clone().serve(stream, peer)).await,
+                (ClientRoute::At { name, .. }, BackupConnections::Refuse) | (ClientRoute::Elsewhere(name), _) => {
                     let text = format!("{} is a backup; the primary is {name}", self.amqp.config.name);
                     let server = self.amqp.server_for(&peer);
                     return Box::pin(refusal::refuse(stream, server, self.amqp.started, &text)).await;
                 }
-                (Door::At { name, address }, BackupConnections::Relay) => {
+                (ClientRoute::At { name, address }, BackupConnections::Relay) => {
                     let opened = || self.amqp.metrics.relayed_connections.inc();
                     let route = RelayRoute {
                         pool: &self.relays,
@@ -158,7 +158,8 @@ impl ClientListener {
                         Err((unread, reason)) if tokio::time::Instant::now() < deadline => {
                             tracing::debug!(%peer, "cannot proxy a client to {name}, retrying: {reason}");
                             stream = unread;
-                            let same = |door: &Door| matches!(door, Door::At { name: now, .. } if *now == name);
+                            let same =
+                                |door: &ClientRoute| matches!(door, ClientRoute::At { name: now, .. } if *now == name);
                             _ = tokio::time::timeout(RELAY_PAUSE, door.wait_for(|door| !same(door))).await;
                         }
                         Err((_, reason)) => {
@@ -167,7 +168,7 @@ impl ClientListener {
                         }
                     }
                 }
-                (Door::Closed, _) => {}
+                (ClientRoute::Closed, _) => {}
             }
         }
     }

@@ -10,7 +10,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 use understudy_core::Core;
 use understudy_group::{Catalog, Hints, Join, Peers, Role, Target, advance, place};
-use understudy_node::Door;
+use understudy_node::ClientRoute;
 use understudy_proto as wire;
 use understudy_record::Index;
 
@@ -57,7 +57,7 @@ struct Running {
 /// Coordinates whenever this replica is the first set's primary.
 pub(super) async fn run(group: Arc<Group>) {
     let (mut door, mut view) = (group.node.shared().door.subscribe(), group.view());
-    while door.wait_for(|door| *door == Door::Here).await.is_ok() {
+    while door.wait_for(|door| *door == ClientRoute::Here).await.is_ok() {
         let coordinate = async {
             while !group.is_first() {
                 _ = view.changed().await; // `group` holds the sender

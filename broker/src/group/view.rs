@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tonic::Status;
 use understudy_group::{GroupState, SetState};
-use understudy_node::Door;
+use understudy_node::ClientRoute;
 use understudy_protocol::{FieldTable, FieldValue};
 
 use super::{Group, held, state_text};
@@ -70,7 +70,7 @@ impl Group {
 
     pub(super) async fn follow_state(self: Arc<Self>) {
         let mut door = self.node.shared().door.subscribe();
-        while door.wait_for(|door| *door == Door::Here).await.is_ok() {
+        while door.wait_for(|door| *door == ClientRoute::Here).await.is_ok() {
             tokio::select! {
                 _ = door.changed() => {}
                 () = self.update_view() => {}

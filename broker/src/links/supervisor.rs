@@ -10,7 +10,7 @@ use understudy_core::{AdminCommand, Core};
 use understudy_definitions::links::{SHOVEL, Uri};
 use understudy_link::RequestFailure;
 use understudy_management::{LinkId, LinkKind, LinkReport};
-use understudy_node::{ControlEvent, Door, Event};
+use understudy_node::{ClientRoute, ControlEvent, Event};
 use understudy_proto as wire;
 use understudy_protocol::exchange;
 use understudy_record::{LogId, ParameterSpec, ShortStr};
@@ -99,12 +99,12 @@ impl Links {
     async fn run(self: Arc<Self>) {
         let (mut door, mut index) =
             (self.host.core.shared().door.subscribe(), self.host.core.shared().links.subscribe());
-        while door.wait_for(|door| *door == Door::Here).await.is_ok() {
+        while door.wait_for(|door| *door == ClientRoute::Here).await.is_ok() {
             let pause_requested = self.pause_requested.notified();
             let _turn = self.turn.lock().await;
             tokio::select! {
                 () = pause_requested => self.stop_all().await,
-                _ = door.wait_for(|door| *door != Door::Here).map(drop) => {}
+                _ = door.wait_for(|door| *door != ClientRoute::Here).map(drop) => {}
                 // The primary has gone, or is sealed. The pause keeps the loop from spinning until the route shows that.
                 _ = async { self.supervise(&mut index).await; tokio::time::sleep(INTERVAL).await } => {}
                 _ = async { self.fragments.supervise().await; tokio::time::sleep(INTERVAL).await } => {}

@@ -8,7 +8,7 @@ use http::{Request, StatusCode};
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::Code;
 use understudy_management::{ApiError, Caller, Client, Response};
-use understudy_node::Door;
+use understudy_node::ClientRoute;
 use understudy_proto as wire;
 use understudy_proto::management_client::ManagementClient;
 use understudy_record::ReplicaName;
@@ -32,7 +32,7 @@ impl Management {
         loop {
             let door = doors.borrow_and_update().clone();
             let outcome = match &door {
-                Door::Closed => Err(Failure::NotSent(
+                ClientRoute::Closed => Err(Failure::NotSent(
                     self.core
                         .shared()
                         .status
@@ -41,13 +41,15 @@ impl Management {
                         .clone()
                         .unwrap_or_else(|| "none is elected or reachable".to_owned()),
                 )),
-                Door::Here => match self.api.handle(Caller::Client(client.clone()), request.clone()).await {
+                ClientRoute::Here => match self.api.handle(Caller::Client(client.clone()), request.clone()).await {
                     lost if is_read && lost.status() == StatusCode::SERVICE_UNAVAILABLE && *doors.borrow() != door => {
                         Err(Failure::Unanswered)
                     }
                     response => Ok(response),
                 },
-                Door::At { name, .. } | Door::Elsewhere(name) => self.forward(name, &client, &request, deadline).await,
+                ClientRoute::At { name, .. } | ClientRoute::Elsewhere(name) => {
+                    self.forward(name, &client, &request, deadline).await
+                }
             };
             let reason = match outcome {
                 Ok(response) => return Ok(response),
@@ -95,10 +97,10 @@ impl Management {
 
     /// Completes when another replica is known to be the primary.
     async fn replaced(&self, primary: &ReplicaName) {
-        let is_another = |door: &Door| match door {
-            Door::Here => true,
-            Door::At { name, .. } | Door::Elsewhere(name) => name != primary,
-            Door::Closed => false,
+        let is_another = |door: &ClientRoute| match door {
+            ClientRoute::Here => true,
+            ClientRoute::At { name, .. } | ClientRoute::Elsewhere(name) => name != primary,
+            ClientRoute::Closed => false,
         };
         _ = self.core.shared().door.subscribe().wait_for(is_another).await;
     }

@@ -13,14 +13,14 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use understudy_net::read_buffer::ReadBuffer;
 use understudy_net::socket::sleep_until;
-use understudy_node::Door;
+use understudy_node::ClientRoute;
 use understudy_proto as wire;
 use understudy_proto::relays_client::RelaysClient;
 use understudy_proto::replica_client::ReplicaClient;
 use understudy_record::ReplicaName;
 
 use super::MAX_MESSAGE_BYTES;
-use super::relay_pool::{RelayPool, Seat};
+use super::relay_pool::{RelayPool, RelaySlot};
 use understudy_net::socket::part;
 
 /// Pieces on their way in one direction; fullness reaches the sender's socket.
@@ -34,7 +34,7 @@ pub(crate) struct RelayRoute<'a> {
     pub(crate) pool: &'a RelayPool,
     pub(crate) name: ReplicaName,
     pub(crate) address: String,
-    pub(crate) door: watch::Receiver<Door>,
+    pub(crate) door: watch::Receiver<ClientRoute>,
     /// The primary has taken the client by then.
     pub(crate) deadline: Instant,
     /// What a primary that is one no longer has to say so itself. One that is frozen or cut off does not.
@@ -55,7 +55,7 @@ pub(crate) async fn relay<S: AsyncRead + AsyncWrite + Send + Unpin>(
     opened: impl FnOnce(),
 ) -> Result<(), (S, String)> {
     let id = rand::random_range(1..u64::MAX);
-    let (seat, sender, mut answer, drained) = match Box::pin(route.open(wire::RelayBytes { id, ..first })).await {
+    let (slot, sender, mut answer, drained) = match Box::pin(route.open(wire::RelayBytes { id, ..first })).await {
         Ok(stream) => stream,
         Err(reason) => return Err((client, reason)),
     };
@@ -78,7 +78,7 @@ pub(crate) async fn relay<S: AsyncRead + AsyncWrite + Send + Unpin>(
         }
     };
     let downward = async {
-        while let Ok(Some(piece)) = answer.message().await.inspect_err(|_| seat.retire()) {
+        while let Ok(Some(piece)) = answer.message().await.inspect_err(|_| slot.retire()) {
             // TLS holds octets back until it is told not to.
             if writing.write_all(&piece.data).await.is_err() || writing.flush().await.is_err() {
                 return;
@@ -89,13 +89,13 @@ pub(crate) async fn relay<S: AsyncRead + AsyncWrite + Send + Unpin>(
         () = upward => {}
         () = downward => {}
         () = route.is_over() => {
-            seat.retire();
+            slot.retire();
             let name = &route.name;
             tracing::info!("closing a proxied client connection: {name} is no longer the primary and does not respond");
         }
     }
     drop(sender);
-    tokio::spawn(end_unless_drained(seat, id, drained, answer));
+    tokio::spawn(end_unless_drained(slot, id, drained, answer));
     part(&mut reading, &mut writing).await;
     Ok(())
 }
@@ -103,14 +103,14 @@ pub(crate) async fn relay<S: AsyncRead + AsyncWrite + Send + Unpin>(
 /// The primary does not read from a blocked publisher, and would keep its connection and its deliveries until publishers are
 /// unblocked. A primary of the last release does not know the request.
 async fn end_unless_drained(
-    seat: Arc<Seat>,
+    slot: Arc<RelaySlot>,
     id: u64,
     drained: oneshot::Receiver<()>,
     mut answer: Streaming<wire::RelayBytes>,
 ) {
     if tokio::time::timeout(DRAIN_TIMEOUT, drained).await.is_err() {
         let end = async {
-            let ended = RelaysClient::new(seat.channel()).end_relay(wire::EndRelayRequest { id }).await;
+            let ended = RelaysClient::new(slot.channel()).end_relay(wire::EndRelayRequest { id }).await;
             // The primary cannot finish its response while that waits for flow-control credit.
             while ended.is_ok() && matches!(answer.message().await, Ok(Some(_))) {}
         };
@@ -133,7 +133,7 @@ impl RelayRoute<'_> {
         let mut door = self.door.clone();
         while door.wait_for(|door| self.leads_elsewhere(door)).await.is_ok() {
             // That none is known for a while says nothing.
-            let back = door.wait_for(|door| *door != Door::Closed && !self.leads_elsewhere(door));
+            let back = door.wait_for(|door| *door != ClientRoute::Closed && !self.leads_elsewhere(door));
             match tokio::time::timeout(self.grace, back).await.map(|back| back.is_ok()) {
                 Err(_) => return,
                 Ok(true) => {}
@@ -143,31 +143,31 @@ impl RelayRoute<'_> {
         std::future::pending().await // the broker ends
     }
 
-    fn leads_elsewhere(&self, door: &Door) -> bool {
+    fn leads_elsewhere(&self, door: &ClientRoute) -> bool {
         match door {
-            Door::Here => true,
-            Door::At { name, .. } | Door::Elsewhere(name) => *name != self.name,
-            Door::Closed => false,
+            ClientRoute::Here => true,
+            ClientRoute::At { name, .. } | ClientRoute::Elsewhere(name) => *name != self.name,
+            ClientRoute::Closed => false,
         }
     }
 }
 
 /// The last part completes once all of the client's bytes have been sent, or the call has ended.
-type Opened = (Arc<Seat>, mpsc::Sender<Bytes>, Streaming<wire::RelayBytes>, oneshot::Receiver<()>);
+type Opened = (Arc<RelaySlot>, mpsc::Sender<Bytes>, Streaming<wire::RelayBytes>, oneshot::Receiver<()>);
 
 /// Without a limit of its own: after a failover thousands come at once, and a dial that is given up would start again behind the
 /// others.
 async fn open(pool: &RelayPool, name: &ReplicaName, address: &str, first: wire::RelayBytes) -> Result<Opened, String> {
-    let seat = Arc::new(pool.seat(name, address).await?);
-    let mut replica = ReplicaClient::new(seat.channel()).max_decoding_message_size(MAX_MESSAGE_BYTES);
+    let slot = Arc::new(pool.slot(name, address).await?);
+    let mut replica = ReplicaClient::new(slot.channel()).max_decoding_message_size(MAX_MESSAGE_BYTES);
     let (sender, pieces) = mpsc::channel(PIECES_IN_FLIGHT);
-    // A blocked client's data occupies the connection's window even after that client has gone, so the request keeps the seat.
+    // A blocked client's data occupies the connection's window even after that client has gone, so the request keeps the slot.
     let (sending, drained) = oneshot::channel::<()>();
-    let held = (seat.clone(), sending);
+    let held = (slot.clone(), sending);
     let pieces = ReceiverStream::new(pieces).map(move |data| {
         let _held = &held;
         wire::RelayBytes { data, ..wire::RelayBytes::default() }
     });
-    let answer = replica.relay(tokio_stream::once(first).chain(pieces)).await.inspect_err(|_| seat.retire());
-    Ok((seat, sender, answer.map_err(|status| status.message().to_owned())?.into_inner(), drained))
+    let answer = replica.relay(tokio_stream::once(first).chain(pieces)).await.inspect_err(|_| slot.retire());
+    Ok((slot, sender, answer.map_err(|status| status.message().to_owned())?.into_inner(), drained))
 }

@@ -33,7 +33,7 @@ struct Link {
 }
 
 /// One client's share of a connection.
-pub(super) struct Seat {
+pub(super) struct RelaySlot {
     channel: Channel,
     link: Option<Arc<Link>>,
 }
@@ -44,17 +44,17 @@ impl RelayPool {
     }
 
     /// The caller sets the time limit.
-    pub(super) async fn seat(&self, name: &ReplicaName, address: &str) -> Result<Seat, String> {
+    pub(super) async fn slot(&self, name: &ReplicaName, address: &str) -> Result<RelaySlot, String> {
         let (link, is_first) = self.join(name, address);
         let dialed = link.dial.clone().await;
         let is_shared = dialed.as_ref().is_ok_and(|(_, streams)| *streams >= RELAY_STREAMS);
         link.is_retired.fetch_or(!is_shared, Ordering::Relaxed);
         let (channel, _) = dialed?;
         if is_first || is_shared {
-            return Ok(Seat { channel, link: Some(link) });
+            return Ok(RelaySlot { channel, link: Some(link) });
         }
         // A primary of an earlier release needs a connection for each client.
-        Ok(Seat { channel: Box::pin(self.dialer.connect(name, address)).await?.channel, link: None })
+        Ok(RelaySlot { channel: Box::pin(self.dialer.connect(name, address)).await?.channel, link: None })
     }
 
     /// Returns whether the connection is new.
@@ -77,7 +77,7 @@ impl RelayPool {
     }
 }
 
-impl Seat {
+impl RelaySlot {
     pub(super) fn channel(&self) -> Channel {
         self.channel.clone()
     }

@@ -16,7 +16,7 @@ use crate::frames::unknown_kind;
 use crate::role::Role;
 use crate::standby::Standby;
 use crate::upstream::Upstream;
-use crate::{BacklogSender, ChunkToSend, Inconsistency, Order, Recovered, ToPrimary, UpstreamEvent, Writer};
+use crate::{BacklogSender, ChunkToSend, Inconsistency, JournalCommand, Recovered, ToPrimary, UpstreamEvent, Writer};
 
 impl Node {
     pub(super) fn become_backup(&mut self, recovered: Recovered) {
@@ -188,25 +188,25 @@ impl Node {
             let cx = &mut self.cx;
             let Role::Backup(_, upstream) = &mut self.role else { return };
             match output {
-                BackupOutput::PersistEpoch(epoch) => cx.io.order(Order::PersistEpoch(epoch)),
-                BackupOutput::PersistVersion(version) => cx.io.order(Order::PersistVersion(version)),
-                BackupOutput::PersistLogId(log_id) => cx.io.order(Order::PersistLogId(log_id)),
+                BackupOutput::PersistEpoch(epoch) => cx.io.order(JournalCommand::PersistEpoch(epoch)),
+                BackupOutput::PersistVersion(version) => cx.io.order(JournalCommand::PersistVersion(version)),
+                BackupOutput::PersistLogId(log_id) => cx.io.order(JournalCommand::PersistLogId(log_id)),
                 BackupOutput::Truncate(after) => {
                     tracing::info!(%after, "truncating records that the primary does not have");
                     self.recorded_sets.cut_after(after);
-                    cx.io.order(Order::Truncate(after));
+                    cx.io.order(JournalCommand::Truncate(after));
                 }
                 BackupOutput::Append(session, frames) => {
                     self.note_appended(&frames, frames.iter().map(Frame::len).sum());
-                    self.cx.io.order(Order::Append(Writer::Backup(session), frames));
+                    self.cx.io.order(JournalCommand::Append(Writer::Backup(session), frames));
                 }
-                BackupOutput::Barrier(session) => cx.io.order(Order::Barrier(Writer::Backup(session))),
+                BackupOutput::Barrier(session) => cx.io.order(JournalCommand::Barrier(Writer::Backup(session))),
                 BackupOutput::BeginBase => {
                     self.checkpoints.cancel(cx);
                     cx.core = Core::new(cx.config.seed);
-                    cx.io.order(Order::BeginBase);
+                    cx.io.order(JournalCommand::BeginBase);
                 }
-                BackupOutput::CompleteBase(session) => cx.io.order(Order::CompleteBase(session)),
+                BackupOutput::CompleteBase(session) => cx.io.order(JournalCommand::CompleteBase(session)),
                 BackupOutput::Apply(frames) => self.apply(&frames),
                 BackupOutput::ApplyBase(frames) => {
                     let applied = frames.into_iter().try_for_each(|frame| {

@@ -24,8 +24,8 @@ use crate::role::Role;
 use crate::shutdown::{Hibernation, Shutdown};
 use crate::standby::Standby;
 use crate::{
-    ClientEvent, ControlEvent, Event, JournalEvent, LeaseEvent, NodeConfig, Order, Outgoing, RecordedSets, Recovered,
-    Shared, Surroundings, TransientOptions, Writer,
+    ClientEvent, ControlEvent, Event, JournalCommand, JournalEvent, LeaseEvent, NodeConfig, NodeIo, Outgoing,
+    RecordedSets, Recovered, Shared, TransientOptions, Writer,
 };
 
 /// Units of [`Core::take_work`] in one slice: about 5 ms, and more than a full read of ordinary publishes takes.
@@ -57,7 +57,7 @@ impl Node {
         now: Duration,
         config: NodeConfig,
         me: Identity,
-        io: Box<dyn Surroundings>,
+        io: Box<dyn NodeIo>,
         shared: Arc<Shared>,
         recovered: Recovered,
         log_bytes: u64,
@@ -328,7 +328,7 @@ impl Node {
         self.cx.core = Core::new(0);
         if !self.has_ended() {
             let NodeConfig { seed, accept_differences, .. } = self.cx.config;
-            self.cx.io.order(Order::Rebuild { seed, accept_differences });
+            self.cx.io.order(JournalCommand::Rebuild { seed, accept_differences });
         }
         self.publish_status();
     }

@@ -5,9 +5,9 @@ use understudy_record::{Epoch, LogId, Position, ReplicaName};
 use super::Node;
 use crate::role::Role;
 use crate::standby::Standby;
-use crate::{AdminReply, Order, ToPrimary};
+use crate::{AdminReply, JournalCommand, ToPrimary};
 
-/// The target of a standby's [`Surroundings::dial`](crate::Surroundings::dial), which stands for the source's current primary.
+/// The target of a standby's [`NodeIo::dial`](crate::NodeIo::dial), which stands for the source's current primary.
 const SOURCE: &str = "the source";
 
 impl Node {
@@ -46,7 +46,7 @@ impl Node {
         }
         self.checkpoints.cancel(&mut self.cx);
         self.role = Role::Recovering;
-        self.cx.io.order(Order::MarkPromoted(reply));
+        self.cx.io.order(JournalCommand::MarkPromoted(reply));
         self.publish_status();
     }
 }

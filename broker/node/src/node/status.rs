@@ -6,7 +6,7 @@ use understudy_record::{Identity, Index, Position};
 use super::Node;
 use crate::role::Role;
 use crate::shutdown::Shutdown;
-use crate::{Door, Flow, NodeStatus, RemoteStatus, RoleStatus};
+use crate::{ClientRoute, Flow, NodeStatus, RemoteStatus, RoleStatus};
 
 impl Node {
     pub fn publish_status(&mut self) {
@@ -104,24 +104,26 @@ impl Node {
         }
     }
 
-    fn client_route(&self) -> Door {
+    fn client_route(&self) -> ClientRoute {
         let followed = match &self.role {
-            _ if self.cx.shutdown != Shutdown::Running || self.standby.is_some() => return Door::Closed,
-            Role::Primary(role) if role.is_isolated() => return Door::Closed,
-            Role::Primary(_) => return Door::Here,
+            _ if self.cx.shutdown != Shutdown::Running || self.standby.is_some() => return ClientRoute::Closed,
+            Role::Primary(role) if role.is_isolated() => return ClientRoute::Closed,
+            Role::Primary(_) => return ClientRoute::Here,
             Role::Backup(backup, _) => backup.primary(),
             Role::Restarting(_) | Role::Recovering => None,
         };
         // Until a primary has been reached, the holder of the Lease is tried. The proxy finds out whether it serves.
         let primary = followed.or(self.lease.lease().and_then(|lease| lease.holder()));
         match primary.filter(|primary| primary.name != self.cx.me.name) {
-            None => Door::Closed,
+            None => ClientRoute::Closed,
             Some(Identity { name, .. }) if self.refuses_clients_until.is_some_and(|until| self.cx.now < until) => {
-                Door::Elsewhere(name.clone())
+                ClientRoute::Elsewhere(name.clone())
             }
-            Some(Identity { name, .. }) => {
-                self.cx.io.address_of(name).map_or(Door::Closed, |address| Door::At { name: name.clone(), address })
-            }
+            Some(Identity { name, .. }) => self
+                .cx
+                .io
+                .address_of(name)
+                .map_or(ClientRoute::Closed, |address| ClientRoute::At { name: name.clone(), address }),
         }
     }
 }

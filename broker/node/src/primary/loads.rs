@@ -4,7 +4,7 @@ use understudy_core::{Core, Load, Outputs, PartLoad};
 use understudy_record::{Body, Index, Message, QueueId};
 use understudy_replication::{LogReadError, Primary};
 
-use crate::Surroundings;
+use crate::NodeIo;
 use crate::context::Failure;
 
 pub(super) type LoadedMessages = Result<Vec<(Index, Option<Message>)>, LogReadError>;
@@ -16,7 +16,7 @@ pub(super) struct Loads(Vec<Load>);
 
 impl Loads {
     /// Starts the loads whose records are written. With `durability: Replicated`, even a committed record may not be.
-    pub(super) fn request(&mut self, out: &mut Outputs, replication: &Primary, io: &mut dyn Surroundings) {
+    pub(super) fn request(&mut self, out: &mut Outputs, replication: &Primary, io: &mut dyn NodeIo) {
         self.0.append(&mut out.loads);
         let (epoch, written) = (replication.epoch(), replication.own_durable());
         for load in self.0.extract_if(.., |load| load.indexes.last().is_none_or(|last| *last <= written)) {

@@ -48,7 +48,7 @@ use self::transfers::TransferReplies;
 use crate::context::{Context, Failure};
 use crate::divergence::Divergences;
 use crate::frames::{ARENA_BYTES, check_writable, reserve_arena};
-use crate::{AdminOutcomes, AdminReply, ClientEvent, Flow, Order, Outgoing, RoleStatus, Shared, Writer};
+use crate::{AdminOutcomes, AdminReply, ClientEvent, Flow, JournalCommand, Outgoing, RoleStatus, Shared, Writer};
 
 /// Bytes of uncommitted records above which publishers pause. This bounds the memory that a slow disk or backup can cost.
 const UNCOMMITTED_BYTES: usize = 64 << 20;
@@ -114,7 +114,7 @@ impl PrimaryRole {
         let epoch = lease.epoch();
         if log.history.log_id().is_none() {
             let log_id = lease.continuity().log_id.unwrap_or_else(|| version.incarnation().log_id());
-            cx.io.order(Order::PersistLogId(log_id));
+            cx.io.order(JournalCommand::PersistLogId(log_id));
             log.history = log.history.with_log_id(Some(log_id));
         }
         cx.shared.set_continuous_since(lease.continuity().since);
@@ -450,7 +450,7 @@ impl PrimaryRole {
         check_writable(&frames, self.replication.cluster_version());
         let bytes = frames.iter().map(Frame::len).sum();
         self.allowance.note_written(bytes);
-        cx.io.order(Order::Append(Writer::Primary(epoch), frames.clone()));
+        cx.io.order(JournalCommand::Append(Writer::Primary(epoch), frames.clone()));
         self.replication.handle_appended(cx.now, &frames, &mut self.outputs);
         Some((frames, bytes))
     }
@@ -540,7 +540,7 @@ impl PrimaryRole {
         let version = self.lease_writer.keeper.cluster_version();
         if version > self.replication.cluster_version() {
             tracing::info!(%version, "raised the cluster version: every replica supports it");
-            cx.io.order(Order::PersistVersion(version));
+            cx.io.order(JournalCommand::PersistVersion(version));
             self.replication.handle_version(cx.now, version, &mut self.outputs);
             self.adopt_version(version, &mut cx.core);
         }

@@ -11,7 +11,7 @@ use crate::CheckpointEvent;
 pub struct CheckpointId(pub u64);
 
 #[derive(Debug)]
-pub enum CheckpointOrder {
+pub enum CheckpointCommand {
     Begin,
     Pieces {
         committed: Index,
@@ -30,9 +30,9 @@ pub enum CheckpointOrder {
     Remove(Obsolete),
 }
 
-/// Throttles the work. Each function is called between two steps.
+/// Limits the rate of the work. Each function is called between two steps.
 #[derive(Debug)]
-pub struct Brakes<K, R> {
+pub struct Throttles<K, R> {
     /// Receives the number of bytes written. Returning `false` cancels the checkpoint.
     pub keep: K,
     /// Called before more disk space is freed.
@@ -53,34 +53,34 @@ impl CheckpointWorker {
     pub fn carry_out<K: FnMut(u64) -> bool, R: FnMut()>(
         &mut self,
         id: CheckpointId,
-        order: CheckpointOrder,
-        brakes: &mut Brakes<K, R>,
+        order: CheckpointCommand,
+        throttles: &mut Throttles<K, R>,
     ) -> Option<CheckpointEvent> {
         let Self { checkpointer, draft } = self;
         let done = match order {
-            CheckpointOrder::Begin => checkpointer.begin().map(|new| {
+            CheckpointCommand::Begin => checkpointer.begin().map(|new| {
                 *draft = Some((id, new));
                 None
             }),
-            CheckpointOrder::Pieces { committed, pieces } => match draft {
+            CheckpointCommand::Pieces { committed, pieces } => match draft {
                 Some((current, draft)) if *current == id => {
-                    draft.add(committed, &pieces, &mut brakes.keep).map(|()| None)
+                    draft.add(committed, &pieces, &mut throttles.keep).map(|()| None)
                 }
                 _ => Ok(None),
             },
-            CheckpointOrder::Finish { floor, retain_from, pinned } => match draft.take() {
+            CheckpointCommand::Finish { floor, retain_from, pinned } => match draft.take() {
                 Some((current, mut draft)) if current == id => {
                     draft.pin(&pinned);
-                    draft.finish(floor, retain_from, &mut brakes.keep).map(Some)
+                    draft.finish(floor, retain_from, &mut throttles.keep).map(Some)
                 }
                 _ => Ok(None),
             },
-            CheckpointOrder::GiveUp => {
+            CheckpointCommand::GiveUp => {
                 draft.take_if(|(current, _)| *current <= id);
                 Ok(None)
             }
-            CheckpointOrder::Discard(finished) => checkpointer.discard(*finished).map(|()| None),
-            CheckpointOrder::Remove(obsolete) => checkpointer.remove(obsolete, &mut brakes.rest).map(|()| None),
+            CheckpointCommand::Discard(finished) => checkpointer.discard(*finished).map(|()| None),
+            CheckpointCommand::Remove(obsolete) => checkpointer.remove(obsolete, &mut throttles.rest).map(|()| None),
         };
         match done {
             Ok(finished) => finished.map(|finished| CheckpointEvent::Finished(id, Box::new(finished))),

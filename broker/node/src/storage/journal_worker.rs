@@ -24,7 +24,7 @@ pub enum Writer {
 }
 
 #[derive(Debug)]
-pub enum Order {
+pub enum JournalCommand {
     Append(Writer, Vec<Frame>),
     /// Report how far the log is durable.
     Barrier(Writer),
@@ -74,8 +74,8 @@ impl JournalWorker {
     /// If the journal failed. The text is for the log, and the process must exit.
     pub fn batch(
         &mut self,
-        first: Order,
-        mut next: impl FnMut() -> Option<Order>,
+        first: JournalCommand,
+        mut next: impl FnMut() -> Option<JournalCommand>,
         mut done: impl FnMut(usize),
         report: &mut dyn FnMut(JournalEvent),
     ) -> Result<(), String> {
@@ -101,14 +101,14 @@ impl JournalWorker {
     /// Returns the bytes written.
     fn carry_out(
         &mut self,
-        order: Order,
+        order: JournalCommand,
         reports: &mut Reports,
         unqueued: &mut impl FnMut(usize),
         report: &mut dyn FnMut(JournalEvent),
     ) -> Result<usize, String> {
         let mut bytes = 0;
         let done = match order {
-            Order::Append(writer, frames) => {
+            JournalCommand::Append(writer, frames) => {
                 bytes = frames.iter().map(Frame::len).sum();
                 reports.durable = Some(writer);
                 let done = self.journal.append(&frames);
@@ -116,33 +116,33 @@ impl JournalWorker {
                 unqueued(bytes);
                 done
             }
-            Order::Barrier(writer) => {
+            JournalCommand::Barrier(writer) => {
                 reports.durable = Some(writer);
                 Ok(())
             }
-            Order::PersistEpoch(epoch) => self.journal.persist_epoch(epoch),
-            Order::PersistVersion(version) => self.journal.persist_version(version),
-            Order::PersistLogId(log_id) => self.journal.persist_log_id(log_id),
-            Order::Truncate(after) => self.journal.truncate_after(after),
-            Order::BeginBase => self.abandon_snapshot().and_then(|()| self.journal.begin_base()),
-            Order::CompleteBase(session) => {
+            JournalCommand::PersistEpoch(epoch) => self.journal.persist_epoch(epoch),
+            JournalCommand::PersistVersion(version) => self.journal.persist_version(version),
+            JournalCommand::PersistLogId(log_id) => self.journal.persist_log_id(log_id),
+            JournalCommand::Truncate(after) => self.journal.truncate_after(after),
+            JournalCommand::BeginBase => self.abandon_snapshot().and_then(|()| self.journal.begin_base()),
+            JournalCommand::CompleteBase(session) => {
                 reports.completed = Some(session);
                 self.journal.complete_base().map(|_| ())
             }
-            Order::Install(finished) => self.journal.install(&finished).map(|obsolete| {
+            JournalCommand::Install(finished) => self.journal.install(&finished).map(|obsolete| {
                 let outcome = obsolete.map(|obsolete| (self.journal.first(), obsolete));
                 report(JournalEvent::Installed(Box::new(Installed { finished, outcome })));
             }),
-            Order::MarkFlawed(flaw, _noted) => self.journal.mark_flawed(flaw),
-            Order::MarkStopped(process, _noted) => {
+            JournalCommand::MarkFlawed(flaw, _noted) => self.journal.mark_flawed(flaw),
+            JournalCommand::MarkStopped(process, _noted) => {
                 self.abandon_snapshot().and_then(|()| self.journal.mark_stopped(process))
             }
-            Order::MarkPromoted(reply) => self
+            JournalCommand::MarkPromoted(reply) => self
                 .abandon_snapshot()
                 .and_then(|()| self.journal.persist_standby_state(Some(StandbyState::Promoted)))
                 .map(|()| _ = reply.send(Ok(Some(self.journal.last())))),
-            Order::ClearStopped => self.journal.clear_stopped(),
-            Order::Rebuild { seed, accept_differences } => {
+            JournalCommand::ClearStopped => self.journal.clear_stopped(),
+            JournalCommand::Rebuild { seed, accept_differences } => {
                 *reports = Reports::default(); // they belong to earlier roles
                 return self.rebuild(Rebuild::new(seed, accept_differences), report).map(|()| 0);
             }

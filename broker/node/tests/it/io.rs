@@ -6,13 +6,13 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use understudy_core::{Load, PartLoad};
 use understudy_journal::Flaw;
-use understudy_node::{BacklogReply, CheckpointId, CheckpointOrder, ChunkToSend, Order, Surroundings, Target};
+use understudy_node::{BacklogReply, CheckpointCommand, CheckpointId, ChunkToSend, JournalCommand, NodeIo, Target};
 use understudy_record::{Epoch, Index, ReplicaName};
 use understudy_replication::{LeaseRequest, StreamId};
 
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
-    pub(crate) orders: Vec<Order>,
+    pub(crate) orders: Vec<JournalCommand>,
     pub(crate) log_reads: Vec<(StreamId, Index)>,
     pub(crate) part_loads: Vec<PartLoad>,
     pub(crate) lease_requests: Vec<LeaseRequest>,
@@ -30,8 +30,8 @@ impl RecordingIo {
     }
 }
 
-impl Surroundings for RecordingIo {
-    fn order(&mut self, order: Order) {
+impl NodeIo for RecordingIo {
+    fn order(&mut self, order: JournalCommand) {
         self.requests().orders.push(order);
     }
 
@@ -43,7 +43,7 @@ impl Surroundings for RecordingIo {
         self.requests().flaw = Some(flaw);
     }
 
-    fn checkpoint(&mut self, _: CheckpointId, _: CheckpointOrder) {}
+    fn checkpoint(&mut self, _: CheckpointId, _: CheckpointCommand) {}
 
     fn has_room_for_pieces(&self) -> bool {
         false

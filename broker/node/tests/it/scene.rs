@@ -7,8 +7,8 @@ use tokio::sync::mpsc;
 use understudy_core::{Core, Time};
 use understudy_election::{Incarnation, Lease, LeaseParts, Stored, Version};
 use understudy_node::{
-    Event, FollowerEvent, JournalEvent, LeaseEvent, Node, NodeConfig, Order, RecordedSets, Recovered, Settings, Shared,
-    Writer,
+    Event, FollowerEvent, JournalCommand, JournalEvent, LeaseEvent, Node, NodeConfig, RecordedSets, Recovered,
+    Settings, Shared, Writer,
 };
 use understudy_record::version::{ClusterVersion, VersionRange};
 use understudy_record::{Epoch, Identity, Index, Position, ProcessId, Record, ReplicaName, Replicate, StoreId};
@@ -138,7 +138,7 @@ impl Scene {
     pub(crate) fn journal_completes(&mut self) {
         let orders = std::mem::take(&mut self.io.requests().orders);
         let ends = orders.iter().filter_map(|order| match order {
-            Order::Append(Writer::Primary(EPOCH), frames) => frames.last().map(|frame| frame.position.index),
+            JournalCommand::Append(Writer::Primary(EPOCH), frames) => frames.last().map(|frame| frame.position.index),
             _ => None,
         });
         if let Some(end) = ends.max() {

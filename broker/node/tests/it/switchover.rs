@@ -5,14 +5,14 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Wake, Waker};
 
 use tokio::sync::{mpsc, oneshot};
-use understudy_node::{ControlEvent, Door, Event, Shared, UpstreamEvent};
+use understudy_node::{ClientRoute, ControlEvent, Event, Shared, UpstreamEvent};
 
 use crate::scene::{EPOCH, LOG_END, Scene, id};
 
 /// Records the client route at the moment the reply wakes the caller.
 struct Caller {
     shared: Arc<Shared>,
-    route: OnceLock<Door>,
+    route: OnceLock<ClientRoute>,
 }
 
 impl Wake for Caller {
@@ -40,7 +40,7 @@ fn a_switchover_is_answered_after_the_old_primary_stops_accepting_clients() {
 
     assert_eq!(answer.poll(&mut context), Poll::Ready(Ok(Ok(()))));
     let route = caller.route.get().unwrap();
-    assert!(matches!(route, Door::Closed | Door::Elsewhere(_)), "{route:?}");
+    assert!(matches!(route, ClientRoute::Closed | ClientRoute::Elsewhere(_)), "{route:?}");
 }
 
 #[test]
