@@ -1,5 +1,5 @@
-//! Who could be elected: what has become of each member of the in-sync set, and the choice among those that are left. Does
-//! not judge whether an election is called for.
+//! Classifies the members of the in-sync set and chooses a candidate among them (rule 1). Does not decide whether an
+//! election is needed.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -12,15 +12,15 @@ use crate::reason::{FailoverReason, LostMember, LostWhy, WaitReason};
 use crate::view::{Contact, Report, Role, StoreState, View};
 use crate::{Lease, Register};
 
-/// The members of one Lease's set, as one view knows them.
+/// The members of a Lease's in-sync set, grouped by whether they can be elected.
 #[derive(Debug)]
 pub(crate) struct Muster<'a> {
-    /// Reachable, the very store (and process) of the set's entry, clean, and not the holder that is to be replaced.
+    /// Reachable members that match their entry in the set, have an intact log and fall into no other group.
     pub(crate) electable: Vec<&'a Report>,
-    /// Not heard, but nothing says that they cannot come back as they were.
+    /// Members that may become electable: unreachable ones, fenced ones, and the holder that is being replaced.
     pub(crate) away: Vec<&'a Member>,
     pub(crate) lost: Vec<LostMember>,
-    /// Reachable, as they were, and of a build that does not know the cluster's version: they come back with another.
+    /// Intact members whose build does not support the cluster version. An upgrade makes them electable.
     pub(crate) outdated: Vec<LostMember>,
 }
 
@@ -55,22 +55,22 @@ impl<'a> Muster<'a> {
         muster
     }
 
-    /// The candidate, and with it those who stay in the set. One whose journal stands still could confirm nothing: each member
-    /// holds all that was confirmed, so another's log may be shorter.
+    /// Returns the candidate and the members that stay in the set. A member whose journal has stalled could confirm
+    /// nothing, so it is the last choice even with the longest log: every member has all confirmed messages (rule 3).
     pub(crate) fn choose(&self, view: &View) -> Option<(&'a Report, BTreeSet<Identity>)> {
         self.choose_writing(view).or_else(|| Some((best(&self.electable, view)?, self.staying())))
     }
 
-    /// The same, in place of a primary that lives. It leaves the set by that, with all that it holds: for one whose journal
-    /// stands still too, nothing would be won, and after the next such election the set would be that one alone.
+    /// Like [`Self::choose`], but never chooses a member whose journal has stalled. Used to replace a running primary,
+    /// which then leaves the set. If all disks hang, repeated elections would otherwise shrink the set to one replica.
     pub(crate) fn choose_writing(&self, view: &View) -> Option<(&'a Report, BTreeSet<Identity>)> {
         let writes = |report: &&&Report| report.stalled_for < view.timings.backup_timeout;
         let writing: Vec<_> = self.electable.iter().filter(writes).copied().collect();
         best(&writing, view).map(|candidate| (candidate, self.staying()))
     }
 
-    /// The candidate that a person has named, if it can be elected. Each member holds all that was confirmed, so it need not
-    /// be the one with the longest log.
+    /// Like [`Self::choose`], for the member that an administrator has named. It need not have the longest log, because
+    /// every member has all confirmed messages (rule 3).
     pub(crate) fn choose_named(&self, name: &ReplicaName) -> Option<(&'a Report, BTreeSet<Identity>)> {
         let named = self.electable.iter().find(|report| report.identity.name == *name);
         named.map(|candidate| (*candidate, self.staying()))
@@ -80,7 +80,7 @@ impl<'a> Muster<'a> {
         self.electable.iter().map(|report| report.identity.clone()).collect()
     }
 
-    /// Nobody can be elected now, and these may come back.
+    /// The decision to wait, because no member can be elected now.
     pub(crate) fn wait(self, lease: &'a Lease, cause: FailoverReason) -> Decision {
         let stalled = self.electable.iter().filter_map(|report| lease.entry_of(&report.identity));
         let outdated = self.outdated.iter().map(|lost| lost.member.clone());
@@ -90,15 +90,15 @@ impl<'a> Muster<'a> {
     }
 }
 
-/// Rule 9. The report of a replica that has followed a primary may be older than the Lease, so a short log proves nothing
-/// there; that primary checked the log before it accepted the replica.
+/// Rule 9: whether the log lacks records that the Lease shows as committed. Applies only to a replica that has followed
+/// no primary since it started. Otherwise a primary has checked its log, and its report may be older than the Lease.
 fn is_rolled_back(report: &Report, committed: Position) -> bool {
     report.role == Role::Idle && report.last < committed && !is_broken(Variant::ElectRolledBack)
 }
 
-/// The highest log, then the preferred primary, then the first name; a replica that the spec is about to remove only if
-/// there is no other. If all candidates have just started, the last primary's store comes before the first name: it alone holds
-/// the messages of unreplicated queues.
+/// Chooses a candidate by these criteria, in order: the spec still lists it; it has the longest log; it is the
+/// preferred primary; it has the last primary's store; its name sorts first. The last primary's store counts only if
+/// all candidates have just started. It alone holds the messages of unreplicated queues.
 pub(crate) fn best<'a>(candidates: &[&'a Report], view: &View) -> Option<&'a Report> {
     let last_store = match &view.register {
         Register::Held(observed) if candidates.iter().all(|report| report.role == Role::Idle) => {
@@ -115,26 +115,26 @@ pub(crate) fn best<'a>(candidates: &[&'a Report], view: &View) -> Option<&'a Rep
     candidates.iter().copied().max_by_key(rank)
 }
 
-/// How it comes that the name of `member` answers, but not as that member.
+/// Explains why the replica that answers under the name of `member` does not match that entry.
 pub(crate) fn not_the_member(member: &Member, report: &Report) -> LostWhy {
     let now = report.identity.clone();
     if member.store == now.store { LostWhy::MemoryLost { now } } else { LostWhy::StoreReplaced { now } }
 }
 
 impl View {
-    /// What the replica of that name says now; `None` if it is not heard.
+    /// The report of the named replica, or `None` if it is not reachable now.
     pub(crate) fn heard(&self, name: &understudy_record::ReplicaName) -> Option<&Report> {
         let replica = self.replicas.get(name)?;
         replica.report.as_ref().filter(|_| replica.contact == Contact::Reachable)
     }
 
-    /// Where that part of its log ends which a confirm may have stood on: what no loss of power takes or, where processes are
-    /// the members, what it has in memory.
+    /// The end of the part of the replica's log that may have been confirmed: its durable position or, with
+    /// `durability: Replicated`, its last record in memory.
     pub(crate) fn counted_end(&self, report: &Report) -> Position {
         if self.spec.processes_in_set { report.last } else { report.durable }
     }
 
-    /// What each replica that is heard says, in the order of their names.
+    /// The reports of all reachable replicas, ordered by name.
     pub(crate) fn all_heard(&self) -> impl Iterator<Item = &Report> {
         self.replicas.keys().filter_map(|name| self.heard(name))
     }

@@ -1,8 +1,7 @@
-//! The decision: leave the primary, replace it, or call a person. Pure; the caller asks again whenever its view changes, and
-//! at the time a `Wait` names.
+//! Decides whether to keep the primary, replace it, or wait for an administrator.
 //!
-//! In two steps: is the holder of the Lease to be replaced (`judge`), and by whom (`elect`). The first is about liveness only
-//! and may err; the second can elect none but a member of the set (rule 1).
+//! [`judge`] decides whether the holder must be replaced. It uses timeouts and may be wrong, which affects only
+//! availability. [`elect`] then chooses the successor from the in-sync set (rule 1), unless the election is forced.
 
 use std::time::Duration;
 
@@ -16,27 +15,27 @@ use crate::tracker::{Observed, Register};
 use crate::view::{Contact, Elector, Force, Loss, Promotion, Report, Role, View};
 use crate::{Lease, NotElectable, Version};
 
-/// What to do, and why.
+/// What the elector must do next, and why.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// `until`: when time alone may change the answer; `None`: only a change of the view does.
+    /// Decide again when the view changes, or at the time `until` if there is one.
     Wait { reason: WaitReason, until: Option<Duration> },
-    /// Swap the Lease of version `expected` for `lease`. A conflict means that somebody else was faster: look again.
+    /// Write `lease` by compare-and-swap on the version `expected`. After a conflict, read the Lease and decide again.
     Elect { expected: Version, lease: Lease, candidate: Identity, reason: FailoverReason },
-    /// Create a blank Lease, which says nothing: once every replica has seen it `candidate` can be elected in it, as things
-    /// stand. A conflict means that somebody else has created it, which is as good.
+    /// Create a blank Lease (rule 7). `candidate` is the replica that would be elected in it, given the current view. A
+    /// conflict is harmless: another process has created the Lease.
     Create { candidate: Identity, reason: FailoverReason },
-    /// Only a person can go on.
+    /// No primary can be elected until an administrator intervenes.
     Blocked { reason: BlockedReason },
 }
 
-/// What becomes of the holder.
+/// Whether the holder of the Lease stays the primary.
 enum Verdict {
     Keep { reason: WaitReason, until: Option<Duration> },
     Replace(FailoverReason),
 }
 
-/// `now` is on the elector's own monotonic clock, like every point in time in `view`.
+/// Returns the elector's next step. `now` and all times in `view` are on the elector's own monotonic clock.
 pub fn decide(now: Duration, view: &View) -> Decision {
     if let Some(decision) = forced_in_vain(now, view) {
         return decision;
@@ -68,7 +67,8 @@ pub fn decide(now: Duration, view: &View) -> Decision {
     }
 }
 
-/// A person has named one that does not answer: whoever can be elected without a loss is.
+/// Handles a forced election whose named replica is unreachable. The request must not prevent a normal, lossless
+/// election, so this decides as if it had not been made. Returns `None` in every other situation.
 fn forced_in_vain(now: Duration, view: &View) -> Option<Decision> {
     let Force::Named(name) = &view.spec.forced else { return None };
     if view.heard(name).is_some() || view.register == Register::Unread {
@@ -84,9 +84,9 @@ fn forced_in_vain(now: Duration, view: &View) -> Option<Decision> {
     })
 }
 
-/// A replica that knows a higher epoch refuses the Lease's, and anything elected after it. Mostly the newer Lease is on its
-/// way here; if none comes the Lease was put back to an older state, and an election from it could be neither followed nor
-/// safe.
+/// Prevents an election from a Lease whose epoch is below one that a replica knows. That replica would reject the new
+/// primary (rule 2), and the set may be out of date. Usually the elector has just not seen the newer Lease yet. If none
+/// arrives before this one expires, the Lease was restored to an older state.
 fn lease_is_behind(now: Duration, view: &View, observed: &Observed) -> Option<Decision> {
     let reports = view.replicas.values().filter_map(|replica| replica.report.as_ref());
     let highest = reports.max_by_key(|report| report.known_epoch)?;
@@ -102,8 +102,8 @@ fn lease_is_behind(now: Duration, view: &View, observed: &Observed) -> Option<De
     Some(Decision::Blocked { reason: BlockedReason::LeaseWentBack { lease, known, by } })
 }
 
-/// The primary has restarted and nobody took over meanwhile, so the other members are probably starting too. They get until the
-/// Lease expires to answer, so that the longest log is elected and they stay in the set (rule 9).
+/// Handles a Lease without a holder: the primary has restarted (rule 8), so the other members are probably starting
+/// too. Waits for them until the Lease expires, so that the longest log is elected (rule 9) and they stay in the set.
 fn judge_vacant(now: Duration, view: &View, observed: &Observed) -> Verdict {
     let is_awaited = |member: &&Member| view.heard(&member.name).is_none() && !view.spec.fenced.contains(&member.name);
     let away: Vec<Member> = observed.lease.in_sync().iter().filter(is_awaited).cloned().collect();
@@ -114,6 +114,7 @@ fn judge_vacant(now: Duration, view: &View, observed: &Observed) -> Verdict {
     Verdict::Keep { reason, until: Some(expiry(observed)) }
 }
 
+/// Decides whether to replace `holder`, depending on whether it is reachable, has exited or is unreachable.
 fn judge(now: Duration, view: &View, observed: &Observed, holder: &Identity) -> Verdict {
     if let Elector::Backup(me) = &view.elector
         && let Some(reason) = backup_abstains(view, observed, holder, me)
@@ -133,7 +134,8 @@ fn judge(now: Duration, view: &View, observed: &Observed, holder: &Identity) -> 
     }
 }
 
-/// A backup that still hears its primary never stands; nor does the holder against itself, or one that is not in sync.
+/// Returns why the backup `me` must not start an election: it is the holder, it still reaches the primary (rule 6), or
+/// it is not in the in-sync set.
 fn backup_abstains(view: &View, observed: &Observed, holder: &Identity, me: &Identity) -> Option<WaitReason> {
     if me == holder {
         return Some(WaitReason::PrimaryHealthy { primary: holder.clone() });
@@ -149,14 +151,14 @@ fn backup_abstains(view: &View, observed: &Observed, holder: &Identity, me: &Ide
     None
 }
 
-/// The holder's own process answers the elector. It is replaced only for what it says of itself: a journal that stands
-/// still, or that it does not act as the primary it was elected to be.
+/// The holder answers the elector. It is replaced if its journal has stalled, if it has not taken up the role when the
+/// Lease expires, or if it is isolated ([`judge_hindered`]).
 fn judge_heard(now: Duration, view: &View, observed: &Observed, report: &Report) -> Verdict {
     let holder = report.identity.clone();
     match report.role {
         Role::Primary { epoch } if epoch == observed.lease.epoch() => {
             let stalled_for = report.stalled_for;
-            // It renews nothing meanwhile, so backups wait for that; those that hear it never stand.
+            // A stalled primary stops renewing. The operator acts at once, but a backup waits for the Lease to expire.
             let is_theirs = view.elector == Elector::Operator || now >= expiry(observed);
             if stalled_for >= view.timings.stall_timeout && is_theirs {
                 return Verdict::Replace(FailoverReason::JournalStalled { holder, stalled_for });
@@ -168,8 +170,8 @@ fn judge_heard(now: Duration, view: &View, observed: &Observed, report: &Report)
     }
 }
 
-/// Rule 6 from outside: a primary that neither reaches the Lease nor hears a member of its set can confirm nothing and cannot
-/// shrink the set. Once that has lasted for the Lease's duration it has closed its clients, so replacing it costs nothing.
+/// Rule 6: a primary that has lost both the Lease store and a member can neither confirm nor shrink the set. After one
+/// lease duration in that state it has closed its clients, so replacing it interrupts nobody.
 fn judge_hindered(now: Duration, view: &View, observed: &Observed, holder: Identity) -> Verdict {
     let Some((lost_at, witness)) = first_witness(view, &observed.lease) else {
         return Verdict::Keep { reason: WaitReason::PrimaryHealthy { primary: holder }, until: None };
@@ -181,9 +183,8 @@ fn judge_hindered(now: Duration, view: &View, observed: &Observed, holder: Ident
     Verdict::Keep { reason: WaitReason::PrimaryHealthy { primary: holder }, until: Some(hindered_at) }
 }
 
-/// The holder's process has ended, as far as the elector knows. A member of the set that hears it at this moment knows
-/// better: a pod may be deleted whose process lives on, on a node that nobody reaches. The elector's knowledge then counts
-/// as one witness.
+/// The holder's process appears to have exited. If a member still reaches it, it only counts as unreachable: the
+/// process of a deleted pod can keep running on a partitioned node.
 fn judge_ended(now: Duration, view: &View, observed: &Observed, holder: &Identity, reason: FailoverReason) -> Verdict {
     if hearer(view, &observed.lease).is_some() {
         return judge_unheard(now, view, observed, holder);
@@ -191,7 +192,7 @@ fn judge_ended(now: Duration, view: &View, observed: &Observed, holder: &Identit
     if view.elector == Elector::Operator || now >= expiry(observed) {
         return Verdict::Replace(reason);
     }
-    // A backup that has just started hears the others a moment later; it does not put them out of the set before.
+    // A backup that has just started may not reach the others yet. Electing now would remove them from the set.
     let others = observed.lease.in_sync().iter().filter(|member| member.name != holder.name);
     let unheard: Vec<ReplicaName> =
         others.filter(|member| view.heard(&member.name).is_none()).map(|member| member.name.clone()).collect();
@@ -202,9 +203,9 @@ fn judge_ended(now: Duration, view: &View, observed: &Observed, holder: &Identit
     Verdict::Keep { reason, until: Some(expiry(observed)) }
 }
 
-/// The elector does not hear the holder. Two witnesses are enough for the operator, unless a member that it hears hears the
-/// holder: then the two may sit behind one broken link, and a primary that renews its Lease shrinks the set and goes on.
-/// Otherwise the Lease has to run out.
+/// The elector cannot reach the holder. The operator replaces it as soon as a member has lost it too (two witnesses),
+/// unless another member still reaches it. The witnesses may then share one broken link, and a primary that can renew
+/// the Lease shrinks the set and continues. In all other cases the elector waits for the Lease to expire.
 fn judge_unheard(now: Duration, view: &View, observed: &Observed, holder: &Identity) -> Verdict {
     let mut wake = expiry(observed);
     let hearer = hearer(view, &observed.lease);
@@ -220,8 +221,8 @@ fn judge_unheard(now: Duration, view: &View, observed: &Observed, holder: &Ident
         }
     }
     if now >= expiry(observed) {
-        // Rule 6: past its Lease a primary goes on as long as every member of its set acknowledges. If one does not, it
-        // can neither commit nor, without the Lease, shrink the set: then it is replaced though somebody hears it.
+        // Rule 6: a primary continues after its Lease has expired while every member acknowledges. If one does not, it
+        // can neither commit nor shrink the set, so it is replaced even if another member reaches it.
         return match hearer.filter(|_| every_backup_hears(view, &observed.lease)) {
             Some(by) => Verdict::Keep { reason: WaitReason::StillHeard { primary: holder.clone(), by }, until: None },
             None => {
@@ -238,21 +239,22 @@ fn judge_unheard(now: Duration, view: &View, observed: &Observed, holder: &Ident
     Verdict::Keep { reason, until: Some(wake) }
 }
 
+/// The time at which the Lease expires: one lease duration after this elector last saw it change.
 pub(crate) fn expiry(observed: &Observed) -> Duration {
     observed.unchanged_since.saturating_add(observed.lease.duration())
 }
 
-/// From when on the elector itself bears witness that the holder is lost. Never having heard it is no witness.
+/// The time from which the elector counts as a witness that the holder is lost. `None` if it has never reached it.
 fn lost_by_elector_at(view: &View, holder: &Identity) -> Option<Duration> {
     match view.replicas.get(&holder.name)?.contact {
         Contact::Unknown => None,
         Contact::Lost { since, how } => Some(lost_at(view, since, how)),
-        // Only asked when what answers under the name is not the holder.
+        // The caller has no current report from the holder, so whatever runs under its name is not serving.
         Contact::Gone | Contact::Reachable => Some(Duration::ZERO),
     }
 }
 
-/// The first other member of the set, and from when on it bears witness that it has lost the primary of this epoch.
+/// The member that first lost this epoch's primary, and the time from which it counts as a witness.
 fn first_witness(view: &View, lease: &Lease) -> Option<(Duration, ReplicaName)> {
     members_heard(view, lease)
         .filter_map(|report| match report.role {
@@ -271,7 +273,7 @@ fn lost_at(view: &View, since: Duration, how: Loss) -> Duration {
     }
 }
 
-/// Another member of the set that hears this epoch's primary.
+/// A backup in the in-sync set that still reaches this epoch's primary.
 fn hearer(view: &View, lease: &Lease) -> Option<ReplicaName> {
     let hears = Role::Hears { epoch: lease.epoch() };
     members_heard(view, lease).find(|report| report.role == hears).map(|report| report.identity.name.clone())
@@ -283,12 +285,14 @@ fn every_backup_hears(view: &View, lease: &Lease) -> bool {
     members_heard(view, lease).filter(|report| report.role == hears).count() == backups
 }
 
-/// The members of the set, the holder apart, that the elector hears.
+/// The reports of the reachable members of the in-sync set, other than the holder.
 fn members_heard<'a>(view: &'a View, lease: &'a Lease) -> impl Iterator<Item = &'a Report> {
     let others = lease.in_sync().iter().filter(|member| lease.holder().is_none_or(|holder| holder.name != member.name));
     others.filter_map(|member| view.heard(&member.name).filter(|report| member.is(&report.identity)))
 }
 
+/// Chooses the successor once the holder must be replaced. Without an electable member, waits for one that may return.
+/// Only [`Force::Highest`] elects a replica from outside the set instead (the exception to rule 1).
 fn elect(now: Duration, view: &View, observed: &Observed, reason: FailoverReason) -> Decision {
     let lease = &observed.lease;
     let muster = Muster::of(lease, view);
@@ -304,7 +308,8 @@ fn elect(now: Duration, view: &View, observed: &Observed, reason: FailoverReason
         return swap(&observed.version, lease.elect(&candidate.identity, &staying), &candidate.identity, reason);
     }
     if is_there {
-        // Nobody could do better than the primary that is there, and a person may not know that it is.
+        // No member could do better than the running primary. `Force::Highest` is ignored, because the administrator
+        // may not know that the primary still runs.
         return muster.wait(lease, reason);
     }
     if view.spec.forced == Force::Highest {
@@ -316,7 +321,7 @@ fn elect(now: Duration, view: &View, observed: &Observed, reason: FailoverReason
     muster.wait(lease, reason)
 }
 
-/// Nobody is elected whom no person has named.
+/// Manual promotion: elects only the member that an administrator has named, and only if it is electable (rule 1).
 fn promote<'a>(
     observed: &'a Observed,
     muster: Muster<'a>,

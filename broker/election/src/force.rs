@@ -1,5 +1,5 @@
-//! A person's word in place of rule 1: somebody is elected who may lack confirmed messages. What that may cost is worked out
-//! here, as far as this elector knows it; whether it is wise is not.
+//! Forced elections, the exception to rule 1: an administrator allows the election of a replica that may lack confirmed
+//! messages. This module chooses the new in-sync set and estimates the loss. It does not judge the request.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::reason::{Ahead, FailoverReason, LastHeard, LostMember, LostWhy, MayBe
 use crate::tracker::Observed;
 use crate::view::{Contact, Report, StoreState, View};
 
-/// Nobody of the set is left: the highest clean log of any replica.
+/// Elects the reachable replica with the longest intact log. Called only when no member of the set is electable.
 pub(crate) fn force_highest(now: Duration, view: &View, observed: &Observed, muster: Muster<'_>) -> Decision {
     let version = observed.lease.cluster_version();
     let fit = |report: &&Report| report.state == StoreState::Clean && report.knows.contains(version);
@@ -26,12 +26,12 @@ pub(crate) fn force_highest(now: Duration, view: &View, observed: &Observed, mus
     force(now, view, observed, candidate, muster)
 }
 
-/// `None`: it does not answer, or it is the Lease's holder already, so that there is nothing to force.
+/// Elects the named replica, even if a primary is serving. `None` if it is unreachable or already holds the Lease.
 pub(crate) fn force_named(now: Duration, view: &View, observed: &Observed, name: &ReplicaName) -> Option<Decision> {
     let candidate = view.heard(name).filter(|report| observed.lease.holder() != Some(&report.identity))?;
     let muster = Muster::of(&observed.lease, view);
     if muster.electable.contains(&candidate) {
-        // A member of the set lacks nothing: an election like any other.
+        // An electable member has every confirmed message, so this is a normal election (rule 1).
         let staying = muster.electable.iter().map(|report| report.identity.clone()).collect();
         let may_be_lost = may_be_lost(now, view, candidate, Vec::new());
         let lease = observed.lease.elect(&candidate.identity, &staying);
@@ -48,8 +48,8 @@ fn force(now: Duration, view: &View, observed: &Observed, candidate: &Report, mu
     swap(&observed.version, lease, &candidate.identity, FailoverReason::Forced { may_be_lost })
 }
 
-/// Who holds what the candidate holds, as firmly: two logs that come to the same position are the same log up to there. A
-/// damaged store is like no other: nobody knows what can be read in it.
+/// The new in-sync set: the candidate and the reachable replicas whose logs end at the same position, and are therefore
+/// identical. A damaged store matches no other, because it is unknown how much of it can be read.
 pub(crate) fn set_of(view: &View, candidate: &Report, version: ClusterVersion) -> BTreeSet<Member> {
     let alike = |other: &&Report| {
         let clean = candidate.state == StoreState::Clean && other.state == StoreState::Clean;
@@ -60,7 +60,7 @@ pub(crate) fn set_of(view: &View, candidate: &Report, version: ClusterVersion) -
     view.all_heard().filter(alike).map(|report| report.identity.member(view.spec.processes_in_set)).collect()
 }
 
-/// `lost`: members of the set that cannot be asked, or are not what they were.
+/// Estimates what electing `candidate` loses. `lost` lists the members that are unreachable or no longer intact.
 pub(crate) fn may_be_lost(now: Duration, view: &View, candidate: &Report, mut lost: Vec<LostMember>) -> MayBeLost {
     let own_end = view.counted_end(candidate);
     let ahead: Vec<Ahead> = view
@@ -70,7 +70,7 @@ pub(crate) fn may_be_lost(now: Duration, view: &View, candidate: &Report, mut lo
             let report = replica.report.as_ref()?;
             let (end, last_heard) = match replica.contact {
                 Contact::Reachable => (view.counted_end(report), LastHeard::Now),
-                // What it had in memory may have become durable, and been confirmed, since.
+                // Records that it had only in memory may have become durable and been confirmed since its last report.
                 Contact::Lost { since, .. } => (report.last, LastHeard::Ago(now.saturating_sub(since))),
                 Contact::Unknown | Contact::Gone => (report.last, LastHeard::Unknown),
             };
@@ -80,8 +80,8 @@ pub(crate) fn may_be_lost(now: Duration, view: &View, candidate: &Report, mut lo
         })
         .collect();
     lost.retain(|LostMember { member, why }| match why {
-        LostWhy::Unheard => !ahead.iter().any(|ahead| ahead.name == member.name), // told, and more
-        LostWhy::Damaged => member.name != candidate.identity.name,               // the same
+        LostWhy::Unheard => !ahead.iter().any(|ahead| ahead.name == member.name), // reported in `ahead`
+        LostWhy::Damaged => member.name != candidate.identity.name, // reported by `is_damaged`
         LostWhy::StoreReplaced { .. }
         | LostWhy::MemoryLost { .. }
         | LostWhy::RolledBack { .. }
@@ -97,8 +97,8 @@ pub(crate) fn may_be_lost(now: Duration, view: &View, candidate: &Report, mut lo
     }
 }
 
-/// Records that a log ending at `more` has after one ending at `less`. Within an epoch one log is the other's beginning; else
-/// the two may have parted before, and it is at least so many.
+/// Counts the records that a log ending at `more` has beyond one ending at `less`, and says whether the count is exact.
+/// Within an epoch, one log is a prefix of the other. Across epochs they may differ earlier, so it is a lower bound.
 fn records_between(less: Position, more: Position) -> (u64, bool) {
     (more.index.0.saturating_sub(less.index.0), less.epoch == more.epoch)
 }

@@ -1,9 +1,8 @@
-//! The Lease: who is primary, since which epoch, and who is in sync. The only file in which one Lease value is derived from
-//! another; each constructor is one legal swap and cites its rule. It does not know how a Lease is stored, nor when it is
-//! wise to swap one.
+//! The Lease as a value. Every legal change is a method in this file, which names its safety rule. The file does not
+//! know how a Lease is stored or when it should change.
 //!
-//! Invariants of every value: the set is not empty, no name stands in it twice, and the holder, if any, is a member of it.
-//! No constructor lowers the cluster's version.
+//! Invariants: the in-sync set is not empty, no name appears in it twice, and the holder, if any, is a member. No
+//! change lowers the cluster version.
 
 use core::net::SocketAddr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,19 +14,18 @@ use understudy_record::variant::{Variant, is_broken};
 use understudy_record::version::ClusterVersion;
 use understudy_record::{Epoch, Identity, LogId, Member, Position, ProcessId, ReplicaName};
 
-/// A primary that has not renewed for an hour is not waited for in any sensible configuration; a longer duration is a
-/// damaged Lease or a unit taken for another.
+/// The longest valid lease duration. A longer one indicates a damaged Lease or a mistaken unit.
 pub const MAX_LEASE_DURATION: Duration = Duration::from_secs(3600);
 
-/// A Lease that its primary writes anew leaves this many epochs unused: those of elections in the deleted Lease that nobody
-/// has heard of yet. Elections take seconds, so a hundred unheard ones are out of reach.
+/// The number of epochs that a primary skips when it restores a deleted Lease (rule 7). The deleted Lease may have
+/// assigned epochs that the primary has not seen. Elections take seconds, so it cannot have missed 100 of them.
 pub const RECREATION_EPOCH_GAP: u64 = 100;
 
-/// A set's size at most. Every confirm waits for every member, so clusters have a handful; the bound keeps a damaged
-/// annotation from growing without end.
+/// The largest valid in-sync set. Every confirm waits for every member, so real sets are small. The bound keeps a
+/// damaged annotation from growing without limit.
 pub const MAX_MEMBERS: usize = 64;
 
-/// The configuration register of one cluster (rules 1 to 8).
+/// The configuration of a cluster: its primary, epoch and in-sync set. It changes only by compare-and-swap.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Lease {
     holder: Option<Identity>,
@@ -45,8 +43,8 @@ pub struct Lease {
 /// What the Lease records about the log, so that a store that was rolled back can be recognised (rule 9).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Continuity {
-    /// Every primary after this epoch was elected from the in-sync set, so it must hold every record that was committed in
-    /// this epoch or later. A forced election or a recovery of the Lease starts a new sequence.
+    /// Every primary after this epoch was elected from the in-sync set, so it must hold every record that was committed
+    /// in this epoch or later. A forced election or a recovery of the Lease starts a new sequence.
     pub since: Epoch,
     /// The commit position when a primary last wrote the Lease. Every member of the set holds the log up to here.
     pub committed: Position,
@@ -54,17 +52,17 @@ pub struct Continuity {
     pub log_id: Option<LogId>,
 }
 
-/// When the Lease was last written, by the writer's wall clock, in microseconds since 1970. Shown to people; compared with
-/// no clock, since the reader's may differ (a change of the [`Version`](crate::Version) is what says that the holder lives).
+/// The time of the last write by the writer's wall clock, in microseconds since 1970. For display only, since clocks
+/// differ: electors recognise a renewal by the change of the [`Version`](crate::Version).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Renewal(pub i64);
 
-/// A Lease as a store reads it, before [`Lease::from_parts`] has looked at it.
+/// The fields of a Lease as read from a lease store, before [`Lease::from_parts`] has validated them.
 #[derive(Clone, Debug)]
 pub struct LeaseParts {
     pub holder: Option<Identity>,
     pub epoch: Epoch,
-    /// `None`: as the epoch.
+    /// See [`Lease::given`]. Defaults to `epoch`.
     pub given: Option<Epoch>,
     pub in_sync: BTreeSet<Member>,
     pub duration: Duration,
@@ -72,7 +70,7 @@ pub struct LeaseParts {
     pub renewed: Option<Renewal>,
 }
 
-/// What was read cannot be a Lease that this project wrote.
+/// The fields do not form a valid Lease.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MalformedLease {
     #[error("the in-sync set is empty")]
@@ -93,7 +91,7 @@ pub enum MalformedLease {
     Duration(Duration),
 }
 
-/// The candidate may not become primary by this swap.
+/// Why a candidate cannot be elected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotElectable {
     #[error("{candidate} is not in the in-sync set, so it may lack confirmed messages")]
@@ -104,7 +102,7 @@ pub enum NotElectable {
     Malformed(#[from] MalformedLease),
 }
 
-/// The swap is the primary's own, and the Lease names another (rule 5), or the result would be no Lease.
+/// Why a primary cannot change the Lease: it is not the holder (rule 5), or the result would be invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotHolder {
     #[error("the Lease is held by {holder:?} at epoch {epoch}, not by {claimant}")]
@@ -122,8 +120,8 @@ impl Lease {
         self.epoch
     }
 
-    /// No epoch up to this one is given again; the next election goes beyond it. Above the epoch where the Lease was
-    /// deleted and written anew (rule 7).
+    /// The highest epoch that may have been assigned; the next election uses the one after it. It exceeds
+    /// [`Self::epoch`] after a primary has restored a deleted Lease (rule 7).
     pub fn given(&self) -> Epoch {
         self.given
     }
@@ -132,12 +130,12 @@ impl Lease {
         &self.in_sync
     }
 
-    /// How long the Lease may stay unrenewed before a backup that does not hear the primary stands.
+    /// How long the Lease may go without a renewal before it expires, and backups may replace an unreachable primary.
     pub fn duration(&self) -> Duration {
         self.duration
     }
 
-    /// What every replica knows, and what may therefore be written and said.
+    /// The version that determines which records and replication messages may be used.
     pub fn cluster_version(&self) -> ClusterVersion {
         self.cluster_version
     }
@@ -150,13 +148,13 @@ impl Lease {
         *self.continuity
     }
 
-    /// For lease stores: the continuity that was read. Without it, a Lease starts a new sequence at its own epoch.
+    /// Sets the continuity that a lease store has read. Without it, a Lease starts a new sequence at its own epoch.
     #[must_use]
     pub fn with_continuity(self, continuity: Continuity) -> Self {
         Self { continuity: Box::new(continuity), ..self }
     }
 
-    /// The same Lease with the ID and commit position of the primary's log. The position never moves back.
+    /// Records the ID and commit position of the primary's log (rule 9). The position never decreases.
     #[must_use]
     pub fn with_log(mut self, log_id: Option<LogId>, committed: Position) -> Self {
         self.continuity.log_id = log_id.or(self.continuity.log_id);
@@ -164,8 +162,8 @@ impl Lease {
         self
     }
 
-    /// The members' gRPC addresses, as far as the last writer knew them. They are hints that may be out of date, and no rule
-    /// depends on them. A Lease that is derived from this one has none until its writer adds them.
+    /// The members' gRPC addresses, as far as the last writer knew them. They are hints that may be out of date, and no
+    /// rule depends on them. A Lease that is derived from this one has none until its writer adds them.
     pub fn addresses(&self) -> &BTreeMap<ReplicaName, SocketAddr> {
         &self.addresses
     }
@@ -175,18 +173,17 @@ impl Lease {
         Self { addresses: Arc::new(addresses), ..self }
     }
 
-    /// The entry of the set that speaks of `identity`, if there is one: its name, its store and, where the set names
-    /// processes, its process.
+    /// The entry of the in-sync set that matches `identity`, as defined by [`Member::is`].
     pub fn entry_of(&self, identity: &Identity) -> Option<&Member> {
         self.in_sync.iter().find(|member| member.is(identity))
     }
 
-    /// Whether both name the same holder, epoch and set: how a writer recognises a swap whose answer was lost.
+    /// Whether holder, epoch and set are equal. A writer uses this to recognise an update whose response was lost.
     pub fn same_configuration(&self, other: &Self) -> bool {
         self.holder == other.holder && self.epoch == other.epoch && self.in_sync == other.in_sync
     }
 
-    /// For lease stores: what was read, checked.
+    /// Validates the fields that a lease store has read.
     pub fn from_parts(parts: LeaseParts) -> Result<Self, MalformedLease> {
         let LeaseParts { holder, epoch, given, in_sync, duration, cluster_version, renewed } = parts;
         let given = given.unwrap_or(epoch);
@@ -220,7 +217,7 @@ impl Lease {
         Ok(Self { holder, epoch, given, in_sync, duration, cluster_version, renewed, continuity, addresses })
     }
 
-    /// A new cluster's first Lease: epoch 1, the first version. Every store in `in_sync` is empty, so each holds all there is.
+    /// The first Lease of a new cluster, at epoch 1 and cluster version 1. Every store in `in_sync` must be empty.
     pub fn bootstrap(
         candidate: &Identity,
         in_sync: BTreeSet<Member>,
@@ -229,9 +226,9 @@ impl Lease {
         Self::held_by(candidate, Epoch(1), in_sync, duration, ClusterVersion::FIRST)
     }
 
-    /// Rule 1, an election: holder := candidate, the next epoch, set := the candidate and those members of the old set that the
-    /// elector reaches. A planned hand-over is the same swap. `reachable` are whole identities: a name that came back with
-    /// another store, or with another process where the set names processes, is not the member it was.
+    /// An election or a switchover (rule 1). `candidate` must be a member, and becomes the holder under the next epoch.
+    /// The set keeps the candidate and the members in `reachable`. Whole identities are compared: a replica with
+    /// another store, or with another process where the set lists processes, is no longer a member.
     pub fn elect(&self, candidate: &Identity, reachable: &BTreeSet<Identity>) -> Result<Self, NotElectable> {
         if is_broken(Variant::ElectOutsider) {
             let in_sync = [candidate.member(false)].into();
@@ -247,21 +244,22 @@ impl Lease {
         Ok(elected.with_continuity(self.continuity()))
     }
 
-    /// Rule 4, the primary's change of its set, smaller or larger. Holder and epoch stay.
+    /// The primary shrinks or grows the in-sync set (rule 4). The holder and the epoch stay the same.
     pub fn with_set(&self, primary: &Identity, in_sync: BTreeSet<Member>) -> Result<Self, NotHolder> {
         self.check_holder(primary)?;
         Ok(self.changed(LeaseParts { in_sync, ..self.parts() })?)
     }
 
-    /// Liveness only: the same configuration once more. The store stamps the time.
+    /// The primary renews the Lease. This only shows that it is alive; the lease store adds the time.
     pub fn renewed(&self, primary: &Identity, duration: Duration) -> Result<Self, NotHolder> {
         self.check_holder(primary)?;
         Ok(self.changed(LeaseParts { duration, ..self.parts() })?)
     }
 
-    /// Rules 1 and 8 where members are processes: `successor` takes the place of an earlier process of its store. `stopped` are
-    /// the processes that stopped gracefully, so that the store holds everything they acknowledged. `None` if the set has none
-    /// of them. The role is not passed on: if that process held the Lease, nobody holds it until an election.
+    /// Replaces an earlier process of the same store with `successor`, where the set lists processes (rules 1 and 8).
+    /// `stopped` lists the processes that stopped gracefully, so the store has everything that they acknowledged.
+    /// Returns `None` if none of them is a member. The role is not inherited: if that process was the holder, the Lease
+    /// has none until the next election.
     pub fn with_successor(&self, successor: &Identity, stopped: &[ProcessId]) -> Option<Self> {
         let earlier = |process: &ProcessId| Identity { process: *process, ..successor.clone() }.member(true);
         let mut parts = self.parts();
@@ -274,29 +272,29 @@ impl Lease {
         self.changed(parts).ok()
     }
 
-    /// The primary raises the cluster's version: every replica has said that it knows `version`. Everything else stays.
+    /// The primary raises the cluster version, once every replica has reported that it supports `version`.
     pub fn raised(&self, primary: &Identity, version: ClusterVersion) -> Result<Self, NotHolder> {
         self.check_holder(primary)?;
         Ok(self.clone().at_least(version))
     }
 
-    /// The same in a cluster of this version, if it is not in one of a higher version anyway.
+    /// Raises the cluster version to `version`, unless it is already higher.
     #[must_use]
     pub(crate) fn at_least(self, version: ClusterVersion) -> Self {
         Self { cluster_version: self.cluster_version.max(version), ..self }
     }
 
-    /// Rule 7: the Lease was deleted under a living primary, which writes it into the blank one as it was. Every member of the
-    /// set has acknowledged, at this epoch, what was written after that blank one was there. One of them may have been elected
-    /// all the same and not know it yet: it can commit nothing, and its epoch is not given again.
+    /// The content with which a running primary restores its deleted Lease (rule 7). Every member must first have
+    /// acknowledged, in this epoch, a record written after the blank Lease appeared. A member may still have been
+    /// elected in the deleted Lease without knowing it. It can commit nothing, and its epoch is never assigned again.
     pub fn as_it_was(&self, primary: &Identity, duration: Duration) -> Result<Self, NotHolder> {
         self.check_holder(primary)?;
         let given = self.given.0.checked_add(RECREATION_EPOCH_GAP).map_or(self.given, Epoch);
         Ok(self.changed(LeaseParts { given: Some(given), duration, ..self.parts() })?)
     }
 
-    /// Rule 7: the Lease was deleted and no primary lives. `epoch` lies above all that any replica knows, and every store
-    /// in `in_sync` holds the highest log found. No store was written at a version above `version`.
+    /// The Lease that replaces a deleted one when no primary restores it (rule 7). `epoch` must exceed every epoch that
+    /// a replica knows, the logs in `in_sync` must equal the candidate's, and no store may record a higher `version`.
     pub(crate) fn recover(
         candidate: &Identity,
         epoch: Epoch,
@@ -307,8 +305,8 @@ impl Lease {
         Self::held_by(candidate, epoch, in_sync, duration, version)
     }
 
-    /// A person's word in place of rule 1: no member of the set is left, and the person takes the loss. Also repeats a first
-    /// election under which nothing was committed.
+    /// Elects `candidate` with a new set, whether or not it was a member. This serves both exceptions to rule 1: a
+    /// forced election, and a repeated first election. The continuity starts again and keeps only the log ID.
     pub(crate) fn force(&self, candidate: &Identity, in_sync: BTreeSet<Member>) -> Result<Self, NotElectable> {
         let forced = Self::held_by(candidate, self.next_epoch()?, in_sync, self.duration, self.cluster_version)?;
         Ok(forced.with_log(self.continuity.log_id, Position::default()))
@@ -340,7 +338,7 @@ impl Lease {
         Err(NotHolder::HeldByAnother { claimant: primary.clone(), holder: self.holder.clone(), epoch: self.epoch })
     }
 
-    /// A change by the holder, which keeps the continuity.
+    /// Applies a change within the epoch, and keeps the continuity.
     fn changed(&self, parts: LeaseParts) -> Result<Self, MalformedLease> {
         Ok(Self::from_parts(parts)?.with_continuity(self.continuity()))
     }

@@ -1,5 +1,5 @@
-//! Why an elector acts, waits, or gives up until a person has looked: values for the program, texts for people, and one
-//! CamelCase word each for conditions and events. Decides nothing.
+//! Why an elector elects, waits or is blocked. Each reason has a message for administrators, and a CamelCase `kind` for
+//! Kubernetes conditions and events.
 
 use std::fmt;
 use std::time::Duration;
@@ -7,122 +7,123 @@ use std::time::Duration;
 use understudy_record::version::{UnknownVersion, VersionRange};
 use understudy_record::{Epoch, Identity, Member, Position, ReplicaName};
 
-/// On the BrokerCluster: elect the best remaining replica and accept the loss of messages. It applies to the epoch that it names.
+/// BrokerCluster annotation that requests [`Force::Highest`](crate::Force::Highest) for the epoch that it names.
 pub const FORCE_RECOVERY_ANNOTATION: &str = "understudy.dev/force-recovery";
 
-/// On the BrokerCluster: "this in-sync pod is to be the primary". Taken off once it was answered.
+/// BrokerCluster annotation that names an in-sync pod to become the primary. Removed once it has been handled.
 pub const SWITCHOVER_ANNOTATION: &str = "understudy.dev/switchover";
 
-/// On the BrokerCluster: "elect this pod, I take the loss". Taken off once it was used.
+/// BrokerCluster annotation that requests [`Force::Named`](crate::Force::Named). Removed once it has been used.
 pub const FORCE_PRIMARY_ANNOTATION: &str = "understudy.dev/force-primary";
 
-/// Why somebody is elected.
+/// Why an election takes place. [`Elector`](crate::Elector) says how long each kind of elector waits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FailoverReason {
     /// The Lease names no holder.
     Vacant,
-    /// Nothing runs under the holder's name.
+    /// The holder's process has exited or its pod is deleted, and no member still reaches it.
     ProcessGone { holder: Identity },
-    /// The holder's name answers, as another process or with another store (rule 8).
+    /// Another process or store answers under the holder's name. A restarted process never resumes as primary (rule 8).
     IdentityChanged { holder: Identity, now: Identity },
-    /// The elector has lost it, and so has this member of the set.
+    /// Both the operator and the member `witness` have lost the holder, and no member is known to reach it.
     TwoWitnesses { holder: Identity, witness: ReplicaName },
-    /// Not renewed for the Lease's duration on the elector's own clock, and not heard.
+    /// The holder is unreachable and has let the Lease expire, and not all other members still reach it (rule 6).
     Expired { holder: Identity, unrenewed_for: Duration },
-    /// It runs and answers, but its journal makes no progress.
+    /// The holder answers, but its journal has made no progress for the stall timeout.
     JournalStalled { holder: Identity, stalled_for: Duration },
-    /// It runs and answers, but does not renew the Lease, and this member of its set has lost it: it can confirm nothing
-    /// (rule 6).
+    /// The holder answers, but has let the Lease expire, and `witness` has lost it. It can confirm nothing (rule 6).
     Hindered { holder: Identity, witness: ReplicaName },
-    /// It runs and answers, but neither renews the Lease nor acts as its primary.
+    /// The holder answers, but neither renews the Lease nor acts as the primary.
     NotServing { holder: Identity },
-    /// A person has forced it.
+    /// An administrator has forced the election.
     Forced { may_be_lost: MayBeLost },
-    /// Every replica of the spec has answered, and all of them are empty.
+    /// Every replica of the spec has answered, and all are empty.
     NewCluster,
-    /// The Lease was deleted; every replica has answered, and this is the highest log (rule 7).
+    /// The Lease was deleted. Every replica has answered, and the longest log ends at `last` (rule 7).
     Recovered { last: Position },
-    /// The Lease was deleted, and a person has forced it: these are missing.
+    /// The Lease was deleted, and an administrator has forced its recovery. The `missing` replicas did not answer.
     ForcedRecovery { missing: Vec<ReplicaName>, may_be_lost: MayBeLost },
 }
 
-/// Why nothing is done now.
+/// Why no election takes place now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WaitReason {
+    /// The elector has not read the Lease yet.
     LeaseUnread,
-    /// A replica knows a higher epoch than the Lease as this elector sees it: a newer one is on its way.
+    /// The replica `by` knows a higher epoch than the Lease that the elector has, so a newer Lease should arrive.
     LeaseBehind {
         lease: Epoch,
         known: Epoch,
         by: ReplicaName,
     },
+    /// The primary answers, and there is no reason yet to replace it.
     PrimaryHealthy {
         primary: Identity,
     },
-    /// The elector does not hear the primary, or takes it for ended; this member of the set still hears it.
+    /// The member `by` still reaches the primary, whether or not the elector does.
     StillHeard {
         primary: Identity,
         by: ReplicaName,
     },
-    /// The primary is not heard, which is not enough to replace it before the Lease runs out or a second witness agrees.
+    /// The primary is unreachable, but its Lease has not expired and there is no second witness.
     NotHeard {
         primary: Identity,
     },
-    /// The process of the primary has ended; a backup gives the other members of the set time to be heard.
+    /// The primary's process has exited. This backup waits for the `unheard` members, so that they stay in the set.
     PrimaryEnded {
         primary: Identity,
         unheard: Vec<ReplicaName>,
     },
-    /// This backup is not in the in-sync set, so it leaves the decision to those who are.
+    /// This backup is not in the in-sync set, so it leaves the election to the members.
     NotAMember {
         replica: ReplicaName,
         members: Vec<Member>,
     },
-    /// Somebody should be elected; nobody of the set answers, but these may come back with what they had.
+    /// An election is needed, and waits for the `away` members: they are unreachable, fenced, stalled or outdated.
     MembersAway {
         cause: FailoverReason,
         away: Vec<Member>,
         lost: Vec<LostMember>,
     },
-    /// There is no Lease, or a blank one; these replicas must answer before somebody may be elected.
+    /// The Lease is missing or blank, and these replicas must answer before an election (rule 7).
     ReplicasUnheard {
         unheard: Vec<ReplicaName>,
     },
-    /// There is no Lease, or a blank one, but a primary lives, and writes it as it was (rule 7).
+    /// The Lease is missing or blank, but `by` reports a running primary, which will restore it (rule 7).
     PrimaryRecreates {
         by: ReplicaName,
         epoch: Epoch,
     },
-    /// There is no version of a cluster that all replicas of a new one know.
+    /// The replicas of a new cluster support no common cluster version.
     NoCommonVersion {
         knows: Vec<(ReplicaName, VersionRange)>,
     },
-    /// A person has forced an election, but no replica with a clean store answers.
+    /// An administrator has forced an election, but no replica with an intact store and a suitable build answers.
     NobodyToForce,
-    /// A person has forced the election of this replica, and it does not answer.
+    /// An administrator has forced the election of this replica, but it does not answer.
     ForcedUnheard {
         name: ReplicaName,
     },
 }
 
-/// What a person must look at.
+/// Why no election is possible without an administrator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BlockedReason {
-    /// No member of the in-sync set can come back as what it was.
+    /// Every member of the in-sync set has lost its data or was removed, so none can be elected (rule 1).
     NoMemberLeft { cause: FailoverReason, lost: Vec<LostMember> },
-    /// There is no Lease, and what was confirmed last may be gone.
+    /// The Lease is missing, and a recovery could lose confirmed messages that only the `lost` replicas have (rule 7).
     RecoveryUnsafe { lost: Vec<LostMember> },
-    /// There is no Lease and no replica with a clean store.
+    /// The Lease is missing, and no replica has an intact store.
     NoCleanStore { damaged: Vec<ReplicaName> },
-    /// The Lease has stood still at a lower epoch than a replica knows: it was put back to an older state.
+    /// The Lease has expired at a lower epoch than the replica `by` knows, so it was restored to an older state.
     LeaseWentBack { lease: Epoch, known: Epoch, by: ReplicaName },
-    /// The next Lease would be none.
+    /// No valid next Lease can be derived.
     Unswappable { why: crate::NotElectable },
-    /// Promotion is manual, and these could be elected.
+    /// Promotion is manual, and an administrator must name one of the `electable` members.
     AwaitsPromotion { cause: FailoverReason, electable: Vec<ReplicaName>, named: Option<ReplicaName> },
 }
 
-/// A member of the in-sync set that cannot be elected any more.
+/// A replica that may hold confirmed messages but cannot be elected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostMember {
     pub member: Member,
@@ -131,49 +132,49 @@ pub struct LostMember {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LostWhy {
-    /// Its name answers with another store.
+    /// It has restarted with another store.
     StoreReplaced { now: Identity },
-    /// Its name answers from the same store but as another process, and the set names processes.
+    /// It has restarted with the same store, but the set lists processes (`durability: Replicated`).
     MemoryLost { now: Identity },
-    /// Its store is not clean.
+    /// Its store is damaged or incomplete.
     Damaged,
-    /// Its log ends before the commit position in the Lease, as after a restore from a snapshot.
+    /// Its log ends before the Lease's commit position, as after a restore from a volume snapshot (rule 9).
     RolledBack { last: Position, committed: Position },
-    /// The spec does not have it any more, and it does not answer.
+    /// It is no longer in the spec, and does not answer.
     Removed,
-    /// It is in the spec and does not answer.
+    /// It is in the spec, but does not answer.
     Unheard,
-    /// It runs a build that does not know the cluster's version.
+    /// Its build does not support the cluster version.
     Outdated { why: UnknownVersion },
 }
 
-/// What a forced election may cost, as far as its elector knows.
+/// The data that a forced election may lose, as far as the elector knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MayBeLost {
-    /// Who was elected, and where its log ends.
+    /// The elected replica. Its log ends at `last`.
     pub candidate: ReplicaName,
     pub last: Position,
-    /// Its store is not clean: what cannot be read in it is lost, too.
+    /// Whether its store is damaged or incomplete. Messages that it cannot read are lost too.
     pub is_damaged: bool,
-    /// Who has more.
+    /// The replicas that are known to have longer logs.
     pub ahead: Vec<Ahead>,
-    /// Members of the set of which nobody knows what they had.
+    /// The members whose logs could not be compared.
     pub lost: Vec<LostMember>,
 }
 
-/// A replica whose log ends after that of the one elected.
+/// A replica whose log is longer than the elected replica's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ahead {
     pub name: ReplicaName,
     pub last: Position,
-    /// So many more.
+    /// The number of additional records.
     pub records: u64,
-    /// False: at least so many, since the two logs may have parted before they end.
+    /// If false, `records` is a lower bound, because the logs may differ before the shorter one ends.
     pub exact: bool,
     pub last_heard: LastHeard,
 }
 
-/// How long ago a replica said what is told of it.
+/// The age of the report on which an [`Ahead`] is based.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LastHeard {
     Now,
@@ -439,7 +440,7 @@ impl fmt::Display for LostMember {
     }
 }
 
-/// `a, b, c`, or `none`.
+/// Displays as `a, b, c`, or `none`.
 struct List<'a, T>(&'a [T]);
 
 impl<T: fmt::Display> fmt::Display for List<'_, T> {
@@ -454,7 +455,7 @@ impl<T: fmt::Display> fmt::Display for List<'_, T> {
     }
 }
 
-/// `a (store 1) or b (store 2)`.
+/// Displays as `a (store 1) or b (store 2)`.
 struct Stores<'a>(&'a [Member]);
 
 impl fmt::Display for Stores<'_> {

@@ -1,8 +1,8 @@
-//! No Lease, or a blank one: a new cluster, or one whose Lease was deleted (rule 7). The one place where a set is made up from
-//! what replicas say of themselves instead of being derived from the set before it, and therefore the most careful one.
+//! Elections with a missing or blank Lease: in a new cluster, or after the Lease was deleted (rule 7). There is no
+//! previous in-sync set to elect from, so safety here depends on the replicas' own reports.
 //!
-//! In two steps. While there is no Lease a blank one is created, which takes part in nothing by itself. Then it is given its
-//! first content by a swap, so that nothing which was decided before this very Lease existed can come into it.
+//! A missing Lease is first created blank. A compare-and-swap on that version then writes its content, so a decision
+//! that was made before this Lease existed can never be written into it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,16 +18,16 @@ use crate::reason::{BlockedReason, FailoverReason, LostMember, LostWhy, WaitReas
 use crate::view::{Force, Report, Role, StoreState, View};
 use crate::{Lease, NotElectable, Observed, Register, Version};
 
-/// A recovered Lease leaves this many epochs unused. An election may have happened in the deleted Lease without any replica
-/// having heard of it; its epoch must not be used twice. Whoever has seen the blank Lease takes no role by it any more; but where
-/// a person forces the recovery, not all have. Nor does a log say that a Lease was written anew, each time with
-/// its own gap ([`RECREATION_EPOCH_GAP`](crate::RECREATION_EPOCH_GAP)): a hundred such gaps are left here.
+/// The number of epochs that a recovered Lease skips (rule 7). The deleted Lease may have assigned an epoch that no
+/// replica knows yet, and that epoch must not be reused. A replica that has seen the blank Lease takes no role from the
+/// old one, but in a forced recovery some have not seen it. Logs also do not record how often a primary has restored
+/// the Lease, so this covers 100 gaps of [`RECREATION_EPOCH_GAP`](crate::RECREATION_EPOCH_GAP).
 pub const RECOVERY_EPOCH_GAP: u64 = 10_000;
 
 /// From this version on, every Lease write of a primary records the log's ID.
 const LOG_ID_SINCE: ClusterVersion = ClusterVersion(4);
 
-/// `last`: the Lease as this elector saw it before it went. `blank`: the version of the one that is there instead.
+/// `last` is the Lease as this elector saw it before the deletion. `blank` is the blank Lease's version, if one exists.
 pub(crate) fn decide_without_lease(
     now: Duration,
     view: &View,
@@ -41,7 +41,8 @@ pub(crate) fn decide_without_lease(
         if let Some(reason) = living_primary(&heard) {
             return Decision::Wait { reason, until: None };
         }
-        // Whom nobody hears is waited for before the blank one is made, since it would be made in vain.
+        // Rule 7: every replica must answer after it has seen this blank Lease. If none exists yet, any answer counts:
+        // creating it is pointless while a replica is unreachable.
         let is_asked =
             |report: &Report| blank.is_none_or(|blank| report.blank_seen.as_ref() == Some(blank.incarnation()));
         let has_answered = |name: &ReplicaName| view.heard(name).is_some_and(is_asked);
@@ -56,8 +57,8 @@ pub(crate) fn decide_without_lease(
     recover(now, view, last, blank, &heard, unheard)
 }
 
-/// A primary that still hears every member writes the Lease as it was. Whether it does, only it can know; while one lives
-/// its set may be another than its log says, so nobody else makes one up.
+/// Returns a reason to wait if any replica reports a running primary. That primary restores the Lease if it reaches all
+/// members (rule 7), which only it can know. Its set may differ from the one in its log, so no elector may guess it.
 fn living_primary(heard: &[&Report]) -> Option<WaitReason> {
     heard.iter().find_map(|report| match report.role {
         Role::Primary { epoch } | Role::Hears { epoch } => {
@@ -67,8 +68,9 @@ fn living_primary(heard: &[&Report]) -> Option<WaitReason> {
     })
 }
 
-/// Without a Lease nobody is told whom to follow, and a primary makes it anew only once it hears every member of its set. So a
-/// backup goes by what replicas say of themselves: following is safe whoever it is, since epochs fence (rule 2).
+/// The primary that a backup should follow while the Lease is missing or blank: the one that reports the highest epoch.
+/// A primary restores the Lease only once it reaches every member, so backups must find it without the Lease. Following
+/// an outdated primary is safe, because epochs fence it (rule 2).
 pub fn whom_to_follow(view: &View) -> Option<(Epoch, ReplicaName)> {
     let (Register::Absent { .. } | Register::Blank { .. }) = view.register else { return None };
     let primaries = view.all_heard().filter_map(|report| match report.role {
@@ -99,9 +101,9 @@ fn bootstrap(view: &View, heard: &[&Report], blank: Option<&Version>) -> Decisio
     write(blank, &first.identity, lease.map(|lease| lease.at_least(version)), FailoverReason::NewCluster)
 }
 
-/// A new cluster's first election can be written after every process that it lists has ended. Such a Lease is as good as a blank
-/// one: it has no log ID, so no primary has written it, and a primary commits nothing before it has (rule 7). The swap fails if
-/// one writes meanwhile. Every replica must be empty, as for any first election.
+/// Repeats a new cluster's first election if all the processes that it lists have restarted (an exception to rule 1). A
+/// Lease without a log ID was never written by a primary, so nothing was committed (rule 7). The compare-and-swap fails
+/// if a primary writes meanwhile. Every replica must be empty, as for any first election.
 pub(crate) fn repeat_first_election(now: Duration, view: &View, observed: &Observed) -> Option<Decision> {
     let lease = &observed.lease;
     let version = lease.cluster_version();
@@ -115,7 +117,7 @@ pub(crate) fn repeat_first_election(now: Duration, view: &View, observed: &Obser
     if !are_empty || !lease.in_sync().iter().all(has_restarted) {
         return None;
     }
-    // Until then the reports may be the older information, and the listed processes the current ones.
+    // Until the Lease expires, the reports may be out of date and the listed processes may be the current ones.
     if now < expiry(observed) {
         let reason = WaitReason::NotHeard { primary: primary.clone() };
         return Some(Decision::Wait { reason, until: Some(expiry(observed)) });
@@ -125,6 +127,7 @@ pub(crate) fn repeat_first_election(now: Duration, view: &View, observed: &Obser
     Some(swap(&observed.version, lease.force(first, in_sync), first, FailoverReason::NewCluster))
 }
 
+/// Rule 7: elects the longest intact log, or the named replica. Only a forced recovery may lose messages.
 fn recover(
     now: Duration,
     view: &View,
@@ -133,7 +136,7 @@ fn recover(
     heard: &[&Report],
     unheard: Vec<ReplicaName>,
 ) -> Decision {
-    // No store has heard of a higher one, so no log holds what only a higher one brought.
+    // No store records a higher cluster version, so no log contains a record that needs one.
     let versions = heard.iter().map(|report| report.cluster_version).chain(last.map(Lease::cluster_version));
     let version = versions.max().unwrap_or_default();
     let candidate = match &view.spec.forced {
@@ -171,7 +174,7 @@ fn highest_fit<'a>(view: &View, heard: &[&'a Report], version: ClusterVersion) -
     best(&equal, view)
 }
 
-/// No replica that answers could go on, or not the one that a person has named.
+/// The decision when no reachable replica is eligible, or the replica that an administrator has named is unreachable.
 fn nobody(view: &View, heard: &[&Report], version: ClusterVersion) -> Decision {
     if let Force::Named(name) = &view.spec.forced {
         return Decision::Wait { reason: WaitReason::ForcedUnheard { name: name.clone() }, until: None };
@@ -187,8 +190,8 @@ fn nobody(view: &View, heard: &[&Report], version: ClusterVersion) -> Decision {
     Decision::Blocked { reason: BlockedReason::NoCleanStore { damaged } }
 }
 
-/// Who of those that may hold confirmed messages which nobody else holds is not there, or not clean. Empty: the highest
-/// clean log is safe to go on with.
+/// The replicas that may hold confirmed messages beyond `highest` and cannot be elected: missing members of the last
+/// known set, and longer logs on a damaged store or an unsupported build. Recovery is safe if there are none (rule 7).
 fn lost_with_the_lease(
     view: &View,
     last: Option<&Lease>,
@@ -219,7 +222,7 @@ fn lost_with_the_lease(
     lost
 }
 
-/// May be elected in a cluster of that version, as far as its store and its build go.
+/// Whether the replica's store is intact and its build supports the cluster version.
 fn is_fit(report: &Report, version: ClusterVersion) -> bool {
     report.state == StoreState::Clean && report.knows.contains(version)
 }
@@ -229,8 +232,8 @@ fn outdated(view: &View, report: &Report, version: ClusterVersion) -> Option<Los
     Some(LostMember { member: report.identity.member(view.spec.processes_in_set), why: LostWhy::Outdated { why } })
 }
 
-/// The newest in-sync set known, from the highest log or from the Lease as last seen. Where the two are of one epoch nothing
-/// says which is newer, so the members of both are asked for.
+/// The newest known in-sync set, from the longest log or from the Lease as last seen. If both have the same epoch,
+/// either may be newer, so the members of both are required.
 fn needed_members(last: Option<&Lease>, heard: &[&Report]) -> BTreeSet<Member> {
     let highest = heard.iter().max_by_key(|report| report.last);
     let (log_epoch, recorded) = match highest {
@@ -250,7 +253,7 @@ fn unused_epoch(last: Option<&Lease>, heard: &[&Report]) -> Result<Epoch, NotEle
     epoch.0.checked_add(RECOVERY_EPOCH_GAP).map(Epoch).ok_or(NotElectable::EpochsExhausted { epoch })
 }
 
-/// Into the blank Lease, by a swap. While there is none it is created first, and all is decided again on what is so then.
+/// Writes `lease` into the blank Lease. If there is none, only creates it; the elector then decides again (rule 7).
 fn write(
     blank: Option<&Version>,
     candidate: &Identity,

@@ -1,7 +1,7 @@
-//! What a lease store holds at one moment. Does not know how it is stored, nor who may change it.
+//! The state of a lease store at one moment. Does not know how the Lease is stored or who may change it.
 //!
-//! A Lease begins *blank*: it is created without a content, by anybody at any time, and a swap gives it one. A request to
-//! create it may take effect late, after others have come and gone; being blank it then brings nothing back (rule 7).
+//! Any process may create the Lease at any time, but only *blank*; a compare-and-swap then writes its content. A create
+//! request that takes effect late, even after further deletions, therefore cannot bring back old content (rule 7).
 
 use std::fmt;
 
@@ -9,25 +9,25 @@ use understudy_record::LogId;
 
 use crate::Lease;
 
-/// The Lease as a store has it.
+/// The result of reading a lease store.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Stored {
-    /// There is none.
+    /// The Lease does not exist.
     Absent,
-    /// It says nothing yet.
+    /// The Lease exists, but has no holder, epoch or in-sync set.
     Blank(Version),
     Held(Lease, Version),
 }
 
-/// What a lease store wrote or read for one state of the Lease, and what a swap of that state must name. Never given twice.
+/// Identifies one state of the Lease. A compare-and-swap names the version that it replaces. Never reused.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Version {
     incarnation: Incarnation,
     revision: String,
 }
 
-/// Tells a Lease from the one that was there before it was deleted: Kubernetes' `metadata.uid`, a file's random number. The
-/// same from its creation to its deletion; never given twice. Opaque.
+/// Distinguishes a Lease from deleted ones of the same name: `metadata.uid` on Kubernetes, a random number in a file.
+/// It is opaque, stays the same from creation to deletion, and is never reused.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Incarnation(String);
 
@@ -46,7 +46,7 @@ impl Stored {
         }
     }
 
-    /// Which Lease it is, if it is blank.
+    /// The incarnation of the Lease, if it is blank.
     pub fn blank(&self) -> Option<&Incarnation> {
         match self {
             Self::Blank(version) => Some(version.incarnation()),
@@ -54,7 +54,7 @@ impl Stored {
         }
     }
 
-    /// The Lease and its version, if it has a content.
+    /// The Lease and its version, unless it is absent or blank.
     pub fn into_held(self) -> Option<(Lease, Version)> {
         match self {
             Self::Held(lease, version) => Some((lease, version)),
@@ -64,7 +64,7 @@ impl Stored {
 }
 
 impl Version {
-    /// `revision`: Kubernetes' `resourceVersion`, a file's counter.
+    /// `revision` is the `resourceVersion` on Kubernetes, or a counter in a file.
     pub fn new(incarnation: Incarnation, revision: impl Into<String>) -> Self {
         Self { incarnation, revision: revision.into() }
     }
@@ -87,8 +87,8 @@ impl Incarnation {
         &self.0
     }
 
-    /// The ID that a primary elected in this Lease gives to a log when neither has one. It is derived from the Lease (128-bit FNV-1a),
-    /// so a successor that the ID did not reach chooses the same one.
+    /// The ID that a primary assigns to its log if neither its store nor the Lease has one (rule 9). It is the 128-bit
+    /// FNV-1a hash of the incarnation, so a successor that never received the ID chooses the same one.
     pub fn log_id(&self) -> LogId {
         const OFFSET: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
         const PRIME: u128 = 0x0100_0000_0000_0000_0000_013b;

@@ -1,5 +1,5 @@
-//! What one elector has seen of the Lease, and since when it has not changed: time is counted on the elector's own clock,
-//! from the moment a change was *seen*, so no two machines' clocks are ever compared. Does not read the Lease itself.
+//! Tracks what one elector has seen of the Lease. Expiry is measured on the elector's own clock, from the moment when
+//! it saw the last change, so the clocks of two machines are never compared. Does not read the Lease itself.
 
 use std::time::Duration;
 
@@ -8,19 +8,20 @@ use crate::{Lease, Stored, Version};
 /// The Lease as an elector last saw it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Register {
-    /// Not read yet, so nothing is known.
+    /// The Lease has not been read yet.
     #[default]
     Unread,
-    /// Read, and there is none. `last` is what it was when this elector last saw it (rule 7).
+    /// The Lease does not exist. `last` is its content when this elector last saw it (rule 7).
     Absent {
         since: Duration,
         last: Option<Lease>,
     },
-    /// Read, and it says nothing yet. `last` as above.
+    /// The Lease exists but is blank. `last` is as for [`Self::Absent`].
     Blank {
         version: Version,
         last: Option<Lease>,
     },
+    /// The Lease has an epoch and an in-sync set.
     Held(Observed),
 }
 
@@ -28,19 +29,19 @@ pub enum Register {
 pub struct Observed {
     pub lease: Lease,
     pub version: Version,
-    /// On the elector's own clock: when it first saw this version.
+    /// When the elector first saw this version, on its own clock.
     pub unchanged_since: Duration,
 }
 
-/// Folds what is read or watched of the Lease into a [`Register`].
+/// Maintains a [`Register`] from reads and watch events.
 #[derive(Clone, Debug, Default)]
 pub struct LeaseTracker {
     register: Register,
 }
 
 impl LeaseTracker {
-    /// The Lease was seen as `seen` at `now`. Seeing the same version again changes nothing: the holder did not renew.
-    /// A failed read is not to be reported here, it saw nothing.
+    /// Records that the Lease was `seen` at `now`. The same version again changes nothing, because the holder has not
+    /// renewed. Do not call this for a failed read.
     pub fn observe(&mut self, now: Duration, seen: Stored) {
         let before = std::mem::take(&mut self.register);
         self.register = match (before, seen) {
@@ -58,7 +59,7 @@ impl LeaseTracker {
 }
 
 impl Register {
-    /// The Lease as it last was when it had a content.
+    /// The last content that the Lease was seen to have.
     fn into_last(self) -> Option<Lease> {
         match self {
             Self::Unread => None,
@@ -114,7 +115,7 @@ mod tests {
             let absent = Register::Absent { since: Duration::from_secs(2), last: Some(lease()) };
             assert_eq!(*tracker.register(), absent);
         }
-        // Blank ones, one of which was deleted again.
+        // Several blank Leases, of which one was deleted again.
         for (now, version) in [(4, version_of("1", "8")), (5, version_of("2", "10")), (6, version_of("2", "11"))] {
             tracker.observe(Duration::from_secs(now), Stored::Blank(version.clone()));
             assert_eq!(*tracker.register(), Register::Blank { version, last: Some(lease()) });

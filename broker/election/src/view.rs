@@ -1,8 +1,7 @@
-//! What an elector knows when it decides: the Lease as it last saw it, each replica as it last heard it, the spec and the
-//! timings. Plain data, gathered by the caller; nothing here judges it.
+//! The input of a decision: the Lease and the replicas as the elector last saw them, the spec and the timeouts.
 //!
-//! Every `Duration` that is a point in time is on the elector's own monotonic clock. What another process reports as an age
-//! ("lost for 300 ms") is converted on receipt.
+//! Every `Duration` that denotes a point in time is on the elector's own monotonic clock. The caller converts ages that
+//! other processes report ("lost for 300 ms") when it receives them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,62 +15,66 @@ use crate::{Incarnation, Register};
 pub struct View {
     pub elector: Elector,
     pub register: Register,
-    /// Replicas the elector knows of, itself included if it is one. One that is missing has not been heard.
+    /// The known replicas, including the elector if it is one. A replica without an entry counts as unreachable.
     pub replicas: BTreeMap<ReplicaName, ReplicaView>,
     pub spec: Spec,
     pub timings: Timings,
 }
 
-/// Who decides. The two differ in what they may act upon, not in whom they would elect.
+/// The process that decides. Its kind determines when it may replace a primary, but not which candidate it chooses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Elector {
-    /// Sees every replica from outside, and acts within milliseconds on what it and a backup agree upon.
+    /// The operator or the `understudy` CLI. It watches every replica, and need not wait for the Lease to expire.
     Operator,
-    /// Fallback when there is no operator: this replica, which acts once the Lease has run out on its own clock.
+    /// This replica, as a fallback for the operator. It never replaces a primary that it still follows, and waits for
+    /// the Lease to expire unless the primary's process has exited and it reaches all other members.
     Backup(Identity),
 }
 
 #[derive(Clone, Debug, Default)]
 pub struct Spec {
-    /// The names of all replicas the cluster should have.
+    /// The names of all replicas that the cluster should have.
     pub replicas: BTreeSet<ReplicaName>,
-    /// Entries of the in-sync set name processes, since a restart loses what was acknowledged (`durability: Replicated`).
+    /// Whether the in-sync set lists processes, because a restart loses acknowledged records
+    /// (`durability: Replicated`).
     pub processes_in_set: bool,
-    /// Wins among candidates whose logs are equally long.
+    /// The preferred primary. It wins among candidates with equally long logs.
     pub preferred: Option<ReplicaName>,
     pub forced: Force,
     pub promotion: Promotion,
-    /// Not to be elected, though they are in the set: a person keeps them out.
+    /// Replicas that an administrator has fenced. They are not elected, even if they are in the in-sync set.
     pub fenced: BTreeSet<ReplicaName>,
 }
 
-/// Whether a primary that is lost is replaced at once.
+/// Whether a failed primary is replaced without an administrator.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Promotion {
+    /// The elector chooses the successor.
     #[default]
     Automatic,
-    /// A person says when, and by whom of the set. Whoever asks without one waits for that.
+    /// Only the member `to` is elected, and only once the primary has failed. With `None`, the cluster waits.
     Manual { to: Option<ReplicaName> },
 }
 
-/// Whether a person has said that losing what nobody can give back is better than waiting for it.
+/// An administrator's permission to lose confirmed messages instead of waiting for them (the exception to rule 1).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Force {
     #[default]
     No,
-    /// Once no member of the set is left: the highest clean log.
+    /// Elect the longest intact log, if the primary has exited or is unreachable and no member is electable, or if the
+    /// Lease is missing. With manual promotion, only the second case applies.
     Highest,
-    /// This replica, whoever else is there and whatever state its store is in.
+    /// Elect this replica, even if its store is damaged or another primary is serving.
     Named(ReplicaName),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timings {
-    /// Written into a blank Lease; one that is not carries its own.
+    /// The duration to write into a blank Lease. An existing Lease has its own.
     pub lease_duration: Duration,
-    /// Silence after which a stream's other end counts as lost.
+    /// How long a connection may be silent before its peer counts as lost.
     pub backup_timeout: Duration,
-    /// How long a primary's journal may make no progress, while it has work, before another replica takes over.
+    /// How long a primary's journal may have work and make no progress before another replica takes over.
     pub stall_timeout: Duration,
 }
 
@@ -88,81 +91,82 @@ impl Default for Timings {
 #[derive(Clone, Debug)]
 pub struct ReplicaView {
     pub contact: Contact,
-    /// The last it said, kept when contact is lost. `None`: it never said anything to this elector.
+    /// The replica's last report, which is kept when contact is lost. `None` if the elector has none.
     pub report: Option<Report>,
 }
 
-/// Whether the elector hears a replica.
+/// Whether the elector can reach a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Contact {
-    /// Not heard yet.
+    /// The elector has not reached it yet.
     Unknown,
+    /// It answers, so its report is current.
     Reachable,
-    /// `since`: when the stream broke; for silence, when something was last heard.
+    /// `since` is when the connection was reset or, for silence, when the last message arrived.
     Lost {
         since: Duration,
         how: Loss,
     },
-    /// Nothing runs under this name, says whoever runs it: the process was seen to exit, the pod is deleted. Holds until
-    /// somebody answers under the name again.
+    /// Its process was seen to exit, or its pod is deleted. Holds until a process answers under this name again.
     Gone,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Loss {
-    /// The other end closed the stream or refused a new one: there is a machine, and the process is not on it.
+    /// The peer closed or refused the connection: its machine is up, but the process is not.
     Reset,
-    /// Nothing comes: the process, the machine or the network between has stopped.
+    /// Nothing arrives: the process, its machine or the network has stopped.
     Silent,
 }
 
-/// What a replica says of itself.
+/// A replica's own account of its state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Report {
     pub identity: Identity,
-    /// The highest epoch it has persisted.
+    /// The highest epoch that it has stored (rule 2).
     pub known_epoch: Epoch,
-    /// Where its log ends, in memory.
+    /// The end of its log, including records that are only in memory.
     pub last: Position,
-    /// Where that part of it ends which no loss of power takes.
+    /// The end of the part of its log that survives a power failure.
     pub durable: Position,
     pub state: StoreState,
-    /// The newest in-sync set that its log records (rule 7); empty while there is none.
+    /// The newest in-sync set in its log (rule 7). Empty if the log has none.
     pub recorded_set: BTreeSet<Member>,
-    /// The cluster's versions that its build knows. In a cluster of another one it may not be elected.
+    /// The cluster versions that its build supports. It is not electable in a cluster of any other version.
     pub knows: VersionRange,
-    /// The highest version of the cluster that its store has heard of: what its log may hold.
+    /// The highest cluster version that its store has recorded. No record in its log needs a higher one.
     pub cluster_version: ClusterVersion,
     pub role: Role,
-    /// How long its journal has had work and made no progress; zero when all is well.
+    /// How long its journal has had work without making progress. Zero if the journal is healthy.
     pub stalled_for: Duration,
-    /// The blank Lease that it saw as the present one when it said this. Only for that one does its word count (rule 7): an
-    /// older word may be of before it was elected, led and confirmed, all by a Lease that is gone.
+    /// The blank Lease that it saw as current when it made this report. The report counts only for the recovery of that
+    /// Lease (rule 7): after an older report, it may have been elected and confirmed messages under a deleted Lease.
     pub blank_seen: Option<Incarnation>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum StoreState {
     Clean,
-    /// It does not hold a whole log: damaged, or a catch-up from a sync point is not finished. May not be elected.
+    /// The log is damaged, or a full resync is unfinished. Only [`Force::Named`] elects such a store.
     Dirty,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
+    /// It acts as the primary of this epoch.
     Primary {
         epoch: Epoch,
     },
-    /// A message of this epoch's primary came within the backup timeout.
+    /// It is a backup, and has received a message from this epoch's primary within the backup timeout.
     Hears {
         epoch: Epoch,
     },
-    /// It has heard this epoch's primary, and does not any more.
+    /// It is a backup, and has lost its connection to this epoch's primary.
     Lost {
         epoch: Epoch,
         since: Duration,
         how: Loss,
     },
-    /// It has heard no primary since its process started.
+    /// It has followed no primary since its process started.
     Idle,
 }

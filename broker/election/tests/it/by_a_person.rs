@@ -1,4 +1,4 @@
-//! Manual promotion, and replicas that a person keeps out.
+//! Manual promotion and fenced replicas.
 
 use expect_test::expect;
 use understudy_election::{Loss, Promotion};
@@ -35,7 +35,7 @@ fn who_is_named_is_elected_if_it_is_in_the_set() {
     "#]]);
 }
 
-/// As long as there is nothing to decide nobody is asked.
+/// Naming a replica has no effect until the primary fails.
 #[test]
 fn a_primary_that_serves_stays() {
     let mut case = healthy(&["a", "b", "c"]);
@@ -46,7 +46,7 @@ fn a_primary_that_serves_stays() {
     "#]]);
 }
 
-/// Neither elected nor kept in the set.
+/// A fenced replica is neither elected nor kept in the in-sync set.
 #[test]
 fn who_is_fenced_is_passed_over() {
     let case = || healthy(&["a", "b", "c"]).gone("a").lost_primary(&["b", "c"], Loss::Reset, 990);

@@ -1,4 +1,4 @@
-//! Who is elected, once somebody must be.
+//! The choice of the candidate, once the primary must be replaced.
 
 use expect_test::expect;
 use understudy_election::Loss;
@@ -25,7 +25,7 @@ fn the_highest_log_then_the_preferred_then_the_first_name() {
     "#]]);
 }
 
-/// It could confirm nothing; whoever is elected in its place has every confirmed message, though its log be shorter.
+/// A stalled member could confirm nothing. Any other member has every confirmed message, even with a shorter log.
 #[test]
 fn one_whose_journal_stands_still_only_if_there_is_no_other() {
     let case = || dead_primary().log_ends("b", 3, 51).stalled("b", 2_000);
@@ -47,7 +47,7 @@ fn one_whose_journal_stands_still_only_if_there_is_no_other() {
     "#]]);
 }
 
-/// Case K18: however long the log of an outdated replica looks, it is not in the set.
+/// Rule 1: a replica outside the in-sync set is not elected, however long its log is.
 #[test]
 fn never_one_outside_the_set() {
     dead_primary().in_sync(&["a", "b"]).log_ends("c", 3, 99).check(expect![[r#"

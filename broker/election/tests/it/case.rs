@@ -1,4 +1,4 @@
-//! A cluster in which something has happened, step by step, and the decision as text.
+//! Builds the view of a cluster step by step, and renders the decision as text.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use understudy_election::{
 use understudy_record::version::{ClusterVersion, VersionRange};
 use understudy_record::{Epoch, Identity, Index, Position, ProcessId, ReplicaName, StoreId};
 
-/// When the Lease was last seen to change. Its duration is 5 s, the backup timeout 2 s, the stall timeout 10 s.
+/// When the Lease last changed, in milliseconds. Its duration is 5 s, the backup timeout 2 s, the stall timeout 10 s.
 pub(crate) const RENEWED: u64 = 100_000;
 
 pub(crate) struct Case {
@@ -40,7 +40,7 @@ pub(crate) fn identity(text: &str) -> Identity {
     Identity { name: name(text), store: StoreId(letter), process: ProcessId(1) }
 }
 
-/// `a` is the primary of epoch 3, everybody hears it, and all is well.
+/// A cluster in which `a` is the primary of epoch 3 and every backup reaches it.
 pub(crate) fn healthy(names: &[&str]) -> Case {
     case(names, false)
 }
@@ -107,7 +107,7 @@ impl Case {
         self
     }
 
-    /// Milliseconds after the Lease was last seen to change.
+    /// Sets the current time, in milliseconds after [`RENEWED`].
     pub(crate) fn at(mut self, after_ms: u64) -> Self {
         self.now_ms = RENEWED + after_ms;
         self
@@ -135,7 +135,6 @@ impl Case {
         self
     }
 
-    /// Its journal has made no progress for so long.
     pub(crate) fn stalled(mut self, of: &str, for_ms: u64) -> Self {
         self.report(of).stalled_for = ms(for_ms);
         self
@@ -152,7 +151,7 @@ impl Case {
         self.durable_to(of, epoch, index)
     }
 
-    /// What comes after that in its log is in memory only.
+    /// Sets the replica's durable position. Later records are only in its memory.
     pub(crate) fn durable_to(mut self, of: &str, epoch: u64, index: u64) -> Self {
         self.report(of).durable = Position::new(Epoch(epoch), Index(index));
         self
@@ -180,13 +179,13 @@ impl Case {
         self
     }
 
-    /// The builds of these replicas know the versions up to this one.
+    /// The builds of these replicas support the cluster versions 1 to `newest`.
     pub(crate) fn builds(mut self, of: &[&str], newest: u32) -> Self {
         of.iter().for_each(|of| self.report(of).knows = knows(1, newest));
         self
     }
 
-    /// The cluster's version in the Lease and in every store.
+    /// Sets the cluster version in the Lease and in every store.
     pub(crate) fn at_version(mut self, version: u32) -> Self {
         if let Register::Held(observed) = &mut self.view.register {
             observed.lease = observed.lease.raised(&identity("a"), ClusterVersion(version)).expect("a holds the Lease");
@@ -224,19 +223,18 @@ impl Case {
         self
     }
 
-    /// There is a blank Lease, which all have seen; nobody hears a primary any more, and the elector never saw the Lease that
-    /// was deleted.
+    /// All replicas have lost the primary and seen a blank Lease. The elector never saw the deleted Lease.
     pub(crate) fn lease_deleted_unseen(self) -> Self {
         self.blank_instead(None).lost_primary(&["a", "b", "c"], Loss::Reset, 0)
     }
 
-    /// The elector did see it.
+    /// Like [`Self::lease_deleted_unseen`], but the elector remembers the deleted Lease.
     pub(crate) fn lease_deleted(self) -> Self {
         let Register::Held(observed) = self.view.register.clone() else { panic!("no Lease in this case") };
         self.blank_instead(Some(observed.lease)).lost_primary(&["a", "b", "c"], Loss::Reset, 0)
     }
 
-    /// Everybody sees a blank Lease, which was created after another was deleted.
+    /// Replaces the Lease with a blank one, which every replica has seen.
     pub(crate) fn blank_instead(mut self, last: Option<Lease>) -> Self {
         let version = version("2", "9");
         for replica in self.view.replicas.values_mut() {
@@ -247,7 +245,7 @@ impl Case {
         self
     }
 
-    /// Not even a blank Lease is there.
+    /// Removes the blank Lease, so that none exists.
     pub(crate) fn none_created(mut self) -> Self {
         let Register::Blank { last, .. } = self.view.register else { panic!("there is a Lease in this case") };
         self.view.register = Register::Absent { since: ms(RENEWED), last };

@@ -1,11 +1,11 @@
-//! A person names who goes on, and takes the loss; the reason says what it may be.
+//! Forced elections of a named replica, and the possible loss that they report.
 
 use expect_test::expect;
 use understudy_election::{Contact, Loss};
 
 use crate::case::{Case, RENEWED, healthy, ms};
 
-/// `c` was away while `a` and `b` went on; then both died.
+/// `c` left the in-sync set and fell behind. Then `a` and `b` failed.
 fn stale_c() -> Case {
     let case = healthy(&["a", "b", "c"]).in_sync(&["a", "b"]).log_ends("c", 3, 40);
     case.gone("a").reset("b").lost_primary(&["c"], Loss::Reset, 900)
@@ -31,7 +31,7 @@ fn one_that_does_not_answer_cannot_be_forced() {
     "#]]);
 }
 
-/// Nor does it keep others from being elected without a loss.
+/// A request to force an unreachable replica does not prevent a lossless election.
 #[test]
 fn one_that_does_not_answer_stands_in_nobodys_way() {
     let dead = || healthy(&["a", "b", "c"]).gone("a").lost_primary(&["b", "c"], Loss::Reset, 900);

@@ -1,4 +1,4 @@
-//! Names that come back as somebody else.
+//! Replicas that return under the same name with another process or store.
 
 use expect_test::expect;
 use understudy_election::{Lease, LeaseParts, Loss, Register};
@@ -6,7 +6,7 @@ use understudy_record::Epoch;
 
 use crate::case::{case, healthy, ms};
 
-/// Case H6: identity is per process start.
+/// Rule 8: every process start is a new identity.
 #[test]
 fn a_restarted_primary_is_elected_anew_or_follows() {
     let case = || healthy(&["a", "b", "c"]).restarted("a").lost_primary(&["b", "c"], Loss::Reset, 990);
@@ -20,7 +20,7 @@ fn a_restarted_primary_is_elected_anew_or_follows() {
     "#]]);
 }
 
-/// Case K21: pod and disk of the primary are deleted.
+/// The primary's pod and volume are both deleted.
 #[test]
 fn a_primary_that_lost_its_disk_is_replaced_and_comes_back_outside_the_set() {
     let case = healthy(&["a", "b", "c"]).new_store("a").lost_primary(&["b", "c"], Loss::Reset, 990);
@@ -46,7 +46,7 @@ fn a_single_replica_waits_for_its_store_and_is_elected_with_it() {
     "#]]);
 }
 
-/// `durability: Replicated`: what was acknowledged is in memory only.
+/// With `durability: Replicated`, acknowledged records may be only in memory.
 #[test]
 fn processes_that_restarted_have_lost_what_they_held_in_memory() {
     let case = || case(&["a", "b", "c"], true);

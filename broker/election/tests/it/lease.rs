@@ -1,4 +1,4 @@
-//! Each constructor of a Lease: what it keeps, what it changes, what it refuses.
+//! What each change of a Lease keeps, changes and refuses.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -40,7 +40,7 @@ fn an_election_keeps_the_candidate_and_the_members_reached() {
     }
 }
 
-/// A restart keeps a store, and loses a memory.
+/// A restart keeps the store, but loses the data in memory.
 #[test]
 fn an_election_takes_a_restarted_process_for_the_member_it_was_only_if_the_set_names_stores() {
     let (a, b) = (identity("a", 1, 1), identity("b", 2, 1));
@@ -78,7 +78,7 @@ fn a_living_primary_creates_the_lease_as_it_was() {
     let again = lease.as_it_was(&b, DURATION).unwrap();
     assert!(again.same_configuration(&lease));
     assert!(lease.as_it_was(&a, DURATION).is_err());
-    // An election in the one that was deleted may be unheard of: its epoch is not given again.
+    // Rule 7: the deleted Lease may have assigned epochs that the primary has not seen, so they are skipped.
     assert_eq!((lease.given(), again.given()), (Epoch(2), Epoch(2 + RECREATION_EPOCH_GAP)));
     let renewed = again.renewed(&b, DURATION).unwrap();
     let elected = renewed.elect(&a, &BTreeSet::new()).unwrap();
@@ -86,7 +86,7 @@ fn a_living_primary_creates_the_lease_as_it_was() {
     assert_eq!(elected.as_it_was(&a, DURATION).unwrap().given(), Epoch(203));
 }
 
-/// Every way from one Lease to the next, a few steps deep: the version goes up by [`Lease::raised`] alone, and never down.
+/// Explores sequences of five changes. Only [`Lease::raised`] raises the cluster version, and nothing lowers it.
 #[test]
 fn no_constructor_lowers_the_version_of_the_cluster() {
     let all = [identity("a", 1, 1), identity("b", 2, 1), identity("c", 3, 1)];

@@ -1,5 +1,5 @@
-//! The decision, case by case: a cluster of three in which something has happened, and what its elector then does, as text.
-//! Identities are shortened to `name/store/process`; a restarted process counts one up, a new store starts with `9`.
+//! Each test describes the state of a cluster, usually of three replicas, and checks the elector's decision as text.
+//! Identities appear as `name/store/process`. A restart increments the process, and a new store's ID starts with `9`.
 
 mod by_a_person;
 mod candidates;

@@ -1,4 +1,4 @@
-//! What a backup acts upon, with no operator to help.
+//! When a backup replaces the primary without an operator.
 
 use expect_test::expect;
 use understudy_election::{Contact, Decision, Elector, Lease, LeaseParts, Loss, Register, Renewal, Role, decide};
@@ -19,8 +19,8 @@ fn nobody_before_the_lease_has_run_out() {
     "#]]);
 }
 
-/// Case K5: the clocks of writer and reader are never compared. The primary renews by a clock that is an hour ahead or
-/// behind; all that counts is when this backup last saw a change.
+/// The writer's and the reader's clocks are never compared. Even if they differ by an hour, only the time at which this
+/// backup last saw a change counts.
 #[test]
 fn nobody_while_renewals_are_seen_whatever_the_clocks_say() {
     for skew_us in [-3_600_000_000, 0, 3_600_000_000] {
@@ -44,7 +44,7 @@ fn nobody_while_renewals_are_seen_whatever_the_clocks_say() {
     }
 }
 
-/// It was elected while its disk hung, and nobody follows it: its epoch is not on its disk (rule 2).
+/// The primary was elected while its disk hung. No backup follows it, because its epoch is not on its disk (rule 2).
 #[test]
 fn one_whose_journal_stands_still_once_its_lease_has_run_out() {
     let case =
@@ -61,14 +61,14 @@ fn one_whose_journal_stands_still_once_its_lease_has_run_out() {
         wait
         PrimaryHealthy: primary a is reachable
     "#]]);
-    // It is heard: it may be about to hand over.
+    // The backup still reaches the primary, which may be about to switch over.
     case().at(5_000).role("b", Role::Hears { epoch: Epoch(3) }).check(expect![[r#"
         wait
         PrimaryStillHeard: b can still reach primary a
     "#]]);
 }
 
-/// Case K6, rule 6: a long outage of the API server, hours after the last renewal.
+/// Rule 6: the API server is unavailable, and the last renewal was two hours ago.
 #[test]
 fn never_one_that_this_backup_hears() {
     healthy(&["a", "b", "c"]).by_backup("b").at(7_200_000).check(expect![[r#"
@@ -77,7 +77,7 @@ fn never_one_that_this_backup_hears() {
     "#]]);
 }
 
-/// Rule 6: the primary cannot commit without `b`, nor shrink the set without the Lease.
+/// Rule 6: the primary can neither commit without `b` nor shrink the set without the Lease.
 #[test]
 fn one_that_another_backup_hears_once_its_lease_has_run_out() {
     let case = || healthy(&["a", "b", "c"]).by_backup("b").contact("a", Contact::Unknown);
@@ -104,8 +104,7 @@ fn nobody_by_the_holder_itself() {
     "#]]);
 }
 
-/// Case H6, without an operator: the process that came back under the primary's name stands at once, if the others can
-/// stay in the set.
+/// Rule 8: the primary's next process starts an election at once, provided that the other members can stay in the set.
 #[test]
 fn a_primary_that_restarted_within_its_lease() {
     let restarted = |others: Contact| {

@@ -1,11 +1,11 @@
-//! What operator and backups act upon alike.
+//! When both the operator and a backup replace the primary.
 
 use expect_test::expect;
 use understudy_election::Loss;
 
 use crate::case::healthy;
 
-/// Rule 6: past its Lease, and without an acknowledgement of `b`, which it cannot put out of the set.
+/// Rule 6: the Lease has expired, and the primary can neither reach `b` nor remove it from the set.
 #[test]
 fn a_primary_that_neither_renews_nor_hears_its_whole_set() {
     let case = || healthy(&["a", "b", "c"]).lost_primary(&["b"], Loss::Silent, 1_000);

@@ -1,4 +1,4 @@
-//! What the operator acts upon.
+//! When the operator replaces the primary.
 
 use expect_test::expect;
 use understudy_election::{Contact, Loss, Role};
@@ -32,7 +32,7 @@ fn a_primary_that_two_witnesses_have_lost() {
     "#]]);
 }
 
-/// The elector and one backup may sit behind the same broken link: on one node, in one zone.
+/// The elector and one backup may be behind the same broken link, for example on one node or in one zone.
 #[test]
 fn a_primary_that_two_witnesses_have_lost_is_left_while_a_third_member_hears_it() {
     let case = || healthy(&["a", "b", "c"]).reset("a").lost_primary(&["c"], Loss::Reset, 990);
@@ -137,8 +137,8 @@ fn a_primary_whose_journal_stands_still() {
     "#]]);
 }
 
-/// It would leave the set with all that it holds, for a primary that can write no more than it does; and the next such election
-/// would leave that one alone. Whoever writes again first is elected.
+/// The primary would leave the set for a successor that cannot write either, and the next such election would leave a
+/// single member. The first member that writes again is elected instead.
 #[test]
 fn a_primary_that_lives_is_not_replaced_by_one_whose_journal_stands_still() {
     let hang = || healthy(&["a", "b", "c"]).stalled("a", 10_000).stalled("b", 10_000).stalled("c", 10_000);
@@ -155,7 +155,7 @@ fn a_primary_that_lives_is_not_replaced_by_one_whose_journal_stands_still() {
         wait
         InSyncMembersAway: a holds the Lease and responds, but neither renews it nor acts as primary; waiting for a (store a) or b (store b) or c (store c), which may hold confirmed messages
     "#]]);
-    // One that is gone does no better.
+    // If the primary has exited, a stalled member is better than none.
     hang().gone("a").lost_primary(&["b", "c"], Loss::Reset, 990).check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/1; in sync: b/b, c/c
         PrimaryGone: the process of primary a has exited

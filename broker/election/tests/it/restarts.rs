@@ -43,7 +43,7 @@ fn a_vacant_lease_is_not_taken_before_the_other_members_answer_or_it_expires() {
     }
 }
 
-/// Messages of unreplicated queues are only in that store.
+/// Only that store has the messages of unreplicated queues.
 #[test]
 fn among_equal_logs_the_store_of_the_last_primary_is_elected() {
     let woken = || ALL.into_iter().fold(healthy(&["c", "a", "b"]), Case::restarted);

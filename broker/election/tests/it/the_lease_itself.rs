@@ -1,4 +1,4 @@
-//! Leases that are not there yet, late, or at their end.
+//! A Lease that is unread, out of date or out of epochs.
 
 use expect_test::expect;
 use understudy_election::{Lease, LeaseParts, Loss, Register};

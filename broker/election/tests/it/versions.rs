@@ -1,4 +1,4 @@
-//! Builds that do not know the cluster's version are not elected; a new cluster begins with what all of its replicas know.
+//! Cluster versions: a build that does not support the version is not elected, and a new cluster uses a common one.
 
 use expect_test::expect;
 use understudy_election::{Decision, Lease, Loss, decide};
@@ -6,7 +6,7 @@ use understudy_record::version::ClusterVersion;
 
 use crate::case::{Case, healthy, ms};
 
-/// The version of the Lease that is written.
+/// The cluster version of the Lease that the election writes.
 fn written(case: &Case) -> ClusterVersion {
     match decide(ms(case.now_ms), &case.view) {
         Decision::Elect { lease, .. } => Lease::cluster_version(&lease),
@@ -53,7 +53,7 @@ fn a_new_cluster_begins_with_the_newest_version_that_all_know() {
     "#]]);
 }
 
-/// Rule 7: the stores remember the version that the deleted Lease had.
+/// Rule 7: the stores record the cluster version of the deleted Lease.
 #[test]
 fn a_lease_is_recovered_at_the_version_of_the_stores() {
     let deleted = || healthy(&["a", "b", "c"]).at_version(3).builds(&["a", "b", "c"], 3).lease_deleted_unseen();

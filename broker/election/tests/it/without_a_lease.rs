@@ -1,4 +1,4 @@
-//! A new cluster, and one whose Lease was deleted: in its place is none yet, or a blank one (rule 7).
+//! Elections with a missing or blank Lease: in a new cluster, or after the Lease was deleted (rule 7).
 
 use expect_test::expect;
 use understudy_election::{Contact, Incarnation, Register, Role};
@@ -32,7 +32,6 @@ fn a_living_primary_writes_it_anew() {
     "#]]);
 }
 
-/// Rule 7.
 #[test]
 fn otherwise_the_highest_log_of_all_replicas() {
     let case = || healthy(&["a", "b", "c"]).log_ends("b", 3, 60).log_ends("a", 2, 90);
@@ -50,8 +49,8 @@ fn otherwise_the_highest_log_of_all_replicas() {
     "#]]);
 }
 
-/// Rule 7: what a replica said before it knew that the Lease is gone may be of before it led by it. Another blank Lease that
-/// it has seen proves nothing: by that one, too, it may have been elected and led.
+/// Rule 7: after a report that predates this blank Lease, the replica may have served as the primary. Having seen
+/// another blank Lease proves nothing, because it may have been elected in that one too.
 #[test]
 fn only_the_word_of_a_replica_that_sees_this_very_blank_lease_counts() {
     let seeing = |seen: Option<&str>| {
@@ -69,7 +68,7 @@ fn only_the_word_of_a_replica_that_sees_this_very_blank_lease_counts() {
     "#]]);
 }
 
-/// Rule 7: a creation may take effect late, so it says nothing. It waits for those whom the first content would wait for.
+/// Rule 7: a create request may take effect late, so it has no content. It waits for the same replicas as the election.
 #[test]
 fn a_blank_lease_is_created_once_somebody_could_be_elected_in_it() {
     let case = || healthy(&["a", "b", "c"]).lease_deleted().none_created();
@@ -111,8 +110,8 @@ fn logs_that_end_alike_are_alike_and_stay_in_the_set() {
     "#]]);
 }
 
-/// Rule 7: a confirm stood on what every member had on disk. What is in memory alone, behind a disk that hangs, a loss of
-/// power takes: it makes no log the highest, and nobody a member who has less than that on disk.
+/// Rule 7: a confirm requires the record on every member's disk. A power failure loses records that are only in memory,
+/// so they count neither for the longest log nor for membership of the new set.
 #[test]
 fn only_what_is_durable_counts() {
     let behind = || healthy(&["a", "b", "c"]).durable_to("b", 3, 49);
@@ -162,7 +161,7 @@ fn not_when_a_longer_log_is_damaged() {
     "#]]);
 }
 
-/// The Lease said that only `a` was in sync; the others' logs do not know that yet.
+/// The Lease listed only `a` as in sync, which the other replicas' logs do not record.
 #[test]
 fn the_lease_as_last_seen_outweighs_what_logs_record() {
     let mut case = healthy(&["a", "b", "c"]).in_sync(&["a"]).log_ends("b", 2, 40).log_ends("c", 2, 40);
