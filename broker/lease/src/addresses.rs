@@ -1,7 +1,7 @@
 //! The text form of a Lease's addresses, which both stores use: `UID,orders-0=10.1.0.7:7672,orders-1=[fd00::8]:7672`.
 //!
-//! The first entry is the incarnation of the Lease that the text was written to. A Lease that was restored from a backup has another
-//! one, so a copy of a cluster never dials the original. Addresses are hints: text that cannot be parsed is ignored.
+//! The first entry is the incarnation of the Lease that the text was written to. A Lease restored from a backup has
+//! another, so a copy of a cluster never dials the original. Addresses are only hints, so invalid text is ignored.
 
 use understudy_election::{Incarnation, Lease, MAX_MEMBERS};
 use understudy_record::ReplicaName;

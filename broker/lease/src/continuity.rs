@@ -1,7 +1,7 @@
 //! The text form of a Lease's [`Continuity`], which both stores use: `epoch=7 since=1 committed=7:1234 log=ID`.
 //!
-//! `epoch` is the epoch of the Lease that the text was written for. A build that predates this field keeps the annotation when it
-//! changes the Lease, even in a forced election, so only the log ID counts once the epochs differ.
+//! `epoch` is the epoch of the Lease that the text was written for. Version 0.1.0 keeps the annotation unchanged when
+//! it updates the Lease, even in a forced election, so only the log ID is valid once the epochs differ (rule 9).
 
 use understudy_election::{Continuity, Lease};
 use understudy_record::{Epoch, Position};
@@ -54,7 +54,7 @@ mod tests {
     const UNKNOWN: Continuity =
         Continuity { since: Epoch(2), committed: Position { epoch: Epoch(0), index: Index(0) }, log_id: None };
 
-    /// Epoch 2, as a store reads it before it looks at the continuity.
+    /// A Lease at epoch 2, before a store has added the continuity.
     fn lease() -> Lease {
         let me = Identity { name: ReplicaName::new("a"), store: StoreId(1), process: ProcessId(1) };
         let first = Lease::bootstrap(&me, [me.member(false)].into(), Duration::from_secs(5)).unwrap();

@@ -1,23 +1,24 @@
-//! The Lease as a `coordination.k8s.io/v1` Lease. Every write replaces the whole object and carries the `resourceVersion` it
-//! replaces; the API server compares and swaps. What is written is the object as it was last seen at that version with our
-//! fields changed, so owner references and whatever labels and annotations others have put on it stay.
+//! The Lease as a `coordination.k8s.io/v1` Lease. Every write replaces the whole object and carries the expected
+//! `resourceVersion`, so the API server performs the compare-and-swap. A write starts from the object as it was at that
+//! version, which preserves owner references and other programs' labels and annotations.
 //!
-//! | here | there |
+//! | Value | Stored in |
 //! | --- | --- |
-//! | holder | `spec.holderIdentity`: `name/store/process` |
-//! | epoch | `spec.leaseTransitions` |
-//! | in-sync set | annotation `understudy.dev/in-sync`: members, separated by commas |
-//! | highest epoch given | annotation `understudy.dev/given-epoch`, where it is above the epoch |
-//! | duration | `spec.leaseDurationSeconds`, rounded up; in full in annotation `understudy.dev/lease-duration-ms` |
-//! | cluster's version | annotation `understudy.dev/version`; absent: 1 |
-//! | members' addresses | annotation `understudy.dev/addresses`; a write without addresses leaves it unchanged |
-//! | renewed | `spec.renewTime`, by the writer's clock |
-//! | incarnation | `metadata.uid` |
+//! | Holder | `spec.holderIdentity`, as `name/store/process` |
+//! | Epoch | `spec.leaseTransitions` |
+//! | In-sync set | Annotation `understudy.dev/in-sync`, separated by commas |
+//! | Highest epoch that may have been assigned | Annotation `understudy.dev/given-epoch`, if above the epoch |
+//! | Duration | Annotation `understudy.dev/lease-duration-ms`, and rounded up in `spec.leaseDurationSeconds` |
+//! | Cluster version | Annotation `understudy.dev/version`; the default is 1 |
+//! | Log ID and commit position | Annotation `understudy.dev/continuity` |
+//! | Members' addresses | Annotation `understudy.dev/addresses`; a write without addresses leaves it unchanged |
+//! | Last renewal | `spec.renewTime`, by the writer's clock |
+//! | Incarnation | `metadata.uid` |
 //!
-//! A Lease without holder, epoch and set is blank. A copy that was restored from a backup also counts as blank,
-//! because it may be older or newer than the volumes. The replicas' logs then decide the election (rule 7).
+//! A Lease without holder, epoch and set is blank. A copy that was restored from a backup also counts as blank, because
+//! it may be older or newer than the volumes. The replicas' logs then decide the election (rule 7).
 //!
-//! Needs the verbs `get`, `list`, `watch`, `create` and `update`.
+//! The store needs the RBAC verbs `get`, `list`, `watch`, `create` and `update`.
 
 mod encoding;
 
@@ -40,18 +41,18 @@ pub use encoding::{
     VERSION_ANNOTATION,
 };
 
-/// A primary renews twice within its Lease's duration, so a watch that shows nothing for three quarters of it has either lost
-/// its connection without noticing or watches a primary that does not renew. One read tells which. It is within these bounds; where
-/// there is no primary it begins with the shortest and doubles with each read that brings nothing. Shorter for all, the clusters
-/// of one operator would keep an API server busy with such reads.
+/// The bounds of a watch's idle timeout, which is three quarters of the lease duration. A primary renews twice per
+/// duration, so a watch that is silent for longer has lost its connection, or the primary has stopped renewing. One
+/// read tells which. While the Lease is missing or blank, the timeout starts at the lower bound and doubles with each
+/// read that shows no change. With shorter timeouts, an operator with many clusters would burden the API server.
 const SHORTEST_QUIET: Duration = Duration::from_secs(2);
 const LONGEST_QUIET: Duration = Duration::from_secs(10);
 
-/// Between an error of the watch and the next attempt: short against a failover, long against the API server's patience.
+/// The pause before a failed watch restarts: short compared with a failover, but long enough to spare the API server.
 const WATCH_RETRY: Duration = Duration::from_millis(250);
 
-/// Turns off kube's retries. By default it repeats a request after 429, 503 and 504, which hides throttling behind a timeout
-/// and can report a write as refused although an earlier attempt was applied.
+/// Turns off kube's retries. By default it repeats a request after 429, 503 and 504, which hides throttling behind a
+/// timeout and can report a write as refused although an earlier attempt was applied (rule 3).
 pub fn without_retries(mut config: kube::Config) -> kube::Config {
     config.default_retry = false;
     config
@@ -65,7 +66,7 @@ pub async fn client_without_retries() -> kube::Result<kube::Client> {
     without_retries(kube::Config::infer().await.map_err(kube::Error::InferConfig)?).try_into()
 }
 
-/// One named Lease in one namespace.
+/// A lease store that uses one named Lease in one namespace.
 #[derive(Clone)]
 pub struct KubernetesLease {
     api: Api<KubeLease>,
@@ -73,34 +74,34 @@ pub struct KubernetesLease {
     request_timeout: Duration,
     labels: BTreeMap<String, String>,
     owner: Option<OwnerReference>,
-    /// The object as last seen, so that a swap need not read it first. Only a hint: its version is compared.
+    /// The object as last seen, which saves a read before each write. It is used only if it has the expected version.
     seen: Arc<Mutex<Option<KubeLease>>>,
 }
 
 impl KubernetesLease {
-    /// `client` must be configured [`without_retries`].
-    /// `request_timeout` bounds every request; a write that runs into it is [`SwapError::Unknown`].
+    /// `client` must be configured [`without_retries`]. `request_timeout` applies to every request, and a write that
+    /// exceeds it fails with [`SwapError::Unknown`].
     pub fn new(client: kube::Client, namespace: &str, name: &str, request_timeout: Duration) -> Self {
         let api = Api::namespaced(client, namespace);
         let (labels, owner, seen) = (BTreeMap::new(), None, Arc::default());
         Self { api, name: name.to_owned(), request_timeout, labels, owner, seen }
     }
 
-    /// What a Lease that this store creates carries besides its own fields. One that exists is left as it is.
+    /// Sets the labels and the owner of a Lease that this store creates. An existing Lease keeps its own.
     #[must_use]
     pub fn with_create_metadata(mut self, labels: BTreeMap<String, String>, owner: Option<OwnerReference>) -> Self {
         (self.labels, self.owner) = (labels, owner);
         self
     }
 
-    /// The object whose version is `expected`, to be changed and written back.
+    /// Returns the object at the version `expected`, from the cache or the API server.
     async fn object_at(&self, expected: &Version) -> Result<KubeLease, SwapError> {
         let is_expected = |object: &KubeLease| encoding::version(object).is_ok_and(|version| version == *expected);
         let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if let Some(object) = seen.filter(is_expected) {
             return Ok(object);
         }
-        // Nothing has been written yet, so whatever fails here is a refusal.
+        // Nothing has been written yet, so any failure here is a refusal.
         let found = self.bounded(self.api.get_opt(&self.name)).await;
         let found = found
             .map_err(|failure| SwapError::Refused { why: format!("cannot read it before the update: {failure}") })?;
@@ -111,10 +112,10 @@ impl KubernetesLease {
         *self.seen.lock().unwrap_or_else(PoisonError::into_inner) = object.cloned();
     }
 
-    /// The version of what was written.
+    /// Caches the object that a successful write returned, and returns its version.
     fn written(&self, object: &KubeLease) -> Result<Version, SwapError> {
         self.remember(Some(object));
-        // A success without a version cannot be told from a write that another has overtaken.
+        // Without a version, the caller could not tell this write from a later one by another process.
         encoding::version(object)
             .map_err(|error| SwapError::Unknown { why: format!("invalid response from the API server: {error}") })
     }
@@ -140,7 +141,7 @@ impl LeaseStore for KubernetesLease {
     async fn create(&self) -> Result<Version, SwapError> {
         let object = encoding::blank(&self.name, &self.labels, self.owner.as_ref());
         let created = self.bounded(self.api.create(&PostParams::default(), &object)).await;
-        // A 404 is the namespace's: nothing there to conflict with.
+        // A 404 means that the namespace is missing, which is not a conflict.
         self.written(&created.map_err(|failure| failure.of_write(Missing::Refused))?)
     }
 
@@ -148,7 +149,7 @@ impl LeaseStore for KubernetesLease {
         let mut object = self.object_at(expected).await?;
         encoding::write_into(&mut object, lease, expected.incarnation())?;
         let swapped = self.bounded(self.api.replace(&self.name, &PostParams::default(), &object)).await;
-        // A 404 is the Lease's: it was deleted, so what was expected is there no more.
+        // A 404 means that the Lease was deleted, so the expected version no longer exists.
         self.written(&swapped.map_err(|failure| failure.of_write(Missing::Conflict))?)
     }
 
@@ -157,16 +158,16 @@ impl LeaseStore for KubernetesLease {
     }
 }
 
-/// A watch that heals itself.
+/// A watch that restarts after errors, and detects a dead connection by reading the Lease.
 struct Watch {
     store: KubernetesLease,
     events: Option<BoxStream<'static, watcher::Result<Option<KubeLease>>>>,
-    /// The version last yielded; `Some(None)`: that there is no Lease.
+    /// The `resourceVersion` that was last yielded. `Some(None)` means that the Lease was absent.
     last: Option<Option<String>>,
     retry_after_error: bool,
-    /// Of the Lease that was last seen, if it has a content.
+    /// The duration of the Lease that was last seen, unless it was absent, blank or invalid.
     duration: Option<Duration>,
-    /// How long it may show nothing before a read.
+    /// The idle timeout: how long the watch may be silent before the Lease is read.
     patience: Duration,
 }
 
@@ -221,7 +222,6 @@ impl Watch {
     }
 }
 
-/// How a request failed.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
     #[error("no response within {} ms", .0.as_millis())]
@@ -230,7 +230,7 @@ enum Failure {
     Kube(kube::Error),
 }
 
-/// What a 404 says of a write.
+/// How to interpret a 404 response to a write.
 #[derive(Clone, Copy)]
 enum Missing {
     Conflict,
@@ -238,8 +238,8 @@ enum Missing {
 }
 
 impl Failure {
-    /// What is certain after a write has failed so. The API server answers with a status below 500 only before it has
-    /// written; after anything else, and after silence, the write may have happened or may yet.
+    /// Classifies a failed write (rule 3). A 4xx status other than 408 proves that the API server has written nothing.
+    /// After any other response, or none, a request that was sent may have been applied or may still be applied.
     fn of_write(self, missing: Missing) -> SwapError {
         let why = self.to_string();
         let code = match self {
@@ -250,7 +250,7 @@ impl Failure {
         };
         match (code, missing) {
             (409, _) | (404, Missing::Conflict) => SwapError::Conflict,
-            // 408: a proxy or the server gave up waiting, at whatever point.
+            // A proxy or the server timed out, possibly after the write.
             (408, _) => SwapError::Unknown { why },
             (400..500, _) => SwapError::Refused { why },
             _ => SwapError::Unknown { why },

@@ -1,9 +1,10 @@
-//! Where the Lease is kept. One trait, [`LeaseStore`], and two stores behind it: a Kubernetes Lease, and a file that the
-//! broker processes of one machine share.
+//! Storage for the Lease. [`KubernetesLease`] implements [`LeaseStore`] with a Kubernetes Lease, and [`LocalLease`]
+//! with a file. A store decides nothing and retries no write; `understudy-election` derives the values.
 //!
-//! A store reads, creates, swaps and watches; it decides nothing, retries no write, and derives no Lease value (see
-//! `understudy-election`). What it must get right is the answer to a write: applied, certainly not applied, or unknown,
-//! since a primary that takes an unknown answer for a refusal confirms messages it may lose (rule 3).
+//! A caller [reads](LeaseStore::read) or [watches](LeaseStore::watch) the Lease, derives the next one, and writes it by
+//! [compare-and-swap](LeaseStore::swap). The store must report correctly whether a write was applied, was certainly not
+//! applied, or has an unknown outcome ([`SwapError`]). A primary that mistakes an unknown outcome for a refusal can
+//! confirm messages that a failover then loses (rule 3 in `docs/replication.md`).
 
 mod addresses;
 mod causes;
@@ -26,14 +27,13 @@ pub use local::LocalLease;
 pub trait LeaseStore: Send + Sync {
     async fn read(&self) -> Result<Stored, LeaseError>;
 
-    /// A blank one, which the next swap gives a content. [`SwapError::Conflict`] if there is one already.
+    /// Creates a blank Lease (rule 7). Fails with [`SwapError::Conflict`] if a Lease exists.
     async fn create(&self) -> Result<Version, SwapError>;
 
-    /// Writes `lease` if the store still holds `expected`, and stamps the time of the write. A renewal is a swap too.
+    /// Writes `lease` and the current time, if the stored version is still `expected`. Renewals use this too.
     async fn swap(&self, expected: &Version, lease: &Lease) -> Result<Version, SwapError>;
 
-    /// The current state first, then each change; states in between may be left out. Errors are reported and the stream
-    /// goes on: it never ends.
+    /// Yields the current state and then each change, but may skip intermediate states. Never ends, even after errors.
     fn watch(&self) -> BoxStream<'static, Result<Stored, LeaseError>>;
 }
 
@@ -41,21 +41,21 @@ pub trait LeaseStore: Send + Sync {
 pub enum LeaseError {
     #[error("the Lease cannot be read: {why}")]
     Unavailable { why: String },
-    /// Somebody else wrote it, or damaged it. `field` is where a person finds it.
+    /// The Lease is damaged, or was written by another program. `field` names the invalid part.
     #[error("the Lease is invalid: {field}: {why}")]
     Malformed { field: &'static str, why: String },
 }
 
-/// Why a write has not succeeded, as far as that is known.
+/// Why a write did not succeed, and whether it may still take effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SwapError {
-    /// The store holds another version. Read again: it may even be an own earlier write whose answer was lost.
+    /// The stored version differs. Read again: the cause may be an earlier write whose response was lost.
     #[error("the Lease was modified concurrently")]
     Conflict,
-    /// It may have been applied, and it may yet be: the request may still be on its way.
+    /// The write may have been applied, or may still be applied later (rule 3).
     #[error("the Lease may or may not have been written: {why}")]
     Unknown { why: String },
-    /// Certainly not applied, and it never will be.
+    /// The write was not applied and never will be.
     #[error("the Lease was not written: {why}")]
     Refused { why: String },
 }

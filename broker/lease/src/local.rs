@@ -1,12 +1,10 @@
-//! The Lease as a file, shared by the broker processes of one machine (`understudy dev`).
+//! The Lease as a file that the brokers of one machine share (`understudy dev`). Not for network file systems.
 //!
 //! ```text
-//! lease.json   the Lease and its version; replaced by rename, so it is always whole
-//! lease.lock   empty; whoever compares and swaps holds an exclusive lock on it, which ends with its process
-//! lease.new-*  a Lease about to be renamed; one that a crash left behind is removed by the next writer
+//! lease.json   the Lease and its version; replaced by a rename, so it is always complete
+//! lease.lock   empty; locked exclusively during a compare-and-swap, and released if the process dies
+//! lease.new-*  the next Lease before its rename; a later writer removes one that a crash left behind
 //! ```
-//!
-//! Not for a network file system, and not for several machines.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
@@ -23,20 +21,20 @@ use understudy_record::{Epoch, Identity, Member};
 
 use crate::{LeaseError, LeaseStore, SwapError, addresses, continuity};
 
-/// How often a watch looks. A few hundred bytes from the page cache 200 times a second cost next to nothing, and a failover
-/// waits for this at most.
+/// How often a watch reads the file, which bounds the delay that it adds to a failover. Reading a few hundred bytes
+/// from the page cache 200 times a second costs almost nothing.
 const POLL: Duration = Duration::from_millis(5);
 
-/// The lock is held for microseconds. A process that was stopped while it held it must not hang the others for ever.
+/// The timeout for taking the lock. It is held for microseconds, but a frozen holder must not block the others forever.
 const LOCK_PATIENCE: Duration = Duration::from_secs(1);
 
-/// Between two attempts at the lock.
+/// The pause between two attempts to take the lock.
 const LOCK_RETRY: Duration = Duration::from_millis(1);
 
-/// A Lease about to be renamed is renamed within milliseconds; after this long its writer is dead.
+/// The age at which a temporary file counts as abandoned. A running writer renames it within milliseconds.
 const ABANDONED: Duration = Duration::from_secs(60);
 
-/// A Lease's file at most: a set of the most members a Lease may have, with room for long names. What is longer is damaged.
+/// The largest valid file: enough for the largest in-sync set with long names. A larger file is damaged.
 const MAX_FILE_BYTES: usize = MAX_MEMBERS * 1_024 + 1_024;
 
 const FILE: &str = "lease.json";
@@ -46,31 +44,31 @@ const NEW: &str = "lease.new-";
 /// Numbers the writes of this process, so that no two of them share a temporary file.
 static WRITES: AtomicU64 = AtomicU64::new(0);
 
-/// The Lease in one directory.
+/// A lease store in a local directory.
 #[derive(Clone, Debug)]
 pub struct LocalLease {
     dir: PathBuf,
 }
 
-/// `lease.json`. The counter is of one incarnation, which is a random number: a Lease that was deleted and created anew never
-/// has a version that the one before it had.
+/// The content of `lease.json`. `incarnation` is chosen at random on creation and `counter` counts the writes, so a
+/// recreated Lease never repeats a version of the deleted one.
 #[derive(Default, Serialize, Deserialize)]
 struct OnDisk {
     incarnation: u64,
     counter: u64,
-    // The rest is not there in a blank Lease.
+    // A blank Lease has none of the following fields.
     #[serde(skip_serializing_if = "Option::is_none")]
     holder: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     epoch: Option<u64>,
-    /// Absent: as the epoch.
+    /// The highest epoch that may have been assigned. Defaults to `epoch`.
     #[serde(skip_serializing_if = "Option::is_none")]
     given: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     in_sync: Option<Vec<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     duration_ms: Option<u64>,
-    /// Absent in a Lease of before there were versions, which is the first.
+    /// Defaults to 1, for a Lease that predates cluster versions.
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster_version: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -82,7 +80,7 @@ struct OnDisk {
 }
 
 impl LocalLease {
-    /// The directory is created by the first write if it is not there.
+    /// The first write creates the directory if necessary.
     pub fn new(dir: impl Into<PathBuf>) -> Self {
         Self { dir: dir.into() }
     }
@@ -127,7 +125,7 @@ fn read(dir: &Path) -> Result<Stored, LeaseError> {
 }
 
 fn read_file(dir: &Path) -> Result<Option<Vec<u8>>, LeaseError> {
-    // Not worth a thread of its own: see POLL.
+    // This blocks too briefly to need a thread; see `POLL`.
     match fs::read(dir.join(FILE)) {
         Ok(bytes) => Ok(Some(bytes)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -143,7 +141,7 @@ fn compare_and_swap(dir: &Path, expected: Option<&Version>, next: &OnDisk) -> Re
     let refused = |what: &str, error: io::Error| SwapError::Refused { why: format!("{what}: {error}") };
     fs::create_dir_all(dir).map_err(|error| refused("cannot create the directory", error))?;
     let version = next.version();
-    // Written and synced before the lock is taken, so that the lock is held for a read and a rename only.
+    // Write and sync first, so that the lock is held only for a read and a rename.
     let new = NewFile::write(dir, next).map_err(|error| refused("cannot write the new Lease", error))?;
     let lock = lock(&dir.join(LOCK))?;
     let current = read(dir).map_err(|error| SwapError::Refused { why: error.to_string() })?;
@@ -153,14 +151,14 @@ fn compare_and_swap(dir: &Path, expected: Option<&Version>, next: &OnDisk) -> Re
     new.rename_to(&dir.join(FILE)).map_err(|error| refused("cannot replace the Lease file", error))?;
     drop(lock);
     remove_abandoned(dir);
-    // The rename is in force for every process of this machine; whether it outlives a power failure is not known before
-    // the directory is synced.
+    // Other processes already see the rename, but it may not survive a power failure until the directory is synced. If
+    // that fails, the outcome is unknown (rule 3).
     let synced = File::open(dir).and_then(|dir| dir.sync_all());
     synced.map_err(|error| SwapError::Unknown { why: format!("cannot sync the directory: {error}") })?;
     Ok(version)
 }
 
-/// What is written in place of `expected`.
+/// The file content that replaces the version `expected`.
 fn successor(expected: &Version, lease: &Lease) -> Result<OnDisk, SwapError> {
     let now_us = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros();
     let next = parse_version(expected).and_then(|(incarnation, counter)| Some((incarnation, counter.checked_add(1)?)));
@@ -193,7 +191,7 @@ fn decode(bytes: &[u8]) -> Result<Stored, LeaseError> {
     let on_disk: OnDisk = serde_json::from_slice(bytes).map_err(|error| malformed(FILE, error.to_string()))?;
     let version = on_disk.version();
     let OnDisk { holder, epoch, given, in_sync, duration_ms, cluster_version, renewed_us, continuity, .. } = on_disk;
-    // One that has lost a part of its content is damaged.
+    // The Lease is blank only if all of these are missing. If some remain, it is validated and may be damaged.
     if holder.is_none() && epoch.is_none() && given.is_none() && in_sync.is_none() {
         return Ok(Stored::Blank(version));
     }
@@ -232,7 +230,7 @@ fn lock(path: &Path) -> Result<File, SwapError> {
     }
 }
 
-/// Best effort: a file left over takes a few hundred bytes and harms nothing.
+/// Removes old temporary files. Errors are ignored, because such a file is small and harmless.
 fn remove_abandoned(dir: &Path) {
     let Ok(entries) = fs::read_dir(dir) else { return };
     for entry in entries.flatten().filter(|entry| entry.file_name().to_string_lossy().starts_with(NEW)) {
@@ -244,7 +242,7 @@ fn remove_abandoned(dir: &Path) {
     }
 }
 
-/// The Lease before it is in force; removed if it never comes to be.
+/// A temporary file with the next Lease. It is removed on drop unless it was renamed.
 struct NewFile {
     path: PathBuf,
 }
@@ -266,7 +264,7 @@ impl NewFile {
 
 impl Drop for NewFile {
     fn drop(&mut self) {
-        // Not there any more once it was renamed.
+        // Fails harmlessly if the file was renamed.
         _ = fs::remove_file(&self.path);
     }
 }

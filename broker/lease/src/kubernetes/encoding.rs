@@ -1,4 +1,4 @@
-//! A Lease value as the fields of a Kubernetes Lease, both ways. Talks to nobody.
+//! Converts between a [`Lease`] and the fields of a Kubernetes Lease. Sends no requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,11 +13,11 @@ use understudy_record::{Epoch, Member};
 use crate::{LeaseError, SwapError, addresses, continuity};
 
 pub const IN_SYNC_ANNOTATION: &str = "understudy.dev/in-sync";
-/// The highest epoch that may have been given, where it is above the Lease's own; not there otherwise.
+/// The highest epoch that may have been assigned (rule 7). Present only if it exceeds the Lease's epoch.
 pub const GIVEN_EPOCH_ANNOTATION: &str = "understudy.dev/given-epoch";
 pub const DURATION_ANNOTATION: &str = "understudy.dev/lease-duration-ms";
 pub const VERSION_ANNOTATION: &str = "understudy.dev/version";
-/// The log's ID, its commit position at the last write, and the epoch since which no election was forced.
+/// The log ID, the commit position at the last write, and the epoch of the last forced election or recovery (rule 9).
 pub const CONTINUITY_ANNOTATION: &str = "understudy.dev/continuity";
 /// The members' gRPC addresses, so that replicas reach each other without DNS.
 pub const ADDRESSES_ANNOTATION: &str = "understudy.dev/addresses";
@@ -26,7 +26,7 @@ const HOLDER_FIELD: &str = "spec.holderIdentity";
 const EPOCH_FIELD: &str = "spec.leaseTransitions";
 const DURATION_FIELD: &str = "spec.leaseDurationSeconds";
 
-/// Which state of which Lease the object is.
+/// The object's UID and `resourceVersion`.
 pub(super) fn version(object: &KubeLease) -> Result<Version, LeaseError> {
     let revision = object.metadata.resource_version.as_ref().ok_or_else(|| missing("metadata.resourceVersion"))?;
     let incarnation = object.metadata.uid.as_ref().ok_or_else(|| missing("metadata.uid"))?;
@@ -45,7 +45,7 @@ pub(super) fn decode(object: Option<&KubeLease>) -> Result<Stored, LeaseError> {
 
     let holder = spec.holder_identity.as_deref().filter(|text| !text.is_empty());
     let ours = [IN_SYNC_ANNOTATION, GIVEN_EPOCH_ANNOTATION];
-    // One that has lost a part of its content is damaged. One without any says nothing, and nothing is lost with it.
+    // The Lease is blank only if all of these are missing (rule 7). If some remain, it is validated and may be damaged.
     if holder.is_none() && spec.lease_transitions.is_none() && ours.iter().all(|name| annotation(name).is_none()) {
         return Ok(Stored::Blank(version));
     }
@@ -64,7 +64,7 @@ pub(super) fn decode(object: Option<&KubeLease>) -> Result<Stored, LeaseError> {
     Ok(Stored::Held(continuity::decode(lease, annotation(CONTINUITY_ANNOTATION), CONTINUITY_ANNOTATION)?, version))
 }
 
-/// Our fields, in an object of which the rest stays as it is.
+/// Writes the fields of `lease` into `object`, and leaves its other fields unchanged.
 pub(super) fn write_into(object: &mut KubeLease, lease: &Lease, incarnation: &Incarnation) -> Result<(), SwapError> {
     let ours = spec(lease)?;
     let is_restored = has_foreign_addresses(object, incarnation);
@@ -75,7 +75,7 @@ pub(super) fn write_into(object: &mut KubeLease, lease: &Lease, incarnation: &In
     all.remove(GIVEN_EPOCH_ANNOTATION);
     all.extend(annotations(lease));
     all.extend(addresses::encode(lease, incarnation).map(|text| (ADDRESSES_ANNOTATION.to_owned(), text)));
-    // Absent, they are kept; the API server fills in what this write changes.
+    // If a request omits the managed fields, the API server keeps them and adds this write's changes.
     object.metadata.managed_fields = None;
     let spec = object.spec.get_or_insert_default();
     spec.holder_identity = ours.holder_identity;
@@ -85,20 +85,21 @@ pub(super) fn write_into(object: &mut KubeLease, lease: &Lease, incarnation: &In
     Ok(())
 }
 
-/// Whether the content was written to another object. The addresses name the object, and a restore changes its UID.
+/// Whether the object was restored from a backup. The addresses annotation names a UID, and a restore changes the UID.
 fn has_foreign_addresses(object: &KubeLease, incarnation: &Incarnation) -> bool {
     let text = object.metadata.annotations.as_ref().and_then(|all| all.get(ADDRESSES_ANNOTATION));
     text.and_then(|text| text.split_once(',')).is_some_and(|(written_to, _)| written_to != incarnation.as_str())
 }
 
-/// The last release keeps the annotations that it does not know. If it has used a restored Lease, the content is current.
+/// Whether version 0.1.0 has held an election in this object. It leaves unknown annotations unchanged, so the
+/// continuity then names another epoch. The content of such a Lease is current, even if the object was once restored.
 fn is_elected_by_earlier_release(object: &KubeLease) -> bool {
     let text = object.metadata.annotations.as_ref().and_then(|all| all.get(CONTINUITY_ANNOTATION));
     let epoch = object.spec.as_ref().and_then(|spec| u64::try_from(spec.lease_transitions?).ok());
     text.and_then(|text| continuity::written_for(text)).zip(epoch).is_some_and(|(written, epoch)| written.0 != epoch)
 }
 
-/// None of our fields: see [`Stored::Blank`].
+/// A Lease without holder, epoch or in-sync set: see [`Stored::Blank`].
 pub(super) fn blank(name: &str, labels: &BTreeMap<String, String>, owner: Option<&OwnerReference>) -> KubeLease {
     let metadata = ObjectMeta {
         name: Some(name.to_owned()),
@@ -148,14 +149,14 @@ fn parse_epoch(text: &str) -> Result<Epoch, LeaseError> {
     text.parse().map_err(|error| malformed(GIVEN_EPOCH_ANNOTATION, error))
 }
 
-/// A Lease of before there were versions does not say it.
+/// A Lease that predates cluster versions has no annotation, and is at version 1.
 fn parse_version(text: Option<&str>) -> Result<ClusterVersion, LeaseError> {
     let Some(text) = text else { return Ok(ClusterVersion::FIRST) };
     let number = text.parse().map_err(|_| malformed(VERSION_ANNOTATION, format!("not a number: {text:?}")))?;
     Ok(ClusterVersion(number))
 }
 
-/// To the millisecond where our annotation says it, otherwise in seconds.
+/// Prefers the annotation, in milliseconds, to `spec.leaseDurationSeconds`.
 fn parse_duration(exact: Option<&str>, spec: &LeaseSpec) -> Result<Duration, LeaseError> {
     if let Some(text) = exact {
         let ms = text.parse().map_err(|_| malformed(DURATION_ANNOTATION, format!("not a number: {text:?}")))?;

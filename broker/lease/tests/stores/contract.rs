@@ -1,4 +1,4 @@
-//! What every store must do.
+//! The behaviour that every lease store must have.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use understudy_record::version::ClusterVersion;
 
 use super::{begin, elected, first_lease, held, identity, set, within};
 
-/// Handles on one and the same Lease, each as another process would have it.
+/// Several stores for the same Lease, as separate processes would have them.
 pub(crate) type Handles = Vec<Arc<dyn LeaseStore>>;
 
 pub(crate) async fn what_is_written_is_read(stores: Handles) {
@@ -35,7 +35,7 @@ pub(crate) async fn what_is_written_is_read(stores: Handles) {
     let version = one.swap(&version, &raised).await.unwrap();
     assert_eq!(held(two.as_ref()).await.0.cluster_version(), ClusterVersion(3));
 
-    // Epochs that may have been given in a Lease that was deleted, until an election goes beyond them.
+    // The store keeps the epochs that a deleted Lease may have assigned, until an election exceeds them (rule 7).
     let anew = raised.as_it_was(&identity("a"), raised.duration()).unwrap();
     let version = one.swap(&version, &anew).await.unwrap();
     let (read, _) = held(two.as_ref()).await;
@@ -63,7 +63,7 @@ pub(crate) async fn only_the_version_expected_is_replaced(stores: Handles) {
     assert_eq!(held(one.as_ref()).await.0.holder(), Some(&identity("b")));
 }
 
-/// Every contender elects itself again and again; each epoch has one winner, and no election is lost.
+/// Every contender elects itself repeatedly. Each epoch has one winner, and no successful election is overwritten.
 pub(crate) async fn of_many_contenders_one_wins_each_epoch(stores: Handles) {
     const ELECTIONS: u64 = 20;
     begin(stores[0].as_ref(), &first_lease()).await;

@@ -1,4 +1,4 @@
-//! The Kubernetes store: what it writes, and what it concludes from an answer, or from none.
+//! The Kubernetes store: the fields that it writes, and how it interprets responses and timeouts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ const NAMESPACE: &str = "messaging";
 const NAME: &str = "orders";
 const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/messaging/leases/orders";
 
-/// What a request may take here; only requests that are never answered take it.
+/// The request timeout. Only requests that are never answered reach it.
 const TIMEOUT: Duration = Duration::from_millis(300);
 
 fn store(api: &FakeApi) -> KubernetesLease {
@@ -130,14 +130,14 @@ async fn a_swap_is_one_request_if_the_version_was_seen_and_two_if_not() {
     assert_eq!(api.take_requests().len(), 2);
     version = two.swap(&version, &first_lease()).await.unwrap();
     assert_eq!(api.take_requests().len(), 2);
-    // A version that is in force no more is a conflict without a write.
+    // An outdated version is a conflict, and no write is sent.
     two.swap(&version, &first_lease()).await.unwrap();
     api.take_requests();
     assert_eq!(one.swap(&version, &first_lease()).await, Err(SwapError::Conflict));
     assert_eq!(api.take_requests(), [format!("GET {LEASE}")]);
 }
 
-/// What is certain after each answer to a swap, and whether it was applied.
+/// Rule 3. Each row has a fault, the error that the store must report, and whether the write was applied.
 #[tokio::test]
 async fn an_answer_is_taken_for_no_more_than_it_says() {
     for (fault, expected, applied) in [
@@ -165,7 +165,7 @@ async fn an_answer_is_taken_for_no_more_than_it_says() {
         let smaller = first_lease().with_set(&identity("a"), set(&["a", "b"])).unwrap();
         let error = within(store.swap(&version, &smaller)).await.unwrap_err();
         assert_eq!(kind(&error), expected, "{fault:?}: {error}");
-        // The caller finds out by reading, and by a later write of its own.
+        // The caller learns the outcome from a read and a later write.
         let (lease, now) = held(&store).await;
         assert_eq!((lease.same_configuration(&smaller), now != version), (applied, applied), "{fault:?}");
         store.swap(&now, &smaller).await.unwrap();
@@ -270,7 +270,7 @@ async fn what_is_no_lease_of_ours_is_an_error_that_names_the_field() {
     }
 }
 
-/// Our own, and such as a person makes who wants the Lease back.
+/// Covers the store's own blank Lease, and those that an administrator might create by hand.
 #[tokio::test]
 async fn a_lease_without_our_fields_is_blank_and_what_else_it_has_stays() {
     type Edit = fn(&mut Value);
@@ -298,7 +298,7 @@ async fn a_lease_without_our_fields_is_blank_and_what_else_it_has_stays() {
     }
 }
 
-/// Rule 7: one object is not taken for another that bears its name.
+/// Rule 7: a recreated Lease is not mistaken for the deleted one of the same name.
 #[tokio::test]
 async fn the_incarnation_is_the_objects_uid() {
     let api = FakeApi::default();
@@ -357,7 +357,7 @@ async fn a_watch_reports_errors_and_goes_on() {
 
 type Watch = BoxStream<'static, Result<Stored, LeaseError>>;
 
-/// The next the watch shows that is not a failure to look.
+/// Returns the watch's next item that is not [`LeaseError::Unavailable`], and counts those that are.
 async fn after_failures(watch: &mut Watch, failures: &mut u32) -> Result<Stored, LeaseError> {
     loop {
         match within(watch.next()).await.unwrap() {
@@ -367,7 +367,7 @@ async fn after_failures(watch: &mut Watch, failures: &mut u32) -> Result<Stored,
     }
 }
 
-/// A watch whose connection is dead and does not say so.
+/// The watch's connection dies without an error.
 #[tokio::test]
 async fn a_watch_that_has_gone_quiet_is_noticed() {
     let api = FakeApi::default();
@@ -390,7 +390,7 @@ fn kind(error: &SwapError) -> &'static str {
     }
 }
 
-/// As on a node whose clock is far behind.
+/// The simulated TLS error occurs on a node whose clock is far behind.
 #[tokio::test]
 async fn a_connection_that_fails_is_told_with_its_cause() {
     #[derive(Debug, thiserror::Error)]

@@ -1,4 +1,4 @@
-//! The file store: crashes, stopped writers, damage.
+//! The file store: crashes, frozen writers and damaged files.
 
 use std::fs::{self, File};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use understudy_record::version::ClusterVersion;
 
 use super::{begin, contract, elected, first_lease, held, identity, within};
 
-/// Three handles of one directory, which does not exist yet.
+/// Three stores that share one directory, which does not exist yet.
 fn handles(dir: &TempDir) -> contract::Handles {
     let store = || Arc::new(LocalLease::new(dir.path().join("cluster"))) as Arc<dyn LeaseStore>;
     vec![store(), store(), store()]
@@ -45,7 +45,7 @@ async fn a_lease_created_anew_has_no_version_of_the_one_before() {
     assert_eq!(store.swap(&before, &first_lease()).await, Err(SwapError::Conflict));
 }
 
-/// A crash leaves a lock file, which is free, and a half-written Lease beside the one in force.
+/// A crash leaves an unlocked lock file and a partly written temporary file beside the current Lease.
 #[tokio::test]
 async fn a_crash_at_any_point_leaves_a_lease_in_force() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,5 +1,5 @@
-//! Both stores against one contract, and each against the failures only it has. The Kubernetes store speaks to a fake API
-//! server in this process: no network.
+//! Tests both stores against one contract, and each against its own failures. The Kubernetes store uses a fake API
+//! server in this process.
 
 #![allow(clippy::unwrap_used, reason = "the helpers of a test fail as the test itself does")]
 
@@ -14,7 +14,7 @@ use understudy_election::{Lease, Version};
 use understudy_lease::LeaseStore;
 use understudy_record::{Identity, Member, ProcessId, ReplicaName, StoreId};
 
-/// Far more than anything here takes; a test that reaches it has failed.
+/// Far longer than any operation here takes. A test that reaches it has failed.
 const DEADLINE: Duration = Duration::from_secs(20);
 
 fn identity(name: &str) -> Identity {
@@ -35,13 +35,13 @@ fn elected(lease: &Lease, name: &str) -> Lease {
     lease.elect(&identity(name), &reachable).expect("a member of the set")
 }
 
-/// A Lease comes to be, and gets its first content.
+/// Creates a blank Lease and writes `lease` into it.
 async fn begin(store: &dyn LeaseStore, lease: &Lease) -> Version {
     let created = store.create().await.unwrap();
     store.swap(&created, lease).await.unwrap()
 }
 
-/// The Lease in the store, which is not blank.
+/// Reads the Lease, which must exist and not be blank.
 async fn held(store: &dyn LeaseStore) -> (Lease, Version) {
     store.read().await.unwrap().into_held().expect("there is a Lease")
 }
