@@ -1,6 +1,6 @@
-//! What administrators change: virtual hosts, users, what these may do where, limits, and policies; and the bytes of it. Each change is
-//! a record, and each thing that exists is written in a base as the change that makes it. Whether a password is right, and
-//! what a pattern matches, is not known here.
+//! Administrative changes and their encoding: virtual hosts, users, permissions, limits, policies and parameters. Each
+//! change is a record, and a snapshot stores each object as the change that creates it. This module does not verify
+//! passwords or match patterns.
 
 use bytes::Bytes;
 
@@ -8,90 +8,98 @@ use crate::record::RecordError;
 use crate::wire::{Reader, Writer};
 use crate::{LogId, ShortStr, VhostId, VhostPlacement};
 
-/// One change. What it names exists, or does not, as it says.
+/// One administrative change. The primary checks it against the current state before it writes the record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Admin {
-    /// The virtual host's id is this record's index. It has the exchanges that each has.
+    /// Creates a virtual host with the built-in exchanges. Its ID is this record's index.
     VhostCreate(VhostSpec),
-    /// Its queues with their messages, its exchanges, its bindings and what users may do in it go with it.
+    /// Deletes a virtual host with its queues, messages, exchanges, bindings and permissions.
     VhostDelete {
         vhost: VhostId,
     },
-    /// A new user, or another password or other tags of one; what it may do and its limits stay.
+    /// Creates a user, or replaces its password and tags. Its permissions and limits stay.
     UserPut(UserSpec),
-    /// What it may do goes with it. Of the user that exists without a record: from here on it does not.
+    /// Deletes a user and its permissions. Also applies to the default `guest` user, which exists without a record.
     UserDelete {
         name: ShortStr,
     },
+    /// Sets a user's permissions in a virtual host.
     PermissionPut {
         user: ShortStr,
         vhost: VhostId,
         permission: Permission,
     },
+    /// Removes a user's permissions in a virtual host.
     PermissionDelete {
         user: ShortStr,
         vhost: VhostId,
     },
+    /// Sets the routing keys that a user may use with a topic exchange.
     TopicPermissionPut {
         user: ShortStr,
         vhost: VhostId,
         exchange: ShortStr,
         permission: TopicPermission,
     },
+    /// Removes a user's topic permission for an exchange.
     TopicPermissionDelete {
         user: ShortStr,
         vhost: VhostId,
         exchange: ShortStr,
     },
+    /// Replaces all limits of a virtual host.
     VhostLimits {
         vhost: VhostId,
         limits: VhostLimits,
     },
+    /// Replaces all limits of a user.
     UserLimits {
         user: ShortStr,
         limits: UserLimits,
     },
-    /// A new policy, or another one in the place of that of this name. `operator`, here and below: those are names of their own.
+    /// Creates or replaces a policy. `operator` selects the operator policies, which have their own namespace.
     PolicyPut {
         vhost: VhostId,
         operator: bool,
         policy: PolicySpec,
     },
+    /// Deletes a policy, or with `operator` an operator policy.
     PolicyDelete {
         vhost: VhostId,
         operator: bool,
         name: ShortStr,
     },
-    /// The type of queues that are declared without one from here on.
+    /// Sets the type of the queues that are later declared without one.
     DefaultQueueType {
         vhost: VhostId,
         queue_type: QueueType,
     },
-    /// `value` is JSON text. An empty one removes the parameter.
+    /// Sets a global parameter. `value` is JSON text; an empty value removes the parameter.
     GlobalParameter {
         name: ShortStr,
         value: String,
     },
-    /// Replaces both.
+    /// Replaces the description and the tags of a virtual host.
     VhostDescription {
         vhost: VhostId,
         description: String,
         tags: Vec<ShortStr>,
     },
-    /// A sealed cluster serves no clients, so that its standby can take over without loss.
+    /// Seals or unseals the cluster. A sealed cluster serves no clients, so its standby can take over without loss.
     Seal {
         sealed: bool,
     },
-    /// Adds or replaces the parameter. One with an empty value is removed.
+    /// Adds or replaces a runtime parameter. An empty value removes it.
     Parameter {
         vhost: VhostId,
         parameter: ParameterSpec,
     },
+    /// Sets this resource set's role for a virtual host (rule 11).
     Placement {
         vhost: VhostId,
         placement: VhostPlacement,
     },
-    /// JSON text about the group that this cluster is a set of. An empty one leaves the group and removes all placements.
+    /// Sets the state of this cluster's group, as JSON text. An empty text leaves the group and removes all placements.
     Group {
         state: String,
     },
@@ -104,8 +112,8 @@ pub struct ParameterSpec {
     pub name: ShortStr,
     /// JSON text. It may contain passwords.
     pub value: String,
-    /// The log in which it was created or resumed. Its links run only there, so a restored or promoted copy takes no messages
-    /// from the original's sources.
+    /// The log in which it was created or resumed. Its links run only there, so a restored or promoted copy takes no
+    /// messages from the original's sources.
     pub owner: LogId,
     /// The log in which it was first set. Queues that its links create on other brokers are named after this.
     pub origin: LogId,
@@ -120,7 +128,7 @@ pub enum QueueType {
 }
 
 impl QueueType {
-    /// As in `x-queue-type`.
+    /// The name used in `x-queue-type`.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Classic => "classic",
@@ -133,14 +141,14 @@ impl QueueType {
     }
 }
 
-/// What queues and exchanges get besides their arguments, by their names.
+/// A policy: settings for the queues and exchanges whose names match a pattern, in addition to their arguments.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PolicySpec {
     pub name: ShortStr,
-    /// A regular expression on names.
+    /// A regular expression.
     pub pattern: String,
     pub apply_to: ApplyTo,
-    /// The highest that matches is the only one that counts.
+    /// Of the matching policies, only the one with the highest priority applies.
     pub priority: i64,
     /// An encoded AMQP table, without its length.
     pub definition: Bytes,
@@ -153,7 +161,7 @@ pub enum ApplyTo {
     Queues,
     ClassicQueues,
     QuorumQueues,
-    /// Of which there are none.
+    /// Matches nothing, because the broker has no streams.
     Streams,
     Exchanges,
 }
@@ -168,7 +176,7 @@ impl ApplyTo {
         (Self::Exchanges, "exchanges"),
     ];
 
-    /// As RabbitMQ names it.
+    /// The name that RabbitMQ uses.
     pub fn name(self) -> &'static str {
         Self::NAMES.iter().find(|(apply_to, _)| *apply_to == self).map_or("all", |(_, name)| name)
     }
@@ -181,7 +189,6 @@ impl ApplyTo {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VhostSpec {
     pub name: ShortStr,
-    /// For people.
     pub description: String,
     pub tags: Vec<ShortStr>,
 }
@@ -193,11 +200,11 @@ pub struct UserSpec {
     pub tags: Vec<ShortStr>,
 }
 
-/// What a password is verified against. An empty `text` is no password's: nobody can log in by one.
+/// A stored password hash. An empty `text` matches no password, so the user cannot log in with one.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct PasswordHash {
     pub algorithm: HashAlgorithm,
-    /// As the algorithm writes it.
+    /// The hash in the algorithm's text format.
     pub text: String,
 }
 
@@ -206,9 +213,9 @@ pub enum HashAlgorithm {
     /// In PHC form: `$argon2id$…`.
     #[default]
     Argon2id,
-    /// Base 64 of four octets of salt and the SHA-256 of salt and password, as RabbitMQ has it.
+    /// RabbitMQ's format: Base64 of a four-byte salt followed by the SHA-256 hash of salt and password.
     RabbitSha256,
-    /// The same with SHA-512.
+    /// RabbitMQ's format with SHA-512.
     RabbitSha512,
 }
 
@@ -227,24 +234,24 @@ pub struct TopicPermission {
     pub read: String,
 }
 
-/// The stored value of a limit that was given as negative. It limits nothing in any release, and reads back as -1.
+/// The stored value of a negative limit. Every version of the broker treats it as no limit, and it reads back as -1.
 pub const UNLIMITED: u64 = i64::MAX.cast_unsigned();
 
-/// `None`: no limit.
+/// `None` means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct VhostLimits {
     pub max_connections: Option<u64>,
     pub max_queues: Option<u64>,
 }
 
-/// `None`: no limit.
+/// `None` means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UserLimits {
     pub max_connections: Option<u64>,
     pub max_channels: Option<u64>,
 }
 
-/// What a password hashes to is in no log of text.
+/// Omits the hash, so that it never appears in log output.
 impl std::fmt::Debug for PasswordHash {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{:?} of {} octets", self.algorithm, self.text.len())
@@ -286,7 +293,7 @@ impl Admin {
     const PLACEMENT: u8 = 89;
     const GROUP: u8 = 90;
 
-    /// Whether a record with this tag is one.
+    /// Whether `tag` belongs to an administrative change.
     pub(crate) const fn is_tag(tag: u8) -> bool {
         matches!(
             tag,
@@ -369,7 +376,7 @@ impl Admin {
         }
     }
 
-    /// What follows the tag.
+    /// Reads the fields that follow `tag`.
     pub(crate) fn read(tag: u8, r: &mut Reader) -> Result<Self, RecordError> {
         Ok(match tag {
             Self::VHOST_CREATE => Self::VhostCreate(read_vhost(r)?),

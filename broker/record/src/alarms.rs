@@ -1,22 +1,23 @@
-//! What a replica runs short of, and in words: the same to a client that is blocked, in a condition, and on a terminal.
+//! Memory and disk alarms. Blocked clients, Kubernetes conditions and the CLI all show the same text for them.
 
-/// What a replica runs short of.
+/// The active alarms of one replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Alarms {
     pub memory: Option<Shortage>,
     pub disk: Option<Shortage>,
 }
 
-/// As of when the alarm began or, for a disk, when its free space last crossed half the watermark. In bytes.
+/// The figures of an alarm, in bytes. They date from its start or, for a disk, from the last time that the free space
+/// crossed half the watermark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shortage {
-    /// In use (memory) or free (disk).
+    /// The memory in use, or the free disk space.
     pub bytes: u64,
     pub watermark: u64,
 }
 
 impl Shortage {
-    /// Of a disk: less than half the watermark is free.
+    /// For a disk alarm: whether the free space is less than half the watermark.
     pub fn is_below_half(self) -> bool {
         self.bytes < self.watermark / 2
     }
@@ -27,7 +28,7 @@ impl Alarms {
         self.memory.is_some() || self.disk.is_some()
     }
 
-    /// One sentence a resource, like `orders-1 is low on disk: 80 MB free, watermark 107 MB`.
+    /// One sentence per alarm, such as `orders-1 is low on disk: 80 MB free, watermark 107 MB`.
     pub fn describe(self, replica: &str) -> Vec<String> {
         let memory = self.memory.map(|Shortage { bytes, watermark }| {
             format!("{replica} is low on memory: {} in use, watermark {}", megabytes(bytes), megabytes(watermark))
@@ -39,7 +40,7 @@ impl Alarms {
     }
 }
 
-/// Whole ones, so that a figure that moves a little reads the same; tenths where whole ones would say nothing.
+/// Rounds to whole megabytes, so that small changes do not alter the text. Amounts below 10 MB get one decimal.
 fn megabytes(bytes: u64) -> String {
     const MEGABYTE: f64 = 1e6;
     let megabytes = bytes as f64 / MEGABYTE;

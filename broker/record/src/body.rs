@@ -1,5 +1,5 @@
-//! Bytes in pieces: a message body as it came off a socket, a stream as it came off a peer. Nothing here copies, except
-//! where a caller asks for a run of bytes that crosses a piece's edge.
+//! Byte sequences that stay in the pieces in which they were received: message bodies and replication streams. Bytes
+//! are copied only when a caller needs them contiguous.
 
 use std::collections::VecDeque;
 
@@ -27,7 +27,7 @@ impl Body {
         }
     }
 
-    /// In bytes.
+    /// The length in bytes.
     #[inline]
     pub fn len(&self) -> usize {
         self.first.len() + self.rest.iter().map(Bytes::len).sum::<usize>()
@@ -42,7 +42,7 @@ impl Body {
         std::iter::once(&self.first).chain(&self.rest).filter(|piece| !piece.is_empty())
     }
 
-    /// One run of bytes; copies if there are several pieces.
+    /// The body as one buffer. Copies it if there are several pieces.
     pub fn to_contiguous(&self) -> Bytes {
         if self.rest.is_empty() {
             return self.first.clone();
@@ -52,7 +52,7 @@ impl Body {
         whole.freeze()
     }
 
-    /// [`Self::to_contiguous`] without a reference count.
+    /// Like [`Self::to_contiguous`], but avoids updating a reference count.
     pub(crate) fn into_contiguous(self) -> Bytes {
         if self.rest.is_empty() { self.first } else { self.to_contiguous() }
     }
@@ -69,7 +69,7 @@ impl Eq for Body {}
 impl std::hash::Hash for Body {
     fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
         state.write_usize(self.len());
-        self.pieces().flatten().for_each(|byte| state.write_u8(*byte)); // as they compare: wherever the pieces part
+        self.pieces().flatten().for_each(|byte| state.write_u8(*byte)); // like `eq`, ignores piece boundaries
     }
 }
 
@@ -94,7 +94,7 @@ impl Rope {
         }
     }
 
-    /// Bytes not yet taken.
+    /// The number of bytes that have not been taken.
     pub fn len(&self) -> usize {
         self.len
     }
@@ -103,7 +103,7 @@ impl Rope {
         self.len == 0
     }
 
-    /// Copies the first `into.len()` bytes without taking them; `false` if there are not so many.
+    /// Copies the first `into.len()` bytes without taking them. Returns `false` if there are too few.
     #[inline]
     pub fn peek(&self, into: &mut [u8]) -> bool {
         if into.len() > self.len {
@@ -121,7 +121,7 @@ impl Rope {
         true
     }
 
-    /// Takes the first `count` bytes as pieces, without copying; `None` if there are not so many.
+    /// Takes the first `count` bytes without copying them. Returns `None` if there are too few.
     #[inline]
     pub fn take(&mut self, count: usize) -> Option<Body> {
         if count > self.len {

@@ -1,14 +1,13 @@
-//! How far a queue's backlog has been read, from the newest message toward the oldest. Which messages there are is not known
-//! here.
+//! The progress of reading a queue's backlog for a snapshot, from the newest message to the oldest.
 
 use crate::Index;
 
-/// How far a queue's backlog has been read: where the next chunk goes on.
+/// The point in a queue's backlog at which the next chunk starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct BacklogCursor {
-    /// Messages from this index on have been read.
+    /// Messages with this or a higher index have been read.
     pub before: Index,
-    /// And so many parts of the next one, if it is still this one.
+    /// A partly read large message, and the number of its parts that have been read. Ignored if it has left the queue.
     pub begun: Option<(Index, usize)>,
 }
 
@@ -17,7 +16,7 @@ impl BacklogCursor {
     pub const START: Self = Self { before: Index(u64::MAX), begun: None };
 }
 
-/// Between two messages.
+/// A cursor between two messages.
 impl From<Index> for BacklogCursor {
     fn from(before: Index) -> Self {
         Self { before, begun: None }

@@ -1,4 +1,4 @@
-//! The bytes of what records and base pieces have in common: messages, declarations, bindings, lists.
+//! Encodes the fields that records and snapshot pieces share: messages, declarations, bindings and lists.
 
 use std::sync::Arc;
 
@@ -41,7 +41,8 @@ pub(crate) fn read_settled(r: &mut Reader) -> Result<Vec<Settled>, RecordError> 
     (0..count).map(one).collect()
 }
 
-/// Each index as its distance below the one before: a few bytes a message. `plain`: none has a priority or expires.
+/// Writes each index as its distance below the previous one, so a message takes only a few bytes. `plain` omits the
+/// priorities and expiry times, which must then all be 0.
 pub(crate) fn write_held(w: &mut Writer<'_>, messages: &[HeldMessage], plain: bool) {
     let mut before = u64::MAX;
     w.list(messages, |w, message| {
@@ -71,7 +72,7 @@ pub(crate) fn read_held(r: &mut Reader, plain: bool) -> Result<Vec<HeldMessage>,
     Ok(messages)
 }
 
-/// In the order in which they make up the body, which is that of their indexes; each as its distance above the one before.
+/// Writes the parts in body order, which is also index order. Each index is its distance above the previous one.
 pub(crate) fn write_parts(w: &mut Writer<'_>, parts: &[PartRef]) {
     let mut before = 0;
     w.list(parts, |w, part| {
@@ -96,8 +97,8 @@ pub(crate) fn read_parts(r: &mut Reader) -> Result<Vec<PartRef>, RecordError> {
     Ok(parts)
 }
 
-/// The first tag where all is replicated, else the second and how much is; the third, and how much is, of what drops
-/// duplicates.
+/// Writes the tag of a declaration: `deduplicating` if it deduplicates, otherwise `plain` if it is fully replicated,
+/// otherwise `other`. The replication mode follows every tag except `plain`.
 fn write_replicate<'w, 'a>(
     w: &'w mut Writer<'a>,
     [plain, other, deduplicating]: [u8; 3],
@@ -122,7 +123,7 @@ pub(crate) fn read_replicate(r: &mut Reader) -> Result<Replicate, RecordError> {
     }
 }
 
-/// The same where it may be all.
+/// Like [`read_replicate`], but also accepts [`Replicate::All`].
 pub(crate) fn read_any_replicate(r: &mut Reader) -> Result<Replicate, RecordError> {
     match r.u8()? {
         0 => Ok(Replicate::All),

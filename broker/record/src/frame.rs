@@ -1,19 +1,19 @@
-//! A frame: one record (or base piece) as it stands on disk and on the replication stream, byte for byte the same.
+//! A frame holds one record or snapshot piece. It has the same bytes on disk and on the replication stream.
 //!
 //! ```text
 //! offset  bytes  field (little-endian)
-//!      0      4  crc32c of everything after these four bytes, body included
-//!      4      1  kind: 1 record, 2 base piece
+//!      0      4  CRC-32C of the rest of the frame, including the body
+//!      4      1  kind: 1 record, 2 snapshot piece
 //!      5      3  zero
-//!      8      4  meta length
+//!      8      4  metadata length
 //!     12      4  body length
 //!     16      8  epoch
-//!     24      8  index (a base piece: that of its sync point)
-//!     32      8  how far the log was committed when the primary wrote this frame
-//!     40         meta, then body
+//!     24      8  index (for a snapshot piece, that of the snapshot position)
+//!     32      8  commit index when the primary wrote this frame
+//!     40         metadata, then body
 //! ```
 //!
-//! The committed index is a truth that only grows, stamped so that a restarting replica knows how far it may apply.
+//! The commit index never decreases. It tells a restarted replica which records it may apply.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -22,10 +22,10 @@ use crate::{BasePiece, Body, Epoch, Index, Member, Message, Position, Record, Re
 
 pub const FRAME_HEADER_BYTES: usize = 40;
 
-/// A frame's meta at most: the longest is a purge or acknowledgement that lists a few hundred thousand messages.
+/// The limit on a frame's metadata. The largest is a purge or dequeue that lists a few hundred thousand messages.
 pub const MAX_META_BYTES: usize = 16 << 20;
 
-/// A body at most: the largest `maxMessageSize` that may be configured.
+/// The limit on a frame's body, and the largest `maxMessageSize` that can be configured.
 pub const MAX_BODY_BYTES: usize = 512 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -39,7 +39,7 @@ pub struct Frame {
     pub kind: FrameKind,
     pub position: Position,
     pub committed: Index,
-    /// Header and meta in one run.
+    /// The header and the metadata.
     head: Bytes,
     body: Body,
 }
@@ -64,7 +64,7 @@ struct Header {
 }
 
 impl Frame {
-    /// Writes `record` as a frame. Small parts go to `arena`, from which the frame keeps a slice; the body is shared.
+    /// Encodes `record`. Header and metadata are split off `arena`, which must be empty. The body is shared.
     pub fn record(position: Position, committed: Index, record: &Record, arena: &mut BytesMut) -> Self {
         Self::write(FrameKind::Record, position, committed, arena, record.body(), |arena| record.encode_meta(arena))
     }
@@ -103,7 +103,7 @@ impl Frame {
         Self { kind, position, committed, head: arena.split().freeze(), body }
     }
 
-    /// Whole length on disk, in bytes.
+    /// The length of the whole frame, in bytes.
     #[inline]
     pub fn len(&self) -> usize {
         self.head.len() + self.body.len()
@@ -122,7 +122,8 @@ impl Frame {
         std::iter::once(&self.head).chain(self.body.pieces())
     }
 
-    /// Takes the next whole frame off a stream; `None` if it is not whole yet. An error leaves the stream where it was.
+    /// Takes the next frame from `stream`, or returns `None` if it is incomplete. An invalid header leaves the stream
+    /// unchanged, but a frame with a wrong checksum is consumed.
     pub fn take(stream: &mut Rope) -> Result<Option<Self>, FrameError> {
         let mut fixed = [0; FRAME_HEADER_BYTES];
         if !stream.peek(&mut fixed) {
@@ -153,8 +154,7 @@ impl Frame {
 }
 
 impl Frame {
-    /// The index of the message, or of the part of one, that this frame carries, if it carries one. Cheap: nothing is
-    /// decoded.
+    /// The index of the message or message part that this frame carries, if any. Does not decode the frame.
     pub fn message_index(&self) -> Option<Index> {
         let meta = self.head.get(FRAME_HEADER_BYTES..)?;
         let index_at = |at: usize| {
@@ -174,7 +174,7 @@ impl Frame {
                 | Record::STAGED_HERE_IN_PARTS
                 | Record::PART,
             ) => Some(self.position.index),
-            // After the tag: the queue, then the index.
+            // The index follows the tag and the queue ID.
             (
                 FrameKind::Base,
                 BasePiece::MESSAGE
@@ -187,8 +187,8 @@ impl Frame {
         }
     }
 
-    /// From which version of the cluster on such a frame may be written; `None` for a kind that this build does not know.
-    /// Cheap: nothing is decoded.
+    /// The first cluster version in which this frame may be written, or `None` if this build does not know its tag.
+    /// Does not decode the frame.
     #[inline]
     pub fn since(&self) -> Option<ClusterVersion> {
         let tag = *self.head.get(FRAME_HEADER_BYTES)?;
@@ -203,7 +203,7 @@ impl Frame {
         }
     }
 
-    /// What this frame carries of a large message's body, if that is what it carries.
+    /// The body, if this frame carries a part of a large message.
     pub fn part(&self) -> Option<&Body> {
         let tag = *self.head.get(FRAME_HEADER_BYTES)?;
         let is_part =
@@ -211,7 +211,7 @@ impl Frame {
         is_part.then_some(&self.body)
     }
 
-    /// The same in memory of its own: it holds on to nothing that the frame was read with.
+    /// A copy in its own allocation, which does not keep the read buffer alive.
     pub fn detached(&self) -> Self {
         let mut whole = BytesMut::with_capacity(self.len());
         self.pieces().for_each(|piece| whole.extend_from_slice(piece));
@@ -220,7 +220,7 @@ impl Frame {
         Self { head, body: Body::new(whole), ..*self }
     }
 
-    /// The message that this frame carries, in memory of its own: it holds on to nothing that the frame was read with.
+    /// The message in this frame, if any, copied so that it does not keep the read buffer alive.
     ///
     /// # Errors
     /// If the frame cannot be decoded.
@@ -247,7 +247,7 @@ impl Frame {
         })
     }
 
-    /// What a follower gets in place of this frame: mostly the same. Cheap for all that is.
+    /// The frame that backups receive: see [`Record::for_followers`]. Most frames are returned without being decoded.
     ///
     /// # Errors
     /// If the frame cannot be decoded.
@@ -260,7 +260,7 @@ impl Frame {
         Ok(Self::record(self.position, self.committed, &record, &mut BytesMut::new()))
     }
 
-    /// The in-sync set that this frame puts into force, if it is one that does (rule 7). Cheap for all others.
+    /// The in-sync set that this frame records, if any (rule 7). Other frames are not decoded.
     #[inline]
     pub fn in_sync_set(&self) -> Option<Vec<Member>> {
         match (self.kind, self.head.get(FRAME_HEADER_BYTES)) {
@@ -278,7 +278,7 @@ impl Frame {
     }
 }
 
-/// The whole length of the frame whose header this is, in bytes, without looking at its checksum.
+/// Returns the length in bytes of the frame that starts with `header`. Does not verify the checksum.
 pub fn peek_header(header: &[u8; FRAME_HEADER_BYTES]) -> Result<usize, FrameError> {
     parse_header(header).map(|header| FRAME_HEADER_BYTES + header.meta_len + header.body_len)
 }

@@ -1,4 +1,4 @@
-//! Identities and positions. Each is a type of its own, so that an epoch is never taken for an index.
+//! Identities and log positions. Each has its own type, so that an epoch cannot be mistaken for an index.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-/// A primary's term: the Lease's `leaseTransitions`. 0 stands for "before any primary".
+/// The number of a primary's term, stored in the Lease's `leaseTransitions`. 0 means before the first primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Epoch(pub u64);
 
-/// Place of a record in the log, counted in records from 1; 0 stands for the empty log.
+/// The number of a record in the log, counted from 1. 0 denotes the empty log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Index(pub u64);
 
@@ -20,40 +20,40 @@ impl Index {
         Self(self.0 + 1)
     }
 
-    /// The index before this one; the empty log stays the empty log.
+    /// The previous index. Saturates at 0.
     #[must_use]
     pub fn previous(self) -> Self {
         Self(self.0.saturating_sub(1))
     }
 }
 
-/// A record's place together with the epoch that wrote it. Two logs that agree on one position agree on all before it.
-/// Ordered by epoch first: the higher position belongs to the log that knows more.
+/// A record's index and the epoch in which it was written. Two logs that share a position are identical up to it.
+/// Positions are ordered by epoch first, so the "longest" log is the one whose last position is highest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position {
     pub epoch: Epoch,
     pub index: Index,
 }
 
-/// One data directory's life. A pod that lost its disk comes back as another store. Written as 32 hex digits.
+/// Identifies a store: one data directory. A pod that loses its volume gets a new store. Written as 32 hex digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StoreId(pub u128);
 
-/// Identifies one cluster's log across all its stores. Epochs and positions of different logs are not comparable (rule 9).
-/// Written as 32 hex digits.
+/// Identifies one cluster's log across all its stores. Epochs and positions of different logs are not comparable
+/// (rule 9). Written as 32 hex digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogId(pub u128);
 
-/// One process start. Written as 16 hex digits.
+/// Identifies one start of a broker process (rule 8). Written as 16 hex digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProcessId(pub u64);
 
-/// A replica's name: the pod's name in Kubernetes. Stable over restarts, says nothing about the disk behind it.
+/// A replica's name, which on Kubernetes is the pod's name. It stays the same across restarts and volume replacements.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplicaName(Arc<str>);
 
 impl ReplicaName {
-    /// Kubernetes' own bound for a pod's name.
+    /// The Kubernetes limit for a pod's name.
     pub const MAX_BYTES: usize = 253;
 
     pub fn new(name: &str) -> Self {
@@ -65,7 +65,7 @@ impl ReplicaName {
     }
 }
 
-/// Who exactly: the name, the disk, the process. The Lease's `holderIdentity`, written `name/store/process`.
+/// One process of a replica, with its store. Written `name/store/process`, as in the Lease's `holderIdentity`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Identity {
     pub name: ReplicaName,
@@ -73,8 +73,8 @@ pub struct Identity {
     pub process: ProcessId,
 }
 
-/// One entry of the in-sync set, written `name/store`, or `name/store/process` where a restart loses what was
-/// acknowledged (`durability: Replicated`).
+/// One entry of the in-sync set, written `name/store`. With `durability: Replicated` a restart loses acknowledged
+/// records, so the entry also names the process: `name/store/process`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Member {
     pub name: ReplicaName,
@@ -83,8 +83,7 @@ pub struct Member {
 }
 
 impl Member {
-    /// Whether `identity` is the one this entry speaks of: the same name and store and, where the entry names a process,
-    /// the same process.
+    /// Whether `identity` has this entry's name and store and, if the entry names a process, that process.
     pub fn is(&self, identity: &Identity) -> bool {
         self.name == identity.name
             && self.store == identity.store
@@ -93,26 +92,26 @@ impl Member {
 }
 
 impl Identity {
-    /// This identity as an in-sync set's entry. `with_process`: the set is one of `durability: Replicated`.
+    /// This identity as an entry of the in-sync set. Pass `with_process` for `durability: Replicated`.
     pub fn member(&self, with_process: bool) -> Member {
         Member { name: self.name.clone(), store: self.store, process: with_process.then_some(self.process) }
     }
 }
 
-/// A queue's identity: the index of the record that declared it. A queue declared anew under an old name is another queue.
+/// The index of the record that declared a queue. A queue that is deleted and declared again gets a new ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QueueId(pub Index);
 
-/// A virtual host's identity: the index of the record that created it. One created anew under an old name is another one.
+/// The index of the record that created a virtual host. One that is deleted and created again gets a new ID.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct VhostId(pub Index);
 
 impl VhostId {
-    /// `/`, which exists without a record.
+    /// The virtual host `/`, which exists without a record.
     pub const DEFAULT: Self = Self(Index(0));
 }
 
-/// An AMQP short string: at most 255 bytes, any content. A view into the buffer it was read from; no allocation.
+/// An AMQP short string: up to 255 arbitrary bytes. It shares the buffer that it was read from.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ShortStr(Bytes);
 
@@ -146,13 +145,13 @@ impl ShortStr {
         self.0.is_empty()
     }
 
-    /// A copy that no longer holds on to the buffer it came from: for what is kept long, like a queue's name.
+    /// A copy that does not keep the original buffer alive. Use it for long-lived values, such as a queue's name.
     #[must_use]
     pub fn detached(&self) -> Self {
         Self(Bytes::copy_from_slice(&self.0))
     }
 
-    /// For people: invalid UTF-8 is replaced.
+    /// The text for display, with invalid UTF-8 replaced.
     pub fn to_text(&self) -> std::borrow::Cow<'_, str> {
         String::from_utf8_lossy(&self.0)
     }
@@ -184,7 +183,7 @@ impl fmt::Display for ShortStr {
     }
 }
 
-/// A text that should have been an identity is not.
+/// The text is not a valid identifier of the expected kind.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid {what}: {text:?}")]
 pub struct ParseIdError {
@@ -267,7 +266,7 @@ impl fmt::Display for QueueId {
     }
 }
 
-/// What can be a pod's name, and stand in a list and in a record.
+/// Whether `name` can be a replica's name: it fits into a record and into a comma-separated list.
 fn is_name(name: &str) -> bool {
     (1..=ReplicaName::MAX_BYTES).contains(&name.len()) && !name.contains(',')
 }

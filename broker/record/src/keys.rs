@@ -1,4 +1,4 @@
-//! The bytes of the keys by which queues and exchanges know a message again.
+//! Encodes the deduplication keys of queues and exchanges.
 
 use crate::Index;
 use crate::record::{MessageKey, RecordError, SeenKey};

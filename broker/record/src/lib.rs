@@ -1,8 +1,11 @@
-//! The vocabulary of the log: who wrote a record, where it stands, what it says, and the bytes it is.
+//! The types of the replicated log, and their encoding. The crate decides nothing: it has no state machine, file, clock
+//! or AMQP grammar, so properties and argument tables are raw bytes here.
 //!
-//! Every other crate of the broker speaks in these types: the core produces [`Record`]s, the journal stores [`Frame`]s,
-//! replication carries the same frames unchanged. This crate decides nothing: it holds no state machine, opens no file,
-//! knows no clock and no AMQP grammar (properties and argument tables are raw bytes here).
+//! The primary's core describes each change as a [`Record`]. [`Frame::record`] encodes it once, with its [`Position`]
+//! and a checksum. The journal and the replication streams carry those bytes unchanged, except for unreplicated data
+//! ([`Frame::for_followers`]). A reader verifies them with [`Frame::take`] and decodes them with
+//! [`Frame::decode_record`]. A snapshot, called a *base* in identifiers, is a sequence of [`BasePiece`]s in frames of
+//! the same format. [`version`] says when each kind may be written. Rule numbers refer to `docs/replication.md`.
 
 mod admin;
 mod alarms;

@@ -1,4 +1,4 @@
-//! A virtual host's place in a group of resource sets, as one set's log has it.
+//! A virtual host's placement in a group of resource sets, as recorded in one set's log (rule 11).
 
 use crate::ShortStr;
 use crate::record::RecordError;
@@ -6,14 +6,15 @@ use crate::wire::{Reader, Writer};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VhostPlacement {
-    /// Rises with every attempt to move the virtual host and with every change of owner. Of two claims, the higher is newer.
+    /// Increases with every attempt to move the virtual host and with every change of owner. A higher one is newer.
     pub generation: u64,
     pub role: VhostRole,
 }
 
-/// What this set does with the virtual host. The names are those of other sets.
+/// This set's role for the virtual host. The fields name other sets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum VhostRole {
+    /// This set serves it.
     Owned,
     /// This set still serves it, and copies it to `to`.
     Sending {
@@ -31,7 +32,7 @@ pub enum VhostRole {
     Received {
         from: ShortStr,
     },
-    /// The last known owner.
+    /// Another set owns it. `set` is the last known owner.
     Elsewhere {
         set: ShortStr,
     },
@@ -41,6 +42,7 @@ pub enum VhostRole {
     Draining {
         set: ShortStr,
     },
+    /// It is being deleted.
     Deleting,
 }
 

@@ -1,6 +1,6 @@
-//! What a record says, and its bytes. Tags are numbers that never change meaning; the golden test pins them.
+//! The records of the log, and their encoding. A tag never changes its meaning; golden tests pin the bytes.
 //!
-//! A record's small part is its *meta*; a message's body travels beside it and is not copied.
+//! A record is encoded as metadata (`meta`). A message body travels beside the metadata and is not copied.
 
 use std::sync::Arc;
 
@@ -20,40 +20,43 @@ use crate::session::SessionChange;
 use crate::wire::{Reader, Writer};
 use crate::{Body, Epoch, Identity, Index, Member, Position, QueueId, ShortStr, VhostId};
 
-/// One change of the broker's state. Everything a random choice, a clock or a policy decides is decided before the
-/// record is written: applying it needs nothing else.
+/// One change to the broker's state. The primary resolves random choices, clocks and policies before it writes the
+/// record, so applying it is deterministic. A variant whose name ends in `Here` exists only in the log of the primary
+/// that wrote it: see [`Self::for_followers`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
-    /// A primary's first record under its epoch (rules 4 and 7).
+    /// A primary's first record in its epoch (rules 4 and 7).
     EpochStart {
         primary: Identity,
         in_sync: Vec<Member>,
     },
-    /// The in-sync set in force from here on, as the Lease has it (rule 7).
+    /// The new in-sync set, as written to the Lease. Logs record it so that a deleted Lease can be recovered (rule 7).
     InSyncSet {
         members: Vec<Member>,
     },
+    /// Creates an exchange.
     ExchangeDeclare(ExchangeSpec),
-    /// Its bindings go with it.
+    /// Deletes an exchange and its bindings.
     ExchangeDelete {
         name: ShortStr,
     },
-    /// The queue's id is this record's index.
+    /// Creates a queue, whose ID is this record's index.
     QueueDeclare(QueueSpec),
-    /// Its messages and bindings go with it.
+    /// Deletes a queue with its messages and bindings.
     QueueDelete {
         queue: QueueId,
     },
+    /// Adds a binding.
     Bind(Binding),
+    /// Removes a binding.
     Unbind(Binding),
-    /// The message's id, in each target queue, is this record's index. It claims the parts that it lists.
+    /// Adds a message to the target queues. Its ID in each is this record's index. It claims the parts that it lists.
     Publish {
         targets: Vec<QueueId>,
         message: Message,
     },
     /// A [`Self::Publish`] whose message is not replicated in the queues `here`. From cluster version 4 these may be
-    /// replicated queues, which lose the message at the [`Self::EpochStart`] of another store. Only the log of the primary that
-    /// wrote it has this record: see [`Self::for_followers`].
+    /// replicated queues, which lose the message at the [`Self::EpochStart`] of another store.
     PublishHere {
         targets: Vec<QueueId>,
         here: Vec<QueueId>,
@@ -64,96 +67,95 @@ pub enum Record {
         queue: QueueId,
         messages: Vec<Index>,
     },
-    /// A [`Self::Requeue`] in such a queue.
+    /// A [`Self::Requeue`] in a queue whose messages are not replicated.
     RequeueHere {
         queue: QueueId,
         messages: Vec<Index>,
     },
-    /// A [`Self::Purge`] of such a queue.
+    /// A [`Self::Purge`] of a queue whose messages are not replicated.
     PurgeHere {
         queue: QueueId,
         up_to: Index,
         except: Vec<Index>,
     },
-    /// A [`Self::Staged`] for such queues, or for such queues too.
+    /// A [`Self::Staged`] whose message is not replicated in the queues `here`.
     StagedHere {
         targets: Vec<QueueId>,
         here: Vec<QueueId>,
         message: Message,
     },
-    /// What a follower has in place of a record that concerns only the primary that wrote it: nothing, at the same index.
+    /// A placeholder without effect. Backups receive it at the index of a record that is not replicated.
     Withheld,
-    /// A message of a transaction, as [`Self::Publish`] has it: in no queue before its [`Self::Transaction`] is there. An
-    /// [`Self::EpochStart`] drops those whose transaction was cut off.
+    /// A message of a transaction. It enters its queues only with the [`Self::Transaction`] that follows. An
+    /// [`Self::EpochStart`] drops staged messages whose transaction is missing.
     Staged {
         targets: Vec<QueueId>,
         message: Message,
     },
-    /// The decision of a transaction, by which all of it takes effect at once: the `staged` records directly before this
-    /// one, in number, and what it settles.
+    /// Commits a transaction atomically: the `staged` messages directly before this record, and all of `settled`.
     Transaction {
         staged: u32,
         settled: Vec<Settled>,
     },
-    /// A [`Self::Transaction`] that also rejects messages whose dead letters are written later. They are pending dead-letter
-    /// from this record until they leave their queues.
+    /// A [`Self::Transaction`] that also rejects messages whose dead letters are written later. They are pending
+    /// dead-letter from this record until they leave their queues.
     TransactionWithRejections {
         staged: u32,
         settled: Vec<Settled>,
         rejections: Vec<Rejection>,
     },
-    /// Part of a large message's body, ahead of the message, as soon as it has come: so that a long body is nowhere held as
-    /// a whole, and others' records stand between its parts. An [`Self::EpochStart`] drops those that nobody has claimed.
+    /// A part of a large message's body. It is written on arrival, before the message, so the body is never in memory
+    /// as a whole. Other records may lie between the parts. An [`Self::EpochStart`] drops unclaimed parts.
     Part {
         body: Body,
     },
-    /// These parts will not be claimed: their message was cut off, refused or not routed.
+    /// Drops parts whose message was incomplete, refused or unroutable.
     Discard {
         parts: Vec<Index>,
     },
-    /// These messages leave the queue. Unknown ones are no error: they left before.
+    /// Removes messages from a queue. Messages that have already left it are ignored.
     Dequeue {
         queue: QueueId,
         messages: Vec<Index>,
     },
-    /// These messages were delivered and came back: delivery count + 1, same place in the queue.
+    /// Returns delivered messages to their places in the queue, and increments their delivery counts.
     Requeue {
         queue: QueueId,
         messages: Vec<Index>,
     },
-    /// All messages up to and including `up_to` leave the queue, but those in `except` (delivered and not yet acknowledged).
+    /// Removes all messages up to and including `up_to`, other than the unacknowledged deliveries in `except`.
     Purge {
         queue: QueueId,
         up_to: Index,
         except: Vec<Index>,
     },
-    /// What time it is from here on, by the primary's clock: milliseconds since 1970. Messages that expire count from it.
+    /// The primary's wall clock, in milliseconds since 1970. The expiry times of later messages count from it.
     Time {
         wall_ms: u64,
     },
-    /// Keys that exchanges remember from here on, to drop what comes with one of them again. Those of a message take effect
-    /// with the record that brings it into its queues, which is the next one that is neither of this kind nor a
-    /// [`Self::Staged`]; an [`Self::EpochStart`] in its place drops them. `alone`: the messages reached no queue, and the keys
-    /// take effect with this very record.
+    /// Adds keys to the deduplication caches of exchanges. They take effect with the record that enqueues their
+    /// message: the next one that is neither `Seen` nor [`Self::Staged`]. An [`Self::EpochStart`] in its place drops
+    /// them. If `alone` is set, the messages reached no queue and the keys take effect at once.
     Seen {
         keys: Vec<SeenKey>,
         alone: bool,
     },
-    /// Changes nothing: what the primary's state is as of this record, for every replica to compare with its own.
+    /// Digests of the primary's state at this record, which every replica compares with its own. Changes nothing.
     Scrub {
         digests: Vec<StateDigest>,
     },
-    /// A declare, a delete of an exchange, a bind or an unbind, in another virtual host than the default one.
+    /// Wraps a declaration, an exchange deletion, a bind or an unbind in a virtual host other than the default one.
     In {
         vhost: VhostId,
         change: Box<Record>,
     },
+    /// An administrative change.
     Admin(Admin),
-    /// Sets delivery marks, higher or lower than before.
+    /// Raises or lowers delivery marks.
     Marks {
         marks: Vec<DeliveryMark>,
     },
-    /// From here on delivery marks cover every delivery. Messages up to `unmarked_up_to` may have been delivered without one.
+    /// Delivery marks cover all later deliveries. Messages up to `unmarked_up_to` may have been delivered without one.
     MarksBegin {
         unmarked_up_to: Index,
     },
@@ -161,22 +163,22 @@ pub enum Record {
     Consumed {
         queue: QueueId,
     },
-    /// These messages are dead letters that no queue can take yet. They stay in `queue` and are never delivered from it again.
-    /// Messages that are not in the queue are ignored.
+    /// These messages are dead letters that no queue can accept yet. They stay in `queue` and are never delivered from
+    /// it again. Messages that are not in the queue are ignored.
     Retain {
         queue: QueueId,
         messages: Vec<(Index, DeathReason)>,
     },
     /// Changes the table of client sessions.
     Session(SessionChange),
-    /// Changes nothing. Of a version that there is not, for tests of upgrades.
+    /// A record of a fictitious next cluster version, for upgrade tests. Changes nothing.
     #[cfg(feature = "made-up-version")]
     MadeUp {
         epoch: Epoch,
     },
 }
 
-/// What a transaction says of one queue's deliveries: see [`Record::Dequeue`] and [`Record::Requeue`].
+/// The deliveries of one queue that a transaction settles: see [`Record::Dequeue`] and [`Record::Requeue`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settled {
     pub queue: QueueId,
@@ -185,9 +187,9 @@ pub struct Settled {
 }
 
 impl Record {
-    /// What a follower's log has in this one's place; `None`: the same. Of a message that goes to no replicated queue it has
-    /// nothing, or what must be said of its parts, which are replicated; of a transaction's one an empty shell, since the
-    /// transaction counts its messages.
+    /// The record that backups receive instead of this one, or `None` if they receive it unchanged. A message without a
+    /// replicated target becomes [`Self::Withheld`], or a [`Self::Discard`] of its parts, which are always replicated.
+    /// In a transaction it becomes an empty [`Self::Staged`], because the transaction counts its messages.
     pub fn for_followers(&self) -> Option<Self> {
         Some(match self {
             Self::PublishHere { targets, message, .. } => match &message.parts {
@@ -208,45 +210,45 @@ impl Record {
     }
 }
 
-/// By what a message is known again: 128 bits made from a header's value.
+/// A deduplication key: 128 bits of the hash of a header's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MessageKey(pub [u8; 16]);
 
-/// A key that passed an exchange which drops what it has seen.
+/// A key that has passed a deduplicating exchange.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SeenKey {
     pub vhost: VhostId,
     pub exchange: ShortStr,
     pub key: MessageKey,
-    /// When it is forgotten, in milliseconds since 1970; 0: once there are too many.
+    /// When the key expires, in milliseconds since 1970. With 0, it stays until the full cache evicts it.
     pub expires_ms: u64,
 }
 
-/// Part of a large message's body, by reference: it was written as a record of its own.
+/// A reference to a part of a large message's body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct PartRef {
-    /// Of the record that has it.
+    /// The index of the [`Record::Part`].
     pub index: Index,
-    /// Its length.
+    /// The length of the part.
     pub bytes: u32,
 }
 
-/// What a publisher handed over, unchanged.
+/// A published message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
     pub exchange: ShortStr,
     pub routing_key: ShortStr,
-    /// The content header's property flags and list, as received and checked.
+    /// The content header's property flags and list, validated and in their AMQP encoding. Stored `BCC` keys follow.
     pub properties: Bytes,
-    /// Delivery mode 2 on at least one durable queue.
+    /// Whether it has delivery mode 2 and at least one durable target queue.
     pub persistent: bool,
-    /// Of a large message: the parts of its body that come before `body`, in order, never an empty list.
+    /// For a large message, the parts that precede `body`, in order. Never an empty list.
     pub parts: Option<Arc<[PartRef]>>,
     pub body: Body,
 }
 
 impl Message {
-    /// Of the whole body, in bytes.
+    /// The length of the whole body, including its parts.
     pub fn body_bytes(&self) -> u64 {
         let parts = self.parts.iter().flat_map(|parts| parts.iter());
         parts.map(|part| u64::from(part.bytes)).sum::<u64>() + self.body.len() as u64
@@ -261,22 +263,21 @@ pub struct ExchangeSpec {
     pub auto_delete: bool,
     pub internal: bool,
     pub replicate: Replicate,
-    /// It drops messages that it has seen. Said by the record itself, since replicas of earlier versions kept the arguments
-    /// that ask for it and did nothing.
+    /// Whether it drops duplicates. The record states this explicitly, because builds before cluster version 3 stored
+    /// the arguments that request deduplication but ignored them.
     pub deduplicates: bool,
     /// An encoded AMQP table, without its length.
     pub arguments: Bytes,
 }
 
-/// How much of a queue or exchange the backups have. It is decided when the object is declared.
+/// How much of a queue or exchange is replicated. Fixed when it is declared.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Replicate {
-    /// All of it.
     #[default]
     All,
-    /// Of a queue: that it is there, and its bindings. Another store's primary has it empty. Of an exchange: all.
+    /// A queue and its bindings, but not its messages: a primary with another store empties it. An exchange in full.
     Configuration,
-    /// Nothing that lasts: another store's primary deletes it.
+    /// Only the declaration, so that a primary with another store can delete the object.
     Nothing,
 }
 
@@ -286,12 +287,12 @@ pub enum ExchangeKind {
     Fanout,
     Topic,
     Headers,
-    /// A fanout that drops messages which it has seen.
+    /// A fanout exchange that drops duplicates.
     MessageDeduplication,
     /// Routes each message to one destination, chosen by a hash. Binding keys are weights.
     ConsistentHash,
-    /// Holds messages for their delay, and then routes them as the kind in its arguments. Its declaration also creates the
-    /// internal queue that holds them, whose ID is the record's index, and its deletion deletes that queue.
+    /// Holds messages for their delay, and then routes them as the kind in its arguments. Its declaration also creates
+    /// the internal queue that holds them, whose ID is the record's index. Its deletion deletes that queue.
     DelayedMessage,
 }
 
@@ -299,11 +300,11 @@ pub enum ExchangeKind {
 pub struct QueueSpec {
     pub name: ShortStr,
     pub durable: bool,
-    /// Owned by one connection of the primary that declared it; a new primary deletes it.
+    /// Whether one connection owns it. A new primary deletes it, unless a session owns it.
     pub exclusive: bool,
     pub auto_delete: bool,
     pub replicate: Replicate,
-    /// As an exchange has it.
+    /// See [`ExchangeSpec::deduplicates`].
     pub deduplicates: bool,
     /// An encoded AMQP table, without its length.
     pub arguments: Bytes,
@@ -347,7 +348,7 @@ impl Record {
     pub(crate) const STAGED_IN_PARTS: u8 = 17;
     const TRANSACTION: u8 = 18;
     const TRANSACTION_WITH_REJECTIONS: u8 = 95;
-    /// From here up to [`Self::LAST_HERE`]: those of which a follower's log has something else.
+    /// The tags from this one to [`Self::LAST_HERE`] belong to records that backups receive in another form.
     const FIRST_HERE: u8 = Self::PUBLISH_HERE;
     pub(crate) const PUBLISH_HERE: u8 = 19;
     pub(crate) const PUBLISH_HERE_IN_PARTS: u8 = 20;
@@ -358,7 +359,7 @@ impl Record {
     const PURGE_HERE: u8 = 25;
     const LAST_HERE: u8 = Self::PURGE_HERE;
     const WITHHELD: u8 = 26;
-    /// With how much of it is replicated, where that is not all.
+    /// The `_AS` tags are for declarations that are not fully replicated. The replication mode follows the tag.
     const QUEUE_DECLARE_AS: u8 = 27;
     const EXCHANGE_DECLARE_AS: u8 = 28;
     const SCRUB: u8 = 29;
@@ -366,7 +367,7 @@ impl Record {
 
     pub(crate) const IN_VHOST: u8 = 42;
 
-    /// Of what drops duplicates, with how much of it is replicated.
+    /// The `_DEDUPLICATING` tags are for declarations with deduplication. The replication mode follows the tag.
     const QUEUE_DECLARE_DEDUPLICATING: u8 = 70;
     const EXCHANGE_DECLARE_DEDUPLICATING: u8 = 71;
     const SEEN: u8 = 72;
@@ -379,7 +380,7 @@ impl Record {
     /// An exchange of a kind that cluster version 4 introduced.
     const EXCHANGE_DECLARE_EXTENDED: u8 = 110;
 
-    /// A record of this tag may stand in a [`Self::In`].
+    /// Whether [`Self::In`] may wrap a record with this tag.
     const fn is_of_a_vhost(tag: u8) -> bool {
         matches!(
             tag,
@@ -395,7 +396,7 @@ impl Record {
         )
     }
 
-    /// Itself, or what it changes in that virtual host.
+    /// Unwraps a [`Self::In`]. Any other record is returned with the default virtual host.
     pub fn in_vhost(&self) -> (VhostId, &Self) {
         match self {
             Self::In { vhost, change } => (*vhost, change),
@@ -403,7 +404,7 @@ impl Record {
         }
     }
 
-    /// The change in that virtual host, which is one of the kinds that [`Self::In`] names.
+    /// Wraps this record in a [`Self::In`], unless `vhost` is the default. It must be of a kind that can be wrapped.
     #[must_use]
     pub fn within(self, vhost: VhostId) -> Self {
         match vhost {
@@ -412,14 +413,14 @@ impl Record {
         }
     }
 
-    /// Whether [`Self::for_followers`] has something to say of a record with this tag.
+    /// Whether [`Self::for_followers`] replaces a record with this tag.
     pub(crate) fn is_here(tag: u8) -> bool {
         (Self::FIRST_HERE..=Self::LAST_HERE).contains(&tag)
     }
     #[cfg(feature = "made-up-version")]
     pub(crate) const MADE_UP: u8 = 255;
 
-    /// Appends the meta part.
+    /// Appends the encoded metadata to `out`.
     pub fn encode_meta(&self, out: &mut BytesMut) {
         let w = &mut Writer(out);
         match self {
@@ -487,7 +488,7 @@ impl Record {
         }
     }
 
-    /// The part that is not copied: a message's body.
+    /// The body of a message or part, which is shared instead of encoded. Empty for other records.
     pub fn body(&self) -> Body {
         match self {
             Self::Publish { message, .. }
@@ -499,7 +500,7 @@ impl Record {
         }
     }
 
-    /// `meta` and `body` as they stand in a frame whose checksum was right.
+    /// Decodes the metadata and body of a frame whose checksum has been verified.
     pub fn decode(meta: Bytes, body: Body) -> Result<Self, RecordError> {
         let mut r = Reader(meta);
         let record = match r.u8()? {
@@ -614,7 +615,6 @@ impl ExchangeKind {
     }
 }
 
-/// The epoch table's type: a position that is the first of its epoch.
 impl Position {
     pub fn new(epoch: Epoch, index: Index) -> Self {
         Self { epoch, index }

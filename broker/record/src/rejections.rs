@@ -4,7 +4,7 @@ use crate::record::RecordError;
 use crate::wire::{Reader, Writer};
 use crate::{Index, QueueId};
 
-/// A message that is pending dead-letter: it stays in its queue until its dead letter is written, and is not delivered again.
+/// A message that is pending dead-letter: it stays in its queue, undeliverable, until its dead letter is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rejection {
     pub queue: QueueId,

@@ -1,4 +1,4 @@
-//! Dead letters that stay in their queue until they can be routed, and their encoding. The core decides when that happens.
+//! Encodes dead letters that stay in their queue until they can be routed. The core decides when that happens.
 
 use crate::Index;
 use crate::record::RecordError;
@@ -14,7 +14,7 @@ pub enum DeathReason {
 }
 
 impl DeathReason {
-    /// As in the `x-death` header.
+    /// The name used in the `x-death` header.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Rejected => "rejected",

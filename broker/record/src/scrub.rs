@@ -1,22 +1,20 @@
-//! What a [`Record::Scrub`](crate::Record::Scrub) says of the state, and its bytes. How the numbers are made, and who compares
-//! them with what, is not known here.
+//! The digests in a [`Record::Scrub`](crate::Record::Scrub), and their encoding. The core computes and compares them.
 
 use crate::record::RecordError;
 use crate::wire::{Reader, Writer};
 use crate::{Index, QueueId};
 
-/// What part of the state is, as of the record that says so.
+/// A digest of one part of the state, at the index of the record that contains it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StateDigest {
-    /// Everything but the queues: exchanges that were declared, the bindings that lead to exchanges, parts that no message has
-    /// claimed. Of the queues only their number.
+    /// The state outside the queues: virtual hosts, exchanges, bindings to exchanges, users, permissions, limits,
+    /// policies, sessions and unclaimed parts. Queues are only counted.
     Topology { exchanges: u64, queues: u64, digest: u64 },
-    /// The messages of a queue with indexes from `from` up to, not including, `to`. With `from` 0 the queue itself and the
-    /// bindings that lead to it are in the digest too.
+    /// A queue's messages with indexes in `from..to`. If `from` is 0, it also covers the queue and its bindings.
     Queue { queue: QueueId, from: Index, to: Index, messages: u64, digest: u64 },
 }
 
-/// Of either kind, at least: what bounds a list on the word of its count.
+/// The size of the smallest encoded digest, used to validate the length of a list.
 const MIN_BYTES: usize = 25;
 
 const TOPOLOGY: u8 = 1;

@@ -16,6 +16,7 @@ pub struct SessionKey(pub [u8; 32]);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SessionChange {
+    /// Opens a session, whose ID is this record's index.
     Open {
         key: SessionKey,
         timeout_ms: u32,
@@ -31,8 +32,9 @@ pub enum SessionChange {
         session: SessionId,
         queue: QueueId,
     },
+    /// Records the progress of a session's commands.
     Stamp(Stamp),
-    /// Also ends the tracking of the session's queues.
+    /// Ends the session, and the tracking of its queues.
     End {
         session: SessionId,
     },
@@ -45,15 +47,15 @@ pub enum SessionChange {
     Barrier,
 }
 
-/// Says how far a session's commands have taken effect. It precedes their records and takes force together with them, so a
-/// log that ends in between has neither.
+/// Records how far a session's commands have taken effect. It precedes their records and takes effect together with
+/// them, so a log that ends in between has neither.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stamp {
     pub session: SessionId,
     /// The sequence number of the first command.
     pub sequence: u64,
-    /// How many consecutive commands follow, with one record each; time, deduplication keys and staged messages do not count.
-    /// 0: the stamp takes force by itself.
+    /// The number of consecutive commands that follow, with one record each. Time records, deduplication keys and
+    /// staged messages do not count. With 0, the stamp takes effect by itself.
     pub commands: u32,
     /// The client has received this many of the session's outcomes, which are no longer kept.
     pub received: u64,
@@ -70,7 +72,7 @@ pub struct Outcome {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OutcomeKind {
-    /// A synchronous command took effect. `count`: the messages that it purged or deleted.
+    /// A synchronous command took effect. `count` is the number of messages that it purged or deleted.
     Applied { count: u32 },
     /// `queue.declare` created this queue.
     Declared { name: ShortStr },
@@ -89,7 +91,7 @@ pub struct SessionImage {
     pub key: SessionKey,
     pub timeout_ms: u32,
     pub generation: u64,
-    /// The record of that generation.
+    /// The index of the record that began this generation.
     pub attached_at: Index,
     /// The last command that was stamped.
     pub sequence: u64,

@@ -1,6 +1,5 @@
-//! The pieces of a snapshot, and their bytes. Their tags are separate from those of records, and never change meaning either.
-//!
-//! As in a record, a message's body travels beside the encoded part and is not copied.
+//! The pieces of a snapshot, and their encoding. Their tags are separate from those of records, and never change their
+//! meaning either. As in a record, a message body travels beside the metadata and is not copied.
 
 use bytes::{Bytes, BytesMut};
 
@@ -18,27 +17,31 @@ use crate::session::SessionImage;
 use crate::wire::{Reader, Writer};
 use crate::{Body, Index, Member, Position, QueueId, ShortStr, StoreId, VhostId, VhostSpec};
 
-/// A piece of a sync point: the state as of one position, by which a replica without the log's beginning starts its own.
+/// A piece of a snapshot: the state at one log position, from which a replica starts without the earlier records. The
+/// order is [`Self::Start`], the topology, [`Self::TopologyEnd`], each queue's messages (its backlog), [`Self::End`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BasePiece {
-    /// Opens a base. `epochs`: where each epoch known at `sync_point` began, oldest first.
+    /// Begins a snapshot at the position `sync_point`. `epochs` lists where each known epoch began, oldest first.
     Start {
         sync_point: Position,
         epochs: Vec<Position>,
         in_sync: Vec<Member>,
     },
+    /// An exchange.
     Exchange(ExchangeSpec),
+    /// A queue, without its messages.
     Queue {
         id: QueueId,
         spec: QueueSpec,
     },
+    /// A binding.
     Binding(Binding),
-    /// What the last [`Record::Time`](crate::Record::Time) said at the sync point. Before [`Self::TopologyEnd`].
+    /// The last [`Record::Time`](crate::Record::Time) at the snapshot position. Before [`Self::TopologyEnd`].
     Time {
         wall_ms: u64,
     },
-    /// Keys that a queue or an exchange remembers. Before [`Self::TopologyEnd`] those that are kept whatever becomes of their
-    /// messages, oldest first; after it, in checkpoints only, those of the messages in the queue's next [`Self::Held`].
+    /// Deduplication keys. Before [`Self::TopologyEnd`]: cached keys that outlive their messages, oldest first. After
+    /// it, in checkpoints only: the keys of the messages in the queue's next [`Self::Held`].
     Keys {
         of: KeyedBy,
         keys: Vec<HeldKey>,
@@ -47,14 +50,14 @@ pub enum BasePiece {
     Marks {
         marks: Vec<DeliveryMark>,
     },
-    /// Messages that are pending dead-letter at the snapshot position: see [`Record::TransactionWithRejections`](crate::Record::TransactionWithRejections). After their
-    /// queues and before [`Self::TopologyEnd`].
+    /// Messages that are pending dead-letter at the snapshot position. After their queues and before
+    /// [`Self::TopologyEnd`].
     Rejections {
         rejections: Vec<Rejection>,
     },
     /// A client session. After the queues and before [`Self::TopologyEnd`].
     Session(Box<SessionImage>),
-    /// The queues that are tracked: see [`SessionChange::Track`](crate::SessionChange::Track). Placed like a session.
+    /// The tracked queues: see [`SessionChange::Track`](crate::SessionChange::Track). Placed like [`Self::Session`].
     Tracked {
         queues: Vec<(QueueId, Index)>,
     },
@@ -71,104 +74,105 @@ pub enum BasePiece {
         queue: QueueId,
         messages: Vec<(Index, DeathReason)>,
     },
-    /// The size of each message's properties, in bytes, for a queue whose limit counts bodies only. In checkpoints, after the
-    /// [`Self::Held`] with these messages.
+    /// The size of each message's properties, in bytes, for a queue whose limit counts bodies only. In checkpoints,
+    /// after the [`Self::Held`] with these messages.
     PropertySizes {
         queue: QueueId,
         sizes: Vec<(Index, u32)>,
     },
-    /// Messages of a replicated queue that only this store has. In checkpoints, after the [`Self::Held`] with these messages.
+    /// Messages of a replicated queue that only this store has. In checkpoints, after the [`Self::Held`] with them.
     Unreplicated {
         queue: QueueId,
         messages: Vec<Index>,
     },
-    /// The topology is whole; from here on live records and backlog may follow in any order.
+    /// Ends the topology. Live records and backlog pieces may follow in any order.
     TopologyEnd,
     /// A virtual host other than the default one.
     Vhost {
         id: VhostId,
         spec: VhostSpec,
     },
-    /// An exchange, a queue or a binding of such a virtual host, which came before.
+    /// Wraps an exchange, a queue, a binding or keys of a virtual host that an earlier [`Self::Vhost`] has introduced.
     In {
         vhost: VhostId,
         piece: Box<BasePiece>,
     },
-    /// A user, what one may do, a limit: as the change that makes it.
+    /// An administrative object, such as a user, a permission or a limit, as the change that creates it.
     Admin(Admin),
-    /// The store of the primary whose epoch the sync point is in. In checkpoints only.
+    /// The store of the primary at the snapshot position, which owns the unreplicated messages. In checkpoints only.
     Writer {
         store: StoreId,
     },
-    /// One message of a queue's backlog. Those of one queue come newest first.
+    /// One message of a queue's backlog. Each queue's messages come newest first.
     Message {
         queue: QueueId,
         index: Index,
         delivery_count: u32,
-        /// As [`HeldMessage`] has it.
+        /// See [`HeldMessage::expires_ms`].
         expires_ms: u64,
         message: Message,
     },
+    /// Ends the backlog of a queue.
     QueueDone {
         queue: QueueId,
     },
-    /// Messages of a queue's backlog by reference: what they say stands in the same store's segments. In checkpoints only,
-    /// never on a stream. Those of one queue come newest first, over all its pieces.
+    /// References to backlog messages whose content is in the same store's segments. In checkpoints only, never on a
+    /// stream. Each queue's messages come newest first, across all its pieces.
     Held {
         queue: QueueId,
         messages: Vec<HeldMessage>,
     },
-    /// Part of a large message's body, under its index. On a stream only, before the message: its bytes are put down and
-    /// say nothing of the state.
+    /// A part of a large message's body, sent before the message. It is stored under its original index and does not
+    /// change the state. Never in checkpoints.
     Part {
         index: Index,
         body: Body,
     },
-    /// The parts of a message of the backlog, before its [`Self::Held`]; or, with `message` 0 and before
-    /// [`Self::TopologyEnd`], those that no message had claimed at the sync point.
+    /// The parts of a backlog message, before its [`Self::Held`]. With `message` 0 and before [`Self::TopologyEnd`]:
+    /// the parts that were unclaimed at the snapshot position.
     Parts {
         message: Index,
         parts: Vec<PartRef>,
     },
-    /// The base is whole. `floor`: no earlier index may be the end of this log, since the backlog shows effects up to it.
+    /// Ends the snapshot. The backlog shows the effects of records up to `floor`, so the log must not end before it.
     End {
         floor: Index,
     },
 }
 
-/// What remembers keys.
+/// The owner of a set of deduplication keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyedBy {
     Queue(QueueId),
     Exchange(ShortStr),
 }
 
-/// A key that is remembered.
+/// A deduplication key in a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeldKey {
-    /// In a queue the message's index, in an exchange a number that counts up.
+    /// For a queue, the message's index. For an exchange, an increasing sequence number.
     pub place: u64,
     pub key: MessageKey,
-    /// As [`SeenKey`](crate::SeenKey) has it.
+    /// See [`SeenKey::expires_ms`](crate::SeenKey::expires_ms).
     pub expires_ms: u64,
 }
 
-/// A message that a queue holds, without the message.
+/// A queue's entry for a message, without the message's content.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HeldMessage {
     pub index: Index,
-    /// How often it was delivered and came back.
+    /// How often it was delivered and requeued.
     pub delivery_count: u32,
-    /// What it weighs: body and properties, in bytes.
+    /// The size of its body and properties.
     pub bytes: u32,
-    /// Its place in a queue with priorities; 0 in others.
+    /// Its priority, or 0 in a queue without priorities.
     pub priority: u8,
-    /// When it leaves this queue by itself: milliseconds since 1970. 0: never.
+    /// When it expires in this queue, in milliseconds since 1970. 0 means never.
     pub expires_ms: u64,
 }
 
 impl HeldMessage {
-    /// Of a message that stays and has no priority nothing more is written.
+    /// Whether the shorter encoding, without priority and expiry time, suffices.
     fn is_plain(&self) -> bool {
         self.priority == 0 && self.expires_ms == 0
     }
@@ -200,13 +204,13 @@ impl BasePiece {
     const UNREPLICATED: u8 = 35;
     const EXTENDED_EXCHANGE: u8 = 50;
 
-    /// A piece of this tag may stand in a [`Self::In`].
+    /// Whether [`Self::In`] may wrap a piece with this tag.
     const fn is_of_a_vhost(tag: u8) -> bool {
         matches!(tag, 2 | 3 | 4 | 13 | 14 | Self::DEDUPLICATING_EXCHANGE | Self::DEDUPLICATING_QUEUE | Self::KEYS)
             || tag == Self::EXTENDED_EXCHANGE
     }
 
-    /// Itself, or what it says of that virtual host.
+    /// Unwraps a [`Self::In`]. Any other piece is returned with the default virtual host.
     pub fn in_vhost(self) -> (VhostId, Self) {
         match self {
             Self::In { vhost, piece } => (vhost, *piece),
@@ -214,7 +218,7 @@ impl BasePiece {
         }
     }
 
-    /// The piece of that virtual host, which is one of the kinds that [`Self::In`] names.
+    /// Wraps this piece in a [`Self::In`], unless `vhost` is the default. It must be of a kind that can be wrapped.
     #[must_use]
     pub fn within(self, vhost: VhostId) -> Self {
         match vhost {
@@ -223,7 +227,7 @@ impl BasePiece {
         }
     }
 
-    /// Appends the meta part.
+    /// Appends the encoded metadata to `out`.
     pub fn encode_meta(&self, out: &mut BytesMut) {
         let w = &mut Writer(out);
         match self {
@@ -284,7 +288,7 @@ impl BasePiece {
         }
     }
 
-    /// The part that is not copied: a message's body.
+    /// The body of a message or part, which is shared instead of encoded. Empty for other pieces.
     pub fn body(&self) -> Body {
         match self {
             Self::Message { message, .. } => message.body.clone(),
@@ -293,7 +297,7 @@ impl BasePiece {
         }
     }
 
-    /// `meta` and `body` as they stand in a frame whose checksum was right.
+    /// Decodes the metadata and body of a frame whose checksum has been verified.
     pub fn decode(meta: Bytes, body: Body) -> Result<Self, RecordError> {
         let mut r = Reader(meta);
         let piece = match r.u8()? {

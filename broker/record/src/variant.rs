@@ -1,28 +1,28 @@
-//! Rules broken on purpose: what a simulation switches on to see whether its checkers notice. Without the feature `variants`,
-//! which no broker is built with, every question here is answered by a constant.
+//! Deliberate bugs, which the simulator enables one at a time to prove that its checkers detect them. They need the
+//! Cargo feature `variants`. No broker is built with it, and without it [`is_broken`] is constant.
 
-/// One rule, and how it is broken.
+/// A deliberate bug. Each comment describes the faulty behaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Variant {
-    /// Rule 1: whoever answers may be elected.
+    /// Rule 1: a replica outside the in-sync set can be elected.
     ElectOutsider,
-    /// Rule 2: a backup acknowledges under an epoch before that, and what came under it, is durable.
+    /// Rule 2: a backup acknowledges before the epoch and its records are durable.
     AcknowledgeAtOnce,
-    /// Rule 3: a swap that is not answered counts as refused.
+    /// Rule 3: a Lease update without a response counts as refused.
     UnknownIsRefused,
-    /// Rule 4: commits do not wait for a leaver from when its leaving is proposed.
+    /// Rule 4: commits stop waiting for a member as soon as its removal is proposed.
     ConfirmBeforeShrink,
-    /// Rule 4: a newcomer is admitted though it lacks what may have been confirmed.
+    /// Rule 4: a replica joins the in-sync set although it lacks records that may have been confirmed.
     AdmitTooEarly,
-    /// Rule 5: a primary goes on when it is deposed.
+    /// Rule 5: a replaced primary continues to serve.
     IgnoreDemotion,
-    /// Rule 6: a primary that cannot reach the Lease goes on without the member it has lost.
+    /// Rule 6: a primary that cannot update the Lease continues without a member that it has lost.
     ShrinkWithoutLease,
-    /// Rule 7: a deleted Lease is made up from the replicas that happen to answer.
+    /// Rule 7: a deleted Lease is recovered without waiting for all replicas.
     RecoverFromSome,
-    /// Rule 8: a process takes up the role of the one before it.
+    /// Rule 8: a restarted process resumes its predecessor's role.
     ResumeOldRole,
-    /// Rule 9: a log of another cluster is compared by its epochs.
+    /// Rule 9: positions are compared although the log IDs differ.
     AcceptForeignLog,
     /// Rule 9: a member whose log ends before the Lease's commit position can be elected.
     ElectRolledBack,
@@ -34,11 +34,11 @@ pub enum Variant {
     OvertakeDeferredJob,
     /// A dequeue that comes before its message, during a catch-up, is forgotten.
     ForgetEarlyDequeue,
-    /// A snapshot that is read in slices shows queues as they are by then.
+    /// A snapshot that is read in slices shows changes to queues after the snapshot position.
     SnapshotLateQueues,
-    /// A follower's log counts as the primary's own as far as it is as long.
+    /// A backup keeps records that differ from the primary's, because only the lengths of the logs are compared.
     KeepTail,
-    /// What was written is reported as durable without a sync.
+    /// Written records are reported as durable without a sync.
     ReportUnsynced,
     /// Preallocated zeros remain at the end of a closed segment.
     PreallocateBeyondSegment,
@@ -46,7 +46,7 @@ pub enum Variant {
     SnapshotAheadOfLog,
     /// A new primary ignores the rejections that transactions have logged.
     ForgetRejections,
-    /// A transaction's messages are published one by one, ahead of its decision.
+    /// A transaction's messages are published one by one, before its `Transaction` record.
     SplitTransaction,
     /// `tx.commit-ok` does not wait for the commit.
     CommitOkAtOnce,
@@ -56,7 +56,7 @@ pub enum Variant {
     MixUploads,
     /// A new primary drops messages to bring a queue within its length limit.
     DropAtPromotion,
-    /// A queue that a change of primary has put over its length limit drops nothing any more.
+    /// A queue that a change of primary has put over its length limit stops dropping messages.
     UnboundedExcess,
     /// A `reject-publish` queue accepts publishes while it is full.
     AcceptWhenFull,
@@ -233,7 +233,7 @@ impl Variant {
     ];
 }
 
-/// Whether this build can break a rule at all: a broker refuses to be compiled so.
+/// Whether this build can enable a variant. The broker asserts at compile time that it cannot.
 pub const IS_COMPILED_IN: bool = cfg!(feature = "variants");
 
 #[cfg(feature = "variants")]
@@ -241,19 +241,19 @@ thread_local! {
     static BROKEN: std::cell::Cell<Option<Variant>> = const { std::cell::Cell::new(None) };
 }
 
-/// On this thread, from now on.
+/// Enables `variant` on this thread, or with `None` restores the correct behaviour.
 #[cfg(feature = "variants")]
 pub fn break_rule(variant: Option<Variant>) {
     BROKEN.set(variant);
 }
 
-/// Whether this rule is broken on this thread.
+/// Whether `variant` is enabled on this thread.
 #[cfg(feature = "variants")]
 pub fn is_broken(variant: Variant) -> bool {
     BROKEN.get() == Some(variant)
 }
 
-/// No rule is.
+/// Always `false`, because this build has no variants.
 #[cfg(not(feature = "variants"))]
 #[inline(always)]
 pub const fn is_broken(_: Variant) -> bool {

@@ -1,42 +1,44 @@
-//! The cluster's version: one number for what may be written to the log and said on the streams between replicas. It stands
-//! in the Lease, and every store remembers it. This module says what the present build knows, and from which version on each
-//! kind of record may be written. It does not decide when a cluster's version is raised: that is the primary's, once every
-//! replica has said that it knows the next one.
+//! The cluster version determines which records and replication messages may be used. The Lease holds it, and every
+//! store records it. This module defines the versions that this build supports, and the version that each tag needs.
+//! The primary raises the cluster version once every replica supports the next one.
 //!
-//! | version | what it brought |
+//! | Version | Adds |
 //! | --- | --- |
-//! | 1 | everything up to large messages in parts |
-//! | 2 | transactions, records withheld from replicas that do not need them, records of the scrub |
-//! | 3 | the time, messages that expire, priorities in checkpoints; virtual hosts, users, permissions, limits, policies; message de-duplication |
-//! | 4 | delivery marks; which auto-delete queues have had a consumer; the log ID on the replication stream; fetching several queues in one request; rejections in transactions; retained dead letters; property sizes in checkpoints; default queue types; global parameters; look-around in patterns; `BCC` keys stored with a message's properties; client sessions; consistent-hash and delayed-message exchanges; unreplicated messages in replicated queues; the seal; runtime parameters; groups and the placement of virtual hosts |
+//! | 1 | Exchanges, queues, bindings and messages, including large messages in parts |
+//! | 2 | Transactions, unreplicated queues, scrub records |
+//! | 3 | Time, expiry, priorities in checkpoints, virtual hosts, users, permissions, limits, policies, deduplication |
+//! | 4 | The features in the next paragraph |
 //!
-//! A new kind of record gets the next version that has not been released, a row here, and its place in `Record::since` or
-//! `BasePiece::since`. A build that a rolling upgrade may start from must know the version before: `OLDEST` moves up no
-//! faster than that.
+//! Version 4 adds delivery marks, the consumer history of auto-delete queues, the log ID on the replication stream,
+//! batched backlog requests, rejections in transactions, retained dead letters, property sizes in checkpoints, default
+//! queue types, global parameters, look-around in patterns, stored `BCC` keys, client sessions, consistent-hash and
+//! delayed-message exchanges, unreplicated messages in replicated queues, the seal, runtime parameters, and groups with
+//! the placement of virtual hosts.
 //!
-//! With the feature `made-up-version`, for tests of upgrades, this is a build of the next version, which brought one kind of
-//! record that says nothing.
+//! Assign a new tag to the next unreleased version, in this table and in `Record::since` or `BasePiece::since`. Raise
+//! [`ClusterVersion::OLDEST`] only so far that every release which can be upgraded to this build stays supported. For
+//! upgrade tests, the feature `made-up-version` adds a fictitious next version with one record that has no effect.
 
 use std::fmt;
 
 use crate::variant::{Variant, is_broken};
 use crate::{BasePiece, Record};
 
-/// What every replica of a cluster knows. Only grows. Where nothing says it (a Lease, a hello, a store of before there were
-/// versions) it is 1.
+/// A version that every replica of the cluster supports. It never decreases. A Lease, hello message or store that
+/// predates cluster versions is at version 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterVersion(pub u32);
 
 impl ClusterVersion {
     pub const FIRST: Self = Self(1);
 
-    /// The oldest cluster that this build may be part of.
+    /// The oldest cluster version that this build supports.
     pub const OLDEST: Self = Self::FIRST;
 
-    /// The newest cluster that this build may be part of.
+    /// The newest cluster version that this build supports.
     pub const NEWEST: Self = Self(4 + cfg!(feature = "made-up-version") as u32);
 
-    /// As a wire or a file has it, where 0 stands for what was not said.
+    /// Converts a number from a message or a file, where 0 means that the version was omitted.
     pub fn said(number: u32) -> Self {
         Self(number.max(Self::FIRST.0))
     }
@@ -54,7 +56,7 @@ impl fmt::Display for ClusterVersion {
     }
 }
 
-/// The versions that a build knows, both ends included.
+/// The cluster versions that a build supports, including both ends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct VersionRange {
     pub oldest: ClusterVersion,
@@ -62,7 +64,7 @@ pub struct VersionRange {
 }
 
 impl VersionRange {
-    /// This build's.
+    /// The versions that this build supports.
     pub const OWN: Self = Self { oldest: ClusterVersion::OLDEST, newest: ClusterVersion::NEWEST };
 
     pub fn contains(self, version: ClusterVersion) -> bool {
@@ -70,13 +72,13 @@ impl VersionRange {
     }
 
     /// # Errors
-    /// If a build that knows these has no place in a cluster of that version.
+    /// If `cluster` is outside this range.
     pub fn check(self, cluster: ClusterVersion) -> Result<(), UnknownVersion> {
         let is_known = self.contains(cluster) || is_broken(Variant::AcceptUnknownVersion);
         if is_known { Ok(()) } else { Err(UnknownVersion { knows: self, cluster }) }
     }
 
-    /// The newest version that all of them know; `None` if there is none, or they are none.
+    /// The newest version in all of `ranges`. `None` if there are no ranges, or they have no version in common.
     pub fn newest_common(ranges: impl IntoIterator<Item = Self>) -> Option<ClusterVersion> {
         let both = |a: Self, b: Self| Self { oldest: a.oldest.max(b.oldest), newest: a.newest.min(b.newest) };
         let common = ranges.into_iter().reduce(both)?;
@@ -91,7 +93,7 @@ impl fmt::Display for VersionRange {
     }
 }
 
-/// A build in a cluster, or on a store, whose version it does not know.
+/// A build does not support the version of its cluster or store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnknownVersion {
     pub knows: VersionRange,
@@ -100,7 +102,7 @@ pub struct UnknownVersion {
 
 impl std::error::Error for UnknownVersion {}
 
-/// Like `this build supports versions 1 to 2, but the cluster is at version 3: …` after the words `this build `.
+/// The caller supplies the subject: `this build ` and then `supports versions 1 to 2, but the cluster is at …`.
 impl fmt::Display for UnknownVersion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { knows, cluster } = self;
@@ -114,7 +116,7 @@ impl fmt::Display for UnknownVersion {
 }
 
 impl Record {
-    /// From which version on a record of this tag may be written; `None` for one that this build does not know.
+    /// The first cluster version in which a record with this tag may be written. `None` if the tag is unknown.
     pub(crate) const fn since(tag: u8) -> Option<ClusterVersion> {
         match tag {
             1..=15 => Some(ClusterVersion(1)),
@@ -127,13 +129,13 @@ impl Record {
         }
     }
 
-    /// What the primary of a cluster at the made-up version writes once in an epoch.
+    /// The record that a primary writes once per epoch when the cluster is at the fictitious test version.
     #[cfg(feature = "made-up-version")]
     pub fn once_an_epoch(epoch: crate::Epoch, cluster: ClusterVersion) -> Option<Self> {
         (cluster >= ClusterVersion::NEWEST).then_some(Self::MadeUp { epoch })
     }
 
-    /// What a primary writes once in an epoch for the sake of the cluster's version: nothing so far.
+    /// Always `None`. Only the feature `made-up-version` has a record that the primary writes once per epoch.
     #[cfg(not(feature = "made-up-version"))]
     pub fn once_an_epoch(_: crate::Epoch, _: ClusterVersion) -> Option<Self> {
         None
@@ -141,7 +143,7 @@ impl Record {
 }
 
 impl BasePiece {
-    /// From which version on a piece of this tag may be written; `None` for one that this build does not know.
+    /// The first cluster version in which a piece with this tag may be written. `None` if the tag is unknown.
     pub(crate) const fn since(tag: u8) -> Option<ClusterVersion> {
         match tag {
             1..=12 => Some(ClusterVersion(1)),

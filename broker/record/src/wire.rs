@@ -1,11 +1,11 @@
-//! Little-endian fields in a run of bytes: the reader that refuses instead of panicking, and its writer.
+//! Reads and writes little-endian fields. The reader returns errors for invalid input and never panics.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::record::RecordError;
 use crate::{Epoch, Identity, Index, Member, Position, ProcessId, QueueId, ReplicaName, ShortStr, StoreId, VhostId};
 
-/// Reads fields from the front; every method refuses when the bytes run out.
+/// Reads fields from the front of a buffer. Every method fails if too few bytes remain.
 #[derive(Debug)]
 pub(crate) struct Reader(pub(crate) Bytes);
 
@@ -50,7 +50,7 @@ impl Reader {
         ShortStr::new(self.0.split_to(len)).ok_or(RecordError::Malformed { what: "short string", value: len as u64 })
     }
 
-    /// Seven bits a byte, the lowest first.
+    /// Reads an unsigned LEB128 number: seven bits per byte, least significant first.
     pub(crate) fn varint(&mut self) -> Result<u64, RecordError> {
         let mut value = 0_u64;
         for shift in (0..64).step_by(7) {
@@ -67,8 +67,8 @@ impl Reader {
         Err(RecordError::Malformed { what: "number of more than ten bytes", value })
     }
 
-    /// A list's length, refused if the bytes left cannot hold that many items of `item_bytes` each: no allocation on the
-    /// word of a damaged count.
+    /// Reads a list's length. Fails if the remaining bytes cannot hold that many items of `item_bytes` each, so a
+    /// damaged count cannot cause a large allocation.
     pub(crate) fn count(&mut self, item_bytes: usize) -> Result<usize, RecordError> {
         let count = self.u32()? as usize;
         self.need(count.saturating_mul(item_bytes))?;
@@ -83,7 +83,7 @@ impl Reader {
         self.index().map(QueueId)
     }
 
-    /// A virtual host other than the default one, with something in it of which `may_follow` knows the tag.
+    /// Reads the ID of a virtual host other than the default one, and checks the following tag with `may_follow`.
     pub(crate) fn other_vhost(&mut self, may_follow: impl FnOnce(u8) -> bool) -> Result<VhostId, RecordError> {
         let vhost = self.vhost()?;
         if vhost == VhostId::DEFAULT {
@@ -130,7 +130,7 @@ impl Reader {
         (0..self.count(18)?).map(|_| self.member()).collect()
     }
 
-    /// Everything must have been read: what is left over was written by something this version does not know.
+    /// Fails if any bytes remain, because they would be fields that this build does not know.
     pub(crate) fn finish(self) -> Result<(), RecordError> {
         if self.0.is_empty() { Ok(()) } else { Err(RecordError::LeftOver { bytes: self.0.len() }) }
     }

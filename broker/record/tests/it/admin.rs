@@ -1,4 +1,4 @@
-//! The bytes of what administrators change, pinned as those of all records are; any such record through its bytes and back.
+//! Pins the encoding of administrative changes, and checks that arbitrary ones survive a round trip.
 
 use bytes::{Bytes, BytesMut};
 use expect_test::{Expect, expect};

@@ -1,4 +1,4 @@
-//! Any record, as a frame through any stream and back; and any damage to it: never a panic, never another frame.
+//! Property tests: every record survives framing and streaming, and damage never causes a panic or a different frame.
 
 use bytes::{Bytes, BytesMut};
 use proptest::collection::vec;
@@ -196,7 +196,7 @@ fn keys() -> impl Strategy<Value = BasePiece> {
     (of, vec(held, 0..9)).prop_map(|(of, keys)| BasePiece::Keys { of, keys })
 }
 
-/// Newest first, each index once.
+/// Messages with distinct indexes, newest first.
 fn held() -> impl Strategy<Value = Vec<HeldMessage>> {
     vec((any::<u64>(), any::<u32>(), any::<u32>(), 0..4_u8, 0..3_u64), 0..40).prop_map(|mut messages| {
         messages.sort_unstable_by_key(|(index, ..)| std::cmp::Reverse(*index));
@@ -211,7 +211,7 @@ fn held() -> impl Strategy<Value = Vec<HeldMessage>> {
     })
 }
 
-/// In the order of their indexes, each once, none of them 0.
+/// Parts with distinct, non-zero indexes, in ascending order.
 fn parts() -> impl Strategy<Value = Vec<PartRef>> {
     prop::collection::btree_map(1..=u64::MAX, any::<u32>(), 0..9)
         .prop_map(|parts| parts.into_iter().map(|(index, bytes)| PartRef { index: Index(index), bytes }).collect())
@@ -342,7 +342,7 @@ proptest! {
     fn any_bytes_are_refused_or_awaited(bytes in vec(any::<u8>(), 0..400), kind in 0u8..3, small in any::<bool>()) {
         let mut bytes = bytes;
         if small && bytes.len() >= FRAME_HEADER_BYTES {
-            // Far enough into the parser: a known kind, zeros where they belong, lengths that fit.
+            // Get past the header checks with a plausible kind, zero reserved bytes and small lengths.
             bytes[4..16].copy_from_slice(&[kind, 0, 0, 0, 20, 0, 0, 0, 9, 0, 0, 0]);
         }
         if let Some(header) = bytes.first_chunk() {
@@ -351,7 +351,7 @@ proptest! {
         prop_assert!(!matches!(take(bytes), Ok(Some(_))));
     }
 
-    /// A frame whose checksum is right may still have been written by something else.
+    /// A valid checksum does not prove that the metadata is valid.
     #[test]
     fn any_meta_is_decoded_or_refused(meta in bytes(300), tag in 0u8..16, body in body()) {
         let mut tagged = BytesMut::from(&[tag][..]);

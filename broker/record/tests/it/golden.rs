@@ -1,5 +1,5 @@
-//! The bytes of every record kind, base piece and frame, pinned: a log written by one version is read by the next, and a
-//! change here is a change of the format. Shown is the meta in hex, 16 bytes a row.
+//! Pins the bytes of every kind of record, snapshot piece and frame. Later versions must read existing logs, so a
+//! change here is a change of the storage format. The expectations show the metadata in hex, 16 bytes per row.
 
 use bytes::{Bytes, BytesMut};
 use expect_test::{Expect, expect};
@@ -346,7 +346,7 @@ fn base_writer() {
     );
 }
 
-/// Each with what a follower has in its place.
+/// Also checks the record that backups receive instead of each one.
 #[test]
 fn records_for_one_log_only() {
     let publish = |targets, message| Record::PublishHere { targets, here: vec![queue(7)], message };
@@ -357,7 +357,7 @@ fn records_for_one_log_only() {
         let frame = Frame::record(position, Index(6), &record, &mut BytesMut::new()).for_followers().unwrap();
         assert_eq!((frame.position, frame.committed), (position, Index(6)));
         assert_eq!(frame.decode_record().as_ref(), Ok(follower));
-        // What it has is the same for whoever follows it.
+        // The substitute is not replaced again.
         assert_eq!(frame.clone().for_followers(), Ok(frame));
     };
     check(
