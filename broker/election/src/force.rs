@@ -81,7 +81,7 @@ pub(crate) fn may_be_lost(now: Duration, view: &View, candidate: &Report, mut lo
         .collect();
     lost.retain(|LostMember { member, why }| match why {
         LostWhy::Unheard => !ahead.iter().any(|ahead| ahead.name == member.name), // reported in `ahead`
-        LostWhy::Damaged => member.name != candidate.identity.name, // reported by `is_damaged`
+        LostWhy::Damaged => member.name != candidate.identity.name,               // reported by `is_damaged`
         LostWhy::StoreReplaced { .. }
         | LostWhy::MemoryLost { .. }
         | LostWhy::RolledBack { .. }

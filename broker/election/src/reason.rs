@@ -51,59 +51,29 @@ pub enum WaitReason {
     /// The elector has not read the Lease yet.
     LeaseUnread,
     /// The replica `by` knows a higher epoch than the Lease that the elector has, so a newer Lease should arrive.
-    LeaseBehind {
-        lease: Epoch,
-        known: Epoch,
-        by: ReplicaName,
-    },
+    LeaseBehind { lease: Epoch, known: Epoch, by: ReplicaName },
     /// The primary answers, and there is no reason yet to replace it.
-    PrimaryHealthy {
-        primary: Identity,
-    },
+    PrimaryHealthy { primary: Identity },
     /// The member `by` still reaches the primary, whether or not the elector does.
-    StillHeard {
-        primary: Identity,
-        by: ReplicaName,
-    },
+    StillHeard { primary: Identity, by: ReplicaName },
     /// The primary is unreachable, but its Lease has not expired and there is no second witness.
-    NotHeard {
-        primary: Identity,
-    },
+    NotHeard { primary: Identity },
     /// The primary's process has exited. This backup waits for the `unheard` members, so that they stay in the set.
-    PrimaryEnded {
-        primary: Identity,
-        unheard: Vec<ReplicaName>,
-    },
+    PrimaryEnded { primary: Identity, unheard: Vec<ReplicaName> },
     /// This backup is not in the in-sync set, so it leaves the election to the members.
-    NotAMember {
-        replica: ReplicaName,
-        members: Vec<Member>,
-    },
+    NotAMember { replica: ReplicaName, members: Vec<Member> },
     /// An election is needed, and waits for the `away` members: they are unreachable, fenced, stalled or outdated.
-    MembersAway {
-        cause: FailoverReason,
-        away: Vec<Member>,
-        lost: Vec<LostMember>,
-    },
+    MembersAway { cause: FailoverReason, away: Vec<Member>, lost: Vec<LostMember> },
     /// The Lease is missing or blank, and these replicas must answer before an election (rule 7).
-    ReplicasUnheard {
-        unheard: Vec<ReplicaName>,
-    },
+    ReplicasUnheard { unheard: Vec<ReplicaName> },
     /// The Lease is missing or blank, but `by` reports a running primary, which will restore it (rule 7).
-    PrimaryRecreates {
-        by: ReplicaName,
-        epoch: Epoch,
-    },
+    PrimaryRecreates { by: ReplicaName, epoch: Epoch },
     /// The replicas of a new cluster support no common cluster version.
-    NoCommonVersion {
-        knows: Vec<(ReplicaName, VersionRange)>,
-    },
+    NoCommonVersion { knows: Vec<(ReplicaName, VersionRange)> },
     /// An administrator has forced an election, but no replica with an intact store and a suitable build answers.
     NobodyToForce,
     /// An administrator has forced the election of this replica, but it does not answer.
-    ForcedUnheard {
-        name: ReplicaName,
-    },
+    ForcedUnheard { name: ReplicaName },
 }
 
 /// Why no election is possible without an administrator.

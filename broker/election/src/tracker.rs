@@ -12,15 +12,9 @@ pub enum Register {
     #[default]
     Unread,
     /// The Lease does not exist. `last` is its content when this elector last saw it (rule 7).
-    Absent {
-        since: Duration,
-        last: Option<Lease>,
-    },
+    Absent { since: Duration, last: Option<Lease> },
     /// The Lease exists but is blank. `last` is as for [`Self::Absent`].
-    Blank {
-        version: Version,
-        last: Option<Lease>,
-    },
+    Blank { version: Version, last: Option<Lease> },
     /// The Lease has an epoch and an in-sync set.
     Held(Observed),
 }

@@ -103,10 +103,7 @@ pub enum Contact {
     /// It answers, so its report is current.
     Reachable,
     /// `since` is when the connection was reset or, for silence, when the last message arrived.
-    Lost {
-        since: Duration,
-        how: Loss,
-    },
+    Lost { since: Duration, how: Loss },
     /// Its process was seen to exit, or its pod is deleted. Holds until a process answers under this name again.
     Gone,
 }
@@ -154,19 +151,11 @@ pub enum StoreState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
     /// It acts as the primary of this epoch.
-    Primary {
-        epoch: Epoch,
-    },
+    Primary { epoch: Epoch },
     /// It is a backup, and has received a message from this epoch's primary within the backup timeout.
-    Hears {
-        epoch: Epoch,
-    },
+    Hears { epoch: Epoch },
     /// It is a backup, and has lost its connection to this epoch's primary.
-    Lost {
-        epoch: Epoch,
-        since: Duration,
-        how: Loss,
-    },
+    Lost { epoch: Epoch, since: Duration, how: Loss },
     /// It has followed no primary since its process started.
     Idle,
 }

@@ -14,95 +14,41 @@ pub enum Admin {
     /// Creates a virtual host with the built-in exchanges. Its ID is this record's index.
     VhostCreate(VhostSpec),
     /// Deletes a virtual host with its queues, messages, exchanges, bindings and permissions.
-    VhostDelete {
-        vhost: VhostId,
-    },
+    VhostDelete { vhost: VhostId },
     /// Creates a user, or replaces its password and tags. Its permissions and limits stay.
     UserPut(UserSpec),
     /// Deletes a user and its permissions. Also applies to the default `guest` user, which exists without a record.
-    UserDelete {
-        name: ShortStr,
-    },
+    UserDelete { name: ShortStr },
     /// Sets a user's permissions in a virtual host.
-    PermissionPut {
-        user: ShortStr,
-        vhost: VhostId,
-        permission: Permission,
-    },
+    PermissionPut { user: ShortStr, vhost: VhostId, permission: Permission },
     /// Removes a user's permissions in a virtual host.
-    PermissionDelete {
-        user: ShortStr,
-        vhost: VhostId,
-    },
+    PermissionDelete { user: ShortStr, vhost: VhostId },
     /// Sets the routing keys that a user may use with a topic exchange.
-    TopicPermissionPut {
-        user: ShortStr,
-        vhost: VhostId,
-        exchange: ShortStr,
-        permission: TopicPermission,
-    },
+    TopicPermissionPut { user: ShortStr, vhost: VhostId, exchange: ShortStr, permission: TopicPermission },
     /// Removes a user's topic permission for an exchange.
-    TopicPermissionDelete {
-        user: ShortStr,
-        vhost: VhostId,
-        exchange: ShortStr,
-    },
+    TopicPermissionDelete { user: ShortStr, vhost: VhostId, exchange: ShortStr },
     /// Replaces all limits of a virtual host.
-    VhostLimits {
-        vhost: VhostId,
-        limits: VhostLimits,
-    },
+    VhostLimits { vhost: VhostId, limits: VhostLimits },
     /// Replaces all limits of a user.
-    UserLimits {
-        user: ShortStr,
-        limits: UserLimits,
-    },
+    UserLimits { user: ShortStr, limits: UserLimits },
     /// Creates or replaces a policy. `operator` selects the operator policies, which have their own namespace.
-    PolicyPut {
-        vhost: VhostId,
-        operator: bool,
-        policy: PolicySpec,
-    },
+    PolicyPut { vhost: VhostId, operator: bool, policy: PolicySpec },
     /// Deletes a policy, or with `operator` an operator policy.
-    PolicyDelete {
-        vhost: VhostId,
-        operator: bool,
-        name: ShortStr,
-    },
+    PolicyDelete { vhost: VhostId, operator: bool, name: ShortStr },
     /// Sets the type of the queues that are later declared without one.
-    DefaultQueueType {
-        vhost: VhostId,
-        queue_type: QueueType,
-    },
+    DefaultQueueType { vhost: VhostId, queue_type: QueueType },
     /// Sets a global parameter. `value` is JSON text; an empty value removes the parameter.
-    GlobalParameter {
-        name: ShortStr,
-        value: String,
-    },
+    GlobalParameter { name: ShortStr, value: String },
     /// Replaces the description and the tags of a virtual host.
-    VhostDescription {
-        vhost: VhostId,
-        description: String,
-        tags: Vec<ShortStr>,
-    },
+    VhostDescription { vhost: VhostId, description: String, tags: Vec<ShortStr> },
     /// Seals or unseals the cluster. A sealed cluster serves no clients, so its standby can take over without loss.
-    Seal {
-        sealed: bool,
-    },
+    Seal { sealed: bool },
     /// Adds or replaces a runtime parameter. An empty value removes it.
-    Parameter {
-        vhost: VhostId,
-        parameter: ParameterSpec,
-    },
+    Parameter { vhost: VhostId, parameter: ParameterSpec },
     /// Sets this resource set's role for a virtual host (rule 11).
-    Placement {
-        vhost: VhostId,
-        placement: VhostPlacement,
-    },
+    Placement { vhost: VhostId, placement: VhostPlacement },
     /// Sets the state of this cluster's group, as JSON text. An empty text leaves the group and removes all placements.
-    Group {
-        state: String,
-    },
+    Group { state: String },
 }
 
 /// A runtime parameter of a virtual host, such as a shovel or a federation upstream.

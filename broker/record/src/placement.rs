@@ -17,31 +17,19 @@ pub enum VhostRole {
     /// This set serves it.
     Owned,
     /// This set still serves it, and copies it to `to`.
-    Sending {
-        to: ShortStr,
-    },
+    Sending { to: ShortStr },
     /// `to` has a complete copy. This set never serves this generation again.
-    Sealed {
-        to: ShortStr,
-    },
+    Sealed { to: ShortStr },
     /// This set has a partial copy.
-    Receiving {
-        from: ShortStr,
-    },
+    Receiving { from: ShortStr },
     /// This set has a complete copy, and serves it once `from` has sealed its own.
-    Received {
-        from: ShortStr,
-    },
+    Received { from: ShortStr },
     /// Another set owns it. `set` is the last known owner.
-    Elsewhere {
-        set: ShortStr,
-    },
+    Elsewhere { set: ShortStr },
     /// Every set serves its own fragment of each queue.
     Spread,
     /// Like [`Self::Spread`], but clients are sent to `set`, and other sets take this one's messages.
-    Draining {
-        set: ShortStr,
-    },
+    Draining { set: ShortStr },
     /// It is being deleted.
     Deleting,
 }

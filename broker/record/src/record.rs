@@ -26,156 +26,81 @@ use crate::{Body, Epoch, Identity, Index, Member, Position, QueueId, ShortStr, V
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
     /// A primary's first record in its epoch (rules 4 and 7).
-    EpochStart {
-        primary: Identity,
-        in_sync: Vec<Member>,
-    },
+    EpochStart { primary: Identity, in_sync: Vec<Member> },
     /// The new in-sync set, as written to the Lease. Logs record it so that a deleted Lease can be recovered (rule 7).
-    InSyncSet {
-        members: Vec<Member>,
-    },
+    InSyncSet { members: Vec<Member> },
     /// Creates an exchange.
     ExchangeDeclare(ExchangeSpec),
     /// Deletes an exchange and its bindings.
-    ExchangeDelete {
-        name: ShortStr,
-    },
+    ExchangeDelete { name: ShortStr },
     /// Creates a queue, whose ID is this record's index.
     QueueDeclare(QueueSpec),
     /// Deletes a queue with its messages and bindings.
-    QueueDelete {
-        queue: QueueId,
-    },
+    QueueDelete { queue: QueueId },
     /// Adds a binding.
     Bind(Binding),
     /// Removes a binding.
     Unbind(Binding),
     /// Adds a message to the target queues. Its ID in each is this record's index. It claims the parts that it lists.
-    Publish {
-        targets: Vec<QueueId>,
-        message: Message,
-    },
+    Publish { targets: Vec<QueueId>, message: Message },
     /// A [`Self::Publish`] whose message is not replicated in the queues `here`. From cluster version 4 these may be
     /// replicated queues, which lose the message at the [`Self::EpochStart`] of another store.
-    PublishHere {
-        targets: Vec<QueueId>,
-        here: Vec<QueueId>,
-        message: Message,
-    },
+    PublishHere { targets: Vec<QueueId>, here: Vec<QueueId>, message: Message },
     /// A [`Self::Dequeue`] from a queue whose messages are not replicated.
-    DequeueHere {
-        queue: QueueId,
-        messages: Vec<Index>,
-    },
+    DequeueHere { queue: QueueId, messages: Vec<Index> },
     /// A [`Self::Requeue`] in a queue whose messages are not replicated.
-    RequeueHere {
-        queue: QueueId,
-        messages: Vec<Index>,
-    },
+    RequeueHere { queue: QueueId, messages: Vec<Index> },
     /// A [`Self::Purge`] of a queue whose messages are not replicated.
-    PurgeHere {
-        queue: QueueId,
-        up_to: Index,
-        except: Vec<Index>,
-    },
+    PurgeHere { queue: QueueId, up_to: Index, except: Vec<Index> },
     /// A [`Self::Staged`] whose message is not replicated in the queues `here`.
-    StagedHere {
-        targets: Vec<QueueId>,
-        here: Vec<QueueId>,
-        message: Message,
-    },
+    StagedHere { targets: Vec<QueueId>, here: Vec<QueueId>, message: Message },
     /// A placeholder without effect. Backups receive it at the index of a record that is not replicated.
     Withheld,
     /// A message of a transaction. It enters its queues only with the [`Self::Transaction`] that follows. An
     /// [`Self::EpochStart`] drops staged messages whose transaction is missing.
-    Staged {
-        targets: Vec<QueueId>,
-        message: Message,
-    },
+    Staged { targets: Vec<QueueId>, message: Message },
     /// Commits a transaction atomically: the `staged` messages directly before this record, and all of `settled`.
-    Transaction {
-        staged: u32,
-        settled: Vec<Settled>,
-    },
+    Transaction { staged: u32, settled: Vec<Settled> },
     /// A [`Self::Transaction`] that also rejects messages whose dead letters are written later. They are pending
     /// dead-letter from this record until they leave their queues.
-    TransactionWithRejections {
-        staged: u32,
-        settled: Vec<Settled>,
-        rejections: Vec<Rejection>,
-    },
+    TransactionWithRejections { staged: u32, settled: Vec<Settled>, rejections: Vec<Rejection> },
     /// A part of a large message's body. It is written on arrival, before the message, so the body is never in memory
     /// as a whole. Other records may lie between the parts. An [`Self::EpochStart`] drops unclaimed parts.
-    Part {
-        body: Body,
-    },
+    Part { body: Body },
     /// Drops parts whose message was incomplete, refused or unroutable.
-    Discard {
-        parts: Vec<Index>,
-    },
+    Discard { parts: Vec<Index> },
     /// Removes messages from a queue. Messages that have already left it are ignored.
-    Dequeue {
-        queue: QueueId,
-        messages: Vec<Index>,
-    },
+    Dequeue { queue: QueueId, messages: Vec<Index> },
     /// Returns delivered messages to their places in the queue, and increments their delivery counts.
-    Requeue {
-        queue: QueueId,
-        messages: Vec<Index>,
-    },
+    Requeue { queue: QueueId, messages: Vec<Index> },
     /// Removes all messages up to and including `up_to`, other than the unacknowledged deliveries in `except`.
-    Purge {
-        queue: QueueId,
-        up_to: Index,
-        except: Vec<Index>,
-    },
+    Purge { queue: QueueId, up_to: Index, except: Vec<Index> },
     /// The primary's wall clock, in milliseconds since 1970. The expiry times of later messages count from it.
-    Time {
-        wall_ms: u64,
-    },
+    Time { wall_ms: u64 },
     /// Adds keys to the deduplication caches of exchanges. They take effect with the record that enqueues their
     /// message: the next one that is neither `Seen` nor [`Self::Staged`]. An [`Self::EpochStart`] in its place drops
     /// them. If `alone` is set, the messages reached no queue and the keys take effect at once.
-    Seen {
-        keys: Vec<SeenKey>,
-        alone: bool,
-    },
+    Seen { keys: Vec<SeenKey>, alone: bool },
     /// Digests of the primary's state at this record, which every replica compares with its own. Changes nothing.
-    Scrub {
-        digests: Vec<StateDigest>,
-    },
+    Scrub { digests: Vec<StateDigest> },
     /// Wraps a declaration, an exchange deletion, a bind or an unbind in a virtual host other than the default one.
-    In {
-        vhost: VhostId,
-        change: Box<Record>,
-    },
+    In { vhost: VhostId, change: Box<Record> },
     /// An administrative change.
     Admin(Admin),
     /// Raises or lowers delivery marks.
-    Marks {
-        marks: Vec<DeliveryMark>,
-    },
+    Marks { marks: Vec<DeliveryMark> },
     /// Delivery marks cover all later deliveries. Messages up to `unmarked_up_to` may have been delivered without one.
-    MarksBegin {
-        unmarked_up_to: Index,
-    },
+    MarksBegin { unmarked_up_to: Index },
     /// This auto-delete queue has had a consumer, so a new primary deletes it unless a consumer returns.
-    Consumed {
-        queue: QueueId,
-    },
+    Consumed { queue: QueueId },
     /// These messages are dead letters that no queue can accept yet. They stay in `queue` and are never delivered from
     /// it again. Messages that are not in the queue are ignored.
-    Retain {
-        queue: QueueId,
-        messages: Vec<(Index, DeathReason)>,
-    },
+    Retain { queue: QueueId, messages: Vec<(Index, DeathReason)> },
     /// Changes the table of client sessions.
     Session(SessionChange),
     /// A record of a fictitious next cluster version, for upgrade tests. Changes nothing.
     #[cfg(feature = "made-up-version")]
-    MadeUp {
-        epoch: Epoch,
-    },
+    MadeUp { epoch: Epoch },
 }
 
 /// The deliveries of one queue that a transaction settles: see [`Record::Dequeue`] and [`Record::Requeue`].

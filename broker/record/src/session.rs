@@ -17,32 +17,17 @@ pub struct SessionKey(pub [u8; 32]);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SessionChange {
     /// Opens a session, whose ID is this record's index.
-    Open {
-        key: SessionKey,
-        timeout_ms: u32,
-        generation: u64,
-    },
+    Open { key: SessionKey, timeout_ms: u32, generation: u64 },
     /// The session has a new connection. Attempts with this or a lower generation are refused from here on.
-    Attach {
-        session: SessionId,
-        generation: u64,
-    },
+    Attach { session: SessionId, generation: u64 },
     /// The session takes messages from the queue, so a new primary holds the queue for it.
-    Use {
-        session: SessionId,
-        queue: QueueId,
-    },
+    Use { session: SessionId, queue: QueueId },
     /// Records the progress of a session's commands.
     Stamp(Stamp),
     /// Ends the session, and the tracking of its queues.
-    End {
-        session: SessionId,
-    },
+    End { session: SessionId },
     /// Only sessions have received the queue's messages above this index. `None` withdraws that statement.
-    Track {
-        queue: QueueId,
-        above: Option<Index>,
-    },
+    Track { queue: QueueId, above: Option<Index> },
     /// Changes nothing. Its commit proves that its writer was still the primary.
     Barrier,
 }

@@ -22,87 +22,48 @@ use crate::{Body, Index, Member, Position, QueueId, ShortStr, StoreId, VhostId, 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BasePiece {
     /// Begins a snapshot at the position `sync_point`. `epochs` lists where each known epoch began, oldest first.
-    Start {
-        sync_point: Position,
-        epochs: Vec<Position>,
-        in_sync: Vec<Member>,
-    },
+    Start { sync_point: Position, epochs: Vec<Position>, in_sync: Vec<Member> },
     /// An exchange.
     Exchange(ExchangeSpec),
     /// A queue, without its messages.
-    Queue {
-        id: QueueId,
-        spec: QueueSpec,
-    },
+    Queue { id: QueueId, spec: QueueSpec },
     /// A binding.
     Binding(Binding),
     /// The last [`Record::Time`](crate::Record::Time) at the snapshot position. Before [`Self::TopologyEnd`].
-    Time {
-        wall_ms: u64,
-    },
+    Time { wall_ms: u64 },
     /// Deduplication keys. Before [`Self::TopologyEnd`]: cached keys that outlive their messages, oldest first. After
     /// it, in checkpoints only: the keys of the messages in the queue's next [`Self::Held`].
-    Keys {
-        of: KeyedBy,
-        keys: Vec<HeldKey>,
-    },
+    Keys { of: KeyedBy, keys: Vec<HeldKey> },
     /// Delivery marks at the snapshot position. After their queues and before [`Self::TopologyEnd`].
-    Marks {
-        marks: Vec<DeliveryMark>,
-    },
+    Marks { marks: Vec<DeliveryMark> },
     /// Messages that are pending dead-letter at the snapshot position. After their queues and before
     /// [`Self::TopologyEnd`].
-    Rejections {
-        rejections: Vec<Rejection>,
-    },
+    Rejections { rejections: Vec<Rejection> },
     /// A client session. After the queues and before [`Self::TopologyEnd`].
     Session(Box<SessionImage>),
     /// The tracked queues: see [`SessionChange::Track`](crate::SessionChange::Track). Placed like [`Self::Session`].
-    Tracked {
-        queues: Vec<(QueueId, Index)>,
-    },
+    Tracked { queues: Vec<(QueueId, Index)> },
     /// The last [`Record::MarksBegin`](crate::Record::MarksBegin). Before [`Self::TopologyEnd`].
-    MarksBegin {
-        unmarked_up_to: Index,
-    },
+    MarksBegin { unmarked_up_to: Index },
     /// See [`Record::Consumed`](crate::Record::Consumed). After the queue and before [`Self::TopologyEnd`].
-    Consumed {
-        queue: QueueId,
-    },
+    Consumed { queue: QueueId },
     /// See [`Record::Retain`](crate::Record::Retain). After the queue and before [`Self::TopologyEnd`].
-    Retained {
-        queue: QueueId,
-        messages: Vec<(Index, DeathReason)>,
-    },
+    Retained { queue: QueueId, messages: Vec<(Index, DeathReason)> },
     /// The size of each message's properties, in bytes, for a queue whose limit counts bodies only. In checkpoints,
     /// after the [`Self::Held`] with these messages.
-    PropertySizes {
-        queue: QueueId,
-        sizes: Vec<(Index, u32)>,
-    },
+    PropertySizes { queue: QueueId, sizes: Vec<(Index, u32)> },
     /// Messages of a replicated queue that only this store has. In checkpoints, after the [`Self::Held`] with them.
-    Unreplicated {
-        queue: QueueId,
-        messages: Vec<Index>,
-    },
+    Unreplicated { queue: QueueId, messages: Vec<Index> },
     /// Ends the topology. Live records and backlog pieces may follow in any order.
     TopologyEnd,
     /// A virtual host other than the default one.
-    Vhost {
-        id: VhostId,
-        spec: VhostSpec,
-    },
+    Vhost { id: VhostId, spec: VhostSpec },
     /// Wraps an exchange, a queue, a binding or keys of a virtual host that an earlier [`Self::Vhost`] has introduced.
-    In {
-        vhost: VhostId,
-        piece: Box<BasePiece>,
-    },
+    In { vhost: VhostId, piece: Box<BasePiece> },
     /// An administrative object, such as a user, a permission or a limit, as the change that creates it.
     Admin(Admin),
     /// The store of the primary at the snapshot position, which owns the unreplicated messages. In checkpoints only.
-    Writer {
-        store: StoreId,
-    },
+    Writer { store: StoreId },
     /// One message of a queue's backlog. Each queue's messages come newest first.
     Message {
         queue: QueueId,
@@ -113,31 +74,18 @@ pub enum BasePiece {
         message: Message,
     },
     /// Ends the backlog of a queue.
-    QueueDone {
-        queue: QueueId,
-    },
+    QueueDone { queue: QueueId },
     /// References to backlog messages whose content is in the same store's segments. In checkpoints only, never on a
     /// stream. Each queue's messages come newest first, across all its pieces.
-    Held {
-        queue: QueueId,
-        messages: Vec<HeldMessage>,
-    },
+    Held { queue: QueueId, messages: Vec<HeldMessage> },
     /// A part of a large message's body, sent before the message. It is stored under its original index and does not
     /// change the state. Never in checkpoints.
-    Part {
-        index: Index,
-        body: Body,
-    },
+    Part { index: Index, body: Body },
     /// The parts of a backlog message, before its [`Self::Held`]. With `message` 0 and before [`Self::TopologyEnd`]:
     /// the parts that were unclaimed at the snapshot position.
-    Parts {
-        message: Index,
-        parts: Vec<PartRef>,
-    },
+    Parts { message: Index, parts: Vec<PartRef> },
     /// Ends the snapshot. The backlog shows the effects of records up to `floor`, so the log must not end before it.
-    End {
-        floor: Index,
-    },
+    End { floor: Index },
 }
 
 /// The owner of a set of deduplication keys.
