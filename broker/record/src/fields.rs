@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::record::{
-    Binding, Destination, ExchangeKind, ExchangeSpec, Message, PartRef, QueueSpec, RecordError, Replicate, Settled,
-};
+use crate::record::{Message, PartRef, RecordError, Settled};
 use crate::snapshot::HeldMessage;
+use crate::topology::{Binding, Destination, ExchangeKind, ExchangeSpec, QueueSpec, Replicate};
 use crate::wire::{Reader, Writer};
 use crate::{Body, Index, QueueId, ShortStr};
 

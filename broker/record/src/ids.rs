@@ -35,6 +35,12 @@ pub struct Position {
     pub index: Index,
 }
 
+impl Position {
+    pub fn new(epoch: Epoch, index: Index) -> Self {
+        Self { epoch, index }
+    }
+}
+
 /// Identifies a store: one data directory. A pod that loses its volume gets a new store. Written as 32 hex digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StoreId(pub u128);

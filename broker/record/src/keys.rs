@@ -1,10 +1,23 @@
-//! Encodes the deduplication keys of queues and exchanges.
+//! The deduplication keys of queues and exchanges, and their encoding.
 
-use crate::Index;
-use crate::record::{MessageKey, RecordError, SeenKey};
+use crate::record::RecordError;
 use crate::snapshot::{HeldKey, KeyedBy};
 use crate::wire::{Reader, Writer};
-use crate::{QueueId, VhostId};
+use crate::{Index, QueueId, ShortStr, VhostId};
+
+/// A deduplication key: 128 bits of the hash of a header's value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct MessageKey(pub [u8; 16]);
+
+/// A key that has passed a deduplicating exchange.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SeenKey {
+    pub vhost: VhostId,
+    pub exchange: ShortStr,
+    pub key: MessageKey,
+    /// When the key expires, in milliseconds since 1970. With 0, it stays until the full cache evicts it.
+    pub expires_ms: u64,
+}
 
 pub(crate) fn write_seen(w: &mut Writer<'_>, keys: &[SeenKey]) {
     w.list(keys, |w, seen| {

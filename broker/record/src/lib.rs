@@ -23,6 +23,7 @@ mod retained;
 mod scrub;
 mod session;
 mod snapshot;
+mod topology;
 pub mod variant;
 pub mod version;
 mod wire;
@@ -39,14 +40,13 @@ pub use ids::{
     Epoch, Identity, Index, LogId, Member, ParseIdError, Position, ProcessId, QueueId, ReplicaName, ShortStr, StoreId,
     VhostId,
 };
+pub use keys::{MessageKey, SeenKey};
 pub use marks::DeliveryMark;
 pub use placement::{VhostPlacement, VhostRole};
-pub use record::{
-    Binding, Destination, ExchangeKind, ExchangeSpec, Message, MessageKey, PartRef, QueueSpec, Record, RecordError,
-    Replicate, SeenKey, Settled,
-};
+pub use record::{Message, PartRef, Record, RecordError, Settled};
 pub use rejections::Rejection;
 pub use retained::DeathReason;
 pub use scrub::StateDigest;
 pub use session::{Outcome, OutcomeKind, SessionChange, SessionId, SessionImage, SessionKey, Stamp};
 pub use snapshot::{BasePiece, HeldKey, HeldMessage, KeyedBy};
+pub use topology::{Binding, Destination, ExchangeKind, ExchangeSpec, QueueSpec, Replicate};

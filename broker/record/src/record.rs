@@ -11,14 +11,15 @@ use crate::fields::{
     read_any_replicate, read_binding, read_exchange, read_extended_exchange, read_message, read_queue, read_replicate,
     read_settled, write_binding, write_exchange, write_message, write_queue, write_settled,
 };
-use crate::keys::{read_seen, write_seen};
+use crate::keys::{SeenKey, read_seen, write_seen};
 use crate::marks::{DeliveryMark, read_marks, write_marks};
 use crate::rejections::{Rejection, read_rejections, write_rejections};
 use crate::retained::{DeathReason, read_retained, write_retained};
 use crate::scrub::{StateDigest, read_digests, write_digests};
 use crate::session::SessionChange;
+use crate::topology::{Binding, ExchangeSpec, QueueSpec, Replicate};
 use crate::wire::{Reader, Writer};
-use crate::{Body, Epoch, Identity, Index, Member, Position, QueueId, ShortStr, VhostId};
+use crate::{Body, Identity, Index, Member, QueueId, ShortStr, VhostId};
 
 /// One change to the broker's state. The primary resolves random choices, clocks and policies before it writes the
 /// record, so applying it is deterministic. A variant whose name ends in `Here` exists only in the log of the primary
@@ -100,7 +101,7 @@ pub enum Record {
     Session(SessionChange),
     /// A record of a fictitious next cluster version, for upgrade tests. Changes nothing.
     #[cfg(feature = "made-up-version")]
-    MadeUp { epoch: Epoch },
+    MadeUp { epoch: crate::Epoch },
 }
 
 /// The deliveries of one queue that a transaction settles: see [`Record::Dequeue`] and [`Record::Requeue`].
@@ -135,20 +136,6 @@ impl Record {
     }
 }
 
-/// A deduplication key: 128 bits of the hash of a header's value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct MessageKey(pub [u8; 16]);
-
-/// A key that has passed a deduplicating exchange.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SeenKey {
-    pub vhost: VhostId,
-    pub exchange: ShortStr,
-    pub key: MessageKey,
-    /// When the key expires, in milliseconds since 1970. With 0, it stays until the full cache evicts it.
-    pub expires_ms: u64,
-}
-
 /// A reference to a part of a large message's body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct PartRef {
@@ -178,76 +165,6 @@ impl Message {
         let parts = self.parts.iter().flat_map(|parts| parts.iter());
         parts.map(|part| u64::from(part.bytes)).sum::<u64>() + self.body.len() as u64
     }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ExchangeSpec {
-    pub name: ShortStr,
-    pub kind: ExchangeKind,
-    pub durable: bool,
-    pub auto_delete: bool,
-    pub internal: bool,
-    pub replicate: Replicate,
-    /// Whether it drops duplicates. The record states this explicitly, because builds before cluster version 3 stored
-    /// the arguments that request deduplication but ignored them.
-    pub deduplicates: bool,
-    /// An encoded AMQP table, without its length.
-    pub arguments: Bytes,
-}
-
-/// How much of a queue or exchange is replicated. Fixed when it is declared.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub enum Replicate {
-    #[default]
-    All,
-    /// A queue and its bindings, but not its messages: a primary with another store empties it. An exchange in full.
-    Configuration,
-    /// Only the declaration, so that a primary with another store can delete the object.
-    Nothing,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum ExchangeKind {
-    Direct,
-    Fanout,
-    Topic,
-    Headers,
-    /// A fanout exchange that drops duplicates.
-    MessageDeduplication,
-    /// Routes each message to one destination, chosen by a hash. Binding keys are weights.
-    ConsistentHash,
-    /// Holds messages for their delay, and then routes them as the kind in its arguments. Its declaration also creates
-    /// the internal queue that holds them, whose ID is the record's index. Its deletion deletes that queue.
-    DelayedMessage,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct QueueSpec {
-    pub name: ShortStr,
-    pub durable: bool,
-    /// Whether one connection owns it. A new primary deletes it, unless a session owns it.
-    pub exclusive: bool,
-    pub auto_delete: bool,
-    pub replicate: Replicate,
-    /// See [`ExchangeSpec::deduplicates`].
-    pub deduplicates: bool,
-    /// An encoded AMQP table, without its length.
-    pub arguments: Bytes,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Binding {
-    pub source: ShortStr,
-    pub destination: Destination,
-    pub routing_key: ShortStr,
-    /// An encoded AMQP table, without its length.
-    pub arguments: Bytes,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Destination {
-    Queue(QueueId),
-    Exchange(ShortStr),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -504,44 +421,10 @@ impl Record {
             }
             tag if Admin::is_tag(tag) => Self::Admin(Admin::read(tag, &mut r)?),
             #[cfg(feature = "made-up-version")]
-            Self::MADE_UP => Self::MadeUp { epoch: Epoch(r.u64()?) },
+            Self::MADE_UP => Self::MadeUp { epoch: crate::Epoch(r.u64()?) },
             tag => return Err(RecordError::UnknownTag { tag }),
         };
         r.finish()?;
         Ok(record)
-    }
-}
-
-impl ExchangeKind {
-    pub const ALL: &[Self] = &[
-        Self::Direct,
-        Self::Fanout,
-        Self::Topic,
-        Self::Headers,
-        Self::MessageDeduplication,
-        Self::ConsistentHash,
-        Self::DelayedMessage,
-    ];
-
-    pub fn from_name(name: &[u8]) -> Option<Self> {
-        Self::ALL.iter().copied().find(|kind| kind.name().as_bytes() == name)
-    }
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Direct => "direct",
-            Self::Fanout => "fanout",
-            Self::Topic => "topic",
-            Self::Headers => "headers",
-            Self::MessageDeduplication => "x-message-deduplication",
-            Self::ConsistentHash => "x-consistent-hash",
-            Self::DelayedMessage => "x-delayed-message",
-        }
-    }
-}
-
-impl Position {
-    pub fn new(epoch: Epoch, index: Index) -> Self {
-        Self { epoch, index }
     }
 }

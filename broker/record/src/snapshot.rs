@@ -8,12 +8,13 @@ use crate::fields::{
     read_any_replicate, read_binding, read_exchange, read_extended_exchange, read_held, read_message, read_parts,
     read_queue, read_replicate, write_binding, write_exchange, write_held, write_message, write_parts, write_queue,
 };
-use crate::keys::{read_keys, write_keys};
+use crate::keys::{MessageKey, read_keys, write_keys};
 use crate::marks::{DeliveryMark, read_marks, write_marks};
-use crate::record::{Binding, ExchangeSpec, Message, MessageKey, PartRef, QueueSpec, RecordError, Replicate};
+use crate::record::{Message, PartRef, RecordError};
 use crate::rejections::{Rejection, read_rejections, write_rejections};
 use crate::retained::{DeathReason, read_retained, write_retained};
 use crate::session::SessionImage;
+use crate::topology::{Binding, ExchangeSpec, QueueSpec, Replicate};
 use crate::wire::{Reader, Writer};
 use crate::{Body, Index, Member, Position, QueueId, ShortStr, StoreId, VhostId, VhostSpec};
 
