@@ -14,7 +14,7 @@ use crate::{Lease, Register};
 
 /// The members of a Lease's in-sync set, grouped by whether they can be elected.
 #[derive(Debug)]
-pub(crate) struct Muster<'a> {
+pub(crate) struct Candidates<'a> {
     /// Reachable members that match their entry in the set, have an intact log and fall into no other group.
     pub(crate) electable: Vec<&'a Report>,
     /// Members that may become electable: unreachable ones, fenced ones, and the holder that is being replaced.
@@ -24,35 +24,37 @@ pub(crate) struct Muster<'a> {
     pub(crate) outdated: Vec<LostMember>,
 }
 
-impl<'a> Muster<'a> {
+impl<'a> Candidates<'a> {
     pub(crate) fn of(lease: &'a Lease, view: &'a View) -> Self {
-        let mut muster = Self { electable: Vec::new(), away: Vec::new(), lost: Vec::new(), outdated: Vec::new() };
+        let mut candidates = Self { electable: Vec::new(), away: Vec::new(), lost: Vec::new(), outdated: Vec::new() };
         let committed = lease.continuity().committed;
         for member in lease.in_sync() {
             let lost = |why| LostMember { member: member.clone(), why };
-            match view.heard(&member.name) {
+            match view.current_report(&member.name) {
                 _ if is_broken(Variant::ElectOutsider) => {}
-                None if view.spec.replicas.contains(&member.name) => muster.away.push(member),
-                None => muster.lost.push(lost(LostWhy::Removed)),
-                Some(report) if !member.is(&report.identity) => muster.lost.push(lost(not_the_member(member, report))),
-                Some(report) if report.state == StoreState::Dirty => muster.lost.push(lost(LostWhy::Damaged)),
-                Some(report) if is_rolled_back(report, committed) => {
-                    muster.lost.push(lost(LostWhy::RolledBack { last: report.last, committed }));
+                None if view.spec.replicas.contains(&member.name) => candidates.away.push(member),
+                None => candidates.lost.push(lost(LostWhy::Removed)),
+                Some(report) if !member.is(&report.identity) => {
+                    candidates.lost.push(lost(identity_mismatch(member, report)))
                 }
-                Some(report) if Some(&report.identity) == lease.holder() => muster.away.push(member),
-                Some(_) if view.spec.fenced.contains(&member.name) => muster.away.push(member),
+                Some(report) if report.state == StoreState::Dirty => candidates.lost.push(lost(LostWhy::Damaged)),
+                Some(report) if is_rolled_back(report, committed) => {
+                    candidates.lost.push(lost(LostWhy::RolledBack { last: report.last, committed }));
+                }
+                Some(report) if Some(&report.identity) == lease.holder() => candidates.away.push(member),
+                Some(_) if view.spec.fenced.contains(&member.name) => candidates.away.push(member),
                 Some(report) => match report.knows.check(lease.cluster_version()) {
-                    Ok(()) => muster.electable.push(report),
-                    Err(why) => muster.outdated.push(lost(LostWhy::Outdated { why })),
+                    Ok(()) => candidates.electable.push(report),
+                    Err(why) => candidates.outdated.push(lost(LostWhy::Outdated { why })),
                 },
             }
         }
         if is_broken(Variant::ElectOutsider) {
             let clean =
                 |report: &&Report| report.state == StoreState::Clean && Some(&report.identity) != lease.holder();
-            muster.electable = view.all_heard().filter(clean).collect();
+            candidates.electable = view.current_reports().filter(clean).collect();
         }
-        muster
+        candidates
     }
 
     /// Returns the candidate and the members that stay in the set. A member whose journal has stalled could confirm
@@ -116,26 +118,26 @@ pub(crate) fn best<'a>(candidates: &[&'a Report], view: &View) -> Option<&'a Rep
 }
 
 /// Explains why the replica that answers under the name of `member` does not match that entry.
-pub(crate) fn not_the_member(member: &Member, report: &Report) -> LostWhy {
+pub(crate) fn identity_mismatch(member: &Member, report: &Report) -> LostWhy {
     let now = report.identity.clone();
     if member.store == now.store { LostWhy::MemoryLost { now } } else { LostWhy::StoreReplaced { now } }
 }
 
 impl View {
     /// The report of the named replica, or `None` if it is not reachable now.
-    pub(crate) fn heard(&self, name: &understudy_record::ReplicaName) -> Option<&Report> {
+    pub(crate) fn current_report(&self, name: &understudy_record::ReplicaName) -> Option<&Report> {
         let replica = self.replicas.get(name)?;
         replica.report.as_ref().filter(|_| replica.contact == Contact::Reachable)
     }
 
     /// The end of the part of the replica's log that may have been confirmed: its durable position or, with
     /// `durability: Replicated`, its last record in memory.
-    pub(crate) fn counted_end(&self, report: &Report) -> Position {
+    pub(crate) fn confirmable_end(&self, report: &Report) -> Position {
         if self.spec.processes_in_set { report.last } else { report.durable }
     }
 
     /// The reports of all reachable replicas, ordered by name.
-    pub(crate) fn all_heard(&self) -> impl Iterator<Item = &Report> {
-        self.replicas.keys().filter_map(|name| self.heard(name))
+    pub(crate) fn current_reports(&self) -> impl Iterator<Item = &Report> {
+        self.replicas.keys().filter_map(|name| self.current_report(name))
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use understudy_record::{Identity, Member, ReplicaName};
 
-use crate::candidate::Muster;
+use crate::candidate::Candidates;
 use crate::force::{force_highest, force_named};
 use crate::reason::{BlockedReason, FailoverReason, WaitReason};
 use crate::recovery::{decide_without_lease, repeat_first_election};
@@ -37,7 +37,7 @@ enum Verdict {
 
 /// Returns the elector's next step. `now` and all times in `view` are on the elector's own monotonic clock.
 pub fn decide(now: Duration, view: &View) -> Decision {
-    if let Some(decision) = forced_in_vain(now, view) {
+    if let Some(decision) = ignore_unreachable_forced(now, view) {
         return decision;
     }
     let observed = match &view.register {
@@ -69,9 +69,9 @@ pub fn decide(now: Duration, view: &View) -> Decision {
 
 /// Handles a forced election whose named replica is unreachable. The request must not prevent a normal, lossless
 /// election, so this decides as if it had not been made. Returns `None` in every other situation.
-fn forced_in_vain(now: Duration, view: &View) -> Option<Decision> {
+fn ignore_unreachable_forced(now: Duration, view: &View) -> Option<Decision> {
     let Force::Named(name) = &view.spec.forced else { return None };
-    if view.heard(name).is_some() || view.register == Register::Unread {
+    if view.current_report(name).is_some() || view.register == Register::Unread {
         return None;
     }
     let mut others = view.clone();
@@ -105,7 +105,8 @@ fn lease_is_behind(now: Duration, view: &View, observed: &Observed) -> Option<De
 /// Handles a Lease without a holder: the primary has restarted (rule 8), so the other members are probably starting
 /// too. Waits for them until the Lease expires, so that the longest log is elected (rule 9) and they stay in the set.
 fn judge_vacant(now: Duration, view: &View, observed: &Observed) -> Verdict {
-    let is_awaited = |member: &&Member| view.heard(&member.name).is_none() && !view.spec.fenced.contains(&member.name);
+    let is_awaited =
+        |member: &&Member| view.current_report(&member.name).is_none() && !view.spec.fenced.contains(&member.name);
     let away: Vec<Member> = observed.lease.in_sync().iter().filter(is_awaited).cloned().collect();
     if away.is_empty() || now >= expiry(observed) {
         return Verdict::Replace(FailoverReason::Vacant);
@@ -121,16 +122,16 @@ fn judge(now: Duration, view: &View, observed: &Observed, holder: &Identity) -> 
     {
         return Verdict::Keep { reason, until: None };
     }
-    match view.heard(&holder.name) {
-        Some(report) if report.identity == *holder => judge_heard(now, view, observed, report),
+    match view.current_report(&holder.name) {
+        Some(report) if report.identity == *holder => judge_reachable(now, view, observed, report),
         Some(report) => {
             let reason = FailoverReason::IdentityChanged { holder: holder.clone(), now: report.identity.clone() };
-            judge_ended(now, view, observed, holder, reason)
+            judge_exited(now, view, observed, holder, reason)
         }
         None if view.replicas.get(&holder.name).is_some_and(|replica| replica.contact == Contact::Gone) => {
-            judge_ended(now, view, observed, holder, FailoverReason::ProcessGone { holder: holder.clone() })
+            judge_exited(now, view, observed, holder, FailoverReason::ProcessGone { holder: holder.clone() })
         }
-        None => judge_unheard(now, view, observed, holder),
+        None => judge_unreachable(now, view, observed, holder),
     }
 }
 
@@ -140,7 +141,7 @@ fn backup_abstains(view: &View, observed: &Observed, holder: &Identity, me: &Ide
     if me == holder {
         return Some(WaitReason::PrimaryHealthy { primary: holder.clone() });
     }
-    let own = view.heard(&me.name).map(|report| report.role);
+    let own = view.current_report(&me.name).map(|report| report.role);
     if own == Some(Role::Hears { epoch: observed.lease.epoch() }) {
         return Some(WaitReason::StillHeard { primary: holder.clone(), by: me.name.clone() });
     }
@@ -152,18 +153,18 @@ fn backup_abstains(view: &View, observed: &Observed, holder: &Identity, me: &Ide
 }
 
 /// The holder answers the elector. It is replaced if its journal has stalled, if it has not taken up the role when the
-/// Lease expires, or if it is isolated ([`judge_hindered`]).
-fn judge_heard(now: Duration, view: &View, observed: &Observed, report: &Report) -> Verdict {
+/// Lease expires, or if it is isolated ([`judge_isolated`]).
+fn judge_reachable(now: Duration, view: &View, observed: &Observed, report: &Report) -> Verdict {
     let holder = report.identity.clone();
     match report.role {
         Role::Primary { epoch } if epoch == observed.lease.epoch() => {
             let stalled_for = report.stalled_for;
             // A stalled primary stops renewing. The operator acts at once, but a backup waits for the Lease to expire.
-            let is_theirs = view.elector == Elector::Operator || now >= expiry(observed);
-            if stalled_for >= view.timings.stall_timeout && is_theirs {
+            let may_act = view.elector == Elector::Operator || now >= expiry(observed);
+            if stalled_for >= view.timings.stall_timeout && may_act {
                 return Verdict::Replace(FailoverReason::JournalStalled { holder, stalled_for });
             }
-            judge_hindered(now, view, observed, holder)
+            judge_isolated(now, view, observed, holder)
         }
         _ if now >= expiry(observed) => Verdict::Replace(FailoverReason::NotServing { holder }),
         _ => Verdict::Keep { reason: WaitReason::PrimaryHealthy { primary: holder }, until: Some(expiry(observed)) },
@@ -172,22 +173,22 @@ fn judge_heard(now: Duration, view: &View, observed: &Observed, report: &Report)
 
 /// Rule 6: a primary that has lost both the Lease store and a member can neither confirm nor shrink the set. After one
 /// lease duration in that state it has closed its clients, so replacing it interrupts nobody.
-fn judge_hindered(now: Duration, view: &View, observed: &Observed, holder: Identity) -> Verdict {
+fn judge_isolated(now: Duration, view: &View, observed: &Observed, holder: Identity) -> Verdict {
     let Some((lost_at, witness)) = first_witness(view, &observed.lease) else {
         return Verdict::Keep { reason: WaitReason::PrimaryHealthy { primary: holder }, until: None };
     };
-    let hindered_at = expiry(observed).max(lost_at.saturating_add(observed.lease.duration()));
-    if now >= hindered_at {
+    let isolated_at = expiry(observed).max(lost_at.saturating_add(observed.lease.duration()));
+    if now >= isolated_at {
         return Verdict::Replace(FailoverReason::Hindered { holder, witness });
     }
-    Verdict::Keep { reason: WaitReason::PrimaryHealthy { primary: holder }, until: Some(hindered_at) }
+    Verdict::Keep { reason: WaitReason::PrimaryHealthy { primary: holder }, until: Some(isolated_at) }
 }
 
 /// The holder's process appears to have exited. If a member still reaches it, it only counts as unreachable: the
 /// process of a deleted pod can keep running on a partitioned node.
-fn judge_ended(now: Duration, view: &View, observed: &Observed, holder: &Identity, reason: FailoverReason) -> Verdict {
-    if hearer(view, &observed.lease).is_some() {
-        return judge_unheard(now, view, observed, holder);
+fn judge_exited(now: Duration, view: &View, observed: &Observed, holder: &Identity, reason: FailoverReason) -> Verdict {
+    if connected_backup(view, &observed.lease).is_some() {
+        return judge_unreachable(now, view, observed, holder);
     }
     if view.elector == Elector::Operator || now >= expiry(observed) {
         return Verdict::Replace(reason);
@@ -195,7 +196,7 @@ fn judge_ended(now: Duration, view: &View, observed: &Observed, holder: &Identit
     // A backup that has just started may not reach the others yet. Electing now would remove them from the set.
     let others = observed.lease.in_sync().iter().filter(|member| member.name != holder.name);
     let unheard: Vec<ReplicaName> =
-        others.filter(|member| view.heard(&member.name).is_none()).map(|member| member.name.clone()).collect();
+        others.filter(|member| view.current_report(&member.name).is_none()).map(|member| member.name.clone()).collect();
     if unheard.is_empty() {
         return Verdict::Replace(reason);
     }
@@ -206,10 +207,10 @@ fn judge_ended(now: Duration, view: &View, observed: &Observed, holder: &Identit
 /// The elector cannot reach the holder. The operator replaces it as soon as a member has lost it too (two witnesses),
 /// unless another member still reaches it. The witnesses may then share one broken link, and a primary that can renew
 /// the Lease shrinks the set and continues. In all other cases the elector waits for the Lease to expire.
-fn judge_unheard(now: Duration, view: &View, observed: &Observed, holder: &Identity) -> Verdict {
+fn judge_unreachable(now: Duration, view: &View, observed: &Observed, holder: &Identity) -> Verdict {
     let mut wake = expiry(observed);
-    let hearer = hearer(view, &observed.lease);
-    if view.elector == Elector::Operator && hearer.is_none() {
+    let connected_backup = connected_backup(view, &observed.lease);
+    if view.elector == Elector::Operator && connected_backup.is_none() {
         let mine = lost_by_elector_at(view, holder);
         let other = first_witness(view, &observed.lease);
         if let (Some(mine), Some((others, witness))) = (mine, other) {
@@ -223,7 +224,7 @@ fn judge_unheard(now: Duration, view: &View, observed: &Observed, holder: &Ident
     if now >= expiry(observed) {
         // Rule 6: a primary continues after its Lease has expired while every member acknowledges. If one does not, it
         // can neither commit nor shrink the set, so it is replaced even if another member reaches it.
-        return match hearer.filter(|_| every_backup_hears(view, &observed.lease)) {
+        return match connected_backup.filter(|_| all_backups_connected(view, &observed.lease)) {
             Some(by) => Verdict::Keep { reason: WaitReason::StillHeard { primary: holder.clone(), by }, until: None },
             None => {
                 let unrenewed_for = now.saturating_sub(observed.unchanged_since);
@@ -232,7 +233,7 @@ fn judge_unheard(now: Duration, view: &View, observed: &Observed, holder: &Ident
         };
     }
     let primary = holder.clone();
-    let reason = match hearer {
+    let reason = match connected_backup {
         Some(by) => WaitReason::StillHeard { primary, by },
         None => WaitReason::NotHeard { primary },
     };
@@ -256,7 +257,7 @@ fn lost_by_elector_at(view: &View, holder: &Identity) -> Option<Duration> {
 
 /// The member that first lost this epoch's primary, and the time from which it counts as a witness.
 fn first_witness(view: &View, lease: &Lease) -> Option<(Duration, ReplicaName)> {
-    members_heard(view, lease)
+    reachable_backups(view, lease)
         .filter_map(|report| match report.role {
             Role::Lost { epoch, since, how } if epoch == lease.epoch() => {
                 Some((lost_at(view, since, how), report.identity.name.clone()))
@@ -274,73 +275,73 @@ fn lost_at(view: &View, since: Duration, how: Loss) -> Duration {
 }
 
 /// A backup in the in-sync set that still reaches this epoch's primary.
-fn hearer(view: &View, lease: &Lease) -> Option<ReplicaName> {
+fn connected_backup(view: &View, lease: &Lease) -> Option<ReplicaName> {
     let hears = Role::Hears { epoch: lease.epoch() };
-    members_heard(view, lease).find(|report| report.role == hears).map(|report| report.identity.name.clone())
+    reachable_backups(view, lease).find(|report| report.role == hears).map(|report| report.identity.name.clone())
 }
 
-fn every_backup_hears(view: &View, lease: &Lease) -> bool {
+fn all_backups_connected(view: &View, lease: &Lease) -> bool {
     let hears = Role::Hears { epoch: lease.epoch() };
     let backups = lease.in_sync().len() - usize::from(lease.holder().is_some());
-    members_heard(view, lease).filter(|report| report.role == hears).count() == backups
+    reachable_backups(view, lease).filter(|report| report.role == hears).count() == backups
 }
 
 /// The reports of the reachable members of the in-sync set, other than the holder.
-fn members_heard<'a>(view: &'a View, lease: &'a Lease) -> impl Iterator<Item = &'a Report> {
+fn reachable_backups<'a>(view: &'a View, lease: &'a Lease) -> impl Iterator<Item = &'a Report> {
     let others = lease.in_sync().iter().filter(|member| lease.holder().is_none_or(|holder| holder.name != member.name));
-    others.filter_map(|member| view.heard(&member.name).filter(|report| member.is(&report.identity)))
+    others.filter_map(|member| view.current_report(&member.name).filter(|report| member.is(&report.identity)))
 }
 
 /// Chooses the successor once the holder must be replaced. Without an electable member, waits for one that may return.
 /// Only [`Force::Highest`] elects a replica from outside the set instead (the exception to rule 1).
 fn elect(now: Duration, view: &View, observed: &Observed, reason: FailoverReason) -> Decision {
     let lease = &observed.lease;
-    let muster = Muster::of(lease, view);
+    let candidates = Candidates::of(lease, view);
     if let Promotion::Manual { to } = &view.spec.promotion {
-        return promote(observed, muster, reason, to.as_ref());
+        return promote(observed, candidates, reason, to.as_ref());
     }
-    let is_there = matches!(
+    let holder_answers = matches!(
         reason,
         FailoverReason::JournalStalled { .. } | FailoverReason::Hindered { .. } | FailoverReason::NotServing { .. }
     );
-    let chosen = if is_there { muster.choose_writing(view) } else { muster.choose(view) };
+    let chosen = if holder_answers { candidates.choose_writing(view) } else { candidates.choose(view) };
     if let Some((candidate, staying)) = chosen {
-        return swap(&observed.version, lease.elect(&candidate.identity, &staying), &candidate.identity, reason);
+        return election(&observed.version, lease.elect(&candidate.identity, &staying), &candidate.identity, reason);
     }
-    if is_there {
+    if holder_answers {
         // No member could do better than the running primary. `Force::Highest` is ignored, because the administrator
         // may not know that the primary still runs.
-        return muster.wait(lease, reason);
+        return candidates.wait(lease, reason);
     }
     if view.spec.forced == Force::Highest {
-        return force_highest(now, view, observed, muster);
+        return force_highest(now, view, observed, candidates);
     }
-    if muster.away.is_empty() && muster.outdated.is_empty() {
-        return Decision::Blocked { reason: BlockedReason::NoMemberLeft { cause: reason, lost: muster.lost } };
+    if candidates.away.is_empty() && candidates.outdated.is_empty() {
+        return Decision::Blocked { reason: BlockedReason::NoMemberLeft { cause: reason, lost: candidates.lost } };
     }
-    muster.wait(lease, reason)
+    candidates.wait(lease, reason)
 }
 
 /// Manual promotion: elects only the member that an administrator has named, and only if it is electable (rule 1).
 fn promote<'a>(
     observed: &'a Observed,
-    muster: Muster<'a>,
+    candidates: Candidates<'a>,
     cause: FailoverReason,
     to: Option<&ReplicaName>,
 ) -> Decision {
-    match to.and_then(|name| muster.choose_named(name)) {
+    match to.and_then(|name| candidates.choose_named(name)) {
         Some((candidate, staying)) => {
-            swap(&observed.version, observed.lease.elect(&candidate.identity, &staying), &candidate.identity, cause)
+            election(&observed.version, observed.lease.elect(&candidate.identity, &staying), &candidate.identity, cause)
         }
-        None if muster.electable.is_empty() => muster.wait(&observed.lease, cause),
+        None if candidates.electable.is_empty() => candidates.wait(&observed.lease, cause),
         None => {
-            let electable = muster.electable.iter().map(|report| report.identity.name.clone()).collect();
+            let electable = candidates.electable.iter().map(|report| report.identity.name.clone()).collect();
             Decision::Blocked { reason: BlockedReason::AwaitsPromotion { cause, electable, named: to.cloned() } }
         }
     }
 }
 
-pub(crate) fn swap(
+pub(crate) fn election(
     expected: &Version,
     lease: Result<Lease, NotElectable>,
     candidate: &Identity,

@@ -7,69 +7,74 @@ use std::time::Duration;
 use understudy_record::version::ClusterVersion;
 use understudy_record::{Member, Position, ReplicaName};
 
-use crate::candidate::{Muster, best};
-use crate::decide::{Decision, swap};
+use crate::candidate::{Candidates, best};
+use crate::decide::{Decision, election};
 use crate::reason::{Ahead, FailoverReason, LastHeard, LostMember, LostWhy, MayBeLost, WaitReason};
 use crate::tracker::Observed;
 use crate::view::{Contact, Report, StoreState, View};
 
 /// Elects the reachable replica with the longest intact log. Called only when no member of the set is electable.
-pub(crate) fn force_highest(now: Duration, view: &View, observed: &Observed, muster: Muster<'_>) -> Decision {
+pub(crate) fn force_highest(now: Duration, view: &View, observed: &Observed, candidates: Candidates<'_>) -> Decision {
     let version = observed.lease.cluster_version();
-    let fit = |report: &&Report| report.state == StoreState::Clean && report.knows.contains(version);
-    let clean: Vec<&Report> = view.all_heard().filter(fit).collect();
-    let highest = clean.iter().map(|report| view.counted_end(report)).max();
-    let equal: Vec<&Report> = clean.into_iter().filter(|report| Some(view.counted_end(report)) == highest).collect();
+    let eligible = |report: &&Report| report.state == StoreState::Clean && report.knows.contains(version);
+    let clean: Vec<&Report> = view.current_reports().filter(eligible).collect();
+    let highest = clean.iter().map(|report| view.confirmable_end(report)).max();
+    let equal: Vec<&Report> =
+        clean.into_iter().filter(|report| Some(view.confirmable_end(report)) == highest).collect();
     let Some(candidate) = best(&equal, view) else {
         return Decision::Wait { reason: WaitReason::NobodyToForce, until: None };
     };
-    force(now, view, observed, candidate, muster)
+    force(now, view, observed, candidate, candidates)
 }
 
 /// Elects the named replica, even if a primary is serving. `None` if it is unreachable or already holds the Lease.
 pub(crate) fn force_named(now: Duration, view: &View, observed: &Observed, name: &ReplicaName) -> Option<Decision> {
-    let candidate = view.heard(name).filter(|report| observed.lease.holder() != Some(&report.identity))?;
-    let muster = Muster::of(&observed.lease, view);
-    if muster.electable.contains(&candidate) {
+    let candidate = view.current_report(name).filter(|report| observed.lease.holder() != Some(&report.identity))?;
+    let candidates = Candidates::of(&observed.lease, view);
+    if candidates.electable.contains(&candidate) {
         // An electable member has every confirmed message, so this is a normal election (rule 1).
-        let staying = muster.electable.iter().map(|report| report.identity.clone()).collect();
+        let staying = candidates.electable.iter().map(|report| report.identity.clone()).collect();
         let may_be_lost = may_be_lost(now, view, candidate, Vec::new());
         let lease = observed.lease.elect(&candidate.identity, &staying);
-        return Some(swap(&observed.version, lease, &candidate.identity, FailoverReason::Forced { may_be_lost }));
+        return Some(election(&observed.version, lease, &candidate.identity, FailoverReason::Forced { may_be_lost }));
     }
-    Some(force(now, view, observed, candidate, muster))
+    Some(force(now, view, observed, candidate, candidates))
 }
 
-fn force(now: Duration, view: &View, observed: &Observed, candidate: &Report, muster: Muster<'_>) -> Decision {
-    let unheard = muster.away.iter().map(|&member| LostMember { member: member.clone(), why: LostWhy::Unheard });
-    let lost = unheard.chain(muster.lost).chain(muster.outdated).collect();
+fn force(now: Duration, view: &View, observed: &Observed, candidate: &Report, candidates: Candidates<'_>) -> Decision {
+    let unheard = candidates.away.iter().map(|&member| LostMember { member: member.clone(), why: LostWhy::Unheard });
+    let lost = unheard.chain(candidates.lost).chain(candidates.outdated).collect();
     let may_be_lost = may_be_lost(now, view, candidate, lost);
-    let lease = observed.lease.force(&candidate.identity, set_of(view, candidate, observed.lease.cluster_version()));
-    swap(&observed.version, lease, &candidate.identity, FailoverReason::Forced { may_be_lost })
+    let lease =
+        observed.lease.force(&candidate.identity, matching_set(view, candidate, observed.lease.cluster_version()));
+    election(&observed.version, lease, &candidate.identity, FailoverReason::Forced { may_be_lost })
 }
 
 /// The new in-sync set: the candidate and the reachable replicas whose logs end at the same position, and are therefore
 /// identical. A damaged store matches no other, because it is unknown how much of it can be read.
-pub(crate) fn set_of(view: &View, candidate: &Report, version: ClusterVersion) -> BTreeSet<Member> {
-    let alike = |other: &&Report| {
+pub(crate) fn matching_set(view: &View, candidate: &Report, version: ClusterVersion) -> BTreeSet<Member> {
+    let matches_candidate = |other: &&Report| {
         let clean = candidate.state == StoreState::Clean && other.state == StoreState::Clean;
-        let fit = clean && other.knows.contains(version);
-        let end = |report| view.counted_end(report);
-        other.identity == candidate.identity || (fit && end(other) == end(candidate))
+        let eligible = clean && other.knows.contains(version);
+        let end = |report| view.confirmable_end(report);
+        other.identity == candidate.identity || (eligible && end(other) == end(candidate))
     };
-    view.all_heard().filter(alike).map(|report| report.identity.member(view.spec.processes_in_set)).collect()
+    view.current_reports()
+        .filter(matches_candidate)
+        .map(|report| report.identity.member(view.spec.processes_in_set))
+        .collect()
 }
 
 /// Estimates what electing `candidate` loses. `lost` lists the members that are unreachable or no longer intact.
 pub(crate) fn may_be_lost(now: Duration, view: &View, candidate: &Report, mut lost: Vec<LostMember>) -> MayBeLost {
-    let own_end = view.counted_end(candidate);
+    let own_end = view.confirmable_end(candidate);
     let ahead: Vec<Ahead> = view
         .replicas
         .values()
         .filter_map(|replica| {
             let report = replica.report.as_ref()?;
             let (end, last_heard) = match replica.contact {
-                Contact::Reachable => (view.counted_end(report), LastHeard::Now),
+                Contact::Reachable => (view.confirmable_end(report), LastHeard::Now),
                 // Records that it had only in memory may have become durable and been confirmed since its last report.
                 Contact::Lost { since, .. } => (report.last, LastHeard::Ago(now.saturating_sub(since))),
                 Contact::Unknown | Contact::Gone => (report.last, LastHeard::Unknown),

@@ -11,9 +11,9 @@ use understudy_record::variant::{Variant, is_broken};
 use understudy_record::version::{ClusterVersion, VersionRange};
 use understudy_record::{Epoch, Identity, Member, Position, ReplicaName};
 
-use crate::candidate::{best, not_the_member};
-use crate::decide::{Decision, expiry, swap};
-use crate::force::{may_be_lost, set_of};
+use crate::candidate::{best, identity_mismatch};
+use crate::decide::{Decision, election, expiry};
+use crate::force::{matching_set, may_be_lost};
 use crate::reason::{BlockedReason, FailoverReason, LostMember, LostWhy, WaitReason};
 use crate::view::{Force, Report, Role, StoreState, View};
 use crate::{Lease, NotElectable, Observed, Register, Version};
@@ -34,33 +34,33 @@ pub(crate) fn decide_without_lease(
     last: Option<&Lease>,
     blank: Option<&Version>,
 ) -> Decision {
-    let heard: Vec<&Report> = view.all_heard().collect();
+    let reports: Vec<&Report> = view.current_reports().collect();
     let unheard: Vec<ReplicaName> =
-        view.spec.replicas.iter().filter(|name| view.heard(name).is_none()).cloned().collect();
+        view.spec.replicas.iter().filter(|name| view.current_report(name).is_none()).cloned().collect();
     if view.spec.forced == Force::No && !is_broken(Variant::RecoverFromSome) {
-        if let Some(reason) = living_primary(&heard) {
+        if let Some(reason) = running_primary(&reports) {
             return Decision::Wait { reason, until: None };
         }
         // Rule 7: every replica must answer after it has seen this blank Lease. If none exists yet, any answer counts:
         // creating it is pointless while a replica is unreachable.
-        let is_asked =
+        let has_seen_blank =
             |report: &Report| blank.is_none_or(|blank| report.blank_seen.as_ref() == Some(blank.incarnation()));
-        let has_answered = |name: &ReplicaName| view.heard(name).is_some_and(is_asked);
+        let has_answered = |name: &ReplicaName| view.current_report(name).is_some_and(has_seen_blank);
         let unheard: Vec<ReplicaName> = view.spec.replicas.iter().filter(|name| !has_answered(name)).cloned().collect();
         if !unheard.is_empty() {
             return Decision::Wait { reason: WaitReason::ReplicasUnheard { unheard }, until: None };
         }
     }
-    if unheard.is_empty() && last.is_none() && heard.iter().all(|report| is_new(report)) {
-        return bootstrap(view, &heard, blank);
+    if unheard.is_empty() && last.is_none() && reports.iter().all(|report| is_new(report)) {
+        return bootstrap(view, &reports, blank);
     }
-    recover(now, view, last, blank, &heard, unheard)
+    recover(now, view, last, blank, &reports, unheard)
 }
 
 /// Returns a reason to wait if any replica reports a running primary. That primary restores the Lease if it reaches all
 /// members (rule 7), which only it can know. Its set may differ from the one in its log, so no elector may guess it.
-fn living_primary(heard: &[&Report]) -> Option<WaitReason> {
-    heard.iter().find_map(|report| match report.role {
+fn running_primary(reports: &[&Report]) -> Option<WaitReason> {
+    reports.iter().find_map(|report| match report.role {
         Role::Primary { epoch } | Role::Hears { epoch } => {
             Some(WaitReason::PrimaryRecreates { by: report.identity.name.clone(), epoch })
         }
@@ -73,7 +73,7 @@ fn living_primary(heard: &[&Report]) -> Option<WaitReason> {
 /// an outdated primary is safe, because epochs fence it (rule 2).
 pub fn whom_to_follow(view: &View) -> Option<(Epoch, ReplicaName)> {
     let (Register::Absent { .. } | Register::Blank { .. }) = view.register else { return None };
-    let primaries = view.all_heard().filter_map(|report| match report.role {
+    let primaries = view.current_reports().filter_map(|report| match report.role {
         Role::Primary { epoch } => Some((epoch, report.identity.name.clone())),
         Role::Hears { .. } | Role::Lost { .. } | Role::Idle => None,
     });
@@ -87,15 +87,15 @@ fn is_new(report: &Report) -> bool {
         && report.state == StoreState::Clean
 }
 
-fn bootstrap(view: &View, heard: &[&Report], blank: Option<&Version>) -> Decision {
-    let Some(first) = best(heard, view) else {
+fn bootstrap(view: &View, reports: &[&Report], blank: Option<&Version>) -> Decision {
+    let Some(first) = best(reports, view) else {
         return Decision::Wait { reason: WaitReason::ReplicasUnheard { unheard: Vec::new() }, until: None };
     };
-    let Some(version) = VersionRange::newest_common(heard.iter().map(|report| report.knows)) else {
-        let knows = heard.iter().map(|report| (report.identity.name.clone(), report.knows)).collect();
+    let Some(version) = VersionRange::newest_common(reports.iter().map(|report| report.knows)) else {
+        let knows = reports.iter().map(|report| (report.identity.name.clone(), report.knows)).collect();
         return Decision::Wait { reason: WaitReason::NoCommonVersion { knows }, until: None };
     };
-    let in_spec = heard.iter().filter(|report| view.spec.replicas.contains(&report.identity.name));
+    let in_spec = reports.iter().filter(|report| view.spec.replicas.contains(&report.identity.name));
     let in_sync = in_spec.map(|report| report.identity.member(view.spec.processes_in_set)).collect();
     let lease = Lease::bootstrap(&first.identity, in_sync, view.timings.lease_duration);
     write(blank, &first.identity, lease.map(|lease| lease.at_least(version)), FailoverReason::NewCluster)
@@ -109,11 +109,12 @@ pub(crate) fn repeat_first_election(now: Duration, view: &View, observed: &Obser
     let version = lease.cluster_version();
     let primary = lease.holder().filter(|_| version >= LOG_ID_SINCE && lease.continuity().log_id.is_none())?;
     let has_restarted = |member: &Member| {
-        view.heard(&member.name)
+        view.current_report(&member.name)
             .is_some_and(|report| report.identity.store == member.store && !member.is(&report.identity))
     };
-    let heard: Vec<&Report> = view.spec.replicas.iter().map(|name| view.heard(name)).collect::<Option<_>>()?;
-    let are_empty = view.all_heard().all(|report| is_new(report) && report.knows.contains(version));
+    let reports: Vec<&Report> =
+        view.spec.replicas.iter().map(|name| view.current_report(name)).collect::<Option<_>>()?;
+    let are_empty = view.current_reports().all(|report| is_new(report) && report.knows.contains(version));
     if !are_empty || !lease.in_sync().iter().all(has_restarted) {
         return None;
     }
@@ -122,9 +123,9 @@ pub(crate) fn repeat_first_election(now: Duration, view: &View, observed: &Obser
         let reason = WaitReason::NotHeard { primary: primary.clone() };
         return Some(Decision::Wait { reason, until: Some(expiry(observed)) });
     }
-    let first = &best(&heard, view)?.identity;
-    let in_sync = heard.iter().map(|report| report.identity.member(view.spec.processes_in_set)).collect();
-    Some(swap(&observed.version, lease.force(first, in_sync), first, FailoverReason::NewCluster))
+    let first = &best(&reports, view)?.identity;
+    let in_sync = reports.iter().map(|report| report.identity.member(view.spec.processes_in_set)).collect();
+    Some(election(&observed.version, lease.force(first, in_sync), first, FailoverReason::NewCluster))
 }
 
 /// Rule 7: elects the longest intact log, or the named replica. Only a forced recovery may lose messages.
@@ -133,27 +134,27 @@ fn recover(
     view: &View,
     last: Option<&Lease>,
     blank: Option<&Version>,
-    heard: &[&Report],
+    reports: &[&Report],
     unheard: Vec<ReplicaName>,
 ) -> Decision {
     // No store records a higher cluster version, so no log contains a record that needs one.
-    let versions = heard.iter().map(|report| report.cluster_version).chain(last.map(Lease::cluster_version));
+    let versions = reports.iter().map(|report| report.cluster_version).chain(last.map(Lease::cluster_version));
     let version = versions.max().unwrap_or_default();
     let candidate = match &view.spec.forced {
-        Force::No | Force::Highest => highest_fit(view, heard, version),
-        Force::Named(name) => view.heard(name),
+        Force::No | Force::Highest => longest_eligible(view, reports, version),
+        Force::Named(name) => view.current_report(name),
     };
-    let Some(candidate) = candidate else { return nobody(view, heard, version) };
-    let highest = view.counted_end(candidate);
-    let lost = lost_with_the_lease(view, last, heard, highest, version);
+    let Some(candidate) = candidate else { return no_candidate(view, reports, version) };
+    let highest = view.confirmable_end(candidate);
+    let lost = recovery_obstacles(view, last, reports, highest, version);
     if !lost.is_empty() && view.spec.forced == Force::No {
         return Decision::Blocked { reason: BlockedReason::RecoveryUnsafe { lost } };
     }
-    let lease = unused_epoch(last, heard).and_then(|epoch| {
+    let lease = unused_epoch(last, reports).and_then(|epoch| {
         Lease::recover(
             &candidate.identity,
             epoch,
-            set_of(view, candidate, version),
+            matching_set(view, candidate, version),
             view.timings.lease_duration,
             version,
         )
@@ -167,63 +168,64 @@ fn recover(
     write(blank, &candidate.identity, lease, reason)
 }
 
-fn highest_fit<'a>(view: &View, heard: &[&'a Report], version: ClusterVersion) -> Option<&'a Report> {
-    let clean: Vec<&Report> = heard.iter().copied().filter(|report| is_fit(report, version)).collect();
-    let highest = clean.iter().map(|report| view.counted_end(report)).max();
-    let equal: Vec<&Report> = clean.into_iter().filter(|report| Some(view.counted_end(report)) == highest).collect();
+fn longest_eligible<'a>(view: &View, reports: &[&'a Report], version: ClusterVersion) -> Option<&'a Report> {
+    let clean: Vec<&Report> = reports.iter().copied().filter(|report| is_eligible(report, version)).collect();
+    let highest = clean.iter().map(|report| view.confirmable_end(report)).max();
+    let equal: Vec<&Report> =
+        clean.into_iter().filter(|report| Some(view.confirmable_end(report)) == highest).collect();
     best(&equal, view)
 }
 
 /// The decision when no reachable replica is eligible, or the replica that an administrator has named is unreachable.
-fn nobody(view: &View, heard: &[&Report], version: ClusterVersion) -> Decision {
+fn no_candidate(view: &View, reports: &[&Report], version: ClusterVersion) -> Decision {
     if let Force::Named(name) = &view.spec.forced {
         return Decision::Wait { reason: WaitReason::ForcedUnheard { name: name.clone() }, until: None };
     }
-    if view.spec.forced == Force::Highest && heard.is_empty() {
+    if view.spec.forced == Force::Highest && reports.is_empty() {
         return Decision::Wait { reason: WaitReason::NobodyToForce, until: None };
     }
-    let outdated: Vec<LostMember> = heard.iter().filter_map(|report| outdated(view, report, version)).collect();
+    let outdated: Vec<LostMember> = reports.iter().filter_map(|report| outdated(view, report, version)).collect();
     if !outdated.is_empty() {
         return Decision::Blocked { reason: BlockedReason::RecoveryUnsafe { lost: outdated } };
     }
-    let damaged = heard.iter().map(|report| report.identity.name.clone()).collect();
+    let damaged = reports.iter().map(|report| report.identity.name.clone()).collect();
     Decision::Blocked { reason: BlockedReason::NoCleanStore { damaged } }
 }
 
 /// The replicas that may hold confirmed messages beyond `highest` and cannot be elected: missing members of the last
 /// known set, and longer logs on a damaged store or an unsupported build. Recovery is safe if there are none (rule 7).
-fn lost_with_the_lease(
+fn recovery_obstacles(
     view: &View,
     last: Option<&Lease>,
-    heard: &[&Report],
+    reports: &[&Report],
     highest: Position,
     version: ClusterVersion,
 ) -> Vec<LostMember> {
-    let mut lost: Vec<LostMember> = needed_members(last, heard)
+    let mut lost: Vec<LostMember> = needed_members(last, reports)
         .into_iter()
-        .filter(|member| !heard.iter().any(|report| member.is(&report.identity)))
+        .filter(|member| !reports.iter().any(|report| member.is(&report.identity)))
         .map(|member| {
-            let why = match view.heard(&member.name) {
-                Some(report) => not_the_member(&member, report),
+            let why = match view.current_report(&member.name) {
+                Some(report) => identity_mismatch(&member, report),
                 None if view.spec.replicas.contains(&member.name) => LostWhy::Unheard,
                 None => LostWhy::Removed,
             };
             LostMember { member, why }
         })
         .collect();
-    let ahead_but_dirty = heard.iter().filter(|report| report.state == StoreState::Dirty && report.last > highest);
+    let ahead_but_dirty = reports.iter().filter(|report| report.state == StoreState::Dirty && report.last > highest);
     lost.extend(ahead_but_dirty.map(|report| LostMember {
         member: report.identity.member(view.spec.processes_in_set),
         why: LostWhy::Damaged,
     }));
-    let is_ahead = |report: &&&Report| report.state == StoreState::Clean && view.counted_end(report) > highest;
-    let ahead = heard.iter().filter(is_ahead);
+    let is_ahead = |report: &&&Report| report.state == StoreState::Clean && view.confirmable_end(report) > highest;
+    let ahead = reports.iter().filter(is_ahead);
     lost.extend(ahead.filter_map(|report| outdated(view, report, version)));
     lost
 }
 
 /// Whether the replica's store is intact and its build supports the cluster version.
-fn is_fit(report: &Report, version: ClusterVersion) -> bool {
+fn is_eligible(report: &Report, version: ClusterVersion) -> bool {
     report.state == StoreState::Clean && report.knows.contains(version)
 }
 
@@ -234,8 +236,8 @@ fn outdated(view: &View, report: &Report, version: ClusterVersion) -> Option<Los
 
 /// The newest known in-sync set, from the longest log or from the Lease as last seen. If both have the same epoch,
 /// either may be newer, so the members of both are required.
-fn needed_members(last: Option<&Lease>, heard: &[&Report]) -> BTreeSet<Member> {
-    let highest = heard.iter().max_by_key(|report| report.last);
+fn needed_members(last: Option<&Lease>, reports: &[&Report]) -> BTreeSet<Member> {
+    let highest = reports.iter().max_by_key(|report| report.last);
     let (log_epoch, recorded) = match highest {
         Some(report) => (report.last.epoch, report.recorded_set.clone()),
         None => (Epoch(0), BTreeSet::new()),
@@ -247,8 +249,8 @@ fn needed_members(last: Option<&Lease>, heard: &[&Report]) -> BTreeSet<Member> {
     }
 }
 
-fn unused_epoch(last: Option<&Lease>, heard: &[&Report]) -> Result<Epoch, NotElectable> {
-    let known = heard.iter().flat_map(|report| [report.known_epoch, report.last.epoch]).chain(last.map(Lease::given));
+fn unused_epoch(last: Option<&Lease>, reports: &[&Report]) -> Result<Epoch, NotElectable> {
+    let known = reports.iter().flat_map(|report| [report.known_epoch, report.last.epoch]).chain(last.map(Lease::given));
     let epoch = known.max().unwrap_or_default();
     epoch.0.checked_add(RECOVERY_EPOCH_GAP).map(Epoch).ok_or(NotElectable::EpochsExhausted { epoch })
 }
@@ -263,6 +265,6 @@ fn write(
     match (lease, blank) {
         (Ok(_), None) => Decision::Create { candidate: candidate.clone(), reason },
         (Err(why), None) => Decision::Blocked { reason: BlockedReason::Unswappable { why } },
-        (lease, Some(blank)) => swap(blank, lease, candidate, reason),
+        (lease, Some(blank)) => election(blank, lease, candidate, reason),
     }
 }

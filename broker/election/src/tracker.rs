@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deleted_lease_is_remembered_as_it_was() {
+    fn a_deleted_leases_content_is_remembered() {
         let mut tracker = LeaseTracker::default();
         assert_eq!(*tracker.register(), Register::Unread);
         tracker.observe(Duration::from_secs(1), seen("7"));
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_blank_lease_is_none_that_was_there_before() {
+    fn a_blank_lease_is_not_remembered_as_content() {
         let mut tracker = LeaseTracker::default();
         tracker.observe(Duration::from_secs(1), Stored::Blank(version_of("1", "8")));
         assert_eq!(*tracker.register(), Register::Blank { version: version_of("1", "8"), last: None });

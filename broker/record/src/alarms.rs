@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn small_amounts_have_a_digit_more() {
+    fn small_amounts_have_one_decimal() {
         let table = [(0, "0 MB"), (4_194_304, "4.2 MB"), (50_000, "0.1 MB"), (10_000_000, "10 MB")];
         for (bytes, text) in table {
             assert_eq!(megabytes(bytes), text);

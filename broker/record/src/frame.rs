@@ -253,7 +253,7 @@ impl Frame {
     /// If the frame cannot be decoded.
     #[inline]
     pub fn for_followers(self) -> Result<Self, RecordError> {
-        if self.kind != FrameKind::Record || !self.head.get(FRAME_HEADER_BYTES).copied().is_some_and(Record::is_here) {
+        if self.kind != FrameKind::Record || !self.head.get(FRAME_HEADER_BYTES).copied().is_some_and(Record::is_local) {
             return Ok(self);
         }
         let Some(record) = self.decode_record()?.for_followers() else { return Ok(self) };

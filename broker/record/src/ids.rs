@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_entry_speaks_of_a_store_and_where_it_says_so_of_a_process() {
+    fn a_member_matches_by_store_and_optionally_by_process() {
         let identity = Identity { name: ReplicaName::new("orders-0"), store: StoreId(1), process: ProcessId(7) };
         let restarted = Identity { process: ProcessId(8), ..identity.clone() };
         let wiped = Identity { store: StoreId(2), ..identity.clone() };
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_identity_is_refused() {
+    fn malformed_identities_are_refused() {
         for text in [
             "",
             "a",

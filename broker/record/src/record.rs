@@ -223,7 +223,7 @@ impl Record {
     const EXCHANGE_DECLARE_EXTENDED: u8 = 110;
 
     /// Whether [`Self::In`] may wrap a record with this tag.
-    const fn is_of_a_vhost(tag: u8) -> bool {
+    const fn can_be_wrapped(tag: u8) -> bool {
         matches!(
             tag,
             3 | 4
@@ -256,7 +256,7 @@ impl Record {
     }
 
     /// Whether [`Self::for_followers`] replaces a record with this tag.
-    pub(crate) fn is_here(tag: u8) -> bool {
+    pub(crate) fn is_local(tag: u8) -> bool {
         (Self::FIRST_HERE..=Self::LAST_HERE).contains(&tag)
     }
     #[cfg(feature = "made-up-version")]
@@ -416,7 +416,7 @@ impl Record {
                 Self::Seen { keys: read_seen(&mut r)?, alone }
             }
             Self::IN_VHOST => {
-                let vhost = r.other_vhost(Self::is_of_a_vhost)?;
+                let vhost = r.other_vhost(Self::can_be_wrapped)?;
                 return Ok(Self::In { vhost, change: Box::new(Self::decode(r.0, body)?) });
             }
             tag if Admin::is_tag(tag) => Self::Admin(Admin::read(tag, &mut r)?),

@@ -154,7 +154,7 @@ impl BasePiece {
     const EXTENDED_EXCHANGE: u8 = 50;
 
     /// Whether [`Self::In`] may wrap a piece with this tag.
-    const fn is_of_a_vhost(tag: u8) -> bool {
+    const fn can_be_wrapped(tag: u8) -> bool {
         matches!(tag, 2 | 3 | 4 | 13 | 14 | Self::DEDUPLICATING_EXCHANGE | Self::DEDUPLICATING_QUEUE | Self::KEYS)
             || tag == Self::EXTENDED_EXCHANGE
     }
@@ -280,7 +280,7 @@ impl BasePiece {
             }
             Self::VHOST => Self::Vhost { id: r.vhost()?, spec: read_vhost(&mut r)? },
             Self::IN_VHOST => {
-                let vhost = r.other_vhost(Self::is_of_a_vhost)?;
+                let vhost = r.other_vhost(Self::can_be_wrapped)?;
                 return Ok(Self::In { vhost, piece: Box::new(Self::decode(r.0, body)?) });
             }
             Self::ADMIN => {

@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn every_tag_that_can_be_read_says_since_when_it_may_be_written() {
+    fn every_known_tag_has_a_cluster_version() {
         for tag in 0..=u8::MAX {
             let unknown = Err(RecordError::UnknownTag { tag });
             let record = Record::decode(Bytes::copy_from_slice(&[tag]), Body::default());
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_version_that_all_know() {
+    fn finds_the_newest_common_version() {
         let table: [(&[VersionRange], Option<u32>); 5] = [
             (&[], None),
             (&[range(1, 2)], Some(2)),
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_build_out_of_place_is_told_the_way() {
+    fn an_unsupported_version_error_names_the_remedy() {
         let told = |knows: VersionRange, cluster| knows.check(ClusterVersion(cluster)).unwrap_err().to_string();
         assert_eq!(range(1, 2).check(ClusterVersion(2)), Ok(()));
         assert_eq!(

@@ -10,7 +10,7 @@ fn dead_primary() -> Case {
 }
 
 #[test]
-fn the_highest_log_then_the_preferred_then_the_first_name() {
+fn candidates_rank_by_log_then_preference_then_name() {
     dead_primary().check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/1; in sync: b/b, c/c
         PrimaryGone: the process of primary a has exited
@@ -27,7 +27,7 @@ fn the_highest_log_then_the_preferred_then_the_first_name() {
 
 /// A stalled member could confirm nothing. Any other member has every confirmed message, even with a shorter log.
 #[test]
-fn one_whose_journal_stands_still_only_if_there_is_no_other() {
+fn a_stalled_member_is_the_last_choice() {
     let case = || dead_primary().log_ends("b", 3, 51).stalled("b", 2_000);
     case().check(expect![[r#"
         elect at version 7: epoch 4 held by c/c/1; in sync: b/b, c/c
@@ -49,7 +49,7 @@ fn one_whose_journal_stands_still_only_if_there_is_no_other() {
 
 /// Rule 1: a replica outside the in-sync set is not elected, however long its log is.
 #[test]
-fn never_one_outside_the_set() {
+fn a_replica_outside_the_set_is_not_elected() {
     dead_primary().in_sync(&["a", "b"]).log_ends("c", 3, 99).check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/1; in sync: b/b
         PrimaryGone: the process of primary a has exited
@@ -61,7 +61,7 @@ fn never_one_outside_the_set() {
 }
 
 #[test]
-fn never_one_with_a_dirty_store() {
+fn a_damaged_store_is_not_elected() {
     dead_primary().dirty("b").check(expect![[r#"
         elect at version 7: epoch 4 held by c/c/1; in sync: c/c
         PrimaryGone: the process of primary a has exited
@@ -81,7 +81,7 @@ fn members_that_are_not_reached_leave_the_set() {
 }
 
 #[test]
-fn a_replica_that_the_spec_no_longer_has_only_if_there_is_no_other() {
+fn a_replica_removed_from_the_spec_is_the_last_choice() {
     dead_primary().scaled_down("b").log_ends("b", 3, 51).check(expect![[r#"
         elect at version 7: epoch 4 held by c/c/1; in sync: b/b, c/c
         PrimaryGone: the process of primary a has exited
@@ -97,7 +97,7 @@ fn a_replica_that_the_spec_no_longer_has_only_if_there_is_no_other() {
 }
 
 #[test]
-fn when_nobody_of_the_set_answers_it_waits_for_those_that_may_come_back() {
+fn the_elector_waits_for_members_that_may_return() {
     dead_primary().in_sync(&["a", "b"]).reset("b").check(expect![[r#"
         wait
         InSyncMembersAway: the process of primary a has exited; waiting for a (store a) or b (store b), which may hold confirmed messages
@@ -113,7 +113,7 @@ fn when_nobody_of_the_set_answers_it_waits_for_those_that_may_come_back() {
 }
 
 #[test]
-fn a_person_may_force_the_highest_log_that_is_left() {
+fn a_forced_election_chooses_the_longest_intact_log() {
     let lost = || dead_primary().in_sync(&["a", "b"]).new_store("a").new_store("b").log_ends("c", 3, 40);
     lost().forced().check(expect![[r#"
         elect at version 7: epoch 4 held by c/c/1; in sync: c/c

@@ -255,7 +255,7 @@ impl Case {
         self
     }
 
-    pub(crate) fn newborn(self) -> Self {
+    pub(crate) fn new_cluster(self) -> Self {
         let mut case = self.blank_instead(None);
         for replica in case.view.replicas.values_mut() {
             let report = replica.report.as_mut().expect("every replica has reported");
@@ -270,11 +270,11 @@ impl Case {
     }
 
     pub(crate) fn check(&self, expected: Expect) {
-        expected.assert_eq(&tell(&decide(ms(self.now_ms), &self.view)));
+        expected.assert_eq(&render(&decide(ms(self.now_ms), &self.view)));
     }
 }
 
-pub(crate) fn tell(decision: &Decision) -> String {
+pub(crate) fn render(decision: &Decision) -> String {
     let (what, kind, reason) = match decision {
         Decision::Wait { reason, until } => {
             let until = match until {

@@ -12,7 +12,7 @@ fn stale_c() -> Case {
 }
 
 #[test]
-fn a_stale_replica_is_elected_by_name_only_and_what_others_have_more_is_told() {
+fn forcing_a_stale_replica_reports_the_longer_logs() {
     stale_c().check(expect![[r#"
         wait
         InSyncMembersAway: the process of primary a has exited; waiting for a (store a) or b (store b), which may hold confirmed messages
@@ -24,7 +24,7 @@ fn a_stale_replica_is_elected_by_name_only_and_what_others_have_more_is_told() {
 }
 
 #[test]
-fn one_that_does_not_answer_cannot_be_forced() {
+fn an_unreachable_replica_cannot_be_forced() {
     stale_c().contact("c", Contact::Unknown).forcing("c").check(expect![[r#"
         wait
         ForcedUnheard: the election of c was forced, but it does not respond
@@ -33,7 +33,7 @@ fn one_that_does_not_answer_cannot_be_forced() {
 
 /// A request to force an unreachable replica does not prevent a lossless election.
 #[test]
-fn one_that_does_not_answer_stands_in_nobodys_way() {
+fn forcing_an_unreachable_replica_does_not_block_a_failover() {
     let dead = || healthy(&["a", "b", "c"]).gone("a").lost_primary(&["b", "c"], Loss::Reset, 900);
     dead().forcing("a").check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/1; in sync: b/b, c/c
@@ -64,7 +64,7 @@ fn a_damaged_store_may_be_named_and_is_alone_in_its_set() {
 }
 
 #[test]
-fn a_log_of_an_earlier_epoch_may_have_parted_before_its_end() {
+fn the_loss_across_epochs_is_a_lower_bound() {
     stale_c().log_ends("c", 2, 45).forcing("c").check(expect![[r#"
         elect at version 7: epoch 4 held by c/c/1; in sync: c/c
         Forced: forced by an administrator; c continues from 2:45; possible data loss: a has at least 5 more records, up to 3:50 (unreachable); b has at least 5 more records, up to 3:50 (last reached 0.1 s ago)
@@ -72,7 +72,7 @@ fn a_log_of_an_earlier_epoch_may_have_parted_before_its_end() {
 }
 
 #[test]
-fn a_member_of_the_set_loses_nothing_and_takes_the_others_along() {
+fn forcing_a_member_loses_nothing_and_keeps_the_set() {
     healthy(&["a", "b", "c"]).gone("a").lost_primary(&["b", "c"], Loss::Reset, 900).forcing("c").check(expect![[r#"
         elect at version 7: epoch 4 held by c/c/1; in sync: b/b, c/c
         Forced: forced by an administrator; c continues from 3:50; possible data loss: none known
@@ -80,7 +80,7 @@ fn a_member_of_the_set_loses_nothing_and_takes_the_others_along() {
 }
 
 #[test]
-fn a_serving_primary_does_not_stand_in_the_way_and_is_not_forced_itself() {
+fn forcing_replaces_a_healthy_primary_unless_it_is_the_named_one() {
     healthy(&["a", "b", "c"]).in_sync(&["a", "b"]).log_ends("c", 3, 40).forcing("c").check(expect![[r#"
         elect at version 7: epoch 4 held by c/c/1; in sync: c/c
         Forced: forced by an administrator; c continues from 3:40; possible data loss: a has 10 more records, up to 3:50; b has 10 more records, up to 3:50
@@ -92,7 +92,7 @@ fn a_serving_primary_does_not_stand_in_the_way_and_is_not_forced_itself() {
 }
 
 #[test]
-fn without_a_lease_too() {
+fn a_named_replica_can_be_forced_without_a_lease() {
     let deleted = || healthy(&["a", "b", "c"]).lease_deleted().dirty("a").dirty("b").log_ends("b", 3, 60).dirty("c");
     deleted().forcing("c").check(expect![[r#"
         elect at version 9: epoch 10003 held by c/c/1; in sync: c/c

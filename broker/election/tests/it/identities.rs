@@ -8,7 +8,7 @@ use crate::case::{case, healthy, ms};
 
 /// Rule 8: every process start is a new identity.
 #[test]
-fn a_restarted_primary_is_elected_anew_or_follows() {
+fn a_restarted_primary_needs_a_new_election() {
     let case = || healthy(&["a", "b", "c"]).restarted("a").lost_primary(&["b", "c"], Loss::Reset, 990);
     case().check(expect![[r#"
         elect at version 7: epoch 4 held by a/a/2; in sync: a/a, b/b, c/c

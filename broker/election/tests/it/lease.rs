@@ -42,7 +42,7 @@ fn an_election_keeps_the_candidate_and_the_members_reached() {
 
 /// A restart keeps the store, but loses the data in memory.
 #[test]
-fn an_election_takes_a_restarted_process_for_the_member_it_was_only_if_the_set_names_stores() {
+fn a_restarted_process_is_a_member_only_if_the_set_lists_stores() {
     let (a, b) = (identity("a", 1, 1), identity("b", 2, 1));
     let restarted = identity("b", 2, 2);
     let durable = Lease::bootstrap(&a, set(&[&a, &b], false), DURATION).unwrap();
@@ -72,7 +72,7 @@ fn only_the_holder_changes_the_set_and_renews() {
 }
 
 #[test]
-fn a_living_primary_creates_the_lease_as_it_was() {
+fn restoring_a_lease_keeps_its_configuration_and_skips_epochs() {
     let (a, b) = (identity("a", 1, 1), identity("b", 2, 1));
     let lease = Lease::bootstrap(&a, set(&[&a, &b], false), DURATION).unwrap().elect(&b, &[a.clone()].into()).unwrap();
     let again = lease.as_it_was(&b, DURATION).unwrap();
@@ -129,7 +129,7 @@ fn no_constructor_lowers_the_version_of_the_cluster() {
 }
 
 #[test]
-fn what_is_no_lease_is_refused() {
+fn malformed_leases_are_refused() {
     let (a, b) = (identity("a", 1, 1), identity("b", 2, 1));
     let good = LeaseParts {
         holder: Some(a.clone()),

@@ -1,17 +1,17 @@
 //! Each test describes the state of a cluster, usually of three replicas, and checks the elector's decision as text.
 //! Identities appear as `name/store/process`. A restart increments the process, and a new store's ID starts with `9`.
 
-mod by_a_person;
 mod candidates;
 mod case;
 mod forced_by_name;
 mod identities;
 mod lease;
+mod manual;
 mod replaced_by_a_backup;
 mod replaced_by_either;
 mod replaced_by_the_operator;
 mod restarts;
 mod rolled_back;
-mod the_lease_itself;
+mod unusable_lease;
 mod versions;
 mod without_a_lease;

@@ -7,7 +7,7 @@ use understudy_record::Epoch;
 use crate::case::{RENEWED, healthy, ms};
 
 #[test]
-fn nobody_before_the_lease_has_run_out() {
+fn a_backup_waits_for_the_lease_to_expire() {
     let case = || healthy(&["a", "b", "c"]).by_backup("b").reset("a").lost_primary(&["b", "c"], Loss::Reset, 990);
     case().at(4_999).check(expect![[r#"
         wait until +5000
@@ -22,7 +22,7 @@ fn nobody_before_the_lease_has_run_out() {
 /// The writer's and the reader's clocks are never compared. Even if they differ by an hour, only the time at which this
 /// backup last saw a change counts.
 #[test]
-fn nobody_while_renewals_are_seen_whatever_the_clocks_say() {
+fn expiry_ignores_clock_skew() {
     for skew_us in [-3_600_000_000, 0, 3_600_000_000] {
         let mut case = healthy(&["a", "b", "c"]).by_backup("b").reset("a").lost_primary(&["b"], Loss::Reset, 990);
         let Register::Held(observed) = &mut case.view.register else { panic!("no Lease in this case") };
@@ -46,7 +46,7 @@ fn nobody_while_renewals_are_seen_whatever_the_clocks_say() {
 
 /// The primary was elected while its disk hung. No backup follows it, because its epoch is not on its disk (rule 2).
 #[test]
-fn one_whose_journal_stands_still_once_its_lease_has_run_out() {
+fn a_stalled_primary_is_replaced_after_expiry() {
     let case =
         || healthy(&["a", "b", "c"]).by_backup("b").role("b", Role::Idle).role("c", Role::Idle).stalled("a", 10_000);
     case().at(4_999).check(expect![[r#"
@@ -70,7 +70,7 @@ fn one_whose_journal_stands_still_once_its_lease_has_run_out() {
 
 /// Rule 6: the API server is unavailable, and the last renewal was two hours ago.
 #[test]
-fn never_one_that_this_backup_hears() {
+fn a_backup_never_replaces_a_primary_that_it_follows() {
     healthy(&["a", "b", "c"]).by_backup("b").at(7_200_000).check(expect![[r#"
         wait
         PrimaryStillHeard: b can still reach primary a
@@ -79,7 +79,7 @@ fn never_one_that_this_backup_hears() {
 
 /// Rule 6: the primary can neither commit without `b` nor shrink the set without the Lease.
 #[test]
-fn one_that_another_backup_hears_once_its_lease_has_run_out() {
+fn a_primary_that_only_another_backup_reaches_is_replaced_after_expiry() {
     let case = || healthy(&["a", "b", "c"]).by_backup("b").contact("a", Contact::Unknown);
     case().lost_primary(&["b"], Loss::Silent, 0).at(5_000).check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/1; in sync: b/b, c/c
@@ -88,7 +88,7 @@ fn one_that_another_backup_hears_once_its_lease_has_run_out() {
 }
 
 #[test]
-fn nobody_by_a_backup_that_is_not_in_sync() {
+fn a_backup_outside_the_set_starts_no_election() {
     let case = healthy(&["a", "b", "c"]).in_sync(&["a", "b"]).by_backup("c").reset("a");
     case.lost_primary(&["b", "c"], Loss::Reset, 990).at(60_000).check(expect![[r#"
         wait
@@ -97,7 +97,7 @@ fn nobody_by_a_backup_that_is_not_in_sync() {
 }
 
 #[test]
-fn nobody_by_the_holder_itself() {
+fn the_holder_starts_no_election() {
     healthy(&["a", "b", "c"]).by_backup("a").role("a", Role::Idle).at(60_000).check(expect![[r#"
         wait
         PrimaryHealthy: primary a is reachable
@@ -106,7 +106,7 @@ fn nobody_by_the_holder_itself() {
 
 /// Rule 8: the primary's next process starts an election at once, provided that the other members can stay in the set.
 #[test]
-fn a_primary_that_restarted_within_its_lease() {
+fn a_restarted_primary_elects_early_if_it_reaches_all_members() {
     let restarted = |others: Contact| {
         let case = healthy(&["a", "b", "c"]).restarted("a").lost_primary(&["b", "c"], Loss::Reset, 990);
         let mut case = case.contact("b", others).contact("c", others);

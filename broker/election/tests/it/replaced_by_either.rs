@@ -7,7 +7,7 @@ use crate::case::healthy;
 
 /// Rule 6: the Lease has expired, and the primary can neither reach `b` nor remove it from the set.
 #[test]
-fn a_primary_that_neither_renews_nor_hears_its_whole_set() {
+fn an_isolated_primary_is_replaced() {
     let case = || healthy(&["a", "b", "c"]).lost_primary(&["b"], Loss::Silent, 1_000);
     case().at(7_999).check(expect![[r#"
         wait until +8000

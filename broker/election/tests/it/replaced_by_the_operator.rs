@@ -7,7 +7,7 @@ use understudy_record::Epoch;
 use crate::case::{RENEWED, healthy, ms};
 
 #[test]
-fn nobody_while_all_is_well() {
+fn a_healthy_primary_is_kept() {
     healthy(&["a", "b", "c"]).check(expect![[r#"
         wait
         PrimaryHealthy: primary a is reachable
@@ -15,7 +15,7 @@ fn nobody_while_all_is_well() {
 }
 
 #[test]
-fn a_primary_whose_process_was_seen_to_exit() {
+fn an_exited_primary_is_replaced() {
     let case = healthy(&["a", "b", "c"]).gone("a").lost_primary(&["b", "c"], Loss::Reset, 990);
     case.check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/1; in sync: b/b, c/c
@@ -24,7 +24,7 @@ fn a_primary_whose_process_was_seen_to_exit() {
 }
 
 #[test]
-fn a_primary_that_two_witnesses_have_lost() {
+fn a_primary_lost_by_two_witnesses_is_replaced() {
     let case = healthy(&["a", "b", "c"]).reset("a").lost_primary(&["b", "c"], Loss::Reset, 990);
     case.check(expect![[r#"
         elect at version 7: epoch 4 held by b/b/1; in sync: b/b, c/c
@@ -34,7 +34,7 @@ fn a_primary_that_two_witnesses_have_lost() {
 
 /// The elector and one backup may be behind the same broken link, for example on one node or in one zone.
 #[test]
-fn a_primary_that_two_witnesses_have_lost_is_left_while_a_third_member_hears_it() {
+fn two_witnesses_do_not_outvote_a_connected_member() {
     let case = || healthy(&["a", "b", "c"]).reset("a").lost_primary(&["c"], Loss::Reset, 990);
     case().check(expect![[r#"
         wait until +5000
@@ -52,7 +52,7 @@ fn a_primary_that_two_witnesses_have_lost_is_left_while_a_third_member_hears_it(
 }
 
 #[test]
-fn a_primary_that_only_the_operator_has_lost_is_left() {
+fn a_primary_lost_only_by_the_operator_is_kept() {
     let case = healthy(&["a", "b", "c"]).reset("a");
     case.check(expect![[r#"
         wait until +5000
@@ -61,7 +61,7 @@ fn a_primary_that_only_the_operator_has_lost_is_left() {
 }
 
 #[test]
-fn a_primary_that_only_a_backup_has_lost_is_left() {
+fn a_primary_lost_only_by_backups_is_kept() {
     let case = healthy(&["a", "b", "c"]).lost_primary(&["b", "c"], Loss::Reset, 990);
     case.check(expect![[r#"
         wait until +5990
@@ -87,7 +87,7 @@ fn silence_counts_after_the_backup_timeout() {
 }
 
 #[test]
-fn a_witness_of_an_earlier_epoch_says_nothing_about_this_primary() {
+fn a_witness_of_an_earlier_epoch_does_not_count() {
     let earlier = Role::Lost { epoch: Epoch(2), since: ms(RENEWED), how: Loss::Reset };
     healthy(&["a", "b", "c"]).reset("a").role("b", earlier).role("c", Role::Idle).check(expect![[r#"
         wait until +5000
@@ -105,7 +105,7 @@ fn a_witness_outside_the_set_does_not_count() {
 }
 
 #[test]
-fn a_primary_that_was_never_heard_once_its_lease_has_run_out() {
+fn a_primary_that_was_never_reached_is_replaced_after_expiry() {
     let case = || {
         let case = healthy(&["a", "b", "c"]).contact("a", Contact::Unknown);
         case.role("b", Role::Idle).role("c", Role::Idle)
@@ -121,7 +121,7 @@ fn a_primary_that_was_never_heard_once_its_lease_has_run_out() {
 }
 
 #[test]
-fn a_primary_whose_journal_stands_still() {
+fn a_stalled_primary_is_replaced() {
     let stalled = |for_ms| healthy(&["a", "b", "c"]).stalled("a", for_ms);
     stalled(9_999).check(expect![[r#"
         wait
@@ -140,7 +140,7 @@ fn a_primary_whose_journal_stands_still() {
 /// The primary would leave the set for a successor that cannot write either, and the next such election would leave a
 /// single member. The first member that writes again is elected instead.
 #[test]
-fn a_primary_that_lives_is_not_replaced_by_one_whose_journal_stands_still() {
+fn a_running_primary_is_not_replaced_by_a_stalled_member() {
     let hang = || healthy(&["a", "b", "c"]).stalled("a", 10_000).stalled("b", 10_000).stalled("c", 10_000);
     hang().check(expect![[r#"
         wait
@@ -163,7 +163,7 @@ fn a_primary_that_lives_is_not_replaced_by_one_whose_journal_stands_still() {
 }
 
 #[test]
-fn a_holder_that_answers_but_never_takes_its_role() {
+fn a_holder_that_never_takes_its_role_is_replaced_after_expiry() {
     let case = || healthy(&["a", "b", "c"]).role("a", Role::Idle);
     case().at(4_999).check(expect![[r#"
         wait until +5000
@@ -176,7 +176,7 @@ fn a_holder_that_answers_but_never_takes_its_role() {
 }
 
 #[test]
-fn a_deleted_pod_that_backups_still_hear_is_left_until_they_have_lost_it() {
+fn a_deleted_pod_stays_primary_while_backups_reach_it() {
     let case = || healthy(&["a", "b", "c"]).gone("a");
     case().check(expect![[r#"
         wait until +5000

@@ -61,7 +61,7 @@ fn among_equal_logs_the_store_of_the_last_primary_is_elected() {
 fn never_started(version: u32) -> Case {
     let listed = case(&ALL, true).at_version(version).builds(&ALL, version);
     let register = listed.view.register.clone();
-    let mut case = ALL.into_iter().fold(listed.newborn(), Case::restarted);
+    let mut case = ALL.into_iter().fold(listed.new_cluster(), Case::restarted);
     case.view.register = register;
     case.at(5_000)
 }

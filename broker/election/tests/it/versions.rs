@@ -19,7 +19,7 @@ fn primary_gone() -> Case {
 }
 
 #[test]
-fn a_build_that_does_not_know_the_version_is_passed_over() {
+fn a_build_that_does_not_support_the_version_is_not_elected() {
     let case = primary_gone().builds(&["c"], 3).log_ends("b", 3, 60);
     case.check(expect![[r#"
         elect at version 7: epoch 4 held by c/c/1; in sync: c/c
@@ -29,7 +29,7 @@ fn a_build_that_does_not_know_the_version_is_passed_over() {
 }
 
 #[test]
-fn a_member_of_such_a_build_is_waited_for() {
+fn the_elector_waits_for_a_member_with_an_outdated_build() {
     primary_gone().builds(&["b", "c"], 2).gone("c").check(expect![[r#"
         wait
         InSyncMembersAway: the process of primary a has exited; waiting for a (store a) or c (store c) or b (store b), which may hold confirmed messages (the build of b supports versions 1 to 2, but the cluster is at version 3: upgrade to a build that supports version 3; the cluster version cannot be lowered)
@@ -41,11 +41,11 @@ fn a_member_of_such_a_build_is_waited_for() {
 }
 
 #[test]
-fn a_new_cluster_begins_with_the_newest_version_that_all_know() {
-    let newborn = |newest| healthy(&["a", "b", "c"]).builds(&["a", "b"], 4).builds(&["c"], newest).newborn();
-    assert_eq!(written(&newborn(2)), ClusterVersion(2));
-    assert_eq!(written(&newborn(4)), ClusterVersion(4));
-    let mut apart = newborn(2);
+fn a_new_cluster_starts_at_the_newest_common_version() {
+    let new_cluster = |newest| healthy(&["a", "b", "c"]).builds(&["a", "b"], 4).builds(&["c"], newest).new_cluster();
+    assert_eq!(written(&new_cluster(2)), ClusterVersion(2));
+    assert_eq!(written(&new_cluster(4)), ClusterVersion(4));
+    let mut apart = new_cluster(2);
     apart.report("a").knows.oldest = ClusterVersion(3);
     apart.check(expect![[r#"
         wait

@@ -8,23 +8,23 @@ use crate::case::{Case, case, healthy, identity};
 
 #[test]
 fn a_new_cluster_begins_once_every_replica_has_answered() {
-    let newborn = || healthy(&["a", "b", "c"]).newborn();
-    newborn().contact("c", Contact::Unknown).check(expect![[r#"
+    let new_cluster = || healthy(&["a", "b", "c"]).new_cluster();
+    new_cluster().contact("c", Contact::Unknown).check(expect![[r#"
         wait
         ReplicasUnheard: the Lease is missing or blank; the election is waiting for these replicas to respond: c
     "#]]);
-    newborn().check(expect![[r#"
+    new_cluster().check(expect![[r#"
         elect at version 9: epoch 1 held by a/a/1; in sync: a/a, b/b, c/c
         NewCluster: new cluster: all replicas have responded and are empty
     "#]]);
-    newborn().preferring("b").by_backup("c").check(expect![[r#"
+    new_cluster().preferring("b").by_backup("c").check(expect![[r#"
         elect at version 9: epoch 1 held by b/b/1; in sync: a/a, b/b, c/c
         NewCluster: new cluster: all replicas have responded and are empty
     "#]]);
 }
 
 #[test]
-fn a_living_primary_writes_it_anew() {
+fn recovery_waits_for_a_running_primary() {
     let case = healthy(&["a", "b", "c"]).lease_deleted();
     case.role("b", Role::Hears { epoch: Epoch(3) }).check(expect![[r#"
         wait
@@ -33,7 +33,7 @@ fn a_living_primary_writes_it_anew() {
 }
 
 #[test]
-fn otherwise_the_highest_log_of_all_replicas() {
+fn recovery_elects_the_longest_log_of_all_replicas() {
     let case = || healthy(&["a", "b", "c"]).log_ends("b", 3, 60).log_ends("a", 2, 90);
     case().lease_deleted().check(expect![[r#"
         elect at version 9: epoch 10003 held by b/b/1; in sync: b/b
@@ -52,7 +52,7 @@ fn otherwise_the_highest_log_of_all_replicas() {
 /// Rule 7: after a report that predates this blank Lease, the replica may have served as the primary. Having seen
 /// another blank Lease proves nothing, because it may have been elected in that one too.
 #[test]
-fn only_the_word_of_a_replica_that_sees_this_very_blank_lease_counts() {
+fn a_report_counts_only_if_it_names_the_current_blank_lease() {
     let seeing = |seen: Option<&str>| {
         let mut case = healthy(&["a", "b", "c"]).lease_deleted();
         case.report("b").blank_seen = seen.map(Incarnation::new);
@@ -96,14 +96,14 @@ fn a_blank_lease_is_created_once_somebody_could_be_elected_in_it() {
         create a blank Lease, for b/b/1
         Forced: forced by an administrator; missing replicas: none; b continues from 3:50; possible data loss: a lost store a and restarted with store 9a
     "#]]);
-    healthy(&["a", "b", "c"]).newborn().none_created().check(expect![[r#"
+    healthy(&["a", "b", "c"]).new_cluster().none_created().check(expect![[r#"
         create a blank Lease, for a/a/1
         NewCluster: new cluster: all replicas have responded and are empty
     "#]]);
 }
 
 #[test]
-fn logs_that_end_alike_are_alike_and_stay_in_the_set() {
+fn logs_that_end_at_the_same_position_form_the_set() {
     healthy(&["a", "b", "c"]).log_ends("c", 3, 49).lease_deleted_unseen().check(expect![[r#"
         elect at version 9: epoch 10003 held by a/a/1; in sync: a/a, b/b
         LeaseRecovered: the Lease was deleted; all replicas have responded, and the most recent log ends at 3:50
@@ -113,7 +113,7 @@ fn logs_that_end_alike_are_alike_and_stay_in_the_set() {
 /// Rule 7: a confirm requires the record on every member's disk. A power failure loses records that are only in memory,
 /// so they count neither for the longest log nor for membership of the new set.
 #[test]
-fn only_what_is_durable_counts() {
+fn recovery_counts_only_durable_records() {
     let behind = || healthy(&["a", "b", "c"]).durable_to("b", 3, 49);
     behind().lease_deleted().check(expect![[r#"
         elect at version 9: epoch 10003 held by a/a/1; in sync: a/a, c/c
@@ -136,7 +136,7 @@ fn only_what_is_durable_counts() {
 }
 
 #[test]
-fn not_without_the_store_of_a_member_that_may_have_held_more() {
+fn a_members_lost_store_blocks_recovery() {
     let case = || healthy(&["a", "b", "c"]).new_store("a");
     case().lease_deleted().check(expect![[r#"
         blocked
@@ -153,7 +153,7 @@ fn not_without_the_store_of_a_member_that_may_have_held_more() {
 }
 
 #[test]
-fn not_when_a_longer_log_is_damaged() {
+fn a_longer_damaged_log_blocks_recovery() {
     let case = healthy(&["a", "b", "c"]).log_ends("b", 3, 60).dirty("b");
     case.lease_deleted_unseen().check(expect![[r#"
         blocked
@@ -174,7 +174,7 @@ fn the_lease_as_last_seen_outweighs_what_logs_record() {
 }
 
 #[test]
-fn empty_stores_are_no_new_cluster_if_a_lease_was_seen() {
+fn empty_stores_are_not_a_new_cluster_if_a_lease_was_seen() {
     let case = healthy(&["a", "b"]).new_store("a").new_store("b");
     let mut case = case.lease_deleted_of_two();
     case.view.spec.preferred = None;
@@ -185,7 +185,7 @@ fn empty_stores_are_no_new_cluster_if_a_lease_was_seen() {
 }
 
 #[test]
-fn forced_with_replicas_missing() {
+fn a_forced_recovery_proceeds_without_missing_replicas() {
     let case = || healthy(&["a", "b", "c"]).lease_deleted_unseen().reset("a").reset("b");
     case().check(expect![[r#"
         wait
@@ -202,7 +202,7 @@ fn forced_with_replicas_missing() {
 }
 
 #[test]
-fn nobody_with_a_clean_store() {
+fn recovery_is_blocked_without_an_intact_store() {
     healthy(&["a", "b", "c"]).lease_deleted().dirty("a").dirty("b").dirty("c").check(expect![[r#"
         blocked
         NoCleanStore: the Lease is missing, and no replica has an intact store: a, b, c. Inspect the volumes, and name the replica to continue with in the annotation understudy.dev/force-primary. Messages that it cannot read are lost

@@ -13,7 +13,7 @@ use super::{begin, elected, first_lease, held, identity, set, within};
 /// Several stores for the same Lease, as separate processes would have them.
 pub(crate) type Handles = Vec<Arc<dyn LeaseStore>>;
 
-pub(crate) async fn what_is_written_is_read(stores: Handles) {
+pub(crate) async fn a_written_lease_is_read_back(stores: Handles) {
     let (one, two) = (&stores[0], &stores[1]);
     assert_eq!(one.read().await, Ok(Stored::Absent));
     let first = first_lease();
@@ -64,7 +64,7 @@ pub(crate) async fn only_the_version_expected_is_replaced(stores: Handles) {
 }
 
 /// Every contender elects itself repeatedly. Each epoch has one winner, and no successful election is overwritten.
-pub(crate) async fn of_many_contenders_one_wins_each_epoch(stores: Handles) {
+pub(crate) async fn each_epoch_has_one_winner(stores: Handles) {
     const ELECTIONS: u64 = 20;
     begin(stores[0].as_ref(), &first_lease()).await;
     let contenders = stores.into_iter().enumerate().map(|(i, store)| {
@@ -92,7 +92,7 @@ pub(crate) async fn of_many_contenders_one_wins_each_epoch(stores: Handles) {
     assert_eq!(epochs, expected);
 }
 
-pub(crate) async fn a_watch_shows_the_present_and_each_change(stores: Handles) {
+pub(crate) async fn a_watch_yields_the_current_state_and_changes(stores: Handles) {
     let (writer, watcher) = (&stores[0], &stores[1]);
     let mut watch = watcher.watch();
     assert_eq!(within(watch.next()).await, Some(Ok(Stored::Absent)));

@@ -40,14 +40,14 @@ macro_rules! contract {
     )+};
 }
 contract!(
-    what_is_written_is_read,
+    a_written_lease_is_read_back,
     only_the_version_expected_is_replaced,
-    of_many_contenders_one_wins_each_epoch,
-    a_watch_shows_the_present_and_each_change
+    each_epoch_has_one_winner,
+    a_watch_yields_the_current_state_and_changes
 );
 
 #[tokio::test]
-async fn writes_the_fields_that_people_and_tools_know() {
+async fn writes_the_documented_fields() {
     let api = FakeApi::default();
     let owner = OwnerReference { name: "orders".into(), uid: "u-1".into(), ..OwnerReference::default() };
     let labels = BTreeMap::from([("app.kubernetes.io/instance".to_owned(), "orders".to_owned())]);
@@ -105,7 +105,7 @@ async fn a_restored_copy_is_blank_until_it_is_written() {
 }
 
 #[tokio::test]
-async fn a_restored_copy_counts_once_the_last_release_has_elected_in_it() {
+async fn a_restored_copy_counts_after_an_election_by_version_0_1_0() {
     let api = FakeApi::default();
     let store = store(&api);
     let addresses = [(identity("a").name, "192.0.2.7:7672".parse().unwrap())];
@@ -139,7 +139,7 @@ async fn a_swap_is_one_request_if_the_version_was_seen_and_two_if_not() {
 
 /// Rule 3. Each row has a fault, the error that the store must report, and whether the write was applied.
 #[tokio::test]
-async fn an_answer_is_taken_for_no_more_than_it_says() {
+async fn failed_writes_are_classified_by_what_the_response_proves() {
     for (fault, expected, applied) in [
         (Fault::Status(409), "conflict", false),
         (Fault::Status(404), "conflict", false),
@@ -222,7 +222,7 @@ async fn an_epoch_that_kubernetes_cannot_hold_is_refused() {
 }
 
 #[tokio::test]
-async fn what_is_no_lease_of_ours_is_an_error_that_names_the_field() {
+async fn a_malformed_lease_is_an_error_that_names_the_field() {
     let annotations = |object: &mut Value, name: &str, value: Value| object["metadata"]["annotations"][name] = value;
     type Edit = Box<dyn Fn(&mut Value)>;
     let edits: Vec<(&str, Edit)> = vec![
@@ -272,7 +272,7 @@ async fn what_is_no_lease_of_ours_is_an_error_that_names_the_field() {
 
 /// Covers the store's own blank Lease, and those that an administrator might create by hand.
 #[tokio::test]
-async fn a_lease_without_our_fields_is_blank_and_what_else_it_has_stays() {
+async fn a_lease_without_content_is_blank_and_keeps_other_annotations() {
     type Edit = fn(&mut Value);
     let edits: [Edit; 4] = [
         |_| {},
@@ -312,7 +312,7 @@ async fn the_incarnation_is_the_objects_uid() {
 }
 
 #[tokio::test]
-async fn reads_a_duration_in_seconds_where_no_annotation_says_more() {
+async fn the_duration_falls_back_to_seconds_without_the_annotation() {
     let api = FakeApi::default();
     let store = store(&api);
     begin(&store, &first_lease()).await;
@@ -324,7 +324,7 @@ async fn reads_a_duration_in_seconds_where_no_annotation_says_more() {
 }
 
 #[tokio::test]
-async fn a_lease_of_before_there_were_versions_is_of_the_first() {
+async fn a_lease_without_a_cluster_version_is_at_version_1() {
     let api = FakeApi::default();
     let store = store(&api);
     begin(&store, &first_lease().raised(&identity("a"), ClusterVersion(3)).unwrap()).await;
@@ -336,7 +336,7 @@ async fn a_lease_of_before_there_were_versions_is_of_the_first() {
 }
 
 #[tokio::test]
-async fn a_watch_reports_errors_and_goes_on() {
+async fn a_watch_reports_errors_and_continues() {
     let api = FakeApi::default();
     let store = store(&api);
     let version = begin(&store, &first_lease()).await;
@@ -392,7 +392,7 @@ fn kind(error: &SwapError) -> &'static str {
 
 /// The simulated TLS error occurs on a node whose clock is far behind.
 #[tokio::test]
-async fn a_connection_that_fails_is_told_with_its_cause() {
+async fn a_connection_error_includes_its_cause() {
     #[derive(Debug, thiserror::Error)]
     #[error("client error (Connect)")]
     struct Connect(#[source] std::io::Error);

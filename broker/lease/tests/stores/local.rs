@@ -28,14 +28,14 @@ macro_rules! contract {
     )+};
 }
 contract!(
-    what_is_written_is_read,
+    a_written_lease_is_read_back,
     only_the_version_expected_is_replaced,
-    of_many_contenders_one_wins_each_epoch,
-    a_watch_shows_the_present_and_each_change
+    each_epoch_has_one_winner,
+    a_watch_yields_the_current_state_and_changes
 );
 
 #[tokio::test]
-async fn a_lease_created_anew_has_no_version_of_the_one_before() {
+async fn a_recreated_lease_reuses_no_version() {
     let dir = tempfile::tempdir().unwrap();
     let store = LocalLease::new(dir.path());
     let before = begin(&store, &first_lease()).await;
@@ -47,7 +47,7 @@ async fn a_lease_created_anew_has_no_version_of_the_one_before() {
 
 /// A crash leaves an unlocked lock file and a partly written temporary file beside the current Lease.
 #[tokio::test]
-async fn a_crash_at_any_point_leaves_a_lease_in_force() {
+async fn a_crash_leaves_the_current_lease_intact() {
     let dir = tempfile::tempdir().unwrap();
     let store = LocalLease::new(dir.path());
     let version = begin(&store, &first_lease()).await;
@@ -65,7 +65,7 @@ async fn a_crash_at_any_point_leaves_a_lease_in_force() {
 }
 
 #[tokio::test]
-async fn a_writer_that_was_stopped_with_the_lock_hangs_nobody_for_ever() {
+async fn waiting_for_the_lock_times_out() {
     let dir = tempfile::tempdir().unwrap();
     let store = LocalLease::new(dir.path());
     let version = begin(&store, &first_lease()).await;
@@ -78,7 +78,7 @@ async fn a_writer_that_was_stopped_with_the_lock_hangs_nobody_for_ever() {
 }
 
 #[tokio::test]
-async fn a_lease_of_before_there_were_versions_is_of_the_first() {
+async fn a_lease_without_a_cluster_version_is_at_version_1() {
     let dir = tempfile::tempdir().unwrap();
     let store = LocalLease::new(dir.path());
     let raised = first_lease().raised(&identity("a"), ClusterVersion(3)).unwrap();
@@ -119,7 +119,7 @@ async fn damage_is_named_and_not_overwritten() {
 }
 
 #[tokio::test]
-async fn a_watch_reports_damage_and_goes_on() {
+async fn a_watch_reports_damage_and_continues() {
     let dir = tempfile::tempdir().unwrap();
     let store = LocalLease::new(dir.path());
     let mut watch = store.watch();

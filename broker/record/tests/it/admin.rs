@@ -116,7 +116,7 @@ fn virtual_hosts() {
 }
 
 #[test]
-fn what_is_in_another_virtual_host() {
+fn objects_in_another_virtual_host() {
     check(
         &Record::ExchangeDeclare(exchange()).within(SHOP),
         &expect![[r#"
@@ -175,7 +175,7 @@ fn what_is_in_another_virtual_host() {
 }
 
 #[test]
-fn in_the_default_virtual_host_records_are_as_they_were() {
+fn records_in_the_default_virtual_host_are_not_wrapped() {
     let record = Record::QueueDeclare(queue());
     assert_eq!(record.clone().within(VhostId::DEFAULT), record);
     let piece = BasePiece::Exchange(exchange());
@@ -183,7 +183,7 @@ fn in_the_default_virtual_host_records_are_as_they_were() {
 }
 
 #[test]
-fn nothing_else_stands_in_a_virtual_host() {
+fn other_records_cannot_be_wrapped_in_a_virtual_host() {
     let declare = meta_of(&Record::QueueDeclare(queue()).within(SHOP));
     let with = |at: usize, byte: u8| {
         let mut bytes = BytesMut::from(&declare[..]);
@@ -205,7 +205,7 @@ fn nothing_else_stands_in_a_virtual_host() {
 }
 
 #[test]
-fn users_and_what_they_may_do() {
+fn users_and_permissions() {
     let password = PasswordHash { algorithm: HashAlgorithm::RabbitSha256, text: "aGFzaA==".into() };
     let user = UserSpec { name: short("anna"), password, tags: vec![short("monitoring")] };
     check(
@@ -389,7 +389,7 @@ fn admin() -> impl Strategy<Value = Admin> {
 
 proptest! {
     #[test]
-    fn each_is_read_as_it_was_written(change in admin()) {
+    fn every_change_round_trips(change in admin()) {
         let record = Record::Admin(change.clone());
         prop_assert_eq!(Record::decode(meta_of(&record), Body::default()), Ok(record));
         let piece = BasePiece::Admin(change);

@@ -278,7 +278,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(500) })]
 
     #[test]
-    fn a_record_comes_back_from_its_frame(record in record(), position in position(), committed in index()) {
+    fn a_record_round_trips_through_a_frame(record in record(), position in position(), committed in index()) {
         let frame = Frame::record(position, committed, &record, &mut BytesMut::new());
         prop_assert_eq!(frame.len(), flat(&frame).len());
         let back = take(flat(&frame)).unwrap().unwrap();
@@ -288,7 +288,7 @@ proptest! {
     }
 
     #[test]
-    fn a_base_piece_comes_back_from_its_frame(piece in piece(), position in position(), committed in index()) {
+    fn a_snapshot_piece_round_trips_through_a_frame(piece in piece(), position in position(), committed in index()) {
         let frame = Frame::base(position, committed, &piece, &mut BytesMut::new());
         let back = take(flat(&frame)).unwrap().unwrap();
         prop_assert_eq!(&back, &frame);
@@ -313,7 +313,7 @@ proptest! {
     }
 
     #[test]
-    fn a_cut_frame_is_no_frame_yet(frame in frame(), cut in any::<prop::sample::Index>()) {
+    fn a_truncated_frame_is_incomplete(frame in frame(), cut in any::<prop::sample::Index>()) {
         let mut bytes = flat(&frame);
         bytes.truncate(cut.index(bytes.len()));
         prop_assert_eq!(take(bytes), Ok(None));

@@ -298,7 +298,7 @@ fn transaction() {
 }
 
 #[test]
-fn declared_as_not_all_replicated() {
+fn declarations_with_a_replication_mode() {
     let spec = |replicate| QueueSpec { replicate, ..queue_spec() };
     check_record(
         &Record::QueueDeclare(spec(Replicate::Configuration)),
@@ -336,7 +336,7 @@ fn declared_as_not_all_replicated() {
 }
 
 #[test]
-fn base_writer() {
+fn snapshot_writer() {
     check_piece(
         &BasePiece::Writer { store: StoreId(0xabc) },
         &expect![[r#"
@@ -348,7 +348,7 @@ fn base_writer() {
 
 /// Also checks the record that backups receive instead of each one.
 #[test]
-fn records_for_one_log_only() {
+fn unreplicated_records() {
     let publish = |targets, message| Record::PublishHere { targets, here: vec![queue(7)], message };
     let stage = |targets, message| Record::StagedHere { targets, here: vec![queue(7)], message };
     let check = |record: Record, follower: &Record, expected: &Expect| {
@@ -498,7 +498,7 @@ fn purge() {
 }
 
 #[test]
-fn base_start() {
+fn snapshot_start() {
     check_piece(
         &BasePiece::Start {
             sync_point: Position::new(Epoch(3), Index(100)),
@@ -518,7 +518,7 @@ fn base_start() {
 }
 
 #[test]
-fn base_exchange() {
+fn snapshot_exchange() {
     check_piece(
         &BasePiece::Exchange(exchange(ExchangeKind::Topic)),
         &expect![[r#"
@@ -528,7 +528,7 @@ fn base_exchange() {
 }
 
 #[test]
-fn base_queue() {
+fn snapshot_queue() {
     check_piece(
         &BasePiece::Queue { id: queue(9), spec: queue_spec() },
         &expect![[r#"
@@ -539,7 +539,7 @@ fn base_queue() {
 }
 
 #[test]
-fn base_binding() {
+fn snapshot_binding() {
     check_piece(
         &BasePiece::Binding(binding(Destination::Queue(queue(9)))),
         &expect![[r#"
@@ -550,7 +550,7 @@ fn base_binding() {
 }
 
 #[test]
-fn base_topology_end() {
+fn snapshot_topology_end() {
     check_piece(
         &BasePiece::TopologyEnd,
         &expect![[r#"
@@ -560,7 +560,7 @@ fn base_topology_end() {
 }
 
 #[test]
-fn base_message() {
+fn snapshot_message() {
     check_piece(
         &BasePiece::Message { queue: queue(5), index: Index(42), delivery_count: 3, expires_ms: 0, message: message() },
         &expect![[r#"
@@ -572,7 +572,7 @@ fn base_message() {
 }
 
 #[test]
-fn base_message_in_parts() {
+fn snapshot_message_in_parts() {
     check_piece(
         &BasePiece::Message {
             queue: queue(5),
@@ -591,7 +591,7 @@ fn base_message_in_parts() {
 }
 
 #[test]
-fn base_queue_done() {
+fn snapshot_queue_done() {
     check_piece(
         &BasePiece::QueueDone { queue: queue(5) },
         &expect![[r#"
@@ -601,7 +601,7 @@ fn base_queue_done() {
 }
 
 #[test]
-fn base_end() {
+fn snapshot_end() {
     check_piece(
         &BasePiece::End { floor: Index(120) },
         &expect![[r#"
@@ -611,7 +611,7 @@ fn base_end() {
 }
 
 #[test]
-fn base_held() {
+fn snapshot_held() {
     let held = |index, delivery_count, bytes| HeldMessage {
         index: Index(index),
         delivery_count,
@@ -629,7 +629,7 @@ fn base_held() {
 }
 
 #[test]
-fn base_held_with_more() {
+fn snapshot_held_with_priority_and_expiry() {
     let more = HeldMessage { index: Index(1000), bytes: 1024, priority: 9, expires_ms: 300, ..HeldMessage::default() };
     let plain = HeldMessage { index: Index(3), ..HeldMessage::default() };
     check_piece(
@@ -643,7 +643,7 @@ fn base_held_with_more() {
 }
 
 #[test]
-fn base_expiring_message() {
+fn snapshot_expiring_message() {
     let (queue, index, delivery_count, expires_ms) = (queue(5), Index(42), 3, 0x0123_4567);
     let piece = |message| BasePiece::Message { queue, index, delivery_count, expires_ms, message };
     check_piece(
@@ -852,7 +852,7 @@ fn consumed() {
 }
 
 #[test]
-fn base_part() {
+fn snapshot_part() {
     check_piece(
         &BasePiece::Part { index: Index(41), body: Bytes::from_static(b"hell").into() },
         &expect![[r#"
@@ -862,7 +862,7 @@ fn base_part() {
 }
 
 #[test]
-fn base_parts() {
+fn snapshot_parts() {
     check_piece(
         &BasePiece::Parts { message: Index(42), parts: parts() },
         &expect![[r#"
@@ -995,7 +995,7 @@ fn key() -> MessageKey {
 }
 
 #[test]
-fn what_drops_duplicates() {
+fn deduplicating_declarations() {
     let queue_spec = |replicate| QueueSpec { deduplicates: true, replicate, ..queue_spec() };
     check_record(
         &Record::QueueDeclare(queue_spec(Replicate::All)),

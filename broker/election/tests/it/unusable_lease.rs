@@ -7,7 +7,7 @@ use understudy_record::Epoch;
 use crate::case::{healthy, ms};
 
 #[test]
-fn is_read_before_anything_else() {
+fn an_unread_lease_prevents_elections() {
     let mut case = healthy(&["a", "b", "c"]).gone("a");
     case.view.register = Register::Unread;
     case.check(expect![[r#"
@@ -17,7 +17,7 @@ fn is_read_before_anything_else() {
 }
 
 #[test]
-fn is_behind_what_replicas_know_for_a_moment_or_was_put_back() {
+fn a_lease_behind_a_replicas_epoch_prevents_elections() {
     let case = || {
         let mut case = healthy(&["a", "b", "c"]).gone("a");
         case.report("b").known_epoch = Epoch(5);
@@ -34,7 +34,7 @@ fn is_behind_what_replicas_know_for_a_moment_or_was_put_back() {
 }
 
 #[test]
-fn has_no_epoch_after_the_last() {
+fn exhausted_epochs_prevent_elections() {
     let mut case = healthy(&["a", "b", "c"]).gone("a").lost_primary(&["b", "c"], Loss::Reset, 0);
     let Register::Held(observed) = &mut case.view.register else { panic!("no Lease in this case") };
     observed.lease = Lease::from_parts(LeaseParts {

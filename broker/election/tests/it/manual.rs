@@ -12,7 +12,7 @@ fn manual(to: Option<&str>) -> Case {
 }
 
 #[test]
-fn nobody_is_elected_whom_nobody_has_named() {
+fn manual_promotion_waits_for_a_named_member() {
     manual(None).check(expect![[r#"
         blocked
         AwaitsPromotion: the process of primary a has exited; promotion is manual: name one of b, c in the annotation understudy.dev/switchover
@@ -28,7 +28,7 @@ fn nobody_is_elected_whom_nobody_has_named() {
 }
 
 #[test]
-fn who_is_named_is_elected_if_it_is_in_the_set() {
+fn manual_promotion_elects_the_named_member() {
     manual(Some("c")).check(expect![[r#"
         elect at version 7: epoch 4 held by c/c/1; in sync: b/b, c/c
         PrimaryGone: the process of primary a has exited
@@ -37,7 +37,7 @@ fn who_is_named_is_elected_if_it_is_in_the_set() {
 
 /// Naming a replica has no effect until the primary fails.
 #[test]
-fn a_primary_that_serves_stays() {
+fn manual_promotion_keeps_a_healthy_primary() {
     let mut case = healthy(&["a", "b", "c"]);
     case.view.spec.promotion = Promotion::Manual { to: Some(name("c")) };
     case.check(expect![[r#"
@@ -48,7 +48,7 @@ fn a_primary_that_serves_stays() {
 
 /// A fenced replica is neither elected nor kept in the in-sync set.
 #[test]
-fn who_is_fenced_is_passed_over() {
+fn a_fenced_replica_is_not_elected() {
     let case = || healthy(&["a", "b", "c"]).gone("a").lost_primary(&["b", "c"], Loss::Reset, 990);
     let mut one = case();
     one.view.spec.fenced = [name("b")].into();
