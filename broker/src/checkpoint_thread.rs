@@ -1,5 +1,4 @@
-//! The thread that writes checkpoints and moves live messages, beside the core thread and the journal's. It works at a bounded
-//! rate, so that the journal's own writes hardly notice.
+//! The thread that writes checkpoints and compacts the log. Its rate is limited, so that it barely delays the journal.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -10,25 +9,25 @@ use tokio::sync::mpsc::Sender;
 use understudy_journal::Checkpointer;
 use understudy_node::{CheckpointCommand, CheckpointId, CheckpointWorker, Event, Throttles};
 
-/// Orders that may wait: a slice is a few thousand messages, so this is little memory, and enough to be busy all the time.
+/// Queued commands that keep the thread busy. Each holds a few thousand messages at most, so they use little memory.
 const INBOX: usize = 8;
 
-/// What is written in one go before the pace is looked at, in bytes.
+/// Bytes written between two checks of the rate.
 const PACE_BYTES: u64 = 256 << 10;
 
-/// Between two steps of giving space back.
+/// The pause between two steps of freeing disk space.
 const REMOVE_PAUSE: Duration = Duration::from_millis(5);
 
 #[derive(Debug)]
 pub(crate) struct CheckpointHandle {
     orders: mpsc::Sender<(CheckpointId, CheckpointCommand)>,
     waiting: Arc<AtomicUsize>,
-    /// The latest that was given up.
+    /// The ID of the latest cancelled checkpoint.
     given_up: Arc<AtomicU64>,
 }
 
 impl CheckpointHandle {
-    /// Starts the thread. `rate`: bytes a second that it writes at most.
+    /// Starts the thread, which writes at most `rate` bytes per second.
     pub(crate) fn start(maker: Checkpointer, rate: u64, events: Sender<Event>) -> std::io::Result<Self> {
         let (orders, inbox) = mpsc::channel();
         let (waiting, given_up) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicU64::new(0)));
@@ -39,7 +38,7 @@ impl CheckpointHandle {
         Ok(Self { orders, waiting, given_up })
     }
 
-    /// Whether an order would be taken up soon. Who gives one without asking is patient.
+    /// Whether a command would be processed soon. The limit is advisory: [`Self::order`] accepts any number.
     pub(crate) fn has_room(&self) -> bool {
         self.waiting.load(Ordering::Relaxed) < INBOX
     }
@@ -49,7 +48,7 @@ impl CheckpointHandle {
         _ = self.orders.send((id, order));
     }
 
-    /// Work on it, and on those before it, ends soon, and what was written goes.
+    /// Cancels this checkpoint and all earlier ones. Their work stops soon, and their unfinished files are deleted.
     pub(crate) fn give_up(&self, id: CheckpointId) {
         self.given_up.fetch_max(id.0, Ordering::Relaxed);
         self.order(id, CheckpointCommand::GiveUp);
@@ -80,7 +79,7 @@ impl CheckpointThread {
     }
 }
 
-/// Keeps the writing to its rate.
+/// Limits the write rate.
 struct Pace {
     rate: u64,
     unpaced: u64,
@@ -89,7 +88,7 @@ struct Pace {
 }
 
 impl Pace {
-    /// `false`: the checkpoint was given up.
+    /// Counts `bytes` and sleeps as the rate requires. Returns `false` if the checkpoint was cancelled.
     fn keep(&mut self, id: CheckpointId, bytes: u64) -> bool {
         self.unpaced += bytes;
         if self.unpaced >= PACE_BYTES {

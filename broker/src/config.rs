@@ -1,4 +1,4 @@
-//! Validates the command line into a [`Config`]. No other module reads arguments or the environment.
+//! Validates the command line into a [`Config`], which the rest of the broker reads instead of the flags.
 
 mod arguments;
 mod clients;
@@ -34,16 +34,16 @@ pub(crate) use settings::{SettingsError, SettingsFile};
 use standby::Standby;
 pub(crate) use tokens::{KeyLocation, Oidc, TokenSettings, https_url};
 
-/// Of the memory limit, for bodies: the rest is for the index, buffers, and what is on its way.
+/// The default share of the memory limit for message bodies. The rest is for indexes, buffers and data in flight.
 const DEFAULT_BUDGET_PERCENT: u8 = 40;
 
-/// Below it the broker's own code would take all there is.
+/// In percent. Below this, the broker's own code would already reach the watermark.
 const MIN_MEMORY_WATERMARK: u8 = 10;
 
-/// A cluster has nine replicas at most.
+/// A cluster has at most nine replicas, and so eight backups.
 const MOST_CATCH_UPS: usize = 8;
 
-/// For each catch-up that may run, in bytes a second: the parts of it that wait for their turn are through within seconds.
+/// The minimum bytes per second for each concurrent catch-up, so that its queued chunks are sent within seconds.
 const LEAST_BANDWIDTH: u64 = 1 << 20;
 
 #[derive(Clone, Debug)]
@@ -56,7 +56,7 @@ pub struct Config {
     pub http_listen: SocketAddr,
     pub(crate) dual_stack: bool,
     pub peers: Peers,
-    /// By the command line and, if there is one, the file beside it, as they were at the start.
+    /// The settings at startup: the flags, overridden by the settings file if there is one.
     pub settings: Settings,
     pub settings_file: Option<SettingsFile>,
     pub durability: Durability,
@@ -67,31 +67,31 @@ pub struct Config {
     pub tls_dir: PathBuf,
     pub users: Users,
     pub backup_connections: BackupConnections,
-    /// Of queues and exchanges whose declares do not say.
+    /// The replication mode of queues and exchanges that are declared without one.
     pub replicate: Replicate,
     pub max_message_size: u64,
     /// Bytes of message bodies kept in memory.
     pub memory_budget: u64,
-    /// Bytes of one file of the log.
+    /// The size of one log segment.
     pub segment_bytes: u64,
     /// Bytes of log between two checkpoints.
     pub checkpoint_bytes: u64,
-    /// Bytes a second that checkpoints may write.
+    /// The maximum write rate of checkpoints, in bytes per second.
     pub checkpoint_rate: u64,
     /// Bytes of memory that this process may use.
     pub memory_limit: u64,
-    /// Hundredths of `memory_limit` above which publishers must wait.
+    /// Publishers are blocked above this percentage of `memory_limit`.
     pub memory_watermark: u8,
-    /// Free bytes on the volume below which publishers must wait; 0: never; `None`: by the volume's size.
+    /// Publishers are blocked below this many free bytes. 0 disables the alarm; `None` derives it from the volume size.
     pub disk_free_watermark: Option<u64>,
     pub resume_records: u64,
     /// Clients see the product Understudy instead of RabbitMQ.
     pub announce_own_product: bool,
-    /// What one pass of comparing the replicas' states takes; zero: there is none.
+    /// The duration of one scrub pass. Zero disables scrubbing.
     pub scrub_interval: Duration,
-    /// A state that is not what the last primary had counts all the same.
+    /// Serve even if this replica has diverged from its last primary.
     pub accept_differences: bool,
-    /// Bytes a second for all catch-ups together; `None`: no limit.
+    /// Bytes per second for all catch-ups together. `None` means no limit.
     pub catch_up_bandwidth: Option<NonZeroU64>,
     pub max_catch_ups: usize,
     pub snapshot_source: SnapshotSource,
@@ -115,7 +115,7 @@ pub struct Config {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Peers {
     Listed(BTreeMap<ReplicaName, String>),
-    /// `{name}` stands for the replica's name; replica names are the cluster's with `-0`, `-1`, ….
+    /// A template in which `{name}` is the replica's name. Replicas are named `CLUSTER-0`, `CLUSTER-1` and so on.
     Pattern(String),
 }
 
@@ -127,7 +127,7 @@ impl Peers {
         }
     }
 
-    /// All replicas of the cluster; `count` of them where they are not listed.
+    /// The names of all replicas. `count` applies only to a pattern.
     fn replicas(&self, cluster: &str, count: usize) -> Vec<ReplicaName> {
         match self {
             Self::Listed(list) => list.keys().cloned().collect(),
@@ -276,7 +276,7 @@ impl TryFrom<Arguments> for Config {
 }
 
 impl Config {
-    /// Where `replica`'s gRPC port is; `None` if it is not one of the cluster's.
+    /// The gRPC address of `replica`. `None` if the peers are listed and it is not among them.
     pub fn address_of(&self, replica: &ReplicaName) -> Option<String> {
         self.peers.address_of(replica)
     }
@@ -289,7 +289,6 @@ impl Config {
         }
     }
 
-    /// What the node is told.
     pub(crate) fn node(&self) -> NodeConfig {
         NodeConfig {
             max_catch_ups: self.max_catch_ups,
@@ -327,7 +326,7 @@ impl Memory {
             return Err(ConfigError::MemoryWatermark(watermark));
         }
         let share = |percent: u8| u64::try_from(u128::from(limit) * u128::from(percent) / 100).unwrap_or(u64::MAX);
-        // A low watermark lowers the budget that nobody has set with it.
+        // A low watermark also lowers the default budget.
         let budget = budget.unwrap_or_else(|| share(DEFAULT_BUDGET_PERCENT.min(watermark / 2)));
         let mark = share(watermark);
         if budget >= mark && budget > 0 {
@@ -337,7 +336,7 @@ impl Memory {
     }
 }
 
-/// `None`: no limit.
+/// Validates the catch-up bandwidth. `None` means no limit.
 fn bandwidth(given: u64, catch_ups: usize) -> Result<Option<NonZeroU64>, ConfigError> {
     if !(1..=MOST_CATCH_UPS).contains(&catch_ups) {
         return Err(ConfigError::MaxCatchUps(catch_ups));
@@ -358,7 +357,7 @@ fn parse_peer(text: &str) -> Result<(ReplicaName, String), ConfigError> {
     }
 }
 
-/// Below 50 ms a busy machine's scheduling looks like a death; above an hour nobody waits.
+/// Validates a duration. Below 50 ms, scheduling delays would look like failures; above an hour, a timeout is useless.
 fn millis(option: &'static str, value: u64) -> Result<Duration, ConfigError> {
     let (min, max) = (50, 3_600_000);
     if !(min..=max).contains(&value) {

@@ -1,5 +1,4 @@
-//! The core thread: one loop that waits, lets the node take its turn, and waits again. Sockets, the disk and the API server are
-//! other tasks' business.
+//! The core thread: a loop that waits for events and gives the node one turn to handle them. It performs no I/O.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,49 +10,48 @@ use understudy_core::Time;
 use understudy_net::socket::sleep_until;
 use understudy_node::{ClientEvent, Event, Node};
 
-/// How often the loop looks at its clocks when nothing happens.
+/// The interval at which the node checks its timeouts and publishes its status.
 const TICK: Duration = Duration::from_millis(20);
 
-/// Events taken in one go. What a batch leads to is written and sent once, so larger batches cost less each; smaller
-/// ones answer sooner.
+/// Events per turn. A turn's output is written and sent once: larger batches cost less, smaller ones answer sooner.
 const EVENT_BATCH: usize = 256;
 const CLIENT_BATCH: usize = 64;
 
-/// After this time the remaining client events wait for the next turn, because heartbeats are due. The node bounds the time that
-/// one event takes.
+/// After this time, the remaining client events wait for the next turn, so that heartbeats are not delayed. The node
+/// bounds the time that one event takes.
 const CLIENTS_TURN: Duration = Duration::from_millis(10);
 
-/// How long the end of a process that has found damage waits for the disk to remember it.
+/// How long an exiting process waits for the journal to mark the store as damaged.
 const MARK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a graceful stop waits for the log to be synced and the stop to be recorded. Within the pod's grace period of 60 s.
+/// How long a graceful stop waits to be synced and recorded (rule 8). It is within the pod's grace period of 60 s.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) struct CoreThread {
     pub(crate) started: Instant,
     pub(crate) events: mpsc::Receiver<Event>,
     pub(crate) clients: mpsc::Receiver<ClientEvent>,
-    /// Milliseconds since the start at the last turn of the loop; liveness is that this moves.
+    /// The time of the last turn, in milliseconds since `started`. The liveness probe checks that it advances.
     pub(crate) heartbeat: Arc<AtomicU64>,
-    /// Disconnects when the journal has marked the store as damaged, or never had to.
+    /// Disconnects once the node is dropped and the journal has handled any request to mark the store.
     pub(crate) damage_noted: std::sync::mpsc::Receiver<()>,
     pub(crate) ended: watch::Sender<bool>,
 }
 
 impl CoreThread {
-    /// Starts the thread: a runtime of its own, with nothing on it but the loop. `make` makes the node there.
+    /// Starts the thread with a runtime that runs only the loop. `make` builds the node on that thread.
     pub(crate) fn spawn(self, make: impl FnOnce(Duration) -> Node + Send + 'static) -> std::io::Result<()> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
         std::thread::Builder::new().name("core".into()).spawn(move || {
             let node = make(self.started.elapsed());
             let (noted, ended) = runtime.block_on(self.run(node));
-            _ = noted.recv_timeout(MARK_TIMEOUT); // the loop is over: nobody waits for this thread
+            _ = noted.recv_timeout(MARK_TIMEOUT); // the loop has ended, so blocking is harmless
             _ = ended.send(true);
         })?;
         Ok(())
     }
 
-    /// Runs until the process is to end.
+    /// Runs until the node has ended or an inbox is closed.
     async fn run(mut self, mut node: Node) -> (std::sync::mpsc::Receiver<()>, watch::Sender<bool>) {
         let mut tick = tokio::time::interval(TICK);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -114,7 +112,7 @@ impl CoreThread {
     }
 }
 
-/// Milliseconds since 1970. A clock that stands before that is no clock.
+/// Milliseconds since the Unix epoch, or 0 if the clock is set before it.
 fn wall_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)

@@ -1,5 +1,6 @@
-//! The backups' fallback: failover must not need the operator. While this replica hears no primary it asks the others
-//! what they hear, and lets the pure `decide` say whether to stand.
+//! Failover without the operator. While this backup has no primary, it polls the other replicas, passes their reports
+//! and the Lease to [`decide()`], and writes the result. The write is a compare-and-swap, so only one of several
+//! competing electors succeeds (rule 1). A missing Lease is first created blank (rule 7).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,10 +23,10 @@ use crate::peers::Dialer;
 use crate::peers::convert::status_to_wire;
 use understudy_node::{ControlEvent, Event, LeaseEvent, NodeStatus, RoleStatus, Settings, Shared};
 
-/// How often a backup without a primary looks around.
+/// How often a backup without a primary polls the other replicas.
 const INTERVAL: Duration = Duration::from_millis(200);
 
-/// A peer that has not answered by then is not reached.
+/// A replica that does not answer within this time counts as unreachable.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(crate) struct BackupElector {
@@ -38,7 +39,7 @@ pub(crate) struct BackupElector {
     pub(crate) events: Sender<Event>,
 }
 
-/// What is remembered of a peer between two looks.
+/// A replica's last report and, while it is unreachable, since when and why.
 #[derive(Default)]
 struct Known {
     report: Option<Report>,
@@ -53,14 +54,13 @@ struct Wait {
 }
 
 impl Wait {
-    /// Whether to log now. An ordinary failover ends within `grace`.
+    /// Whether to log now. Nothing is logged within `grace`, the time that an ordinary failover may take.
     fn is_due(&mut self, now: Duration, kind: &'static str, grace: Duration) -> bool {
         now.saturating_sub(*self.since.get_or_insert(now)) >= grace && self.logged.replace(kind) != Some(kind)
     }
 }
 
 impl BackupElector {
-    /// For as long as the process lives.
     pub(crate) async fn run(self) {
         let mut tracker = LeaseTracker::default();
         let mut changes = self.lease.watch();
@@ -142,7 +142,7 @@ impl BackupElector {
         }
     }
 
-    /// The cause and the remedy, if the Lease was written for another log than this store's.
+    /// The cause and the remedy, if the Lease belongs to a different log than this store does (rule 9).
     fn foreign_lease(&self, view: &View, status: &NodeStatus) -> Option<String> {
         let Register::Held(observed) = &view.register else { return None };
         let (own, other) = (self.shared.log_id()?, observed.lease.continuity().log_id?);
@@ -202,7 +202,7 @@ impl BackupElector {
         })
     }
 
-    /// The replicas that there are to be, and those of the set: one may have been told otherwise for the moment.
+    /// Polls the configured replicas and the in-sync set, which can differ while the replica count changes.
     async fn ask_all(&self, tracker: &LeaseTracker, known: &mut BTreeMap<ReplicaName, Known>) {
         let mut others: BTreeSet<_> = self.settings.borrow().replicas.iter().cloned().collect();
         if let Register::Held(observed) = tracker.register() {
@@ -227,7 +227,7 @@ impl BackupElector {
                         peer.report = Some(report);
                         None
                     }
-                    // It is there, but cannot say yet where its log ends, or is on its way out.
+                    // The process is still reading its log or is shutting down, so it counts as lost.
                     Ok(Said::Recovering(_) | Said::Ended(_)) => Some(Loss::Reset),
                     Err(error) => {
                         tracing::warn!("{name} reported an invalid status: {error}");

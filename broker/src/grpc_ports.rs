@@ -19,7 +19,7 @@ use crate::links::{self, FragmentService};
 use crate::management::{Management, ViaGroupPort};
 use crate::peers::{MAX_MESSAGE_BYTES, ReplicaService, Tls, server_builder};
 
-/// For the other replicas, the operator and the command line.
+/// Serves the other replicas, the operator and the CLI.
 pub(crate) fn serve_cluster(
     listener: TcpListener,
     tls: &Tls,
@@ -50,7 +50,7 @@ pub(crate) fn serve_cluster(
     });
 }
 
-/// For the other sets of a group. A certificate of the group's CA gives full access to every set.
+/// Serves the other sets of a group. A certificate from the group's CA gives full access to every set.
 pub(crate) fn serve_group(listener: TcpListener, host: &Arc<links::Host>, management: Arc<Management>) {
     let Some(tls) = host.group.tls() else { return };
     let mark = |mut request: tonic::Request<()>| {

@@ -1,4 +1,4 @@
-//! Health and metrics over HTTP. Health asks this broker only: never the API server, never a peer.
+//! Health checks and metrics over HTTP. The checks use only local state, never the API server or another replica.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -16,7 +16,7 @@ use crate::management::{Endpoint, QueueMetrics};
 use crate::metrics::Metrics;
 use understudy_node::{RoleStatus, Shared};
 
-/// A core thread that has not turned for so long is stuck for good.
+/// The liveness probe fails once the core thread has not run for this long.
 const STUCK: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
@@ -24,7 +24,7 @@ pub(crate) struct Health {
     pub(crate) shared: Arc<Shared>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) started: Instant,
-    /// Milliseconds after `started` at which the core thread last turned.
+    /// The time of the core thread's last turn, in milliseconds since `started`.
     pub(crate) heartbeat: Arc<AtomicU64>,
     pub(crate) queue_metrics: Arc<OnceLock<QueueMetrics>>,
 }
@@ -86,7 +86,7 @@ async fn ready(State(health): State<Health>) -> impl IntoResponse {
     (StatusCode::SERVICE_UNAVAILABLE, why.to_owned())
 }
 
-/// How far the reading of the log is: recovery is work, not trouble.
+/// Describes the progress of reading the log, so that a long recovery is not mistaken for a fault.
 fn recovering(shared: &Shared) -> String {
     let Progress { segments, segments_done, records_done } = &shared.recovery;
     let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
@@ -125,7 +125,7 @@ async fn detailed(State(health): State<Health>, RawQuery(query): RawQuery) -> im
     exposition(render(&health, &endpoint).await)
 }
 
-/// Empty while the log is being read.
+/// Renders the queue metrics. They are empty while the log is being read.
 async fn render(health: &Health, endpoint: &Endpoint) -> prometheus::Result<Vec<u8>> {
     match health.queue_metrics.get() {
         Some(metrics) => metrics.render(endpoint).await,

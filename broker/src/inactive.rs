@@ -1,5 +1,5 @@
-//! A process that stands aside: its store belongs to a newer build, or a person keeps it out. It opens nothing, follows nobody and
-//! serves no client. It says so to whoever asks, and stays until it is told to end, since another process could do no more.
+//! Inactive mode, for a replica that is fenced or whose store needs a newer build. It neither replicates nor serves
+//! clients, and only reports the reason. It runs until it is told to stop, because a restart would change nothing.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,22 +13,18 @@ use crate::control::ControlService;
 use crate::peers::{Tls, server_builder};
 use understudy_node::{ControlEvent, Event};
 
-/// How often it shows that it lives. A process that does not for 30 s is taken for stuck.
+/// How often the heartbeat is updated. The liveness probe fails after 30 s without an update.
 const HEARTBEAT: Duration = Duration::from_secs(1);
 
-/// Answers that are on their way get so long.
+/// How long a shutdown waits for replies that are in flight.
 const REPLY_GRACE: Duration = Duration::from_millis(300);
 
-/// Why it does.
 pub(crate) enum Inactive {
     Outdated(String),
     Fenced,
 }
 
-/// Until it is told to end.
-///
-/// # Errors
-/// If it cannot even say so.
+/// Serves the `Control` service until a shutdown is requested.
 pub(crate) async fn stay_inactive(
     why: Inactive,
     control: ControlService,
@@ -72,7 +68,7 @@ pub(crate) async fn stay_inactive(
             },
         }
     }
-    // Whoever asked for it is answered; who watches would watch for ever.
+    // Let the caller that requested the shutdown get its reply. The timeout is needed because watches never end.
     drop(end);
     _ = tokio::time::timeout(REPLY_GRACE, served).await;
     Ok(())

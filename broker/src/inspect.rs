@@ -1,5 +1,5 @@
-//! `understudy-broker inspect DIR`: its command line, and what the journal's inspection found, printed for people or as JSON.
-//! It judges nothing itself, and never touches the directory.
+//! `understudy-broker inspect DIR`: parses the command line and prints the result of the journal's inspection, as text
+//! or JSON. It never modifies the directory.
 
 use std::ffi::OsString;
 use std::fmt::{self, Display};
@@ -15,15 +15,15 @@ use understudy_journal::inspect::{
     inspect,
 };
 
-/// The word after which the command line is this one's.
+/// The first argument that selects this command.
 pub const INSPECT: &str = "inspect";
 
-/// Between two readings: longer than a broker at work waits for a processor.
+/// The pause before apparent damage is checked again. It is longer than a running broker usually waits for a CPU.
 const PAUSE: Duration = Duration::from_millis(100);
 
 const DAMAGED: u8 = 1;
 
-/// As for a command line that makes no sense.
+/// The exit status if the directory cannot be inspected. It is also the status for an invalid command line.
 const NO_VERDICT: u8 = 2;
 
 /// Report the contents of a broker's data directory and any damage. It is read-only and works while the broker runs.
@@ -43,7 +43,7 @@ pub(crate) struct InspectArguments {
     json: bool,
 }
 
-/// Runs with the process's arguments, from the word `inspect` on.
+/// Runs the command. `arguments` are the process's arguments, starting with `inspect`.
 pub fn run_inspect(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let given = InspectArguments::parse_from(arguments);
     let dir = ReadOnlyDir::new(&given.dir);
@@ -58,7 +58,7 @@ pub fn run_inspect(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     };
     let report = Report { found: &found, user: dir.user(), took: started.elapsed() };
     let text = if given.json { format!("{:#}\n", report.json()) } else { report.to_string() };
-    // Who closes the pipe has read enough.
+    // A closed pipe is not an error: the reader wants no more output.
     _ = std::io::stdout().write_all(text.as_bytes());
     ExitCode::from(if found.damage.is_empty() { 0 } else { DAMAGED })
 }
@@ -331,7 +331,7 @@ fn cells(seen: &SegmentSeen) -> [String; 10] {
     ]
 }
 
-/// Names and kinds to the left, numbers to the right.
+/// Writes one table row. The name and the kind are aligned left, and the numbers right.
 fn line(f: &mut fmt::Formatter<'_>, cells: &[&str; 10], widths: &[usize; 10]) -> fmt::Result {
     for (at, (cell, width)) in cells.iter().zip(widths).enumerate() {
         let gap = if at == 0 { "" } else { "  " };
@@ -343,7 +343,7 @@ fn line(f: &mut fmt::Formatter<'_>, cells: &[&str; 10], widths: &[usize; 10]) ->
     writeln!(f)
 }
 
-/// Bytes for people.
+/// Formats a size with binary units.
 fn size(bytes: u64) -> String {
     const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
     if bytes < 1024 {

@@ -1,5 +1,5 @@
-//! The journal's own thread: whatever was ordered while the last sync ran is its next batch; no timer. A failure is reported
-//! and is the end.
+//! The journal thread. Commands that arrive during one sync form the next batch, so batching needs no timer. After a
+//! failed write or sync, the thread reports the error and exits.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -12,7 +12,7 @@ use understudy_journal::Journal;
 use understudy_node::{Event, JournalCommand, JournalEvent, JournalWorker};
 use understudy_record::Frame;
 
-/// The core thread's end.
+/// The core thread's handle to the journal thread.
 #[derive(Debug)]
 pub(crate) struct JournalHandle {
     orders: mpsc::Sender<JournalCommand>,
@@ -21,7 +21,7 @@ pub(crate) struct JournalHandle {
     started: Instant,
 }
 
-/// Frames that were handed to the journal and are not written yet: what a slow disk keeps in memory.
+/// Counts the bytes of frames that wait in memory for the journal to write them.
 #[derive(Debug, Default)]
 pub(crate) struct Queued {
     bytes: AtomicUsize,
@@ -29,12 +29,12 @@ pub(crate) struct Queued {
 }
 
 impl Queued {
-    /// Waits until fewer bytes than this are queued.
+    /// Waits until fewer than `bytes` are queued.
     pub(crate) async fn below(&self, bytes: usize) {
         loop {
             let shrunk = self.shrunk.notified();
             tokio::pin!(shrunk);
-            shrunk.as_mut().enable(); // what happens from here on is not missed
+            shrunk.as_mut().enable(); // register before the check, so that no notification is missed
             if self.bytes.load(Ordering::Acquire) < bytes {
                 return;
             }
@@ -48,11 +48,11 @@ impl Queued {
     }
 }
 
-/// A batch is not being worked on.
+/// The value of `busy_since_ms` between batches.
 const IDLE: u64 = u64::MAX;
 
 impl JournalHandle {
-    /// Starts the thread. Reports go to `events`.
+    /// Starts the thread, which reports to `events`.
     pub(crate) fn start(journal: Journal, events: Sender<Event>) -> std::io::Result<Self> {
         let (orders, inbox) = mpsc::channel();
         let busy_since_ms = Arc::new(AtomicU64::new(IDLE));
@@ -75,7 +75,7 @@ impl JournalHandle {
         self.queued.clone()
     }
 
-    /// Carried out in order. After a failure orders are dropped: the failure has been reported and the process ends.
+    /// Queues a command; commands run in order. After a failure they are dropped, because the process is exiting.
     pub(crate) fn order(&self, order: JournalCommand) {
         if let JournalCommand::Append(_, frames) = &order {
             self.queued.bytes.fetch_add(frames.iter().map(Frame::len).sum(), Ordering::AcqRel);
@@ -83,8 +83,8 @@ impl JournalHandle {
         _ = self.orders.send(order);
     }
 
-    /// How long the present batch has been worked on, in milliseconds; 0 when there is none (rule: renewal and election
-    /// depend on the journal's progress).
+    /// Milliseconds spent on the current batch, or 0 if there is none. Lease renewal and elections use this to detect a
+    /// hanging disk.
     pub(crate) fn stalled_ms(&self) -> u64 {
         match self.busy_since_ms.load(Ordering::Relaxed) {
             IDLE => 0,

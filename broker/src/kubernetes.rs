@@ -1,5 +1,5 @@
-//! In Kubernetes, a new primary puts its own address into the failover Service's EndpointSlice, and each replica says its
-//! role on its pod. Both are conveniences: safety rests on the Lease alone, and the operator does the first one too.
+//! Publishes this replica's role in Kubernetes: as a pod label and, on the primary, in the failover Service's
+//! EndpointSlices, which the operator also updates. Safety depends on neither, only on the Lease.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use understudy_node::{NodeStatus, RoleStatus, Shared};
 const EPOCH_ANNOTATION: &str = "understudy.dev/epoch";
 const ROLE_LABEL: &str = "understudy.dev/role";
 
-/// Set by the operator. They are not flags, because a broker of an earlier release must ignore them.
+/// Set by the operator. They are not flags, because a 0.1.0 broker must be able to ignore them.
 const POD_IPS_VARIABLE: &str = "UNDERSTUDY_POD_IPS";
 const POD_UID_VARIABLE: &str = "UNDERSTUDY_POD_UID";
 
@@ -27,10 +27,10 @@ const SLICE_SUFFIXES: [&str; 2] = ["primary", "primary-2"];
 /// The operator writes the slices at the same moment, so a conflict is normal.
 const MAX_CONFLICTS: u32 = 3;
 
-/// Pause after a failed write; the role may have changed meanwhile, so what is written is worked out anew.
+/// The pause after a failed write. The role may change meanwhile, so the retry reads it again.
 const RETRY: Duration = Duration::from_millis(250);
 
-/// A write that is not answered by then is tried again.
+/// A write that takes longer is retried.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) struct Announcer {
@@ -43,11 +43,10 @@ pub(crate) struct Announcer {
     pub(crate) shared: Arc<Shared>,
 }
 
-/// What the world is to know.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Announcement {
     role: &'static str,
-    /// Set on the primary.
+    /// Set only on the primary.
     epoch: Option<Epoch>,
 }
 
@@ -68,7 +67,6 @@ impl Announcement {
 }
 
 impl Announcer {
-    /// For as long as the process lives.
     pub(crate) async fn run(self) {
         let mut status = self.shared.status.subscribe();
         let (mut published, mut labelled) = (None, None);

@@ -1,4 +1,4 @@
-//! The Lease store, carried to and from the core thread: requests of the primary's keeper, and what a watch shows.
+//! Connects the core thread to the Lease store: runs the Lease writer's requests, and forwards changes of the Lease.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ impl LeaseRequests {
         Self { store, events, runtime }
     }
 
-    /// The answer comes as an event that carries `epoch`.
+    /// Starts a request. The answer is an event with `epoch`. A write's outcome may be unknown (rule 3).
     pub(crate) fn send(&self, epoch: Epoch, request: LeaseRequest) {
         let (store, events) = (self.store.clone(), self.events.clone());
         self.runtime.spawn(async move {
@@ -51,7 +51,7 @@ async fn answer(store: &dyn LeaseStore, request: LeaseRequest) -> LeaseAnswer {
     }
 }
 
-/// Tells the core thread of every change of the Lease, for as long as the process lives.
+/// Forwards every change of the Lease to the core thread.
 pub(crate) async fn watch(store: Arc<dyn LeaseStore>, events: Sender<Event>) {
     let mut changes = store.watch();
     while let Some(change) = changes.next().await {

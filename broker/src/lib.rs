@@ -1,9 +1,19 @@
-//! The broker's shell: it turns what happens on sockets, the disk, the clock and the Lease into events, lets the pure
-//! crates decide, and carries out what they say.
+//! The broker process: the threads, sockets and files around one replica's [`Node`](understudy_node::Node).
 //!
-//! One core thread ([`understudy_node`]) owns the state and the replication role, without locks. The journal has a thread of its
-//! own, and so have checkpoints. Everything else is tasks on tokio that talk to the core thread through two bounded inboxes: clients' commands, and
-//! all that must not wait behind them. Nothing here decides what a queue does, what is committed or who is elected.
+//! [`Config`] validates the [`Arguments`]. [`run()`] then opens the log, starts the threads, and serves until shutdown:
+//!
+//! 1. Tokio tasks turn input into events, and send them to the core thread through two bounded inboxes: one for
+//!    clients' commands, and one for everything that must not wait behind them.
+//! 2. The core thread (`core_thread`) passes the events to the node, which owns all queue and replication state.
+//! 3. The node starts its I/O through [`NodeIo`](understudy_node::NodeIo) (`node_io`). The journal thread, the
+//!    checkpoint thread, the other replicas and the Lease answer with further events.
+//!
+//! A module imports only those before it; `testkit/tests/it/layers.rs` has the full order. The main layers are
+//! `config`, `metrics`, `handle` (requests to the core thread), `auth`, `peers` (replication and proxying), `admin`,
+//! `group`, `links`, `control` (gRPC for the operator and the CLI), `amqp`, `management`, `http` and `run`.
+//!
+//! Other crates decide what a queue does, what is committed and who is elected. The group coordinator's decisions are
+//! still in this crate: `group` decides when to publish, import and retry, and the simulator does not run that code.
 
 mod admin;
 mod amqp;

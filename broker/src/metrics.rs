@@ -1,5 +1,5 @@
-//! Numbers for Prometheus. The core thread's come from its status snapshot when they are asked for; nothing is counted on
-//! the hot path.
+//! Prometheus metrics. Connection and replication tasks update their own counters. The core thread's values are copied
+//! from its published status at each scrape, so it does no work for them.
 
 mod remote;
 
@@ -64,7 +64,7 @@ pub(crate) struct Metrics {
     catch_up: CatchUpGauges,
     remote: RemoteMetrics,
     started: Instant,
-    /// Counters that follow others' counts do so one request at a time.
+    /// Serializes the updates that concurrent scrapes make to copied counters and to labelled gauges.
     following: Mutex<()>,
 }
 
@@ -229,13 +229,13 @@ impl Metrics {
         &self.registry
     }
 
-    /// Counters of what this follower is sent.
+    /// The counters of bytes sent to one backup or observer.
     pub(crate) fn sent_to(&self, follower: &ReplicaName) -> ReplicationBytes {
         let kind = |kind| self.sent_bytes.with_label_values(&[follower.as_str(), kind]);
         ReplicationBytes { log: kind("log"), backlog: kind("backlog"), base: kind("base") }
     }
 
-    /// Counters of what the primary sends to this replica.
+    /// The counters of bytes received from the primary.
     pub(crate) fn received_bytes(&self) -> ReplicationBytes {
         let kind = |kind| self.received_bytes.with_label_values(&[kind]);
         ReplicationBytes { log: kind("log"), backlog: kind("backlog"), base: kind("base") }
@@ -245,7 +245,7 @@ impl Metrics {
         self.sessions.iter().zip(counts).for_each(|(gauge, count)| gauge.set(i64::try_from(count).unwrap_or(i64::MAX)));
     }
 
-    /// The exposition format, of one moment.
+    /// Updates the copied values, and renders all metrics in the Prometheus text format.
     pub(crate) fn render(
         &self,
         status: &NodeStatus,
@@ -323,7 +323,7 @@ impl Metrics {
             RoleStatus::Backup { catch_up, .. } => catch_up.unwrap_or_default(),
             _ => CatchUpProgress::default(),
         });
-        // Another request must not gather between the reset and the new values.
+        // Another scrape must not gather between the reset and the new values.
         let _alone = self.following.lock().unwrap_or_else(PoisonError::into_inner);
         self.remote.set(remote, self.started.elapsed());
         self.follower_slow.reset();
@@ -338,7 +338,7 @@ impl Metrics {
     }
 }
 
-/// Frames on one connection between replicas, in bytes.
+/// Bytes of replicated frames, by kind: log records, a snapshot's messages (`backlog`) and its metadata (`base`).
 #[derive(Clone)]
 pub(crate) struct ReplicationBytes {
     pub(crate) log: IntCounter,
@@ -347,7 +347,7 @@ pub(crate) struct ReplicationBytes {
 }
 
 impl ReplicationBytes {
-    /// Of one message of the stream, which carries no backlog.
+    /// Counts one message of the replication stream. Backlogs are fetched and counted separately.
     pub(crate) fn count(&self, message: &PrimaryMessage) {
         let bytes = |frames: &[Frame]| frames.iter().map(Frame::len).sum::<usize>() as u64;
         match message {
@@ -396,7 +396,7 @@ fn follow(counter: &IntCounter, count: &AtomicU64) {
 
 #[cfg(test)]
 impl Metrics {
-    /// Has one series of each metric with labels, because those are not exported before they have one.
+    /// Metrics with one series in each labelled family, because a family without a series is not exported.
     pub(crate) fn example() -> Self {
         use understudy_record::{Identity, ProcessId, StoreId};
         use understudy_replication::{Lag, ObserverStatus};

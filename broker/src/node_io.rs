@@ -1,5 +1,5 @@
-//! The core thread's surroundings in a broker: the journal's thread, the checkpoints', the connection to the primary, reads of
-//! the log, the Lease's store. It only passes on.
+//! The broker's implementation of [`NodeIo`]. It only forwards the node's requests: to the journal and checkpoint
+//! threads, the connection to the primary, the log readers and the Lease store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,9 +29,9 @@ pub(crate) struct ProcessIo {
     pub(crate) upstream: Upstream,
     pub(crate) log_reads: LogReads,
     pub(crate) lease_requests: LeaseRequests,
-    /// The processes that had stopped gracefully when this one opened the store.
+    /// The processes whose graceful stop the store had recorded when this process opened it (rule 8).
     pub(crate) stopped: Vec<ProcessId>,
-    /// Told when the journal has marked the store as damaged or stopped.
+    /// Nothing is sent on it. The journal drops its clone once it has marked the store as damaged or stopped.
     pub(crate) damage_noted: std::sync::mpsc::Sender<()>,
 }
 
@@ -116,7 +116,7 @@ impl NodeIo for ProcessIo {
     }
 }
 
-/// Reads of the journal beside the core thread.
+/// Reads the log on Tokio's blocking threads, so that the core thread never waits for the disk.
 pub(crate) struct LogReads {
     reader: LogReader,
     events: Sender<Event>,
@@ -125,12 +125,11 @@ pub(crate) struct LogReads {
 }
 
 impl LogReads {
-    /// `catch_ups`: what those may take.
     pub(crate) fn new(reader: LogReader, events: Sender<Event>, runtime: Handle, catch_ups: Arc<Bandwidth>) -> Self {
         Self { reader, events, runtime, catch_ups }
     }
 
-    /// `is_backlog`: within the bandwidth of catch-ups.
+    /// Reads records for a backup. With `is_backlog`, they count against the catch-up bandwidth.
     pub(crate) fn read(&self, stream: StreamId, from: Index, is_backlog: bool) {
         let limit = is_backlog.then(|| self.catch_ups.clone());
         let (mut reader, events) = (self.reader.clone(), self.events.clone());
@@ -143,7 +142,7 @@ impl LogReads {
         });
     }
 
-    /// For the primary of `epoch`. Answers with [`Event::Loaded`].
+    /// Reads message bodies for the primary of `epoch`. Answers with [`Event::Loaded`].
     pub(crate) fn load(&self, epoch: Epoch, load: Load) {
         let (mut reader, events) = (self.reader.clone(), self.events.clone());
         self.runtime.spawn_blocking(move || {
@@ -152,7 +151,7 @@ impl LogReads {
         });
     }
 
-    /// The same for a part of a large message. Answers with [`Event::PartLoaded`].
+    /// Reads one part of a large message. Answers with [`Event::PartLoaded`].
     fn load_part(&self, epoch: Epoch, load: PartLoad) {
         let (mut reader, events) = (self.reader.clone(), self.events.clone());
         self.runtime.spawn_blocking(move || {
@@ -161,7 +160,7 @@ impl LogReads {
         });
     }
 
-    /// [`Self::backlog`] for several queues in one job.
+    /// Runs [`Self::backlog`] for several queues in one job.
     fn backlogs(&self, chunks: Vec<(ChunkToSend, BacklogSender)>) {
         let (mut reader, events) = (self.reader.clone(), self.events.clone());
         self.runtime.spawn_blocking(move || {
@@ -171,7 +170,7 @@ impl LogReads {
         });
     }
 
-    /// Makes a backlog's pieces, with what is not in memory read from the log, and hands them over.
+    /// Encodes one chunk of a snapshot's messages and sends it to `reply`. Bodies not in memory are read from the log.
     pub(crate) fn backlog(&self, chunk: ChunkToSend, reply: oneshot::Sender<Result<BacklogReply, String>>) {
         let (mut reader, events) = (self.reader.clone(), self.events.clone());
         self.runtime.spawn_blocking(move || {

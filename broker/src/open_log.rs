@@ -1,4 +1,5 @@
-//! Opens the log at startup. A damaged log is replaced by an empty store when other replicas hold every confirmed message.
+//! Opens the log at startup. A damaged log is replaced by an empty store if other replicas hold every confirmed
+//! message.
 
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ fn open_journal(config: &Config, progress: &Progress) -> anyhow::Result<(Journal
     let storage = Arc::new(DirStorage::open(directory)?);
     let mut rebuild = Rebuild::new(config.seed, config.accept_differences);
     let fresh = StoreId(rand::random());
-    // One segment before the checkpoint stays: a follower that was away for a moment resumes.
+    // Keep one segment before the checkpoint, so that a backup that was briefly away needs no snapshot.
     let retain_bytes = config.segment_bytes;
     let options = Options { segment_bytes: config.segment_bytes, retain_bytes, ..Options::default() };
     let opened = Journal::open_watched(storage, options, fresh, progress, &mut |frame| rebuild.take(frame));
@@ -40,8 +41,8 @@ fn open_journal(config: &Config, progress: &Progress) -> anyhow::Result<(Journal
     Ok((journal, recovered))
 }
 
-/// Checks that the store and the command line agree on whether this broker is a standby, and completes a promotion or a restore.
-/// Returns the frames that it appended.
+/// Checks that the store and the flags agree on whether this broker is a standby. Forks a promoted standby or a
+/// restored backup file into a new log (rule 10). Returns the frames that it appended.
 fn prepare_role(config: &Config, journal: &mut Journal) -> anyhow::Result<Vec<Frame>> {
     let directory = config.data_dir.display();
     let filter = config.standby.filter();
@@ -84,8 +85,8 @@ pub(crate) fn is_damage(error: &anyhow::Error) -> bool {
     error.downcast_ref::<OpenError>().is_some_and(OpenError::is_damage)
 }
 
-/// Moves the damaged log into quarantine if the Lease's in-sync set does not include this replica. Otherwise the log may be the
-/// only copy of a confirmed message, and `damage` is returned.
+/// Moves the damaged log into quarantine if the Lease has an in-sync set without this replica. Otherwise the log may
+/// hold the only copy of a confirmed message (rule 3), and `damage` is returned.
 pub(crate) async fn quarantine(config: &Config, lease: &dyn LeaseStore, damage: anyhow::Error) -> anyhow::Result<()> {
     // A standby's log may be the last copy of a lost cluster.
     if config.standby.is_standby() {
@@ -114,8 +115,8 @@ pub(crate) async fn quarantine(config: &Config, lease: &dyn LeaseStore, damage: 
     Ok(())
 }
 
-/// Deletes a quarantined log once this replica is an in-sync backup. If it is forced to be the primary before that, the damaged log
-/// may be the better copy, and is kept for an administrator.
+/// Deletes a quarantined log once this replica is an in-sync backup. If a forced election (rule 1) makes it the primary
+/// first, the damaged log may be the better copy, and is kept for an administrator.
 pub(crate) async fn clear_quarantine(config: Arc<Config>, shared: Arc<Shared>) {
     let quarantine = Quarantine::of(&config.data_dir);
     if !quarantine.is_removable() {

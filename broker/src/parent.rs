@@ -1,11 +1,11 @@
-//! `--exit-with-parent`: a broker of `understudy dev` does not outlive it, however it ends.
+//! `--exit-with-parent`: a broker started by `understudy dev` exits with it, even if that process is killed.
 
 use std::time::Duration;
 
-/// How often the parent is looked at: a broker without its supervisor is harmless for so long.
+/// How often the parent is checked. An orphaned broker is harmless for this long.
 const INTERVAL: Duration = Duration::from_millis(200);
 
-/// Ends this process when the one that started it is gone (then another process has become the parent).
+/// Exits once the parent process ID changes, which shows that the original parent has exited.
 pub(crate) fn exit_when_parent_ends() {
     let parent = std::os::unix::process::parent_id();
     std::thread::spawn(move || {

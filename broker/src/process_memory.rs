@@ -1,21 +1,19 @@
-//! How much memory this process may have and how much it has: read from cgroup and proc files. What cannot be read says
-//! nothing; nothing here fails.
+//! Reads this process's memory limit and usage from cgroup and proc files. Unreadable files are ignored.
 
 use std::path::{Component, Path, PathBuf};
 
-/// Where not even the machine's memory can be read, which is never on Linux.
+/// The limit if not even the machine's memory size can be read, which should not happen on Linux.
 const UNKNOWN_MEMORY_BYTES: u64 = 1 << 30;
 
-/// Lines of `/proc/self/cgroup` looked at: there are as many as hierarchies, some dozen.
+/// The most lines read from `/proc/self/cgroup`. It has one for each hierarchy, about a dozen.
 const MAX_CGROUPS: usize = 64;
 
-/// Bytes of memory that this process may use: the tightest limit of the cgroups it is in, as far up as they are visible, and
-/// never more than the machine has.
+/// The memory limit in bytes: the lowest of the machine's memory and the limits of all visible enclosing cgroups.
 pub(crate) fn memory_limit() -> u64 {
     memory_limit_under(Path::new("/"))
 }
 
-/// With `/proc` and `/sys` below another root, for tests.
+/// Reads `proc` and `sys` under `root`, which tests replace.
 fn memory_limit_under(root: &Path) -> u64 {
     let cgroups = std::fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
     let limits = cgroups.lines().take(MAX_CGROUPS).filter_map(|line| cgroup_limit(root, line));
@@ -24,7 +22,7 @@ fn memory_limit_under(root: &Path) -> u64 {
     limits.chain(machine).min().unwrap_or(UNKNOWN_MEMORY_BYTES)
 }
 
-/// One line of `/proc/self/cgroup`, `number:controllers:path`; version 2 has number 0 and no controllers.
+/// The limit for one line of `/proc/self/cgroup`, `number:controllers:path`. Cgroup v2 has number 0 and no controllers.
 fn cgroup_limit(root: &Path, line: &str) -> Option<u64> {
     let mut fields = line.splitn(3, ':');
     let (number, controllers, path) = (fields.next()?, fields.next()?, fields.next()?);
@@ -36,7 +34,7 @@ fn cgroup_limit(root: &Path, line: &str) -> Option<u64> {
         _ => return None,
     };
     let mount = root.join(mount);
-    // Inside a container the path may be the host's, of which only the last part, or nothing, is mounted.
+    // In a container, the path may be the host's, while only its last part, or none of it, is mounted.
     let parts = Path::new(path).components().filter(|part| matches!(part, Component::Normal(_)));
     let own = mount.join(parts.collect::<PathBuf>());
     let above = own.ancestors().take_while(|directory| directory.starts_with(&mount));
@@ -44,7 +42,7 @@ fn cgroup_limit(root: &Path, line: &str) -> Option<u64> {
     limits.filter_map(|text| bytes(&text)).min()
 }
 
-/// A limit as the kernel writes it; `max` is none.
+/// Parses a cgroup limit. `max` means no limit.
 fn bytes(text: &str) -> Option<u64> {
     text.trim().parse().ok().filter(|bytes| *bytes > 0)
 }
@@ -54,7 +52,7 @@ pub(crate) fn resident_bytes() -> Option<u64> {
     kilobytes(&std::fs::read_to_string("/proc/self/status").ok()?, "VmRSS:")
 }
 
-/// In bytes, the figure of a line like `VmRSS:     1234 kB`.
+/// Finds a line such as `VmRSS: 1234 kB`, and returns its value in bytes.
 fn kilobytes(text: &str, key: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(key))?;
     let number: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
@@ -68,7 +66,7 @@ mod tests {
     const MIB: u64 = 1 << 20;
     const MACHINE: (&str, &str) = ("proc/meminfo", "MemTotal:       16384 kB\nMemFree:        1 kB\n");
 
-    /// What is made of these files.
+    /// The limit computed from these files.
     fn limit(files: &[(&str, &str)]) -> u64 {
         let root = tempfile::tempdir().unwrap();
         for (path, text) in files {
@@ -108,7 +106,7 @@ mod tests {
         let place = "sys/fs/cgroup/memory/docker/abc/memory.limit_in_bytes";
         assert_eq!(limit(&[MACHINE, own, (place, "2097152\n")]), 2 * MIB);
         assert_eq!(limit(&[MACHINE, own, (place, "9223372036854771712\n")]), 16 * MIB);
-        // The host's path is not mounted in the container: its own group is at the top.
+        // The host's path is not mounted in the container, whose own cgroup is at the root of the mount.
         assert_eq!(limit(&[MACHINE, own, ("sys/fs/cgroup/memory/memory.limit_in_bytes", "2097152\n")]), 2 * MIB);
     }
 

@@ -42,17 +42,17 @@ use crate::peers::{
 };
 use crate::resources::Sampler;
 
-/// Events for the core thread that must not wait behind clients' commands: acknowledgements, the journal's reports, peers.
+/// Capacity for events that must not wait behind clients' commands, such as acknowledgements and journal reports.
 const EVENT_INBOX: usize = 4096;
 
-/// Batches of clients' commands, each one read's worth at most: what a busy moment may pile up in memory.
+/// Capacity for batches of clients' commands. A batch is at most one socket read, so this bounds their memory.
 const CLIENT_INBOX: usize = 256;
 
-/// Connections that may wait to be accepted. After a failover thousands arrive at once, and each one that does not fit is
-/// delayed by a second. The kernel lowers it to `net.core.somaxconn`.
+/// Connections that may wait to be accepted. After a failover thousands arrive at once, and each one that does not fit
+/// is delayed by a second. The kernel lowers the value to `net.core.somaxconn`.
 const LISTEN_BACKLOG: u32 = 8192;
 
-/// A Lease request that has not been answered by then counts as unknown.
+/// A Lease request that takes longer has an unknown outcome (rule 3).
 const LEASE_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long connections have to send their close frames after the core thread has ended.
@@ -61,10 +61,10 @@ const CLOSE_GRACE: Duration = Duration::from_millis(300);
 /// How long a graceful stop waits for the journal to write the last records, which withdraw the delivery look-ahead.
 const LAST_WRITES: Duration = Duration::from_secs(1);
 
-/// Runs one replica until it is told to end, or must.
+/// Runs one replica until it is told to stop or fails.
 ///
 /// # Errors
-/// If it cannot start, or had to give up its role (a failed disk): the text names cause and cure.
+/// If it cannot start or continue, for example after a disk failure. The message gives the cause and the remedy.
 pub fn run(config: Config) -> anyhow::Result<()> {
     if config.exit_with_parent {
         crate::parent::exit_when_parent_ends();
@@ -124,7 +124,7 @@ async fn serve(config: Arc<Config>) -> anyhow::Result<()> {
 
     let (amqp, management) = broker.start_services(clients, reader, lease.clone(), amqps.as_ref(), ports, catch_ups)?;
     if is_standby {
-        // A client is refused at once, and tries its next address.
+        // A standby serves no clients. With the ports closed, they are refused at once and try their next address.
         drop(listeners);
     } else {
         broker.start_elector(lease);
@@ -146,7 +146,7 @@ struct Broker {
     started: Instant,
     process: ProcessId,
     tls: Tls,
-    /// For the standby port, and for this standby's connection to its source.
+    /// The certificates for the standby port, and for this standby's connection to its source.
     standby_tls: Option<Tls>,
     source_tls: Option<Tls>,
     metrics: Arc<Metrics>,
@@ -288,7 +288,7 @@ impl Broker {
         }
     }
 
-    /// Starts the journal and checkpoint threads. Returns the node's I/O, and the receiver for [`CoreThread::damage_noted`].
+    /// Starts the journal and checkpoint threads. Returns the node's I/O and [`CoreThread::damage_noted`].
     fn start_io(
         &self,
         journal: Journal,
@@ -382,7 +382,7 @@ impl Broker {
         Ok((amqp, management))
     }
 
-    /// Starts this replica's elector, and the watches of the Lease and the settings file that it shares with the core thread.
+    /// Starts the elector, and the watches of the Lease and the settings file, which also feed the core thread.
     fn start_elector(&self, lease: Arc<dyn LeaseStore>) {
         tokio::spawn(lease_requests::watch(lease.clone(), self.events.clone()));
         let (settings, changes) = watch::channel(self.config.settings.clone());

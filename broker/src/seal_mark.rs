@@ -1,5 +1,5 @@
-//! Starts a cluster sealed, on the request of `understudy seal` or `--seal`. The node writes the seal; this module passes the
-//! request to it, and removes the mark once the node no longer needs it.
+//! Starts a cluster sealed, as requested by `understudy seal` or `--seal` (rule 10). The node writes the seal record.
+//! This module passes the request to it, and removes the marker file once the node no longer needs it.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use understudy_record::Index;
 
 use crate::config::Config;
 
-/// Call it before the node starts.
+/// Must be called before the node starts.
 pub(crate) fn apply(config: &Config, journal: &Journal, shared: &Arc<Shared>) -> anyhow::Result<()> {
     let directory = config.data_dir.clone();
     if !config.standby.seal && !Mark::Seal.is_set(&directory) {

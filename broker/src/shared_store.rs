@@ -1,5 +1,5 @@
-//! `--wait-for-store`: a cold standby waits until the process that uses its data directory has ended. Only the directory's lock
-//! decides that. A timeout could not, because a frozen writer may continue.
+//! `--wait-for-store`: a cold standby waits until the process that uses its data directory has exited. It relies only
+//! on the directory's lock. A timeout would be unsafe, because a frozen writer may resume.
 
 use std::fs::File;
 use std::io::ErrorKind;
@@ -10,7 +10,7 @@ use understudy_journal::wait_until_unused;
 
 use crate::config::Config;
 
-/// An ending process may release its lock a moment before its ports.
+/// How long to wait for the ports. An exiting process may release its lock a moment before them.
 const PORTS_TIMEOUT: Duration = Duration::from_secs(5);
 const PORTS_INTERVAL: Duration = Duration::from_millis(5);
 

@@ -1,4 +1,4 @@
-//! How clients come in: listeners, TLS, ways to log in, and what one client or all of them may cost.
+//! Settings for client connections: listeners, TLS, login mechanisms and limits.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -11,10 +11,10 @@ use understudy_net::tls::{ClientCertificates, ClientTls, LoginFrom, TlsVersion};
 
 use super::{ConfigError, millis};
 
-/// Each costs a task and buffers.
+/// The upper bound of `--max-connections`. Each connection costs a task and buffers.
 const MOST_CONNECTIONS: usize = 1 << 20;
 
-/// Nobody mistypes a password for longer, and a client that waits holds a connection.
+/// The upper bound of `--login-failure-delay-ms`. A delayed client occupies a connection.
 const LONGEST_LOGIN_DELAY: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
@@ -118,17 +118,16 @@ impl Mechanism {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Clients {
-    /// Without encryption.
+    /// The unencrypted listener.
     pub amqp_listen: Option<SocketAddr>,
     pub tls: Option<ClientTls>,
     pub proxies: Proxies,
     pub mechanisms: Mechanisms,
     pub login_failure_delay: Duration,
-    /// From the connection's beginning to `connection.open`.
+    /// The time allowed from the start of a connection to `connection.open`.
     pub handshake_timeout: Duration,
-    /// A client may leave what waits for it untouched for so long.
+    /// How long a client may read none of its pending data.
     pub send_timeout: Duration,
-    /// Connections that are open.
     pub max_connections: usize,
     pub channel_max: u16,
 }
@@ -140,7 +139,7 @@ pub struct Mechanisms {
 }
 
 impl Mechanisms {
-    /// What a client may use, in the order given: over TLS or not, with a certificate that names it or without.
+    /// The mechanisms for a connection, in the configured order. `named`: the client's certificate gives a user name.
     pub fn on(&self, tls: bool, named: bool) -> impl Iterator<Item = Mechanism> {
         let fits = move |mechanism: &Mechanism| match mechanism {
             Mechanism::External => tls && named,
@@ -203,7 +202,7 @@ impl TryFrom<ClientArguments> for Clients {
 }
 
 impl Clients {
-    /// Where clients can come in from.
+    /// The addresses of the enabled AMQP listeners.
     pub(super) fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
         self.amqp_listen.into_iter().chain(self.tls.as_ref().map(|tls| tls.listen))
     }
@@ -239,7 +238,7 @@ mod tests {
         assert_eq!(offered(&usual, false, false), ["PLAIN", "AMQPLAIN"]);
         assert_eq!(offered(&usual, true, false), ["PLAIN", "AMQPLAIN"]);
         assert_eq!(offered(&usual, true, true), ["PLAIN", "AMQPLAIN", "EXTERNAL"]);
-        // A name cannot have come without TLS.
+        // Without TLS there is no certificate, so EXTERNAL is never offered.
         assert_eq!(offered(&usual, false, true), ["PLAIN", "AMQPLAIN"]);
         let strict = parse(&format!("{TLS} --sasl-mechanisms external,plain,amqplain --sasl-tls-only plain")).unwrap();
         assert_eq!(offered(&strict, false, false), ["AMQPLAIN"]);

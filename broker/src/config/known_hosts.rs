@@ -29,7 +29,7 @@ pub(super) struct KnownHostsArguments {
 pub(crate) struct KnownHosts {
     plain: Peers,
     tls: Peers,
-    /// The ports of the two listeners, if their hosts are derived from a pattern, and so all replicas have the same ports.
+    /// The unencrypted and the TLS port, if the hosts come from `--peer-pattern` and so all replicas share the ports.
     common_ports: [Option<u16>; 2],
 }
 
@@ -95,7 +95,7 @@ fn is_address(text: &str) -> bool {
     has_port && text.len() <= MAX_ADDRESS_BYTES && (is_name || text.parse::<SocketAddr>().is_ok())
 }
 
-/// Assumes that every replica listens on the same port as this one. Replicas that share a host cannot, so they are left out.
+/// Assumes that all replicas use this one's port. Other replicas that share a host cannot, so they are omitted.
 fn derive(own: &ReplicaName, peers: &Peers, port: u16) -> Peers {
     let with_port = |address: &str| format!("{}:{port}", host_of(address));
     match peers {

@@ -1,5 +1,5 @@
-//! The settings file: what may change without a restart, a line each, `name=value`. It is looked at every few seconds, by
-//! content, as the kubelet swaps it; what is not in it is as the command line says.
+//! The settings file: one `name=value` line for each setting that can change without a restart. Missing settings come
+//! from the flags. The file is polled and compared by content, because the kubelet replaces it.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,10 +9,10 @@ use understudy_node::Settings;
 
 use super::Peers;
 
-/// Between two looks at the file.
+/// How often the file is read.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
 
-/// Three lines and some comments; what is longer is another file.
+/// The file has three settings and some comments, so a larger one must be the wrong file.
 const MAX_BYTES: u64 = 64 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -30,13 +30,11 @@ pub struct SettingsFile {
     pub(super) path: PathBuf,
     pub(super) cluster: String,
     pub(super) peers: Peers,
-    /// By the command line.
+    /// The settings from the flags.
     pub(super) options: Settings,
 }
 
 impl SettingsFile {
-    /// # Errors
-    /// If it cannot be read, or makes no sense, now.
     pub(super) fn read(&self) -> Result<Settings, SettingsError> {
         let read_error = |what: String| SettingsError::Read { path: self.path.clone(), what };
         let size = std::fs::metadata(&self.path).map_err(|error| read_error(error.to_string()))?.len();
@@ -61,7 +59,7 @@ impl SettingsFile {
                 .parse()
                 .map_err(|_| line_error(format!("{value:?} is not a number from 0 to 4294967295")))?;
             match name.trim() {
-                // As many as a spec may ask for.
+                // The same range as in a `BrokerCluster` spec.
                 "replicas" if !(1..=9).contains(&number) => {
                     return Err(line_error(format!("replicas is {number}; it must be between 1 and 9")));
                 }
@@ -78,7 +76,7 @@ impl SettingsFile {
         }
     }
 
-    /// Looks again and again, for as long as the process lives, and tells what has changed.
+    /// Reloads the file periodically and publishes changes. An invalid file leaves the settings unchanged.
     pub(crate) async fn keep_up(self, current: watch::Sender<Settings>) {
         let mut told = None;
         loop {

@@ -1,4 +1,4 @@
-//! The issuers whose tokens clients may log in with.
+//! Settings for logins with tokens: the accepted issuers and their keys.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -56,7 +56,7 @@ pub(crate) struct Oidc {
     pub(crate) issuer: String,
     pub(crate) audience: String,
     pub(crate) keys: KeyLocation,
-    /// `None`: the built-in public roots.
+    /// `None` means the built-in public root certificates.
     pub(crate) ca_file: Option<PathBuf>,
     pub(crate) username_claim: String,
     pub(crate) username_prefix: String,
@@ -64,7 +64,7 @@ pub(crate) struct Oidc {
 
 #[derive(Clone, Debug)]
 pub(crate) enum KeyLocation {
-    /// The URL of the discovery document, which names that of the keys.
+    /// The URL of the discovery document, which contains the URL of the keys.
     Discovered(Uri),
     Url(Uri),
     File(PathBuf),

@@ -1,4 +1,4 @@
-//! What the coordinator knows about the sets, and how requests wait for it.
+//! The coordinator's latest report from each set. Requests wait here until the sets have applied a change.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,10 +8,10 @@ use understudy_group::{Peer, Peers};
 
 use super::Group;
 
-/// The longest that a request waits for the other sets. A set that is later still gets the catalog.
+/// The longest that a request waits for the other sets. A slower set still gets the catalog later.
 pub(super) const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Numbers the requests for a round of the coordinator and a fresh report of every set.
+/// The sequence number of a request for a coordinator round and a fresh report from every set.
 pub(super) type Ticket = u64;
 
 #[derive(Default)]
@@ -60,7 +60,7 @@ impl Board {
         });
     }
 
-    /// Changes what is known about a set, and logs its problem if that is new.
+    /// Updates a set's entry, and logs when its problem changes or is resolved.
     pub(super) fn update(&self, set: &str, answered: Ticket, change: impl FnOnce(&mut Peer)) {
         self.sets.send_modify(|sets| {
             let Some(entry) = sets.get_mut(set) else { return };
@@ -76,7 +76,7 @@ impl Board {
         });
     }
 
-    /// Asks for a round, because a report may allow a decision.
+    /// Requests a coordinator round, because a new report may allow a decision.
     pub(super) fn announce(&self) {
         self.news.notify_one();
     }

@@ -21,19 +21,19 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A primary that takes longer to answer may be frozen, so all addresses are tried.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// For a lookup, a connection, its handshake and one call.
+/// The timeout for a lookup, a connection, its handshake and one call.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Sets that are dialled at a time. Without a limit, a broker that is short of CPU would finish none of its handshakes in time.
+/// Sets that are dialled at once. Without a limit, a broker that is short of CPU would finish no handshake in time.
 const MAX_DIALS: usize = 8;
 
-/// For a call to a primary that keeps answering checks. Applying a large catalog takes the longest.
+/// The timeout of a call to a primary that keeps answering checks. Applying a large catalog takes the longest.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 const CA_RULE: &str = "the certificates in every set's --group-tls-dir must have the same CA";
 
 pub(super) struct Channels {
-    /// By set. A slot is locked while its set is dialled, so that callers share the attempt.
+    /// One slot per set. It is locked while the set is dialled, so that callers share the attempt.
     slots: Mutex<BTreeMap<String, Slot>>,
     dials: Semaphore,
     lookups: Lookups,
@@ -69,8 +69,8 @@ impl Group {
         self.channels.slots().remove(set);
     }
 
-    /// Calls the set's primary. Gives up if that is replaced or stops answering, and the call may then have taken effect. After
-    /// any error but `ABORTED`, the next call dials again.
+    /// Calls the set's primary. Fails if that primary is replaced or stops answering; the call may then have taken
+    /// effect. After any error from the call except `ABORTED`, the next call dials again.
     pub(crate) async fn call<T, F>(&self, set: &str, call: impl FnOnce(Channel) -> F) -> Result<T, Status>
     where
         F: Future<Output = Result<T, Status>>,

@@ -1,5 +1,5 @@
-//! The first set's primary as the coordinator of its group. It keeps nothing that a new primary cannot get from the log and
-//! from fresh reports.
+//! The group's coordinator, which runs on the first set's primary. Each round places virtual hosts, publishes the
+//! catalog and advances the sets' states. A new primary rebuilds all it needs from the log and from fresh reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,14 +19,14 @@ use super::exchange::{Description, Exchange};
 use super::wire::{configuration, read_catalog, retain_topology, to_json};
 use super::{Group, held, state_text};
 
-/// Between two rounds if nothing happens.
+/// The time between rounds if nothing happens.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Every declaration in this set starts a round. The next waits this many times as long as the last one took, which bounds the
-/// share of the core thread. Requests and reports do not wait.
+/// Every declaration in this set starts a round, after a pause of this many times the last round's duration. That
+/// bounds the coordinator's share of the core thread. Requests and reports start a round without a pause.
 const PAUSE_FACTOR: u32 = 10;
 
-/// What the coordinator wants from the exchanges.
+/// The result of a round, which each [`Exchange`] acts on.
 #[derive(Clone)]
 pub(super) struct Round {
     pub(super) publication: Arc<Publication>,
@@ -111,7 +111,7 @@ impl Coordinator {
         group.refresh_view().await?;
         self.publish(&publication, ticket, &peers);
 
-        // Each of these writes the state that it has read, so a round has only one of them.
+        // Advancing and importing each overwrite the state that was read above, so a round does only one of them.
         let catalog = &publication.catalog;
         let commands = advance(catalog, &peers);
         if commands.is_empty() {
@@ -124,7 +124,7 @@ impl Coordinator {
         refusals.into_iter().next().map_or(Ok(()), |refusal| Err(Status::aborted(refusal)))
     }
 
-    /// Returns the previous publication if the catalog has not changed.
+    /// Reads the committed catalog. Returns the previous publication if nothing has changed.
     async fn read_catalog(&mut self) -> Result<Arc<Publication>, Status> {
         let node = &self.group.node;
         let current = node.inspect(Core::links_index).await?;
@@ -187,7 +187,7 @@ impl Coordinator {
         }
     }
 
-    /// Imports from at most one joining set, because the check of the next must see what this one has added.
+    /// Imports from at most one joining set, because the next set's check must see what this one has added.
     async fn import(&mut self, catalog: &Catalog) -> Result<(), Status> {
         let Group { node, board, .. } = &*self.group;
         for (set, Running { description, .. }) in &mut self.exchanges {

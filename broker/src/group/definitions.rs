@@ -1,4 +1,4 @@
-//! Exports the definitions of the whole group. Every set has all but the topology, which comes from the owners.
+//! Exports the definitions of the whole group. The topology comes from its owners; every set has the rest.
 
 use std::collections::BTreeMap;
 
@@ -13,11 +13,11 @@ use super::wire::{joined, retain_topology};
 use super::{Group, held};
 use crate::admin::{definitions_to_wire, topology_messages};
 
-/// The sets are not read at the same moment, so a virtual host that moves can be missed in one attempt.
+/// The sets are read at different moments, so one attempt can miss a virtual host that is moving.
 const ATTEMPTS: usize = 3;
 
 impl Group {
-    /// In messages of a bounded size. Fails rather than omit a virtual host's topology.
+    /// Returns the definitions in messages of bounded size. Fails rather than omit a virtual host's topology.
     pub(crate) async fn read_definitions(&self, topology: bool) -> Result<Vec<wire::Definitions>, Status> {
         let state = if topology { self.state().await? } else { None };
         let Some(state) = state else {
@@ -45,7 +45,7 @@ impl Group {
         Ok(wire::SetTopology { vhosts, topology })
     }
 
-    /// `ABORTED` means that all sets answered, so another attempt may succeed.
+    /// Makes one attempt. `ABORTED` means that all sets answered, so another attempt may succeed.
     async fn merge(&self, state: &GroupState) -> Result<Vec<wire::Definitions>, Status> {
         let (vhosts, rest) = self.node.inspect(|core: &Core| (held(core), core.definitions(false))).await?;
         let asked = state.sets().filter(|(set, it)| *it != SetState::Drained || *set == state.spec().first_set());
@@ -56,7 +56,7 @@ impl Group {
                 Err(status) => causes.extend(["; ", status.message()]),
             }
         }
-        // By virtual host: the highest generation, and the part that has it.
+        // For each virtual host: the highest generation, which identifies the owner (rule 11), and its part.
         let mut owners = BTreeMap::new();
         for (at, part) in parts.iter().enumerate() {
             for wire::VhostClaim { vhost, generation } in &part.vhosts {

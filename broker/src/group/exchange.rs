@@ -1,5 +1,5 @@
-//! The coordinator's task for one set: it sends the catalog, collects reports, and begins the moves of a drain. The first set
-//! has one too, which makes no calls.
+//! The coordinator's task for one set: it sends the catalog, collects reports, and starts the moves of a drain. The
+//! task for the first set itself makes no calls.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use super::coordinator::{Publication, Round};
 use super::member::Applied;
 use super::wire::read_configuration;
 
-/// Between two reports: ordinarily, during a move, and after a failure.
+/// The time between reports: normally, during a move, and after a failure.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const MOVE_INTERVAL: Duration = Duration::from_millis(100);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
@@ -24,7 +24,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const IS_AHEAD: &str = "it has applied a newer catalog than the first set has, so it ignores this one; the first set seems \
                         to have lost data, or to have been restored from an older backup";
 
-/// A joining set that has something which the catalog lacks.
+/// The configuration and report of a joining set that has definitions which the catalog lacks.
 pub(super) struct Description {
     pub(super) configuration: Configuration,
     pub(super) report: Arc<Report>,
@@ -66,11 +66,11 @@ impl Exchange {
         }
     }
 
-    /// Returns whether another step is due at once.
+    /// Gets one report, and sends the catalog if the set needs it. Returns whether another step is due at once.
     async fn step(&self, round: &Round) -> Result<bool, Status> {
         let (board, catalog) = (&self.group.board, &round.publication.catalog);
         let known = board.peer(&self.set).unwrap_or_default();
-        // Applying it again shows whether a problem is resolved.
+        // A set with problems gets the catalog again, because applying it shows whether they are resolved.
         let sends = !known.has_applied(catalog.stamp) || !known.report.problems.is_empty();
         let (mut report, configuration) = match catalog.state.own_set() == self.set {
             true => (self.own_report(&round.publication).await?, None),
@@ -82,7 +82,7 @@ impl Exchange {
         }
         let (report, is_joining) = (Arc::new(report), configuration.is_some());
         let is_news = is_joining || allows_decisions(&known, &report);
-        // The set has a new primary, which needs the catalog again.
+        // The set has a new primary or has requested the catalog, so it must be sent again.
         let needs_catalog = !sends && !is_applied;
         board.update(&self.set, if needs_catalog { 0 } else { round.ticket }, |peer| {
             (peer.report, peer.error) = (report.clone(), None);
@@ -109,7 +109,7 @@ impl Exchange {
         Ok((report, reply.configuration.map(read_configuration).transpose().map_err(unreadable)?))
     }
 
-    /// Returns whether it has begun a move.
+    /// Starts the next move out of a draining set. Returns whether it started one.
     async fn drain(&self, round: &Round) -> Result<bool, Status> {
         let board = &self.group.board;
         let (mut has_begun, mut refusal) = (false, None);
@@ -126,7 +126,7 @@ impl Exchange {
     }
 }
 
-/// Whether the report differs from the previous one in more than its figures.
+/// Whether the set was unreachable, or its report has changed in more than its statistics.
 fn allows_decisions(known: &Peer, report: &Report) -> bool {
     let placements = |report: &Report| {
         report.vhosts.iter().map(|held| (held.name.clone(), held.generation, held.role.clone())).collect::<Vec<_>>()

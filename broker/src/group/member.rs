@@ -1,4 +1,4 @@
-//! What every set does for the first set: it applies catalogs, begins moves, and reports.
+//! A set's side of coordination: it applies the first set's catalogs, starts moves, and reports its state.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::service::check_group;
 use super::wire::{configuration, read_configuration};
 use super::{Group, held, state_text};
 
-/// Problems in one report. The others appear once these are resolved.
+/// The most problems in one report. The others appear once these are resolved.
 const MAX_PROBLEMS: usize = 8;
 
 const GROUPS_SINCE: u32 = 4;
@@ -22,25 +22,25 @@ const OTHER_ORIGIN: &str = "the first set has lost its data since this set joine
                             the first set from a backup, or start this set without the group flags, run `understudy group \
                             leave`, and let it join again";
 
-/// What came of the latest catalog.
+/// The result of receiving the latest catalog.
 #[derive(Default)]
 pub(super) struct Applied {
-    /// It is void in any other epoch, because a failover may have undone the changes.
+    /// The result is valid only in this epoch, because a failover may have undone the changes.
     pub(super) epoch: u64,
-    /// `None` if it was not applied.
+    /// `None` if the catalog was not applied.
     pub(super) stamp: Option<Stamp>,
-    /// This set only waits to be admitted.
+    /// This set has no conflicts, and is only waiting to be admitted.
     pub(super) is_ready: bool,
     pub(super) hints: Hints,
     pub(super) problems: Vec<String>,
 }
 
-/// This set at one moment.
+/// This set's state, read in one turn of the core thread.
 struct Own {
     state: Option<GroupState>,
     vhosts: Vec<Held>,
     configuration: Configuration,
-    /// The same for the first set.
+    /// `configuration` in the form that is sent to the first set.
     description: wire::SetConfiguration,
     log: LogId,
     version: u32,
@@ -70,7 +70,7 @@ impl Group {
         }
         if obstacle.is_none() && own.state.is_none() {
             let refusals = self.node.run(enter(catalog, &state, &own.vhosts)).await?;
-            // Its clients may have created something since the check.
+            // Check again: this set's clients may have created something since the first check.
             own = self.read_own().await?;
             obstacle =
                 if own.state.is_some() { own.check_join(catalog, set) } else { Some(Obstacle::Problems(refusals)) };
@@ -110,7 +110,7 @@ impl Group {
         Some(self.applied.borrow().clone()).filter(|applied| applied.epoch == self.node.epoch()).unwrap_or_default()
     }
 
-    /// Shows only what is committed, and at least the effects of `applied`.
+    /// Builds a report. It shows only committed state, which includes at least the effects of `applied`.
     pub(super) async fn report(&self, applied: &Applied) -> Result<Report, Status> {
         let (epoch, (mut vhosts, moving)) = self.node.committed(|core| (held(core), core.move_status())).await?;
         vhosts.retain(|held| held.is_reported(&applied.hints));
@@ -137,7 +137,8 @@ impl Group {
         Ok(self.call_catalog(owner, call).await?.refusal)
     }
 
-    /// The destination is checked under the lock. So no move to a set begins after this one has reported that it drains.
+    /// Checks the destination under the catalog lock, so that no move to a set starts after this set has reported that
+    /// it knows of that set's drain.
     pub(super) async fn place_here(&self, vhost: &str, action: Action) -> Result<Option<String>, Status> {
         let name = |text: &str| ShortStr::try_from(text).map_err(|_| Status::invalid_argument("a name is too long"));
         let (vhost, _lock) = (name(vhost)?, self.lock_catalog().await);

@@ -1,11 +1,12 @@
-//! This cluster as a resource set of a group. [`understudy_group`] and the core make the decisions.
+//! This cluster as a resource set of a group. [`understudy_group`] computes placement, joining and draining, and the
+//! core decides the steps of a move (rule 11). This module decides when to run them, and checks and routes requests.
 //!
 //! - Every set serves the group port (`service`), finds the other sets' primaries (`channels`), and applies the catalog
 //!   (`member`).
-//! - The first set's primary publishes the catalog (`coordinator`), exchanges it with each set for a report (`exchange`), and
-//!   answers the group's HTTP routes (`requests`).
-//! - `transfer` carries the move of a virtual host.
-//! - `routing` and `definitions` make the sets look like one cluster to the command line and the operator.
+//! - The first set's primary publishes the catalog (`coordinator`), exchanges it with each set for a report
+//!   (`exchange`), and answers the group's HTTP routes (`requests`).
+//! - `transfer` sends and receives the steps of a virtual host's move.
+//! - `routing` and `definitions` make the sets look like one cluster to the CLI and the operator.
 
 mod board;
 mod channels;
@@ -47,7 +48,7 @@ pub(crate) struct Group {
     view: watch::Sender<Option<Arc<View>>>,
     /// Whether `view` has been read since this replica became the primary.
     has_view: watch::Sender<bool>,
-    /// The state that `view` shows. It is locked during an update, so that an older state never replaces a newer one.
+    /// The stored state behind `view`. Locked during an update, so that an older state never replaces a newer one.
     viewed: Mutex<Option<String>>,
     channels: Channels,
     /// Held while a catalog is applied, and while the first set reads or changes its group state.
@@ -58,7 +59,7 @@ pub(crate) struct Group {
     board: Board,
 }
 
-/// What the group flags give.
+/// The parts that exist only with the group flags.
 pub(crate) struct Membership {
     pub(crate) set: String,
     pub(crate) tls: Tls,
@@ -115,7 +116,7 @@ impl Group {
         self.catalog.lock().await
     }
 
-    /// The state in this primary's log. `None` outside a group.
+    /// The group state in this primary's log. `None` outside a group.
     async fn state(&self) -> Result<Option<GroupState>, Status> {
         if self.membership.is_none() {
             return Ok(None);
@@ -123,13 +124,13 @@ impl Group {
         self.parse_state(self.node.inspect(state_text).await?)
     }
 
-    /// Like [`Self::state`], with the virtual hosts of the same moment.
+    /// Like [`Self::state`], and also reads the virtual hosts in the same turn of the core thread.
     async fn state_and_vhosts(&self) -> Result<(Option<GroupState>, Vec<Held>), Status> {
         let (text, vhosts) = self.node.inspect(|core| (state_text(core), held(core))).await?;
         Ok((self.parse_state(text)?, vhosts))
     }
 
-    /// A copy of one set's data must not act as another set, because both would own the same virtual hosts.
+    /// Rejects another set's state: with a copy of its data, two sets would own the same virtual hosts (rule 11).
     fn parse_state(&self, text: Option<String>) -> Result<Option<GroupState>, Status> {
         let state = text.as_deref().map(GroupState::parse).transpose().map_err(Status::internal)?;
         match state {

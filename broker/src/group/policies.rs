@@ -1,7 +1,7 @@
-//! Keeps a change of a policy out of the catalog if a set would take too long to match its names.
+//! Rejects a policy change if a set would take too long to match it against its queue and exchange names.
 //!
-//! A set must apply every policy of the catalog, because one policy can shield a queue from another that drops messages. So the first
-//! set asks beforehand, one change at a time.
+//! A set must apply every policy in the catalog, because one policy can shield a queue from another that drops
+//! messages. The first set therefore asks the others beforehand, one change at a time.
 
 use std::collections::BTreeSet;
 use std::mem::take;
@@ -20,7 +20,7 @@ use super::board::SETTLE_TIMEOUT;
 use crate::admin::Caller;
 
 impl Group {
-    /// On the first set: applies the changes, apart from those of policies that a set objects to.
+    /// On the first set: applies the changes, except for policy changes to which a set objects.
     pub(super) async fn administer_checked(
         &self,
         caller: &Caller,
@@ -48,7 +48,7 @@ impl Group {
                 batched_policies.insert(key);
                 continue;
             }
-            // The sets must have the earlier changes when they are asked, and get this one by itself.
+            // The sets must have all earlier changes when they are asked, and must receive this one separately.
             self.settle().await;
             match self.objection(caller, &policy.vhost, change).await? {
                 Some(why) => outcomes.push(AdminOutcome { kind: Kind::Refused.into(), why }),
@@ -62,7 +62,7 @@ impl Group {
         Ok(outcomes)
     }
 
-    /// Asks the sets that may have the virtual host's queues. One that runs an earlier release does not object.
+    /// Asks the sets that may have the virtual host's queues. A set that runs 0.1.1 never objects.
     async fn objection(&self, caller: &Caller, vhost: &str, change: &AdminChange) -> Result<Option<String>, Status> {
         let Some(state) = self.state().await? else { return Ok(None) };
         let role = self.roles(&[vhost]).await?.pop().flatten();

@@ -15,7 +15,7 @@ type Result<T> = std::result::Result<T, ApiError>;
 impl Group {
     pub(crate) async fn status(&self) -> Result<GroupStatus> {
         let (mut state, mut vhosts) = self.catalog_state().await?;
-        // A new primary, or a new set, has no report yet.
+        // The board has no report yet after a change of primary, or for a new set.
         if state.sets().any(|(set, _)| self.board.peer(set).is_none()) {
             self.settle().await;
             (state, vhosts) = self.catalog_state().await?;
@@ -40,7 +40,7 @@ impl Group {
         let own = self.own_set().ok_or_else(|| conflict("this broker runs without --group-set"))?;
         let known = self.state().await.map_err(unavailable)?;
         if known.is_some_and(|known| known.sets().any(|(set, _)| spec.set(set).is_none())) {
-            // A drained set may have received a message since its last report. The second round acts on the fresh one.
+            // A drained set may have received a message since its last report. The second round uses a fresh report.
             self.settle().await;
             self.settle().await;
         }
@@ -52,7 +52,7 @@ impl Group {
             (None, _) if spec.first_set() != own => {
                 return Err(conflict(format!("this is set '{own}'; send the spec to set '{}'", spec.first_set())));
             }
-            // Once the state is stored, an unplaced virtual host refuses clients.
+            // Once the state is stored, an unplaced virtual host refuses clients, so assign the existing ones first.
             (None, vhosts) => {
                 let names = vhosts.iter().filter_map(|held| ShortStr::try_from(held.name.as_str()).ok());
                 let keep = |vhost| AdminCommand::Assign { vhost, generation: 1, to: Assignment::Here };
@@ -65,7 +65,7 @@ impl Group {
         self.run(commands).await
     }
 
-    /// A broker with the flags would be a member again at once, or would leave its group without a catalog.
+    /// Refused with the group flags: the cluster would rejoin at once, or leave its group without a catalog.
     async fn leave(&self) -> Result<()> {
         if self.membership.is_some() {
             return Err(conflict(
@@ -121,7 +121,7 @@ impl Group {
         if !found.spread {
             self.place(&found, Action::Spread(true)).await?;
         }
-        // The owner's report has arrived. This passes it on.
+        // The owner's report has arrived. One more round passes the change to the other sets.
         self.settle().await;
         Ok(())
     }
@@ -134,7 +134,7 @@ impl Group {
         Ok((state, found.ok_or_else(ApiError::not_found)?))
     }
 
-    /// Returns once the status shows the change.
+    /// Changes a placement at the owner, and waits for the status to show it.
     async fn place(&self, VhostStatus { name, set, spread, .. }: &VhostStatus, action: Action) -> Result<()> {
         let why = if *spread { "is spread over all sets" } else { "is not placed yet, or is being deleted" };
         let owner = set.as_ref().ok_or_else(|| conflict(format!("vhost '{name}' {why}")))?;

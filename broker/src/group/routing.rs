@@ -1,4 +1,4 @@
-//! Takes each administrative change to the set that must log it.
+//! Routes each administrative change to the set that must log it.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +42,7 @@ impl Group {
                 Some(_) => self.declare(&state, caller, run).await,
                 None => self.send(&state, &Destination::Catalog, caller, run.to_vec()).await,
             };
-            // FAILED_PRECONDITION would tell the caller that nothing was done.
+            // Report every error as `UNAVAILABLE`. `FAILED_PRECONDITION` would claim that nothing was applied.
             outcomes.extend(answered.map_err(|status| Status::unavailable(status.message()))?);
         }
         Ok(outcomes)
@@ -55,8 +55,8 @@ impl Group {
         changes: &[AdminChange],
     ) -> Result<Vec<AdminOutcome>, Status> {
         let mut outcomes = Vec::with_capacity(changes.len());
-        // The other sets must see a deletion by itself. They would take a user who is deleted and created again for a changed
-        // one, and keep the old connections.
+        // The other sets must receive a deletion separately. Otherwise a user who is deleted and recreated would look
+        // merely changed, and would keep the old connections.
         let deletes_user = |change: &AdminChange| matches!(change.change, Some(Change::DeleteUser(_)));
         let belong_together =
             |one: &_, next: &_| deleted(one).or(deleted(next)).is_none() && (!deletes_user(one) || deletes_user(next));
@@ -115,7 +115,7 @@ impl Group {
         Ok(self.call_catalog(set, call).await?.outcomes)
     }
 
-    /// A virtual host that is being deleted would count as existing, and then vanish.
+    /// Refuses to add a virtual host that is being deleted. It would count as existing, and then disappear.
     async fn refuse_reuse(&self, changes: &[AdminChange]) -> Result<(), Status> {
         let added = changes.iter().filter_map(|change| match &change.change {
             Some(Change::AddVhost(vhost)) => Some(vhost.name.as_str()),
@@ -128,7 +128,7 @@ impl Group {
         }
     }
 
-    /// Marks the virtual host. The coordinator deletes it here once all other sets have deleted it.
+    /// Marks the virtual host as deleting. The coordinator deletes it here once all other sets have deleted it.
     async fn delete_vhost(
         &self,
         caller: &Caller,
@@ -172,7 +172,7 @@ impl Group {
         ))
     }
 
-    /// `None` for a virtual host that does not exist.
+    /// This set's role for each virtual host, or `None` for one that does not exist.
     pub(super) async fn roles(&self, vhosts: &[&str]) -> Result<Vec<Option<Role>>, Status> {
         let names: Vec<_> = vhosts.iter().map(|vhost| ShortStr::try_from(*vhost).ok()).collect();
         let role = |core: &Core, name: Option<ShortStr>| {
@@ -195,7 +195,7 @@ fn destination(vhost: &str, role: Option<Role>, own_set: &str) -> Result<Destina
     }
 }
 
-/// The virtual host of a change of topology.
+/// The virtual host of a declaration or binding. `None` for any other change.
 fn declared_in(change: &AdminChange) -> Option<&str> {
     match change.change.as_ref()? {
         Change::DeclareExchange(exchange) => Some(&exchange.vhost),

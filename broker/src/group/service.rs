@@ -67,7 +67,8 @@ impl Catalog for CatalogService {
 }
 
 impl CatalogService {
-    /// A certificate proves only that the caller has the group's CA, and an address may have passed to another broker.
+    /// Checks that a request is meant for this set's primary. A certificate proves only that the group's CA signed it,
+    /// and an address may have passed to another broker.
     async fn admit(&self, to: Option<&wire::SetAddress>) -> Result<Option<GroupState>, Status> {
         let to = to.ok_or_else(|| Status::invalid_argument("the request names no set"))?;
         let own = self.0.own_set().unwrap_or_default();

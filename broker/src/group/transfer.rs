@@ -1,4 +1,4 @@
-//! Carries the move of a virtual host over the group port. The core decides every step; this file sends and receives them.
+//! Sends and receives the steps of a virtual host's move over the group port. The core decides each step (rule 11).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,18 +19,18 @@ use understudy_record::{Body, Index, MAX_BODY_BYTES, MAX_META_BYTES, QueueId, Re
 use super::Group;
 use crate::peers::MAX_MESSAGE_BYTES;
 
-/// The wait after the first failed attempt. It doubles up to the longest.
+/// The delay after the first failed attempt. It doubles after each failure, up to the maximum.
 const FIRST_RETRY: Duration = Duration::from_millis(100);
 const LONGEST_RETRY: Duration = Duration::from_secs(10);
 
-/// The same for attempts that have closed the clients in vain.
+/// The same backoff for attempts that failed after closing the virtual host's clients.
 const FIRST_RETRY_AFTER_PAUSE: Duration = Duration::from_secs(5);
 const LONGEST_RETRY_AFTER_PAUSE: Duration = Duration::from_secs(3600);
 
-/// A sealed virtual host has no owner until its activation succeeds, so that is retried sooner.
+/// No set serves a sealed virtual host until its activation succeeds (rule 11), so that is retried without backoff.
 const ACTIVATION_RETRY: Duration = Duration::from_millis(100);
 
-/// Leaves room for what the target adds to a record.
+/// Leaves room for the metadata that the target adds to a record.
 const MAX_RECORD_META_BYTES: usize = MAX_META_BYTES / 2;
 
 /// Runs this set's moves whenever this replica is its primary.
@@ -77,7 +77,7 @@ async fn run_move(group: &Group, log: &LogReader, status: &MoveStatus) {
     }
 }
 
-/// Returns the previous value.
+/// Doubles `wait`, up to `longest`, and returns its previous value.
 fn double(wait: &mut Duration, longest: Duration) -> Duration {
     std::mem::replace(wait, longest.min(2 * *wait))
 }
@@ -104,7 +104,7 @@ async fn move_status(group: &Group) -> Option<MoveStatus> {
 
 struct Failure {
     reason: String,
-    /// How far the attempt had come.
+    /// The phase that the attempt had reached.
     phase: MovePhase,
 }
 

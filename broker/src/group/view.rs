@@ -1,4 +1,4 @@
-//! The group as the rest of the broker sees it, and the task that keeps that current.
+//! A summary of the group for the rest of the broker, and the task that keeps it current.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,10 +10,10 @@ use understudy_protocol::{FieldTable, FieldValue};
 
 use super::{Group, held, state_text};
 
-/// Between two updates of the metrics.
+/// The time between metric updates, and the longest time between two reads of the group state.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A new primary reads the state in one turn of the core thread. The limit matters only if it is demoted meanwhile.
+/// A new primary reads the state in one turn of the core thread. The timeout matters only if it is demoted meanwhile.
 const VIEW_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, PartialEq, Eq)]
@@ -45,7 +45,7 @@ impl View {
         self.sets.iter().find(|set| set.name == name)
     }
 
-    /// The server property `group`.
+    /// The value of the AMQP server property `group`.
     pub(crate) fn server_property(&self) -> FieldValue {
         let names = |states: &[SetState]| {
             let sets = self.sets.iter().filter(|set| states.contains(&set.state));
@@ -84,7 +84,7 @@ impl Group {
         }
     }
 
-    /// Reads the state now. A holder of the catalog lock calls this, so that the next holder sees its change.
+    /// Updates the view now. A holder of the catalog lock calls this, so that the next holder sees its change.
     pub(super) async fn refresh_view(&self) -> Result<(), Status> {
         let mut viewed = self.viewed.lock().await;
         let text = self.node.inspect(state_text).await?;

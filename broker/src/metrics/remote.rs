@@ -7,9 +7,9 @@ use understudy_node::RemoteStatus;
 
 pub(super) struct RemoteMetrics {
     sealed: IntGauge,
-    /// Connected, lag in bytes, lag in seconds.
+    /// For each observer: whether it is connected, its lag in bytes, and its lag in seconds.
     observers: [GaugeVec; 3],
-    /// The same. They have no labels, and no series unless this broker is a standby.
+    /// The same three values for this broker. They have no labels, and no series unless it is a standby.
     standby: [GaugeVec; 3],
 }
 
@@ -52,7 +52,7 @@ impl RemoteMetrics {
         })
     }
 
-    /// `uptime` is the least lag of a standby that has had no report from its source.
+    /// A standby that has had no report from its source shows `uptime` as its lag, which is a lower bound.
     pub(super) fn set(&self, remote: &RemoteStatus, uptime: Duration) {
         let set = |gauges: &[GaugeVec; 3], labels: &[&str], connected: bool, bytes: u64, age: Duration| {
             let values = [f64::from(u8::from(connected)), bytes as f64, age.as_secs_f64()];

@@ -1,5 +1,5 @@
-//! The IP addresses of the other replicas, so that replication does not depend on DNS. They come from the Lease, from the
-//! operator and from backups that connect. Any of them may be out of date: [`Dialer`](super::Dialer) checks who answers.
+//! The IP addresses of the other replicas, so that replication does not depend on DNS. They come from the Lease, the
+//! operator and connecting backups. Any may be stale, so [`Dialer`](super::Dialer) checks the peer's identity.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -20,7 +20,7 @@ pub(crate) struct AddressBook {
     entries: watch::Sender<BTreeMap<ReplicaName, Entry>>,
 }
 
-/// The two sources are kept apart, because nothing tells which is newer.
+/// The two sources are stored separately, because it is unknown which is newer.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 struct Entry {
     /// From the replica itself or from the operator.

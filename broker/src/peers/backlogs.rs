@@ -52,7 +52,7 @@ impl wire::backlogs_server::Backlogs for ReplicaService {
         let wire::ReadChunksRequest { donor, follower, sync_id, chunks } = request.into_inner();
         let catch_ups = self.bandwidth_of(SyncId(sync_id))?;
         let (donor, plans) = (convert::identity(donor.as_ref())?, chunks.into_iter().map(plan).collect());
-        // Confirms wait for this replica's disk too, so it yields to live traffic as a primary does.
+        // Confirms also wait for this backup's disk, so it yields to live traffic as a primary does.
         let chunks = catch_ups.make(false, read_planned(self.core.events(), donor, plans)).await?;
         if let Some(last) = chunks.last() {
             catch_ups.note(last.as_of);
@@ -74,7 +74,7 @@ fn backlog_requests(epoch: u64, sync_id: u64, queues: Vec<wire::QueueCursor>) ->
     requests.collect()
 }
 
-/// The chunks that the core thread answers, which are those of the first requests.
+/// Fetches chunks from the core thread, which may answer only the first few requests.
 async fn fetch_chunks(
     events: &mpsc::Sender<Event>,
     requests: Vec<BacklogRequest>,
@@ -130,7 +130,7 @@ fn plan_to_wire(plan: &ChunkToSend) -> wire::ChunkPlan {
     }
 }
 
-/// The node validates it.
+/// Converts a plan without checking it. The node validates it.
 fn plan(from: wire::ChunkPlan) -> ChunkToSend {
     let item = |wire::PlannedItem { index, bytes, is_part, delivery_count, expires_ms }| match is_part {
         true => BacklogItem::Part(PartRef { index: Index(index), bytes }),

@@ -1,5 +1,5 @@
-//! Produces a backup file. It follows the primary as an observer with an empty log, and streams what a standby would write to its
-//! journal. The caller's pace limits the transfer, and nothing is stored here.
+//! Produces a backup file. It follows the primary as an observer with an empty log (rule 10), and streams what a
+//! standby would write to its journal. The caller's pace limits the transfer, and nothing is stored here.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::metrics::ReplicationBytes;
 /// The observer's name in the primary's status and metrics.
 const NAME: &str = "backup-file";
 
-/// Messages from the primary that may wait. Each has about 1 MiB at most.
+/// Capacity for messages from the primary. Each is at most about 1 MiB.
 const WAITING_EVENTS: usize = 8;
 
 /// How long the primary may take to read the last message.
@@ -36,7 +36,7 @@ pub(crate) struct Download {
     upstream: Upstream,
     events: mpsc::Receiver<Event>,
     to_primary: Option<mpsc::UnboundedSender<ToPrimary>>,
-    /// The last acknowledgement and its time. It is repeated as a heartbeat while the caller holds up the transfer.
+    /// The last acknowledgement and its time. It is repeated as a heartbeat while the caller delays the transfer.
     acknowledged: Option<(Acknowledge, Instant)>,
     emitted: Instant,
     heartbeat: Duration,
@@ -136,11 +136,11 @@ impl Download {
             if self.carry_out(outputs, &mut writer).await? {
                 break;
             }
-            // Only now, so that the caller's pace limits the fetches.
+            // Request the next chunk only now, so that the caller's pace limits the fetches.
             if let Some(next_chunk) = next_chunk {
                 _ = next_chunk.send(());
             }
-            // Tells the caller that the broker is alive while the snapshot waits.
+            // An empty part tells the caller that the broker is alive while the snapshot is delayed.
             if self.emitted.elapsed() >= self.heartbeat {
                 self.emit(Bytes::new()).await?;
             }
@@ -159,7 +159,7 @@ impl Download {
         .await
     }
 
-    /// Returns whether the snapshot is complete.
+    /// Writes or forwards the outputs. Returns whether the snapshot is complete.
     async fn carry_out(&mut self, outputs: Vec<BackupOutput>, writer: &mut Writer) -> Result<bool, Status> {
         let mut outputs = VecDeque::from(outputs);
         while let Some(output) = outputs.pop_front() {
@@ -185,7 +185,7 @@ impl Download {
         Ok(false)
     }
 
-    /// Sends what is meant for the primary. The other outputs concern a store and a state, which a file does not have.
+    /// Forwards an output to the primary. The other outputs concern a store and a state, which a file does not have.
     fn pass_on(&mut self, output: BackupOutput) {
         match output {
             BackupOutput::Acknowledge(ack) => {

@@ -1,5 +1,5 @@
-//! What catch-ups may take of the network, the disk and the processors: a token bucket that all of them share, first come, first
-//! served, and turns while live traffic goes on. Live records do not pass here.
+//! Limits the network, disk and CPU use of catch-ups. They share one token bucket, first come, first served, and take
+//! turns while there is live traffic. Live records are not limited.
 
 use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -8,26 +8,26 @@ use std::time::{Duration, Instant};
 
 use understudy_record::Index;
 
-/// What was not used is kept for so long: a part of a backlog that is late by less is not slowed down for it.
+/// How long unused bandwidth is saved. A chunk that is late by less than this does not lower the average rate.
 const CREDIT: Duration = Duration::from_millis(50);
 
-/// During live traffic, catch-ups pause after each chunk for this share of the time that it took. A chunk takes longer on a busy
-/// primary, so catch-ups yield more there.
+/// During live traffic, catch-ups pause after each chunk for this share of the time that it took. A chunk takes longer
+/// on a busy primary, so catch-ups yield more there.
 const REST: f64 = 0.25;
 
-/// Yet no longer: a replica that is not in the set protects nobody, and on a busy machine the time that a part took is mostly
-/// its wait for the core thread.
+/// The upper bound of that pause. A replica protects no messages until it is in sync, and on a busy machine most of a
+/// chunk's time is spent waiting for the core thread.
 const LONGEST_REST: Duration = Duration::from_millis(20);
 
 #[derive(Debug)]
 pub(crate) struct Bandwidth {
-    /// Bytes a second; `None`: no limit.
+    /// Bytes per second. `None` means no limit.
     limit: Option<NonZeroU64>,
-    /// When everything granted so far has passed.
+    /// The time by which all bytes granted so far are paid for at that rate.
     passed: Mutex<Option<Instant>>,
-    /// The log's last record, when a part of a backlog was last made.
+    /// The log's last index when the latest chunk was prepared.
     seen: AtomicU64,
-    /// Records were written between the last two of them.
+    /// Whether records were written between the last two chunks.
     is_live: AtomicBool,
     turn: tokio::sync::Mutex<()>,
 }
@@ -43,7 +43,7 @@ impl Bandwidth {
         Self::new(self.limit)
     }
 
-    /// Grants `bytes`, and says from when on they may go.
+    /// Reserves `bytes`, and returns the earliest time at which they may be sent.
     fn grant(&self, now: Instant, bytes: usize) -> Instant {
         let Some(limit) = self.limit else { return now };
         let mut passed = self.passed.lock().unwrap_or_else(PoisonError::into_inner);
@@ -53,13 +53,13 @@ impl Bandwidth {
         start.max(now)
     }
 
-    /// A part of a backlog was made when this was the log's last record.
+    /// Records the log's last index as of a chunk. A change since the previous chunk shows live traffic.
     pub(crate) fn note(&self, last: Index) {
         let before = self.seen.swap(last.0, Ordering::Relaxed);
         self.is_live.store(before != last.0, Ordering::Relaxed);
     }
 
-    /// Makes a part of a backlog: with live traffic one at a time, and a rest after each. `urgent`: nobody gives way.
+    /// Prepares a chunk. During live traffic, chunks that are not `urgent` take turns, with a pause after each.
     pub(crate) async fn make<T>(&self, urgent: bool, making: impl Future<Output = T>) -> T {
         if urgent || !self.is_live.load(Ordering::Relaxed) {
             return making.await;
@@ -79,7 +79,7 @@ impl Bandwidth {
         }
     }
 
-    /// On a thread that may block.
+    /// Like [`Self::pass`], but blocks the thread.
     pub(crate) fn pass_blocking(&self, bytes: usize) {
         let now = Instant::now();
         std::thread::sleep(self.grant(now, bytes).saturating_duration_since(now));

@@ -1,4 +1,4 @@
-//! Wire messages to domain values and back. What a peer sends wrong is an error that names the field, never a panic.
+//! Converts between gRPC messages and domain types. Invalid input gives an error that names the field, never a panic.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use understudy_replication::{
 
 use understudy_node::{BacklogReply, NodeStatus, RemoteStatus, RoleStatus, ToPrimary};
 
-/// A message says something that no peer of this version says.
+/// A peer sent an invalid message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ConvertError {
     #[error("{0} is missing")]
@@ -55,8 +55,8 @@ pub(crate) fn position(from: wire::Position) -> Position {
     Position { epoch: Epoch(from.epoch), index: Index(from.index) }
 }
 
-/// The receiver joins all pieces, so their boundaries are free. Runs of small ones are copied together, which is cheaper than a
-/// reference count and a field for each.
+/// The receiver joins all pieces, so their boundaries do not matter. Consecutive small frames are copied into one
+/// piece, which is cheaper than a reference count and a protobuf field for each.
 fn frames_to_wire(frames: &[Frame]) -> Vec<Bytes> {
     const SMALL_BYTES: usize = 256;
     let (mut pieces, mut run) = (Vec::new(), BytesMut::new());
@@ -74,7 +74,7 @@ fn frames_to_wire(frames: &[Frame]) -> Vec<Bytes> {
     pieces
 }
 
-/// Checks every frame's checksum; slices, does not copy, where a frame lies in one piece.
+/// Decodes frames and verifies their checksums. A frame that lies within one piece is not copied.
 pub(super) fn frames(pieces: Vec<Bytes>) -> Result<Vec<Frame>, ConvertError> {
     let mut rope = Rope::default();
     pieces.into_iter().for_each(|piece| rope.push(piece));
@@ -329,7 +329,7 @@ fn follower_catch_up_to_wire(catch_up: FollowerCatchUp) -> wire::CatchUp {
     }
 }
 
-/// A node's snapshot as the operator sees it.
+/// Converts a node's status to the message that the operator, the CLI and other replicas read.
 pub(crate) fn status_to_wire(status: &NodeStatus, cluster: &str, now: Duration) -> wire::Status {
     let mut to = wire::Status {
         cluster: cluster.to_owned(),
@@ -362,7 +362,7 @@ pub(crate) fn status_to_wire(status: &NodeStatus, cluster: &str, now: Duration) 
         ..wire::Status::default()
     };
     match &status.role {
-        // Older readers know no better word for one that cannot take part yet.
+        // An outdated replica also reports `Recovering`, the closest role that older readers know.
         RoleStatus::Recovering | RoleStatus::Outdated => to.set_role(wire::Role::Recovering),
         RoleStatus::Fenced => {
             to.set_role(wire::Role::Recovering);

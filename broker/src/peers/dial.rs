@@ -1,5 +1,5 @@
-//! Connects to another replica. Its known IP addresses and its configured address are tried at the same time, and the first
-//! connection on which that replica identifies itself is used. So neither a stale IP address nor slow DNS delays the other.
+//! Connects to another replica. Its known IP addresses and its configured address are tried concurrently, and the first
+//! connection on which it identifies itself is used. A stale address or slow DNS therefore causes no delay.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -33,7 +33,7 @@ pub(crate) struct Dialer {
     lookups: Lookups,
 }
 
-/// A connection to the replica that was asked for.
+/// A connection whose peer has identified itself as the requested replica.
 pub(crate) struct Connection {
     pub(crate) channel: Channel,
     pub(crate) address: SocketAddr,
@@ -54,7 +54,7 @@ impl Dialer {
         self.book.own()
     }
 
-    /// `configured` is the replica's `host:port` from the command line. The caller sets the time limit.
+    /// `configured` is the replica's `host:port` from the flags. The caller sets the timeout.
     ///
     /// # Errors
     /// Once every address has failed, with the reason for each.
@@ -110,8 +110,8 @@ impl Dialer {
     }
 }
 
-/// A certificate proves only that the peer has the cluster's CA. Every replica has that, and so has a copy of the cluster in
-/// another namespace.
+/// A certificate proves only that the cluster's CA signed it. That is true for every replica, and for a copy of the
+/// cluster in another namespace.
 fn check_identity(status: &wire::Status, cluster: &str, namespace: &str, name: &ReplicaName) -> Result<(), String> {
     let found = status.identity.as_ref().map_or("", |identity| identity.name.as_str());
     if status.cluster != cluster || found != name.as_str() {
@@ -123,7 +123,7 @@ fn check_identity(status: &wire::Status, cluster: &str, namespace: &str, name: &
     Ok(())
 }
 
-/// A transport error with its causes, since the outermost one says nothing.
+/// Formats a transport error with its causes, because the outermost error is uninformative.
 fn describe(error: &(dyn std::error::Error + 'static)) -> String {
     let mut text = with_causes(error);
     if text.contains("certificate") {
@@ -132,8 +132,8 @@ fn describe(error: &(dyn std::error::Error + 'static)) -> String {
     text
 }
 
-/// DNS lookups in progress, at most one per name. A lookup cannot be cancelled and occupies a thread of the pool that also reads
-/// the log, so one lookup per dial would use up that pool while DNS is silent.
+/// DNS lookups in progress, at most one per name. A lookup cannot be cancelled, and occupies a thread of the pool that
+/// also reads the log. One lookup per dial would exhaust that pool while DNS does not answer.
 #[derive(Clone, Default)]
 pub(crate) struct Lookups(Arc<Mutex<BTreeMap<String, Lookup>>>);
 

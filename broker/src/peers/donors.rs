@@ -1,5 +1,5 @@
-//! Fetches a snapshot's messages from an in-sync backup, the *donor*, for `--snapshot-source=backup`. The primary plans each chunk,
-//! and sends it itself whenever no donor does.
+//! Fetches a snapshot's messages from an in-sync backup, the *donor*, for `--snapshot-source=backup`. The primary plans
+//! each chunk, and sends it itself whenever no donor can.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use understudy_record::ReplicaName;
 use super::{MAX_MESSAGE_BYTES, Route};
 use crate::config::Config;
 
-/// For connecting to a donor, and for one read. Their sum is below the 10 s after which a snapshot counts as stalled.
+/// Timeouts for connecting to a donor and for one read. Their sum is below the snapshot's stall timeout of 10 s.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -29,7 +29,7 @@ pub(super) struct Donors {
 #[derive(Default)]
 struct Known {
     current: Option<(wire::Identity, Channel)>,
-    /// Processes that did not answer. They are not asked again.
+    /// Processes that failed as donors. They are not asked again.
     failed: Vec<wire::Identity>,
 }
 
@@ -38,10 +38,10 @@ impl Donors {
         Self { config, known: Mutex::default() }
     }
 
-    /// Answers as `Backlogs.FetchQueues` does.
+    /// Returns the same chunks as `Backlogs.FetchQueues`.
     ///
     /// # Errors
-    /// If the primary refuses the request. One of an earlier release answers `Unimplemented`.
+    /// If the primary refuses the request. A 0.1.0 primary answers `Unimplemented`.
     pub(super) async fn fetch(
         &self,
         route: &Route,
@@ -93,7 +93,7 @@ impl Donors {
         donors: &[wire::Identity],
         sync_id: u64,
     ) -> Option<(wire::Identity, Channel)> {
-        // A fetch that has waited for another one's attempt does not add an attempt of its own to that time.
+        // A fetch that has waited for another's connection attempt makes none itself, which bounds its delay.
         let (mut known, has_waited) = match self.known.try_lock() {
             Ok(known) => (known, false),
             Err(_) => (timeout(CONNECT_TIMEOUT, self.known.lock()).await.ok()?, true),

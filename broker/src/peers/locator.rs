@@ -17,9 +17,9 @@ pub(crate) struct Locator<'a> {
     pub(crate) addresses: &'a [String],
     pub(crate) tls: &'a Tls,
     pub(crate) lookups: &'a Lookups,
-    /// For a lookup, a connection, its handshake and the probe.
+    /// The timeout for a lookup, a connection, its handshake and the probe together.
     pub(crate) timeout: Duration,
-    /// Added to an error about a certificate.
+    /// A hint that is appended to certificate errors.
     pub(crate) ca_rule: &'static str,
 }
 

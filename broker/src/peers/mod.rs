@@ -1,5 +1,8 @@
-//! The other replicas, over gRPC: what is served to them and to the operator, how this one follows, relays and asks.
-//! Wire types end here: everything inside speaks in domain types.
+//! Communication with other brokers over gRPC, with mutual TLS (`tls`).
+//!
+//! - A backup or observer finds its primary (`dial`, `source`) and follows it (`upstream`).
+//! - The primary serves the log (`replica`, `observation`) and a snapshot's messages, the *backlogs* (`backlogs`).
+//! - A backup proxies, or *relays*, its clients to the primary (`relay`, `relayed`).
 
 mod addresses;
 mod backlogs;
@@ -33,5 +36,5 @@ pub(crate) use source::Source;
 pub(crate) use tls::{RELAY_STREAMS, Tls, server_builder};
 pub(crate) use upstream::{Route, Upstream};
 
-/// The largest gRPC message taken: a frame with the largest body, and a batch's worth of others.
+/// The largest accepted gRPC message: one frame with the largest body, plus a batch of other frames.
 pub(crate) const MAX_MESSAGE_BYTES: usize = understudy_record::MAX_BODY_BYTES + (32 << 20);

@@ -69,7 +69,7 @@ impl ReplicaService {
         filter: Option<Box<QueueFilter>>,
         mut words: Streaming<wire::FollowerMessage>,
     ) -> Result<Response<Outgoing<wire::PrimaryMessage>>, Status> {
-        // A standby's cluster has a name of its own. The log ID tells whether it belongs here.
+        // A standby has its own cluster name, so the name is not checked. The log ID identifies its source (rule 9).
         let cluster = hello.cluster.clone();
         let hello = convert::hello(hello, &cluster)?;
         let (stream, events, sent) =

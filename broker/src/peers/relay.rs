@@ -1,5 +1,5 @@
-//! Any broker is a door: a client that reaches a backup is relayed to the primary over the peers' own connection, so the
-//! primary knows that the client's address was given by a replica and not by anyone.
+//! A backup's end of a proxied client. The client's bytes travel to the primary over mutual TLS, so the primary can
+//! trust the client address that the backup reports.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,31 +23,29 @@ use super::MAX_MESSAGE_BYTES;
 use super::relay_pool::{RelayPool, RelaySlot};
 use understudy_net::socket::part;
 
-/// Pieces on their way in one direction; fullness reaches the sender's socket.
+/// Messages in flight in each direction. A full channel applies backpressure to the sender's socket.
 pub(super) const PIECES_IN_FLIGHT: usize = 4;
 
-/// How long the primary may take to read what a departed client has sent, and then to answer the request to end its call.
+/// How long the primary may take to read a disconnected client's remaining data, and then to answer `EndRelay`.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// To whom a client is relayed, and until when.
+/// The primary to which a client is proxied, and the timeouts.
 pub(crate) struct RelayRoute<'a> {
     pub(crate) pool: &'a RelayPool,
     pub(crate) name: ReplicaName,
     pub(crate) address: String,
     pub(crate) door: watch::Receiver<ClientRoute>,
-    /// The primary has taken the client by then.
+    /// The time by which the primary must accept the client.
     pub(crate) deadline: Instant,
-    /// What a primary that is one no longer has to say so itself. One that is frozen or cut off does not.
+    /// How long a replaced primary has to close the client itself. One that is frozen or partitioned never does.
     pub(crate) grace: Duration,
 }
 
-/// Passes a client's bytes to the primary and back, until either side ends, or another is the primary. `first` says who the
-/// client is.
-///
-/// `opened` is called once the primary has taken it.
+/// Copies bytes between a client and the primary, until either side closes or the primary is replaced. `first`
+/// identifies the client. `opened` is called once the primary has accepted it.
 ///
 /// # Errors
-/// Where the primary does not take it: the client's connection, nothing read from it, and why.
+/// If the primary does not accept the client. The error returns the unread connection and the reason.
 pub(crate) async fn relay<S: AsyncRead + AsyncWrite + Send + Unpin>(
     client: S,
     route: RelayRoute<'_>,
@@ -79,7 +77,7 @@ pub(crate) async fn relay<S: AsyncRead + AsyncWrite + Send + Unpin>(
     };
     let downward = async {
         while let Ok(Some(piece)) = answer.message().await.inspect_err(|_| slot.retire()) {
-            // TLS holds octets back until it is told not to.
+            // TLS buffers the data until it is flushed.
             if writing.write_all(&piece.data).await.is_err() || writing.flush().await.is_err() {
                 return;
             }
@@ -100,8 +98,8 @@ pub(crate) async fn relay<S: AsyncRead + AsyncWrite + Send + Unpin>(
     Ok(())
 }
 
-/// The primary does not read from a blocked publisher, and would keep its connection and its deliveries until publishers are
-/// unblocked. A primary of the last release does not know the request.
+/// Ends the call of a disconnected client whose data the primary does not read. Otherwise a blocked publisher would
+/// keep its connection and deliveries until publishers are unblocked. A 0.1.0 primary does not support the request.
 async fn end_unless_drained(
     slot: Arc<RelaySlot>,
     id: u64,
@@ -111,7 +109,7 @@ async fn end_unless_drained(
     if tokio::time::timeout(DRAIN_TIMEOUT, drained).await.is_err() {
         let end = async {
             let ended = RelaysClient::new(slot.channel()).end_relay(wire::EndRelayRequest { id }).await;
-            // The primary cannot finish its response while that waits for flow-control credit.
+            // Keep reading: the primary cannot finish its response without flow-control credit.
             while ended.is_ok() && matches!(answer.message().await, Ok(Some(_))) {}
         };
         _ = tokio::time::timeout(DRAIN_TIMEOUT, Box::pin(end)).await;
@@ -128,11 +126,11 @@ impl RelayRoute<'_> {
         }
     }
 
-    /// Ends when another has been the primary for as long as this one has to say so.
+    /// Completes once `grace` has passed since another replica became the primary.
     async fn is_over(&self) {
         let mut door = self.door.clone();
         while door.wait_for(|door| self.leads_elsewhere(door)).await.is_ok() {
-            // That none is known for a while says nothing.
+            // Only a return of the same primary cancels the timeout. A period without a known primary does not.
             let back = door.wait_for(|door| *door != ClientRoute::Closed && !self.leads_elsewhere(door));
             match tokio::time::timeout(self.grace, back).await.map(|back| back.is_ok()) {
                 Err(_) => return,
@@ -140,7 +138,7 @@ impl RelayRoute<'_> {
                 Ok(false) => break,
             }
         }
-        std::future::pending().await // the broker ends
+        std::future::pending().await // the broker is shutting down
     }
 
     fn leads_elsewhere(&self, door: &ClientRoute) -> bool {
@@ -152,16 +150,16 @@ impl RelayRoute<'_> {
     }
 }
 
-/// The last part completes once all of the client's bytes have been sent, or the call has ended.
+/// The last element completes once all of the client's bytes have been sent, or the call has ended.
 type Opened = (Arc<RelaySlot>, mpsc::Sender<Bytes>, Streaming<wire::RelayBytes>, oneshot::Receiver<()>);
 
-/// Without a limit of its own: after a failover thousands come at once, and a dial that is given up would start again behind the
-/// others.
+/// Has no timeout of its own. After a failover thousands of clients arrive at once, and an abandoned attempt would
+/// start again behind all the others.
 async fn open(pool: &RelayPool, name: &ReplicaName, address: &str, first: wire::RelayBytes) -> Result<Opened, String> {
     let slot = Arc::new(pool.slot(name, address).await?);
     let mut replica = ReplicaClient::new(slot.channel()).max_decoding_message_size(MAX_MESSAGE_BYTES);
     let (sender, pieces) = mpsc::channel(PIECES_IN_FLIGHT);
-    // A blocked client's data occupies the connection's window even after that client has gone, so the request keeps the slot.
+    // The request holds the slot: a blocked client's data occupies the connection's window even after it has gone.
     let (sending, drained) = oneshot::channel::<()>();
     let held = (slot.clone(), sending);
     let pieces = ReceiverStream::new(pieces).map(move |data| {

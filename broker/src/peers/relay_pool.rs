@@ -1,5 +1,5 @@
-//! A backup's connections to the primary for proxied clients. Clients share them, so that a reconnect storm takes few TLS
-//! handshakes. A connection closes with its last client.
+//! A backup's connections to the primary for proxied clients. Clients share them, so that a reconnect storm takes few
+//! TLS handshakes. A connection closes with its last client.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -13,10 +13,10 @@ use understudy_record::ReplicaName;
 use super::Dialer;
 use super::tls::RELAY_STREAMS;
 
-/// New clients keep joining a dial, so one that hangs must end by itself.
+/// New clients keep joining a connection attempt, so an attempt that hangs needs its own timeout.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A connection, and how many streams its other end allows.
+/// A connection, and the number of proxied clients that the primary allows on it.
 type Dialed = Result<(Channel, u32), String>;
 
 pub(crate) struct RelayPool {
@@ -24,11 +24,11 @@ pub(crate) struct RelayPool {
     links: Mutex<Vec<Weak<Link>>>,
 }
 
-/// Each client holds one reference.
+/// A shared connection. Each client holds one reference.
 struct Link {
     to: ReplicaName,
     dial: Shared<BoxFuture<'static, Dialed>>,
-    /// It has failed, or cannot be shared.
+    /// Set once the connection has failed or cannot be shared.
     is_retired: AtomicBool,
 }
 
@@ -43,7 +43,7 @@ impl RelayPool {
         Self { dialer, links: Mutex::default() }
     }
 
-    /// The caller sets the time limit.
+    /// Assigns a client to a connection. The caller sets the timeout.
     pub(super) async fn slot(&self, name: &ReplicaName, address: &str) -> Result<RelaySlot, String> {
         let (link, is_first) = self.join(name, address);
         let dialed = link.dial.clone().await;
@@ -53,11 +53,11 @@ impl RelayPool {
         if is_first || is_shared {
             return Ok(RelaySlot { channel, link: Some(link) });
         }
-        // A primary of an earlier release needs a connection for each client.
+        // A 0.1.0 primary needs a separate connection for each client.
         Ok(RelaySlot { channel: Box::pin(self.dialer.connect(name, address)).await?.channel, link: None })
     }
 
-    /// Returns whether the connection is new.
+    /// Finds a connection with room, or starts one. Also returns whether it is new.
     fn join(&self, name: &ReplicaName, address: &str) -> (Arc<Link>, bool) {
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
         links.retain(|link| link.upgrade().is_some_and(|link| !link.is_retired.load(Ordering::Relaxed)));
@@ -82,7 +82,7 @@ impl RelaySlot {
         self.channel.clone()
     }
 
-    /// Keeps further clients off this connection. It would reconnect to the same IP address without checking who has it.
+    /// Keeps new clients off this connection. It would reconnect to the same IP address without an identity check.
     pub(super) fn retire(&self) {
         self.link.iter().for_each(|link| link.is_retired.store(true, Ordering::Relaxed));
     }

@@ -20,7 +20,7 @@ use understudy_proto as wire;
 use super::relay::PIECES_IN_FLIGHT;
 use crate::auth::Peer;
 
-/// The error of a proxied client's stream whose backup has gone, although the client may not have.
+/// The error on a proxied stream when the backup is lost. The client itself may still be running.
 pub(crate) const RELAY_LOST: io::ErrorKind = io::ErrorKind::HostUnreachable;
 
 /// The most bytes in one message to the backup.
@@ -36,7 +36,7 @@ pub(crate) trait RelayTarget: Send + Sync {
 pub(super) struct RelayedCalls(Arc<Mutex<HashMap<u64, AbortHandle>>>);
 
 impl RelayedCalls {
-    /// Returns the bytes for the client.
+    /// Starts serving a client. Returns the stream of bytes to send to it.
     pub(super) fn serve(
         &self,
         target: Arc<dyn RelayTarget>,
@@ -54,7 +54,7 @@ impl RelayedCalls {
         pieces.map(|data| Ok(wire::RelayBytes { data, ..wire::RelayBytes::default() }))
     }
 
-    /// The connection's next write fails, as on a closed socket.
+    /// Ends a call. The connection's next write fails, as on a closed socket.
     pub(super) fn end(&self, id: u64) {
         self.remove(id).iter().for_each(AbortHandle::abort);
     }
@@ -72,7 +72,7 @@ pub(crate) struct Relayed {
 }
 
 impl Relayed {
-    /// Why nothing can be written any more. Discards what the client has sent.
+    /// Finds out why a write failed. Discards the client's unread data.
     fn write_error(&mut self, context: &mut Context<'_>) -> io::ErrorKind {
         loop {
             match self.incoming.poll_next_unpin(context) {

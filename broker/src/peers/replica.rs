@@ -1,4 +1,4 @@
-//! The `Replica` and `Relays` services: followers' streams, backlogs, relayed clients.
+//! The `Replica` and `Relays` services: backups' replication streams, a snapshot's messages, and proxied clients.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::handle::CoreHandle;
 use crate::metrics::{Metrics, ReplicationBytes};
 use understudy_node::{BacklogReply, BacklogRequest, Event, FollowerEvent};
 
-/// Backlog chunks on their way to one follower.
+/// Backlog chunks in flight for one request.
 const CHUNKS_IN_FLIGHT: usize = 4;
 
 #[derive(Clone)]
@@ -27,14 +27,14 @@ pub(crate) struct ReplicaService {
     pub(super) core: CoreHandle,
     clients: Arc<dyn RelayTarget>,
     metrics: Arc<Metrics>,
-    /// For all catch-ups together.
+    /// The bandwidth that all backups' catch-ups share.
     catch_ups: Arc<Bandwidth>,
-    /// The same for observers, so that they take nothing from a backup's resync.
+    /// A separate budget for observers, so that they do not slow a backup's resync (rule 10).
     observer_catch_ups: Arc<Bandwidth>,
     addresses: AddressBook,
     relayed: RelayedCalls,
     next_stream: Arc<AtomicU64>,
-    /// It serves the standby port, whose clients may only read.
+    /// Set on the standby port, whose clients may only read.
     is_read_only: bool,
 }
 
@@ -76,7 +76,7 @@ impl ReplicaService {
         self.metrics.sent_to(&ReplicaName::new(if self.is_read_only { "standby" } else { name }))
     }
 
-    /// Fails if a client of the standby port names a backup's catch-up.
+    /// The budget for a catch-up. Fails if a client of the standby port names a backup's catch-up.
     pub(super) fn bandwidth_of(&self, sync_id: SyncId) -> Result<Arc<Bandwidth>, Status> {
         match sync_id.is_for_observer() {
             true => Ok(self.observer_catch_ups.clone()),
@@ -177,7 +177,7 @@ impl wire::replica_server::Replica for ReplicaService {
                     queue: QueueId(Index(request.queue)),
                     from,
                 };
-                // Publishers that are blocked may be waiting for this very replica.
+                // Blocked publishers may be waiting for this replica to catch up.
                 let urgent = core.blocks_publishers() && !request.sync_id.is_for_observer();
                 let chunk = catch_ups.make(urgent, fetch_chunk(&events, request)).await;
                 let done = chunk.as_ref().map_or(true, |chunk| chunk.done);

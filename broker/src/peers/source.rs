@@ -12,7 +12,7 @@ use understudy_proto::observation_client::ObservationClient;
 
 use super::{Locator, Lookups, Tls};
 
-/// For a lookup, a connection, its handshake and one call over a wide area network.
+/// The timeout for a lookup, a connection, its handshake and one call over a wide area network.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 
 const CA_RULE: &str = "the certificates in --source-tls-dir and the source's --standby-tls-dir must have the same CA";
@@ -20,7 +20,7 @@ const CA_RULE: &str = "the certificates in --source-tls-dir and the source's --s
 pub(crate) struct Source {
     /// `HOST:PORT` entries. A name may resolve to several replicas.
     addresses: Vec<String>,
-    /// Set for a standby of chosen queues.
+    /// Set if the standby copies only some queues.
     filter: Option<StandbyFilter>,
     tls: Tls,
     lookups: Lookups,
@@ -39,17 +39,13 @@ impl Source {
         &self.tls
     }
 
-    /// # Errors
-    /// If no address leads to a primary, with the reason for each.
+    /// Connects to the source's primary. An error gives the reason for each address.
     pub(super) async fn connect(&self) -> Result<(Channel, SocketAddr), String> {
         self.find(|channel| async move { ObservationClient::new(channel).probe(wire::ProbeRequest {}).await.map(drop) })
             .await
     }
 
-    /// Connects to the first replica on which the call `probe` succeeds.
-    ///
-    /// # Errors
-    /// If there is none, with the reason for each address.
+    /// Connects to the first replica on which `probe` succeeds. An error gives the reason for each address.
     pub(super) async fn find<F: Future<Output = Result<(), Status>>>(
         &self,
         probe: impl Fn(Channel) -> F,

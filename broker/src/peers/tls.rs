@@ -1,7 +1,7 @@
-//! Mutual TLS between replicas, operator and command line: one authority, a certificate each.
+//! Mutual TLS between the replicas, the operator and the CLI, whose certificates have a common CA.
 //!
-//! The files are looked at every few seconds, by content, as the kubelet swaps them. What has changed is used for connections that
-//! begin then, once it has stood still for a moment and makes sense; connections that stand are not touched.
+//! The files are polled and compared by content, because the kubelet replaces them. New connections use changed files
+//! once these are stable and valid. Existing connections are not affected.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -23,40 +23,40 @@ use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity
 
 use super::socket::PeerSocket;
 
-/// Every certificate of a cluster carries this name, so that a replica is known by its authority, wherever it is reached.
+/// Every certificate has this name, so a peer is authenticated by its CA, whatever its address.
 const CERTIFICATE_NAME: &str = "localhost";
 
-/// A connection that carries a call and brings nothing for so long is asked whether anybody is there; without an answer
-/// it ends. Whoever is behind it may be gone without a word: a node that lost its power, a link that was cut.
+/// A connection with an open call is pinged after this long without input, and closed if there is no answer. This
+/// detects a peer that vanished without closing, as after a power failure or a network partition.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
-/// What stands before the answer in a slow network has to pass first.
+/// On a slow network, the answer to a ping waits behind data that was sent earlier.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The stream's own window, so that a batch of records is not held back by the default of 64 KiB.
+/// The HTTP/2 window of a stream. The default of 64 KiB would delay a batch of records.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 
-/// Proxied clients that may share a connection. The connection's window covers all of their streams' windows, so blocked
-/// publishers cannot hold up the others.
+/// Proxied clients that may share a connection. The connection's window covers all of their streams' windows, so
+/// blocked publishers cannot stall the others.
 pub(crate) const RELAY_STREAMS: u32 = 128;
 const CONNECTION_WINDOW_BYTES: u32 = 2 * RELAY_STREAMS * STREAM_WINDOW_BYTES - 1;
 
 /// The largest HTTP/2 frame. Each frame takes at least one system call, and the default is 16 KiB.
 const FRAME_BYTES: u32 = 256 << 10;
 
-/// Of a connection that brings backlogs: what is on its way of one queue, and of all. Little, so that it stands in nobody's
-/// way in the network; more would only help where the round trip is long.
+/// The windows of a backlog connection, for one queue and in total. They are small, so that backlogs do not delay other
+/// traffic in the network. Larger ones would help only with long round trips.
 const BACKLOG_STREAM_WINDOW_BYTES: u32 = 1 << 20;
 const BACKLOG_CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 
-/// Between two looks at the files.
+/// How often the files are read.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
-/// What has changed must stand still for so long: who writes in place is done by then.
+/// How long changed files must stay the same, so that a write in place has finished.
 const SETTLED: Duration = Duration::from_millis(250);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Handshakes at once: some tens of KiB each. More than a stranger holds who opens connections and says nothing, so that replicas
-/// need not wait behind him.
+/// Concurrent handshakes, which take tens of KiB each. The limit is high, so that idle connections from an
+/// unauthenticated client do not make replicas wait.
 const MAX_HANDSHAKES: usize = 1024;
-/// After a failed accept (out of file descriptors, mostly).
+/// The pause after a failed accept, which usually means that no file descriptor is left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Clone)]
@@ -65,7 +65,7 @@ pub(crate) struct Tls {
     current: watch::Sender<Arc<Material>>,
 }
 
-/// The files, of one moment.
+/// One version of the files, raw and parsed.
 struct Material {
     contents: [Vec<u8>; 3],
     authority: Certificate,
@@ -82,13 +82,13 @@ pub(crate) enum TlsError {
 }
 
 impl Tls {
-    /// The files are looked into here, so that what makes no sense is told by its name before anything else is touched.
+    /// Reads and validates the files, so that an invalid one is reported by name before anything else starts.
     pub(crate) fn read(directory: &Path) -> Result<Self, TlsError> {
         let material = Material::of(directory, contents(directory)?)?;
         Ok(Self { directory: directory.to_owned(), current: watch::Sender::new(Arc::new(material)) })
     }
 
-    /// Looks again and again, for as long as the process lives.
+    /// Reloads the files periodically. Invalid files leave the previous ones in use.
     pub(crate) async fn keep_up(self) {
         let mut told = None;
         loop {
@@ -117,7 +117,7 @@ impl Tls {
         }
     }
 
-    /// Whether there is something new, and it is used.
+    /// Loads the files if they have changed and are the same after `settle`. Returns whether it did.
     fn look(&self, settle: impl FnOnce()) -> Result<bool, TlsError> {
         let read = contents(&self.directory)?;
         if read == self.current.borrow().contents {
@@ -126,13 +126,13 @@ impl Tls {
         settle();
         let again = contents(&self.directory)?;
         if again != read {
-            return Ok(false); // being written
+            return Ok(false); // still being written
         }
         self.current.send_replace(Arc::new(Material::of(&self.directory, again)?));
         Ok(true)
     }
 
-    /// Connections of those who have a certificate of the cluster's authority. The stream ends when it is dropped.
+    /// Accepts connections from peers with a certificate from the CA, until the returned stream is dropped.
     pub(crate) fn incoming(
         &self,
         listener: TcpListener,
@@ -159,7 +159,7 @@ impl Tls {
                     if let Ok(Ok(mut stream)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
                         stream.get_mut().1.set_buffer_limit(Some(2 * FRAME_BYTES as usize));
                         drop(turn);
-                        _ = done.send(Ok(stream)).await; // nobody serves any more
+                        _ = done.send(Ok(stream)).await; // fails only if the server has stopped
                     }
                 });
             }
@@ -188,8 +188,8 @@ impl Tls {
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES))
     }
 
-    /// A connection of its own for backlogs, so that no live record waits behind one; dialled when it is first needed. Who
-    /// calls over it limits that himself.
+    /// A separate connection for backlogs, so that live records never wait behind them. It connects on first use.
+    /// Callers set their own timeouts.
     pub(crate) fn backlog_channel(&self, address: SocketAddr) -> Result<Channel, tonic::transport::Error> {
         let endpoint = self.endpoint(address)?;
         let endpoint = endpoint.initial_stream_window_size(BACKLOG_STREAM_WINDOW_BYTES);
@@ -202,7 +202,7 @@ async fn dial(address: SocketAddr) -> std::io::Result<TokioIo<PeerSocket>> {
     PeerSocket::connect(address).await.map(TokioIo::new)
 }
 
-/// ca.crt, tls.crt and tls.key.
+/// Reads `ca.crt`, `tls.crt` and `tls.key`, in that order.
 fn contents(directory: &Path) -> Result<[Vec<u8>; 3], TlsError> {
     let read = |file: &str| {
         let path = directory.join(file);
@@ -234,7 +234,7 @@ impl Material {
             None => senseless("tls.key", format!("does not match tls.crt: {error}")),
         })?;
         let unusable = |error: &dyn std::fmt::Display| senseless("ca.crt", format!("cannot be used: {error}"));
-        // Who connects must have a certificate of the cluster's authority.
+        // Every client must present a certificate from the CA.
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build();
         let mut server = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
@@ -242,7 +242,7 @@ impl Material {
             .with_client_cert_verifier(verifier.map_err(|error| unusable(&error))?)
             .with_cert_resolver(Arc::new(SingleCertAndKey::from(pair)));
         server.alpn_protocols = vec![b"h2".to_vec()];
-        // A session that is taken up again would bring a certificate that is perhaps trusted no more.
+        // Disable resumption: a resumed session could carry a certificate that is no longer trusted.
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
         let (authority, identity) = (Certificate::from_pem(authority), Identity::from_pem(certificate, key));
@@ -250,7 +250,7 @@ impl Material {
     }
 }
 
-/// One at least.
+/// Parses a PEM file, which must have at least one certificate.
 fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     match found {
@@ -260,13 +260,13 @@ fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     }
 }
 
-/// The same windows on the serving side, and the same question whether anybody is there.
+/// A gRPC server with the same windows and keep-alive settings as the client side.
 pub(crate) fn server_builder() -> tonic::transport::Server {
     tonic::transport::Server::builder()
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_frame_size(FRAME_BYTES)
-        // All clients on a shared connection may give up at once.
+        // All clients on a shared connection may disconnect at once.
         .http2_max_pending_accept_reset_streams(Some(2 * RELAY_STREAMS as usize))
         .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
@@ -290,7 +290,7 @@ mod tests {
         matches!(came, Ok(Some(Ok(_))))
     }
 
-    /// An authority is followed by the next one without a restart, as long as both are trusted for a while.
+    /// The CA can be rotated without a restart if both CAs are trusted for a while.
     #[tokio::test]
     async fn a_new_authority_is_taken_up_as_it_comes() {
         let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
@@ -299,7 +299,7 @@ mod tests {
         let [a, b] = dirs.each_ref().map(|dir| Tls::read(dir.path()).unwrap());
         assert!(is_let_in(&a, &b).await);
 
-        // One has what comes next already, the other not yet.
+        // Replica `a` already trusts the new CA, and `b` does not yet.
         let both = format!("{}{}", old.certificate, new.certificate);
         old.write_files(dirs[0].path(), &both);
         assert!(a.look(|| {}).unwrap() && !b.look(|| {}).unwrap());
@@ -327,7 +327,7 @@ mod tests {
         std::fs::write(dir.path().join("tls.key"), "no key").unwrap();
         assert!(tls.look(|| {}).unwrap_err().to_string().contains("tls.key contains no private key"));
         assert!(Arc::ptr_eq(&before, &tls.current.borrow()));
-        // Written in two steps: the second is waited for.
+        // Files that change again during the pause are loaded only by the next poll.
         authority.write_files(dir.path(), &authority.certificate);
         let path = dir.path().to_owned();
         assert!(!tls.look(|| authority.write_files(&path, &authority.certificate)).unwrap());

@@ -1,4 +1,4 @@
-//! The connection of a backup or an observer to its primary: dialled here, spoken over by the core thread, frames checked on the way in.
+//! A backup's or observer's connection to its primary. It carries the core thread's messages and verifies frames.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -27,19 +27,19 @@ use crate::journal_thread::Queued;
 use crate::metrics::ReplicationBytes;
 use understudy_node::{Event, Target, ToPrimary, UpstreamEvent};
 
-/// Of what waits for this replica's disk, in bytes, above which no more of a backlog is taken: a catch-up goes as fast as
-/// the disk, and not into memory. Little, so that one sync is short, for who shares the disk and for the live records between.
+/// Backlog fetches pause while this many bytes wait for the disk, so that a catch-up does not fill memory. The limit is
+/// low to keep each sync short, for the sake of live records and other users of the disk.
 const QUEUED_BYTES: usize = 2 << 20;
 
-/// The limit for a lookup, a connection and its handshake together. The kernel accepts connections for a frozen process, and DNS
-/// may be silent. Far above what a busy machine needs, and above the time that electors wait for an answer.
+/// The timeout for a lookup, a connection and its handshake together. The kernel accepts connections for a frozen
+/// process, and DNS may not answer. It is far above what a busy machine needs, and above the electors' timeout.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The limit for one request for several queues. The primary may hold the answer back for some seconds to stay within its
+/// The timeout of one request for several queues. The primary may delay its answer by some seconds to stay within its
 /// catch-up bandwidth.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Whose primary to follow, and as what.
+/// Which cluster's primary to follow, and in which role.
 pub(crate) enum Route {
     Backup(Dialer),
     /// An observer of this cluster.
@@ -49,7 +49,7 @@ pub(crate) enum Route {
 }
 
 impl Route {
-    /// On an error, also returns whether the connection was refused rather than unanswered.
+    /// An error's flag is `false` only if [`DIAL_TIMEOUT`] expired. Every other failure counts as a reset.
     async fn connect(&self, target: &Target) -> Result<(Channel, SocketAddr), (bool, String)> {
         let failed = |reset, reason| (reset, format!("{} at {}: {reason}", target.name, target.address));
         match self {
@@ -92,10 +92,10 @@ struct UpstreamShared {
     me: understudy_record::Identity,
     route: Route,
     events: mpsc::Sender<Event>,
-    /// What waits for this replica's disk.
+    /// The bytes that wait for this replica's disk.
     queued: Arc<Queued>,
     received: ReplicationBytes,
-    /// They outlast a connection, so that a donor whose timeout has ended one snapshot is not asked in the next.
+    /// Kept across connections, so that a donor whose timeout ended one snapshot is not asked in the next.
     donors: Option<Arc<Donors>>,
 }
 
@@ -114,7 +114,7 @@ impl Upstream {
         Self { shared, runtime, next_link: 1, task: None }
     }
 
-    /// Gives up any earlier connection. Returns the new one's number, which its events carry.
+    /// Closes any earlier connection and starts a new one. Returns its number, which its events carry.
     pub(crate) fn dial(&mut self, target: Target) -> u64 {
         self.close();
         let link = self.next_link;
@@ -139,7 +139,7 @@ impl UpstreamShared {
         _ = self.events.send(Event::Upstream(link, event)).await;
     }
 
-    /// Until the connection ends; returns how.
+    /// Runs the connection. Returns the event that says why it ended.
     async fn follow(self: &Arc<Self>, link: u64, target: &Target) -> UpstreamEvent {
         let closed = |reset, reason| UpstreamEvent::Closed { reset, reason };
         let (channel, address) = match self.route.connect(target).await {
@@ -205,7 +205,7 @@ impl UpstreamShared {
         }
     }
 
-    /// One queue's backlog. An error ends the connection: the catch-up goes on over the next one.
+    /// Fetches one queue's backlog. An error closes the connection, and the catch-up resumes on the next one.
     async fn fetch(self: Arc<Self>, fetch: Fetch, sources: Arc<BacklogSources>, queue: QueueId, from: BacklogCursor) {
         if let Err(reason) = self.fetch_all(fetch, &sources, queue, from).await {
             let reason = format!("queue {queue} cannot be fetched: {reason}");
@@ -213,7 +213,7 @@ impl UpstreamShared {
         }
     }
 
-    /// The same for several small queues.
+    /// Like [`Self::fetch`], for several small queues.
     async fn fetch_batch(
         self: Arc<Self>,
         fetch: Fetch,
@@ -254,7 +254,7 @@ impl UpstreamShared {
             follower: Some(wire::wire_identity(&self.me)),
             from: Some(convert::cursor_to_wire(from)),
         };
-        // The first one dials; the answer to each comes before anything is read for it.
+        // The first call opens the connection. The primary responds before it reads any chunk, so this is quick.
         let opened = tokio::time::timeout(DIAL_TIMEOUT, client.fetch_queue(request)).await;
         let opened = opened.map_err(|_| no_answer(DIAL_TIMEOUT))?;
         let mut chunks = opened.map_err(|status| status.message().to_owned())?.into_inner();
@@ -262,7 +262,7 @@ impl UpstreamShared {
             let chunk = chunks.message().await.map_err(|status| status.message().to_owned())?;
             let chunk = chunk.ok_or("the primary closed the stream before the last chunk")?;
             let (is_taken, next) = self.pass_chunk(fetch, queue, from, chunk).await?;
-            // Who is gone takes no more.
+            // Stop if the queue is done, or if the receiver has abandoned this connection.
             let (Ok(()), Some(next)) = (is_taken.await, next) else { return Ok(()) };
             from = next;
             self.queued.below(QUEUED_BYTES).await;
@@ -287,13 +287,13 @@ impl UpstreamShared {
                 last = Some(is_taken);
             }
             if last.ok_or("the primary's response contains no queue")?.await.is_err() {
-                break; // the connection was given up
+                break; // the connection was abandoned
             }
         }
         Ok(())
     }
 
-    /// One chunk of each of the first queues.
+    /// Requests one chunk of each queue. The response may cover only the first few queues.
     async fn request_chunks(
         &self,
         fetch: Fetch,
@@ -321,7 +321,7 @@ impl UpstreamShared {
         chunks.map_err(|_| tonic::Status::deadline_exceeded(no_answer(BATCH_TIMEOUT)))?
     }
 
-    /// Gives a chunk to the core thread. Returns a signal that it was taken, and where the queue continues unless it is done.
+    /// Passes a chunk to the core thread. Returns a signal that it was handled, and the next cursor if there is more.
     async fn pass_chunk(
         &self,
         fetch: Fetch,
@@ -340,7 +340,7 @@ impl UpstreamShared {
     }
 }
 
-/// Where one connection's snapshot gets its messages.
+/// The sources of a snapshot's messages on one connection.
 struct BacklogSources {
     primary: Channel,
     /// Set with `--snapshot-source=backup`.

@@ -1,34 +1,34 @@
-//! When an alarm comes and when it goes: a pure step from one sample to the next. Between the two marks lies a band in which
-//! nothing changes, so that publishers are not stopped and let go with every message.
+//! Decides when alarms are raised and cleared, as a pure function of the previous alarms and a sample. An alarm clears
+//! only at some distance from its watermark, so that publishers are not blocked and unblocked with every message.
 
 use understudy_record::{Alarms, Shortage};
 
 use super::Sample;
 
-/// The memory alarm ends this many hundredths of the limit below its mark.
+/// The memory alarm clears this many percentage points below its watermark.
 const MEMORY_BAND_PERCENT: u8 = 5;
 
-/// The disk alarm ends at 6/5 of its mark.
+/// The disk alarm clears at 6/5 of its watermark.
 const DISK_BAND: (u64, u64) = (6, 5);
 
-/// Of a volume's size, where nothing else is said.
+/// The default disk watermark, as a percentage of the volume's size.
 const FREE_PERCENT: u64 = 10;
-/// What a checkpoint and two segments take at their smallest.
+/// The lower bound of the default: room for a small checkpoint and two small segments.
 const LEAST_FREE_BYTES: u64 = 64 << 20;
-/// More helps nobody, however large the volume.
+/// The upper bound of the default. A larger reserve has no benefit, however large the volume.
 const MOST_FREE_BYTES: u64 = 2 << 30;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Watermarks {
-    /// Bytes that this process may have.
+    /// In bytes.
     pub(crate) memory_limit: u64,
-    /// Hundredths of the limit.
+    /// The memory watermark, as a percentage of the limit.
     pub(crate) memory_percent: u8,
-    /// Bytes to be left free; zero: no alarm; `None`: by the volume's size.
+    /// Bytes to keep free. 0 disables the alarm; `None` derives the value from the volume's size.
     pub(crate) disk_free: Option<u64>,
 }
 
-/// A tenth of the volume, within reason; of a very small volume never more than half.
+/// A tenth of the volume, within the bounds above, but never more than half of the volume.
 fn default_free_watermark(total: u64) -> u64 {
     (total / 100 * FREE_PERCENT).clamp(LEAST_FREE_BYTES, MOST_FREE_BYTES).min(total / 2)
 }
@@ -39,13 +39,13 @@ impl Watermarks {
         u64::try_from(bytes).unwrap_or(u64::MAX)
     }
 
-    /// For a volume of that size.
+    /// The disk watermark for a volume of `total` bytes.
     pub(crate) fn disk_free(&self, total: u64) -> u64 {
         self.disk_free.unwrap_or_else(|| default_free_watermark(total))
     }
 }
 
-/// What holds after this sample, if `before` held before it.
+/// The alarms after `sample`, given those before it.
 pub(crate) fn after(before: Alarms, sample: &Sample, marks: &Watermarks) -> Alarms {
     let bytes = sample.resident;
     let watermark = marks.memory(marks.memory_percent);
@@ -53,7 +53,7 @@ pub(crate) fn after(before: Alarms, sample: &Sample, marks: &Watermarks) -> Alar
         None => (bytes > watermark).then_some(Shortage { bytes, watermark }),
         held => held.filter(|_| bytes >= marks.memory(marks.memory_percent.saturating_sub(MEMORY_BAND_PERCENT))),
     };
-    // A volume that cannot be asked is as it was.
+    // If the volume cannot be measured, the disk alarm stays as it is.
     let disk = sample.volume.map_or(before.disk, |volume| {
         let (bytes, watermark) = (volume.free, marks.disk_free(volume.total));
         let (more, less) = DISK_BAND;
@@ -61,14 +61,14 @@ pub(crate) fn after(before: Alarms, sample: &Sample, marks: &Watermarks) -> Alar
         match before.disk {
             None => (bytes < watermark).then_some(now),
             Some(_) if bytes >= watermark.saturating_mul(more) / less => None,
-            // The primary lets workers publish down to half the watermark.
+            // Report a crossing of half the watermark: down to there, consumers may still publish.
             Some(held) => Some(if held.is_below_half() == now.is_below_half() { held } else { now }),
         }
     });
     Alarms { memory, disk }
 }
 
-/// Those of `now` that `before` did not have.
+/// The alarms in `now` that were not raised in `before`.
 pub(super) fn since(now: Alarms, before: Alarms) -> Alarms {
     Alarms { memory: now.memory.filter(|_| before.memory.is_none()), disk: now.disk.filter(|_| before.disk.is_none()) }
 }
@@ -93,7 +93,7 @@ mod tests {
         Sample { resident: 0, volume: Some(Volume { free, total: 10_000 }) }
     }
 
-    /// Each sample with what holds after it.
+    /// Applies each sample, and checks whether an alarm is raised after it.
     fn check(samples: impl IntoIterator<Item = (Sample, bool)>) -> Vec<Alarms> {
         let mut alarms = Alarms::default();
         let after = samples.into_iter().map(|(sample, held)| {
@@ -108,7 +108,7 @@ mod tests {
     fn memory_is_short_above_its_mark_until_well_below_it() {
         let steps = [(800, false), (801, true), (900, true), (780, true), (750, true), (749, false), (790, false)];
         let seen = check(steps.map(|(resident, held)| (using(resident), held)));
-        // What is said is what was seen first.
+        // An alarm keeps the values with which it was raised.
         assert_eq!(seen[1].memory, Some(Shortage { bytes: 801, watermark: 800 }));
         assert_eq!(seen[4], seen[1]);
     }
@@ -147,7 +147,7 @@ mod tests {
     fn a_mark_of_zero_is_no_alarm() {
         let marks = Watermarks { disk_free: Some(0), ..marks() };
         assert_eq!(after(Alarms::default(), &free(0), &marks), Alarms::default());
-        // And ends one that there was.
+        // It also clears an existing alarm.
         let before = Alarms { disk: Some(Shortage { bytes: 1, watermark: 2 }), memory: None };
         assert_eq!(after(before, &free(0), &marks), Alarms::default());
     }
@@ -158,7 +158,7 @@ mod tests {
             (8 * GIB, 8 * GIB / 100 * 10),
             (1 << 40, 2 * GIB),
             (200 * MIB, 64 * MIB),
-            (8 * MIB, 4 * MIB), // else it would never do
+            (8 * MIB, 4 * MIB), // 64 MiB could never be free
             (0, 0),
         ];
         for (total, expected) in table {

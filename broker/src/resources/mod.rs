@@ -1,6 +1,5 @@
-//! How much memory this process uses and how much room its volume has: sampled on a thread of its own, judged against
-//! watermarks, told to the core thread when an alarm comes or goes. It frees nothing and stops nobody: what an alarm leads
-//! to is the primary's business.
+//! Samples memory use and free disk space, compares them with the watermarks, and tells the core thread when an alarm
+//! changes. The primary decides what follows from an alarm; this module frees nothing and blocks no publisher.
 
 mod alarm;
 
@@ -16,11 +15,11 @@ pub(crate) use alarm::Watermarks;
 
 use crate::config::Config;
 
-/// Between two looks. Reserves are sized so that what publishers write meanwhile fits: at 1 GB/s half a second fills what
-/// the smallest default watermark of a large volume, 2 GiB, leaves four times over.
+/// The time between samples. The disk reserve must hold what publishers write meanwhile. At 1 GB/s, that is a quarter
+/// of the default watermark of a large volume, 2 GiB.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// What was seen at one moment, in bytes.
+/// One measurement, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sample {
     /// Resident set of this process.
@@ -31,12 +30,11 @@ pub(crate) struct Sample {
 /// The file system of the data directory, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Volume {
-    /// To a process without privileges.
+    /// The space available to an unprivileged process.
     pub(crate) free: u64,
     pub(crate) total: u64,
 }
 
-/// Takes samples for as long as the process lives.
 pub(crate) struct Sampler {
     name: String,
     data_dir: PathBuf,
@@ -45,7 +43,7 @@ pub(crate) struct Sampler {
     shared: Arc<Shared>,
     events: mpsc::Sender<Event>,
     alarms: Alarms,
-    /// The volume could not be asked; said once.
+    /// The last measurement of the volume failed. The warning is logged only once.
     blind: bool,
 }
 
@@ -68,10 +66,7 @@ impl Sampler {
         }
     }
 
-    /// A thread, since a volume on a network may keep its caller waiting.
-    ///
-    /// # Errors
-    /// If there can be no more threads.
+    /// Starts sampling on a separate thread, because measuring a network volume can block.
     pub(crate) fn start(mut self) -> std::io::Result<()> {
         std::thread::Builder::new().name("resources".into()).spawn(move || {
             while self.look() {
@@ -81,7 +76,7 @@ impl Sampler {
         Ok(())
     }
 
-    /// `false` once nobody listens any more.
+    /// Takes one sample. Returns `false` once the core thread has ended.
     fn look(&mut self) -> bool {
         let sample = Sample { resident: crate::process_memory::resident_bytes().unwrap_or(0), volume: self.volume() };
         let before = self.alarms;
