@@ -44,7 +44,7 @@ const MIN_MEMORY_WATERMARK: u8 = 10;
 const MOST_CATCH_UPS: usize = 8;
 
 /// The minimum bytes per second for each concurrent catch-up, so that its queued chunks are sent within seconds.
-const LEAST_BANDWIDTH: u64 = 1 << 20;
+const MIN_BANDWIDTH: u64 = 1 << 20;
 
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -341,7 +341,7 @@ fn bandwidth(given: u64, catch_ups: usize) -> Result<Option<NonZeroU64>, ConfigE
     if !(1..=MOST_CATCH_UPS).contains(&catch_ups) {
         return Err(ConfigError::MaxCatchUps(catch_ups));
     }
-    let least = LEAST_BANDWIDTH * catch_ups as u64;
+    let least = MIN_BANDWIDTH * catch_ups as u64;
     match NonZeroU64::new(given) {
         Some(limit) if limit.get() < least => Err(ConfigError::Bandwidth { given, least }),
         limit => Ok(limit),
@@ -420,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_shared_out_by_its_limit() {
+    fn the_memory_budget_is_derived_from_the_limit() {
         let table = [
             ((1000, None, 80), Memory { limit: 1000, budget: 400 }),
             ((1000, Some(799), 80), Memory { limit: 1000, budget: 799 }),
@@ -438,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused_with_its_cure() {
+    fn invalid_flags_are_refused_with_a_remedy() {
         let cases: [(&[&str], &str); 13] = [
             (&["--open-guest", "--group-set", "a"], "--group-listen"),
             (&["--open-guest", "--group-tls-dir", "tls"], "--group-set"),

@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn people_read_a_page_that_ends_with_the_verdict() {
+    fn the_text_report_ends_with_the_verdict() {
         let mut found = found();
         let shown = |found: &Inspection| {
             Report { found, user: User::Process(77), took: Duration::from_millis(500) }.to_string()
@@ -470,7 +470,7 @@ unused files
     }
 
     #[test]
-    fn machines_read_numbers_and_null_for_what_is_not_known() {
+    fn the_json_report_has_null_for_unknown_values() {
         let found = found();
         let json = Report { found: &found, user: User::Nobody, took: Duration::from_secs(1) }.json();
         assert_eq!(json["used_by"], Value::Null);

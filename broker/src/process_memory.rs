@@ -78,14 +78,14 @@ mod tests {
     }
 
     #[test]
-    fn a_container_with_a_namespace_of_its_own() {
+    fn the_limit_is_read_in_a_cgroup_namespace() {
         let own = ("proc/self/cgroup", "0::/\n");
         assert_eq!(limit(&[MACHINE, own, ("sys/fs/cgroup/memory.max", "4194304\n")]), 4 * MIB);
         assert_eq!(limit(&[MACHINE, own, ("sys/fs/cgroup/memory.max", "max\n")]), 16 * MIB);
     }
 
     #[test]
-    fn the_tightest_limit_on_the_way_up_counts() {
+    fn the_lowest_limit_of_the_enclosing_cgroups_applies() {
         let own = ("proc/self/cgroup", "0::/kubepods.slice/pod1.slice/broker.scope\n");
         let limits = |pod: &'static str, container: &'static str| {
             limit(&[
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_says_nothing() {
+    fn unreadable_files_are_ignored() {
         assert_eq!(limit(&[]), UNKNOWN_MEMORY_BYTES);
         assert_eq!(limit(&[("proc/self/cgroup", "0\nmemory\n::\n"), MACHINE]), 16 * MIB);
         let garbled = [("proc/self/cgroup", "0::/\n"), ("sys/fs/cgroup/memory.max", "-5\n"), MACHINE];

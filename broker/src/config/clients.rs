@@ -12,10 +12,10 @@ use understudy_net::tls::{ClientCertificates, ClientTls, LoginFrom, TlsVersion};
 use super::{ConfigError, millis};
 
 /// The upper bound of `--max-connections`. Each connection costs a task and buffers.
-const MOST_CONNECTIONS: usize = 1 << 20;
+const MAX_CONNECTIONS: usize = 1 << 20;
 
 /// The upper bound of `--login-failure-delay-ms`. A delayed client occupies a connection.
-const LONGEST_LOGIN_DELAY: Duration = Duration::from_secs(30);
+const MAX_LOGIN_DELAY: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Clients")]
@@ -178,14 +178,14 @@ impl TryFrom<ClientArguments> for Clients {
             return Err(ConfigError::NoMechanism { option: "amqps-listen" });
         }
         let login_failure_delay = Duration::from_millis(given.login_failure_delay_ms);
-        if login_failure_delay > LONGEST_LOGIN_DELAY {
-            let max = LONGEST_LOGIN_DELAY.as_secs() * 1000;
+        if login_failure_delay > MAX_LOGIN_DELAY {
+            let max = MAX_LOGIN_DELAY.as_secs() * 1000;
             let value = given.login_failure_delay_ms;
             return Err(ConfigError::Time { option: "login-failure-delay-ms", value, min: 0, max });
         }
         let max_connections = given.max_connections;
-        if !(1..=MOST_CONNECTIONS).contains(&max_connections) {
-            return Err(ConfigError::MaxConnections { value: max_connections, max: MOST_CONNECTIONS });
+        if !(1..=MAX_CONNECTIONS).contains(&max_connections) {
+            return Err(ConfigError::MaxConnections { value: max_connections, max: MAX_CONNECTIONS });
         }
         Ok(Self {
             amqp_listen,
@@ -220,8 +220,8 @@ mod tests {
         clients: ClientArguments,
     }
 
-    fn parse(words: &str) -> Result<Clients, String> {
-        let line = Line::try_parse_from(std::iter::once("x").chain(words.split_whitespace()));
+    fn parse(flags: &str) -> Result<Clients, String> {
+        let line = Line::try_parse_from(std::iter::once("x").chain(flags.split_whitespace()));
         let line = line.map_err(|error| error.to_string())?;
         Clients::try_from(line.clients).map_err(|error| error.to_string())
     }
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn external_is_for_named_clients_and_what_is_tls_only_for_tls() {
+    fn external_needs_a_certificate_and_tls_only_mechanisms_need_tls() {
         let usual = parse(TLS).unwrap();
         assert_eq!(offered(&usual, false, false), ["PLAIN", "AMQPLAIN"]);
         assert_eq!(offered(&usual, true, false), ["PLAIN", "AMQPLAIN"]);
@@ -253,8 +253,8 @@ mod tests {
     }
 
     #[test]
-    fn what_would_let_nobody_in_is_refused() {
-        for (words, expected) in [
+    fn invalid_client_settings_are_refused() {
+        for (flags, expected) in [
             ("--amqp-listen none".to_owned(), "--amqps-listen"),
             ("--amqp-listen nowhere".to_owned(), "expected ADDRESS:PORT or none"),
             ("--amqps-listen 127.0.0.1:5671".to_owned(), "--amqps-cert"),
@@ -266,8 +266,8 @@ mod tests {
             ("--max-connections 0".to_owned(), "--max-connections is 0"),
             ("--channel-max 0".to_owned(), "--channel-max"),
         ] {
-            let error = parse(&words).unwrap_err();
-            assert!(error.contains(expected), "{words}: {error}");
+            let error = parse(&flags).unwrap_err();
+            assert!(error.contains(expected), "{flags}: {error}");
         }
         parse(&format!("{TLS} --amqp-listen none --sasl-mechanisms EXTERNAL --amqps-client-ca a")).unwrap();
     }

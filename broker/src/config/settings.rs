@@ -10,7 +10,7 @@ use understudy_node::Settings;
 use super::Peers;
 
 /// How often the file is read.
-const LOOK_AGAIN: Duration = Duration::from_secs(2);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The file has three settings and some comments, so a larger one must be the wrong file.
 const MAX_BYTES: u64 = 64 << 10;
@@ -78,14 +78,14 @@ impl SettingsFile {
 
     /// Reloads the file periodically and publishes changes. An invalid file leaves the settings unchanged.
     pub(crate) async fn keep_up(self, current: watch::Sender<Settings>) {
-        let mut told = None;
+        let mut logged = None;
         loop {
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(RELOAD_INTERVAL).await;
             let own = self.clone();
             let Ok(read) = tokio::task::spawn_blocking(move || own.read()).await else { return };
             match read {
                 Ok(settings) => {
-                    told = None;
+                    logged = None;
                     let changed = current.send_if_modified(|current| {
                         let changed = *current != settings;
                         *current = settings;
@@ -95,9 +95,9 @@ impl SettingsFile {
                         tracing::info!(settings = ?*current.borrow(), "reloaded the settings file {}", self.path.display());
                     }
                 }
-                Err(error) if told.as_ref() != Some(&error) => {
+                Err(error) if logged.as_ref() != Some(&error) => {
                     tracing::error!("cannot reload the settings file; keeping the previous settings: {error}");
-                    told = Some(error);
+                    logged = Some(error);
                 }
                 Err(_) => {}
             }
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_it_says_counts_and_the_rest_stays() {
+    fn the_file_overrides_only_the_settings_that_it_names() {
         let settings = file().parse("# by the operator\nreplicas = 5\n\nmin-in-sync=3\n").unwrap();
         assert_eq!((settings.replicas.len(), settings.min_in_sync), (5, 3));
         assert_eq!(settings.replicas[4].as_str(), "orders-4");
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused_by_its_line() {
+    fn an_invalid_setting_is_reported_with_its_line() {
         for (text, expected) in [
             ("replicas", "line 1: missing ="),
             ("\nreplicas=many", "line 2: \"many\" is not a number"),

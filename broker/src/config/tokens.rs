@@ -124,8 +124,8 @@ mod tests {
         tokens: TokenArguments,
     }
 
-    fn parse(words: &str) -> Result<TokenSettings, String> {
-        let line = Line::try_parse_from(std::iter::once("x").chain(words.split_whitespace()));
+    fn parse(flags: &str) -> Result<TokenSettings, String> {
+        let line = Line::try_parse_from(std::iter::once("x").chain(flags.split_whitespace()));
         TokenSettings::try_from(line.map_err(|error| error.to_string())?.tokens).map_err(|error| error.to_string())
     }
 
@@ -141,7 +141,7 @@ mod tests {
     #[test]
     fn incomplete_and_insecure_settings_are_refused() {
         let oidc = "--token-audience q --token-issuer";
-        for (words, expected) in [
+        for (flags, expected) in [
             ("--token-issuer https://id.example".to_owned(), "--token-audience"),
             ("--token-username-claim email".to_owned(), "--token-issuer"),
             ("--token-kubernetes-audience=".to_owned(), "a value is required"),
@@ -154,8 +154,8 @@ mod tests {
             (format!("{oidc} https://id.example --token-jwks-url http://id.example"), "--token-jwks-url is"),
             (format!("{oidc} https://id.example --token-jwks-url https://a --token-jwks-file f"), "cannot be used"),
         ] {
-            let error = parse(&words).unwrap_err();
-            assert!(error.contains(expected), "{words}: {error}");
+            let error = parse(&flags).unwrap_err();
+            assert!(error.contains(expected), "{flags}: {error}");
         }
     }
 }

@@ -56,8 +56,8 @@ struct Running {
 
 /// Coordinates whenever this replica is the first set's primary.
 pub(super) async fn run(group: Arc<Group>) {
-    let (mut door, mut view) = (group.node.shared().door.subscribe(), group.view());
-    while door.wait_for(|door| *door == ClientRoute::Here).await.is_ok() {
+    let (mut route, mut view) = (group.node.shared().door.subscribe(), group.view());
+    while route.wait_for(|route| *route == ClientRoute::Here).await.is_ok() {
         let coordinate = async {
             while !group.is_first() {
                 _ = view.changed().await; // `group` holds the sender
@@ -66,7 +66,7 @@ pub(super) async fn run(group: Arc<Group>) {
             Coordinator { group: group.clone(), published: None, rounds, exchanges: BTreeMap::new() }.run().await;
         };
         tokio::select! {
-            _ = door.changed() => {}
+            _ = route.changed() => {}
             () = coordinate => {}
         }
         group.board.list(&[]);

@@ -35,17 +35,17 @@ const MAX_RECORD_META_BYTES: usize = MAX_META_BYTES / 2;
 
 /// Runs this set's moves whenever this replica is its primary.
 pub(super) async fn send_moves(group: Arc<Group>, log: LogReader) {
-    let (mut changes, mut doors) = (group.node.shared().links.subscribe(), group.node.shared().door.subscribe());
+    let (mut changes, mut route) = (group.node.shared().links.subscribe(), group.node.shared().door.subscribe());
     loop {
         changes.mark_unchanged();
-        doors.mark_unchanged();
+        route.mark_unchanged();
         if let Some(status) = move_status(&group).await {
             run_move(&group, &log, &status).await;
             continue;
         }
         tokio::select! {
             Ok(()) = changes.changed() => {}
-            Ok(()) = doors.changed() => {}
+            Ok(()) = route.changed() => {}
             else => return,
         }
     }
@@ -84,13 +84,13 @@ fn double(wait: &mut Duration, longest: Duration) -> Duration {
 
 /// Completes when the current move is cancelled or requested again, or the primary changes.
 async fn replaced(group: &Group) {
-    let (mut changes, mut doors) = (group.node.shared().links.subscribe(), group.node.shared().door.subscribe());
+    let (mut changes, mut route) = (group.node.shared().links.subscribe(), group.node.shared().door.subscribe());
     let identify = async || move_status(group).await.map(|status| (status.vhost, status.to, status.attempts));
     let current = identify().await;
     while current.is_some() {
         tokio::select! {
             Ok(()) = changes.changed() => {}
-            _ = doors.changed() => return,
+            _ = route.changed() => return,
         }
         if identify().await != current {
             return;

@@ -69,10 +69,10 @@ impl Group {
     }
 
     pub(super) async fn follow_state(self: Arc<Self>) {
-        let mut door = self.node.shared().door.subscribe();
-        while door.wait_for(|door| *door == ClientRoute::Here).await.is_ok() {
+        let mut route = self.node.shared().door.subscribe();
+        while route.wait_for(|route| *route == ClientRoute::Here).await.is_ok() {
             tokio::select! {
-                _ = door.changed() => {}
+                _ = route.changed() => {}
                 () = self.update_view() => {}
                 () = self.sample() => {}
             }

@@ -13,11 +13,11 @@ const CREDIT: Duration = Duration::from_millis(50);
 
 /// During live traffic, catch-ups pause after each chunk for this share of the time that it took. A chunk takes longer
 /// on a busy primary, so catch-ups yield more there.
-const REST: f64 = 0.25;
+const PAUSE_SHARE: f64 = 0.25;
 
 /// The upper bound of that pause. A replica protects no messages until it is in sync, and on a busy machine most of a
 /// chunk's time is spent waiting for the core thread.
-const LONGEST_REST: Duration = Duration::from_millis(20);
+const MAX_PAUSE: Duration = Duration::from_millis(20);
 
 #[derive(Debug)]
 pub(crate) struct Bandwidth {
@@ -67,7 +67,7 @@ impl Bandwidth {
         let _turn = self.turn.lock().await;
         let begun = Instant::now();
         let made = making.await;
-        tokio::time::sleep(begun.elapsed().mul_f64(REST).min(LONGEST_REST)).await;
+        tokio::time::sleep(begun.elapsed().mul_f64(PAUSE_SHARE).min(MAX_PAUSE)).await;
         made
     }
 
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_together_stay_below_the_limit_and_little_is_saved_up() {
+    fn grants_share_the_limit_and_saved_credit_is_bounded() {
         let bandwidth = Bandwidth::new(NonZeroU64::new(1000));
         let begin = Instant::now();
         let at = |ms| begin + Duration::from_millis(ms);
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn live_traffic_is_given_way_to() {
+    async fn chunks_take_turns_during_live_traffic() {
         let bandwidth = Bandwidth::new(None);
         let at_once = async |urgent| {
             let (now, most) = (AtomicU64::new(0), AtomicU64::new(0));

@@ -86,17 +86,17 @@ pub(super) fn frames(pieces: Vec<Bytes>) -> Result<Vec<Frame>, ConvertError> {
 }
 
 pub(super) fn to_primary_to_wire(
-    word: ToPrimary,
+    outgoing: ToPrimary,
     cluster: &str,
     own_address: Option<SocketAddr>,
     filter: Option<&StandbyFilter>,
 ) -> wire::FollowerMessage {
     use wire::follower_message::Message;
-    let alarms = match &word {
+    let alarms = match &outgoing {
         ToPrimary::Acknowledge(_, alarms) if alarms.any() => Some((*alarms).into()),
         _ => None,
     };
-    let message = match word {
+    let message = match outgoing {
         ToPrimary::Hello(hello, inconsistent_at) => {
             let inconsistent_at = inconsistent_at.map_or(0, |at| at.0);
             let grpc_address = own_address.map(|address| address.to_string()).unwrap_or_default();

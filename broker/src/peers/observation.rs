@@ -46,19 +46,19 @@ impl Observation for ReplicaService {
         &self,
         request: Request<Streaming<wire::FollowerMessage>>,
     ) -> Result<Response<Self::ObserveStream>, Status> {
-        let mut words = request.into_inner();
-        let hello = read_hello(&mut words).await?;
-        self.serve_observer(hello, None, words).await
+        let mut incoming = request.into_inner();
+        let hello = read_hello(&mut incoming).await?;
+        self.serve_observer(hello, None, incoming).await
     }
 
     async fn observe_queues(
         &self,
         request: Request<Streaming<wire::FollowerMessage>>,
     ) -> Result<Response<Self::ObserveQueuesStream>, Status> {
-        let mut words = request.into_inner();
-        let hello = read_hello(&mut words).await?;
+        let mut incoming = request.into_inner();
+        let hello = read_hello(&mut incoming).await?;
         let filter = Box::new(convert::queue_filter(hello.queue_filter.as_ref())?);
-        self.serve_observer(hello, Some(filter), words).await
+        self.serve_observer(hello, Some(filter), incoming).await
     }
 }
 
@@ -67,7 +67,7 @@ impl ReplicaService {
         &self,
         hello: wire::Hello,
         filter: Option<Box<QueueFilter>>,
-        mut words: Streaming<wire::FollowerMessage>,
+        mut incoming: Streaming<wire::FollowerMessage>,
     ) -> Result<Response<Outgoing<wire::PrimaryMessage>>, Status> {
         // A standby has its own cluster name, so the name is not checked. The log ID identifies its source (rule 9).
         let cluster = hello.cluster.clone();
@@ -77,8 +77,8 @@ impl ReplicaService {
         let (sender, messages) = mpsc::unbounded_channel();
         send(&events, stream, FollowerEvent::Observer(ObserverEvent::Hello(Box::new(hello), filter, sender))).await?;
         tokio::spawn(async move {
-            while let Ok(Some(word)) = words.message().await {
-                let event = match word.message {
+            while let Ok(Some(received)) = incoming.message().await {
+                let event = match received.message {
                     Some(Message::Acknowledge(ack)) => ObserverEvent::Acknowledge(convert::acknowledge(&ack)),
                     Some(Message::CaughtUp(caught_up)) => ObserverEvent::CaughtUp(Index(caught_up.floor)),
                     Some(Message::Leaving(leaving)) => ObserverEvent::Leaving(leaving.reason),

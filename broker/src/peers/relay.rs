@@ -118,20 +118,20 @@ async fn end_unless_drained(
 
 impl RelayRoute<'_> {
     async fn open(&self, first: wire::RelayBytes) -> Result<Opened, String> {
-        let mut door = self.door.clone();
+        let mut route = self.door.clone();
         tokio::select! {
             opened = open(self.pool, &self.name, &self.address, first) => opened,
             () = tokio::time::sleep_until(self.deadline) => Err("it does not respond".to_owned()),
-            Ok(_) = door.wait_for(|door| self.leads_elsewhere(door)) => Err("it is no longer the primary".to_owned()),
+            Ok(_) = route.wait_for(|it| self.leads_elsewhere(it)) => Err("it is no longer the primary".to_owned()),
         }
     }
 
     /// Completes once `grace` has passed since another replica became the primary.
     async fn is_over(&self) {
-        let mut door = self.door.clone();
-        while door.wait_for(|door| self.leads_elsewhere(door)).await.is_ok() {
+        let mut route = self.door.clone();
+        while route.wait_for(|route| self.leads_elsewhere(route)).await.is_ok() {
             // Only a return of the same primary cancels the timeout. A period without a known primary does not.
-            let back = door.wait_for(|door| *door != ClientRoute::Closed && !self.leads_elsewhere(door));
+            let back = route.wait_for(|route| *route != ClientRoute::Closed && !self.leads_elsewhere(route));
             match tokio::time::timeout(self.grace, back).await.map(|back| back.is_ok()) {
                 Err(_) => return,
                 Ok(true) => {}
@@ -141,8 +141,8 @@ impl RelayRoute<'_> {
         std::future::pending().await // the broker is shutting down
     }
 
-    fn leads_elsewhere(&self, door: &ClientRoute) -> bool {
-        match door {
+    fn leads_elsewhere(&self, route: &ClientRoute) -> bool {
+        match route {
             ClientRoute::Here => true,
             ClientRoute::At { name, .. } | ClientRoute::Elsewhere(name) => *name != self.name,
             ClientRoute::Closed => false,

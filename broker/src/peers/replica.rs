@@ -105,8 +105,8 @@ impl wire::replica_server::Replica for ReplicaService {
         request: Request<Streaming<wire::FollowerMessage>>,
     ) -> Result<Response<Self::FollowStream>, Status> {
         self.check_member()?;
-        let mut words = request.into_inner();
-        let hello = read_hello(&mut words).await?;
+        let mut incoming = request.into_inner();
+        let hello = read_hello(&mut incoming).await?;
         let (inconsistent_at, address) = (hello.inconsistent_at, hello.grpc_address.clone());
         let hello = convert::hello(hello, &self.cluster)?;
         self.addresses.report(&hello.follower.name, &address);
@@ -126,24 +126,24 @@ impl wire::replica_server::Replica for ReplicaService {
         send(&events, stream, FollowerEvent::Hello(Box::new(hello), sender)).await?;
         tokio::spawn(async move {
             let mut alarms = Alarms::default();
-            while let Ok(Some(word)) = words.message().await {
+            while let Ok(Some(received)) = incoming.message().await {
                 use wire::follower_message::Message;
-                if let Some(Message::Acknowledge(_)) = &word.message {
-                    let said = word.alarms.map_or_else(Alarms::default, Alarms::from);
-                    if std::mem::replace(&mut alarms, said) != said
-                        && send(&events, stream, FollowerEvent::Alarms(said)).await.is_err()
+                if let Some(Message::Acknowledge(_)) = &received.message {
+                    let reported = received.alarms.map_or_else(Alarms::default, Alarms::from);
+                    if std::mem::replace(&mut alarms, reported) != reported
+                        && send(&events, stream, FollowerEvent::Alarms(reported)).await.is_err()
                     {
                         return;
                     }
                 }
-                if let Some(Message::Leaving(wire::Leaving { reason, inconsistent_at: at @ 1.. })) = &word.message {
+                if let Some(Message::Leaving(wire::Leaving { reason, inconsistent_at: at @ 1.. })) = &received.message {
                     let (follower, reason) = (follower.clone(), reason.clone());
                     let inconsistent = FollowerEvent::Inconsistent { follower, at: Index(*at), reason };
                     if send(&events, stream, inconsistent).await.is_err() {
                         return;
                     }
                 }
-                let event = match word.message {
+                let event = match received.message {
                     Some(Message::Acknowledge(ack)) => FollowerEvent::Acknowledge(convert::acknowledge(&ack)),
                     Some(Message::CaughtUp(caught_up)) => FollowerEvent::CaughtUp(Index(caught_up.floor)),
                     Some(Message::Leaving(leaving)) => FollowerEvent::Leaving(leaving.reason),
@@ -226,8 +226,8 @@ impl wire::relays_server::Relays for ReplicaService {
     }
 }
 
-pub(super) async fn read_hello(words: &mut Streaming<wire::FollowerMessage>) -> Result<wire::Hello, Status> {
-    match words.message().await?.and_then(|word| word.message) {
+pub(super) async fn read_hello(incoming: &mut Streaming<wire::FollowerMessage>) -> Result<wire::Hello, Status> {
+    match incoming.message().await?.and_then(|received| received.message) {
         Some(wire::follower_message::Message::Hello(hello)) => Ok(hello),
         _ => Err(Status::invalid_argument("the first message from a backup must be Hello")),
     }

@@ -49,9 +49,9 @@ const BACKLOG_STREAM_WINDOW_BYTES: u32 = 1 << 20;
 const BACKLOG_CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 
 /// How often the files are read.
-const LOOK_AGAIN: Duration = Duration::from_secs(2);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 /// How long changed files must stay the same, so that a write in place has finished.
-const SETTLED: Duration = Duration::from_millis(250);
+const SETTLE_DELAY: Duration = Duration::from_millis(250);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Concurrent handshakes, which take tens of KiB each. The limit is high, so that idle connections from an
 /// unauthenticated client do not make replicas wait.
@@ -90,20 +90,20 @@ impl Tls {
 
     /// Reloads the files periodically. Invalid files leave the previous ones in use.
     pub(crate) async fn keep_up(self) {
-        let mut told = None;
+        let mut logged = None;
         loop {
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(RELOAD_INTERVAL).await;
             let own = self.clone();
-            match tokio::task::spawn_blocking(move || own.look(|| std::thread::sleep(SETTLED))).await {
+            match tokio::task::spawn_blocking(move || own.reload(|| std::thread::sleep(SETTLE_DELAY))).await {
                 Ok(Ok(true)) => tracing::info!("loaded a new TLS certificate for replicas and the operator"),
-                Ok(Ok(false)) => told = None,
+                Ok(Ok(false)) => logged = None,
                 Ok(Err(error)) => {
                     let text = error.to_string();
-                    if told.as_ref() != Some(&text) {
+                    if logged.as_ref() != Some(&text) {
                         tracing::error!(
                             "the new certificate for replicas cannot be used; keeping the previous one: {text}"
                         );
-                        told = Some(text);
+                        logged = Some(text);
                     }
                 }
                 Err(error) => {
@@ -118,7 +118,7 @@ impl Tls {
     }
 
     /// Loads the files if they have changed and are the same after `settle`. Returns whether it did.
-    fn look(&self, settle: impl FnOnce()) -> Result<bool, TlsError> {
+    fn reload(&self, settle: impl FnOnce()) -> Result<bool, TlsError> {
         let read = contents(&self.directory)?;
         if read == self.current.borrow().contents {
             return Ok(false);
@@ -215,25 +215,25 @@ fn contents(directory: &Path) -> Result<[Vec<u8>; 3], TlsError> {
 
 impl Material {
     fn of(directory: &Path, contents: [Vec<u8>; 3]) -> Result<Self, TlsError> {
-        let senseless = |file: &str, what: String| TlsError::Senseless { path: directory.join(file), what };
+        let invalid = |file: &str, what: String| TlsError::Senseless { path: directory.join(file), what };
         let [authority, certificate, key] = &contents;
         let mut roots = RootCertStore::empty();
-        for root in certificates(authority).map_err(|what| senseless("ca.crt", what))? {
+        for root in certificates(authority).map_err(|what| invalid("ca.crt", what))? {
             roots
                 .add(root)
-                .map_err(|error| senseless("ca.crt", format!("contains an invalid CA certificate: {error}")))?;
+                .map_err(|error| invalid("ca.crt", format!("contains an invalid CA certificate: {error}")))?;
         }
-        let chain = certificates(certificate).map_err(|what| senseless("tls.crt", what))?;
+        let chain = certificates(certificate).map_err(|what| invalid("tls.crt", what))?;
         let parsed = PrivateKeyDer::from_pem_slice(key)
-            .map_err(|error| senseless("tls.key", format!("contains no private key: {error}")))?;
+            .map_err(|error| invalid("tls.key", format!("contains no private key: {error}")))?;
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let pair = CertifiedKey::from_der(chain, parsed, &provider)
             .and_then(|pair| pair.keys_match().map(|()| pair))
             .map_err(|error| match understudy_net::tls::old_version(&error) {
-            Some(why) => senseless("tls.crt", format!("cannot be used: {why}")),
-            None => senseless("tls.key", format!("does not match tls.crt: {error}")),
+            Some(why) => invalid("tls.crt", format!("cannot be used: {why}")),
+            None => invalid("tls.key", format!("does not match tls.crt: {error}")),
         })?;
-        let unusable = |error: &dyn std::fmt::Display| senseless("ca.crt", format!("cannot be used: {error}"));
+        let unusable = |error: &dyn std::fmt::Display| invalid("ca.crt", format!("cannot be used: {error}"));
         // Every client must present a certificate from the CA.
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build();
         let mut server = ServerConfig::builder_with_provider(provider)
@@ -278,59 +278,59 @@ mod tests {
 
     use super::*;
 
-    async fn is_let_in(client: &Tls, server: &Tls) -> bool {
+    async fn is_accepted(client: &Tls, server: &Tls) -> bool {
         use tokio_stream::StreamExt;
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let mut incoming = server.incoming(listener);
         let client = client.clone();
         let dial = tokio::spawn(async move { client.connect(address).await.is_ok() });
-        let came = tokio::time::timeout(Duration::from_millis(500), incoming.next()).await;
+        let accepted = tokio::time::timeout(Duration::from_millis(500), incoming.next()).await;
         dial.abort();
-        matches!(came, Ok(Some(Ok(_))))
+        matches!(accepted, Ok(Some(Ok(_))))
     }
 
     /// The CA can be rotated without a restart if both CAs are trusted for a while.
     #[tokio::test]
-    async fn a_new_authority_is_taken_up_as_it_comes() {
+    async fn the_ca_can_be_rotated_without_a_restart() {
         let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
         let (old, new) = (Authority::new(), Authority::new());
         dirs.iter().for_each(|dir| old.write_files(dir.path(), &old.certificate));
         let [a, b] = dirs.each_ref().map(|dir| Tls::read(dir.path()).unwrap());
-        assert!(is_let_in(&a, &b).await);
+        assert!(is_accepted(&a, &b).await);
 
         // Replica `a` already trusts the new CA, and `b` does not yet.
         let both = format!("{}{}", old.certificate, new.certificate);
         old.write_files(dirs[0].path(), &both);
-        assert!(a.look(|| {}).unwrap() && !b.look(|| {}).unwrap());
-        assert!(is_let_in(&a, &b).await && is_let_in(&b, &a).await);
+        assert!(a.reload(|| {}).unwrap() && !b.reload(|| {}).unwrap());
+        assert!(is_accepted(&a, &b).await && is_accepted(&b, &a).await);
         old.write_files(dirs[1].path(), &both);
-        assert!(b.look(|| {}).unwrap());
+        assert!(b.reload(|| {}).unwrap());
         new.write_files(dirs[0].path(), &both);
-        assert!(a.look(|| {}).unwrap());
-        assert!(is_let_in(&a, &b).await && is_let_in(&b, &a).await);
+        assert!(a.reload(|| {}).unwrap());
+        assert!(is_accepted(&a, &b).await && is_accepted(&b, &a).await);
         new.write_files(dirs[1].path(), &new.certificate);
-        assert!(b.look(|| {}).unwrap());
-        assert!(is_let_in(&a, &b).await && is_let_in(&b, &a).await);
+        assert!(b.reload(|| {}).unwrap());
+        assert!(is_accepted(&a, &b).await && is_accepted(&b, &a).await);
         old.write_files(dirs[0].path(), &old.certificate);
-        assert!(a.look(|| {}).unwrap());
-        assert!(!is_let_in(&a, &b).await && !is_let_in(&b, &a).await);
+        assert!(a.reload(|| {}).unwrap());
+        assert!(!is_accepted(&a, &b).await && !is_accepted(&b, &a).await);
     }
 
     #[test]
-    fn what_makes_no_sense_changes_nothing() {
+    fn invalid_or_changing_files_are_not_loaded() {
         let dir = tempfile::tempdir().unwrap();
         let authority = Authority::new();
         authority.write_files(dir.path(), &authority.certificate);
         let tls = Tls::read(dir.path()).unwrap();
         let before = tls.current.borrow().clone();
         std::fs::write(dir.path().join("tls.key"), "no key").unwrap();
-        assert!(tls.look(|| {}).unwrap_err().to_string().contains("tls.key contains no private key"));
+        assert!(tls.reload(|| {}).unwrap_err().to_string().contains("tls.key contains no private key"));
         assert!(Arc::ptr_eq(&before, &tls.current.borrow()));
         // Files that change again during the pause are loaded only by the next poll.
         authority.write_files(dir.path(), &authority.certificate);
         let path = dir.path().to_owned();
-        assert!(!tls.look(|| authority.write_files(&path, &authority.certificate)).unwrap());
-        assert!(tls.look(|| {}).unwrap());
+        assert!(!tls.reload(|| authority.write_files(&path, &authority.certificate)).unwrap());
+        assert!(tls.reload(|| {}).unwrap());
     }
 }

@@ -122,7 +122,7 @@ impl Upstream {
         let shared = self.shared.clone();
         self.task = Some(self.runtime.spawn(async move {
             let closed = shared.follow(link, &target).await;
-            shared.say(link, closed).await;
+            shared.send_event(link, closed).await;
         }));
         link
     }
@@ -135,7 +135,7 @@ impl Upstream {
 }
 
 impl UpstreamShared {
-    async fn say(&self, link: u64, event: UpstreamEvent) {
+    async fn send_event(&self, link: u64, event: UpstreamEvent) {
         _ = self.events.send(Event::Upstream(link, event)).await;
     }
 
@@ -151,11 +151,11 @@ impl UpstreamShared {
             Err(error) => return closed(true, format!("{} at {address}: {}", target.name, with_causes(&error))),
         };
         let backlogs = Arc::new(BacklogSources { primary: backlogs, donors: self.donors.clone() });
-        let (sender, words) = mpsc::unbounded_channel();
-        self.say(link, UpstreamEvent::Connected(sender)).await;
+        let (sender, outgoing) = mpsc::unbounded_channel();
+        self.send_event(link, UpstreamEvent::Connected(sender)).await;
         let (me, cluster) = (self.clone(), self.config.cluster.clone());
-        let words = UnboundedReceiverStream::new(words).filter_map(move |word| {
-            let wire = match word {
+        let outgoing = UnboundedReceiverStream::new(outgoing).filter_map(move |item| {
+            let wire = match item {
                 ToPrimary::Fetch { epoch, sync_id, queue, from } => {
                     tokio::spawn(me.clone().fetch(Fetch { link, epoch, sync_id }, backlogs.clone(), queue, from));
                     None
@@ -164,19 +164,19 @@ impl UpstreamShared {
                     tokio::spawn(me.clone().fetch_batch(Fetch { link, epoch, sync_id }, backlogs.clone(), queues));
                     None
                 }
-                word => Some(convert::to_primary_to_wire(word, &cluster, me.route.own_address(), me.route.filter())),
+                item => Some(convert::to_primary_to_wire(item, &cluster, me.route.own_address(), me.route.filter())),
             };
             std::future::ready(wire)
         });
         let response = match self.route {
             Route::Backup(_) => {
-                ReplicaClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES).follow(words).await
+                ReplicaClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES).follow(outgoing).await
             }
             Route::Observer(_) | Route::Standby(_) => {
                 let mut client = ObservationClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
                 match self.route.filter() {
-                    Some(_) => client.observe_queues(words).await,
-                    None => client.observe(words).await,
+                    Some(_) => client.observe_queues(outgoing).await,
+                    None => client.observe(outgoing).await,
                 }
             }
         };
@@ -195,7 +195,7 @@ impl UpstreamShared {
                 Ok(Some(message)) => match convert::primary_message(message) {
                     Ok(message) => {
                         self.received.count(&message);
-                        self.say(link, UpstreamEvent::Message(message)).await;
+                        self.send_event(link, UpstreamEvent::Message(message)).await;
                     }
                     Err(error) => return closed(true, format!("{} sent an invalid message: {error}", target.name)),
                 },
@@ -209,7 +209,7 @@ impl UpstreamShared {
     async fn fetch(self: Arc<Self>, fetch: Fetch, sources: Arc<BacklogSources>, queue: QueueId, from: BacklogCursor) {
         if let Err(reason) = self.fetch_all(fetch, &sources, queue, from).await {
             let reason = format!("queue {queue} cannot be fetched: {reason}");
-            self.say(fetch.link, UpstreamEvent::Closed { reset: true, reason }).await;
+            self.send_event(fetch.link, UpstreamEvent::Closed { reset: true, reason }).await;
         }
     }
 
@@ -223,7 +223,7 @@ impl UpstreamShared {
         let count = queues.len();
         if let Err(reason) = self.fetch_whole_batch(fetch, &sources, queues).await {
             let reason = format!("{count} queues cannot be fetched: {reason}");
-            self.say(fetch.link, UpstreamEvent::Closed { reset: true, reason }).await;
+            self.send_event(fetch.link, UpstreamEvent::Closed { reset: true, reason }).await;
         }
     }
 
@@ -335,7 +335,7 @@ impl UpstreamShared {
         let (sync_id, messages, bytes) = (fetch.sync_id, chunk.messages, chunk.bytes);
         let backlog = Backlog { sync_id, queue, from, next, as_of, frames, messages, bytes, done };
         let (taken, is_taken) = oneshot::channel();
-        self.say(fetch.link, UpstreamEvent::Backlog(backlog, taken)).await;
+        self.send_event(fetch.link, UpstreamEvent::Backlog(backlog, taken)).await;
         Ok((is_taken, (!done).then_some(next)))
     }
 }

@@ -14,9 +14,9 @@ const DISK_BAND: (u64, u64) = (6, 5);
 /// The default disk watermark, as a percentage of the volume's size.
 const FREE_PERCENT: u64 = 10;
 /// The lower bound of the default: room for a small checkpoint and two small segments.
-const LEAST_FREE_BYTES: u64 = 64 << 20;
+const MIN_FREE_BYTES: u64 = 64 << 20;
 /// The upper bound of the default. A larger reserve has no benefit, however large the volume.
-const MOST_FREE_BYTES: u64 = 2 << 30;
+const MAX_FREE_BYTES: u64 = 2 << 30;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Watermarks {
@@ -30,7 +30,7 @@ pub(crate) struct Watermarks {
 
 /// A tenth of the volume, within the bounds above, but never more than half of the volume.
 fn default_free_watermark(total: u64) -> u64 {
-    (total / 100 * FREE_PERCENT).clamp(LEAST_FREE_BYTES, MOST_FREE_BYTES).min(total / 2)
+    (total / 100 * FREE_PERCENT).clamp(MIN_FREE_BYTES, MAX_FREE_BYTES).min(total / 2)
 }
 
 impl Watermarks {
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_short_above_its_mark_until_well_below_it() {
+    fn the_memory_alarm_clears_only_well_below_its_watermark() {
         let steps = [(800, false), (801, true), (900, true), (780, true), (750, true), (749, false), (790, false)];
         let seen = check(steps.map(|(resident, held)| (using(resident), held)));
         // An alarm keeps the values with which it was raised.
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn disk_is_short_below_its_mark_until_well_above_it() {
+    fn the_disk_alarm_clears_only_well_above_its_watermark() {
         let steps = [(100, false), (99, true), (50, true), (110, true), (119, true), (120, false), (101, false)];
         let seen = check(steps.map(|(bytes, held)| (free(bytes), held)));
         assert_eq!(seen[1].disk, Some(Shortage { bytes: 99, watermark: 100 }));
@@ -129,12 +129,12 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_that_does_not_answer_changes_nothing() {
+    fn a_failed_measurement_keeps_the_disk_alarm_unchanged() {
         check([(using(0), false), (free(5), true), (using(0), true), (free(500), false), (using(0), false)]);
     }
 
     #[test]
-    fn each_resource_by_itself() {
+    fn the_two_alarms_are_independent() {
         let both = after(Alarms::default(), &Sample { resident: 999, ..free(1) }, &marks());
         assert!(both.memory.is_some() && both.disk.is_some());
         let disk = after(both, &free(1), &marks());
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_of_zero_is_no_alarm() {
+    fn a_watermark_of_zero_disables_the_disk_alarm() {
         let marks = Watermarks { disk_free: Some(0), ..marks() };
         assert_eq!(after(Alarms::default(), &free(0), &marks), Alarms::default());
         // It also clears an existing alarm.
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_leaves_a_tenth_free_within_reason() {
+    fn the_default_disk_watermark_is_a_tenth_within_bounds() {
         let table = [
             (8 * GIB, 8 * GIB / 100 * 10),
             (1 << 40, 2 * GIB),

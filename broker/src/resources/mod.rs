@@ -69,7 +69,7 @@ impl Sampler {
     /// Starts sampling on a separate thread, because measuring a network volume can block.
     pub(crate) fn start(mut self) -> std::io::Result<()> {
         std::thread::Builder::new().name("resources".into()).spawn(move || {
-            while self.look() {
+            while self.take_sample() {
                 std::thread::sleep(INTERVAL);
             }
         })?;
@@ -77,7 +77,7 @@ impl Sampler {
     }
 
     /// Takes one sample. Returns `false` once the core thread has ended.
-    fn look(&mut self) -> bool {
+    fn take_sample(&mut self) -> bool {
         let sample = Sample { resident: crate::process_memory::resident_bytes().unwrap_or(0), volume: self.volume() };
         let before = self.alarms;
         self.alarms = alarm::after(before, &sample, &self.watermarks);
@@ -92,11 +92,11 @@ impl Sampler {
         if self.alarms == before {
             return !self.events.is_closed();
         }
-        self.tell(before);
+        self.log_changes(before);
         self.events.blocking_send(Event::Alarms(self.alarms)).is_ok()
     }
 
-    fn tell(&self, before: Alarms) {
+    fn log_changes(&self, before: Alarms) {
         for text in alarm::since(self.alarms, before).describe(&self.name) {
             tracing::warn!("alarm: {text}; publishers are blocked");
         }
@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_volume_has_a_size_and_a_directory_that_is_not_there_has_none() {
+    fn a_volume_is_measured_and_a_missing_directory_is_an_error() {
         let directory = tempfile::tempdir().unwrap();
         let seen = volume(directory.path()).unwrap();
         assert!(seen.total > 0 && seen.free <= seen.total, "{seen:?}");
